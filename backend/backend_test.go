@@ -51,7 +51,7 @@ func TestValidateNamesTheField(t *testing.T) {
 	}
 }
 
-func TestUntilAndEnded(t *testing.T) {
+func TestLeaseValidityEndsBeforeItsTerm(t *testing.T) {
 	now := time.Now()
 	l := backend.Lease{TTL: 10 * time.Second, Start: now}
 	if got, want := l.Until().Sub(now), 9898*time.Millisecond; got != want {
@@ -65,27 +65,27 @@ func TestUntilAndEnded(t *testing.T) {
 	}
 }
 
-// node is a backend of which only the name matters.
-type node struct {
+// namedLayer is a backend of which only the name matters.
+type namedLayer struct {
 	backend.Backend
 	name string
 }
 
-func (n node) Unwrap() backend.Backend { return n.Backend }
+func (n namedLayer) Unwrap() backend.Backend { return n.Backend }
 
-type waiter struct{ backend.Backend }
+type stubWaiter struct{ backend.Backend }
 
-func (waiter) Wait(context.Context, backend.Lease) (backend.Lease, error) {
+func (stubWaiter) Wait(context.Context, backend.Lease) (backend.Lease, error) {
 	return backend.Lease{Key: "from the waiter"}, nil
 }
 
-func TestWrapAndAs(t *testing.T) {
+func TestWrapOrdersLayersAndAsLooksBelowThem(t *testing.T) {
 	layer := func(name string) backend.Middleware {
-		return func(b backend.Backend) backend.Backend { return node{b, name} }
+		return func(b backend.Backend) backend.Backend { return namedLayer{b, name} }
 	}
-	b := backend.Wrap(waiter{}, layer("outer"), layer("inner"))
+	b := backend.Wrap(stubWaiter{}, layer("outer"), layer("inner"))
 	var names []string
-	for n, ok := b.(node); ok; n, ok = n.Backend.(node) {
+	for n, ok := b.(namedLayer); ok; n, ok = n.Backend.(namedLayer) {
 		names = append(names, n.name)
 	}
 	if got := fmt.Sprint(names); got != "[outer inner]" {
@@ -114,12 +114,12 @@ func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 	}
 	invalid := &backend.InvalidError{Field: "TTL", Reason: "is too long"}
 	for name, tc := range map[string]struct {
-		err  backend.QuorumError
-		held bool
-		lost bool
-		eof  bool
-		bad  bool
-		word string
+		err       backend.QuorumError
+		held      bool
+		lost      bool
+		eof       bool
+		bad       bool
+		errorType string
 	}{
 		"held":             {backend.QuorumError{Verdict: backend.ErrHeld, Nodes: []error{on("a", backend.ErrHeld), on("b", backend.ErrHeld), nil}}, true, false, false, false, "held"},
 		"lost":             {backend.QuorumError{Verdict: backend.ErrLost, Nodes: []error{on("a", backend.ErrLost), on("b", backend.ErrLost), nil}}, false, true, false, false, "lost"},
@@ -133,8 +133,8 @@ func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 			var bad *backend.InvalidError
 			got := []bool{errors.Is(err, backend.ErrHeld), errors.Is(err, backend.ErrLost), errors.Is(err, io.EOF), errors.As(err, &bad)}
 			want := []bool{tc.held, tc.lost, tc.eof, tc.bad}
-			if fmt.Sprint(got) != fmt.Sprint(want) || tc.err.ErrorType() != tc.word {
-				t.Errorf("held, lost, EOF, invalid: got %v and %q, want %v and %q", got, tc.err.ErrorType(), want, tc.word)
+			if fmt.Sprint(got) != fmt.Sprint(want) || tc.err.ErrorType() != tc.errorType {
+				t.Errorf("held, lost, EOF, invalid: got %v and %q, want %v and %q", got, tc.err.ErrorType(), want, tc.errorType)
 			}
 		})
 	}
@@ -146,29 +146,29 @@ func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 
 // ExampleAs finds what a backend offers besides its verbs.
 func ExampleAs() {
-	var b backend.Backend = node{waiter{}, "layer"}
+	var b backend.Backend = namedLayer{stubWaiter{}, "layer"}
 	_, ok := backend.As[backend.Waiter](b)
 	fmt.Println(ok)
 	// Output: true
 }
 
-// modest takes terms up to a limit of its own.
-type modest struct {
+// ttlLimitedBackend takes terms up to a limit of its own.
+type ttlLimitedBackend struct {
 	backend.Backend
 	limit time.Duration
 }
 
-func (m modest) MaxTTL() time.Duration { return m.limit }
+func (m ttlLimitedBackend) MaxTTL() time.Duration { return m.limit }
 
-func TestTheLargestTermIsThatOfTheOutermostWhoHasOne(t *testing.T) {
+func TestMaxTTLOfUsesTheOutermostLimiter(t *testing.T) {
 	for name, tc := range map[string]struct {
 		b    backend.Backend
 		want time.Duration
 	}{
-		"nobody says":  {waiter{}, backend.MaxTTL},
-		"below layers": {node{node{modest{waiter{}, time.Minute}, "a"}, "b"}, time.Minute},
-		"above":        {modest{modest{waiter{}, time.Minute}, time.Second}, time.Second},
-		"too much":     {modest{waiter{}, 1000 * time.Hour}, backend.MaxTTL},
+		"nobody says":  {stubWaiter{}, backend.MaxTTL},
+		"below layers": {namedLayer{namedLayer{ttlLimitedBackend{stubWaiter{}, time.Minute}, "a"}, "b"}, time.Minute},
+		"above":        {ttlLimitedBackend{ttlLimitedBackend{stubWaiter{}, time.Minute}, time.Second}, time.Second},
+		"too much":     {ttlLimitedBackend{stubWaiter{}, 1000 * time.Hour}, backend.MaxTTL},
 	} {
 		if got := backend.MaxTTLOf(tc.b); got != tc.want {
 			t.Errorf("%s: got %v, want %v", name, got, tc.want)
@@ -178,16 +178,16 @@ func TestTheLargestTermIsThatOfTheOutermostWhoHasOne(t *testing.T) {
 
 // ExampleMaxTTLOf keeps a term within what a backend takes.
 func ExampleMaxTTLOf() {
-	b := modest{waiter{}, 30 * time.Second}
+	b := ttlLimitedBackend{stubWaiter{}, 30 * time.Second}
 	fmt.Println(min(5*time.Minute, backend.MaxTTLOf(b)))
 	// Output: 30s
 }
 
 // ExampleWrap puts layers over a backend; the first is outermost.
 func ExampleWrap() {
-	traced := func(b backend.Backend) backend.Backend { return node{b, "traced"} }
-	b := backend.Wrap(waiter{}, traced)
-	fmt.Println(b.(node).name)
+	traced := func(b backend.Backend) backend.Backend { return namedLayer{b, "traced"} }
+	b := backend.Wrap(stubWaiter{}, traced)
+	fmt.Println(b.(namedLayer).name)
 	// Output: traced
 }
 

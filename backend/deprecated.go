@@ -59,33 +59,33 @@ func Probe(ctx context.Context, b Backend, keys []string) ([]Stamp, error) {
 
 // Deprecated: Use [Resolve] and [Stack.Park], which checks a call that may bypass a layer.
 func Park(ctx context.Context, b Backend, held Lease, d time.Duration, by Holder) error {
-	return unchecked(b).Park(ctx, held, d, by)
+	return resolveUnchecked(b).Park(ctx, held, d, by)
 }
 
 // Deprecated: Use [Resolve] and [Stack.Transfer], which checks a call that may bypass a layer.
 func Transfer(ctx context.Context, b Backend, from, to Lease) (Lease, error) {
-	return unchecked(b).Transfer(ctx, from, to)
+	return resolveUnchecked(b).Transfer(ctx, from, to)
 }
 
 // Deprecated: Use [Resolve] and [Stack.CanTransfer].
-func CanTransfer(b Backend) bool { return unchecked(b).CanTransfer() }
+func CanTransfer(b Backend) bool { return resolveUnchecked(b).CanTransfer() }
 
 // Deprecated: Use [Resolve] and [Stack.Describe].
 func Describe(ctx context.Context, b Backend, held Lease, by Holder) error {
-	return unchecked(b).Describe(ctx, held, by)
+	return resolveUnchecked(b).Describe(ctx, held, by)
 }
 
 // Deprecated: Use [Resolve] and [Stack.Inspect].
 func Inspect(ctx context.Context, b Backend, key string) (Inspection, error) {
-	return unchecked(b).Inspect(ctx, key)
+	return resolveUnchecked(b).Inspect(ctx, key)
 }
 
 // Deprecated: Use [Resolve] and [Stack.List].
 func List(ctx context.Context, b Backend, prefix string) ([]Listing, error) {
-	return unchecked(b).List(ctx, prefix)
+	return resolveUnchecked(b).List(ctx, prefix)
 }
 
 // Deprecated: Use [Resolve] and [Stack.Revoke].
 func Revoke(ctx context.Context, b Backend, key string, token Token) (left time.Duration, err error) {
-	return unchecked(b).Revoke(ctx, key, token)
+	return resolveUnchecked(b).Revoke(ctx, key, token)
 }

@@ -69,13 +69,13 @@ func Repeated(err error) error {
 	if err == nil {
 		return nil
 	}
-	return repeated{err}
+	return sentAgainError{err}
 }
 
-type repeated struct{ error }
+type sentAgainError struct{ error }
 
-func (e repeated) Unwrap() error   { return e.error }
-func (e repeated) SentAgain() bool { return true }
+func (e sentAgainError) Unwrap() error   { return e.error }
+func (e sentAgainError) SentAgain() bool { return true }
 
 // SentAgain reports whether err is or wraps a [RepeatedError] which says that an earlier attempt may have
 // reached the server.

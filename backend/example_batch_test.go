@@ -9,36 +9,36 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// printer is a layer that prints the requests for locks, and passes batches on.
-type printer struct {
+// printingLayer is a layer that prints the requests for locks, and passes batches on.
+type printingLayer struct {
 	backend.Backend
 	below *backend.Stack // the optional calls of Backend
 }
 
-func newPrinter(b backend.Backend) *printer { return &printer{b, backend.Resolve(b)} }
+func newPrintingLayer(b backend.Backend) *printingLayer { return &printingLayer{b, backend.Resolve(b)} }
 
-func (p *printer) Unwrap() backend.Backend { return p.Backend }
+func (p *printingLayer) Unwrap() backend.Backend { return p.Backend }
 
-func (p *printer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (p *printingLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	fmt.Println("one key")
 	return p.Backend.Acquire(ctx, want)
 }
 
-func (p *printer) Batches(self backend.Backend) bool { return self == p && p.below.CanBatch() }
+func (p *printingLayer) Batches(self backend.Backend) bool { return self == p && p.below.CanBatch() }
 
-func (p *printer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (p *printingLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	fmt.Println(len(wants), "keys")
 	return p.below.AcquireBatch(ctx, wants)
 }
 
-func (p *printer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (p *printingLayer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return p.below.Probe(ctx, keys)
 }
 
 // A layer that is written by hand has to offer batches itself. Without its last three methods, this one
 // would print "one key" three times.
 func ExampleBatcher() {
-	s, err := mutex.NewSession(newPrinter(memory.New(nil)), nil)
+	s, err := mutex.NewSession(newPrintingLayer(memory.New(nil)), nil)
 	if err != nil {
 		panic(err)
 	}

@@ -31,7 +31,7 @@ func WrapError(ctx context.Context, op, key, node string, err error) error {
 	if _, invalid := errors.AsType[*InvalidError](err); invalid || err == nil {
 		return err
 	}
-	return &Error{Op: op, Key: key, Node: node, Err: marked(ctx, err)}
+	return &Error{Op: op, Key: key, Node: node, Err: classifyError(ctx, err)}
 }
 
 // Unavailable marks err as [ErrUnavailable]. It returns nil and a marked error unchanged.
@@ -42,7 +42,7 @@ func Unavailable(err error) error {
 	return fmt.Errorf("%w: %w", ErrUnavailable, err)
 }
 
-func marked(ctx context.Context, err error) error {
+func classifyError(ctx context.Context, err error) error {
 	ended := ctx.Err()
 	if deadline, ok := ctx.Deadline(); ended == nil && ok && !time.Now().Before(deadline) {
 		ended = context.DeadlineExceeded // a socket with this deadline can notice it before ctx does

@@ -44,26 +44,26 @@ func ExampleReleaseAnswer() {
 	// lease lost
 }
 
-// closing is a backend with something to close.
-type closing struct{ backend.Backend }
+// closableBackend is a backend with something to close.
+type closableBackend struct{ backend.Backend }
 
-func (closing) Close(context.Context) error {
+func (closableBackend) Close(context.Context) error {
 	fmt.Println("closed")
 	return nil
 }
 
 func ExampleClose() {
-	b := backend.Wrap(closing{memory.New(nil)}, backend.Prefix("billing/"))
+	b := backend.Wrap(closableBackend{memory.New(nil)}, backend.Prefix("billing/"))
 	fmt.Println(backend.Close(context.Background(), b))
 	// Output:
 	// closed
 	// <nil>
 }
 
-// pastDeadline is a context whose deadline has passed, and whose timer has not fired yet.
-type pastDeadline struct{ context.Context }
+// pastDeadlineContext is a context whose deadline has passed, and whose timer has not fired yet.
+type pastDeadlineContext struct{ context.Context }
 
-func (pastDeadline) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
+func (pastDeadlineContext) Deadline() (time.Time, bool) { return time.Unix(1, 0), true }
 
 func TestWrapErrorSetsTheMarks(t *testing.T) {
 	live := t.Context()
@@ -87,7 +87,7 @@ func TestWrapErrorSetsTheMarks(t *testing.T) {
 		"a cancelled call":           {cancelled, context.Canceled, context.Canceled},
 		"a call closed by a cancel":  {cancelled, refused, context.Canceled},
 		"a time-out beside a cancel": {cancelled, fmt.Errorf("pool: %w", context.DeadlineExceeded), context.Canceled},
-		"the caller's deadline":      {pastDeadline{live}, timeout, context.DeadlineExceeded},
+		"the caller's deadline":      {pastDeadlineContext{live}, timeout, context.DeadlineExceeded},
 		"an answer beside a cancel":  {cancelled, backend.ErrLost, backend.ErrLost},
 	} {
 		err := backend.WrapError(c.ctx, "renew", "k", "n1", c.cause)
@@ -108,7 +108,7 @@ func TestWrapErrorSetsTheMarks(t *testing.T) {
 	}
 }
 
-func TestReleaseAnswer(t *testing.T) {
+func TestReleaseAnswerIsErrLostOnlyForATakenOrExpiredGrant(t *testing.T) {
 	for _, c := range []struct {
 		token backend.Token
 		age   time.Duration
@@ -128,7 +128,7 @@ func TestReleaseAnswer(t *testing.T) {
 	}
 }
 
-func TestBrokenConnectionNeedsNoOpError(t *testing.T) {
+func TestWrapErrorMarksABareConnectionErrnoUnavailable(t *testing.T) {
 	for errno, want := range map[syscall.Errno]bool{syscall.ECONNRESET: true, syscall.EPIPE: true, syscall.EACCES: false} {
 		err := backend.WrapError(t.Context(), "renew", "k", "", os.NewSyscallError("write", errno))
 		if got := errors.Is(err, backend.ErrUnavailable); got != want {

@@ -38,9 +38,9 @@ func ExampleStack_Describe() {
 	// Output: web-3 4711 <nil>
 }
 
-// moved is a layer that changes keys and is right by the contract of Middleware: it offers Wait
+// renameKeysByHand is a layer that changes keys and is right by the contract of Middleware: it offers Wait
 // if b does, and knows nothing of other interfaces.
-func moved(b backend.Backend) backend.Backend {
+func renameKeysByHand(b backend.Backend) backend.Backend {
 	d := backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		c.Lease.Key = "billing/" + c.Lease.Key
 		return next(ctx, c.Lease)
@@ -54,8 +54,8 @@ func moved(b backend.Backend) backend.Backend {
 	}{backendtest.Layer{Double: d}, backendtest.Waiting{Double: d}}
 }
 
-// bare has an Inspector and a Describer, but no Wait.
-type bare struct {
+// inspectorWithoutWait has an Inspector and a Describer, but no Wait.
+type inspectorWithoutWait struct {
 	backend.Backend
 	backend.Inspector
 	backend.Describer
@@ -65,8 +65,8 @@ type bare struct {
 func TestInspectDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	m := memory.New(nil)
 	for name, b := range map[string]backend.Backend{
-		"with Wait": moved(m),
-		"without":   moved(bare{m, m, m}),
+		"with Wait": renameKeysByHand(m),
+		"without":   renameKeysByHand(inspectorWithoutWait{m, m, m}),
 	} {
 		if seen, err := backend.Inspect(t.Context(), b, "report"); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s: %+v, %v; want errors.ErrUnsupported", name, seen, err)
@@ -96,7 +96,7 @@ func TestOurLayersLetInspectThrough(t *testing.T) {
 					m := memory.New(&memory.Options{After: 100})
 					var inner backend.Backend = m
 					if !waits {
-						inner = bare{m, m, m}
+						inner = inspectorWithoutWait{m, m, m}
 					}
 					b := backend.Wrap(inner, layer)
 					held, err := b.Acquire(t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Second})
@@ -121,7 +121,7 @@ func TestOurLayersLetInspectThrough(t *testing.T) {
 }
 
 // The backend's own token is not one of the layer's.
-func TestFencingTellsNoTokenOfTheBackend(t *testing.T) {
+func TestInspectThroughFencingHidesTheBackendsToken(t *testing.T) {
 	m := memory.New(nil)
 	b := backend.Wrap(m, fencing.Middleware(fencing.NewCounter(7)))
 	if _, err := b.Acquire(t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Second}); err != nil {

@@ -26,7 +26,7 @@ func NewLayer(h Hooks) Middleware {
 		s := Resolve(b)
 		s.hooks = h
 		if s.waiter.found {
-			return waiting{Stack: s}
+			return waiterStack{Stack: s}
 		}
 		return s
 	}
@@ -78,12 +78,12 @@ type Call struct {
 	Wait  bool // it is a Wait, and may last for as long as another owner holds the key
 	Batch bool // it is an AcquireBatch or a Probe
 
-	lease Lease
-	wants []Lease  // of AcquireBatch
-	keys  []string // of Probe
-	s     *Stack
-	trip  trip
-	send  func(context.Context, Call) Reply
+	lease       Lease
+	batchLeases []Lease  // of AcquireBatch
+	probeKeys   []string // of Probe
+	stack       *Stack
+	around      aroundCall
+	send        func(context.Context, Call) Reply
 }
 
 // Keys returns the keys of the call, which are several only in a batch. For List it is the prefix.
@@ -91,8 +91,8 @@ func (c Call) Keys() []string {
 	if !c.Batch {
 		return []string{c.lease.Key}
 	}
-	keys := append(make([]string, 0, len(c.keys)+len(c.wants)), c.keys...)
-	for _, want := range c.wants {
+	keys := append(make([]string, 0, len(c.probeKeys)+len(c.batchLeases)), c.probeKeys...)
+	for _, want := range c.batchLeases {
 		keys = append(keys, want.Key)
 	}
 	return keys
@@ -104,60 +104,60 @@ func (c Call) Token() Token { return c.lease.Token }
 // Next passes the call to the backend below. It may be called again, but never concurrently, and it
 // must have returned before Around does.
 func (c Call) Next(ctx context.Context) (Reply, error) {
-	t := c.trip
-	t.stage.CompareAndSwap(t.begun, t.begun+called)
-	before := t.stage.Load() - t.begun
-	if before >= over {
+	t := c.around
+	t.stage.CompareAndSwap(t.baseStage, t.baseStage+stageCalled)
+	before := t.stage.Load() - t.baseStage
+	if before >= stageReturned {
 		return Reply{}, errors.New("Call.Next was called after Hooks.Around had returned")
 	}
-	r := c.pass(ctx)
-	r.trip = t
+	r := c.sendWithStoredKey(ctx)
+	r.around = t
 	switch {
-	case r.err != nil && before == sent:
+	case r.err != nil && before == stageSent:
 		r.err = Repeated(r.err)
 	case r.err == nil, !IsDefinite(r.err) && !Unsent(r.err): // it may have had an effect
-		t.stage.CompareAndSwap(t.begun+called, t.begun+sent)
+		t.stage.CompareAndSwap(t.baseStage+stageCalled, t.baseStage+stageSent)
 	}
 	if r.err != nil {
-		t.failure.Store(new(r))
+		t.lastFailure.Store(new(r))
 	}
 	return r, r.err
 }
 
-// pass sends the call with the key that the backend below sees.
-func (c Call) pass(ctx context.Context) (r Reply) {
+// sendWithStoredKey sends the call with the key that the backend below sees.
+func (c Call) sendWithStoredKey(ctx context.Context) (r Reply) {
 	key := c.lease.Key
-	if c.s.hooks.Key == nil || c.Batch || c.Op == OpList {
+	if c.stack.hooks.Key == nil || c.Batch || c.Op == OpList {
 		return c.send(ctx, c)
 	}
-	c.lease.Key, r.err = c.s.hooks.stored(key)
+	c.lease.Key, r.err = c.stack.hooks.storedKey(key)
 	if r.err != nil {
 		return r
 	}
 	r = c.send(ctx, c)
-	r.lease, r.err = restore(r.lease, r.err, c.lease.Key, key)
+	r.lease, r.err = restoreKey(r.lease, r.err, c.lease.Key, key)
 	return r
 }
 
-// trip identifies one call of Around. Its stages count from begun, so the next call can reuse the counter.
-type trip struct {
-	*tripState
-	begun uint64
+// aroundCall identifies one call of Around. Its stages count from begun, so the next call can reuse the counter.
+type aroundCall struct {
+	*aroundState
+	baseStage uint64
 }
 
-// tripState is what Next tells the caller of Around.
-type tripState struct {
-	stage   atomic.Uint64
-	failure atomic.Pointer[Reply] // of the last Next that failed
+// aroundState is what Next tells the caller of Around.
+type aroundState struct {
+	stage       atomic.Uint64
+	lastFailure atomic.Pointer[Reply] // of the last Next that failed
 }
 
 const (
-	called = iota + 1 // Around has called Next
-	sent              // a Next may have had an effect
-	over              // Around has returned
+	stageCalled   = iota + 1 // Around has called Next
+	stageSent                // a Next may have had an effect
+	stageReturned            // Around has returned
 )
 
-var tripStates = sync.Pool{New: func() any { return new(tripState) }}
+var aroundStatePool = sync.Pool{New: func() any { return new(aroundState) }}
 
 // Reply is the answer of the backend below. Only [Call.Next] can make one, and it answers no other
 // call. So a layer can't confirm what the backend has not.
@@ -165,7 +165,7 @@ type Reply struct {
 	lease   Lease
 	results []Result
 	err     error
-	trip    trip
+	around  aroundCall
 }
 
 // Lease returns the result of Acquire, Wait or Transfer.
@@ -174,24 +174,24 @@ func (r Reply) Lease() Lease { return r.lease }
 // Results returns the results of AcquireBatch.
 func (r Reply) Results() []Result { return r.results }
 
-// do takes a call through the hooks to send.
-func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
-	c.s = s
+// sendThroughHooks takes a call through the hooks to send.
+func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
+	c.stack = s
 	c.send = send
 	if s.hooks.Around == nil {
-		r := c.pass(ctx)
+		r := c.sendWithStoredKey(ctx)
 		return r, r.err
 	}
-	state := tripStates.Get().(*tripState)
-	c.trip = trip{state, state.stage.Load()}
+	state := aroundStatePool.Get().(*aroundState)
+	c.around = aroundCall{state, state.stage.Load()}
 	r, err := s.hooks.Around(ctx, c)
-	refused := state.stage.Swap(c.trip.begun+over) == c.trip.begun
-	failure := state.failure.Swap(nil)
-	tripStates.Put(state)
-	if err != nil && r.trip != c.trip && failure != nil {
+	refused := state.stage.Swap(c.around.baseStage+stageReturned) == c.around.baseStage
+	failure := state.lastFailure.Swap(nil)
+	aroundStatePool.Put(state)
+	if err != nil && r.around != c.around && failure != nil {
 		r = *failure // the lease that comes with an error describes the holder
 	}
-	if r.trip != c.trip {
+	if r.around != c.around {
 		r = Reply{}
 		err = cmp.Or(err, errors.New("Hooks.Around returned neither an error nor the Reply of its own Call.Next"))
 	}
@@ -201,8 +201,8 @@ func (s *Stack) do(ctx context.Context, c Call, send func(context.Context, Call)
 	return r, cmp.Or(err, r.err)
 }
 
-// tell is do for a call of which only the error counts.
-func (s *Stack) tell(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
-	_, err := s.do(ctx, Call{Op: op, lease: l}, send)
+// sendForError is do for a call of which only the error counts.
+func (s *Stack) sendForError(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
+	_, err := s.sendThroughHooks(ctx, Call{Op: op, lease: l}, send)
 	return err
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-func around(f func(context.Context, backend.Call) (backend.Reply, error)) backend.Middleware {
+func aroundLayer(f func(context.Context, backend.Call) (backend.Reply, error)) backend.Middleware {
 	return backend.NewLayer(backend.Hooks{Around: f})
 }
 
@@ -41,8 +41,8 @@ func TestAroundSeesEveryCallWithTheCallersKeys(t *testing.T) {
 	}
 }
 
-func TestOurLayersPassTheCheck(t *testing.T) {
-	for name, layer := range ourLayers(t) {
+func TestBuiltInLayersPassCheckLayer(t *testing.T) {
+	for name, layer := range builtInLayers(t) {
 		for _, f := range conformance.CheckLayer(layer) {
 			if !f.Missing || name != "passthrough" && name+f.Method != "fencingRevoke" {
 				t.Errorf("%s: %v", name, f)
@@ -51,10 +51,10 @@ func TestOurLayersPassTheCheck(t *testing.T) {
 	}
 }
 
-func TestAroundCannotConfirmWhatTheBackendHasNot(t *testing.T) {
+func TestAroundCannotFakeSuccess(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
-		"no call": around(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, nil }),
-		"no error": around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		"no call": aroundLayer(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, nil }),
+		"no error": aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			r, _ := c.Next(ctx)
 			return r, nil
 		}),
@@ -67,7 +67,7 @@ func TestAroundCannotConfirmWhatTheBackendHasNot(t *testing.T) {
 
 func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
 	var first *backend.Reply
-	caching := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	caching := aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if first == nil {
 			r, _ := c.Next(ctx)
 			first = &r
@@ -84,7 +84,7 @@ func TestReplyAnswersOnlyItsOwnCall(t *testing.T) {
 
 func TestAroundMayDropTheReplyOfAnError(t *testing.T) {
 	store := memory.New(nil)
-	wrapping := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	wrapping := aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Keys()[0] == "refused" {
 			return backend.Reply{}, backend.ErrUnavailable
 		}
@@ -108,10 +108,10 @@ func TestAroundMayDropTheReplyOfAnError(t *testing.T) {
 	}
 }
 
-func TestRefusedCallIsUnsentAndStaysSo(t *testing.T) {
+func TestRefusedCallIsUnsentAndCannotBeSentLater(t *testing.T) {
 	var refused backend.Call
 	store := backendtest.New(memory.New(nil))
-	_, err := around(func(_ context.Context, c backend.Call) (backend.Reply, error) {
+	_, err := aroundLayer(func(_ context.Context, c backend.Call) (backend.Reply, error) {
 		refused = c
 		return backend.Reply{}, &backend.Error{Err: backend.ErrUnavailable, For: time.Minute}
 	})(store).Acquire(t.Context(), leasesOf("o", "k")[0])
@@ -126,8 +126,8 @@ func TestRefusedCallIsUnsentAndStaysSo(t *testing.T) {
 func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
 	lostReply, unsent := errors.New("no reply"), &backend.Error{Err: backend.ErrUnavailable, Unsent: true}
 	for _, c := range []struct {
-		attempts []error
-		again    bool
+		attempts  []error
+		sentAgain bool
 	}{
 		{[]error{lostReply, unsent}, true},
 		{[]error{lostReply, backend.ErrLost, backend.ErrLost}, true},
@@ -137,26 +137,26 @@ func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
 		var n int
 		store := backendtest.New(memory.New(nil))
 		store.OnRequest(func(context.Context, backendtest.Call) error { return c.attempts[n] })
-		err := around(func(ctx context.Context, call backend.Call) (r backend.Reply, err error) {
+		err := aroundLayer(func(ctx context.Context, call backend.Call) (r backend.Reply, err error) {
 			for n = range c.attempts {
 				r, err = call.Next(ctx)
 			}
 			return r, err
 		})(store).Release(t.Context(), leasesOf("o", "k")[0])
-		if _, again := errors.AsType[backend.RepeatedError](err); again != c.again || !errors.Is(err, c.attempts[n]) {
-			t.Errorf("after %v: got %v, sent again %v; want the last error, and %v", c.attempts, err, again, c.again)
+		if _, sentAgain := errors.AsType[backend.RepeatedError](err); sentAgain != c.sentAgain || !errors.Is(err, c.attempts[n]) {
+			t.Errorf("after %v: got %v, sent again %v; want the last error, and %v", c.attempts, err, sentAgain, c.sentAgain)
 		}
 	}
 }
 
-func TestErrorOfAroundForABatch(t *testing.T) {
+func TestAroundErrorDeclinesABatchOnlyBeforeNext(t *testing.T) {
 	errOwn, wants := errors.New("the layer's own"), leasesOf("o", "a", "b")
-	before := around(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, errOwn })
+	before := aroundLayer(func(context.Context, backend.Call) (backend.Reply, error) { return backend.Reply{}, errOwn })
 	if _, err := backend.AcquireBatch(t.Context(), before(memory.New(nil)), wants); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("before Next: got %v, want the batch declined", err)
 	}
 	for _, drops := range []bool{false, true} {
-		after := around(func(ctx context.Context, c backend.Call) (r backend.Reply, _ error) {
+		after := aroundLayer(func(ctx context.Context, c backend.Call) (r backend.Reply, _ error) {
 			if r, _ = c.Next(ctx); drops {
 				r = backend.Reply{}
 			}
@@ -189,18 +189,20 @@ func TestListThroughKeyIsSortedAndFiltered(t *testing.T) {
 	}
 }
 
-type granting struct{}
+type alwaysGrantingBackend struct{}
 
-func (granting) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) { return l, nil }
-func (granting) Renew(context.Context, backend.Lease) error                        { return nil }
-func (granting) Release(context.Context, backend.Lease) error                      { return nil }
+func (alwaysGrantingBackend) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) {
+	return l, nil
+}
+func (alwaysGrantingBackend) Renew(context.Context, backend.Lease) error   { return nil }
+func (alwaysGrantingBackend) Release(context.Context, backend.Lease) error { return nil }
 
 func TestLayersAllocateNothingButKeys(t *testing.T) {
 	ctx, l := t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Minute}
-	layers := ourLayers(t)
-	layers["around"] = around(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(ctx) })
+	layers := builtInLayers(t)
+	layers["around"] = aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(ctx) })
 	for name, want := range map[string]float64{"around": 0, "retry": 0, "log": 0, "telemetry": 0, "prefix": 2} {
-		b := layers[name](granting{})
+		b := layers[name](alwaysGrantingBackend{})
 		if got := testing.AllocsPerRun(100, func() { b.Acquire(ctx, l); b.Release(ctx, l) }); got != want {
 			t.Errorf("%s: %v allocations for a cycle, want %v", name, got, want)
 		}

@@ -46,7 +46,7 @@ func (e *QuorumError) Error() string {
 	}
 	fmt.Fprintf(&b, "fewer than %d of %d nodes agreed", e.Need, len(e.Nodes))
 	sep := ": "
-	for _, cause := range e.causes() {
+	for _, cause := range e.groupByCause() {
 		fmt.Fprintf(&b, "%s%s: %s", sep, strings.Join(cause.nodes, ", "), cause.text)
 		sep = "; "
 	}
@@ -93,8 +93,8 @@ type sharedCause struct {
 	nodes []string
 }
 
-// causes groups the nodes whose errors differ only in their addresses.
-func (e *QuorumError) causes() (all []sharedCause) {
+// groupByCause groups the nodes whose errors differ only in their addresses.
+func (e *QuorumError) groupByCause() (all []sharedCause) {
 	for i, err := range e.Nodes {
 		if err == nil {
 			continue

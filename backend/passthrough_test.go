@@ -55,8 +55,8 @@ func ExampleValidatePrefix() {
 	// invalid prefix: it contains a NUL byte
 }
 
-// withoutWait has every optional interface but Waiter.
-type withoutWait struct {
+// backendWithoutWait has every optional interface but Waiter.
+type backendWithoutWait struct {
 	backend.Backend
 	backend.Inspector
 	backend.Describer
@@ -66,7 +66,7 @@ type withoutWait struct {
 	backend.Lister
 }
 
-func ourLayers(t *testing.T) map[string]backend.Middleware {
+func builtInLayers(t *testing.T) map[string]backend.Middleware {
 	tel, err := telemetry.New(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -79,23 +79,23 @@ func ourLayers(t *testing.T) map[string]backend.Middleware {
 }
 
 func TestOurLayersForwardTheOptionalCalls(t *testing.T) {
-	for name, layer := range ourLayers(t) {
+	for name, layer := range builtInLayers(t) {
 		for _, waits := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, Wait: %v", name, waits), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					m := memory.New(&memory.Options{After: 100})
 					var inner backend.Backend = backendtest.WithAll(backendtest.New(m))
 					if !waits {
-						inner = withoutWait{m, m, m, m, m, m, m}
+						inner = backendWithoutWait{m, m, m, m, m, m, m}
 					}
-					useOptionalCalls(t, backend.Wrap(inner, layer), name != "fencing")
+					wantOptionalCallsWork(t, backend.Wrap(inner, layer), name != "fencing")
 				})
 			})
 		}
 	}
 }
 
-func useOptionalCalls(t *testing.T, b backend.Backend, revokes bool) {
+func wantOptionalCallsWork(t *testing.T, b backend.Backend, revokes bool) {
 	ctx, by := t.Context(), backend.Holder{Host: "web-3"}
 	want := backend.Lease{Key: "report", Owner: "a", TTL: time.Second}
 	held, err := b.Acquire(ctx, want)
@@ -126,7 +126,7 @@ func useOptionalCalls(t *testing.T, b backend.Backend, revokes bool) {
 }
 
 func TestOurLayersAddNoParkOrList(t *testing.T) {
-	for name, layer := range ourLayers(t) {
+	for name, layer := range builtInLayers(t) {
 		b := backend.Wrap(backendtest.New(memory.New(nil)), layer)
 		held := backend.Lease{Key: "report", Owner: "a", TTL: time.Second}
 		_, listed := backend.List(t.Context(), b, "report")

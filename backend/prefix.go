@@ -29,8 +29,8 @@ func Prefix(prefix string) Middleware {
 	})
 }
 
-// stored returns the key that the backend below sees. After an error it is one that is not valid.
-func (h *Hooks) stored(key string) (string, error) {
+// storedKey returns the key that the backend below sees. After an error it is one that is not valid.
+func (h *Hooks) storedKey(key string) (string, error) {
 	if err := ValidateKey(key); err != nil {
 		return key, err
 	}
@@ -38,11 +38,11 @@ func (h *Hooks) stored(key string) (string, error) {
 	if len(stored) > MaxKey {
 		stored = h.Key(fmt.Sprintf("%x", sha256.Sum256([]byte(key))))
 	}
-	return stored, h.blame("key", ValidateKey(stored))
+	return stored, h.blameLayer("key", ValidateKey(stored))
 }
 
-// blame turns the *InvalidError of a key or prefix that the layer has made into one of the layer.
-func (h *Hooks) blame(made string, err error) error {
+// blameLayer turns the *InvalidError of a key or prefix that the layer has made into one of the layer.
+func (h *Hooks) blameLayer(made string, err error) error {
 	if err == nil {
 		return nil
 	}
@@ -53,12 +53,12 @@ func (h *Hooks) blame(made string, err error) error {
 	return &InvalidError{Field: field, Reason: "leads to a " + made + " that " + err.(*InvalidError).Reason}
 }
 
-// restore puts the caller's key into an answer. An empty Key has a meaning, so it stays empty.
-func restore(got Lease, err error, stored, key string) (Lease, error) {
+// restoreKey puts the caller's key into an answer. An empty Key has a meaning, so it stays empty.
+func restoreKey(got Lease, err error, stored, key string) (Lease, error) {
 	if got.Key != "" {
 		got.Key = key
 	}
-	return got, renamed(err, stored, key)
+	return got, renameKeyInError(err, stored, key)
 }
 
 func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]Result, error) {
@@ -67,16 +67,16 @@ func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]R
 	}
 	sent := slices.Clone(wants)
 	for i := range sent {
-		sent[i].Key, _ = h.stored(sent[i].Key) // the backend refuses a bad key, and no other
+		sent[i].Key, _ = h.storedKey(sent[i].Key) // the backend refuses a bad key, and no other
 	}
 	results, err := b.AcquireBatch(ctx, sent)
 	for i, r := range results {
-		results[i].Lease, results[i].Err = restore(r.Lease, r.Err, sent[i].Key, wants[i].Key)
+		results[i].Lease, results[i].Err = restoreKey(r.Lease, r.Err, sent[i].Key, wants[i].Key)
 		if ValidateKey(sent[i].Key) != nil {
-			_, results[i].Err = h.stored(wants[i].Key)
+			_, results[i].Err = h.storedKey(wants[i].Key)
 		}
 	}
-	return results, renamed(err, sent[0].Key, wants[0].Key)
+	return results, renameKeyInError(err, sent[0].Key, wants[0].Key)
 }
 
 func (h *Hooks) probe(ctx context.Context, b Batcher, keys []string) (_ []Stamp, err error) {
@@ -85,12 +85,12 @@ func (h *Hooks) probe(ctx context.Context, b Batcher, keys []string) (_ []Stamp,
 	}
 	sent := make([]string, len(keys))
 	for i, key := range keys {
-		if sent[i], err = h.stored(key); err != nil {
+		if sent[i], err = h.storedKey(key); err != nil {
 			return nil, err
 		}
 	}
 	stamps, err := b.Probe(ctx, sent)
-	return stamps, renamed(err, sent[0], keys[0])
+	return stamps, renameKeyInError(err, sent[0], keys[0])
 }
 
 func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listing, _ error) {
@@ -99,11 +99,11 @@ func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listin
 	case h.Key == nil:
 		return l.List(ctx, prefix)
 	case h.Unkey == nil:
-		return nil, unsupported(OpList, prefix)
+		return nil, unsupportedError(OpList, prefix)
 	case h.prefix != "":
 		sent = h.prefix + prefix
 	}
-	if err := h.blame("prefix", ValidatePrefix(sent)); err != nil {
+	if err := h.blameLayer("prefix", ValidatePrefix(sent)); err != nil {
 		return nil, err
 	}
 	all, err := l.List(ctx, sent)
@@ -113,10 +113,10 @@ func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listin
 		}
 	}
 	slices.SortFunc(own, func(a, b Listing) int { return strings.Compare(a.Key, b.Key) })
-	return own, renamed(err, sent, prefix)
+	return own, renameKeyInError(err, sent, prefix)
 }
 
-func renamed(err error, from, to string) error {
+func renameKeyInError(err error, from, to string) error {
 	if err == nil {
 		return nil
 	}
@@ -125,19 +125,19 @@ func renamed(err error, from, to string) error {
 
 // renamedError shows the key to in place of the key from.
 type renamedError struct {
-	err      error
-	from, to string
+	err                  error
+	storedKey, callerKey string
 }
 
 func (e *renamedError) Error() string {
-	return strings.ReplaceAll(e.err.Error(), strconv.Quote(e.from), strconv.Quote(e.to))
+	return strings.ReplaceAll(e.err.Error(), strconv.Quote(e.storedKey), strconv.Quote(e.callerKey))
 }
 
 func (e *renamedError) Unwrap() error { return e.err }
 
 // As returns copies of the two error types that have a key, with the caller's key.
 func (e *renamedError) As(target any) bool {
-	return asCopy(e.err, target, func(c *Error) { c.Key = e.to }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.to })
+	return asCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
 }
 
 // asCopy is errors.As for a target of type **E, which gets a changed copy.

@@ -5,29 +5,29 @@ import (
 	"log/slog"
 )
 
-// redacted takes the place of an owner in text for people.
-const redacted = "REDACTED"
+// redactedOwner takes the place of an owner in text for people.
+const redactedOwner = "REDACTED"
 
 // printedLease is a Lease without its methods, so that fmt prints its fields.
 type printedLease Lease
 
-func (l Lease) printed() printedLease {
+func (l Lease) withRedactedOwner() printedLease {
 	if l.Owner != "" {
-		l.Owner = redacted
+		l.Owner = redactedOwner
 	}
 	return printedLease(l)
 }
 
 // String returns the fields of the lease, and hides its owner. That covers the verbs that go vet
 // accepts. Lease has no Format, which would override the String of each type that embeds it.
-func (l Lease) String() string { return fmt.Sprintf("%+v", l.printed()) }
+func (l Lease) String() string { return fmt.Sprintf("%+v", l.withRedactedOwner()) }
 
 // GoString hides the owner from the verb %#v.
 func (l Lease) GoString() string { return "backend.Lease" + l.String() }
 
 // LogValue hides the owner from log/slog. Package encoding/json keeps it, so that a backend can store
 // a lease. So does slog's JSON handler for a lease inside a slice or a struct, such as a Result.
-func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.printed()) }
+func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.withRedactedOwner()) }
 
 // String returns the kind and the keys, and never an owner.
 func (c Call) String() string { return fmt.Sprintf("%s %q", c.Op, c.Keys()) }

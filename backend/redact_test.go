@@ -13,10 +13,10 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-func TestWhatALayerLogsShowsNoOwner(t *testing.T) {
+func TestLoggedCallsAndRepliesHideTheOwner(t *testing.T) {
 	const owner = "s3cret"
 	var log strings.Builder
-	b := around(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	b := aroundLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
 		for _, v := range []any{c, &c, reply, &reply, reply.Lease(), new(reply.Lease()), reply.Results()} {
 			fmt.Fprintf(&log, "%v %+[1]v %#[1]v %[1]s %[1]q\n", v)

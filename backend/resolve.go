@@ -28,7 +28,7 @@ type Stack struct {
 	parker      route[Parker]
 	lister      route[Lister]
 
-	misled atomic.Bool // a route was refuted, so no call skips a layer any more
+	skippingDisabled atomic.Bool // a route was refuted, so no call skips a layer any more
 
 	// uncheckedWaits has the owners that noteUncheckedWait has noted within the last term.
 	uncheckedWaits sync.Map
@@ -47,15 +47,15 @@ type Stack struct {
 // through all layers. If they disagree, it releases the grant where it was made. That call, and all
 // calls that skip a layer, are then unsupported.
 func Resolve(b Backend) *Stack {
-	s := unchecked(b)
-	s.waiter.audit(b)
-	s.transferrer.audit(b)
-	s.parker.audit(b)
+	s := resolveUnchecked(b)
+	s.waiter.detectBypass(b)
+	s.transferrer.detectBypass(b)
+	s.parker.detectBypass(b)
 	return s
 }
 
-// unchecked resolves b for one call, which is taken at its word.
-func unchecked(b Backend) *Stack {
+// resolveUnchecked resolves b for one call, which is taken at its word.
+func resolveUnchecked(b Backend) *Stack {
 	s := &Stack{top: b}
 	s.waiter.find(b, nil)
 	stop := func(layer Backend) bool { // at a layer that does not let Wait pass it by
@@ -76,7 +76,7 @@ func unchecked(b Backend) *Stack {
 func As[T any](b Backend) (T, bool) {
 	var r route[T]
 	r.find(b, nil)
-	return r.to, r.found
+	return r.target, r.found
 }
 
 func unwrap(b Backend) Backend {
@@ -88,12 +88,12 @@ func unwrap(b Backend) Backend {
 
 // route is the way of an optional call through the layers.
 type route[T any] struct {
-	to       T
-	found    bool
-	skips    bool    // it skips a layer that is not bypass.Safe, here or further down
-	doubtful bool    // it may bypass code, here or further down
-	arrival  Backend // where it arrives if it does; nil if that is unknown
-	refuted  atomic.Bool
+	target           T
+	found            bool
+	skipsUnsafeLayer bool    // it skips a layer that is not bypass.Safe, here or further down
+	mayBypass        bool    // it may bypass code, here or further down
+	bypassTarget     Backend // where it arrives if it does; nil if that is unknown
+	refuted          atomic.Bool
 }
 
 // find looks for the outermost T, but not below a layer for which stop is true.
@@ -102,7 +102,7 @@ func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 	for ; b != nil; b = unwrap(b) {
 		to, has := b.(T)
 		if !r.found {
-			r.to = to
+			r.target = to
 			r.found = has
 			if !has && stop != nil && stop(b) {
 				return
@@ -110,16 +110,16 @@ func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 		}
 		switch {
 		case has && skipped:
-			r.skips = true
+			r.skipsUnsafeLayer = true
 		case !has && !skipped:
 			skipped = !bypass.IsSafe(b) // this matters only if a lower layer has the call
 		}
 	}
 }
 
-// audit follows the call down to a layer that does its own checks. It goes on below a foreign layer
+// detectBypass follows the call down to a layer that does its own checks. It goes on below a foreign layer
 // that has the method, since that layer may find the next one by As.
-func (r *route[T]) audit(b Backend) {
+func (r *route[T]) detectBypass(b Backend) {
 	for {
 		if _, ok := As[T](b); !ok {
 			return
@@ -131,36 +131,36 @@ func (r *route[T]) audit(b Backend) {
 			return
 		case has && inherits:
 			b, _ = from.(Backend)
-			r.doubtful = true
-			r.arrival = b
+			r.mayBypass = true
+			r.bypassTarget = b
 		default:
 			b = unwrap(b)
 			if !has && !safe {
-				r.doubtful = true
-				r.arrival = b
+				r.mayBypass = true
+				r.bypassTarget = b
 			}
 		}
 	}
 }
 
-func (r *route[T]) open(s *Stack) bool {
-	return r.found && !r.refuted.Load() && !(r.skips && s.misled.Load())
+func (r *route[T]) isUsable(s *Stack) bool {
+	return r.found && !r.refuted.Load() && !(r.skipsUnsafeLayer && s.skippingDisabled.Load())
 }
 
-// refusal returns errors.ErrUnsupported unless the route is open.
-func (r *route[T]) refusal(s *Stack, op Op, key string) error {
-	if r.open(s) {
+// checkUsable returns errors.ErrUnsupported unless the route is open.
+func (r *route[T]) checkUsable(s *Stack, op Op, key string) error {
+	if r.isUsable(s) {
 		return nil
 	}
-	return unsupported(op, key)
+	return unsupportedError(op, key)
 }
 
-// check compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
+// verifyByRenew compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
 // layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
 // Without the check, a call that bypasses a layer which renames keys could lock the wrong key, and break exclusion.
-func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
+func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
 	granted := answer.err == nil && answer.lease.TTL > 0
-	needsCheck := r.doubtful && (granted || errors.Is(answer.err, ErrLost))
+	needsCheck := r.mayBypass && (granted || errors.Is(answer.err, ErrLost))
 	if !needsCheck || bypass.Trusted(ctx) {
 		return answer
 	}
@@ -185,13 +185,13 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 		return Reply{err: WrapError(ctx, string(op), l.Key, "", unknown)}
 	case lost != granted:
 		return answer
-	case lost && r.arrival != nil:
+	case lost && r.bypassTarget != nil:
 		// The caller may ask again with this owner while a copy of the Release is on its way. After a
 		// Release without a token, a store such as Redis refuses that owner.
 		l.Token = 0
-		_ = r.arrival.Release(ctx, l) // or else the grant ends with its term
+		_ = r.bypassTarget.Release(ctx, l) // or else the grant ends with its term
 	}
-	s.misled.Store(true)
+	s.skippingDisabled.Store(true)
 	if !r.refuted.Swap(true) {
 		bypass.Report(ctx, l.Key, fmt.Errorf("%s %q: %w of %T, and a Renew through all layers contradicts "+
 			"its answer, so it is not used any more; make the layer with backend.NewLayer", op, l.Key, bypass.ErrBypassed, s.top))
@@ -202,7 +202,7 @@ func (r *route[T]) check(ctx context.Context, s *Stack, op Op, l Lease, answer R
 // noteUncheckedWait remembers a Wait that may have bypassed a layer, and has failed without meeting
 // a holder. It may have locked the wrong key, which a Release through all layers would miss.
 func (s *Stack) noteUncheckedWait(ctx context.Context, want Lease, r Reply) {
-	if r.err == nil || s.waiter.arrival == nil || bypass.Trusted(ctx) {
+	if r.err == nil || s.waiter.bypassTarget == nil || bypass.Trusted(ctx) {
 		return
 	}
 	sawHolder := r.lease.Key != ""
@@ -216,11 +216,11 @@ func (s *Stack) noteUncheckedWait(ctx context.Context, want Lease, r Reply) {
 
 // undoUncheckedWait also releases a failed attempt at the backend that got its unchecked Wait.
 func (s *Stack) undoUncheckedWait(ctx context.Context, want Lease) {
-	if s.waiter.arrival == nil || want.Token != 0 {
+	if s.waiter.bypassTarget == nil || want.Token != 0 {
 		return
 	}
 	if _, noted := s.uncheckedWaits.LoadAndDelete(want.Owner); noted {
-		_ = s.waiter.arrival.Release(ctx, want) // if this fails, the grant ends with its term
+		_ = s.waiter.bypassTarget.Release(ctx, want) // if this fails, the grant ends with its term
 	}
 }
 
@@ -229,25 +229,27 @@ func (s *Stack) Waiter() Waiter {
 	if !s.waiter.found {
 		return nil
 	}
-	return waiting{Stack: s}
+	return waiterStack{Stack: s}
 }
 
 // MayWaitFirst reports whether a caller may begin with Wait, and leave out the Acquire before it.
 // Each [Batcher] promises that.
-func (s *Stack) MayWaitFirst() bool { return !s.waiter.skips && s.waiter.found && s.CanBatch() }
+func (s *Stack) MayWaitFirst() bool {
+	return !s.waiter.skipsUnsafeLayer && s.waiter.found && s.CanBatch()
+}
 
 // CanInspect reports whether Inspect reaches a backend that has it.
-func (s *Stack) CanInspect() bool { return s.inspector.open(s) }
+func (s *Stack) CanInspect() bool { return s.inspector.isUsable(s) }
 
 // CanPark reports whether Park is offered. A call may still find that it is unsupported.
-func (s *Stack) CanPark() bool { return s.parker.open(s) }
+func (s *Stack) CanPark() bool { return s.parker.isUsable(s) }
 
 // CanTransfer reports whether Transfer is supported. It sends nothing.
 func (s *Stack) CanTransfer() bool {
-	if !s.transferrer.open(s) {
+	if !s.transferrer.isUsable(s) {
 		return false
 	}
-	_, err := s.transferrer.to.Transfer(context.Background(), Lease{}, Lease{})
+	_, err := s.transferrer.target.Transfer(context.Background(), Lease{}, Lease{})
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
@@ -263,6 +265,6 @@ func (s *Stack) Batches(self Backend) bool { return bypass.IsSafe(self) && s.Can
 // Unwrap returns the backend that was resolved.
 func (s *Stack) Unwrap() Backend { return s.top }
 
-func unsupported(op Op, key string) error {
+func unsupportedError(op Op, key string) error {
 	return &Error{Op: string(op), Key: key, Err: errors.ErrUnsupported, Unsent: true}
 }

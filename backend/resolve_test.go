@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-func TestGrantThatEndsBeforeItsCheckRefutesNothing(t *testing.T) {
+func TestWaitStaysSupportedIfAGrantExpiresBeforeItsCheck(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		layer := backendtest.New(memory.New(nil))
 		layer.OnRequest(func(context.Context, backendtest.Call) error { time.Sleep(time.Hour); return nil })
@@ -55,13 +55,13 @@ func (b *Base) Wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 	return b.Acquire(ctx, want)
 }
 
-type neverRenews struct{ Base }
+type renewRefusingLayer struct{ Base }
 
-func (*neverRenews) Renew(context.Context, backend.Lease) error { return backend.ErrLost }
+func (*renewRefusingLayer) Renew(context.Context, backend.Lease) error { return backend.ErrLost }
 
 func TestRefutedGrantOfAnEmbeddedValueIsReleased(t *testing.T) {
 	m := memory.New(nil)
-	_, err := backend.Resolve(&neverRenews{Base{m}}).Waiter().Wait(t.Context(), leasesOf("o", "k")[0])
+	_, err := backend.Resolve(&renewRefusingLayer{Base{m}}).Waiter().Wait(t.Context(), leasesOf("o", "k")[0])
 	if seen, _ := m.Inspect(t.Context(), "k"); !errors.Is(err, errors.ErrUnsupported) || seen.Held {
 		t.Errorf("got %v and %+v, want ErrUnsupported and a free key", err, seen)
 	}
@@ -77,14 +77,14 @@ func TestRefutedGrantIsReleasedWithoutAToken(t *testing.T) {
 		released = c.Lease // the Release is the last request
 		return nil
 	})
-	_, err := backend.Resolve(&neverRenews{Base{store}}).Waiter().Wait(t.Context(), want)
+	_, err := backend.Resolve(&renewRefusingLayer{Base{store}}).Waiter().Wait(t.Context(), want)
 	if seen, _ := m.Inspect(t.Context(), "k"); seen.Held || released.Token != 0 {
 		t.Errorf("got %v, %+v and a Release with the token %d; want a free key, and no token", err, seen, released.Token)
 	}
 }
 
 func TestNoCallSkipsARefutedLayerBelowAnother(t *testing.T) {
-	for name, layer := range ourLayers(t) {
+	for name, layer := range builtInLayers(t) {
 		foreign := backendtest.New(memory.New(nil))
 		foreign.OnRenew(func(context.Context, backend.Lease) error { return backend.ErrLost })
 		s := backend.Resolve(layer(backendtest.Layer{Double: foreign}))
@@ -107,8 +107,8 @@ func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
 	}{
 		"a backend":              {m, true},
 		"a complete layer":       {backend.Prefix("p/")(m), true},
-		"a Batcher without Wait": {newPrinter(m), false},
-		"a layer over that":      {backend.Prefix("p/")(newPrinter(m)), false},
+		"a Batcher without Wait": {newPrintingLayer(m), false},
+		"a layer over that":      {backend.Prefix("p/")(newPrintingLayer(m)), false},
 		"an embedded backend":    {struct{ *memory.Backend }{m}, false},
 	} {
 		if got := backend.Resolve(c.b).MayWaitFirst(); got != c.want {

@@ -16,10 +16,10 @@ func TestQuorumIsUnavailableWhileAMajorityMayComeBack(t *testing.T) {
 	}
 	broken := errors.New("wrong password")
 	for name, tc := range map[string]struct {
-		err    backend.QuorumError
-		want   bool
-		after  time.Duration
-		unsent bool
+		err            backend.QuorumError
+		unavailable    bool
+		unavailableFor time.Duration
+		unsent         bool
 	}{
 		"two of three away":            {backend.QuorumError{Need: 2, Nodes: []error{away(0), away(0), nil}}, true, 0, false},
 		"all away, for a time":         {backend.QuorumError{Need: 2, Nodes: []error{away(3), away(1), away(2)}}, true, 2, true},
@@ -29,11 +29,11 @@ func TestQuorumIsUnavailableWhileAMajorityMayComeBack(t *testing.T) {
 		"refused by a majority":        {backend.QuorumError{Need: 2, Verdict: backend.ErrHeld, Nodes: []error{backend.ErrHeld, backend.ErrHeld, away(0)}}, false, 0, true},
 	} {
 		err := error(&tc.err)
-		if got := errors.Is(err, backend.ErrUnavailable); got != tc.want {
-			t.Errorf("%s: unavailable is %v, want %v", name, got, tc.want)
+		if got := errors.Is(err, backend.ErrUnavailable); got != tc.unavailable {
+			t.Errorf("%s: unavailable is %v, want %v", name, got, tc.unavailable)
 		}
-		if got := backend.UnavailableFor(err); tc.want && got != tc.after {
-			t.Errorf("%s: for %v, want %v", name, got, tc.after)
+		if got := backend.UnavailableFor(err); tc.unavailable && got != tc.unavailableFor {
+			t.Errorf("%s: for %v, want %v", name, got, tc.unavailableFor)
 		}
 		if got := backend.Unsent(err); got != tc.unsent {
 			t.Errorf("%s: unsent is %v, want %v", name, got, tc.unsent)

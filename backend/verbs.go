@@ -13,8 +13,8 @@ import (
 
 // Acquire implements [Backend].
 func (s *Stack) Acquire(ctx context.Context, want Lease) (Lease, error) {
-	r, err := s.do(ctx, Call{Op: OpAcquire, lease: want}, func(ctx context.Context, c Call) (r Reply) {
-		r.lease, r.err = c.s.top.Acquire(ctx, c.lease)
+	r, err := s.sendThroughHooks(ctx, Call{Op: OpAcquire, lease: want}, func(ctx context.Context, c Call) (r Reply) {
+		r.lease, r.err = c.stack.top.Acquire(ctx, c.lease)
 		return r
 	})
 	return r.lease, err
@@ -22,31 +22,31 @@ func (s *Stack) Acquire(ctx context.Context, want Lease) (Lease, error) {
 
 // Renew implements [Backend].
 func (s *Stack) Renew(ctx context.Context, held Lease) error {
-	return s.tell(ctx, OpRenew, held, func(ctx context.Context, c Call) Reply { return Reply{err: c.s.top.Renew(ctx, c.lease)} })
+	return s.sendForError(ctx, OpRenew, held, func(ctx context.Context, c Call) Reply { return Reply{err: c.stack.top.Renew(ctx, c.lease)} })
 }
 
 // Release implements [Backend].
 func (s *Stack) Release(ctx context.Context, held Lease) error {
-	return s.tell(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply {
-		defer c.s.undoUncheckedWait(ctx, c.lease)
-		return Reply{err: c.s.top.Release(ctx, c.lease)}
+	return s.sendForError(ctx, OpRelease, held, func(ctx context.Context, c Call) Reply {
+		defer c.stack.undoUncheckedWait(ctx, c.lease)
+		return Reply{err: c.stack.top.Release(ctx, c.lease)}
 	})
 }
 
-// waiting is a Stack with Wait, which a layer may have only over a Waiter.
-type waiting struct {
+// waiterStack is a Stack with Wait, which a layer may have only over a Waiter.
+type waiterStack struct {
 	_ bypass.Safe
 	*Stack
 }
 
-func (s waiting) Wait(ctx context.Context, want Lease) (Lease, error) {
-	if !s.waiter.open(s.Stack) {
-		return Lease{}, unsupported("wait", want.Key)
+func (s waiterStack) Wait(ctx context.Context, want Lease) (Lease, error) {
+	if !s.waiter.isUsable(s.Stack) {
+		return Lease{}, unsupportedError("wait", want.Key)
 	}
-	r, err := s.do(ctx, Call{Op: OpAcquire, Wait: true, lease: want}, func(ctx context.Context, c Call) (r Reply) {
-		r.lease, r.err = c.s.waiter.to.Wait(ctx, c.lease)
-		r = c.s.waiter.check(ctx, c.s, "wait", c.lease, r)
-		c.s.noteUncheckedWait(ctx, c.lease, r)
+	r, err := s.sendThroughHooks(ctx, Call{Op: OpAcquire, Wait: true, lease: want}, func(ctx context.Context, c Call) (r Reply) {
+		r.lease, r.err = c.stack.waiter.target.Wait(ctx, c.lease)
+		r = c.stack.waiter.verifyByRenew(ctx, c.stack, "wait", c.lease, r)
+		c.stack.noteUncheckedWait(ctx, c.lease, r)
 		return r
 	})
 	return r.lease, err
@@ -54,22 +54,22 @@ func (s waiting) Wait(ctx context.Context, want Lease) (Lease, error) {
 
 // Transfer implements [Transferrer].
 func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
-	if !s.transferrer.open(s) {
-		return Lease{}, unsupported(OpTransfer, to.Key)
+	if !s.transferrer.isUsable(s) {
+		return Lease{}, unsupportedError(OpTransfer, to.Key)
 	}
 	if err := ValidateTransfer(from, to); err != nil {
 		if !s.CanTransfer() { // CanTransfer of an outer layer asks with invalid leases
-			return Lease{}, unsupported(OpTransfer, to.Key)
+			return Lease{}, unsupportedError(OpTransfer, to.Key)
 		}
 		return Lease{}, err
 	}
-	r, err := s.do(ctx, Call{Op: OpTransfer, lease: to}, func(ctx context.Context, c Call) (r Reply) {
+	r, err := s.sendThroughHooks(ctx, Call{Op: OpTransfer, lease: to}, func(ctx context.Context, c Call) (r Reply) {
 		from.Key = c.lease.Key
-		r.lease, r.err = s.transferrer.to.Transfer(ctx, from, c.lease)
+		r.lease, r.err = s.transferrer.target.Transfer(ctx, from, c.lease)
 		if r.err != nil {
-			return s.transferrer.check(ctx, s, c.Op, from, r)
+			return s.transferrer.verifyByRenew(ctx, s, c.Op, from, r)
 		}
-		return s.transferrer.check(ctx, s, c.Op, c.lease, r)
+		return s.transferrer.verifyByRenew(ctx, s, c.Op, c.lease, r)
 	})
 	return r.lease, err
 }
@@ -79,32 +79,32 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 	if err := ValidatePark(held, d); err != nil {
 		return err
 	}
-	return s.tell(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
-		r.err = s.parker.refusal(s, c.Op, c.lease.Key)
+	return s.sendForError(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
+		r.err = s.parker.checkUsable(s, c.Op, c.lease.Key)
 		if r.err == nil {
-			r.err = s.parker.to.Park(ctx, c.lease, d, by) // a park of another key would be ErrLost
+			r.err = s.parker.target.Park(ctx, c.lease, d, by) // a park of another key would be ErrLost
 		}
-		return s.parker.check(ctx, s, c.Op, c.lease, r)
+		return s.parker.verifyByRenew(ctx, s, c.Op, c.lease, r)
 	})
 }
 
 // Describe implements [Describer]. It may overlap the owner's other calls, so no Renew can check it.
 func (s *Stack) Describe(ctx context.Context, held Lease, by Holder) error {
-	if err := cmp.Or(held.Validate(), s.describer.refusal(s, OpDescribe, held.Key)); err != nil {
+	if err := cmp.Or(held.Validate(), s.describer.checkUsable(s, OpDescribe, held.Key)); err != nil {
 		return err
 	}
-	return s.tell(ctx, OpDescribe, held, func(ctx context.Context, c Call) Reply {
-		return Reply{err: s.describer.to.Describe(ctx, c.lease, by)}
+	return s.sendForError(ctx, OpDescribe, held, func(ctx context.Context, c Call) Reply {
+		return Reply{err: s.describer.target.Describe(ctx, c.lease, by)}
 	})
 }
 
 // Inspect implements [Inspector].
 func (s *Stack) Inspect(ctx context.Context, key string) (seen Inspection, err error) {
-	if err := cmp.Or(ValidateKey(key), s.inspector.refusal(s, OpInspect, key)); err != nil {
+	if err := cmp.Or(ValidateKey(key), s.inspector.checkUsable(s, OpInspect, key)); err != nil {
 		return seen, err
 	}
-	err = s.tell(ctx, OpInspect, Lease{Key: key}, func(ctx context.Context, c Call) (r Reply) {
-		seen, r.err = s.inspector.to.Inspect(ctx, c.lease.Key)
+	err = s.sendForError(ctx, OpInspect, Lease{Key: key}, func(ctx context.Context, c Call) (r Reply) {
+		seen, r.err = s.inspector.target.Inspect(ctx, c.lease.Key)
 		return r
 	})
 	return seen, err
@@ -116,11 +116,11 @@ func (s *Stack) Revoke(ctx context.Context, key string, token Token) (left time.
 	if token <= 0 || token > MaxToken {
 		err = &InvalidError{Field: "Token", Reason: "is not that of a hold, so the next holder could be hit"}
 	}
-	if err := cmp.Or(ValidateKey(key), err, s.revoker.refusal(s, OpRevoke, key)); err != nil {
+	if err := cmp.Or(ValidateKey(key), err, s.revoker.checkUsable(s, OpRevoke, key)); err != nil {
 		return 0, err
 	}
-	err = s.tell(ctx, OpRevoke, Lease{Key: key, Token: token}, func(ctx context.Context, c Call) (r Reply) {
-		left, r.err = s.revoker.to.Revoke(ctx, c.lease.Key, token)
+	err = s.sendForError(ctx, OpRevoke, Lease{Key: key, Token: token}, func(ctx context.Context, c Call) (r Reply) {
+		left, r.err = s.revoker.target.Revoke(ctx, c.lease.Key, token)
 		return r
 	})
 	return left, err
@@ -128,11 +128,11 @@ func (s *Stack) Revoke(ctx context.Context, key string, token Token) (left time.
 
 // List implements [Lister].
 func (s *Stack) List(ctx context.Context, prefix string) (all []Listing, err error) {
-	if err := cmp.Or(ValidatePrefix(prefix), s.lister.refusal(s, OpList, prefix)); err != nil {
+	if err := cmp.Or(ValidatePrefix(prefix), s.lister.checkUsable(s, OpList, prefix)); err != nil {
 		return nil, err
 	}
-	err = s.tell(ctx, OpList, Lease{Key: prefix}, func(ctx context.Context, _ Call) (r Reply) {
-		all, r.err = s.hooks.list(ctx, s.lister.to, prefix)
+	err = s.sendForError(ctx, OpList, Lease{Key: prefix}, func(ctx context.Context, _ Call) (r Reply) {
+		all, r.err = s.hooks.list(ctx, s.lister.target, prefix)
 		return r
 	})
 	return all, err
@@ -144,11 +144,11 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 		return nil, err
 	}
 	if !s.CanBatch() {
-		return nil, unsupported(OpAcquire, wants[0].Key)
+		return nil, unsupportedError(OpAcquire, wants[0].Key)
 	}
 	var answered atomic.Bool // Around may drop the Reply
-	r, err := s.do(ctx, Call{Op: OpAcquire, Batch: true, wants: wants}, func(ctx context.Context, c Call) (r Reply) {
-		r.results, r.err = c.s.hooks.acquireBatch(ctx, c.s.top.(Batcher), c.wants)
+	r, err := s.sendThroughHooks(ctx, Call{Op: OpAcquire, Batch: true, batchLeases: wants}, func(ctx context.Context, c Call) (r Reply) {
+		r.results, r.err = c.stack.hooks.acquireBatch(ctx, c.stack.top.(Batcher), c.batchLeases)
 		answered.CompareAndSwap(false, r.err == nil)
 		return r
 	})
@@ -156,7 +156,7 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 	case err != nil && answered.Load(): // the batch has had an effect
 		return slices.Repeat([]Result{{Err: err}}, len(wants)), nil
 	case err != nil && r.err == nil: // Around then decides on each key by itself
-		return nil, fmt.Errorf("%w: %v", unsupported(OpAcquire, wants[0].Key), err)
+		return nil, fmt.Errorf("%w: %v", unsupportedError(OpAcquire, wants[0].Key), err)
 	}
 	return r.results, r.err
 }
@@ -167,9 +167,9 @@ func (s *Stack) Probe(ctx context.Context, keys []string) (stamps []Stamp, err e
 		return nil, err
 	}
 	if !s.CanBatch() {
-		return nil, unsupported(OpProbe, keys[0])
+		return nil, unsupportedError(OpProbe, keys[0])
 	}
-	_, err = s.do(ctx, Call{Op: OpProbe, Batch: true, keys: keys}, func(ctx context.Context, _ Call) (r Reply) {
+	_, err = s.sendThroughHooks(ctx, Call{Op: OpProbe, Batch: true, probeKeys: keys}, func(ctx context.Context, _ Call) (r Reply) {
 		stamps, r.err = s.hooks.probe(ctx, s.top.(Batcher), keys)
 		return r
 	})

@@ -6,7 +6,7 @@ import (
 )
 
 // The compiler checks this for Faults.
-func TestEachFieldReachesTheSuite(t *testing.T) {
+func TestEachHarnessFieldReachesTheSuite(t *testing.T) {
 	for field := range reflect.TypeFor[Harness]().Fields() {
 		var h Harness
 		switch v := reflect.ValueOf(&h).Elem().FieldByName(field.Name); v.Kind() {

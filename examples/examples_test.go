@@ -18,10 +18,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// line is what a host says.
-type line struct{ host, says string }
+// outputLine is what a host says.
+type outputLine struct{ host, text string }
 
-var format = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
+var outputLinePattern = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 
 // Three processes run each example on a server, and one of them is killed as it works: the others
 // go on with its part.
@@ -33,21 +33,21 @@ func TestExamplesOutliveAKill(t *testing.T) {
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
-	for name, goesOn := range map[string]func(after []line) bool{
-		"cron":     several,
-		"leader":   several,   // only a new leader says anything
-		"pool":     twoAtOnce, // so the slot of the dead one is in use again
-		"orders":   several,   // what the dead one had accepted, or was shipping, is accepted again
-		"transfer": several,   // each needs two of three accounts, and the dead one had two
+	for name, hasProgressed := range map[string]func(after []outputLine) bool{
+		"cron":     hasSeveralLines,
+		"leader":   hasSeveralLines,       // only a new leader says anything
+		"pool":     hasTwoConcurrentCalls, // so the slot of the dead one is in use again
+		"orders":   hasSeveralLines,       // what the dead one had accepted, or was shipping, is accepted again
+		"transfer": hasSeveralLines,       // each needs two of three accounts, and the dead one had two
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			outlivesAKill(t, filepath.Join(programs, name), redistest.Start(t, f, 1)[0].Addr, goesOn)
+			wantProgressAfterKill(t, filepath.Join(programs, name), redistest.Start(t, f, 1)[0].Addr, hasProgressed)
 		})
 	}
 }
 
-func outlivesAKill(t *testing.T, program, server string, goesOn func([]line) bool) {
+func wantProgressAfterKill(t *testing.T, program, server string, hasProgressed func([]outputLine) bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
 	out, in, err := os.Pipe()
@@ -64,19 +64,19 @@ func outlivesAKill(t *testing.T, program, server string, goesOn func([]line) boo
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		hosts[pid(cmd)] = cmd
+		hosts[pidOf(cmd)] = cmd
 	}
 	in.Close()
 
 	said := bufio.NewScanner(out)
-	next := func() line {
+	next := func() outputLine {
 		for said.Scan() {
-			if m := format.FindStringSubmatch(said.Text()); m != nil {
-				return line{m[1], m[2]}
+			if m := outputLinePattern.FindStringSubmatch(said.Text()); m != nil {
+				return outputLine{m[1], m[2]}
 			}
 		}
 		t.Fatalf("the hosts ended: %v", ctx.Err())
-		return line{}
+		return outputLine{}
 	}
 	victim := next().host
 	if err := hosts[victim].Process.Kill(); err != nil {
@@ -84,8 +84,8 @@ func outlivesAKill(t *testing.T, program, server string, goesOn func([]line) boo
 	}
 	_ = hosts[victim].Wait()
 	delete(hosts, victim)
-	var after []line
-	for !goesOn(after) {
+	var after []outputLine
+	for !hasProgressed(after) {
 		if l := next(); l.host != victim {
 			after = append(after, l)
 		}
@@ -104,12 +104,12 @@ func outlivesAKill(t *testing.T, program, server string, goesOn func([]line) boo
 	}
 }
 
-func several(after []line) bool { return len(after) >= 3 }
+func hasSeveralLines(after []outputLine) bool { return len(after) >= 3 }
 
-func twoAtOnce(after []line) bool {
+func hasTwoConcurrentCalls(after []outputLine) bool {
 	calls := 0
 	for _, l := range after {
-		calls += strings.Count(l.says, "begins") - strings.Count(l.says, "ends")
+		calls += strings.Count(l.text, "begins") - strings.Count(l.text, "ends")
 		if calls == 2 {
 			return true
 		}
@@ -117,4 +117,4 @@ func twoAtOnce(after []line) bool {
 	return false
 }
 
-func pid(cmd *exec.Cmd) string { return strconv.Itoa(cmd.Process.Pid) }
+func pidOf(cmd *exec.Cmd) string { return strconv.Itoa(cmd.Process.Pid) }

@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxDraws limits the concurrent draws for one batch. A Source often has a small
+// maxConcurrentDraws limits the concurrent draws for one batch. A Source often has a small
 // pool of connections.
-const maxDraws = 16
+const maxConcurrentDraws = 16
 
 func (l *layer) Batches(self backend.Backend) bool { return l.stack.Batches(self) }
 
@@ -25,15 +25,15 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 		return nil, err
 	}
 	if !l.stack.CanBatch() {
-		return nil, fail("acquire", wants[0].Key, errors.ErrUnsupported)
+		return nil, callError("acquire", wants[0].Key, errors.ErrUnsupported)
 	}
 	var sent []backend.Lease
 	var batched, single []int
 	for i, want := range wants {
-		if _, raises := l.holds.raised(want); raises || want.Validate() != nil {
+		if _, raises := l.holds.renewalForRaise(want); raises || want.Validate() != nil {
 			single = append(single, i) // Acquire sends no Acquire for it
 		} else {
-			sent, batched = append(sent, bare(want.Started())), append(batched, i)
+			sent, batched = append(sent, withoutTokens(want.Started())), append(batched, i)
 		}
 	}
 	results := make([]backend.Result, len(wants))
@@ -43,14 +43,14 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 			return nil, err
 		}
 		var draws sync.WaitGroup
-		drawing := make(chan struct{}, maxDraws)
+		drawing := make(chan struct{}, maxConcurrentDraws)
 		for j, i := range batched {
 			want := wants[i]
 			want.Start = sent[j].Start
 			drawing <- struct{}{}
 			draws.Go(func() {
 				defer func() { <-drawing }()
-				results[i].Lease, results[i].Err = l.acquired(ctx, want, answers[j].Lease, answers[j].Err)
+				results[i].Lease, results[i].Err = l.finishAcquire(ctx, want, answers[j].Lease, answers[j].Err)
 			})
 		}
 		draws.Wait()

@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-func TestBatchGetsTokensOfTheSourceInTime(t *testing.T) {
+func TestBatchGetsTokensOnlyForLeasesThatAreStillValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := fencing.Middleware(slow{fencing.NewCounter(1000), time.Second})(memory.New(nil))
+		b := fencing.Middleware(slowSource{fencing.NewCounter(1000), time.Second})(memory.New(nil))
 		got, err := backend.Resolve(b).AcquireBatch(t.Context(), []backend.Lease{
 			{Key: "a", Owner: "1", TTL: 3 * time.Second},
 			{Key: "b", Owner: "2", TTL: time.Second},
@@ -34,8 +34,8 @@ func TestBatchGetsTokensOfTheSourceInTime(t *testing.T) {
 	})
 }
 
-func TestNoBatchOverABackendWithout(t *testing.T) {
-	b := fencing.Middleware(fencing.NewCounter(0))(bareWaiter())
+func TestLayerOffersNoBatchesIfTheBackendHasNone(t *testing.T) {
+	b := fencing.Middleware(fencing.NewCounter(0))(newTokenlessWaiter())
 	_, err := b.(backend.Batcher).AcquireBatch(t.Context(), []backend.Lease{{Key: "a", Owner: "1", TTL: time.Minute}})
 	if backend.Resolve(b).CanBatch() || !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("got CanBatch %v and %v, want no batches", backend.Resolve(b).CanBatch(), err)

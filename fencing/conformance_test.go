@@ -15,24 +15,28 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// bareMemory is a backend without tokens, and without a Waiter.
-func bareMemory() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
+// newTokenlessBackend is a backend without tokens, and without a Waiter.
+func newTokenlessBackend() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
-// bareWaiter is one with a Waiter.
-func bareWaiter() backend.Backend {
+// newTokenlessWaiter is one with a Waiter.
+func newTokenlessWaiter() backend.Backend {
 	return backendtest.Waiting{Double: backendtest.Tokenless(memory.New(nil))}
 }
 
 func TestConformance(t *testing.T) {
 	backends := map[string]func() backend.Backend{
-		"tokenless":        bareMemory,
-		"tokenless waiter": bareWaiter,
+		"tokenless":        newTokenlessBackend,
+		"tokenless waiter": newTokenlessWaiter,
 		"fenced already":   func() backend.Backend { return memory.New(nil) },
 	}
 	layers := map[string]func(fence backend.Middleware) []backend.Middleware{
-		"alone":         func(fence backend.Middleware) []backend.Middleware { return []backend.Middleware{fence} },
-		"retry outside": func(fence backend.Middleware) []backend.Middleware { return []backend.Middleware{patient(), fence} },
-		"retry inside":  func(fence backend.Middleware) []backend.Middleware { return []backend.Middleware{fence, patient()} },
+		"alone": func(fence backend.Middleware) []backend.Middleware { return []backend.Middleware{fence} },
+		"retry outside": func(fence backend.Middleware) []backend.Middleware {
+			return []backend.Middleware{unlimitedRetries(), fence}
+		},
+		"retry inside": func(fence backend.Middleware) []backend.Middleware {
+			return []backend.Middleware{fence, unlimitedRetries()}
+		},
 	}
 	short := map[string]string{"tokenless": "alone", "tokenless waiter": "retry outside", "fenced already": "retry inside"}
 	for over, makeBackend := range backends {
@@ -68,7 +72,7 @@ func TestConformanceOfTwoProcesses(t *testing.T) {
 	}
 	conformance.Run(t, conformance.Harness{
 		New: func(testing.TB) backend.Backend {
-			return open(bareMemory(), slow{fencing.NewCounter(0), time.Millisecond})
+			return open(newTokenlessBackend(), slowSource{fencing.NewCounter(0), time.Millisecond})
 		},
 		Peer: func(_ testing.TB, b backend.Backend) backend.Backend {
 			c := b.(*client)
@@ -78,15 +82,15 @@ func TestConformanceOfTwoProcesses(t *testing.T) {
 	})
 }
 
-func patient() backend.Middleware { return retry.Middleware(retry.Constant(time.Millisecond)) }
+func unlimitedRetries() backend.Middleware { return retry.Middleware(retry.Constant(time.Millisecond)) }
 
-// slow takes a while before and after it draws.
-type slow struct {
+// slowSource takes a while before and after it draws.
+type slowSource struct {
 	fencing.Source
 	pause time.Duration
 }
 
-func (s slow) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+func (s slowSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 	time.Sleep(s.pause)
 	defer time.Sleep(s.pause)
 	return s.Source.Next(ctx, key, floor)

@@ -34,7 +34,7 @@ func setBalance(ctx context.Context, db *sql.DB, id string, balance int64) error
 // A fenced SQL update. The database here is a stand-in that knows this one
 // statement and this one row.
 func Example_sql() {
-	db := sql.OpenDB(&account{id: "anna", balance: 100})
+	db := sql.OpenDB(&fakeAccountDB{id: "anna", balance: 100})
 	defer db.Close()
 
 	first := fencing.NewContext(context.Background(), 33) // as Mutex.Do makes them

@@ -65,12 +65,12 @@ func ExampleFromContext() {
 	// <nil>
 }
 
-// unfenced is a backend that has no tokens of its own.
-func unfenced() backend.Backend { return bareMemory() }
+// newUnfencedBackend is a backend that has no tokens of its own.
+func newUnfencedBackend() backend.Backend { return newTokenlessBackend() }
 
 func ExampleMiddleware() {
 	ctx := context.Background()
-	b := backend.Wrap(unfenced(), fencing.Middleware(fencing.NewCounter(0)))
+	b := backend.Wrap(newUnfencedBackend(), fencing.Middleware(fencing.NewCounter(0)))
 	for _, owner := range []string{"anna", "bert"} {
 		held, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: owner, TTL: time.Minute})
 		fmt.Println(owner, held.Token, err)

@@ -14,7 +14,7 @@ func Remembered(b backend.Backend) int {
 	l := layerOf(b)
 	l.holds.mu.Lock()
 	defer l.holds.mu.Unlock()
-	return len(l.holds.m)
+	return len(l.holds.byID)
 }
 
 // StopTimers makes a layer's timers as late as those of a machine that stalls.
@@ -22,7 +22,7 @@ func StopTimers(b backend.Backend) {
 	l := layerOf(b)
 	l.holds.mu.Lock()
 	defer l.holds.mu.Unlock()
-	for _, h := range l.holds.m {
+	for _, h := range l.holds.byID {
 		h.timer.Stop()
 	}
 }

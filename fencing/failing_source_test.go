@@ -13,18 +13,18 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// silent is a Source that answers nobody before hear is closed, whatever their
+// hangingSource is a Source that answers nobody before hear is closed, whatever their
 // contexts say.
-func silent(hear <-chan struct{}) fencing.Source {
+func hangingSource(resume <-chan struct{}) fencing.Source {
 	c := fencing.NewCounter(0)
 	return sourceFunc(func(_ context.Context, key string, floor fencing.Token) (fencing.Token, error) {
-		<-hear
+		<-resume
 		return c.Next(context.Background(), key, floor)
 	})
 }
 
-// unclear checks an error of unknown outcome.
-func unclear(t *testing.T, what string, err error) {
+// wantUnknownOutcome checks an error of unknown outcome.
+func wantUnknownOutcome(t *testing.T, what string, err error) {
 	t.Helper()
 	var invalid *backend.InvalidError
 	var e *backend.Error
@@ -38,71 +38,71 @@ func unclear(t *testing.T, what string, err error) {
 	}
 }
 
-func TestASilentSourceDoesNotOutliveTheContext(t *testing.T) {
+func TestCallsEndWithTheirContextIfTheSourceHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hear := make(chan struct{})
-		b := fencing.Middleware(silent(hear))(bareWaiter())
+		resume := make(chan struct{})
+		b := fencing.Middleware(hangingSource(resume))(newTokenlessWaiter())
 		w, _ := backend.As[backend.Waiter](b)
 		for name, call := range map[string]func(context.Context, backend.Lease) (backend.Lease, error){"Acquire": b.Acquire, "Wait": w.Wait} {
-			ctx, cancel := context.WithTimeout(t.Context(), term/4)
-			began, asked := time.Now(), want(name)
+			ctx, cancel := context.WithTimeout(t.Context(), testTTL/4)
+			began, asked := time.Now(), newLease(name)
 			_, err := call(ctx, asked)
 			cancel()
-			if took := time.Since(began); took != term/4 || !errors.Is(err, context.DeadlineExceeded) {
-				t.Errorf("%s: %v after %v; want the context's error after %v", name, err, took, term/4)
+			if took := time.Since(began); took != testTTL/4 || !errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%s: %v after %v; want the context's error after %v", name, err, took, testTTL/4)
 			}
-			unclear(t, name, err)
-			release(t, b, asked)
+			wantUnknownOutcome(t, name, err)
+			mustRelease(t, b, asked)
 		}
-		close(hear) // what was left behind draws tokens that nobody gets
+		close(resume) // what was left behind draws tokens that nobody gets
 		synctest.Wait()
 		if n := fencing.Remembered(b); n != 0 {
 			t.Errorf("%d tokens are remembered, want none", n)
 		}
-		token(t, "the next hold", acquire(t, b, want("next")), 3)
+		wantToken(t, "the next hold", mustAcquire(t, b, newLease("next")), 3)
 	})
 }
 
 // Nobody could use the token after the end of validity, so nobody waits longer;
 // and it is not the caller's time that is up.
-func TestADrawIsWaitedForWhileTheLeaseIsValid(t *testing.T) {
+func TestAcquireWaitsForTheSourceOnlyWhileTheLeaseIsValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		hear := make(chan struct{})
-		b := fencing.Middleware(silent(hear))(bareMemory())
-		w := want("a")
+		resume := make(chan struct{})
+		b := fencing.Middleware(hangingSource(resume))(newTokenlessBackend())
+		w := newLease("a")
 		_, err := b.Acquire(t.Context(), w)
 		if !time.Now().Equal(w.Until()) || !strings.Contains(fmt.Sprint(err), "not valid any more") || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Acquire: %v after %v; want the validity's end after %v", err, time.Since(w.Start), w.Until().Sub(w.Start))
 		}
-		unclear(t, "Acquire", err)
-		close(hear)
-		undone(t, b, w)
+		wantUnknownOutcome(t, "Acquire", err)
+		close(resume)
+		wantReleaseCleansUp(t, b, w)
 	})
 }
 
 // The last moment counts, not the last but one.
 func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		spare time.Duration
-		ok    bool
+		name         string
+		validityLeft time.Duration
+		ok           bool
 	}{{"in time", time.Nanosecond, true}, {"at the end of validity", 0, false}, {"after it", -time.Nanosecond, false}} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := want("a")
-				draw := w.Until().Sub(w.Start) - c.spare
+				w := newLease("a")
+				draw := w.Until().Sub(w.Start) - c.validityLeft
 				b := fencing.Middleware(sourceFunc(func(context.Context, string, fencing.Token) (fencing.Token, error) {
 					time.Sleep(draw)
 					return 7, nil
-				}))(bareMemory())
+				}))(newTokenlessBackend())
 				got, err := b.Acquire(t.Context(), w)
 				switch {
 				case c.ok && (err != nil || got.Token != 7):
 					t.Errorf("Acquire: token %d, %v; want 7", got.Token, err)
 				case !c.ok:
-					unclear(t, "Acquire", err)
+					wantUnknownOutcome(t, "Acquire", err)
 				}
-				time.Sleep(term) // for what was left behind
+				time.Sleep(testTTL) // for what was left behind
 			})
 		})
 	}
@@ -116,21 +116,21 @@ func TestARaiseThatFailsLeavesTheTokenAsItWas(t *testing.T) {
 				return 0, errors.New("out of order")
 			}
 			return c.Next(ctx, key, floor)
-		}))(bareMemory())
-		w := want("a")
-		held := acquire(t, b, w)
+		}))(newTokenlessBackend())
+		w := newLease("a")
+		held := mustAcquire(t, b, w)
 		down = true
 		raised := w
 		raised.Token = 1000
 		_, err := b.Acquire(t.Context(), raised)
-		unclear(t, "the raise", err)
+		wantUnknownOutcome(t, "the raise", err)
 		foreign := held
 		foreign.Token = 2000
-		unclear(t, "Renew with a token to be asserted", b.Renew(t.Context(), foreign))
-		token(t, "repeated without the raise", acquire(t, b, w), held.Token)
+		wantUnknownOutcome(t, "Renew with a token to be asserted", b.Renew(t.Context(), foreign))
+		wantToken(t, "repeated without the raise", mustAcquire(t, b, w), held.Token)
 		down = false
-		token(t, "the raise again", acquire(t, b, raised), 1000)
-		release(t, b, held)
+		wantToken(t, "the raise again", mustAcquire(t, b, raised), 1000)
+		mustRelease(t, b, held)
 	})
 }
 
@@ -153,11 +153,11 @@ func TestASourcesErrorIsAnUnknownOutcome(t *testing.T) {
 				return answer(floor)
 			}
 			return 100, nil
-		}))(bareMemory())
-		w := want("a")
+		}))(newTokenlessBackend())
+		w := newLease("a")
 		w.Token = 3
 		_, err := b.Acquire(t.Context(), w)
-		unclear(t, name, err)
+		wantUnknownOutcome(t, name, err)
 		if errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("%s: %v is the end of a context, and the caller's has not ended", name, err)
 		}
@@ -165,6 +165,6 @@ func TestASourcesErrorIsAnUnknownOutcome(t *testing.T) {
 			t.Errorf("%v does not wrap its cause", err)
 		}
 		w.Token = 0
-		undone(t, b, w)
+		wantReleaseCleansUp(t, b, w)
 	}
 }

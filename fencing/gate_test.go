@@ -48,7 +48,7 @@ func TestGateRefusesStaleTokens(t *testing.T) {
 	}
 }
 
-func TestGateRefusesTheUnfenced(t *testing.T) {
+func TestGateRefusesNonPositiveTokens(t *testing.T) {
 	for _, token := range []fencing.Token{0, -1} {
 		var g fencing.Gate
 		var invalid *backend.InvalidError

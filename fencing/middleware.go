@@ -63,7 +63,7 @@ type layer struct {
 	_      bypass.Safe
 	stack  *backend.Stack
 	source Source
-	holds  holds
+	holds  holdTable
 }
 
 // waitingLayer is the layer over a backend that has a Waiter.
@@ -79,24 +79,24 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	if held, ok := l.holds.raised(want); ok {
-		if got, err := l.raise(ctx, want, held); !errors.Is(err, backend.ErrLost) {
+	if held, ok := l.holds.renewalForRaise(want); ok {
+		if got, err := l.raiseToken(ctx, want, held); !errors.Is(err, backend.ErrLost) {
 			return got, err
 		} // otherwise a grant now begins another hold
 	}
-	got, err := l.Unwrap().Acquire(ctx, bare(want))
-	return l.acquired(ctx, want, got, err)
+	got, err := l.Unwrap().Acquire(ctx, withoutTokens(want))
+	return l.finishAcquire(ctx, want, got, err)
 }
 
-// acquired turns the backend's answer to an Acquire of want into the layer's.
-func (l *layer) acquired(ctx context.Context, want, got backend.Lease, err error) (backend.Lease, error) {
+// finishAcquire turns the backend's answer to an Acquire of want into the layer's.
+func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err error) (backend.Lease, error) {
 	if errors.Is(err, backend.ErrHeld) {
 		l.holds.forget(want)
 	}
 	if err != nil {
-		return bare(got), err
+		return withoutTokens(got), err
 	}
-	return l.grant(ctx, "acquire", want, got)
+	return l.assignToken(ctx, "acquire", want, got)
 }
 
 func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -104,11 +104,11 @@ func (l *waitingLayer) Wait(ctx context.Context, want backend.Lease) (backend.Le
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	got, err := l.stack.Waiter().Wait(ctx, bare(want))
+	got, err := l.stack.Waiter().Wait(ctx, withoutTokens(want))
 	if err != nil || got.TTL == 0 {
-		return bare(got), err
+		return withoutTokens(got), err
 	}
-	return l.grant(ctx, "wait", want, got)
+	return l.assignToken(ctx, "wait", want, got)
 }
 
 func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
@@ -116,25 +116,25 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	held = held.Started()
-	err := l.Unwrap().Renew(ctx, bare(held))
+	err := l.Unwrap().Renew(ctx, withoutTokens(held))
 	if errors.Is(err, backend.ErrLost) {
 		l.holds.forget(held)
 	}
 	if err != nil {
 		return err
 	}
-	if token, _ := l.holds.known(held); held.Token <= token {
+	if token, _ := l.holds.knownToken(held); held.Token <= token {
 		return nil
 	}
 	// The layer does not remember this token. It comes from another process or Source, or from a term
 	// that had ended here. No other owner has held the key meanwhile, so the token is safe if s is
 	// above it before another owner can get the key.
 	held = held.Clone()
-	if _, err := l.draw(ctx, held, held.Token); err != nil {
-		return fail("renew", held.Key, err)
+	if _, err := l.drawToken(ctx, held, held.Token); err != nil {
+		return callError("renew", held.Key, err)
 	}
-	if !l.holds.keep(held) {
-		return fail("renew", held.Key, errLate)
+	if !l.holds.remember(held) {
+		return callError("renew", held.Key, errTokenTooLate)
 	}
 	return nil
 }
@@ -152,13 +152,13 @@ func (l *layer) Park(ctx context.Context, held backend.Lease, d time.Duration, b
 	return err
 }
 
-// raise renews held, which already has the token that want asks for.
-func (l *layer) raise(ctx context.Context, want, held backend.Lease) (backend.Lease, error) {
+// raiseToken renews held, which already has the token that want asks for.
+func (l *layer) raiseToken(ctx context.Context, want, held backend.Lease) (backend.Lease, error) {
 	if err := l.Renew(ctx, held); err != nil {
 		return backend.Lease{}, err
 	}
-	if !l.holds.keep(want.Clone()) {
-		return backend.Lease{}, fail("acquire", want.Key, errLate)
+	if !l.holds.remember(want.Clone()) {
+		return backend.Lease{}, callError("acquire", want.Key, errTokenTooLate)
 	}
 	want.First = 0
 	return want, nil
@@ -173,39 +173,39 @@ func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 	return l.Unwrap().Release(ctx, held)
 }
 
-// grant gives a token to a lease that the backend has just granted.
-func (l *layer) grant(ctx context.Context, op string, want, got backend.Lease) (backend.Lease, error) {
+// assignToken gives a token to a lease that the backend has just granted.
+func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Lease) (backend.Lease, error) {
 	got = got.Clone() // the layer keeps it, and a draw may outlast the call
 	if got.Start.IsZero() {
 		got.Start = want.Start // Wait need not say when it granted
 	}
 	inner := got.Token
-	token, known := l.holds.known(got)
+	token, known := l.holds.knownToken(got)
 	if !known && got.Shared {
-		token, known = l.holds.shared(got.Key, inner)
+		token, known = l.holds.sharedToken(got.Key, inner)
 	}
 	if !known || token < want.Token {
-		drawn, err := l.draw(ctx, got, want.Token)
+		drawn, err := l.drawToken(ctx, got, want.Token)
 		if err != nil {
-			return backend.Lease{}, fail(op, want.Key, err)
+			return backend.Lease{}, callError(op, want.Key, err)
 		}
 		token = drawn
 	}
 	got.Token, got.First = token, 0 // s does not say which tokens it issued before
-	if !l.holds.keep(got) {
-		return backend.Lease{}, fail(op, want.Key, errLate)
+	if !l.holds.remember(got) {
+		return backend.Lease{}, callError(op, want.Key, errTokenTooLate)
 	}
 	if !known && got.Shared {
-		l.holds.share(got, inner)
+		l.holds.shareToken(got, inner)
 	}
 	return got, nil
 }
 
-var errLate = errors.New("the lease was not valid any more when its token had been drawn")
+var errTokenTooLate = errors.New("the lease was not valid any more when its token had been drawn")
 
-// draw asks the Source for a token while the lease is valid. If ctx or the validity ends first, it
+// drawToken asks the Source for a token while the lease is valid. If ctx or the validity ends first, it
 // abandons the call. A token that the call draws later is only a gap.
-func (l *layer) draw(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
+func (l *layer) drawToken(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
 	within, stop := context.WithDeadline(ctx, lease.Until())
 	defer stop()
 	var token Token
@@ -230,26 +230,26 @@ func (l *layer) draw(ctx context.Context, lease backend.Lease, floor Token) (Tok
 	case ctx.Err() != nil:
 		return 0, ctx.Err()
 	case within.Err() != nil:
-		return 0, errLate
+		return 0, errTokenTooLate
 	}
-	return 0, fmt.Errorf("no token was drawn: %w", unknown(err))
+	return 0, fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 }
 
-// unknown hides those causes of a Source's error that the caller would take for an answer about the
+// asUnknownOutcome hides those causes of a Source's error that the caller would take for an answer about the
 // lease, or for the end of its own context.
-func unknown(err error) error {
+func asUnknownOutcome(err error) error {
 	if backend.IsDefinite(err) {
 		return errors.New(err.Error())
 	}
 	return errmask.Context(err)
 }
 
-func fail(op, key string, err error) error {
+func callError(op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: err}
 }
 
-// bare returns l without its tokens, since the backend's tokens and the layer's are not comparable.
-func bare(l backend.Lease) backend.Lease {
+// withoutTokens returns l without its tokens, since the backend's tokens and the layer's are not comparable.
+func withoutTokens(l backend.Lease) backend.Lease {
 	l.Token, l.First = 0, 0
 	return l
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-const term = time.Second
+const testTTL = time.Second
 
-func want(owner string) backend.Lease {
-	return backend.Lease{Key: "k", Owner: owner, TTL: term, Start: time.Now()}
+func newLease(owner string) backend.Lease {
+	return backend.Lease{Key: "k", Owner: owner, TTL: testTTL, Start: time.Now()}
 }
 
 // sourceFunc is a Source.
@@ -25,8 +25,8 @@ func (f sourceFunc) Next(ctx context.Context, key string, floor fencing.Token) (
 	return f(ctx, key, floor)
 }
 
-// counting counts the draws from a Counter that begins after 10.
-func counting(draws *int) fencing.Source {
+// countingSource counts the draws from a Counter that begins after 10.
+func countingSource(draws *int) fencing.Source {
 	c := fencing.NewCounter(10)
 	return sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 		*draws++
@@ -34,7 +34,7 @@ func counting(draws *int) fencing.Source {
 	})
 }
 
-func acquire(t *testing.T, b backend.Backend, w backend.Lease) backend.Lease {
+func mustAcquire(t *testing.T, b backend.Backend, w backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := b.Acquire(t.Context(), w)
 	if err != nil {
@@ -43,39 +43,39 @@ func acquire(t *testing.T, b backend.Backend, w backend.Lease) backend.Lease {
 	return got
 }
 
-func release(t *testing.T, b backend.Backend, l backend.Lease) {
+func mustRelease(t *testing.T, b backend.Backend, l backend.Lease) {
 	t.Helper()
 	if err := b.Release(t.Context(), l); err != nil {
 		t.Fatalf("Release: %v", err)
 	}
 }
 
-func token(t *testing.T, what string, got backend.Lease, want fencing.Token) {
+func wantToken(t *testing.T, what string, got backend.Lease, want fencing.Token) {
 	t.Helper()
 	if got.Token != want {
 		t.Errorf("%s: token %d, want %d", what, got.Token, want)
 	}
 }
 
-// undone checks that an attempt whose outcome is unknown leaves nothing once it
+// wantReleaseCleansUp checks that an attempt whose outcome is unknown leaves nothing once it
 // was released.
-func undone(t *testing.T, b backend.Backend, w backend.Lease) {
+func wantReleaseCleansUp(t *testing.T, b backend.Backend, w backend.Lease) {
 	t.Helper()
-	release(t, b, w)
+	mustRelease(t, b, w)
 	if n := fencing.Remembered(b); n != 0 {
 		t.Errorf("%d tokens are remembered, want none", n)
 	}
-	release(t, b, acquire(t, b, want("the next")))
+	mustRelease(t, b, mustAcquire(t, b, newLease("the next")))
 }
 
 func TestOneDrawServesTheWholeHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		draws := 0
-		b := fencing.Middleware(counting(&draws))(bareMemory())
-		held := acquire(t, b, want("a"))
+		b := fencing.Middleware(countingSource(&draws))(newTokenlessBackend())
+		held := mustAcquire(t, b, newLease("a"))
 		for range 3 {
-			token(t, "repeated", acquire(t, b, want("a")), held.Token)
-			time.Sleep(term / 2)
+			wantToken(t, "repeated", mustAcquire(t, b, newLease("a")), held.Token)
+			time.Sleep(testTTL / 2)
 			held.Start = time.Now()
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Fatalf("Renew: %v", err)
@@ -84,28 +84,28 @@ func TestOneDrawServesTheWholeHold(t *testing.T) {
 		if held.Token != 11 || draws != 1 {
 			t.Errorf("token %d after %d draws, want 11 after one", held.Token, draws)
 		}
-		release(t, b, held)
-		token(t, "the next hold", acquire(t, b, want("b")), 12)
+		mustRelease(t, b, held)
+		wantToken(t, "the next hold", mustAcquire(t, b, newLease("b")), 12)
 	})
 }
 
 // A Source that counts by a clock is far ahead of the floor: the draw only puts
 // it above the token that was asked for.
-func TestARaiseIsExact(t *testing.T) {
+func TestRaisedTokenEqualsTheFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(sourceFunc(func(_ context.Context, _ string, floor fencing.Token) (fencing.Token, error) {
 			time.Sleep(time.Microsecond)
 			return max(floor, fencing.Token(time.Now().UnixMicro())), nil
-		}))(bareMemory())
-		w := want("a")
-		held := acquire(t, b, w)
+		}))(newTokenlessBackend())
+		w := newLease("a")
+		held := mustAcquire(t, b, w)
 		w.Token = held.Token + 1
-		token(t, "raised", acquire(t, b, w), held.Token+1)
-		token(t, "repeated", acquire(t, b, w), held.Token+1)
+		wantToken(t, "raised", mustAcquire(t, b, w), held.Token+1)
+		wantToken(t, "repeated", mustAcquire(t, b, w), held.Token+1)
 		w.Token = 0
-		token(t, "asked for no floor", acquire(t, b, w), held.Token+1)
-		release(t, b, held)
-		if next := acquire(t, b, want("b")); next.Token <= held.Token+1 {
+		wantToken(t, "asked for no floor", mustAcquire(t, b, w), held.Token+1)
+		mustRelease(t, b, held)
+		if next := mustAcquire(t, b, newLease("b")); next.Token <= held.Token+1 {
 			t.Errorf("the next hold has token %d, want more than %d", next.Token, held.Token+1)
 		}
 	})
@@ -115,13 +115,13 @@ func TestARaiseIsExact(t *testing.T) {
 // anew then, and its token must be too, however the calls and timers fall.
 func TestATokenEndsWithItsValidity(t *testing.T) {
 	for _, c := range []struct {
-		name        string
-		pause, lag  time.Duration // before the call, and on its way
-		timersStand bool
-	}{{"asked after", 2 * term, 0, false}, {"granted after", term / 2, 3 * term, false}, {"before the timers", 2 * term, 0, true}} {
+		name          string
+		pause, lag    time.Duration // before the call, and on its way
+		timersStopped bool
+	}{{"asked after", 2 * testTTL, 0, false}, {"granted after", testTTL / 2, 3 * testTTL, false}, {"before the timers", 2 * testTTL, 0, true}} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store := bareMemory()
+				store := newTokenlessBackend()
 				network, lag := backendtest.New(store), time.Duration(0)
 				network.OnRequest(func(_ context.Context, c backendtest.Call) error {
 					if c.Verb == backendtest.Acquire {
@@ -131,19 +131,19 @@ func TestATokenEndsWithItsValidity(t *testing.T) {
 				})
 				s := fencing.NewCounter(0)
 				a, b := fencing.Middleware(s)(network), fencing.Middleware(s)(store)
-				w := want("a")
-				token(t, "the first", acquire(t, a, w), 1)
-				if c.timersStand {
+				w := newLease("a")
+				wantToken(t, "the first", mustAcquire(t, a, w), 1)
+				if c.timersStopped {
 					fencing.StopTimers(a)
 				}
-				time.AfterFunc(term*3/2, func() { release(t, b, acquire(t, b, want("b"))) })
+				time.AfterFunc(testTTL*3/2, func() { mustRelease(t, b, mustAcquire(t, b, newLease("b"))) })
 				time.Sleep(c.pause)
 				lag = c.lag
-				w.Start, w.TTL = time.Time{}, 10*term // zero: the moment of the call
-				token(t, "granted anew after another's with 2", acquire(t, a, w), 3)
+				w.Start, w.TTL = time.Time{}, 10*testTTL // zero: the moment of the call
+				wantToken(t, "granted anew after another's with 2", mustAcquire(t, a, w), 3)
 				lag = 0
-				time.Sleep(5 * term)
-				token(t, "repeated", acquire(t, a, w), 3)
+				time.Sleep(5 * testTTL)
+				wantToken(t, "repeated", mustAcquire(t, a, w), 3)
 			})
 		})
 	}
@@ -151,7 +151,7 @@ func TestATokenEndsWithItsValidity(t *testing.T) {
 
 func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		store := bareMemory()
+		store := newTokenlessBackend()
 		b := fencing.Middleware(fencing.NewCounter(0))(store)
 		remembered := func(when string, want int) {
 			t.Helper()
@@ -160,13 +160,13 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 				t.Errorf("%s: %d tokens are remembered, want %d", when, got, want)
 			}
 		}
-		held := acquire(t, b, want("a"))
+		held := mustAcquire(t, b, newLease("a"))
 		remembered("held", 1)
-		release(t, b, held)
+		mustRelease(t, b, held)
 		remembered("released", 0)
 
-		held = acquire(t, b, want("b"))
-		time.Sleep(term / 2)
+		held = mustAcquire(t, b, newLease("b"))
+		time.Sleep(testTTL / 2)
 		held.Start = time.Now()
 		if err := b.Renew(t.Context(), held); err != nil {
 			t.Fatalf("Renew: %v", err)
@@ -176,17 +176,17 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 		time.Sleep(time.Nanosecond)
 		remembered("at its end", 0)
 
-		time.Sleep(term)
-		held = acquire(t, b, want("c"))
-		release(t, store, held) // behind the layer's back
+		time.Sleep(testTTL)
+		held = mustAcquire(t, b, newLease("c"))
+		mustRelease(t, store, held) // behind the layer's back
 		if err := b.Renew(t.Context(), held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Renew: %v, want ErrLost", err)
 		}
 		remembered("lost", 0)
 
-		held = acquire(t, b, want("d"))
-		release(t, store, held)
-		acquire(t, store, want("e"))
+		held = mustAcquire(t, b, newLease("d"))
+		mustRelease(t, store, held)
+		mustAcquire(t, store, newLease("e"))
 		if _, err := b.Acquire(t.Context(), held); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("Acquire: %v, want ErrHeld", err)
 		}
@@ -198,9 +198,9 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		draws := 0
-		store := bareMemory()
-		b := fencing.Middleware(counting(&draws))(store)
-		held := acquire(t, store, want("a")) // before there was a layer
+		store := newTokenlessBackend()
+		b := fencing.Middleware(countingSource(&draws))(store)
+		held := mustAcquire(t, store, newLease("a")) // before there was a layer
 		held.Token = 1000
 		for range 3 {
 			if err := b.Renew(t.Context(), held); err != nil {
@@ -210,12 +210,12 @@ func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
 		if draws != 1 {
 			t.Errorf("%d draws, want 1", draws)
 		}
-		token(t, "the holder's repeated Acquire", acquire(t, b, want("a")), 1000)
-		release(t, b, held)
-		if next := acquire(t, b, want("b")); next.Token <= 1000 {
+		wantToken(t, "the holder's repeated Acquire", mustAcquire(t, b, newLease("a")), 1000)
+		mustRelease(t, b, held)
+		if next := mustAcquire(t, b, newLease("b")); next.Token <= 1000 {
 			t.Errorf("the next hold has token %d, want more than 1000", next.Token)
 		}
-		stranger := want("c")
+		stranger := newLease("c")
 		stranger.Token = 1 << 50
 		if err := b.Renew(t.Context(), stranger); !errors.Is(err, backend.ErrLost) || draws != 2 {
 			t.Errorf("Renew by a stranger: %v after %d draws, want ErrLost and nothing drawn", err, draws)
@@ -224,12 +224,12 @@ func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
 }
 
 // What the backend has seen of its own tokens says nothing in the layer's.
-func TestARefusalTellsNoTokenOfTheBackend(t *testing.T) {
-	seen := backend.Lease{Key: "k", TTL: term, Token: 5}
+func TestRefusalHidesTheBackendsToken(t *testing.T) {
+	seen := backend.Lease{Key: "k", TTL: testTTL, Token: 5}
 	refusing := backendtest.New(nil)
 	refusing.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return seen, backend.ErrHeld })
 	b := fencing.Middleware(fencing.NewCounter(0))(refusing)
-	got, err := b.Acquire(t.Context(), want("a"))
+	got, err := b.Acquire(t.Context(), newLease("a"))
 	if seen.Token = 0; got != seen || !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("Acquire: %+v, %v; want %+v and ErrHeld", got, err, seen)
 	}

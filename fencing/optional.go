@@ -10,22 +10,22 @@ import (
 // holder's description, and the layer knows that of its own readers.
 func (l *layer) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := l.stack.Inspect(ctx, key)
-	return l.translate(key, seen), err
+	return l.withLayerToken(key, seen), err
 }
 
 // List implements backend.Lister, with the tokens of Inspect.
 func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	all, err := l.stack.List(ctx, prefix)
 	for i := range all {
-		all[i].Inspection = l.translate(all[i].Key, all[i].Inspection)
+		all[i].Inspection = l.withLayerToken(all[i].Key, all[i].Inspection)
 	}
 	return all, err
 }
 
-// translate replaces the token of seen, unless that comes from the holder's description.
-func (l *layer) translate(key string, seen backend.Inspection) backend.Inspection {
+// withLayerToken replaces the token of seen, unless that comes from the holder's description.
+func (l *layer) withLayerToken(key string, seen backend.Inspection) backend.Inspection {
 	if seen.Holder == nil {
-		seen.Token, _ = l.holds.shared(key, seen.Token)
+		seen.Token, _ = l.holds.sharedToken(key, seen.Token)
 	}
 	return seen
 }
@@ -38,11 +38,11 @@ func (l *layer) Describe(ctx context.Context, held backend.Lease, by backend.Hol
 // Transfer implements backend.Transferrer. The new holder has a token from the source.
 func (l *layer) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	to = to.Started()
-	got, err := l.stack.Transfer(ctx, bare(from), bare(to))
+	got, err := l.stack.Transfer(ctx, withoutTokens(from), withoutTokens(to))
 	if err != nil {
-		return bare(got), err
+		return withoutTokens(got), err
 	}
 	l.holds.forget(from)
 	to.Token = max(to.Token, from.Token+1)
-	return l.grant(ctx, "transfer", to, got)
+	return l.assignToken(ctx, "transfer", to, got)
 }

@@ -26,13 +26,13 @@ func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 	run := func(t *testing.T, blind bool) (told, unordered int) {
 		for seed := range uint64(seeds) {
 			synctest.Test(t, func(t *testing.T) {
-				w := &world{rng: rand.New(rand.NewPCG(seed, 7)), ranks: make(map[string]fencing.Token), blind: blind}
+				w := &simulation{rng: rand.New(rand.NewPCG(seed, 7)), rankByOwner: make(map[string]fencing.Token), ignoreExpiry: blind}
 				w.run(t)
-				told += len(w.told)
-				if err := w.twice(); err != nil && !blind {
+				told += len(w.grants)
+				if err := w.checkUniqueAndRising(); err != nil && !blind {
 					t.Errorf("seed %d: %v", seed, err)
 				}
-				if err := w.disorder(); err != nil {
+				if err := w.checkHoldOrder(); err != nil {
 					unordered++
 					if !blind {
 						t.Errorf("seed %d: %v", seed, err)
@@ -54,76 +54,76 @@ func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 	})
 }
 
-// world is one run. It sits between the layers and one store in memory, and
+// simulation is one run. It sits between the layers and one store in memory, and
 // writes down in which order that granted the key: the ranks of the holds.
-type world struct {
-	draws fencing.Counter
-	blind bool // grants look as if they never ended
+type simulation struct {
+	counter      fencing.Counter
+	ignoreExpiry bool // grants look as if they never ended
 
-	mu    sync.Mutex
-	rng   *rand.Rand
-	ranks map[string]fencing.Token // by owner
-	told  []grant
+	mu          sync.Mutex
+	rng         *rand.Rand
+	rankByOwner map[string]fencing.Token // by owner
+	grants      []recordedGrant
 }
 
-type grant struct {
-	rank, token fencing.Token
-	asked, told time.Time
+type recordedGrant struct {
+	rank, token        fencing.Token
+	askedAt, grantedAt time.Time
 }
 
-func (g grant) String() string { return fmt.Sprintf("hold %d with token %d", g.rank, g.token) }
+func (g recordedGrant) String() string { return fmt.Sprintf("hold %d with token %d", g.rank, g.token) }
 
-func (w *world) n(n int) int {
+func (w *simulation) randomInt(n int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.rng.IntN(n)
 }
 
-// lag is seldom long: longer than a term, then.
-func (w *world) lag() {
-	d := time.Duration(w.n(2000)) * time.Microsecond
-	if w.n(6) == 0 {
+// sleepRandomly is seldom long: longer than a term, then.
+func (w *simulation) sleepRandomly() {
+	d := time.Duration(w.randomInt(2000)) * time.Microsecond
+	if w.randomInt(6) == 0 {
 		d *= 30
 	}
 	time.Sleep(d)
 }
 
-func (w *world) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
-	w.lag()
-	defer w.lag()
-	return w.draws.Next(context.WithoutCancel(ctx), key, floor)
+func (w *simulation) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+	w.sleepRandomly()
+	defer w.sleepRandomly()
+	return w.counter.Next(context.WithoutCancel(ctx), key, floor)
 }
 
-// carry is the slow link to the store.
-func (w *world) carry(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
-	w.lag()
+// forwardSlowly is the slow link to the store.
+func (w *simulation) forwardSlowly(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+	w.sleepRandomly()
 	if c.Verb != backendtest.Release {
-		defer w.lag()
+		defer w.sleepRandomly()
 	}
 	got, err := next(ctx, c.Lease)
 	if c.Verb == backendtest.Acquire && err == nil {
 		w.mu.Lock()
-		w.ranks[c.Lease.Owner] = got.Token
+		w.rankByOwner[c.Lease.Owner] = got.Token
 		w.mu.Unlock()
 	}
-	if w.blind {
+	if w.ignoreExpiry {
 		got.TTL += time.Hour
 	}
 	got.Token = 0
 	return got, err
 }
 
-func (w *world) run(t *testing.T) {
-	store := backendtest.Through(memory.New(nil), w.carry)
+func (w *simulation) run(t *testing.T) {
+	store := backendtest.Through(memory.New(nil), w.forwardSlowly)
 	var processes sync.WaitGroup
 	for p := range 4 {
 		b := fencing.Middleware(w)(store)
 		processes.Go(func() {
 			for n := range 40 {
-				w.attempt(t, b, fmt.Sprint(p, "/", n))
+				w.runOwner(t, b, fmt.Sprint(p, "/", n))
 			}
 			time.Sleep(time.Second) // for draws that were left behind
-			if n := fencing.Remembered(b); n != 0 && !w.blind {
+			if n := fencing.Remembered(b); n != 0 && !w.ignoreExpiry {
 				t.Errorf("%d tokens are remembered at the end", n)
 			}
 		})
@@ -132,74 +132,74 @@ func (w *world) run(t *testing.T) {
 	time.Sleep(time.Second)
 }
 
-// attempt is one owner's life.
-func (w *world) attempt(t *testing.T, b backend.Backend, owner string) {
-	want := backend.Lease{Key: "k", Owner: owner, TTL: time.Duration(20+w.n(20)) * time.Millisecond}
-	if w.n(3) > 0 { // else each call counts from its own beginning
+// runOwner is one owner's life.
+func (w *simulation) runOwner(t *testing.T, b backend.Backend, owner string) {
+	want := backend.Lease{Key: "k", Owner: owner, TTL: time.Duration(20+w.randomInt(20)) * time.Millisecond}
+	if w.randomInt(3) > 0 { // else each call counts from its own beginning
 		want.Start = time.Now()
 	}
 	var last fencing.Token
 	var until time.Time // what was told lasts to here
-	for range 1 + w.n(5) {
+	for range 1 + w.randomInt(5) {
 		asked := time.Now()
-		got, err := w.ask(b, want)
+		got, err := w.acquireWithTimeout(b, want)
 		if errors.Is(err, backend.ErrHeld) {
 			return
 		}
 		now := time.Now()
 		if err == nil {
-			w.note(owner, got.Token, asked)
-			if !w.blind && now.Before(until) && got.Token != max(last, want.Token) {
+			w.recordGrant(owner, got.Token, asked)
+			if !w.ignoreExpiry && now.Before(until) && got.Token != max(last, want.Token) {
 				t.Errorf("%s: token %d of a hold with %d that asked for %d", owner, got.Token, last, want.Token)
 			}
-			last, until = got.Token, later(until, got.Until())
-			want.Token = last + fencing.Token(w.n(3))
+			last, until = got.Token, laterOf(until, got.Until())
+			want.Token = last + fencing.Token(w.randomInt(3))
 		}
-		if w.n(2) == 0 {
-			w.lag()
+		if w.randomInt(2) == 0 {
+			w.sleepRandomly()
 		}
-		if w.n(2) > 0 || now.After(until) {
+		if w.randomInt(2) > 0 || now.After(until) {
 			continue
 		}
 		held := want
 		held.Token, held.Start = last, time.Now()
 		if b.Renew(t.Context(), held) == nil {
-			until = later(until, held.Until())
+			until = laterOf(until, held.Until())
 			if !want.Start.IsZero() {
 				want.Start = held.Start
 			}
 		}
 	}
-	if w.n(3) > 0 {
+	if w.randomInt(3) > 0 {
 		_ = b.Release(t.Context(), want) // ErrLost, if it took too long
 	}
 }
 
-func later(a, b time.Time) time.Time {
+func laterOf(a, b time.Time) time.Time {
 	if a.After(b) {
 		return a
 	}
 	return b
 }
 
-func (w *world) ask(b backend.Backend, want backend.Lease) (backend.Lease, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(5+w.n(200))*time.Millisecond)
+func (w *simulation) acquireWithTimeout(b backend.Backend, want backend.Lease) (backend.Lease, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(5+w.randomInt(200))*time.Millisecond)
 	defer cancel()
 	return b.Acquire(ctx, want)
 }
 
-func (w *world) note(owner string, token fencing.Token, asked time.Time) {
+func (w *simulation) recordGrant(owner string, token fencing.Token, asked time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.told = append(w.told, grant{w.ranks[owner], token, asked, time.Now()})
+	w.grants = append(w.grants, recordedGrant{w.rankByOwner[owner], token, asked, time.Now()})
 }
 
-// twice finds tokens that two holds share, and those that do not rise from a
+// checkUniqueAndRising finds tokens that two holds share, and those that do not rise from a
 // grant to one that was asked for later.
-func (w *world) twice() error {
-	for _, a := range w.told {
-		for _, b := range w.told {
-			if a.rank != b.rank && (a.token == b.token || a.told.Before(b.asked) && a.token > b.token) {
+func (w *simulation) checkUniqueAndRising() error {
+	for _, a := range w.grants {
+		for _, b := range w.grants {
+			if a.rank != b.rank && (a.token == b.token || a.grantedAt.Before(b.askedAt) && a.token > b.token) {
 				return fmt.Errorf("%v, and %v", a, b)
 			}
 		}
@@ -207,10 +207,10 @@ func (w *world) twice() error {
 	return nil
 }
 
-// disorder finds tokens that do not rise from hold to hold.
-func (w *world) disorder() error {
-	for _, a := range w.told {
-		for _, b := range w.told {
+// checkHoldOrder finds tokens that do not rise from hold to hold.
+func (w *simulation) checkHoldOrder() error {
+	for _, a := range w.grants {
+		for _, b := range w.grants {
 			if a.rank < b.rank && a.token > b.token {
 				return fmt.Errorf("%v came before %v", a, b)
 			}

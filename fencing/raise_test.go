@@ -12,7 +12,7 @@ import (
 
 // The key is deleted by hand, and another has it for a moment. The owner's raise is
 // granted anew, within its old validity: its token must be new, too.
-func TestARaiseOfADeletedKeyGetsNoTokenOfAnother(t *testing.T) {
+func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
 	for name, source := range map[string]fencing.Source{
 		"that counts": fencing.NewCounter(0),
 		"by the clock": sourceFunc(func(_ context.Context, _ string, floor fencing.Token) (fencing.Token, error) {
@@ -22,18 +22,18 @@ func TestARaiseOfADeletedKeyGetsNoTokenOfAnother(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store := bareMemory()
+				store := newTokenlessBackend()
 				b := fencing.Middleware(source)(store)
-				held := acquire(t, b, want("a"))
+				held := mustAcquire(t, b, newLease("a"))
 				deleted := held
 				deleted.Token = 1 // the store's own. After a larger one it would refuse this owner, as no deletion does
-				release(t, store, deleted)
+				mustRelease(t, store, deleted)
 				time.Sleep(time.Millisecond)
-				other := acquire(t, b, want("b"))
-				release(t, b, other)
+				other := mustAcquire(t, b, newLease("b"))
+				mustRelease(t, b, other)
 				raised := held
 				raised.Token++
-				if got := acquire(t, b, raised); got.Token <= other.Token {
+				if got := mustAcquire(t, b, raised); got.Token <= other.Token {
 					t.Errorf("raised from %d to %d, and another had %d before", held.Token, got.Token, other.Token)
 				}
 			})
@@ -43,14 +43,14 @@ func TestARaiseOfADeletedKeyGetsNoTokenOfAnother(t *testing.T) {
 
 // A raise is a renewal to the backend, which may shorten a term: an Acquire must not.
 func TestARaiseShortensNoTerm(t *testing.T) {
-	store := backendtest.New(bareMemory())
+	store := backendtest.New(newTokenlessBackend())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)
-	raised := acquire(t, b, want("a"))
+	raised := mustAcquire(t, b, newLease("a"))
 	raised.Token++
-	raised.TTL = term / 10
-	token(t, "raised", acquire(t, b, raised), raised.Token)
+	raised.TTL = testTTL / 10
+	wantToken(t, "raised", mustAcquire(t, b, raised), raised.Token)
 	renewals := store.Calls(backendtest.Renew)
-	if got := renewals[len(renewals)-1].Lease.TTL; got != term {
-		t.Errorf("renewed for %v, want the %v of the grant", got, term)
+	if got := renewals[len(renewals)-1].Lease.TTL; got != testTTL {
+		t.Errorf("renewed for %v, want the %v of the grant", got, testTTL)
 	}
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-func wantToRead(owner string) backend.Lease {
-	l := want(owner)
+func newReaderLease(owner string) backend.Lease {
+	l := newLease(owner)
 	l.Reader = true
 	return l
 }
@@ -18,11 +18,11 @@ func wantToRead(owner string) backend.Lease {
 func TestReadersThatOverlapHaveOneToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(fencing.NewCounter(0))(memory.New(nil))
-		first := acquire(t, b, wantToRead("a"))
+		first := mustAcquire(t, b, newReaderLease("a"))
 		for _, owner := range []string{"b", "c"} {
-			later := acquire(t, b, wantToRead(owner))
-			token(t, "a later reader", later, first.Token)
-			release(t, b, later)
+			later := mustAcquire(t, b, newReaderLease(owner))
+			wantToken(t, "a later reader", later, first.Token)
+			mustRelease(t, b, later)
 		}
 	})
 }
@@ -30,13 +30,13 @@ func TestReadersThatOverlapHaveOneToken(t *testing.T) {
 // The first reader's lease is deleted by hand, so its layer still takes it for valid.
 func TestReadersTokenIsAboveTheLastWriters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for _, store := range []backend.Backend{memory.New(nil), bareMemory()} {
+		for _, store := range []backend.Backend{memory.New(nil), newTokenlessBackend()} {
 			layer := fencing.Middleware(fencing.NewCounter(0))
 			readers, writers := layer(store), layer(store)
-			release(t, store, acquire(t, readers, wantToRead("a")))
-			writer := acquire(t, writers, want("w"))
-			release(t, writers, writer)
-			if got := acquire(t, readers, wantToRead("b")); got.Token <= writer.Token {
+			mustRelease(t, store, mustAcquire(t, readers, newReaderLease("a")))
+			writer := mustAcquire(t, writers, newLease("w"))
+			mustRelease(t, writers, writer)
+			if got := mustAcquire(t, readers, newReaderLease("b")); got.Token <= writer.Token {
 				t.Errorf("got token %d, want more than the writer's %d", got.Token, writer.Token)
 			}
 		}
@@ -46,9 +46,9 @@ func TestReadersTokenIsAboveTheLastWriters(t *testing.T) {
 func TestAReaderThatAsksForALargerTokenStillShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(fencing.NewCounter(0))(memory.New(nil))
-		again := wantToRead("a")
-		again.Token = acquire(t, b, again).Token + 1
-		if got := acquire(t, b, again); !got.Shared || got.Token < again.Token {
+		again := newReaderLease("a")
+		again.Token = mustAcquire(t, b, again).Token + 1
+		if got := mustAcquire(t, b, again); !got.Shared || got.Token < again.Token {
 			t.Errorf("got Shared %v and token %d, want a shared lease with at least %d", got.Shared, got.Token, again.Token)
 		}
 	})

@@ -32,7 +32,7 @@ func NewCounter(after Token) *Counter {
 	return c
 }
 
-var errSpent = errors.New("no token is left")
+var errNoTokenLeft = errors.New("no token is left")
 
 // Next returns the next number, or floor if that is larger. A floor outside 0 to backend.MaxToken
 // is a *backend.InvalidError.
@@ -46,7 +46,7 @@ func (c *Counter) Next(ctx context.Context, _ string, floor Token) (Token, error
 	for {
 		last := c.last.Load()
 		if last >= int64(backend.MaxToken) {
-			return 0, errSpent
+			return 0, errNoTokenLeft
 		}
 		next := max(last+1, int64(floor))
 		if c.last.CompareAndSwap(last, next) {

@@ -30,7 +30,7 @@ func TestCountersBeginAboveZero(t *testing.T) {
 	}
 }
 
-func TestCounterGivesNoTokenThatIsNotValid(t *testing.T) {
+func TestCounterIssuesOnlyValidTokens(t *testing.T) {
 	var invalid *backend.InvalidError
 	c := fencing.NewCounter(0)
 	for _, floor := range []fencing.Token{-1, backend.MaxToken + 1} {
@@ -51,7 +51,7 @@ func TestCounterGivesNoTokenThatIsNotValid(t *testing.T) {
 	}
 }
 
-func TestCounterOfADeadContextDrawsNothing(t *testing.T) {
+func TestCounterIssuesNoTokenForACancelledContext(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	c := fencing.NewCounter(0)

@@ -8,29 +8,29 @@ import (
 	"sync"
 )
 
-// account is a database of one row, which a database/sql driver reaches. It does
+// fakeAccountDB is a database of one row, which a database/sql driver reaches. It does
 // what a real one does for the one UPDATE of the example.
-type account struct {
+type fakeAccountDB struct {
 	id string
 
 	mu             sync.Mutex
 	balance, token int64
 }
 
-var errNotKnown = errors.New("the stand-in does not know this statement")
+var errUnknownStatement = errors.New("the stand-in does not know this statement")
 
-func (a *account) Connect(context.Context) (driver.Conn, error) { return conn{a}, nil }
-func (a *account) Driver() driver.Driver                        { return nil }
+func (a *fakeAccountDB) Connect(context.Context) (driver.Conn, error) { return fakeConn{a}, nil }
+func (a *fakeAccountDB) Driver() driver.Driver                        { return nil }
 
-type conn struct{ *account }
+type fakeConn struct{ *fakeAccountDB }
 
-func (conn) Prepare(string) (driver.Stmt, error) { return nil, errNotKnown }
-func (conn) Begin() (driver.Tx, error)           { return nil, errNotKnown }
-func (conn) Close() error                        { return nil }
+func (fakeConn) Prepare(string) (driver.Stmt, error) { return nil, errUnknownStatement }
+func (fakeConn) Begin() (driver.Tx, error)           { return nil, errUnknownStatement }
+func (fakeConn) Close() error                        { return nil }
 
-func (c conn) ExecContext(_ context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+func (c fakeConn) ExecContext(_ context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	if query != fencedUpdate {
-		return nil, errNotKnown
+		return nil, errUnknownStatement
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -42,18 +42,18 @@ func (c conn) ExecContext(_ context.Context, query string, args []driver.NamedVa
 	return driver.RowsAffected(1), nil
 }
 
-func (c conn) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
+func (c fakeConn) QueryContext(context.Context, string, []driver.NamedValue) (driver.Rows, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return &rows{left: []int64{c.balance}}, nil
+	return &fakeRows{left: []int64{c.balance}}, nil
 }
 
-type rows struct{ left []int64 }
+type fakeRows struct{ left []int64 }
 
-func (*rows) Columns() []string { return []string{"balance"} }
-func (*rows) Close() error      { return nil }
+func (*fakeRows) Columns() []string { return []string{"balance"} }
+func (*fakeRows) Close() error      { return nil }
 
-func (r *rows) Next(dest []driver.Value) error {
+func (r *fakeRows) Next(dest []driver.Value) error {
 	if len(r.left) == 0 {
 		return io.EOF
 	}

@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-func TestAWaiterIsOfferedWhereThereIsOne(t *testing.T) {
+func TestLayerOffersWaitOnlyIfTheBackendDoes(t *testing.T) {
 	fence := fencing.Middleware(fencing.NewCounter(0))
-	if _, ok := backend.As[backend.Waiter](fence(bareMemory())); ok {
+	if _, ok := backend.As[backend.Waiter](fence(newTokenlessBackend())); ok {
 		t.Error("a Waiter over a backend that has none")
 	}
-	for _, b := range []backend.Backend{bareWaiter(), memory.New(nil), backend.Wrap(memory.New(nil), patient())} {
+	for _, b := range []backend.Backend{newTokenlessWaiter(), memory.New(nil), backend.Wrap(memory.New(nil), unlimitedRetries())} {
 		if _, ok := backend.As[backend.Waiter](fence(b)); !ok {
 			t.Error("no Waiter over a backend that has one")
 		}
@@ -24,7 +24,7 @@ func TestAWaiterIsOfferedWhereThereIsOne(t *testing.T) {
 }
 
 // Wait need not say when it granted: then it counts from the call.
-func TestAGrantWithoutAnInstantCountsFromTheCall(t *testing.T) {
+func TestGrantWithoutAStartCountsFromTheCall(t *testing.T) {
 	store := memory.New(nil)
 	vague := backendtest.WithWait(store, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		got, err := store.Acquire(ctx, want)
@@ -33,7 +33,7 @@ func TestAGrantWithoutAnInstantCountsFromTheCall(t *testing.T) {
 	})
 	b := fencing.Middleware(fencing.NewCounter(0))(vague)
 	w, _ := backend.As[backend.Waiter](b)
-	asked := want("a")
+	asked := newLease("a")
 	if got, err := w.Wait(t.Context(), asked); err != nil || got.Token != 1 || !got.Start.Equal(asked.Start) {
 		t.Errorf("Wait: token %d from %v, %v; want 1 from %v", got.Token, got.Start, err, asked.Start)
 	}
@@ -45,7 +45,7 @@ func TestAHintHasNoToken(t *testing.T) {
 	})
 	b := fencing.Middleware(fencing.NewCounter(0))(hinting)
 	w, _ := backend.As[backend.Waiter](b)
-	got, err := w.Wait(t.Context(), want("a"))
+	got, err := w.Wait(t.Context(), newLease("a"))
 	if err != nil || got.TTL != 0 || got.Token != 0 || got.Ticket != "7" || fencing.Remembered(b) != 0 {
 		t.Errorf("Wait: term %v, token %d, ticket %q, %v; want a hint with the ticket alone", got.TTL, got.Token, got.Ticket, err)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func cycle(b *testing.B, ctx context.Context, m *mutex.Leased) {
+func lockAndUnlock(b *testing.B, ctx context.Context, m *mutex.Leased) {
 	if err := m.Lock(ctx); err != nil {
 		b.Error(err)
 	}
@@ -27,7 +27,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 	ctx := context.Background()
 	b.ReportAllocs()
 	for b.Loop() {
-		cycle(b, ctx, m)
+		lockAndUnlock(b, ctx, m)
 	}
 }
 
@@ -42,7 +42,7 @@ func BenchmarkLockUnlockManyKeys(b *testing.B) {
 	b.RunParallel(func(pb *testing.PB) {
 		m := s.Mutex(fmt.Sprint(n.Add(1)))
 		for pb.Next() {
-			cycle(b, ctx, m)
+			lockAndUnlock(b, ctx, m)
 		}
 	})
 }
@@ -57,7 +57,7 @@ func BenchmarkHandOver(b *testing.B) {
 	b.SetParallelism(16)
 	b.RunParallel(func(pb *testing.PB) {
 		for pb.Next() {
-			cycle(b, b.Context(), m)
+			lockAndUnlock(b, b.Context(), m)
 		}
 	})
 }

@@ -101,8 +101,8 @@ func withContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// oneLine is errors.Join in one line, for at least one error.
-func oneLine(errs []error) error {
+// joinInOneLine is errors.Join in one line, for at least one error.
+func joinInOneLine(errs []error) error {
 	err := errs[0]
 	for _, e := range errs[1:] {
 		err = fmt.Errorf("%w: %w", err, e)

@@ -25,10 +25,10 @@ var _ = mutex.LostError(struct {
 }{})
 
 // These identities never change.
-func TestErrorsOfUnlock(t *testing.T) {
+func TestUnlockErrorsMatchOnlyTheirSentinel(t *testing.T) {
 	all := map[string]error{
 		"held": mutex.ErrHeld, "lost": mutex.ErrLost, "not locked": mutex.ErrNotLocked,
-		"closed": mutex.ErrClosed, "link": errLink, "canceled": context.Canceled, "deadline": context.DeadlineExceeded,
+		"closed": mutex.ErrClosed, "link": errLinkDown, "canceled": context.Canceled, "deadline": context.DeadlineExceeded,
 	}
 	for _, c := range []struct {
 		name   string
@@ -42,23 +42,23 @@ func TestErrorsOfUnlock(t *testing.T) {
 			time.Sleep(time.Minute)
 		}, "lost", mutex.Expired},
 		{"stolen", func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			steal(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
+			stealKey(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
 		}, "lost", mutex.Taken},
 		{"max hold", func(*testing.T, *backendtest.Double, *mutex.Leased) { time.Sleep(2 * time.Hour) }, "lost", mutex.MaxHold},
 		{"session closed", func(t *testing.T, n *backendtest.Double, m *mutex.Leased) { m.Session().Close(t.Context()) },
 			"lost", mutex.Closed},
 		{"node down", func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+			n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 		}, "link", ""},
 		{"a deadline of the backend's own", func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			err := fmt.Errorf("%w: %w", errLink, context.DeadlineExceeded)
+			err := fmt.Errorf("%w: %w", errLinkDown, context.DeadlineExceeded)
 			n.OnRelease(func(context.Context, backend.Lease) error { return err })
 		}, "link", ""},
 		{"not locked", func(t *testing.T, n *backendtest.Double, m *mutex.Leased) { m.Unlock(t.Context()) }, "not locked", ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				m := newMutex(t, n, nil)
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)
@@ -84,12 +84,12 @@ func TestErrorsOfUnlock(t *testing.T) {
 
 func TestLossNamesTheCauseOfItsFailedRenewals(t *testing.T) {
 	for want, refusals := range map[string]int32{"connection refused": math.MaxInt32, "no answer": 1} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			var renewals atomic.Int32
 			n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 				if renewals.Add(1) > refusals || !sleep.For(ctx, 5*ms) {
-					return silence(ctx, l)
+					return neverAnswer(ctx, l)
 				}
 				return backend.Unavailable(syscall.ECONNREFUSED)
 			})

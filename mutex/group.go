@@ -38,7 +38,7 @@ type Group struct {
 func (s *Session) All(keys ...string) *Group {
 	g := &Group{s: s, opts: s.opts}
 	if len(keys) == 0 {
-		g.err = invalid("Keys", "is an empty list")
+		g.err = newInvalidError("Keys", "is an empty list")
 		return g
 	}
 	distinct := make(map[string]struct{}, min(len(keys), MaxLocks))
@@ -49,7 +49,7 @@ func (s *Session) All(keys ...string) *Group {
 		}
 		distinct[key] = struct{}{}
 		if len(distinct) > MaxLocks {
-			g.err = invalid("Keys", "has more than %d keys", MaxLocks)
+			g.err = newInvalidError("Keys", "has more than %d keys", MaxLocks)
 			return g
 		}
 	}
@@ -89,7 +89,7 @@ func (g *Group) hold(ctx context.Context, try bool) (*Holds, error) {
 	if err := cmp.Or(g.err, g.opts.err); err != nil {
 		return nil, err
 	}
-	for h := range enclosing(ctx) {
+	for h := range enclosingHolds(ctx) {
 		if h.s == g.s && g.has(h.Key()) {
 			return nil, fail.WithKey("lock", h.Key(), errNested)
 		}
@@ -107,23 +107,23 @@ type groupCall struct {
 	*Group
 	try bool
 
-	g       *gathering
-	parts   []*Hold // of the first keys; a batch adds several
-	size    int     // the most keys of the next request
-	singly  bool    // a batch took longer than the term, so no more are sent
-	failure error   // why the key after parts can't be locked, if a batch has shown that
+	gathered   *gatheredLocks
+	parts      []*Hold // of the first keys; a batch adds several
+	batchLimit int     // the most keys of the next request
+	batchesOff bool    // a batch took longer than the term, so no more are sent
+	failure    error   // why the key after parts can't be locked, if a batch has shown that
 }
 
 // collect locks the keys in order. The observer sees an OpLock for each, and a batch is a part of
 // the OpLock of its first key.
-func (c *groupCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
+func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error) {
 	// Reset all fields but singly, since gather may call collect again.
-	c.g = g
+	c.gathered = g
 	c.parts = nil
 	c.failure = nil
-	c.size = maxBatch
+	c.batchLimit = maxBatch
 	if c.try {
-		c.size = 1 // lock the first key alone: a batch is not atomic, so rivals could each get a part of the keys
+		c.batchLimit = 1 // lock the first key alone: a batch is not atomic, so rivals could each get a part of the keys
 	}
 
 	for i, key := range c.keys {
@@ -154,9 +154,9 @@ func (c *groupCall) lockKey(ctx context.Context, i int) (*Hold, error) {
 func (c *groupCall) lockMore(ctx context.Context) {
 	batch := c.nextBatch()
 	if c.try {
-		c.size = maxBatch
+		c.batchLimit = maxBatch
 	} else {
-		c.size = min(2*c.size, maxBatch)
+		c.batchLimit = min(2*c.batchLimit, maxBatch)
 	}
 	if len(batch) >= 2 {
 		c.lockBatch(ctx, batch)
@@ -164,7 +164,7 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	}
 
 	next := c.keys[len(c.parts)]
-	h, err := c.g.lock(ctx, request{key: next, opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true})
+	h, err := c.gathered.lock(ctx, request{key: next, opts: c.opts, waits: unlessTry(c.try, acquire.ForHolder), unobserved: true})
 	if err != nil {
 		c.failure = err
 		return
@@ -175,11 +175,11 @@ func (c *groupCall) lockMore(ctx context.Context) {
 // nextBatch returns the keys that can be tried in one request. It stops before a key that another goroutine
 // of the session has or wants, since the local lock would refuse that key.
 func (c *groupCall) nextBatch() []string {
-	if c.singly || !c.s.stack.CanBatch() {
+	if c.batchesOff || !c.s.stack.CanBatch() {
 		return nil
 	}
 	rest := c.keys[len(c.parts):]
-	batch := rest[:min(c.size, len(rest))]
+	batch := rest[:min(c.batchLimit, len(rest))]
 	for i, key := range batch {
 		if c.s.locals.state(key).inUse {
 			return batch[:i]
@@ -193,7 +193,7 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	holds, err := c.tryInOrder(ctx, keys)
 	c.parts = append(c.parts, holds...)
 	if len(holds) < len(keys) {
-		c.size = 1 // the batches start small again, so that few keys are locked only to be given back
+		c.batchLimit = 1 // the batches start small again, so that few keys are locked only to be given back
 	}
 
 	refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage)
@@ -201,7 +201,7 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	case errors.Is(err, fail.ErrLate):
 		// Go on with one key at a time. A single key may be granted in time where a batch is not: package
 		// fencing, for one, draws a token for each key of a batch.
-		c.singly = true
+		c.batchesOff = true
 		// Wait until the late grants have ended. They are being released, and would refuse a try.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
 	case c.try || !refused:
@@ -216,12 +216,12 @@ var errOutOfOrder = errors.New("an earlier key of the group is not locked")
 
 // keyTry is the try for one key of a batch.
 type keyTry struct {
-	key     string
-	ctx     context.Context
-	giveUp  context.CancelCauseFunc
-	inOrder chan struct{} // closed when this key and all before it are locked
-	hold    *Hold         // nil until inOrder is closed
-	err     error         // nil if the try was given up because of an earlier key
+	key           string
+	ctx           context.Context
+	giveUp        context.CancelCauseFunc
+	lockedInOrder chan struct{} // closed when this key and all before it are locked
+	hold          *Hold         // nil until inOrder is closed
+	err           error         // nil if the try was given up because of an earlier key
 }
 
 // tryInOrder tries the keys in one batch. It returns the holds of those before the first key that it
@@ -238,7 +238,7 @@ func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]
 	tries := make([]keyTry, len(keys))
 	for i, key := range keys {
 		own, giveUp := context.WithCancelCause(all)
-		tries[i] = keyTry{key: key, ctx: own, giveUp: giveUp, inOrder: make(chan struct{})}
+		tries[i] = keyTry{key: key, ctx: own, giveUp: giveUp, lockedInOrder: make(chan struct{})}
 	}
 
 	parallel.Each(ctx, len(keys), func(eachCtx context.Context, i int) {
@@ -283,7 +283,7 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 		r.onRetry = giveUpLater
 	}
 
-	h, err := c.g.lock(t.ctx, r)
+	h, err := c.gathered.lock(t.ctx, r)
 	if err != nil {
 		if context.Cause(t.ctx) != errOutOfOrder {
 			t.err = err
@@ -293,16 +293,16 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 	}
 	if i > 0 {
 		select {
-		case <-tries[i-1].inOrder:
+		case <-tries[i-1].lockedInOrder:
 		case <-t.ctx.Done():
 		}
 		if t.ctx.Err() != nil { // check ctx whichever case the select chose, so that a simulation can replay a run
-			c.g.giveBack(ctx, h)
+			c.gathered.giveBack(ctx, h)
 			return
 		}
 	}
 	t.hold = h
-	close(t.inOrder)
+	close(t.lockedInOrder)
 }
 
 func (c *groupCall) blockedBy(keys []string) bool { return !c.try && slices.ContainsFunc(keys, c.has) }

@@ -16,8 +16,8 @@ import (
 // serialSource draws one token at a time, as a database with one connection does.
 type serialSource struct {
 	fencing.Source
-	conn chan struct{}
-	each time.Duration
+	conn     chan struct{}
+	drawTime time.Duration
 }
 
 func (s serialSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
@@ -27,7 +27,7 @@ func (s serialSource) Next(ctx context.Context, key string, floor fencing.Token)
 		return 0, ctx.Err()
 	}
 	defer func() { <-s.conn }()
-	time.Sleep(s.each)
+	time.Sleep(s.drawTime)
 	return s.Source.Next(ctx, key, floor)
 }
 
@@ -37,12 +37,12 @@ var groupCalls = map[string]struct {
 }{"Hold": {}, "TryHold": {try: true}, "Hold without patience": {patience: -1}}
 
 // The tokens of a batch take longer than a term, although that of one key is quick.
-func TestGroupWhoseBatchOutlastsTheTerm(t *testing.T) {
+func TestGroupSucceedsIfItsBatchOutlastsTheTerm(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				store := memory.New(nil)
-				b := fencing.Middleware(serialSource{fencing.NewCounter(0), make(chan struct{}, 1), 30 * ms})(newBatcher(store))
+				b := fencing.Middleware(serialSource{fencing.NewCounter(0), make(chan struct{}, 1), 30 * ms})(newBatchingBackend(store))
 				group := newSession(t, b, &mutex.Options{TTL: time.Second, Patience: c.patience}).All(manyKeys(50)...)
 				get := group.Hold
 				if c.try {
@@ -59,8 +59,8 @@ func TestGroupWhoseBatchOutlastsTheTerm(t *testing.T) {
 	}
 }
 
-// cycleThroughRetry locks and unlocks the keys "a" to "d" as a group, through the layer of retry.
-func cycleThroughRetry(t *testing.T, b backend.Backend, patience time.Duration, try bool) {
+// lockGroupThroughRetry locks and unlocks the keys "a" to "d" as a group, through the layer of retry.
+func lockGroupThroughRetry(t *testing.T, b backend.Backend, patience time.Duration, try bool) {
 	t.Helper()
 	layered := retry.Middleware(retry.Constant(100 * ms))(b)
 	group := newSession(t, layered, &mutex.Options{Patience: patience}).All("a", "b", "c", "d")
@@ -80,11 +80,11 @@ func cycleThroughRetry(t *testing.T, b backend.Backend, patience time.Duration, 
 func TestHoldKeepsNoLaterKeyWhileOneIsRetried(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b, end := newBatcher(memory.New(nil)), time.Now().Add(2*time.Second)
+			runInBubble(t, func(t *testing.T) {
+				b, end := newBatchingBackend(memory.New(nil)), time.Now().Add(2*time.Second)
 				b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
 					if want.Key == "b" && time.Now().Before(end) {
-						r.Err = errLink
+						r.Err = errLinkDown
 					}
 				}
 				meanwhile := []string{"a", "b"}
@@ -92,21 +92,21 @@ func TestHoldKeepsNoLaterKeyWhileOneIsRetried(t *testing.T) {
 					meanwhile = append(meanwhile, "c", "d")
 				}
 				time.AfterFunc(time.Second, func() { wantLocked(t, b, meanwhile...) })
-				cycleThroughRetry(t, b, c.patience, c.try)
+				lockGroupThroughRetry(t, b, c.patience, c.try)
 				wantLocked(t, b)
 			})
 		})
 	}
 }
 
-// slowToRelease is a batcher whose releases take a second.
-type slowToRelease struct{ *batcher }
+// slowReleaseBatcher is a batcher whose releases take a second.
+type slowReleaseBatcher struct{ *batchingBackend }
 
-func (b *slowToRelease) Batches(self backend.Backend) bool { return self == b }
+func (b *slowReleaseBatcher) Batches(self backend.Backend) bool { return self == b }
 
-func (b *slowToRelease) Release(ctx context.Context, held backend.Lease) error {
+func (b *slowReleaseBatcher) Release(ctx context.Context, held backend.Lease) error {
 	time.Sleep(time.Second)
-	return b.batcher.Release(ctx, held)
+	return b.batchingBackend.Release(ctx, held)
 }
 
 // The first replies for "c" and "d" are lost. If the group gave up "d" and tried it again, its first
@@ -114,15 +114,15 @@ func (b *slowToRelease) Release(ctx context.Context, held backend.Lease) error {
 func TestGroupIsNotRefusedByItsPostponedLease(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b := &slowToRelease{newBatcher(memory.New(nil))}
+			runInBubble(t, func(t *testing.T) {
+				b := &slowReleaseBatcher{newBatchingBackend(memory.New(nil))}
 				var asked sync.Map
 				b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
 					if _, again := asked.LoadOrStore(want.Key, true); !again && want.Key >= "c" {
-						r.Err = errLink
+						r.Err = errLinkDown
 					}
 				}
-				cycleThroughRetry(t, b, c.patience, c.try)
+				lockGroupThroughRetry(t, b, c.patience, c.try)
 			})
 		})
 	}

@@ -20,9 +20,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// batcher is a client of a memory backend that offers batches. Each call takes a round trip of a
+// batchingBackend is a client of a memory backend that offers batches. Each call takes a round trip of a
 // millisecond, and the leases of a batch arrive one by one in any order, as on a cluster.
-type batcher struct {
+type batchingBackend struct {
 	*memory.Backend
 	declines bool
 	onResult func(context.Context, backend.Lease, *backend.Result) // may change the result of an Acquire
@@ -32,9 +32,11 @@ type batcher struct {
 	calls map[string]int // by verb, without the markers of semaphores
 }
 
-func newBatcher(b *memory.Backend) *batcher { return &batcher{Backend: b, calls: map[string]int{}} }
+func newBatchingBackend(b *memory.Backend) *batchingBackend {
+	return &batchingBackend{Backend: b, calls: map[string]int{}}
+}
 
-func (b *batcher) send(verb, key string) {
+func (b *batchingBackend) send(verb, key string) {
 	time.Sleep(ms / 2)
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -44,30 +46,30 @@ func (b *batcher) send(verb, key string) {
 }
 
 // takeCalls returns the calls since the last time.
-func (b *batcher) takeCalls() map[string]int {
+func (b *batchingBackend) takeCalls() map[string]int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	defer clear(b.calls)
 	return maps.Clone(b.calls)
 }
 
-func (b *batcher) wantCalls(t *testing.T, want map[string]int) {
+func (b *batchingBackend) wantCalls(t *testing.T, want map[string]int) {
 	t.Helper()
 	if got := b.takeCalls(); !maps.Equal(got, want) {
 		t.Errorf("got the calls %v, want %v", got, want)
 	}
 }
 
-func (b *batcher) result(ctx context.Context, want backend.Lease) (r backend.Result) {
+func (b *batchingBackend) acquireOne(ctx context.Context, want backend.Lease) (r backend.Result) {
 	if r.Lease, r.Err = b.Backend.Acquire(ctx, want); b.onResult != nil {
 		b.onResult(ctx, want, &r)
 	}
 	return r
 }
 
-func (b *batcher) Batches(self backend.Backend) bool { return self == b }
+func (b *batchingBackend) Batches(self backend.Backend) bool { return self == b }
 
-func (b *batcher) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (b *batchingBackend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if b.declines {
 		return nil, errors.ErrUnsupported
 	}
@@ -76,12 +78,12 @@ func (b *batcher) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	results := make([]backend.Result, len(wants))
 	for _, i := range rand.Perm(len(wants)) {
 		time.Sleep(rand.N(time.Microsecond))
-		results[i] = b.result(ctx, wants[i])
+		results[i] = b.acquireOne(ctx, wants[i])
 	}
 	return results, nil
 }
 
-func (b *batcher) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (b *batchingBackend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if b.declines {
 		return nil, errors.ErrUnsupported
 	}
@@ -95,27 +97,27 @@ func (b *batcher) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	return b.Backend.Probe(ctx, keys)
 }
 
-func (b *batcher) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *batchingBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	b.send("acquire", want.Key)
 	defer time.Sleep(ms / 2)
-	r := b.result(ctx, want)
+	r := b.acquireOne(ctx, want)
 	return r.Lease, r.Err
 }
 
-func (b *batcher) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *batchingBackend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	b.send("wait", want.Key)
 	defer time.Sleep(ms / 2)
 	return b.Backend.Wait(ctx, want)
 }
 
-func (b *batcher) Release(ctx context.Context, held backend.Lease) error {
+func (b *batchingBackend) Release(ctx context.Context, held backend.Lease) error {
 	b.send("release", held.Key)
 	defer time.Sleep(ms / 2)
 	return b.Backend.Release(ctx, held)
 }
 
-// oneByOne hides the batches of a backend, so that a session behaves as released clients do.
-type oneByOne struct{ *batcher }
+// unbatchedBackend hides the batches of a backend, so that a session behaves as released clients do.
+type unbatchedBackend struct{ *batchingBackend }
 
 func wantLocked(t *testing.T, b backend.Backend, want ...string) {
 	t.Helper()
@@ -140,8 +142,8 @@ func TestGroupLocksFreeKeysInBatches(t *testing.T) {
 		{keys: 100, try: true, want: map[string]int{"acquire": 1, "batch": 1}},
 		{keys: 100, declines: true, want: map[string]int{"acquire": 100}},
 	} {
-		bubble(t, func(t *testing.T) {
-			b, keys := newBatcher(memory.New(nil)), manyKeys(c.keys)
+		runInBubble(t, func(t *testing.T) {
+			b, keys := newBatchingBackend(memory.New(nil)), manyKeys(c.keys)
 			b.declines = c.declines
 			group := newSession(t, b, nil).All(keys...)
 			get := group.Hold
@@ -169,9 +171,9 @@ func TestGroupLocksFreeKeysInBatches(t *testing.T) {
 
 func TestGroupGivesBackLaterKeysBeforeItWaits(t *testing.T) {
 	for _, cause := range []string{"holder", "outage", "split votes"} {
-		bubble(t, func(t *testing.T) {
-			b, end := newBatcher(memory.New(nil)), time.Now().Add(2*time.Second)
-			other := hold(t, newMutexOf(t, b.Backend, "b"))
+		runInBubble(t, func(t *testing.T) {
+			b, end := newBatchingBackend(memory.New(nil)), time.Now().Add(2*time.Second)
+			other := mustHold(t, newMutexForKey(t, b.Backend, "b"))
 			b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
 				if cause == "outage" && want.Key == "b" && time.Now().Before(end) {
 					r.Err = backend.ErrUnavailable
@@ -195,26 +197,26 @@ func TestGroupGivesBackLaterKeysBeforeItWaits(t *testing.T) {
 	}
 }
 
-func TestGroupSendsNoBatchBehindItsOwnSession(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+func TestGroupSendsNoBatchWhileItsSessionHoldsTheFirstKey(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		s := newSession(t, b, nil)
-		defer hold(t, s.Mutex("a")).Unlock(t.Context())
+		defer mustHold(t, s.Mutex("a")).Unlock(t.Context())
 		b.takeCalls()
-		_, err := s.All("a", "b", "c").Hold(within(t, 100*ms))
+		_, err := s.All("a", "b", "c").Hold(timeoutContext(t, 100*ms))
 		wantErr(t, err, context.DeadlineExceeded, mutex.ErrHeld)
 		b.wantCalls(t, map[string]int{})
 	})
 }
 
 func TestGroupsWithAndWithoutBatchesDoNotDeadlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		store, ctx := memory.New(nil), within(t, time.Minute)
+	runInBubble(t, func(t *testing.T) {
+		store, ctx := memory.New(nil), timeoutContext(t, time.Minute)
 		var all sync.WaitGroup
 		for i := range 6 {
-			var b backend.Backend = newBatcher(store)
+			var b backend.Backend = newBatchingBackend(store)
 			if i%3 == 0 {
-				b = oneByOne{newBatcher(store)}
+				b = unbatchedBackend{newBatchingBackend(store)}
 			}
 			s := newSession(t, b, nil)
 			all.Go(func() {
@@ -230,12 +232,12 @@ func TestGroupsWithAndWithoutBatchesDoNotDeadlock(t *testing.T) {
 }
 
 func TestOneOfSeveralTriesGetsAGroup(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		store, won := memory.New(nil), make(chan *mutex.Holds, 4)
 		var all sync.WaitGroup
 		for range cap(won) {
 			all.Go(func() {
-				if hs, err := newSession(t, newBatcher(store), nil).All(manyKeys(20)...).TryHold(t.Context()); err == nil {
+				if hs, err := newSession(t, newBatchingBackend(store), nil).All(manyKeys(20)...).TryHold(t.Context()); err == nil {
 					won <- hs
 				}
 			})
@@ -250,21 +252,21 @@ func TestOneOfSeveralTriesGetsAGroup(t *testing.T) {
 // Each lease is granted, and its reply never comes.
 func TestUnansweredBatchLeavesNothing(t *testing.T) {
 	for how, want := range map[string]error{"deadline": context.DeadlineExceeded, "close": mutex.ErrClosed, "patience": backend.ErrUnavailable} {
-		bubble(t, func(t *testing.T) {
-			b, begin := newBatcher(memory.New(nil)), time.Now()
+		runInBubble(t, func(t *testing.T) {
+			b, begin := newBatchingBackend(memory.New(nil)), time.Now()
 			b.onResult = func(ctx context.Context, want backend.Lease, r *backend.Result) {
 				if len(want.Key) == 1 && r.Err == nil {
 					time.Sleep(ms)
 					if want.Key == "c" {
 						<-ctx.Done()
 					}
-					r.Err = errLink
+					r.Err = errLinkDown
 				}
 			}
 			s, ctx := newSession(t, b, &mutex.Options{Patience: 3 * time.Second}), t.Context()
 			switch how {
 			case "deadline":
-				ctx = within(t, 3*time.Second)
+				ctx = timeoutContext(t, 3*time.Second)
 			case "close":
 				time.AfterFunc(3*time.Second, func() { wantNoErr(t, s.Close(t.Context())) })
 			}
@@ -283,8 +285,8 @@ func TestUnansweredBatchLeavesNothing(t *testing.T) {
 
 // The backend grants a key of the batch, and then panics.
 func TestBatchThatPanicsLeavesNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		b.onResult = func(context.Context, backend.Lease, *backend.Result) { panic("the backend") }
 		s := newSession(t, b, nil)
 		func() {
@@ -301,8 +303,8 @@ func TestBatchThatPanicsLeavesNothing(t *testing.T) {
 }
 
 func TestGoroutineWaitsForTheBatchOfItsSession(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		s := newSession(t, b, nil)
 		time.AfterFunc(ms/4, func() { wantErr(t, s.Mutex("b").TryLock(t.Context()), mutex.ErrHeld) })
 		hs, err := s.All("a", "b", "c").Hold(t.Context())
@@ -315,8 +317,8 @@ func TestGoroutineWaitsForTheBatchOfItsSession(t *testing.T) {
 }
 
 func TestBatchTakesOverLingeringLeases(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		s := newSession(t, b, &mutex.Options{Linger: time.Second, HandOver: time.Second})
 		wantNoErr(t, s.Mutex("b").Do(t.Context(), doNothing))
 		wantNoErr(t, s.All("a", "b", "c").Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil }))
@@ -325,7 +327,7 @@ func TestBatchTakesOverLingeringLeases(t *testing.T) {
 		}
 
 		// A probe shows the lingering slot as held.
-		fill(t, b.Backend, 40, 7)
+		fillSlots(t, b.Backend, 40, 7)
 		for range 2 {
 			hs, err := s.Semaphore("k", 40).TryAcquire(t.Context(), 1)
 			if err != nil {
@@ -337,15 +339,15 @@ func TestBatchTakesOverLingeringLeases(t *testing.T) {
 	})
 }
 
-// batchCounter is a counter that offers batches.
-type batchCounter struct{ counter }
+// batchingObserver is a counter that offers batches.
+type batchingObserver struct{ countingObserver }
 
-func (c *batchCounter) Batches(self backend.Backend) bool { return self == c }
+func (c *batchingObserver) Batches(self backend.Backend) bool { return self == c }
 
 func TestObserverSeesEachKeyOfABatchOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := &batchCounter{counter{Backend: memory.New(nil)}}
-		other := hold(t, newMutexOf(t, b.Backend, "b"))
+	runInBubble(t, func(t *testing.T) {
+		b := &batchingObserver{countingObserver{Backend: memory.New(nil)}}
+		other := mustHold(t, newMutexForKey(t, b.Backend, "b"))
 		time.AfterFunc(time.Second, func() {
 			if b.held.Load() != 1 || b.waiting.Load() != 1 {
 				t.Errorf("got %d held and %d waiting, want 1 and 1", b.held.Load(), b.waiting.Load())
@@ -359,9 +361,9 @@ func TestObserverSeesEachKeyOfABatchOnce(t *testing.T) {
 	})
 }
 
-// fill locks the n slots of the semaphore k for an hour, except the given ones. It returns a
+// fillSlots locks the n slots of the semaphore k for an hour, except the given ones. It returns a
 // function that frees one.
-func fill(t *testing.T, b backend.Backend, n int, except ...int) (free func(slot int)) {
+func fillSlots(t *testing.T, b backend.Backend, n int, except ...int) (free func(slot int)) {
 	t.Helper()
 	lease := func(i int) backend.Lease {
 		return backend.Lease{Key: fmt.Sprint("k#", i), Owner: "filler", TTL: time.Hour}
@@ -376,20 +378,20 @@ func fill(t *testing.T, b backend.Backend, n int, except ...int) (free func(slot
 	return func(slot int) { wantNoErr(t, b.Release(t.Context(), lease(slot))) }
 }
 
-// showCrowd lets a session learn that most slots of pool are held, and that fewer than two are free.
-func showCrowd(t *testing.T, b *batcher, pool *mutex.Semaphore) {
+// markCrowded lets a session learn that most slots of pool are held, and that fewer than two are free.
+func markCrowded(t *testing.T, b *batchingBackend, pool *mutex.Semaphore) {
 	t.Helper()
-	_, err := pool.TryAcquire(within(t, time.Minute), 2)
+	_, err := pool.TryAcquire(timeoutContext(t, time.Minute), 2)
 	wantErr(t, err, mutex.ErrHeld)
 	b.takeCalls()
 }
 
 func TestLastFreeSlotCostsThreeCalls(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
-		fill(t, b.Backend, 1000, 617)
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
+		fillSlots(t, b.Backend, 1000, 617)
 		pool := newSession(t, b, nil).Semaphore("k", 1000)
-		showCrowd(t, b, pool)
+		markCrowded(t, b, pool)
 		for _, get := range []func(context.Context, int) (*mutex.Holds, error){pool.Acquire, pool.TryAcquire, pool.Acquire} {
 			hs, err := get(t.Context(), 1)
 			if err != nil || !slices.Equal(hs.Slots(), []int{617}) {
@@ -405,23 +407,23 @@ func TestLastFreeSlotCostsThreeCalls(t *testing.T) {
 }
 
 func TestPatienceDoesNotCutTheProbeOfACallerWithADeadline(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		b.onProbe = func(ctx context.Context) error { time.Sleep(30 * ms); return ctx.Err() }
-		fill(t, b.Backend, 1000, 617)
+		fillSlots(t, b.Backend, 1000, 617)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		pool := newSession(t, b, &mutex.Options{Patience: ms}).Semaphore("k", 1000)
-		showCrowd(t, b, pool)
+		markCrowded(t, b, pool)
 		_, err := pool.TryAcquire(ctx, 2)
 		wantErr(t, err, mutex.ErrHeld)
 		b.wantCalls(t, map[string]int{"probe": 1})
 	})
 }
 
-func TestRoomySemaphoreIsNotProbed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+func TestMostlyFreeSemaphoreIsNotProbed(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		pool := newSession(t, b, nil).Semaphore("k", 1000)
 		for range 10 {
 			wantNoErr(t, pool.Do(t.Context(), 1, doNothing))
@@ -431,9 +433,9 @@ func TestRoomySemaphoreIsNotProbed(t *testing.T) {
 }
 
 func TestTryFindsScatteredSlotsOfSeveralProbes(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, want := newBatcher(memory.New(nil)), []int{0, 1022, 1023, 1024, 2099}
-		fill(t, b.Backend, 2100, want...)
+	runInBubble(t, func(t *testing.T) {
+		b, want := newBatchingBackend(memory.New(nil)), []int{0, 1022, 1023, 1024, 2099}
+		fillSlots(t, b.Backend, 2100, want...)
 		hs, err := newSession(t, b, nil).Semaphore("k", 2100).TryAcquire(t.Context(), len(want))
 		if err != nil || !slices.Equal(hs.Slots(), want) {
 			t.Fatal(err)
@@ -445,9 +447,9 @@ func TestTryFindsScatteredSlotsOfSeveralProbes(t *testing.T) {
 // One slot is free at every moment, but a rival moves to it just before the caller's first requests.
 func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
 	const n = 8
-	bubble(t, func(t *testing.T) {
-		b := &movingSlot{batcher: newBatcher(memory.New(nil)), t: t, n: n, moves: 3}
-		fill(t, b.Backend, n, b.free)
+	runInBubble(t, func(t *testing.T) {
+		b := &movingSlotBackend{batchingBackend: newBatchingBackend(memory.New(nil)), t: t, n: n, moves: 3}
+		fillSlots(t, b.Backend, n, b.free)
 		hs, err := newSession(t, b, nil).Semaphore("k", n).TryAcquire(t.Context(), 1)
 		if err != nil {
 			t.Fatal(err)
@@ -456,36 +458,36 @@ func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
 	})
 }
 
-// movingSlot has one free slot. If that is asked for, the filler takes it and frees the one before.
-type movingSlot struct {
-	*batcher
+// movingSlotBackend has one free slot. If that is asked for, the filler takes it and frees the one before.
+type movingSlotBackend struct {
+	*batchingBackend
 	t              *testing.T
 	n, free, moves int
 }
 
-func (b *movingSlot) Batches(self backend.Backend) bool { return self == b }
+func (b *movingSlotBackend) Batches(self backend.Backend) bool { return self == b }
 
-func (b *movingSlot) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *movingSlotBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if filler := (backend.Lease{Key: fmt.Sprint("k#", b.free), Owner: "filler", TTL: time.Hour}); want.Key == filler.Key && b.moves > 0 {
 		_, err := b.Backend.Acquire(ctx, filler)
 		b.free, b.moves = (b.free+b.n-1)%b.n, b.moves-1
 		filler.Key = fmt.Sprint("k#", b.free)
 		wantNoErr(b.t, errors.Join(err, b.Backend.Release(ctx, filler)))
 	}
-	return b.batcher.Acquire(ctx, want)
+	return b.batchingBackend.Acquire(ctx, want)
 }
 
 // The queue lock admits far fewer callers than these slots serve, so most have to get by without it.
-func TestSlotsAreNotIdleBesideAQueue(t *testing.T) {
+func TestSlotsStayBusyWhileCallersQueue(t *testing.T) {
 	const slots, job, run = 32, 25 * ms, time.Second
 	for _, workers := range []int{28, 64} {
 		for _, batches := range []bool{false, true} {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				store, end := memory.New(nil), time.Now().Add(run)
 				var jobs atomic.Int64
 				var all sync.WaitGroup
 				for range 4 {
-					b := newBatcher(store)
+					b := newBatchingBackend(store)
 					b.declines = !batches
 					s := newSession(t, b, nil)
 					defer s.Close(context.Background())
@@ -513,9 +515,9 @@ func TestSlotsAreNotIdleBesideAQueue(t *testing.T) {
 }
 
 func TestIdleWaiterOnlyProbes(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
-		free := fill(t, b.Backend, 1000)
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
+		free := fillSlots(t, b.Backend, 1000)
 		time.AfterFunc(3*time.Second, func() { b.takeCalls() })
 		time.AfterFunc(5*time.Second, func() {
 			if got := b.takeCalls(); len(got) != 1 || got["probe"] > 10 {
@@ -523,7 +525,7 @@ func TestIdleWaiterOnlyProbes(t *testing.T) {
 			}
 			free(617)
 		})
-		hs, err := newSession(t, b, nil).Semaphore("k", 1000).Acquire(within(t, 5250*ms), 1)
+		hs, err := newSession(t, b, nil).Semaphore("k", 1000).Acquire(timeoutContext(t, 5250*ms), 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -533,10 +535,10 @@ func TestIdleWaiterOnlyProbes(t *testing.T) {
 
 // A rival takes the only slot that changes hands the moment it is free, so no probe sees it free.
 func TestOvertakenWaiterQueues(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		store := memory.New(nil)
-		fill(t, store, 100, 17)
-		rival := newMutexOf(t, store, "k#17")
+		fillSlots(t, store, 100, 17)
+		rival := newMutexForKey(t, store, "k#17")
 		var all sync.WaitGroup
 		defer all.Wait()
 		ctx, stop := context.WithCancel(t.Context())
@@ -546,23 +548,23 @@ func TestOvertakenWaiterQueues(t *testing.T) {
 			}
 		})
 		synctest.Wait()
-		wantNoErr(t, newSession(t, newBatcher(store), nil).Semaphore("k", 100).Do(within(t, 2*time.Second), 1, doNothing))
+		wantNoErr(t, newSession(t, newBatchingBackend(store), nil).Semaphore("k", 100).Do(timeoutContext(t, 2*time.Second), 1, doNothing))
 		time.Sleep(10 * ms)
 	})
 }
 
 // Callers come every 100 ms, and a slot becomes free every few seconds.
 func TestProbingWaitersAreServedInOrder(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		store, served := memory.New(nil), make(chan int, 6)
-		free := fill(t, store, 100)
+		free := fillSlots(t, store, 100)
 		var all sync.WaitGroup
 		defer all.Wait()
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		come := func(i int) {
 			all.Go(func() {
-				_ = newSession(t, newBatcher(store), nil).Semaphore("k", 100).Do(ctx, 1, func(ctx context.Context) error {
+				_ = newSession(t, newBatchingBackend(store), nil).Semaphore("k", 100).Do(ctx, 1, func(ctx context.Context) error {
 					served <- i
 					<-ctx.Done()
 					return nil
@@ -584,15 +586,15 @@ func TestProbingWaitersAreServedInOrder(t *testing.T) {
 }
 
 func TestNewcomerLeavesFreeSlotsToTheQueue(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		store := memory.New(nil)
-		fill(t, store, 1000, 617)
-		defer hold(t, newMutexOf(t, store, "k#door")).Unlock(t.Context())
-		s := newSession(t, newBatcher(store), nil)
+		fillSlots(t, store, 1000, 617)
+		defer mustHold(t, newMutexForKey(t, store, "k#door")).Unlock(t.Context())
+		s := newSession(t, newBatchingBackend(store), nil)
 		defer s.Close(t.Context())
 		pool, passed := s.Semaphore("k", 1000), 0
 		for range 10 { // each has a chance of 8 in 1,000
-			if pool.Do(within(t, 100*ms), 1, doNothing) == nil {
+			if pool.Do(timeoutContext(t, 100*ms), 1, doNothing) == nil {
 				passed++
 			}
 		}
@@ -603,35 +605,37 @@ func TestNewcomerLeavesFreeSlotsToTheQueue(t *testing.T) {
 }
 
 func TestSemaphoreWorksWithoutItsProbes(t *testing.T) {
-	for name, breaks := range map[string]func(*batcher){
-		"declined": func(b *batcher) { b.declines = true },
-		"failing":  func(b *batcher) { b.onProbe = func(context.Context) error { return errLink } },
-		"silent":   func(b *batcher) { b.onProbe = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() } },
+	for name, breaks := range map[string]func(*batchingBackend){
+		"declined": func(b *batchingBackend) { b.declines = true },
+		"failing":  func(b *batchingBackend) { b.onProbe = func(context.Context) error { return errLinkDown } },
+		"silent": func(b *batchingBackend) {
+			b.onProbe = func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() }
+		},
 	} {
-		bubble(t, func(t *testing.T) {
-			b := newBatcher(memory.New(nil))
+		runInBubble(t, func(t *testing.T) {
+			b := newBatchingBackend(memory.New(nil))
 			breaks(b)
-			free := fill(t, b.Backend, 40, 7)
+			free := fillSlots(t, b.Backend, 40, 7)
 			pool := newSession(t, b, nil).Semaphore("k", 40)
 			first, err := pool.TryAcquire(t.Context(), 1)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			time.AfterFunc(5*time.Second, func() { free(30) })
-			wantNoErr(t, pool.Do(within(t, 5100*ms), 1, doNothing))
+			wantNoErr(t, pool.Do(timeoutContext(t, 5100*ms), 1, doNothing))
 			wantNoErr(t, first.Unlock(t.Context()))
 		})
 	}
 }
 
 func TestAnsweredProbeEndsAnOutage(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
-		fill(t, b.Backend, 40, 0)
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
+		fillSlots(t, b.Backend, 40, 0)
 		s := newSession(t, b, &mutex.Options{Patience: 6 * time.Second, TTL: time.Minute})
 		defer s.Close(context.Background())
-		acquire(t, s.Semaphore("k", 40), 1) // so the session remembers that it is crowded
-		showCrowd(t, b, s.Semaphore("k", 40))
+		mustAcquire(t, s.Semaphore("k", 40), 1) // so the session remembers that it is crowded
+		markCrowded(t, b, s.Semaphore("k", 40))
 		back := time.Now().Add(7 * time.Second)
 		b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
 			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) { // also the notice of n
@@ -645,9 +649,9 @@ func TestAnsweredProbeEndsAnOutage(t *testing.T) {
 	})
 }
 
-func TestServerThatOnlyReadsDoesNotRenewPatience(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+func TestReadOnlyServerDoesNotResetPatience(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		b.onResult = func(_ context.Context, _ backend.Lease, r *backend.Result) { r.Err = backend.ErrUnavailable }
 		s := newSession(t, b, &mutex.Options{Patience: 2 * time.Second})
 		defer s.Close(context.Background())
@@ -661,8 +665,8 @@ func TestServerThatOnlyReadsDoesNotRenewPatience(t *testing.T) {
 }
 
 func TestTryOfASemaphoreThatItsSessionHasFilledSendsNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
 		pool := newSession(t, b, nil).Semaphore("k", 40)
 		all, err := pool.Acquire(t.Context(), 40)
 		if err != nil {
@@ -677,16 +681,16 @@ func TestTryOfASemaphoreThatItsSessionHasFilledSendsNothing(t *testing.T) {
 }
 
 func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newBatcher(memory.New(nil))
-		fill(t, b.Backend, 1)
-		b.onResult = func(ctx context.Context, want backend.Lease, r *backend.Result) { r.Err = silence(ctx, want) }
+	runInBubble(t, func(t *testing.T) {
+		b := newBatchingBackend(memory.New(nil))
+		fillSlots(t, b.Backend, 1)
+		b.onResult = func(ctx context.Context, want backend.Lease, r *backend.Result) { r.Err = neverAnswer(ctx, want) }
 		for name, get := range map[string]func(*mutex.Semaphore, context.Context, int) (*mutex.Holds, error){
 			"Acquire": (*mutex.Semaphore).Acquire, "TryAcquire": (*mutex.Semaphore).TryAcquire,
 		} {
 			s := newSession(t, b, nil)
 			defer s.Close(context.Background())
-			_, err := get(s.Semaphore("k", 500), within(t, 500*ms), 1)
+			_, err := get(s.Semaphore("k", 500), timeoutContext(t, 500*ms), 1)
 			if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, mutex.ErrHeld) {
 				t.Errorf("%s: got %v, want the deadline without ErrHeld", name, err)
 			}
@@ -698,10 +702,10 @@ func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
 func TestCallersWithAndWithoutBatchesShareASemaphore(t *testing.T) {
 	effort.Long(t, "a busy semaphore with and without batches")
 	const slots, callers, job = 40, 100, 100 * ms
-	bubble(t, func(t *testing.T) {
-		store, ctx := memory.New(nil), within(t, 2*time.Second)
+	runInBubble(t, func(t *testing.T) {
+		store, ctx := memory.New(nil), timeoutContext(t, 2*time.Second)
 		var all sync.WaitGroup
-		for _, b := range []backend.Backend{newBatcher(store), oneByOne{newBatcher(store)}} {
+		for _, b := range []backend.Backend{newBatchingBackend(store), unbatchedBackend{newBatchingBackend(store)}} {
 			pool := newSession(t, b, nil).Semaphore("k", slots)
 			for range callers / 2 {
 				all.Go(func() {

@@ -17,14 +17,14 @@ import (
 // collector gets several locks for one caller. Group and Semaphore each have one.
 type collector interface {
 	// collect locks keys through g, and returns the holds that the caller asked for.
-	collect(ctx context.Context, g *gathering) ([]*Hold, error)
+	collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error)
 
 	// blockedBy reports whether collect can't succeed without one of these keys.
 	blockedBy(keys []string) bool
 }
 
-// overdueCheck is the interval at which a caller that waits for several locks looks for overdue holds.
-const overdueCheck = 250 * time.Millisecond
+// overdueCheckInterval is the interval at which a caller that waits for several locks looks for overdue holds.
+const overdueCheckInterval = 250 * time.Millisecond
 
 var (
 	errInterrupted = errors.New("collecting starts again")
@@ -45,14 +45,14 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 		}
 		if ctx.Err() != nil { // make a new error, since err has the cause of the interruption and not the cause of ctx
 			if errors.Is(err, ErrHeld) {
-				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld}))
+				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld}))
 			}
 			return nil, fail.WithKey("lock", name, ctx.Err())
 		}
 		// Hold no lock, and wait until the overdue holders have unlocked.
 		for c.blockedBy(s.locals.overdueKeys()) && !s.closed() {
-			if !sleep.For(ctx, overdueCheck) {
-				return nil, fail.WithKey("lock", name, oneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
+			if !sleep.For(ctx, overdueCheckInterval) {
+				return nil, fail.WithKey("lock", name, joinInOneLine([]error{ctx.Err(), ErrHeld, errOverdue}))
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 	whole, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
 	hs := newHolds()
-	g := &gathering{s: s, hs: hs, holds: make(map[*Hold]struct{})}
+	g := &gatheredLocks{s: s, hs: hs, holds: make(map[*Hold]struct{})}
 	defer g.giveBackAll(ctx)
 
 	stop := context.AfterFunc(hs.lost, func() { interrupt(errInterrupted) })
@@ -87,16 +87,16 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 
 // watchOverdue calls interrupt if c is blocked by overdue holds before ctx ends.
 func (s *Session) watchOverdue(ctx context.Context, c collector, interrupt context.CancelCauseFunc) {
-	for sleep.For(ctx, overdueCheck) {
+	for sleep.For(ctx, overdueCheckInterval) {
 		if c.blockedBy(s.locals.overdueKeys()) {
 			interrupt(errInterrupted)
 		}
 	}
 }
 
-// gathering is the set of locks that a collector has got so far. Its methods may be called
+// gatheredLocks is the set of locks that a collector has got so far. Its methods may be called
 // concurrently.
-type gathering struct {
+type gatheredLocks struct {
 	s  *Session
 	hs *Holds
 
@@ -105,7 +105,7 @@ type gathering struct {
 }
 
 // lock gets one more lock. The hold is provisional until the caller has all locks. If it is lost, all count as lost.
-func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
+func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold
 	r.oneOfMany = true
 	h, err := g.s.lock(ctx, r)
@@ -117,7 +117,7 @@ func (g *gathering) lock(ctx context.Context, r request) (*Hold, error) {
 }
 
 // add makes a provisional hold one of the set.
-func (g *gathering) add(h *Hold) {
+func (g *gatheredLocks) add(h *Hold) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
 	g.mu.Unlock()
@@ -125,7 +125,7 @@ func (g *gathering) add(h *Hold) {
 }
 
 // remove undoes add. The caller has to release the lock.
-func (g *gathering) remove(h *Hold) {
+func (g *gatheredLocks) remove(h *Hold) {
 	h.inner.StopListening(&g.hs.onEnd)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -133,19 +133,19 @@ func (g *gathering) remove(h *Hold) {
 }
 
 // except returns all locks but the given ones.
-func (g *gathering) except(parts []*Hold) []*Hold {
+func (g *gatheredLocks) except(parts []*Hold) []*Hold {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	rest := maps.Clone(g.holds)
 	for _, h := range parts {
 		delete(rest, h)
 	}
-	return slices.SortedFunc(maps.Keys(rest), byKey)
+	return slices.SortedFunc(maps.Keys(rest), compareByKey)
 }
 
 // giveBack releases locks under which nobody has worked. A release that is not confirmed when ctx ends goes
 // on in the background.
-func (g *gathering) giveBack(ctx context.Context, holds ...*Hold) {
+func (g *gatheredLocks) giveBack(ctx context.Context, holds ...*Hold) {
 	g.mu.Lock()
 	for _, h := range holds {
 		delete(g.holds, h)
@@ -160,4 +160,4 @@ func (g *gathering) giveBack(ctx context.Context, holds ...*Hold) {
 	parallel.Each(ctx, len(holds), func(ctx context.Context, i int) { _ = holds[i].Unlock(ctx) })
 }
 
-func (g *gathering) giveBackAll(ctx context.Context) { g.giveBack(ctx, g.except(nil)...) }
+func (g *gatheredLocks) giveBackAll(ctx context.Context) { g.giveBack(ctx, g.except(nil)...) }

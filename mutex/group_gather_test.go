@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// collectors lock k#0 and k#1.
-var collectors = map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
+// multiKeyLockers lock k#0 and k#1.
+var multiKeyLockers = map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
 	"All": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {
 		return s.All("k#0", "k#1").Hold(ctx)
 	},
@@ -27,20 +27,20 @@ var collectors = map[string]func(context.Context, *mutex.Session) (*mutex.Holds,
 }
 
 func TestCollectedLocksAreGivenBackBehindAHolderThatHangs(t *testing.T) {
-	for name, collect := range collectors {
+	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
 				s := newSession(t, b, &mutex.Options{MaxHold: time.Minute})
-				hung, errs := hold(t, s.Mutex("k#1")), make(chan error)
+				hung, errs := mustHold(t, s.Mutex("k#1")), make(chan error)
 				for _, d := range []time.Duration{time.Hour, 3 * time.Minute} {
 					go func() {
-						_, err := collect(within(t, d), s)
+						_, err := collect(timeoutContext(t, d), s)
 						errs <- err
 					}()
 				}
 				time.Sleep(2 * time.Minute)
-				wantFree(t, b, "k#0", "k#1", "k#door")
+				wantKeysFree(t, b, "k#0", "k#1", "k#door")
 				wantErr(t, <-errs, context.DeadlineExceeded, mutex.ErrHeld)
 				wantErr(t, hung.Unlock(t.Context()), mutex.ErrLost)
 				wantNoErr(t, <-errs)
@@ -50,23 +50,23 @@ func TestCollectedLocksAreGivenBackBehindAHolderThatHangs(t *testing.T) {
 }
 
 func TestCollectedLocksAreGivenBackAfterAPanic(t *testing.T) {
-	for name, collect := range collectors {
+	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 					if c.Lease.Key == "k#1" {
 						time.Sleep(ms)
-						panic(errLink)
+						panic(errLinkDown)
 					}
 					return nil
 				})
 				defer func() {
-					if err, _ := recover().(error); !errors.Is(err, errLink) {
+					if err, _ := recover().(error); !errors.Is(err, errLinkDown) {
 						t.Errorf("recovered %v; want the backend's panic", err)
 					}
 					synctest.Wait()
-					wantFree(t, n.Inner, "k#0", "k#door")
+					wantKeysFree(t, n.Inner, "k#0", "k#door")
 				}()
 				_, _ = collect(t.Context(), newSession(t, n, nil))
 			})
@@ -74,63 +74,63 @@ func TestCollectedLocksAreGivenBackAfterAPanic(t *testing.T) {
 	}
 }
 
-// panicky is an observer that panics when a hold begins.
-type panicky struct{ *memory.Backend }
+// panickingObserver is an observer that panics when a hold begins.
+type panickingObserver struct{ *memory.Backend }
 
-func (panicky) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (panickingObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if e.Op == mutex.OpAcquired {
-		panic(errLink)
+		panic(errLinkDown)
 	}
 	return ctx, nil
 }
 
 func TestCollectedLocksAreGivenBackIfTheObserverPanics(t *testing.T) {
-	for name, collect := range collectors {
+	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
 				defer func() {
 					if recover() == nil {
 						t.Error("the observer's panic was lost")
 					}
-					wantFree(t, b, "k#0", "k#1", "k#door")
+					wantKeysFree(t, b, "k#0", "k#1", "k#door")
 				}()
-				_, _ = collect(t.Context(), newSession(t, panicky{b}, nil))
+				_, _ = collect(t.Context(), newSession(t, panickingObserver{b}, nil))
 			})
 		})
 	}
 }
 
 func TestCloseDoesNotKeepCollectedLocksForMinHold(t *testing.T) {
-	for name, collect := range collectors {
+	for name, collect := range multiKeyLockers {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
-				hold(t, newMutexOf(t, b, "k#1"))
+				mustHold(t, newMutexForKey(t, b, "k#1"))
 				s, closed := newSession(t, b, &mutex.Options{MinHold: time.Hour}), make(chan error)
 				time.AfterFunc(time.Second, func() { closed <- s.Close(t.Context()) })
 				_, err := collect(t.Context(), s)
 				wantErr(t, err, mutex.ErrClosed)
 				wantNoErr(t, <-closed)
-				wantFree(t, b, "k#0", "k#door")
+				wantKeysFree(t, b, "k#0", "k#door")
 			})
 		})
 	}
 }
 
 // The first key is lost, and the deadline passes before the request for the second has returned.
-func TestDeadlineAfterALossIsNoLoss(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestGroupReturnsOnlyTheDeadlineAfterALossWhileCollecting(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRequest(func(ctx context.Context, c backendtest.Call) error {
 			if c.Verb != backendtest.Acquire || c.Lease.Key != "b" {
 				return nil
 			}
-			remove(t, n, "a")
+			deleteKey(t, n, "a")
 			defer time.Sleep(5 * time.Second)
-			return silence(ctx, c.Lease)
+			return neverAnswer(ctx, c.Lease)
 		})
-		_, err := newSession(t, n, nil).All("a", "b").Hold(within(t, 5*time.Second))
+		_, err := newSession(t, n, nil).All("a", "b").Hold(timeoutContext(t, 5*time.Second))
 		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled) || errors.Is(err, mutex.ErrLost) {
 			t.Errorf("got %v; want the deadline alone", err)
 		}
@@ -146,7 +146,7 @@ func manyKeys(n int) []string {
 }
 
 func TestOversizedCallsAreRefusedAtOnce(t *testing.T) {
-	n := newNetwork()
+	n := newDouble()
 	s := newSession(t, n, nil)
 	_, err := s.All(manyKeys(mutex.MaxLocks + 1)...).Hold(t.Context())
 	wantInvalid(t, err, "Keys")
@@ -163,8 +163,8 @@ func TestOversizedCallsAreRefusedAtOnce(t *testing.T) {
 	wantNoErr(t, s.Close(t.Context()))
 }
 
-// mostAtOnce has each call take a millisecond, and returns a function that says how many overlapped.
-func mostAtOnce(n *backendtest.Double) func() int {
+// trackMaxConcurrency has each call take a millisecond, and returns a function that says how many overlapped.
+func trackMaxConcurrency(n *backendtest.Double) func() int {
 	var mu sync.Mutex
 	now, most := 0, 0
 	add := func(d int) int {
@@ -185,27 +185,27 @@ func mostAtOnce(n *backendtest.Double) func() int {
 
 func TestLargeCallsAreBounded(t *testing.T) {
 	const many = 1000
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		s, most := newSession(t, n, nil), mostAtOnce(n)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		s, most := newSession(t, n, nil), trackMaxConcurrency(n)
 		wantNoErr(t, s.Semaphore("k", many).Do(t.Context(), many, doNothing))
 		hs, err := s.All(manyKeys(many)...).Hold(t.Context())
 		if err != nil || most() > 256 {
 			t.Fatalf("%d requests at once: %v", most(), err)
 		}
 
-		n.OnRelease(silence)
+		n.OnRelease(neverAnswer)
 		begin := time.Now()
-		err = hs.Unlock(dead(t))
+		err = hs.Unlock(cancelledContext(t))
 		if took := time.Since(begin); err == nil || len(err.Error()) > 300 || took > time.Second+10*ms {
 			t.Errorf("Unlock took %v: %.400v", took, err)
 		}
-		if err = s.Close(dead(t)); err == nil || len(err.Error()) > 300 {
+		if err = s.Close(cancelledContext(t)); err == nil || len(err.Error()) > 300 {
 			t.Errorf("Close: %.400v", err)
 		}
 
 		begin = time.Now()
-		_, err = newSession(t, n, nil).Semaphore("other", 1e9).Acquire(within(t, 10*ms), mutex.MaxLocks)
+		_, err = newSession(t, n, nil).Semaphore("other", 1e9).Acquire(timeoutContext(t, 10*ms), mutex.MaxLocks)
 		wantErr(t, err, context.DeadlineExceeded)
 		if took := time.Since(begin); took > 11*ms {
 			t.Errorf("a call of 10 ms took %v", took)

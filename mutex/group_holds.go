@@ -21,9 +21,9 @@ type Holds struct {
 	parts []*Hold // at least one, sorted by key
 	slots []int   // of a Semaphore, sorted
 
-	lost  context.Context // ends with the first loss, which is its cause
-	end   context.CancelCauseFunc
-	onEnd lease.Listener // of each part
+	lost     context.Context // ends with the first loss, which is its cause
+	markLost context.CancelCauseFunc
+	onEnd    lease.Listener // of each part
 
 	handle lease.Handle
 }
@@ -31,10 +31,10 @@ type Holds struct {
 // newHolds returns a Holds without parts. It can already listen for losses while they are collected.
 func newHolds() *Holds {
 	hs := &Holds{}
-	hs.lost, hs.end = context.WithCancelCause(context.Background())
+	hs.lost, hs.markLost = context.WithCancelCause(context.Background())
 	hs.onEnd.Ended = func(why error) {
 		if errors.Is(why, ErrLost) {
-			hs.end(why)
+			hs.markLost(why)
 		}
 	}
 	return hs
@@ -42,7 +42,7 @@ func newHolds() *Holds {
 
 // begin gives provisional holds to the caller, unless one of the locks was lost.
 func (hs *Holds) begin(parts []*Hold) bool {
-	hs.parts = slices.SortedFunc(slices.Values(parts), byKey)
+	hs.parts = slices.SortedFunc(slices.Values(parts), compareByKey)
 	// Err notices what has expired by now. lost also covers locks that are no parts, such as a semaphore's queue lock.
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
@@ -65,7 +65,7 @@ func (hs *Holds) handOut() *Holds {
 	return &out
 }
 
-func byKey(a, b *Hold) int { return strings.Compare(a.Key(), b.Key()) }
+func compareByKey(a, b *Hold) int { return strings.Compare(a.Key(), b.Key()) }
 
 // Token returns the token of one key. It is zero if the backend does not fence, or if the key is
 // not among the locked ones.
@@ -114,7 +114,7 @@ func (hs *Holds) Lost() <-chan struct{} {
 // Context returns a copy of ctx that ends with the holds, as Hold.Context does. It carries no token
 // for fencing.FromContext, since each key has its own: see Token.
 func (hs *Holds) Context(ctx context.Context) (hctx context.Context, cancel context.CancelFunc) {
-	return (&scope{holds: hs, parts: hs.parts}).context(ctx)
+	return (&holdScope{holds: hs, parts: hs.parts}).context(ctx)
 }
 
 // Renew renews all locks at once, as Hold.Renew renews a single lock.
@@ -148,7 +148,7 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		}
 	}
 	if loss != nil {
-		hs.end(loss) // close Lost here, since no listener hears of a loss that only the release has found
+		hs.markLost(loss) // close Lost here, since no listener hears of a loss that only the release has found
 	}
 	return fail.Summarize([]error{fail.Summarize(unknown), loss})
 }

@@ -16,15 +16,15 @@ import (
 )
 
 func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		s := newSession(t, n, nil)
 		hs, err := s.All("c", "a", "b", "a").Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, key := range []string{"a", "b", "c"} {
-			wantErr(t, newMutexOf(t, n.Inner, key).TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, newMutexForKey(t, n.Inner, key).TryLock(t.Context()), mutex.ErrHeld)
 		}
 		ctx, cancel := hs.Context(t.Context())
 		defer cancel()
@@ -32,7 +32,7 @@ func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
 		if hs.Err() != nil || isClosed(hs.Lost()) || ctx.Err() != nil {
 			t.Fatalf("lost after a minute: %v", hs.Err())
 		}
-		remove(t, n, "b")
+		deleteKey(t, n, "b")
 		<-hs.Lost()
 		<-ctx.Done()
 		for what, err := range map[string]error{"Err": hs.Err(), "cause": context.Cause(ctx)} {
@@ -47,33 +47,33 @@ func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
 		if got := n.Calls("renew"); len(got) != 0 {
 			t.Errorf("%d renewals after the loss", len(got))
 		}
-		wantErr(t, newMutexOf(t, n.Inner, "a").TryLock(t.Context()), mutex.ErrHeld) // the caller may still be at work
+		wantErr(t, newMutexForKey(t, n.Inner, "a").TryLock(t.Context()), mutex.ErrHeld) // the caller may still be at work
 		if err := hs.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) || err != hs.Err() {
 			t.Errorf("Unlock = %v, want %v", err, hs.Err())
 		}
 		time.Sleep(ms)
-		wantFree(t, n.Inner, "a", "b", "c")
+		wantKeysFree(t, n.Inner, "a", "b", "c")
 	})
 }
 
 // The first key is lost, and another has it, while the last is waited for: the others are
 // given back at once.
 func TestGroupStartsAnewWhenAPartIsLost(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		b := newMutexOf(t, n.Inner, "b")
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		b := newMutexForKey(t, n.Inner, "b")
 		var taken backend.Token
 		if err := b.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		go func() {
 			time.Sleep(5 * time.Second)
-			remove(t, n, "a")
-			thief := newMutexOf(t, n.Inner, "a")
+			deleteKey(t, n, "a")
+			thief := newMutexForKey(t, n.Inner, "a")
 			wantNoErr(t, thief.TryLock(t.Context()))
 			taken = thief.Current().Token()
 			time.Sleep(5 * time.Second) // by then the loss was noticed
-			wantFree(t, n.Inner, "aa")
+			wantKeysFree(t, n.Inner, "aa")
 			wantNoErr(t, b.Unlock(t.Context()))
 			time.Sleep(time.Minute)
 			wantNoErr(t, thief.Unlock(t.Context()))
@@ -91,21 +91,21 @@ func TestGroupStartsAnewWhenAPartIsLost(t *testing.T) {
 		if err != nil {
 			t.Error(err)
 		}
-		wantFree(t, n.Inner, "a", "b")
+		wantKeysFree(t, n.Inner, "a", "b")
 	})
 }
 
 // What was got in vain is given back at once, in spite of MinHold, which counts from the
 // moment when all keys are locked. So does MaxHold.
-func TestGroupCountsFromWhenAllAreLocked(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestGroupHoldLimitsStartWhenAllKeysAreLocked(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
-		b := newMutexOf(t, mem, "b")
+		b := newMutexForKey(t, mem, "b")
 		g := newSession(t, mem, &mutex.Options{MinHold: 5 * time.Second, MaxHold: time.Minute}).All("a", "b")
 		wantNoErr(t, b.Lock(t.Context()))
 		_, err := g.TryHold(t.Context())
 		wantErr(t, err, mutex.ErrHeld)
-		wantFree(t, mem, "a")
+		wantKeysFree(t, mem, "a")
 
 		time.AfterFunc(50*time.Second, func() { wantNoErr(t, b.Unlock(t.Context())) })
 		hs, err := g.Hold(t.Context())
@@ -114,7 +114,7 @@ func TestGroupCountsFromWhenAllAreLocked(t *testing.T) {
 		}
 		begin := time.Now()
 		<-hs.Lost()
-		wantNow(t, begin, time.Minute-ms)
+		wantElapsed(t, begin, time.Minute-ms)
 		var lost *mutex.LostError
 		if !errors.As(hs.Err(), &lost) || lost.Reason != mutex.MaxHold {
 			t.Errorf("lost: %v", hs.Err())
@@ -126,25 +126,25 @@ func TestGroupCountsFromWhenAllAreLocked(t *testing.T) {
 		wantNoErr(t, hs.Unlock(t.Context()))
 		time.Sleep(5*time.Second - ms)
 		for _, key := range []string{"a", "b"} {
-			wantErr(t, newMutexOf(t, mem, key).TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, newMutexForKey(t, mem, key).TryLock(t.Context()), mutex.ErrHeld)
 		}
 		time.Sleep(2 * ms)
-		wantFree(t, mem, "a", "b")
+		wantKeysFree(t, mem, "a", "b")
 	})
 }
 
 func TestGroupThatGivesUpKeepsNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
-		wantNoErr(t, newMutexOf(t, mem, "b").Lock(t.Context()))
+		wantNoErr(t, newMutexForKey(t, mem, "b").Lock(t.Context()))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
 		_, err := newSession(t, mem, nil).All("a", "b").Hold(ctx)
 		wantErr(t, err, mutex.ErrHeld, context.DeadlineExceeded)
-		wantNow(t, begin, time.Second)
+		wantElapsed(t, begin, time.Second)
 		time.Sleep(ms)
-		wantFree(t, mem, "a")
+		wantKeysFree(t, mem, "a")
 
 		s := newSession(t, mem, nil)
 		closed := make(chan error)
@@ -152,13 +152,13 @@ func TestGroupThatGivesUpKeepsNothing(t *testing.T) {
 		_, err = s.All("a", "b").Hold(t.Context())
 		wantErr(t, err, mutex.ErrClosed)
 		wantNoErr(t, <-closed)
-		wantFree(t, mem, "a")
+		wantKeysFree(t, mem, "a")
 	})
 }
 
 func TestGroupSendsNothingOnMisuse(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		s := newSession(t, n, nil)
 		var invalid *backend.InvalidError
 		for _, keys := range [][]string{nil, {"a", ""}} {
@@ -187,7 +187,7 @@ func TestGroupSendsNothingOnMisuse(t *testing.T) {
 
 // Sessions that want the same keys in another order all get them, and nobody beside them.
 func TestGroupsDoNotDeadlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		mem := memory.New(nil)
@@ -223,32 +223,32 @@ func TestGroupsDoNotDeadlock(t *testing.T) {
 			}
 		}
 		wg.Wait()
-		wantFree(t, mem, keys...)
+		wantKeysFree(t, mem, keys...)
 	})
 }
 
 // One release gets no answer: Unlock says so, and can be repeated.
-func TestGroupUnlocksAgain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestGroupUnlockCanBeRepeated(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		hs, err := newSession(t, n, nil).All("a", "b").Hold(t.Context())
 		wantNoErr(t, err)
 		n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 			if c.Lease.Key == "b" {
-				return errLink
+				return errLinkDown
 			}
 			return nil
 		})
-		wantErr(t, hs.Unlock(t.Context()), errLink)
+		wantErr(t, hs.Unlock(t.Context()), errLinkDown)
 		n.OnRequest(nil)
 		wantNoErr(t, hs.Unlock(t.Context()))
-		wantFree(t, n.Inner, "a", "b")
+		wantKeysFree(t, n.Inner, "a", "b")
 	})
 }
 
 // MaxHold is for what the caller does with the locks: it does not end those that are kept while
 // another is waited for.
-func TestWaitForSeveralOutlastsMaxHold(t *testing.T) {
+func TestWaitForSeveralKeysMayOutlastMaxHold(t *testing.T) {
 	for name, hold := range map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
 		"all": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {
 			return s.All("k#0", "k#1").Hold(ctx)
@@ -258,9 +258,9 @@ func TestWaitForSeveralOutlastsMaxHold(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				busy := newMutexOf(t, n.Inner, "k#1")
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				busy := newMutexForKey(t, n.Inner, "k#1")
 				wantNoErr(t, busy.Lock(t.Context()))
 				time.AfterFunc(10*time.Minute, func() { wantNoErr(t, busy.Unlock(t.Context())) })
 				hs, err := hold(t.Context(), newSession(t, n, &mutex.Options{MaxHold: time.Minute}))

@@ -11,23 +11,23 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// gone is a context that has ended and does not wake who waits for it.
-type gone struct {
+// silentlyCancelledContext is a context that has ended and does not wake who waits for it.
+type silentlyCancelledContext struct {
 	context.Context
 	ended atomic.Bool
 }
 
-func (g *gone) Done() <-chan struct{} { return nil }
+func (g *silentlyCancelledContext) Done() <-chan struct{} { return nil }
 
-func (g *gone) Err() error {
+func (g *silentlyCancelledContext) Err() error {
 	if g.ended.Load() {
 		return context.Canceled
 	}
 	return nil
 }
 
-// queueUp has a goroutine for each context lock m and unlock it, one behind the other.
-func queueUp(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.Context) {
+// startWaiters has a goroutine for each context lock m and unlock it, one behind the other.
+func startWaiters(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.Context) {
 	for _, ctx := range ctxs {
 		all.Go(func() {
 			h, err := m.Hold(ctx)
@@ -46,14 +46,14 @@ func queueUp(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context
 // next has it at once, and if there is none it is released.
 func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 	for _, alone := range []bool{false, true} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, nil)
-			h, nextCaller := hold(t, m), &gone{Context: t.Context()}
+			h, nextCaller := mustHold(t, m), &silentlyCancelledContext{Context: t.Context()}
 			var wg sync.WaitGroup
-			queueUp(t, m, &wg, nextCaller)
+			startWaiters(t, m, &wg, nextCaller)
 			if !alone {
-				queueUp(t, m, &wg, t.Context())
+				startWaiters(t, m, &wg, t.Context())
 			}
 			nextCaller.ended.Store(true)
 			begin := time.Now()
@@ -62,14 +62,14 @@ func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 			}
 			wg.Wait()
 			synctest.Wait()
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 			if got := len(n.Calls("release")); got != 1 {
 				t.Errorf("%d releases; want the last one's", got)
 			}
 			if got := m.Session().LocalLocks(); got != 0 {
 				t.Errorf("%d local locks are left", got)
 			}
-			free(t, n.Inner)
+			wantKeyFree(t, n.Inner)
 		})
 	}
 }
@@ -78,14 +78,14 @@ func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 // lease, the lease is given up, and the next one gets another.
 func TestEachLeaseIsReleasedOnceWheneverTheNextCallerGoesAway(t *testing.T) {
 	for seed := range 50 {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, nil)
-			h := hold(t, m)
+			h := mustHold(t, m)
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var wg sync.WaitGroup
-			queueUp(t, m, &wg, ctx, t.Context())
+			startWaiters(t, m, &wg, ctx, t.Context())
 			if seed%2 == 0 {
 				go cancel()
 			}
@@ -102,7 +102,7 @@ func TestEachLeaseIsReleasedOnceWheneverTheNextCallerGoesAway(t *testing.T) {
 				}
 				released[c.Lease.Owner] = true
 			}
-			free(t, n.Inner)
+			wantKeyFree(t, n.Inner)
 			if got := m.Session().LocalLocks(); got != 0 {
 				t.Errorf("%d local locks are left", got)
 			}

@@ -15,10 +15,10 @@ import (
 // The one to whom it was left went away in the same moment.
 func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 	for seed := range 50 {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, nil)
-			h := hold(t, m)
+			h := mustHold(t, m)
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			wg.Go(func() {
@@ -51,9 +51,9 @@ func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 
 // The first turn's raise finds the key lost, and another has had it: it is
 // granted anew then, and the tokens below are not this lease's.
-func TestRaiseAfterALossGivesNoTokens(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestTokenRaiseAfterALossSkipsTheTokensOfOthers(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{TTL: time.Second, RenewEvery: -1})
 		var theirs backend.Token
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -61,14 +61,14 @@ func TestRaiseAfterALossGivesNoTokens(t *testing.T) {
 				return n.Inner.Acquire(ctx, want)
 			}
 			time.Sleep(time.Second) // the raise is late
-			other := hold(t, newMutex(t, n, nil))
+			other := mustHold(t, newMutex(t, n, nil))
 			theirs = other.Token()
 			if err := other.Unlock(ctx); err != nil {
 				t.Error(err)
 			}
 			return n.Inner.Acquire(ctx, want)
 		})
-		tokens := queue(t, m, 2, ms)
+		tokens := holdInTurns(t, m, 2, ms)
 		switch {
 		case theirs == 0:
 			t.Error("no raise was asked for")
@@ -78,18 +78,18 @@ func TestRaiseAfterALossGivesNoTokens(t *testing.T) {
 	})
 }
 
-func TestLeaseGoesOnWithoutARaiseThatFails(t *testing.T) {
-	for name, result := range map[string]error{"unknown": errLink, "held": backend.ErrHeld} {
+func TestFailedTokenRaiseFallsBackToANewLease(t *testing.T) {
+	for name, result := range map[string]error{"unknown": errLinkDown, "held": backend.ErrHeld} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 					if want.Token > 0 {
 						return backend.Lease{}, result
 					}
 					return n.Inner.Acquire(ctx, want)
 				})
-				tokens := queue(t, newMutex(t, n, nil), 5, ms)
+				tokens := holdInTurns(t, newMutex(t, n, nil), 5, ms)
 				if wantRising(t, tokens); len(tokens) != 5 {
 					t.Errorf("%d had the lock; want 5", len(tokens))
 				}
@@ -102,11 +102,11 @@ func TestLeaseGoesOnWithoutARaiseThatFails(t *testing.T) {
 	}
 }
 
-func TestLeaseWithLittleLeftIsNotPassedOn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLeaseNearItsExpiryIsNotPassedOn(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{TTL: time.Second, RenewEvery: -1, HandOver: time.Minute})
-		queue(t, m, 2, 600*ms)
+		holdInTurns(t, m, 2, 600*ms)
 		if got := len(n.Calls("release")); got != 2 {
 			t.Errorf("%d releases; want 2", got)
 		}
@@ -115,10 +115,10 @@ func TestLeaseWithLittleLeftIsNotPassedOn(t *testing.T) {
 
 // A session that closes leaves no lease in its local locks.
 func TestClosedSessionPassesNothingOn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		var wg sync.WaitGroup
 		for range 3 {
 			wg.Go(func() {
@@ -143,17 +143,17 @@ func TestClosedSessionPassesNothingOn(t *testing.T) {
 
 // Nobody else has the key when a lease that can't be taken over was given back.
 func TestTryLockIsNotRefusedForTheLeaseOfItsOwnSession(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		slowRelease(n, ms)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		delayReleases(n, ms)
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if want.Token > 0 {
-				return backend.Lease{}, errLink // no raise comes through
+				return backend.Lease{}, errLinkDown // no raise comes through
 			}
 			return n.Inner.Acquire(ctx, want)
 		})
-		m := newMutex(t, n, lingering(ms))
-		hold(t, m).Unlock(t.Context())
+		m := newMutex(t, n, lingerOptions(ms))
+		mustHold(t, m).Unlock(t.Context())
 		if err := m.TryLock(t.Context()); err != nil {
 			t.Error(err)
 		}

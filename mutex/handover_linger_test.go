@@ -14,18 +14,18 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func lingering(d time.Duration) *mutex.Options { return &mutex.Options{Linger: d} }
+func lingerOptions(d time.Duration) *mutex.Options { return &mutex.Options{Linger: d} }
 
 func TestLingeringLeaseIsTakenWithoutACall(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		m := newMutex(t, n, lingering(ms))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		m := newMutex(t, n, lingerOptions(ms))
 		var tokens []backend.Token
 		for i := range 100 {
 			if i%2 == 0 {
 				time.Sleep(ms / 10)
 			}
-			h := hold(t, m)
+			h := mustHold(t, m)
 			tokens = append(tokens, h.Token())
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
@@ -56,9 +56,9 @@ func TestLingeringLeaseIsTakenWithoutACall(t *testing.T) {
 }
 
 func TestUnlockWithoutLingerReleases(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newMutex(t, n, nil)).Unlock(t.Context())
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newMutex(t, n, nil)).Unlock(t.Context())
 		if got := len(n.Calls("release")); got != 1 {
 			t.Errorf("%d releases when Unlock has returned; want 1", got)
 		}
@@ -67,15 +67,15 @@ func TestUnlockWithoutLingerReleases(t *testing.T) {
 
 // However often the session comes again, others wait for HandOver and one hold.
 func TestLingeringIsBounded(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		here, there := newMutex(t, b, lingering(5*ms)), newMutex(t, b, nil)
+		here, there := newMutex(t, b, lingerOptions(5*ms)), newMutex(t, b, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
 			for ctx.Err() == nil {
-				h := hold(t, here)
+				h := mustHold(t, here)
 				time.Sleep(ms)
 				h.Unlock(t.Context())
 			}
@@ -83,7 +83,7 @@ func TestLingeringIsBounded(t *testing.T) {
 		for range 20 {
 			time.Sleep(3 * ms)
 			begin := time.Now()
-			hold(t, there).Unlock(t.Context())
+			mustHold(t, there).Unlock(t.Context())
 			if waited := time.Since(begin); waited > 21*ms {
 				t.Errorf("waited %v", waited)
 			}
@@ -95,10 +95,10 @@ func TestLingeringIsBounded(t *testing.T) {
 
 // What lingers at the end of HandOver is released there.
 func TestLingeringEndsWithHandOver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		m := newMutex(t, n, lingering(20*ms))
-		h := hold(t, m)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		m := newMutex(t, n, lingerOptions(20*ms))
+		h := mustHold(t, m)
 		began := time.Now()
 		time.Sleep(15 * ms)
 		h.Unlock(t.Context())
@@ -111,13 +111,13 @@ func TestLingeringEndsWithHandOver(t *testing.T) {
 }
 
 // The next hold is worth having: validity bounds the wait for it too.
-func TestLeaseLingersOnlyWhileItLasts(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLeaseLingersForAtMostHalfItsValidity(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		o := &mutex.Options{TTL: time.Second, RenewEvery: -1, HandOver: time.Minute, Linger: time.Minute}
 		m := newMutex(t, n, o)
 		began := time.Now()
-		hold(t, m).Unlock(t.Context())
+		mustHold(t, m).Unlock(t.Context())
 		time.Sleep(time.Second)
 		synctest.Wait()
 		released := n.Calls("release")
@@ -129,18 +129,18 @@ func TestLeaseLingersOnlyWhileItLasts(t *testing.T) {
 }
 
 // The first lease needs a raise for another turn; the second has tokens left.
-func TestLeaseThatWasAsleepIsNotTaken(t *testing.T) {
+func TestLingeringLeaseIsNotReusedAfterASuspend(t *testing.T) {
 	for before := range 2 {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, &mutex.Options{TTL: time.Second, HandOver: time.Minute, Linger: time.Minute})
 			var slept time.Duration
 			m.SetSlept(func() time.Duration { return slept })
 			for range before + 1 {
-				hold(t, m).Unlock(t.Context())
+				mustHold(t, m).Unlock(t.Context())
 			}
 			slept = time.Minute // another may have had it since
-			h := hold(t, m)
+			h := mustHold(t, m)
 			defer h.Unlock(t.Context())
 			if owner := n.Calls("acquire")[0].Lease.Owner; h.Err() != nil || len(n.Calls("release")) != 1 || n.Calls("release")[0].Lease.Owner != owner {
 				t.Errorf("lost: %v; releases %+v; want one, of the first lease", h.Err(), n.Calls("release"))
@@ -150,9 +150,9 @@ func TestLeaseThatWasAsleepIsNotTaken(t *testing.T) {
 }
 
 func TestTryLockTakesALingeringLease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		here, there := newMutex(t, n, lingering(ms)), newMutex(t, n, nil)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		here, there := newMutex(t, n, lingerOptions(ms)), newMutex(t, n, nil)
 		if err := here.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -173,13 +173,13 @@ func TestTryLockTakesALingeringLease(t *testing.T) {
 }
 
 // Close releases what lingers, at any moment, once, and waits for it.
-func TestCloseReleasesWhatLingers(t *testing.T) {
+func TestCloseReleasesALingeringLease(t *testing.T) {
 	for _, when := range []time.Duration{0, ms - 1, ms, ms + 1, ms + ms/2, 2 * ms} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			slowRelease(n, ms)
-			m := newMutex(t, n, lingering(ms))
-			hold(t, m).Unlock(t.Context())
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			delayReleases(n, ms)
+			m := newMutex(t, n, lingerOptions(ms))
+			mustHold(t, m).Unlock(t.Context())
 			time.Sleep(when)
 			if err := m.Session().Close(t.Context()); err != nil {
 				t.Error(err)
@@ -197,28 +197,28 @@ func TestCloseReleasesWhatLingers(t *testing.T) {
 	}
 }
 
-func TestCloseSaysWhatLingeredOn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
-		m := newMutex(t, n, lingering(ms))
-		hold(t, m).Unlock(t.Context())
-		if err := m.Session().Close(t.Context()); !errors.Is(err, errLink) {
+func TestCloseReturnsTheReleaseErrorOfALingeringLease(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
+		m := newMutex(t, n, lingerOptions(ms))
+		mustHold(t, m).Unlock(t.Context())
+		if err := m.Session().Close(t.Context()); !errors.Is(err, errLinkDown) {
 			t.Errorf("Close: %v; want what its release returned", err)
 		}
 	})
 }
 
 // Who comes at the moment in which the lease is let go has it or the next one.
-func TestLingeringEndsAsSomebodyComes(t *testing.T) {
+func TestLockSucceedsJustAsLingeringEnds(t *testing.T) {
 	for range 50 {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			m := newMutex(t, n, lingering(ms))
-			before := hold(t, m)
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			m := newMutex(t, n, lingerOptions(ms))
+			before := mustHold(t, m)
 			before.Unlock(t.Context())
 			time.Sleep(ms)
-			after := hold(t, m)
+			after := mustHold(t, m)
 			wantRising(t, []backend.Token{before.Token(), after.Token()})
 			after.Unlock(t.Context())
 			time.Sleep(time.Second)
@@ -239,7 +239,7 @@ func TestLingeringEndsAsSomebodyComes(t *testing.T) {
 	}
 }
 
-func TestLingerOptions(t *testing.T) {
+func TestInvalidLingerIsRefused(t *testing.T) {
 	for name, o := range map[string]*mutex.Options{
 		"negative":        {Linger: -1},
 		"past HandOver":   {Linger: 21 * ms},
@@ -256,13 +256,13 @@ func TestLingerOptions(t *testing.T) {
 
 // A session that is being closed keeps nothing: neither does who unlocks then.
 func TestNothingLingersInAClosedSession(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		slowRelease(n, 5*ms)
-		s := newMutex(t, n, lingering(ms)).Session()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		delayReleases(n, 5*ms)
+		s := newMutex(t, n, lingerOptions(ms)).Session()
 		var holds []*mutex.Hold
 		for i := range 300 { // more than are released at a time
-			holds = append(holds, hold(t, s.Mutex(fmt.Sprint("key", i))))
+			holds = append(holds, mustHold(t, s.Mutex(fmt.Sprint("key", i))))
 		}
 		var wg sync.WaitGroup
 		wg.Go(func() { s.Close(t.Context()) })

@@ -19,10 +19,10 @@ import (
 // anybody.
 func TestHandOverCostsTheSameHoweverManyGoroutinesWait(t *testing.T) {
 	for _, waiters := range []int{3, 30, 300} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, nil)
-			inTurns(t, waiters, func(int) mutex.Mutex { return m })
+			lockConcurrently(t, waiters, func(int) mutex.Mutex { return m })
 			if got := len(n.Calls()); got > 2*waiters {
 				t.Errorf("%d calls for %d holds; want two each at most", got, waiters)
 			}
@@ -34,10 +34,10 @@ func TestHandOverCostsTheSameHoweverManyGoroutinesWait(t *testing.T) {
 // a waiter asks for does not depend on how many others there are.
 func TestHandOverCostsTheSameHoweverManyProcessesQueue(t *testing.T) {
 	for _, waiters := range []int{3, 30, 300} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			inner := memory.New(nil)
 			w := backendtest.Waiting{Double: backendtest.New(inner)}
-			inTurns(t, waiters, func(int) mutex.Mutex { return newMutex(t, w, nil) })
+			lockConcurrently(t, waiters, func(int) mutex.Mutex { return newMutex(t, w, nil) })
 			if got := len(w.Calls()); got > 3*waiters { // an Acquire, a Wait and a Release
 				t.Errorf("%d calls for %d holds; want three each at most", got, waiters)
 			}
@@ -45,8 +45,8 @@ func TestHandOverCostsTheSameHoweverManyProcessesQueue(t *testing.T) {
 	}
 }
 
-// inTurns has many lock one key at the same moment, for a millisecond each.
-func inTurns(t *testing.T, many int, mutexOf func(i int) mutex.Mutex) {
+// lockConcurrently has many lock one key at the same moment, for a millisecond each.
+func lockConcurrently(t *testing.T, many int, mutexOf func(i int) mutex.Mutex) {
 	t.Helper()
 	var all sync.WaitGroup
 	for i := range many {

@@ -10,17 +10,17 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// stolen has a lease of the session deleted while a second goroutine waits for it,
+// handOverStolenLease has a lease of the session deleted while a second goroutine waits for it,
 // lets another have the key for a moment, and returns the tokens in the order of
 // the holds.
-func stolen(t *testing.T, n *backendtest.Double) (first, other, second backend.Token) {
+func handOverStolenLease(t *testing.T, n *backendtest.Double) (first, other, second backend.Token) {
 	t.Helper()
 	m := newMutex(t, n, nil)
-	h := hold(t, m)
+	h := mustHold(t, m)
 	next := make(chan *mutex.Hold)
-	go func() { next <- hold(t, m) }()
+	go func() { next <- mustHold(t, m) }()
 	synctest.Wait()
-	thief := steal(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
+	thief := stealKey(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
 	if err := n.Inner.Release(t.Context(), thief); err != nil {
 		t.Fatal(err)
 	}
@@ -36,24 +36,24 @@ func stolen(t *testing.T, n *backendtest.Double) (first, other, second backend.T
 
 // A raise within the old validity is granted anew where the key was deleted by
 // hand; the tokens below it are others'.
-func TestLeaseThatWasDeletedByHandIsPassedOnWithNoTokenOfAnother(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		if first, other, second := stolen(t, newNetwork()); first >= other || other >= second {
+func TestHandOverOfADeletedLeaseKeepsTokensRising(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		if first, other, second := handOverStolenLease(t, newDouble()); first >= other || other >= second {
 			t.Errorf("tokens are %d, then another's %d, then %d; want them to rise", first, other, second)
 		}
 	})
 }
 
 // Whoever does not say where a range begins has given one token.
-func TestRaiseThatSaysNoFirstGivesOneToken(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestTokenRaiseWithoutFirstGivesOneToken(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := n.Inner.Acquire(ctx, want)
 			got.First = 0
 			return got, err
 		})
-		if first, other, second := stolen(t, n); first >= other || other >= second {
+		if first, other, second := handOverStolenLease(t, n); first >= other || other >= second {
 			t.Errorf("tokens are %d, then another's %d, then %d; want them to rise", first, other, second)
 		}
 		if got := len(n.Calls("acquire")); got != 2 {

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// queue has n goroutines of m's session wait in order and take turns of a given
+// holdInTurns has n goroutines of m's session wait in order and take turns of a given
 // length. It returns their tokens in the order in which they had the lock.
-func queue(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
+func holdInTurns(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
 	t.Helper()
 	var tokens []backend.Token
 	var wg sync.WaitGroup
@@ -54,10 +54,10 @@ func wantRising(t *testing.T, tokens []backend.Token) {
 }
 
 func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		tokens := queue(t, m, 100, 0)
+		tokens := holdInTurns(t, m, 100, 0)
 		wantRising(t, tokens)
 		if len(tokens) != 100 {
 			t.Errorf("%d had the lock; want 100", len(tokens))
@@ -79,9 +79,9 @@ func TestGoroutinesPassALeaseAmongThemselves(t *testing.T) {
 }
 
 func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		n := backendtest.Tokenless(memory.New(nil))
-		queue(t, newMutex(t, n, nil), 10, 0)
+		holdInTurns(t, newMutex(t, n, nil), 10, 0)
 		if got := len(n.Calls()); got != 2 {
 			t.Errorf("%d calls; want an Acquire and a Release", got)
 		}
@@ -90,16 +90,16 @@ func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
 
 // What others wait for is HandOver and one turn, however many goroutines wait
 // here.
-func TestPassingOnIsBounded(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		here, there := newMutex(t, b, nil), newMutex(t, b, nil)
 		var wg sync.WaitGroup
-		wg.Go(func() { queue(t, here, 200, ms) })
+		wg.Go(func() { holdInTurns(t, here, 200, ms) })
 		time.Sleep(ms / 2)
 		for range 5 {
 			begin := time.Now()
-			hold(t, there).Unlock(t.Context())
+			mustHold(t, there).Unlock(t.Context())
 			if waited := time.Since(begin); waited > 22*ms {
 				t.Errorf("waited %v", waited)
 			}
@@ -110,10 +110,10 @@ func TestPassingOnIsBounded(t *testing.T) {
 }
 
 // Where nobody is queued, others have a moment to get the key.
-func TestSessionKeepsOffTheKeyAfterItsTime(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		queue(t, newMutex(t, n, nil), 50, ms)
+func TestSessionYieldsTheKeyAfterHandOverEnds(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		holdInTurns(t, newMutex(t, n, nil), 50, ms)
 		released, acquired := n.Calls("release"), n.Calls("acquire")
 		for _, r := range released[:len(released)-1] {
 			for _, a := range acquired {
@@ -134,9 +134,9 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 		"MinHold":  {MinHold: ms},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				queue(t, newMutex(t, n, o), 5, 2*ms)
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				holdInTurns(t, newMutex(t, n, o), 5, 2*ms)
 				if got := len(n.Calls("release")); got != 5 {
 					t.Errorf("%d releases; want one for each turn", got)
 				}
@@ -147,10 +147,10 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 
 // A renewal asserts all tokens that were given or may be.
 func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		first := hold(t, m)
+		first := mustHold(t, m)
 		got := make(chan *mutex.Hold)
 		go func() {
 			h, _ := m.Hold(t.Context())
@@ -164,7 +164,7 @@ func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
 		if second.Token() != first.Token()+1 {
 			t.Errorf("token %d after %d", second.Token(), first.Token())
 		}
-		time.Sleep(validity)
+		time.Sleep(defaultValidity)
 		if err := second.Err(); err != nil {
 			t.Fatalf("not renewed: %v", err)
 		}
@@ -181,21 +181,21 @@ func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
 
 // The whole lease lasts for longer than MaxHold, and no turn of it does.
 func TestMaxHoldCountsForEachTurn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newMutex(t, newNetwork(), &mutex.Options{TTL: time.Second, MaxHold: time.Second, HandOver: time.Minute})
-		tokens := queue(t, m, 5, 500*ms)
+	runInBubble(t, func(t *testing.T) {
+		m := newMutex(t, newDouble(), &mutex.Options{TTL: time.Second, MaxHold: time.Second, HandOver: time.Minute})
+		tokens := holdInTurns(t, m, 5, 500*ms)
 		wantRising(t, tokens)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(2 * time.Second)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 	})
 }
 
 // TryLock overtakes nobody who waits.
-func TestTryLockDoesNotTakeWhatIsPassedOn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newMutex(t, newNetwork(), nil)
-		h := hold(t, m)
+func TestTryLockDoesNotTakeALeaseMeantForAWaiter(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		m := newMutex(t, newDouble(), nil)
+		h := mustHold(t, m)
 		done := make(chan error)
 		go func() { done <- m.Lock(t.Context()) }()
 		synctest.Wait()
@@ -214,16 +214,16 @@ func TestTryLockDoesNotTakeWhatIsPassedOn(t *testing.T) {
 
 // The lease that comes with ErrHeld may have the holder's token, which is not this session's to use.
 func TestRefusedRaiseBeginsNoHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		first, next := hold(t, m), make(chan error, 1)
+		first, next := mustHold(t, m), make(chan error, 1)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		go func() { next <- m.Lock(ctx) }()
 		synctest.Wait()
 
-		remove(t, n, "k")
+		deleteKey(t, n, "k")
 		_, err := n.Inner.Acquire(ctx, backend.Lease{Key: "k", Owner: "thief", TTL: time.Hour, Token: first.Token() + 1000})
 		wantNoErr(t, err)
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -17,31 +17,31 @@ import (
 
 const ms = time.Millisecond
 
-var errLink = errors.New("link down")
+var errLinkDown = errors.New("link down")
 
-// newNetwork returns the double of a backend in memory. It offers no Wait.
-func newNetwork() *backendtest.Double { return backendtest.New(memory.New(nil)) }
+// newDouble returns the double of a backend in memory. It offers no Wait.
+func newDouble() *backendtest.Double { return backendtest.New(memory.New(nil)) }
 
-// slowRelease has each Release take d before it is passed on.
-func slowRelease(n *backendtest.Double, d time.Duration) {
+// delayReleases has each Release take d before it is passed on.
+func delayReleases(n *backendtest.Double, d time.Duration) {
 	n.OnRelease(func(ctx context.Context, held backend.Lease) error {
 		time.Sleep(d)
 		return n.Inner.Release(ctx, held)
 	})
 }
 
-// silence never answers.
-func silence(ctx context.Context, l backend.Lease) error {
+// neverAnswer never answers.
+func neverAnswer(ctx context.Context, l backend.Lease) error {
 	<-ctx.Done()
 	return &backend.Error{Op: "call", Key: l.Key, Err: ctx.Err()}
 }
 
 func silentAcquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	return backend.Lease{}, silence(ctx, l)
+	return backend.Lease{}, neverAnswer(ctx, l)
 }
 
-// bubble runs f with virtual time.
-func bubble(t *testing.T, f func(t *testing.T)) {
+// runInBubble runs f with virtual time.
+func runInBubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, f)
 }
@@ -72,8 +72,8 @@ func wantNoErr(t *testing.T, err error) {
 	}
 }
 
-// remove takes key from whoever got it last through n, as an operator does by hand.
-func remove(t *testing.T, n *backendtest.Double, key string) {
+// deleteKey takes key from whoever got it last through n, as an operator does by hand.
+func deleteKey(t *testing.T, n *backendtest.Double, key string) {
 	t.Helper()
 	calls := n.Calls("acquire")
 	for _, c := range slices.Backward(calls) {
@@ -87,8 +87,8 @@ func remove(t *testing.T, n *backendtest.Double, key string) {
 	t.Fatalf("nobody asked for %q", key)
 }
 
-// wantFree fails the test if another client can't have all keys at once.
-func wantFree(t *testing.T, b backend.Backend, keys ...string) {
+// wantKeysFree fails the test if another client can't have all keys at once.
+func wantKeysFree(t *testing.T, b backend.Backend, keys ...string) {
 	t.Helper()
 	hs, err := newSession(t, b, nil).All(keys...).TryHold(t.Context())
 	if err != nil {
@@ -100,22 +100,22 @@ func wantFree(t *testing.T, b backend.Backend, keys ...string) {
 	}
 }
 
-func newMutexOf(t *testing.T, b backend.Backend, key string) *mutex.Leased {
+func newMutexForKey(t *testing.T, b backend.Backend, key string) *mutex.Leased {
 	t.Helper()
 	return newSession(t, b, nil).Mutex(key)
 }
 
-func hold(t *testing.T, m *mutex.Leased) *mutex.Hold {
+func mustHold(t *testing.T, m *mutex.Leased) *mutex.Hold {
 	t.Helper()
 	h, err := m.Hold(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kept(t, h)
+	return keepReachable(t, h)
 }
 
-// free fails the test if another client can't have "k" at once.
-func free(t *testing.T, b backend.Backend) {
+// wantKeyFree fails the test if another client can't have "k" at once.
+func wantKeyFree(t *testing.T, b backend.Backend) {
 	t.Helper()
 	l := backend.Lease{Key: "k", Owner: fmt.Sprint(time.Now(), "free"), TTL: time.Second, Start: time.Now()}
 	if _, err := b.Acquire(t.Context(), l); err != nil {
@@ -127,8 +127,8 @@ func free(t *testing.T, b backend.Backend) {
 	}
 }
 
-// steal gives "k" to another client, whoever holds it.
-func steal(t *testing.T, b backend.Backend, owner string) backend.Lease {
+// stealKey gives "k" to another client, whoever holds it.
+func stealKey(t *testing.T, b backend.Backend, owner string) backend.Lease {
 	t.Helper()
 	for {
 		l := backend.Lease{Key: "k", Owner: "thief", TTL: time.Hour, Start: time.Now()}
@@ -151,8 +151,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// reason is why h was lost, or empty.
-func reason(h *mutex.Hold) mutex.Reason {
+// lossReason is why h was lost, or empty.
+func lossReason(h *mutex.Hold) mutex.Reason {
 	var lost *mutex.LostError
 	if errors.As(h.Err(), &lost) {
 		return lost.Reason
@@ -170,8 +170,8 @@ func wantErr(t *testing.T, err error, want ...error) {
 	}
 }
 
-// wantNow fails the test unless d has passed since begin, to the nanosecond.
-func wantNow(t *testing.T, begin time.Time, d time.Duration) {
+// wantElapsed fails the test unless d has passed since begin, to the nanosecond.
+func wantElapsed(t *testing.T, begin time.Time, d time.Duration) {
 	t.Helper()
 	if got := time.Since(begin); got != d {
 		t.Errorf("it took %v; want %v", got, d)

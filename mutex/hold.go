@@ -81,7 +81,7 @@ func (h *Hold) Lost() <-chan struct{} { return h.inner.Lost() }
 // fencing.FromContext, and the hold, for FromContext. Call cancel when the context is not needed
 // any more; the hold goes on.
 func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel context.CancelFunc) {
-	return (&scope{hold: h, parts: []*Hold{h}}).context(ctx)
+	return (&holdScope{hold: h, parts: []*Hold{h}}).context(ctx)
 }
 
 // Renew asks the store for a new term now, without waiting for the session's next renewal. Call it before a

@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-type scopeKey struct{}
+type holdScopeKey struct{}
 
-// scope is the value that a context of Hold.Context or Holds.Context carries.
-type scope struct {
+// holdScope is the value that a context of Hold.Context or Holds.Context carries.
+type holdScope struct {
 	hold   *Hold  // nil for a Holds
 	holds  *Holds // nil for a Hold
 	parts  []*Hold
@@ -24,7 +24,7 @@ type scope struct {
 // Until, Wanted and Export. It works with the result of Hold.Context too. Of nested locks it returns
 // the innermost one. It returns nil if there is none, or if that is a Group or a Semaphore.
 func FromContext(ctx context.Context) *Hold {
-	if sc, ok := ctx.Value(scopeKey{}).(*scope); ok {
+	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
 		return sc.hold
 	}
 	return nil
@@ -33,7 +33,7 @@ func FromContext(ctx context.Context) *Hold {
 // HoldsFromContext is FromContext for Semaphore.Do, Group.Do and Holds.Context. It returns nil if
 // there is no lock, or if the innermost one is a single key.
 func HoldsFromContext(ctx context.Context) *Holds {
-	if sc, ok := ctx.Value(scopeKey{}).(*scope); ok {
+	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
 		return sc.holds
 	}
 	return nil
@@ -41,9 +41,9 @@ func HoldsFromContext(ctx context.Context) *Holds {
 
 // context returns a copy of ctx that carries sc, and ends when the first of its parts does. It hides
 // the token of an outer lock.
-func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFunc) {
+func (sc *holdScope) context(ctx context.Context) (context.Context, context.CancelFunc) {
 	withToken := fencing.NewContext(ctx, sc.hold.Token())
-	withScope := context.WithValue(withToken, scopeKey{}, sc)
+	withScope := context.WithValue(withToken, holdScopeKey{}, sc)
 	hctx, end := context.WithCancelCause(withScope)
 	sc.done = hctx.Done()
 	sc.parent = ctx
@@ -63,12 +63,12 @@ func (sc *scope) context(ctx context.Context) (context.Context, context.CancelFu
 	}
 }
 
-// enclosing yields the holds with which ctx is known to end. A call with ctx that waits for one of
+// enclosingHolds yields the holds with which ctx is known to end. A call with ctx that waits for one of
 // those holds can never succeed. A call whose context was detached from a hold may well wait for that hold.
-func enclosing(ctx context.Context) iter.Seq[*Hold] {
+func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
-			sc, ok := ctx.Value(scopeKey{}).(*scope)
+			sc, ok := ctx.Value(holdScopeKey{}).(*holdScope)
 			if !ok || ctx.Err() != nil || !endsWith(ctx, sc.done) {
 				return
 			}
@@ -120,11 +120,11 @@ func embeddedContext(v reflect.Value) context.Context {
 	return parent
 }
 
-// ancestors yields the single holds from whose contexts ctx was derived in any way. They may have ended.
-func ancestors(ctx context.Context) iter.Seq[*Hold] {
+// ancestorHolds yields the single holds from whose contexts ctx was derived in any way. They may have ended.
+func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ctx.Err() == nil; {
-			sc, ok := ctx.Value(scopeKey{}).(*scope)
+			sc, ok := ctx.Value(holdScopeKey{}).(*holdScope)
 			if !ok {
 				return
 			}
@@ -141,7 +141,7 @@ func (s *Session) checkNesting(ctx context.Context, r *request) error {
 	if r.oneOfMany {
 		return nil
 	}
-	for h := range enclosing(ctx) {
+	for h := range enclosingHolds(ctx) {
 		switch {
 		case h.s != s || h.Key() != r.key: // another lock
 		case !h.reader:

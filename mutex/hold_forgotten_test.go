@@ -43,9 +43,9 @@ func reportingSession(t *testing.T, b backend.Backend, o mutex.Options) (s *mute
 	}
 }
 
-// kept keeps a handle reachable until the test ends, so that what Report is told does not depend on the
+// keepReachable keeps a handle reachable until the test ends, so that what Report is told does not depend on the
 // garbage collector.
-func kept[H anyHandle](t *testing.T, h H) H {
+func keepReachable[H anyHandle](t *testing.T, h H) H {
 	t.Cleanup(func() { runtime.KeepAlive(h) })
 	return h
 }
@@ -91,8 +91,8 @@ func withEachHandle(t *testing.T, test func(t *testing.T, take func(*mutex.Sessi
 	}
 }
 
-// collectBetweenRenewals runs the garbage collector, with renewals before and after it.
-func collectBetweenRenewals() {
+// runGCBetweenRenewals runs the garbage collector, with renewals before and after it.
+func runGCBetweenRenewals() {
 	time.Sleep(10 * time.Second)
 	synctest.Wait()
 	runtime.GC()
@@ -118,7 +118,7 @@ func TestDroppedHoldIsReportedOnceAndStaysLocked(t *testing.T) {
 		store := memory.New(nil)
 		s, expect := reportingSession(t, store, mutex.Options{MaxHold: mutex.Unlimited})
 		take(s)
-		collectBetweenRenewals()
+		runGCBetweenRenewals()
 		expect(mutex.ErrNotUnlocked)
 		time.Sleep(2 * time.Minute)
 		expect()
@@ -136,13 +136,13 @@ func TestHoldThatCanBeUnlockedIsNotReported(t *testing.T) {
 			t.Fatal(err)
 		}
 		h := take(s)
-		collectBetweenRenewals()
+		runGCBetweenRenewals()
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		_, cancel := take(s).Context(t.Context()) // the context has the handle
 		defer cancel()
-		collectBetweenRenewals()
+		runGCBetweenRenewals()
 		expect()
 	})
 }

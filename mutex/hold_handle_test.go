@@ -14,9 +14,9 @@ import (
 
 // Unlock of a Leased is about Lock, and never ends a handle of somebody else.
 func TestUnlockDoesNotEndAHandle(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		if m.Current() != nil {
 			t.Error("Current is a handle of somebody else")
 		}
@@ -28,9 +28,9 @@ func TestUnlockDoesNotEndAHandle(t *testing.T) {
 }
 
 // By the handle, and then again while the next one has got the local lock and asks.
-func TestUnlockOfWhatItsHandleUnlockedIsNone(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestUnlockAfterTheHandleHasUnlockedIsErrNotLocked(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
 		if err := m.Lock(t.Context()); err != nil {
 			t.Fatal(err)
@@ -55,17 +55,17 @@ func TestUnlockOfWhatItsHandleUnlockedIsNone(t *testing.T) {
 
 // Whichever Unlock returns first, others can have the lock then.
 func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			n.Inner.Release(ctx, l)
-			return silence(ctx, l) // the reply is lost
+			return neverAnswer(ctx, l) // the reply is lost
 		})
 		m := newMutex(t, n, nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		go h.Unlock(t.Context())
 		synctest.Wait()
-		wantErr(t, h.Unlock(dead(t)), context.Canceled)
+		wantErr(t, h.Unlock(cancelledContext(t)), context.Canceled)
 		if err := m.TryLock(t.Context()); err != nil {
 			t.Error(err)
 		}
@@ -73,16 +73,16 @@ func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
 }
 
 // Another goroutine may want the local lock of a key: it has to be free by then.
-func TestUnlocksAtOneTimeLeaveOtherKeysAlone(t *testing.T) {
+func TestConcurrentUnlocksLeaveOtherKeysAlone(t *testing.T) {
 	for range 20 {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 				defer time.Sleep(ms) // both Unlocks wait for it
-				return silence(ctx, l)
+				return neverAnswer(ctx, l)
 			})
 			s := newMutex(t, n, nil).Session()
-			h := hold(t, s.Mutex("k"))
+			h := mustHold(t, s.Mutex("k"))
 			time.Sleep(4 * time.Second)
 			returned := make(chan error, 2)
 			for range 2 {
@@ -97,16 +97,16 @@ func TestUnlocksAtOneTimeLeaveOtherKeysAlone(t *testing.T) {
 }
 
 // A Leased can't tell who calls it: that is what handles are for.
-func TestRepeatedUnlockOfALeasedIsOfWhoeverHasLockedSince(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestRepeatedLeasedUnlockEndsALaterHold(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			n.Inner.Release(ctx, l)
-			return errLink
+			return errLinkDown
 		})
 		m := newMutex(t, n, nil)
 		m.Lock(t.Context())
-		wantErr(t, m.Unlock(t.Context()), errLink)
+		wantErr(t, m.Unlock(t.Context()), errLinkDown)
 		n.OnRelease(nil)
 		m.Lock(t.Context()) // another goroutine does
 		if err := m.Unlock(t.Context()); err != nil || m.Current() != nil {

@@ -15,18 +15,18 @@ import (
 func TestMinHoldOutlastsTermsAndOutages(t *testing.T) {
 	for name, outage := range map[string]time.Duration{"healthy": 0, "an outage of 15 s": 15 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newLimited()
+			runInBubble(t, func(t *testing.T) {
+				n := newLimitedTTLDouble()
 				m := newMutex(t, n, &mutex.Options{MinHold: 5 * time.Minute, MaxHold: time.Minute})
 				begin := time.Now()
-				h := hold(t, m)
+				h := mustHold(t, m)
 				time.Sleep(time.Second)
 				if err := h.Unlock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
 				if outage > 0 {
-					n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+					n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 					time.Sleep(outage)
 					n.OnRenew(nil)
 				}
@@ -36,7 +36,7 @@ func TestMinHoldOutlastsTermsAndOutages(t *testing.T) {
 				}
 				time.Sleep(time.Until(begin.Add(5 * time.Minute)))
 				synctest.Wait()
-				free(t, n.Inner)
+				wantKeyFree(t, n.Inner)
 				if got := len(n.Calls("renew")); got > 60 {
 					t.Errorf("%d renewals in 5 minutes", got)
 				}
@@ -49,7 +49,7 @@ func TestMinHoldOutlastsTermsAndOutages(t *testing.T) {
 }
 
 // A program that ends leaves the key locked for as long as the backend allows.
-func TestProgramThatEndsLeavesWhatItCanOfMinHold(t *testing.T) {
+func TestMinHoldLastsForMaxTTLAfterTheProgramExits(t *testing.T) {
 	for name, end := range map[string]func(*testing.T, *mutex.Hold, *mutex.Session){
 		"after Unlock": func(t *testing.T, h *mutex.Hold, _ *mutex.Session) {
 			if err := h.Unlock(t.Context()); err != nil {
@@ -72,19 +72,19 @@ func TestProgramThatEndsLeavesWhatItCanOfMinHold(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newLimited()
+			runInBubble(t, func(t *testing.T) {
+				n := newLimitedTTLDouble()
 				m := newMutex(t, n, &mutex.Options{MinHold: time.Minute})
-				h := hold(t, m)
+				h := mustHold(t, m)
 				time.Sleep(time.Second)
 				end(t, h, m.Session())
 				ended := time.Now()
-				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLink }) // as if it were gone
+				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLinkDown }) // as if it were gone
 				time.Sleep(30*time.Second - ms)
 				wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 				time.Sleep(ms)
-				wantNow(t, ended, 30*time.Second)
-				free(t, n.Inner)
+				wantElapsed(t, ended, 30*time.Second)
+				wantKeyFree(t, n.Inner)
 				time.Sleep(time.Minute)
 			})
 		})
@@ -93,10 +93,10 @@ func TestProgramThatEndsLeavesWhatItCanOfMinHold(t *testing.T) {
 
 // Somebody has deleted the key and locked it: Unlock says so, though MinHold is not over.
 func TestUnlockSaysThatMinHoldWasNotKept(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newLimited()
-		h := hold(t, newMutex(t, n, &mutex.Options{MinHold: time.Minute}))
-		steal(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
+	runInBubble(t, func(t *testing.T) {
+		n := newLimitedTTLDouble()
+		h := mustHold(t, newMutex(t, n, &mutex.Options{MinHold: time.Minute}))
+		stealKey(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 	})

@@ -15,8 +15,8 @@ import (
 )
 
 func TestMinHoldKeepsTheKeyAfterAnEarlyUnlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		o := &mutex.Options{MinHold: 5 * time.Second}
 		m, begin := newMutex(t, n, o), time.Now()
 		job := func() {
@@ -25,51 +25,51 @@ func TestMinHoldKeepsTheKeyAfterAnEarlyUnlock(t *testing.T) {
 			}
 		}
 		job()
-		wantNow(t, begin, ms) // Unlock does not wait
+		wantElapsed(t, begin, ms) // Unlock does not wait
 		other := newMutex(t, n.Inner, nil)
 		time.Sleep(5*time.Second - 2*ms)
 		wantErr(t, other.TryLock(t.Context()), mutex.ErrHeld)
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(2 * ms)
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 		if got := len(n.Calls("renew")); got != 0 {
 			t.Errorf("%d renewals after Unlock", got)
 		}
 		// A job that takes longer is released at once.
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(6 * time.Second)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 func TestMinHoldRenewsATermThatIsTooShort(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			l.TTL = 2 * time.Second
 			return n.Inner.Acquire(ctx, l)
 		})
-		h := hold(t, newMutex(t, n, &mutex.Options{MinHold: 10 * time.Second}))
+		h := mustHold(t, newMutex(t, n, &mutex.Options{MinHold: 10 * time.Second}))
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(10*time.Second - ms)
 		wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
-		n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+		n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 		time.Sleep(time.Second)
 		_, err := newMutex(t, n, &mutex.Options{MinHold: 10 * time.Second}).Hold(t.Context())
-		wantErr(t, err, errLink)
+		wantErr(t, err, errLinkDown)
 		synctest.Wait()
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
-// slowNetwork answers an Acquire after six seconds.
-func slowNetwork() *backendtest.Double {
-	n := newNetwork()
+// newSlowAcquireDouble answers an Acquire after six seconds.
+func newSlowAcquireDouble() *backendtest.Double {
+	n := newDouble()
 	n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 		got, err := n.Inner.Acquire(ctx, l)
 		time.Sleep(6 * time.Second)
@@ -81,9 +81,9 @@ func slowNetwork() *backendtest.Double {
 // What a grant that came late has left is not enough either. MaxHold counts from
 // the grant all the same.
 func TestMinHoldRenewsATermThatCameLate(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := slowNetwork()
-		h := hold(t, newMutex(t, n, &mutex.Options{TTL: 10 * time.Second, MinHold: 5 * time.Second, MaxHold: 12 * time.Second}))
+	runInBubble(t, func(t *testing.T) {
+		n := newSlowAcquireDouble()
+		h := mustHold(t, newMutex(t, n, &mutex.Options{TTL: 10 * time.Second, MinHold: 5 * time.Second, MaxHold: 12 * time.Second}))
 		if got := len(n.Calls("renew")); got != 1 {
 			t.Errorf("%d renewals before Lock returned, want 1", got)
 		}
@@ -96,15 +96,15 @@ func TestMinHoldRenewsATermThatCameLate(t *testing.T) {
 		time.Sleep(5*time.Second - ms)
 		wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(time.Second)
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 // What the machine slept while the grant travelled is gone, too.
-func TestMinHoldRenewsATermOfWhichTheMachineSleptAway(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestMinHoldRenewsATermShortenedByASuspend(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
-		n := newNetwork()
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := n.Inner.Acquire(ctx, l)
 			slept += 6 * time.Second
@@ -112,7 +112,7 @@ func TestMinHoldRenewsATermOfWhichTheMachineSleptAway(t *testing.T) {
 		})
 		m := newMutex(t, n, &mutex.Options{TTL: 10 * time.Second, MinHold: 5 * time.Second})
 		m.SetSlept(func() time.Duration { return slept })
-		h := hold(t, m)
+		h := mustHold(t, m)
 		if got := len(n.Calls("renew")); got != 1 {
 			t.Errorf("%d renewals before Lock returned, want 1", got)
 		}
@@ -120,30 +120,30 @@ func TestMinHoldRenewsATermOfWhichTheMachineSleptAway(t *testing.T) {
 			t.Error(err)
 		}
 		time.Sleep(6 * time.Second)
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 // A grant that was lost before anybody had it is no loss of a hold.
-func TestMinHoldThatCannotBeKeptIsNoLoss(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := slowNetwork()
+func TestLockThatCannotSecureMinHoldFailsWithoutErrLost(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newSlowAcquireDouble()
 		n.OnRenew(func(context.Context, backend.Lease) error { return mutex.ErrLost })
 		_, err := newMutex(t, n, &mutex.Options{TTL: 10 * time.Second, MinHold: 5 * time.Second}).Hold(t.Context())
 		if err == nil || errors.Is(err, mutex.ErrLost) {
 			t.Errorf("got %v, want an error that is no loss", err)
 		}
 		synctest.Wait()
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
-func TestCloseThatCannotWaitLeavesTheTerm(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestCloseThatCannotWaitForMinHoldLetsTheLeaseExpire(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		for _, unlocked := range []bool{true, false} {
-			n := newNetwork()
+			n := newDouble()
 			m := newMutex(t, n, &mutex.Options{MinHold: 5 * time.Second})
-			h := hold(t, m)
+			h := mustHold(t, m)
 			if unlocked {
 				if err := h.Unlock(t.Context()); err != nil {
 					t.Error(err)
@@ -155,7 +155,7 @@ func TestCloseThatCannotWaitLeavesTheTerm(t *testing.T) {
 			time.Sleep(10*time.Second - ms)
 			wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 			time.Sleep(ms)
-			free(t, n.Inner)
+			wantKeyFree(t, n.Inner)
 			if got := len(n.Calls("release")); got != 0 {
 				t.Errorf("%d releases; want none", got)
 			}
@@ -167,7 +167,7 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 	const s = time.Second
 	for name, c := range map[string]struct {
 		ttl, minHold, job, cancelAfter time.Duration
-		closed, free                   time.Duration // since the Lock
+		closedAfter, freeAfter         time.Duration // since the Lock
 	}{
 		"the term ends later":     {10 * s, 5 * s, s, time.Hour, 5 * s, 5 * s},
 		"a renewed term does":     {10 * s, 55 * s, 54 * s, time.Hour, 55 * s, 55 * s},
@@ -176,8 +176,8 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 		"the context ends":        {10 * s, 5 * s, s, 2 * s, 3 * s, 10 * s},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b, begin := newParking(), time.Now()
+			runInBubble(t, func(t *testing.T) {
+				b, begin := newParkingBackend(), time.Now()
 				m := newMutex(t, b, &mutex.Options{TTL: c.ttl, MinHold: c.minHold})
 				wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(c.job); return nil }))
 				ctx, cancel := context.WithCancel(t.Context())
@@ -185,13 +185,13 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 				other := newMutex(t, b.Inner, nil)
 				var checked sync.WaitGroup
 				checked.Go(func() {
-					time.Sleep(time.Until(begin.Add(c.free - ms)))
+					time.Sleep(time.Until(begin.Add(c.freeAfter - ms)))
 					wantErr(t, other.TryLock(t.Context()), mutex.ErrHeld)
 					time.Sleep(2 * ms)
-					free(t, b.Inner)
+					wantKeyFree(t, b.Inner)
 				})
 				wantNoErr(t, m.Session().Close(ctx))
-				wantNow(t, begin, c.closed)
+				wantElapsed(t, begin, c.closedAfter)
 				checked.Wait()
 			})
 		})
@@ -199,8 +199,8 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 }
 
 func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newParking()
+	runInBubble(t, func(t *testing.T) {
+		b := newParkingBackend()
 		s := newSession(t, b, nil)
 		var others []string
 		for i := range 600 { // more than Close takes at a time
@@ -214,60 +214,60 @@ func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
 		closed := make(chan error)
 		go func() { closed <- s.Close(t.Context()) }()
 		synctest.Wait()
-		wantFree(t, b.Inner, others...)
+		wantKeysFree(t, b.Inner, others...)
 		wantNoErr(t, <-closed)
-		wantFree(t, b.Inner, "job0", "job599")
+		wantKeysFree(t, b.Inner, "job0", "job599")
 	})
 }
 
 // The renewal has arrived, so the term on the server is longer than the one that the session relies on.
 func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, begin := newParking(), time.Now()
+	runInBubble(t, func(t *testing.T) {
+		b, begin := newParkingBackend(), time.Now()
 		b.OnReply(func(ctx context.Context, c backendtest.Call) error {
 			if c.Verb == backendtest.Renew {
-				return silence(ctx, c.Lease)
+				return neverAnswer(ctx, c.Lease)
 			}
 			return nil
 		})
 		m := newMutex(t, b, &mutex.Options{MinHold: 11 * time.Second})
 		wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(4 * time.Second); return nil }))
 		time.Sleep(time.Until(begin.Add(11*time.Second + ms)))
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }
 
 func TestLeadKeepsOnlyItsOwnMinHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, own := newParking(), mutex.LockOptions{MinHold: time.Minute}
+	runInBubble(t, func(t *testing.T) {
+		b, own := newParkingBackend(), mutex.LockOptions{MinHold: time.Minute}
 		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour})
 		for _, m := range []*mutex.Leased{m, m.With(mutex.LockOptions{Label: "a"}), m.WithDefaults(own)} {
 			wantNoErr(t, m.Lead(t.Context(), doNothing))
-			free(t, b.Inner)
+			wantKeyFree(t, b.Inner)
 			time.Sleep(ms)
 		}
 		wantNoErr(t, m.With(own).Lead(t.Context(), doNothing))
 		time.Sleep(time.Minute - ms)
 		wantErr(t, newMutex(t, b.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(2 * ms)
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }
 
 // One shard of a cluster may be frozen while the others answer.
-func TestCloseEndsMinHoldBesideAReleaseThatHangs(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestCloseEndsMinHoldWhileAnotherReleaseHangs(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			if l.Key == "frozen" {
-				return silence(ctx, l)
+				return neverAnswer(ctx, l)
 			}
 			return n.Inner.Release(ctx, l)
 		})
 		s := newSession(t, n, nil)
-		hold(t, s.Mutex("frozen"))
+		mustHold(t, s.Mutex("frozen"))
 		wantNoErr(t, s.Mutex("k").With(mutex.LockOptions{MinHold: 2 * time.Second}).TryDo(t.Context(), doNothing))
-		wantErr(t, s.Close(within(t, 5*time.Second)), context.DeadlineExceeded)
+		wantErr(t, s.Close(timeoutContext(t, 5*time.Second)), context.DeadlineExceeded)
 		if calls := n.Calls("release"); len(calls) != 2 || time.Since(calls[1].At) != 3*time.Second {
 			t.Errorf("released %+v; want k when its MinHold ends", calls)
 		}

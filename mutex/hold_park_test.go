@@ -17,35 +17,35 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// parking is a backend that can park, and whose largest term is 30 s, as that of Redis is.
-type parking struct{ backendtest.Full }
+// parkingBackend is a backend that can park, and whose largest term is 30 s, as that of Redis is.
+type parkingBackend struct{ backendtest.Full }
 
-func (parking) MaxTTL() time.Duration { return 30 * time.Second }
+func (parkingBackend) MaxTTL() time.Duration { return 30 * time.Second }
 
-func newParking() parking { return parking{backendtest.WithAll(newNetwork())} }
+func newParkingBackend() parkingBackend { return parkingBackend{backendtest.WithAll(newDouble())} }
 
-// replicated asks for each Park to be repeated, as a quorum does.
-type replicated struct{ parking }
+// repeatParkBackend asks for each Park to be repeated, as a quorum does.
+type repeatParkBackend struct{ parkingBackend }
 
-func (b replicated) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
+func (b repeatParkBackend) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
 	repair.Ask(ctx, 10*time.Second)
-	return b.parking.Park(ctx, l, d, by)
+	return b.parkingBackend.Park(ctx, l, d, by)
 }
 
-// reports collects what Options.Report gets.
-type reports struct {
+// reportLog collects what Options.Report gets.
+type reportLog struct {
 	mu   sync.Mutex
 	errs []error
 }
 
-func (r *reports) report(_ string, err error) {
+func (r *reportLog) report(_ string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.errs = append(r.errs, err)
 }
 
 // want fails the test unless the reports since the last call contain these texts, one each.
-func (r *reports) want(t *testing.T, texts ...string) {
+func (r *reportLog) want(t *testing.T, texts ...string) {
 	t.Helper()
 	synctest.Wait()
 	r.mu.Lock()
@@ -66,13 +66,13 @@ func (r *reports) want(t *testing.T, texts ...string) {
 
 func doNothing(context.Context) error { return nil }
 
-// loseFirst has the first call of one of the verbs get no answer.
-func loseFirst(n *backendtest.Double, verbs ...string) {
+// loseFirstRequest has the first call of one of the verbs get no answer.
+func loseFirstRequest(n *backendtest.Double, verbs ...string) {
 	var lost atomic.Bool
 	n.OnRequest(func(ctx context.Context, c backendtest.Call) error {
 		for _, verb := range verbs {
 			if c.Verb == verb && !lost.Swap(true) {
-				return silence(ctx, c.Lease)
+				return neverAnswer(ctx, c.Lease)
 			}
 		}
 		return nil
@@ -83,16 +83,16 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 	const minHold = 24 * time.Hour
 	for name, lose := range map[string]bool{"healthy": false, "one request is lost": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b, begin := newParking(), time.Now()
+			runInBubble(t, func(t *testing.T) {
+				b, begin := newParkingBackend(), time.Now()
 				if lose {
-					loseFirst(b.Double, backendtest.Park)
+					loseFirstRequest(b.Double, backendtest.Park)
 				}
-				var told reports
+				var told reportLog
 				s := newSession(t, b, &mutex.Options{Report: told.report})
 				job := s.Mutex("k").With(mutex.LockOptions{MinHold: minHold, Label: "nightly"})
 				wantNoErr(t, job.TryDo(t.Context(), doNothing))
-				b.OnRequest(func(context.Context, backendtest.Call) error { return errLink }) // the process has ended
+				b.OnRequest(func(context.Context, backendtest.Call) error { return errLinkDown }) // the process has ended
 
 				time.Sleep(time.Until(begin.Add(minHold - ms)))
 				seen, err := backend.Resolve(b.Inner).Inspect(t.Context(), "k")
@@ -100,29 +100,29 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 					t.Errorf("just before the end of MinHold: %+v, %v", seen, err)
 				}
 				time.Sleep(time.Minute)
-				free(t, b.Inner)
+				wantKeyFree(t, b.Inner)
 				told.want(t)
 			})
 		})
 	}
 }
 
-// endsLate asks for the release of each park, as etcd does.
-type endsLate struct{ parking }
+// lateParkBackend asks for the release of each park, as etcd does.
+type lateParkBackend struct{ parkingBackend }
 
-func (b endsLate) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
+func (b lateParkBackend) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
 	repair.ReleaseOnTime(ctx)
-	return b.parking.Park(ctx, l, d+time.Hour, by)
+	return b.parkingBackend.Park(ctx, l, d+time.Hour, by)
 }
 
 func TestSessionReleasesAParkThatWouldEndLate(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := endsLate{newParking()}
+	runInBubble(t, func(t *testing.T) {
+		b := lateParkBackend{newParkingBackend()}
 		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 5 * time.Minute}).TryDo(t.Context(), doNothing))
 		time.Sleep(5*time.Minute - ms)
 		wantErr(t, newMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(2 * ms)
-		if free(t, b.Inner); len(b.Calls(backendtest.Park)) != 1 {
+		if wantKeyFree(t, b.Inner); len(b.Calls(backendtest.Park)) != 1 {
 			t.Errorf("the requests were %v, want one park", b.Verbs())
 		}
 	})
@@ -130,8 +130,8 @@ func TestSessionReleasesAParkThatWouldEndLate(t *testing.T) {
 
 // A node of a quorum that has lost the park gets it again from the next call.
 func TestSessionRepeatsItsPark(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, begin := replicated{newParking()}, time.Now()
+	runInBubble(t, func(t *testing.T) {
+		b, begin := repeatParkBackend{newParkingBackend()}, time.Now()
 		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 5 * time.Minute}).TryDo(t.Context(), doNothing))
 		time.Sleep(5 * time.Minute)
 		synctest.Wait()
@@ -145,14 +145,14 @@ func TestSessionRepeatsItsPark(t *testing.T) {
 		if got := last.Sub(begin); got < 4*time.Minute+30*time.Second {
 			t.Errorf("the last park came after %v", got)
 		}
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }
 
 func TestMinHoldSurvivesOneLostRenewal(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork() // it can't park
-		loseFirst(n, backendtest.Renew)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble() // it can't park
+		loseFirstRequest(n, backendtest.Renew)
 		wantNoErr(t, newMutex(t, n, &mutex.Options{MinHold: time.Minute}).TryDo(t.Context(), doNothing))
 		time.Sleep(50 * time.Second)
 		wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
@@ -160,11 +160,11 @@ func TestMinHoldSurvivesOneLostRenewal(t *testing.T) {
 }
 
 func TestMinHoldDoesNotEndSilently(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var told reports
-		b := replicated{newParking()}
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		b := repeatParkBackend{newParkingBackend()}
 		s := newSession(t, b, &mutex.Options{MinHold: time.Hour, Report: told.report})
-		b.OnPark(func(context.Context, backend.Lease) error { return errLink })
+		b.OnPark(func(context.Context, backend.Lease) error { return errLinkDown })
 		wantNoErr(t, s.Mutex("recovers").TryDo(t.Context(), doNothing))
 		time.Sleep(5 * time.Second)
 		told.want(t, "MinHold is not confirmed")
@@ -177,28 +177,28 @@ func TestMinHoldDoesNotEndSilently(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		told.want(t, "MinHold has ended early")
 
-		b.OnPark(func(context.Context, backend.Lease) error { return errLink })
+		b.OnPark(func(context.Context, backend.Lease) error { return errLinkDown })
 		wantNoErr(t, s.Mutex("renewed").TryDo(t.Context(), doNothing))
 		time.Sleep(5 * time.Minute)
 		told.want(t, "MinHold is not confirmed")
-		wantErr(t, newMutexOf(t, b.Inner, "renewed").TryLock(t.Context()), mutex.ErrHeld)
+		wantErr(t, newMutexForKey(t, b.Inner, "renewed").TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(time.Hour)
 		told.want(t, "recovered") // the last renewal has covered the rest
 
-		b.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+		b.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 		wantNoErr(t, s.Mutex("expires").TryDo(t.Context(), doNothing))
 		time.Sleep(time.Minute)
 		told.want(t, "MinHold is not confirmed", "MinHold has ended early")
 
 		wantNoErr(t, s.Mutex("closes").TryDo(t.Context(), doNothing))
-		wantErr(t, s.Close(t.Context()), errLink)
+		wantErr(t, s.Close(t.Context()), errLinkDown)
 	})
 }
 
-func TestExportParksForTheWholeTravel(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, begin := newParking(), time.Now()
-		c, until, err := hold(t, newMutex(t, b, nil)).Export(t.Context(), 10*time.Minute)
+func TestExportParksForTheWholeTravelTime(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b, begin := newParkingBackend(), time.Now()
+		c, until, err := mustHold(t, newMutex(t, b, nil)).Export(t.Context(), 10*time.Minute)
 		if want := begin.Add(10*time.Minute - backend.Drift(10*time.Minute)); err != nil || !until.Equal(want) {
 			t.Fatalf("good until %v, %v; want %v", until, err, want)
 		}
@@ -208,48 +208,48 @@ func TestExportParksForTheWholeTravel(t *testing.T) {
 			t.Fatal(err)
 		}
 		wantNoErr(t, h.Unlock(t.Context()))
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }
 
 func TestExportSurvivesOneLostRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		parks, renews := newParking(), newTransferring()
-		loseFirst(parks.Double, backendtest.Park)
-		loseFirst(renews.Double, backendtest.Renew)
+	runInBubble(t, func(t *testing.T) {
+		parks, renews := newParkingBackend(), newTransferringDouble()
+		loseFirstRequest(parks.Double, backendtest.Park)
+		loseFirstRequest(renews.Double, backendtest.Renew)
 		for _, b := range []backend.Backend{parks, renews} {
-			_, _, err := hold(t, newMutex(t, b, nil)).Export(t.Context(), time.Minute)
+			_, _, err := mustHold(t, newMutex(t, b, nil)).Export(t.Context(), time.Minute)
 			wantNoErr(t, err)
 		}
 	})
 }
 
 // The park of an Export that got no answer adds nothing to the hold, and Unlock ends it.
-func TestParkOfAFailedExport(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newParking()
-		h := hold(t, newMutex(t, b, nil))
+func TestParkOfAFailedExportEndsWithUnlock(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newParkingBackend()
+		h := mustHold(t, newMutex(t, b, nil))
 		until := h.Until()
-		b.OnReply(func(context.Context, backendtest.Call) error { return errLink })
+		b.OnReply(func(context.Context, backendtest.Call) error { return errLinkDown })
 		_, _, err := h.Export(t.Context(), time.Hour)
-		wantErr(t, err, errLink)
+		wantErr(t, err, errLinkDown)
 		b.OnReply(nil)
 		if !h.Until().Equal(until) {
 			t.Errorf("Until has moved by %v", h.Until().Sub(until))
 		}
 		wantNoErr(t, h.Unlock(t.Context()))
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }
 
 func TestExportsThatFailDoNotPutOffRenewals(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newParking()
-		b.OnPark(func(context.Context, backend.Lease) error { return errLink })
-		h := hold(t, newMutex(t, b, nil))
+	runInBubble(t, func(t *testing.T) {
+		b := newParkingBackend()
+		b.OnPark(func(context.Context, backend.Lease) error { return errLinkDown })
+		h := mustHold(t, newMutex(t, b, nil))
 		for range 300 {
 			_, _, err := h.Export(t.Context(), time.Minute)
-			wantErr(t, err, errLink)
+			wantErr(t, err, errLinkDown)
 			time.Sleep(50 * ms)
 		}
 		wantNoErr(t, h.Unlock(t.Context()))
@@ -259,15 +259,15 @@ func TestExportsThatFailDoNotPutOffRenewals(t *testing.T) {
 // The park of an Export has arrived, and then the server is unavailable for longer than a term.
 func TestParkOfAFailedExportIsNotForgotten(t *testing.T) {
 	for _, minHold := range []time.Duration{0, 5 * time.Second} {
-		bubble(t, func(t *testing.T) {
-			b := newParking()
+		runInBubble(t, func(t *testing.T) {
+			b := newParkingBackend()
 			m := newMutex(t, b, &mutex.Options{MinHold: minHold})
-			h := hold(t, m)
-			b.OnReply(func(context.Context, backendtest.Call) error { return errLink })
+			h := mustHold(t, m)
+			b.OnReply(func(context.Context, backendtest.Call) error { return errLinkDown })
 			_, _, err := h.Export(t.Context(), 24*time.Hour)
-			wantErr(t, err, errLink)
+			wantErr(t, err, errLinkDown)
 			b.OnReply(nil)
-			away(b.Double, time.Minute)
+			beginOutage(b.Double, time.Minute)
 			if _ = h.Unlock(t.Context()); minHold > 0 {
 				if err := m.Session().Close(t.Context()); err == nil {
 					t.Error("Close leaves the key locked for a day, and returns nil")
@@ -275,7 +275,7 @@ func TestParkOfAFailedExportIsNotForgotten(t *testing.T) {
 				return
 			}
 			time.Sleep(time.Minute + time.Second)
-			free(t, b.Inner)
+			wantKeyFree(t, b.Inner)
 		})
 	}
 }
@@ -284,9 +284,9 @@ func TestParkOfAFailedExportIsNotForgotten(t *testing.T) {
 func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 	for name, at := range map[string]time.Duration{"during a renewal": 3400 * ms, "before a renewal": 2500 * ms} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b := newParking()
-				h := hold(t, newMutex(t, b, nil))
+			runInBubble(t, func(t *testing.T) {
+				b := newParkingBackend()
+				h := mustHold(t, newMutex(t, b, nil))
 				var calls atomic.Int32
 				b.OnRequest(func(_ context.Context, c backendtest.Call) error {
 					if calls.Add(1) > 1 {
@@ -316,44 +316,44 @@ func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 	}
 }
 
-// slowTransfer takes two seconds to answer.
-type slowTransfer struct{ *memory.Backend }
+// slowTransferBackend takes two seconds to answer.
+type slowTransferBackend struct{ *memory.Backend }
 
-func (b slowTransfer) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (b slowTransferBackend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	defer time.Sleep(2 * time.Second)
 	return b.Backend.Transfer(ctx, from, to)
 }
 
 func TestImportCountsValidityFromItsRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b, begin := memory.New(nil), time.Now()
-		c, _, _ := hold(t, newMutex(t, b, nil)).Export(t.Context(), time.Minute)
-		h, err := newSession(t, slowTransfer{b}, nil).Import(t.Context(), c)
+		c, _, _ := mustHold(t, newMutex(t, b, nil)).Export(t.Context(), time.Minute)
+		h, err := newSession(t, slowTransferBackend{b}, nil).Import(t.Context(), c)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got := h.Until().Sub(begin); got != validity {
-			t.Errorf("valid for %v from the request; want %v", got, validity)
+		if got := h.Until().Sub(begin); got != defaultValidity {
+			t.Errorf("valid for %v from the request; want %v", got, defaultValidity)
 		}
 	})
 }
 
 func TestImportWithoutPatienceSendsOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		lossy := &lostTransfer{Backend: memory.New(nil), lose: 2}
-		c, _, _ := hold(t, newMutex(t, lossy.Backend, nil)).Export(t.Context(), time.Minute)
+	runInBubble(t, func(t *testing.T) {
+		lossy := &lossyTransferBackend{Backend: memory.New(nil), repliesToLose: 2}
+		c, _, _ := mustHold(t, newMutex(t, lossy.Backend, nil)).Export(t.Context(), time.Minute)
 		_, err := newSession(t, lossy, &mutex.Options{Patience: -1}).Import(t.Context(), c)
 		wantErr(t, err, backend.ErrUnavailable)
-		if lossy.lose != 1 {
-			t.Errorf("%d calls; want 1", 2-lossy.lose)
+		if lossy.repliesToLose != 1 {
+			t.Errorf("%d calls; want 1", 2-lossy.repliesToLose)
 		}
 	})
 }
 
 // The server counts a park from its arrival, so the session must not forget one that was slow.
 func TestSlowParkIsReleasedWhenMinHoldEnds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b, begin := newParking(), time.Now()
+	runInBubble(t, func(t *testing.T) {
+		b, begin := newParkingBackend(), time.Now()
 		b.OnRequest(func(_ context.Context, c backendtest.Call) error {
 			if c.Verb == backendtest.Park {
 				time.Sleep(4 * time.Second)
@@ -362,6 +362,6 @@ func TestSlowParkIsReleasedWhenMinHoldEnds(t *testing.T) {
 		})
 		wantNoErr(t, newMutex(t, b, &mutex.Options{MinHold: 57 * time.Second}).TryDo(t.Context(), doNothing))
 		time.Sleep(time.Until(begin.Add(57*time.Second + ms)))
-		free(t, b.Inner)
+		wantKeyFree(t, b.Inner)
 	})
 }

@@ -27,8 +27,8 @@ func TestRenewAsksTheStoreAtOnce(t *testing.T) {
 		"group":  func(s *mutex.Session) (handle, error) { return s.All("a", "b").Hold(ctx) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				s := newSession(t, n, nil)
 				h, err := lock(s)
 				wantNoErr(t, err)
@@ -38,7 +38,7 @@ func TestRenewAsksTheStoreAtOnce(t *testing.T) {
 				if gained := h.Until().Sub(before); gained != time.Second {
 					t.Errorf("the hold has gained %v, want 1s", gained)
 				}
-				remove(t, n, "b")
+				deleteKey(t, n, "b")
 				wantErr(t, h.Renew(ctx), mutex.ErrLost)
 				wantErr(t, h.Unlock(ctx), mutex.ErrLost)
 
@@ -51,10 +51,10 @@ func TestRenewAsksTheStoreAtOnce(t *testing.T) {
 	}
 }
 
-func TestImpatientRenewsDoNotCostTheLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h := hold(t, newMutex(t, n, nil))
+func TestTimedOutRenewsDoNotLoseTheLock(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h := mustHold(t, newMutex(t, n, nil))
 		n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
 			sleep.For(ctx, 50*ms)
 			return ctx.Err()
@@ -69,8 +69,8 @@ func TestImpatientRenewsDoNotCostTheLock(t *testing.T) {
 }
 
 func TestReadersShareARenewalThatBeginsAfterTheirCalls(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRenew(func(ctx context.Context, held backend.Lease) error {
 			time.Sleep(100 * ms)
 			return n.Inner.Renew(ctx, held)
@@ -83,7 +83,7 @@ func TestReadersShareARenewalThatBeginsAfterTheirCalls(t *testing.T) {
 			all.Go(func() {
 				called := time.Now()
 				wantNoErr(t, h.Renew(t.Context()))
-				if h.Until().Before(called.Add(validity)) {
+				if h.Until().Before(called.Add(defaultValidity)) {
 					t.Error("the renewal is older than the call")
 				}
 				wantNoErr(t, h.Unlock(t.Context()))

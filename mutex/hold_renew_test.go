@@ -14,17 +14,17 @@ import (
 )
 
 func TestRenewalsKeepAHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h, begin := hold(t, newMutex(t, n, nil)), time.Now()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h, begin := mustHold(t, newMutex(t, n, nil)), time.Now()
 		time.Sleep(1000 * time.Second) // each gap is one of twelve
 		if err := h.Err(); err != nil {
 			t.Fatal(err)
 		}
 		last, gaps := begin, make(map[time.Duration]bool)
 		for _, c := range n.Calls("renew") {
-			if gap := c.At.Sub(last); gap > validity/3 || gap < validity*3/10 {
-				t.Errorf("renewed after %v; want a third of %v, less a tenth at most", gap, validity)
+			if gap := c.At.Sub(last); gap > defaultValidity/3 || gap < defaultValidity*3/10 {
+				t.Errorf("renewed after %v; want a third of %v, less a tenth at most", gap, defaultValidity)
 			}
 			if !c.Lease.Start.Equal(c.At) || c.Lease.Token != h.Token() || c.Lease.TTL != 10*time.Second {
 				t.Errorf("renewed with %+v at %v", c.Lease, c.At)
@@ -35,7 +35,7 @@ func TestRenewalsKeepAHold(t *testing.T) {
 		if len(gaps) < 10 {
 			t.Errorf("waited %v: those who began together stay together", gaps)
 		}
-		if got, want := h.Until(), last.Add(validity); !got.Equal(want) {
+		if got, want := h.Until(), last.Add(defaultValidity); !got.Equal(want) {
 			t.Errorf("Until is %v; want %v", got, want)
 		}
 		if err := h.Unlock(t.Context()); err != nil {
@@ -50,9 +50,9 @@ func TestRenewalsKeepAHold(t *testing.T) {
 
 // Holds that are due at nearly the same time are renewed together: the tenth over
 // which they are spread has thirteen steps.
-func TestRenewalsAreGathered(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestRenewalsDueAtSimilarTimesAreSentTogether(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		s, err := mutex.NewSession(n, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -73,10 +73,10 @@ func TestRenewalsAreGathered(t *testing.T) {
 }
 
 func TestFailedRenewalsDoNotEndAValidHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
-		h := hold(t, newMutex(t, n, nil))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
+		h := mustHold(t, newMutex(t, n, nil))
 		time.Sleep(9 * time.Second)
 		if tries := len(n.Calls("renew")); h.Err() != nil || tries < 3 || tries > 100 {
 			t.Errorf("after %d tries: %v; want some tries and no loss", tries, h.Err())
@@ -95,11 +95,11 @@ func TestFailedRenewalsDoNotEndAValidHold(t *testing.T) {
 // A renewal that succeeds ends an outage: after the next failure the first try comes as
 // soon as after the very first one.
 func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		down := func(context.Context, backend.Lease) error { return errLink }
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		down := func(context.Context, backend.Lease) error { return errLinkDown }
 		n.OnRenew(down)
-		h := hold(t, newMutex(t, n, nil))
+		h := mustHold(t, newMutex(t, n, nil))
 		for outage := range 3 {
 			before := len(n.Calls("renew"))
 			time.Sleep(6 * time.Second)
@@ -107,8 +107,8 @@ func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
 			if len(tries) < 4 {
 				t.Fatalf("outage %d: %d tries; want at least 4", outage, len(tries))
 			}
-			if gap := tries[1].At.Sub(tries[0].At); gap > validity/64 {
-				t.Errorf("outage %d: the first retry came after %v; want %v at most", outage, gap, validity/64)
+			if gap := tries[1].At.Sub(tries[0].At); gap > defaultValidity/64 {
+				t.Errorf("outage %d: the first retry came after %v; want %v at most", outage, gap, defaultValidity/64)
 			}
 			n.OnRenew(nil)
 			time.Sleep(2 * time.Second) // one renewal succeeds
@@ -122,34 +122,34 @@ func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
 
 // A loss names the failure that led to it, and not one that a good renewal has made up for.
 func TestLossDoesNotNameAnOutageThatIsOver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 		m := newMutex(t, n, nil)
 		m.SetSlept(func() time.Duration { return 0 })
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(5 * time.Second)
 		n.OnRenew(nil)
 		time.Sleep(2 * time.Second)
 		m.SetSlept(func() time.Duration { return time.Hour })
-		if err := h.Err(); reason(h) != mutex.Expired || errors.Is(err, errLink) {
-			t.Errorf("%v; want %q without %q", err, mutex.Expired, errLink)
+		if err := h.Err(); lossReason(h) != mutex.Expired || errors.Is(err, errLinkDown) {
+			t.Errorf("%v; want %q without %q", err, mutex.Expired, errLinkDown)
 		}
 	})
 }
 
 func TestRenewalWhoseReplyIsLostDoesNotEndTheHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		lose := true
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := n.Inner.Renew(ctx, l)
 			if lose = !lose; !lose {
-				return errLink
+				return errLinkDown
 			}
 			return err
 		})
-		h := hold(t, newMutex(t, n, nil))
+		h := mustHold(t, newMutex(t, n, nil))
 		time.Sleep(time.Minute)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -158,12 +158,12 @@ func TestRenewalWhoseReplyIsLostDoesNotEndTheHold(t *testing.T) {
 }
 
 func TestStolenLeaseIsLostAtOnceAndStaysStolen(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h := hold(t, newMutex(t, n, nil))
-		steal(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h := mustHold(t, newMutex(t, n, nil))
+		stealKey(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
 		<-h.Lost()
-		if got := len(n.Calls("renew")); got != 1 || reason(h) != mutex.Taken {
+		if got := len(n.Calls("renew")); got != 1 || lossReason(h) != mutex.Taken {
 			t.Errorf("lost after %d renewals: %v; want one and %q", got, h.Err(), mutex.Taken)
 		}
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
@@ -175,12 +175,12 @@ func TestStolenLeaseIsLostAtOnceAndStaysStolen(t *testing.T) {
 }
 
 func TestMaxHoldBoundsAHoldThatIsRenewed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h, begin := hold(t, newMutex(t, n, &mutex.Options{MaxHold: 25 * time.Second})), time.Now()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h, begin := mustHold(t, newMutex(t, n, &mutex.Options{MaxHold: 25 * time.Second})), time.Now()
 		<-h.Lost()
-		wantNow(t, begin, 25*time.Second-ms)
-		if got := reason(h); got != mutex.MaxHold {
+		wantElapsed(t, begin, 25*time.Second-ms)
+		if got := lossReason(h); got != mutex.MaxHold {
 			t.Errorf("the reason is %q; want %q", got, mutex.MaxHold)
 		}
 		renewals := len(n.Calls("renew"))
@@ -193,8 +193,8 @@ func TestMaxHoldBoundsAHoldThatIsRenewed(t *testing.T) {
 }
 
 func TestRenewalHasAContextOfItsOwn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var h *mutex.Hold
 		var tries atomic.Int32
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
@@ -203,7 +203,7 @@ func TestRenewalHasAContextOfItsOwn(t *testing.T) {
 				t.Errorf("ends in %v with %v of validity left; want half at most", time.Until(end), left)
 			}
 			tries.Add(1)
-			return silence(ctx, l)
+			return neverAnswer(ctx, l)
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -215,10 +215,10 @@ func TestRenewalHasAContextOfItsOwn(t *testing.T) {
 	})
 }
 
-func TestRenewEvery(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h := hold(t, newMutex(t, n, &mutex.Options{RenewEvery: time.Second}))
+func TestRenewEverySetsOrDisablesRenewals(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h := mustHold(t, newMutex(t, n, &mutex.Options{RenewEvery: time.Second}))
 		time.Sleep(10 * time.Second)
 		if got := len(n.Calls("renew")); got < 10 || got > 12 || h.Err() != nil {
 			t.Errorf("%d renewals in 10 s: %v; want about 10", got, h.Err())
@@ -226,10 +226,10 @@ func TestRenewEvery(t *testing.T) {
 		h.Unlock(t.Context())
 
 		begin := time.Now()
-		h = hold(t, newMutex(t, n, &mutex.Options{RenewEvery: -1}))
+		h = mustHold(t, newMutex(t, n, &mutex.Options{RenewEvery: -1}))
 		renewals := len(n.Calls("renew"))
 		<-h.Lost()
-		wantNow(t, begin, validity-ms)
+		wantElapsed(t, begin, defaultValidity-ms)
 		if got := len(n.Calls("renew")); got != renewals {
 			t.Errorf("renewed %d times; want never", got-renewals)
 		}
@@ -237,16 +237,16 @@ func TestRenewEvery(t *testing.T) {
 }
 
 func TestRenewedValidityCountsFromBeforeTheRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			time.Sleep(2 * time.Second)
 			return n.Inner.Renew(ctx, l)
 		})
-		h := hold(t, newMutex(t, n, nil))
+		h := mustHold(t, newMutex(t, n, nil))
 		time.Sleep(5500 * ms) // answered by 5.3 s; the next one is due at 5.9 s or later
 		asked := n.Calls("renew")
-		if want := asked[0].At.Add(validity); len(asked) != 1 || !h.Until().Equal(want) {
+		if want := asked[0].At.Add(defaultValidity); len(asked) != 1 || !h.Until().Equal(want) {
 			t.Errorf("Until is %v after %d renewals; want %v", h.Until(), len(asked), want)
 		}
 		if err := h.Unlock(t.Context()); err != nil {

@@ -13,31 +13,31 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// validity of the default TTL.
-const validity = 10*time.Second - 102*ms
+// defaultValidity of the default TTL.
+const defaultValidity = 10*time.Second - 102*ms
 
 func TestHoldIsLostInTimeThoughNoServerAnswers(t *testing.T) {
 	for name, renew := range map[string]func(context.Context, backend.Lease) error{
-		"silent":           silence,
-		"refusing":         func(context.Context, backend.Lease) error { return errLink },
+		"silent":           neverAnswer,
+		"refusing":         func(context.Context, backend.Lease) error { return errLinkDown },
 		"ignoring its ctx": func(context.Context, backend.Lease) error { time.Sleep(15 * time.Second); return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnRenew(renew)
 				m, begin := newMutex(t, n, nil), time.Now()
-				h := hold(t, m)
+				h := mustHold(t, m)
 				ctx, cancel := h.Context(t.Context())
 				defer cancel()
-				if got, want := h.Until(), begin.Add(validity); !got.Equal(want) {
+				if got, want := h.Until(), begin.Add(defaultValidity); !got.Equal(want) {
 					t.Errorf("Until is %v; want %v", got, want)
 				}
 				<-h.Lost()
-				wantNow(t, begin, validity-ms)
+				wantElapsed(t, begin, defaultValidity-ms)
 				<-ctx.Done()
-				wantNow(t, begin, validity-ms)
-				if got := reason(h); got != mutex.Expired {
+				wantElapsed(t, begin, defaultValidity-ms)
+				if got := lossReason(h); got != mutex.Expired {
 					t.Errorf("the reason is %q; want %q", got, mutex.Expired)
 				}
 				var cause *mutex.LostError
@@ -52,7 +52,7 @@ func TestHoldIsLostInTimeThoughNoServerAnswers(t *testing.T) {
 				}
 				wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 				wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
-				wantNow(t, begin, validity-ms)
+				wantElapsed(t, begin, defaultValidity-ms)
 
 				time.Sleep(2 * time.Minute)
 				if got := n.Calls("release"); len(got) != 1 {
@@ -64,8 +64,8 @@ func TestHoldIsLostInTimeThoughNoServerAnswers(t *testing.T) {
 }
 
 func TestCancelAfterLockChangesNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newMutex(t, newNetwork(), nil)
+	runInBubble(t, func(t *testing.T) {
+		m := newMutex(t, newDouble(), nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		if err := m.Lock(ctx); err != nil {
 			t.Fatal(err)
@@ -79,16 +79,16 @@ func TestCancelAfterLockChangesNothing(t *testing.T) {
 }
 
 func TestHoldEndsEarlierIfTheMachineSlept(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
-		n := newNetwork()
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{RenewEvery: -1})
 		m.SetSlept(func() time.Duration { return slept })
 		slept = time.Hour // before the lock: of no importance
-		h, begin := hold(t, m), time.Now()
+		h, begin := mustHold(t, m), time.Now()
 		lost := h.Lost()
 		slept += 4 * time.Second
-		if got, want := h.Until(), begin.Add(validity-4*time.Second); !got.Equal(want) {
+		if got, want := h.Until(), begin.Add(defaultValidity-4*time.Second); !got.Equal(want) {
 			t.Errorf("Until is %v; want %v", got, want)
 		}
 		time.Sleep(5 * time.Second)
@@ -100,7 +100,7 @@ func TestHoldEndsEarlierIfTheMachineSlept(t *testing.T) {
 		if !isClosed(lost) {
 			t.Error("Lost is still open")
 		}
-		if got, want := h.Until(), begin.Add(validity-5*time.Second); !got.Equal(want) {
+		if got, want := h.Until(), begin.Add(defaultValidity-5*time.Second); !got.Equal(want) {
 			t.Errorf("noticed late: Until is %v; want %v", got, want)
 		}
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
@@ -109,9 +109,9 @@ func TestHoldEndsEarlierIfTheMachineSlept(t *testing.T) {
 
 // The machine sleeps while the request travels.
 func TestGrantIsRefusedIfTheMachineSleptTooLong(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
-		n := newNetwork()
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			slept += 10 * time.Second
 			return n.Inner.Acquire(ctx, l)
@@ -122,25 +122,25 @@ func TestGrantIsRefusedIfTheMachineSleptTooLong(t *testing.T) {
 			t.Error("locked; want an error")
 		}
 		synctest.Wait()
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 // The machine sleeps while a renewal travels.
-func TestRenewalDoesNotCoverASleepOnItsWay(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestSuspendDuringARenewalShortensValidity(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
-		n := newNetwork()
+		n := newDouble()
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			slept += 4 * time.Second
 			return n.Inner.Renew(ctx, l)
 		})
 		m := newMutex(t, n, nil)
 		m.SetSlept(func() time.Duration { return slept })
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(3500 * ms) // the next renewal is due at 5.9 s or later
 		asked := n.Calls("renew")
-		if want := asked[0].At.Add(validity - 4*time.Second); len(asked) != 1 || !h.Until().Equal(want) {
+		if want := asked[0].At.Add(defaultValidity - 4*time.Second); len(asked) != 1 || !h.Until().Equal(want) {
 			t.Errorf("Until is %v after %d renewals; want %v", h.Until(), len(asked), want)
 		}
 		if err := h.Unlock(t.Context()); err != nil {
@@ -149,13 +149,13 @@ func TestRenewalDoesNotCoverASleepOnItsWay(t *testing.T) {
 	})
 }
 
-func TestLeaseIsPassedOnWithItsSleeps(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestSuspendShortensValidityAcrossAHandOver(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
-		n := newNetwork()
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{RenewEvery: -1})
 		m.SetSlept(func() time.Duration { return slept })
-		first, begin := hold(t, m), time.Now()
+		first, begin := mustHold(t, m), time.Now()
 		var second *mutex.Hold
 		go func() { second, _ = m.Hold(t.Context()) }()
 		synctest.Wait()
@@ -167,7 +167,7 @@ func TestLeaseIsPassedOnWithItsSleeps(t *testing.T) {
 		if second == nil || len(n.Calls("release")) != 0 {
 			t.Fatal("the lease was not passed on")
 		}
-		if got, want := second.Until(), begin.Add(validity-4*time.Second); !got.Equal(want) {
+		if got, want := second.Until(), begin.Add(defaultValidity-4*time.Second); !got.Equal(want) {
 			t.Errorf("Until is %v; want %v", got, want)
 		}
 		if err := second.Unlock(t.Context()); err != nil {
@@ -176,7 +176,7 @@ func TestLeaseIsPassedOnWithItsSleeps(t *testing.T) {
 	})
 }
 
-func TestRealClocksDoNotMoveApart(t *testing.T) {
+func TestRealClockReportsNoSuspendWhileAwake(t *testing.T) {
 	first := mutex.Suspended()
 	for range 1000 {
 		if d := mutex.Suspended() - first; d > ms || d < -ms {
@@ -186,9 +186,9 @@ func TestRealClocksDoNotMoveApart(t *testing.T) {
 }
 
 func TestContextCarriesTheTokenAndEndsWithUnlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		ctx, cancel := h.Context(t.Context())
 		defer cancel()
 		if got, ok := fencing.FromContext(ctx); !ok || got != h.Token() || got == 0 {
@@ -218,7 +218,7 @@ func TestContextCarriesTheTokenAndEndsWithUnlock(t *testing.T) {
 
 // The local lock stays locked until the holder of the lost lease has unlocked.
 func TestMutexCanBeLockedAgainAfterALossAndUnlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newMutex(t, b, &mutex.Options{RenewEvery: -1})
 		if err := m.Lock(t.Context()); err != nil {
@@ -227,7 +227,7 @@ func TestMutexCanBeLockedAgainAfterALossAndUnlock(t *testing.T) {
 		first := m.Current()
 		<-first.Lost()
 		time.Sleep(time.Second)
-		free(t, b)
+		wantKeyFree(t, b)
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		wantErr(t, m.Unlock(t.Context()), mutex.ErrLost)
 		wantErr(t, m.Unlock(t.Context()), mutex.ErrNotLocked)

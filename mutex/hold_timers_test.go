@@ -16,9 +16,9 @@ import (
 )
 
 // Whatever else begins and ends, in whatever order, each hold ends in its time.
-func TestManyHoldsOfASessionEndEachInItsTime(t *testing.T) {
+func TestManyHoldsOfASessionEachEndOnTime(t *testing.T) {
 	for seed := range uint64(effort.Rounds(20)) {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 0))
 			s, err := mutex.NewSession(memory.New(nil), &mutex.Options{RenewEvery: -1})
 			if err != nil {
@@ -27,14 +27,14 @@ func TestManyHoldsOfASessionEndEachInItsTime(t *testing.T) {
 			var wg sync.WaitGroup
 			for i := range 200 {
 				time.Sleep(time.Duration(rng.Int64N(int64(100 * ms))))
-				begin, h := time.Now(), hold(t, s.Mutex(fmt.Sprint(i)))
-				unlockAt := time.Duration(rng.Int64N(int64(2 * validity)))
+				begin, h := time.Now(), mustHold(t, s.Mutex(fmt.Sprint(i)))
+				unlockAt := time.Duration(rng.Int64N(int64(2 * defaultValidity)))
 				wg.Go(func() {
 					select {
 					case <-h.Lost():
-						wantNow(t, begin, validity-ms)
+						wantElapsed(t, begin, defaultValidity-ms)
 					case <-time.After(unlockAt):
-						if h.Unlock(t.Context()) != nil || time.Since(begin) >= validity {
+						if h.Unlock(t.Context()) != nil || time.Since(begin) >= defaultValidity {
 							t.Errorf("not lost after %v", time.Since(begin))
 						}
 					}
@@ -45,13 +45,13 @@ func TestManyHoldsOfASessionEndEachInItsTime(t *testing.T) {
 	}
 }
 
-// slow is a layer whose observer takes an hour over each end of a hold of key.
-type slow struct {
+// slowEndObserver is a layer whose observer takes an hour over each end of a hold of key.
+type slowEndObserver struct {
 	backend.Backend
 	key string
 }
 
-func (s slow) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (s slowEndObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if e.Op == mutex.OpEnded && e.Key == s.key {
 		time.Sleep(time.Hour)
 	}
@@ -59,19 +59,19 @@ func (s slow) Observe(ctx context.Context, e mutex.Event) (context.Context, func
 }
 
 func TestSlowObserverOfOneLossDelaysNoOther(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s, err := mutex.NewSession(slow{memory.New(nil), "first"}, &mutex.Options{RenewEvery: -1})
+	runInBubble(t, func(t *testing.T) {
+		s, err := mutex.NewSession(slowEndObserver{memory.New(nil), "first"}, &mutex.Options{RenewEvery: -1})
 		if err != nil {
 			t.Fatal(err)
 		}
-		hold(t, s.Mutex("first"))
-		begin, same := time.Now(), hold(t, s.Mutex("at the same time"))
+		mustHold(t, s.Mutex("first"))
+		begin, same := time.Now(), mustHold(t, s.Mutex("at the same time"))
 		time.Sleep(time.Second)
-		later := hold(t, s.Mutex("later"))
+		later := mustHold(t, s.Mutex("later"))
 		<-same.Lost()
-		wantNow(t, begin, validity-ms)
+		wantElapsed(t, begin, defaultValidity-ms)
 		<-later.Lost()
-		wantNow(t, begin, time.Second+validity-ms)
+		wantElapsed(t, begin, time.Second+defaultValidity-ms)
 		time.Sleep(time.Hour)
 	})
 }
@@ -80,8 +80,8 @@ func TestSlowObserverOfOneLossDelaysNoOther(t *testing.T) {
 // for tokens, and that hold is still renewed.
 func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 	for _, raiseTakes := range []time.Duration{0, 2 * time.Second, 4 * time.Second} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 				if c.Verb == backendtest.Acquire && c.Lease.Token > 0 {
 					time.Sleep(raiseTakes)
@@ -89,8 +89,8 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 				return nil
 			})
 			m := newMutex(t, n, nil)
-			first, next := hold(t, m), make(chan *mutex.Hold)
-			go func() { next <- hold(t, m) }()
+			first, next := mustHold(t, m), make(chan *mutex.Hold)
+			go func() { next <- mustHold(t, m) }()
 			time.Sleep(ms)
 			if err := first.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
@@ -99,7 +99,7 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 			if got := len(n.Calls(backendtest.Release)); got != 0 {
 				t.Fatalf("a raise of %v: %d releases, want a hand-over", raiseTakes, got)
 			}
-			time.Sleep(3 * validity)
+			time.Sleep(3 * defaultValidity)
 			if err := second.Unlock(t.Context()); err != nil {
 				t.Errorf("a raise of %v: got %v, want that the hold was renewed", raiseTakes, err)
 			}
@@ -110,18 +110,18 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 // The timer is set after the observer has seen the hold begin, and does not count from before that.
 func TestSlowObserverOfAGrantDoesNotDelayTheLoss(t *testing.T) {
 	const ttl = 800 * ms // so the timer does not fire before, for a description
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		begin := time.Now()
-		h := hold(t, newMutex(t, slowAtGrant{memory.New(nil)}, &mutex.Options{TTL: ttl, RenewEvery: -1}))
+		h := mustHold(t, newMutex(t, slowGrantObserver{memory.New(nil)}, &mutex.Options{TTL: ttl, RenewEvery: -1}))
 		<-h.Lost()
-		wantNow(t, begin, ttl-backend.Drift(ttl)-ms)
+		wantElapsed(t, begin, ttl-backend.Drift(ttl)-ms)
 	})
 }
 
-// slowAtGrant is a layer whose observer takes half a second over the beginning of each hold.
-type slowAtGrant struct{ backend.Backend }
+// slowGrantObserver is a layer whose observer takes half a second over the beginning of each hold.
+type slowGrantObserver struct{ backend.Backend }
 
-func (slowAtGrant) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (slowGrantObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if e.Op == mutex.OpAcquired {
 		time.Sleep(500 * ms)
 	}

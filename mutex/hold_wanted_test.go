@@ -16,14 +16,14 @@ import (
 func TestHolderLearnsThatOthersWait(t *testing.T) {
 	for name, own := range map[string]bool{"goroutine": true, "process": false} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				mem := memory.New(nil)
 				job := newMutex(t, mem, nil)
 				other := newMutex(t, mem, nil)
 				if own {
 					other = job
 				}
-				h := hold(t, job)
+				h := mustHold(t, job)
 				if wanted, err := h.Wanted(t.Context()); wanted || err != nil {
 					t.Errorf("nobody waits, and Wanted is %v, %v", wanted, err)
 				}
@@ -34,7 +34,7 @@ func TestHolderLearnsThatOthersWait(t *testing.T) {
 					t.Errorf("one waits, and Wanted is %v, %v", wanted, err)
 				}
 				wantNoErr(t, h.Unlock(t.Context()))
-				h2 := hold(t, job)
+				h2 := mustHold(t, job)
 				done.Wait() // it came first
 				if _, err := h.Wanted(t.Context()); !errors.Is(err, mutex.ErrNotLocked) {
 					t.Errorf("after Unlock the error is %v", err)
@@ -45,10 +45,10 @@ func TestHolderLearnsThatOthersWait(t *testing.T) {
 	}
 }
 
-func TestWantedOfAHoldThatHasMoved(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestWantedWorksAfterImportButNotAfterExport(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
-		given := hold(t, newMutex(t, mem, nil))
+		given := mustHold(t, newMutex(t, mem, nil))
 		text, _, err := given.Export(t.Context(), time.Second)
 		wantNoErr(t, err)
 		_, err = given.Wanted(t.Context())
@@ -71,13 +71,13 @@ func TestWantedOfAHoldThatHasMoved(t *testing.T) {
 }
 
 // The double of a backend has no Inspect.
-func TestWantedIsNotKnownEverywhere(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		h := hold(t, newMutex(t, n, nil))
+func TestWantedIsUnsupportedWithoutInspect(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		h := mustHold(t, newMutex(t, n, nil))
 		_, err := h.Wanted(t.Context())
 		wantErr(t, err, errors.ErrUnsupported)
-		n.OnRenew(silence)
+		n.OnRenew(neverAnswer)
 		time.Sleep(time.Minute)
 		_, err = h.Wanted(t.Context())
 		wantErr(t, err, mutex.ErrLost)

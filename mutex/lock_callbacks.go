@@ -57,7 +57,7 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := c.h.localLock
-	first := l.first()
+	first := l.firstWaiter()
 	awaited := first != nil
 	reachable := l.key == c.h.Key() // no other caller uses the local lock of an Import
 
@@ -68,7 +68,7 @@ func (c holdCallbacks) Offer(o lease.Offer) lease.Answer {
 		return lease.Declined
 	case o.TurnIsOver:
 		if awaited || o.WouldLinger { // yield, or the session would ask again before any other process could
-			l.yield = true
+			l.mustYield = true
 		}
 		return lease.Declined
 

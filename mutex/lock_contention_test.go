@@ -13,52 +13,52 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// joinable is a Double that a session joins at once, since it claims to have batches.
-type joinable struct {
+// waitFirstBackend is a Double that a session joins at once, since it claims to have batches.
+type waitFirstBackend struct {
 	backendtest.Waiting
 	backend.Batcher // nil: a single lock sends no batch
 }
 
-func (j joinable) Batches(self backend.Backend) bool { return self == j }
+func (j waitFirstBackend) Batches(self backend.Backend) bool { return self == j }
 
-// rivalry is a lock whose calls are recorded, and a rival in another session.
-type rivalry struct {
+// contendedLock is a lock whose calls are recorded, and a rival in another session.
+type contendedLock struct {
 	t           *testing.T
-	w           joinable
+	double      waitFirstBackend
 	mine, rival *mutex.Leased
 }
 
-func newRivalry(t *testing.T) *rivalry {
-	w := joinable{Waiting: backendtest.Waiting{Double: newNetwork()}}
-	return &rivalry{t, w, newMutex(t, w, nil), newMutex(t, w.Inner, nil)}
+func newContendedLock(t *testing.T) *contendedLock {
+	w := waitFirstBackend{Waiting: backendtest.Waiting{Double: newDouble()}}
+	return &contendedLock{t, w, newMutex(t, w, nil), newMutex(t, w.Inner, nil)}
 }
 
-// cycle locks and unlocks, and returns the first call. If contended, the rival has the key for a
+// lockAndUnlock locks and unlocks, and returns the first call. If contended, the rival has the key for a
 // millisecond before.
-func (r *rivalry) cycle(contended bool) (first string) {
+func (r *contendedLock) lockAndUnlock(contended bool) (first string) {
 	r.t.Helper()
 	if contended {
-		other := hold(r.t, r.rival)
+		other := mustHold(r.t, r.rival)
 		time.AfterFunc(ms, func() { wantNoErr(r.t, other.Unlock(r.t.Context())) })
 	}
-	r.w.Forget()
-	wantNoErr(r.t, hold(r.t, r.mine).Unlock(r.t.Context()))
-	return r.w.Verbs()[0]
+	r.double.Forget()
+	wantNoErr(r.t, mustHold(r.t, r.mine).Unlock(r.t.Context()))
+	return r.double.Verbs()[0]
 }
 
-// streak makes the next Lock begin with Wait.
-func (r *rivalry) streak() {
+// contendRepeatedly makes the next Lock begin with Wait.
+func (r *contendedLock) contendRepeatedly() {
 	for range 5 {
-		r.cycle(true)
+		r.lockAndUnlock(true)
 	}
 }
 
 func TestContendedLocksJoinTheQueueAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRivalry(t)
+	runInBubble(t, func(t *testing.T) {
+		r := newContendedLock(t)
 		var acquires []int
 		for i := range 100 {
-			if r.cycle(true) == backendtest.Acquire {
+			if r.lockAndUnlock(true) == backendtest.Acquire {
 				acquires = append(acquires, i)
 			}
 		}
@@ -67,7 +67,7 @@ func TestContendedLocksJoinTheQueueAtOnce(t *testing.T) {
 		}
 		began, waits := time.Now(), 0
 		for range 100 {
-			if r.cycle(false) == backendtest.Wait {
+			if r.lockAndUnlock(false) == backendtest.Wait {
 				waits++
 			}
 		}
@@ -77,29 +77,29 @@ func TestContendedLocksJoinTheQueueAtOnce(t *testing.T) {
 	})
 }
 
-func TestLockBeginsWithAcquireAgain(t *testing.T) {
-	for name, between := range map[string]func(*rivalry){
+func TestLockBeginsWithAcquireAfterContentionIsInterrupted(t *testing.T) {
+	for name, between := range map[string]func(*contendedLock){
 		// Only an Acquire would report an outage that has begun meanwhile.
-		"after a pause": func(*rivalry) { time.Sleep(2 * ms) },
-		"after a release that failed": func(r *rivalry) {
-			h := hold(r.t, r.mine)
-			r.w.OnRelease(func(ctx context.Context, held backend.Lease) error {
-				r.w.OnRelease(r.w.Inner.Release)
-				return errors.Join(r.w.Inner.Release(ctx, held), errLink)
+		"after a pause": func(*contendedLock) { time.Sleep(2 * ms) },
+		"after a release that failed": func(r *contendedLock) {
+			h := mustHold(r.t, r.mine)
+			r.double.OnRelease(func(ctx context.Context, held backend.Lease) error {
+				r.double.OnRelease(r.double.Inner.Release)
+				return errors.Join(r.double.Inner.Release(ctx, held), errLinkDown)
 			})
-			wantErr(r.t, h.Unlock(r.t.Context()), errLink)
+			wantErr(r.t, h.Unlock(r.t.Context()), errLinkDown)
 		},
-		"after a hint from no queue": func(r *rivalry) {
-			r.w.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{Ticket: "1"}, nil })
-			r.cycle(false)
+		"after a hint from no queue": func(r *contendedLock) {
+			r.double.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{Ticket: "1"}, nil })
+			r.lockAndUnlock(false)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				r := newRivalry(t)
-				r.streak()
+			runInBubble(t, func(t *testing.T) {
+				r := newContendedLock(t)
+				r.contendRepeatedly()
 				between(r)
-				if got := r.cycle(false); got != backendtest.Acquire {
+				if got := r.lockAndUnlock(false); got != backendtest.Acquire {
 					t.Errorf("the Lock began with %s", got)
 				}
 			})
@@ -108,70 +108,70 @@ func TestLockBeginsWithAcquireAgain(t *testing.T) {
 }
 
 func TestTryLockNeverJoinsTheQueue(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRivalry(t)
-		r.streak()
-		hold(t, r.rival)
-		r.w.Forget()
-		if _, err := r.mine.TryHold(t.Context()); !errors.Is(err, mutex.ErrHeld) || len(r.w.Calls(backendtest.Wait)) > 0 {
-			t.Errorf("got %v after %v, want ErrHeld after an Acquire", err, r.w.Verbs())
+	runInBubble(t, func(t *testing.T) {
+		r := newContendedLock(t)
+		r.contendRepeatedly()
+		mustHold(t, r.rival)
+		r.double.Forget()
+		if _, err := r.mine.TryHold(t.Context()); !errors.Is(err, mutex.ErrHeld) || len(r.double.Calls(backendtest.Wait)) > 0 {
+			t.Errorf("got %v after %v, want ErrHeld after an Acquire", err, r.double.Verbs())
 		}
 	})
 }
 
 func TestAcquireFollowsAFailedJoinWithoutAPause(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRivalry(t)
-		r.streak()
-		r.w.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
+	runInBubble(t, func(t *testing.T) {
+		r := newContendedLock(t)
+		r.contendRepeatedly()
+		r.double.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
 		began := time.Now()
-		r.cycle(false)
-		if got := fmt.Sprint(r.w.Verbs()); got != "[wait acquire release]" || time.Since(began) > 0 {
+		r.lockAndUnlock(false)
+		if got := fmt.Sprint(r.double.Verbs()); got != "[wait acquire release]" || time.Since(began) > 0 {
 			t.Errorf("got %s in %v, want a Wait, an Acquire and a Release at once", got, time.Since(began))
 		}
 	})
 }
 
 func TestCancelledJoinReportsTheHolderAndLeavesTheQueue(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRivalry(t)
-		r.streak()
-		other := hold(t, r.rival)
-		r.w.Forget()
+	runInBubble(t, func(t *testing.T) {
+		r := newContendedLock(t)
+		r.contendRepeatedly()
+		other := mustHold(t, r.rival)
+		r.double.Forget()
 		ctx, cancel := context.WithTimeout(t.Context(), 10*ms)
 		defer cancel()
 		if _, err := r.mine.Hold(ctx); !errors.Is(err, mutex.ErrHeld) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want the deadline and ErrHeld", err)
 		}
 		time.Sleep(ms)
-		if got := fmt.Sprint(r.w.Verbs()); got != "[wait release]" {
+		if got := fmt.Sprint(r.double.Verbs()); got != "[wait release]" {
 			t.Errorf("got %s, want a Wait and its Release", got)
 		}
 		wantNoErr(t, other.Unlock(t.Context()))
-		free(t, r.w.Inner)
+		wantKeyFree(t, r.double.Inner)
 	})
 }
 
-// guard refuses every Acquire once err is set, and relies on an Acquire before each Wait.
-type guard struct {
+// acquireGuard refuses every Acquire once err is set, and relies on an Acquire before each Wait.
+type acquireGuard struct {
 	backend.Backend
 	err error
 }
 
-func (g *guard) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (g *acquireGuard) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if g.err != nil {
 		return backend.Lease{}, g.err
 	}
 	return g.Backend.Acquire(ctx, want)
 }
 
-// embedder inherits all methods of a backend except Acquire.
-type embedder struct {
-	joinable
-	guard *guard
+// embeddingBackend inherits all methods of a backend except Acquire.
+type embeddingBackend struct {
+	waitFirstBackend
+	guard *acquireGuard
 }
 
-func (e embedder) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (e embeddingBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return e.guard.Acquire(ctx, want)
 }
 
@@ -182,40 +182,40 @@ func (u unwrapper) Unwrap() backend.Backend { return u.inner }
 
 func TestJoiningAtOnceSkipsNoLayer(t *testing.T) {
 	type layer struct {
-		*guard
+		*acquireGuard
 		unwrapper
 	}
-	for name, wrap := range map[string]func(*guard, joinable) backend.Backend{
-		"a layer": func(g *guard, b joinable) backend.Backend { return layer{g, unwrapper{b}} },
-		"a layer below a Waiter": func(g *guard, b joinable) backend.Backend {
+	for name, wrap := range map[string]func(*acquireGuard, waitFirstBackend) backend.Backend{
+		"a layer": func(g *acquireGuard, b waitFirstBackend) backend.Backend { return layer{g, unwrapper{b}} },
+		"a layer below a Waiter": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
 			return backend.Wrap(layer{g, unwrapper{b}}, backend.Prefix(""))
 		},
-		"a layer with a Wait": func(g *guard, b joinable) backend.Backend {
+		"a layer with a Wait": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
 			return struct {
 				layer
 				backend.Waiter
 			}{layer{g, unwrapper{b}}, b}
 		},
-		"a wrapper with a Wait": func(g *guard, b joinable) backend.Backend {
+		"a wrapper with a Wait": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
 			return struct {
-				*guard
+				*acquireGuard
 				backend.Waiter
 			}{g, b}
 		},
-		"a type that embeds the backend": func(g *guard, b joinable) backend.Backend { return embedder{b, g} },
-		"a layer that embeds the backend": func(g *guard, b joinable) backend.Backend {
+		"a type that embeds the backend": func(g *acquireGuard, b waitFirstBackend) backend.Backend { return embeddingBackend{b, g} },
+		"a layer that embeds the backend": func(g *acquireGuard, b waitFirstBackend) backend.Backend {
 			return struct {
-				embedder
+				embeddingBackend
 				unwrapper
-			}{embedder{b, g}, unwrapper{b}}
+			}{embeddingBackend{b, g}, unwrapper{b}}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				r := newRivalry(t)
-				g := &guard{Backend: r.w}
-				r.mine = newMutex(t, wrap(g, r.w), nil)
-				r.streak()
+			runInBubble(t, func(t *testing.T) {
+				r := newContendedLock(t)
+				g := &acquireGuard{Backend: r.double}
+				r.mine = newMutex(t, wrap(g, r.double), nil)
+				r.contendRepeatedly()
 				g.err = errors.New("this host is being drained")
 				wantErr(t, r.mine.Do(t.Context(), doNothing), g.err)
 			})

@@ -32,14 +32,14 @@ func (c *lockCall) localError(err error) error {
 	failure := outage.Failure()
 	backlogged := errors.Is(failure, ErrBacklog) || failure == nil && outage.Backlogged()
 	if backlogged && err == c.ctx.Err() {
-		cause := oneLine([]error{err, errmask.Context(cmp.Or(failure, c.s.leases.Requests.Refusal()))})
+		cause := joinInOneLine([]error{err, errmask.Context(cmp.Or(failure, c.s.leases.Requests.Refusal()))})
 		return c.callerError(&backend.Error{Op: "acquire", Key: c.key, Err: cause, Unsent: true}, acquire.Findings{})
 	}
 	if failure == nil {
 		failure = c.silenceAhead()
 		switch refused := err == ErrHeld; {
 		case refused && failure != nil:
-			err = oneLine([]error{errBehindOutage, failure})
+			err = joinInOneLine([]error{errBehindOutage, failure})
 		case refused && backlogged:
 			err = errBehindBacklog
 		}
@@ -78,7 +78,7 @@ func (c *lockCall) callerError(err error, found acquire.Findings) error {
 		all = append(all, ErrHeld)
 	}
 	unsent := errors.Is(err, ErrBacklog) && backend.Unsent(err)
-	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine(all), Unsent: unsent}
+	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(all), Unsent: unsent}
 }
 
 // withOutage adds outage, which may be nil, to the error of a call whose context has ended with
@@ -87,7 +87,7 @@ func withOutage(err, ended, outage error) error {
 	if outage == nil || errors.Is(err, outage) {
 		return err
 	}
-	both := oneLine([]error{err, errmask.Context(outage)})
+	both := joinInOneLine([]error{err, errmask.Context(outage)})
 	if errors.Is(err, ended) && !errors.Is(err, ErrBacklog) {
 		// The last attempt was only cut short, and its text would name the server a second time.
 		return fail.WithText(fmt.Sprintf("%v: %v", ended, outage), both)

@@ -16,10 +16,10 @@ import (
 )
 
 // These identities never change.
-func TestErrorsOfLock(t *testing.T) {
+func TestLockErrorsMatchOnlyTheirSentinels(t *testing.T) {
 	all := map[string]error{
 		"held": mutex.ErrHeld, "lost": mutex.ErrLost, "not locked": mutex.ErrNotLocked,
-		"closed": mutex.ErrClosed, "link": errLink, "canceled": context.Canceled, "deadline": context.DeadlineExceeded,
+		"closed": mutex.ErrClosed, "link": errLinkDown, "canceled": context.Canceled, "deadline": context.DeadlineExceeded,
 	}
 	within := func(t *testing.T, d time.Duration) context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), d)
@@ -32,45 +32,45 @@ func TestErrorsOfLock(t *testing.T) {
 		want string // the names of what it is
 	}{
 		{"held", func(t *testing.T, n *backendtest.Double) error {
-			hold(t, newMutex(t, n.Inner, nil))
+			mustHold(t, newMutex(t, n.Inner, nil))
 			return newMutex(t, n, nil).TryLock(t.Context())
 		}, "held"},
 		{"held in this session", func(t *testing.T, n *backendtest.Double) error {
 			m := newMutex(t, n, nil)
-			hold(t, m)
+			mustHold(t, m)
 			return m.TryLock(t.Context())
 		}, "held"},
 		{"the policy says stop", func(t *testing.T, n *backendtest.Double) error {
-			hold(t, newMutex(t, n.Inner, nil))
+			mustHold(t, newMutex(t, n.Inner, nil))
 			return newMutex(t, n, &mutex.Options{Wait: retry.Limit(retry.Constant(ms), 3)}).Lock(t.Context())
 		}, "held"},
 		{"cancelled while another holds it", func(t *testing.T, n *backendtest.Double) error {
-			hold(t, newMutex(t, n.Inner, nil))
+			mustHold(t, newMutex(t, n.Inner, nil))
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(time.Second, cancel)
 			return newMutex(t, n, nil).Lock(ctx)
 		}, "canceled held"},
 		{"too late while another holds it", func(t *testing.T, n *backendtest.Double) error {
-			hold(t, newMutex(t, n.Inner, nil))
+			mustHold(t, newMutex(t, n.Inner, nil))
 			return newMutex(t, n, nil).Lock(within(t, time.Second))
 		}, "deadline held"},
 		{"too late while this session holds it", func(t *testing.T, n *backendtest.Double) error {
 			m := newMutex(t, n, nil)
-			hold(t, m)
+			mustHold(t, m)
 			return m.Lock(within(t, time.Second))
 		}, "deadline held"},
 		{"too late while nobody answers", func(t *testing.T, n *backendtest.Double) error {
 			n.OnAcquire(silentAcquire)
 			return newMutex(t, n, nil).Lock(within(t, time.Second))
 		}, "deadline"},
-		{"a dead context", func(t *testing.T, n *backendtest.Double) error { return newMutex(t, n, nil).Lock(dead(t)) }, "canceled"},
+		{"a dead context", func(t *testing.T, n *backendtest.Double) error { return newMutex(t, n, nil).Lock(cancelledContext(t)) }, "canceled"},
 		{"the link is down", func(t *testing.T, n *backendtest.Double) error {
-			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
+			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
 			return newMutex(t, n, nil).Lock(t.Context())
 		}, "link"},
 		{"a deadline of the backend's own", func(t *testing.T, n *backendtest.Double) error {
 			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
-				return backend.Lease{}, fmt.Errorf("%w: %w", errLink, context.DeadlineExceeded)
+				return backend.Lease{}, fmt.Errorf("%w: %w", errLinkDown, context.DeadlineExceeded)
 			})
 			return newMutex(t, n, nil).Lock(t.Context())
 		}, "link"},
@@ -87,7 +87,7 @@ func TestErrorsOfLock(t *testing.T) {
 			return m.Lock(t.Context())
 		}, "closed"},
 		{"closed meanwhile", func(t *testing.T, n *backendtest.Double) error {
-			hold(t, newMutex(t, n.Inner, nil))
+			mustHold(t, newMutex(t, n.Inner, nil))
 			m := newMutex(t, n, nil)
 			time.AfterFunc(time.Second, func() { m.Session().Close(t.Context()) })
 			return m.Lock(t.Context())
@@ -101,8 +101,8 @@ func TestErrorsOfLock(t *testing.T) {
 		}, "invalid"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				err := c.lock(t, newNetwork())
+			runInBubble(t, func(t *testing.T) {
+				err := c.lock(t, newDouble())
 				for name, target := range all {
 					if errors.Is(err, target) != strings.Contains(c.want, name) {
 						t.Errorf("Lock = %v; is it %q: %v", err, name, errors.Is(err, target))

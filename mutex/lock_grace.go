@@ -81,9 +81,9 @@ func (t *localLockTable) interruptGrace(key string) (localGrant, bool) {
 	return t.takeGrace(l)
 }
 
-// resume gives a caller l and its pending acquisition, if the caller can continue the acquisition.
+// resumePending gives a caller l and its pending acquisition, if the caller can continue the acquisition.
 // localLockTable.mu is locked.
-func (t *localLockTable) resume(l *localLock, opts *settings) (localGrant, bool) {
+func (t *localLockTable) resumePending(l *localLock, opts *settings) (localGrant, bool) {
 	if l.grace == nil || !sharesQueueEntry(opts, l.grace.kept.pending.opts) {
 		return localGrant{}, false
 	}
@@ -110,7 +110,7 @@ func (t *localLockTable) takeGrace(l *localLock) (localGrant, bool) {
 // endGraceIfTry withdraws the pending acquisition that a grace keeps, if the caller only tries. It waits for the
 // withdrawal, since the store may have granted the key to that acquisition, and would then refuse the try.
 func (c *lockCall) endGraceIfTry(localKey string) {
-	if !c.try() || c.queuesLater() {
+	if !c.isTry() || c.queuesLater() {
 		return
 	}
 	g, ok := c.s.locals.interruptGrace(localKey)

@@ -31,8 +31,8 @@ func missDeadlines(t *testing.T, do doFunc, n int, wait, pause time.Duration) {
 	}
 }
 
-// beginGrace loops on a held lock until the session keeps its place for a further call.
-func beginGrace(t *testing.T, do doFunc) {
+// loopUntilGrace loops on a held lock until the session keeps its place for a further call.
+func loopUntilGrace(t *testing.T, do doFunc) {
 	t.Helper()
 	missDeadlines(t, do, 4, loopWait, loopPause)
 }
@@ -65,12 +65,12 @@ func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 }
 
 func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		other := newMutex(t, b, nil)
 		job := newMutex(t, b, nil)
 		for range 5 {
-			h := hold(t, other)
+			h := mustHold(t, other)
 			missDeadlines(t, job.Do, 2, loopWait, 0)
 			wantInQueue(t, b, 0)
 			wantNoErr(t, h.Unlock(t.Context()))
@@ -80,25 +80,25 @@ func TestRunsOfAJobDoNotAddUpToALoop(t *testing.T) {
 	})
 }
 
-func TestGraceEnds(t *testing.T) {
+func TestGraceEndsByTimeOutCloseOrTryLock(t *testing.T) {
 	const release = 7 * ms
 	for name, end := range map[string]func(*testing.T, *mutex.Leased){
 		"by itself": func(*testing.T, *mutex.Leased) { time.Sleep(grace) },
 		"with Close": func(t *testing.T, m *mutex.Leased) {
-			defer wantNow(t, time.Now(), release)
+			defer wantElapsed(t, time.Now(), release)
 			wantNoErr(t, m.Session().Close(t.Context()))
 		},
 		"with TryLock": func(t *testing.T, m *mutex.Leased) {
-			defer wantNow(t, time.Now(), release)
+			defer wantElapsed(t, time.Now(), release)
 			wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w, _ := newWaiting(t)
-				slowRelease(w.Double, release)
+			runInBubble(t, func(t *testing.T) {
+				w, _ := newHeldWaitingDouble(t)
+				delayReleases(w.Double, release)
 				m := newMutex(t, w, nil)
-				beginGrace(t, m.Do)
+				loopUntilGrace(t, m.Do)
 				wantInQueue(t, w.Inner, 1)
 				end(t, m)
 				wantInQueue(t, w.Inner, 0)
@@ -121,11 +121,11 @@ func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w, other := newWaiting(t)
-				slowRelease(w.Double, 7*ms)
+			runInBubble(t, func(t *testing.T) {
+				w, other := newHeldWaitingDouble(t)
+				delayReleases(w.Double, 7*ms)
 				s := newSession(t, w, nil)
-				beginGrace(t, s.Mutex("k").Do)
+				loopUntilGrace(t, s.Mutex("k").Do)
 				wantNoErr(t, other.Unlock(t.Context()))
 				wantNoErr(t, try(t.Context(), s))
 			})
@@ -135,26 +135,26 @@ func TestTryGetsAKeyThatWasGrantedInAGrace(t *testing.T) {
 
 func TestGracesDelayALockByABoundedTime(t *testing.T) {
 	for processes, want := range map[int]time.Duration{1: 5 * ms, 200: grace} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
-			h := hold(t, newMutex(t, b, nil))
+			h := mustHold(t, newMutex(t, b, nil))
 			var all sync.WaitGroup
 			for range processes {
 				m := newMutex(t, b, nil)
-				all.Go(func() { beginGrace(t, m.Do) })
+				all.Go(func() { loopUntilGrace(t, m.Do) })
 			}
 			all.Wait()
 			wantNoErr(t, h.Unlock(t.Context()))
 			begin := time.Now()
-			hold(t, newMutex(t, b, nil))
-			wantNow(t, begin, want)
+			mustHold(t, newMutex(t, b, nil))
+			wantElapsed(t, begin, want)
 		})
 	}
 }
 
 func TestLoopGetsAFreeLockWhoseGrantArrivesInItsPause(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			sleep.For(ctx, loopWait+2*ms)
 			return n.Inner.Acquire(ctx, l)
@@ -177,9 +177,9 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 		"too late": {time.Second + ms, 303 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
-				h := hold(t, newMutex(t, b, nil))
+				h := mustHold(t, newMutex(t, b, nil))
 				m := newMutex(t, b, nil)
 				missDeadlines(t, m.Do, 1, 10*ms, 0)
 				keepQueueBusy(t, b)
@@ -188,11 +188,11 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 				begin := time.Now().Add(ms)
 				time.AfterFunc(ms, func() { wantNoErr(t, h.Unlock(t.Context())) })
 				wantNoErr(t, doWithin(t, time.Second, m.Do))
-				wantNow(t, begin, c.want)
+				wantElapsed(t, begin, c.want)
 
 				synctest.Wait()
 				wantNoErr(t, doWithin(t, time.Second, m.Do))
-				wantNow(t, begin, c.want+303*ms)
+				wantElapsed(t, begin, c.want+303*ms)
 			})
 		})
 	}
@@ -202,8 +202,8 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 func TestOnlyARankOutlivesItsQueueEntry(t *testing.T) {
 	rank := backend.RankTicket(7)
 	for returned, want := range map[string]string{"7": "", rank: rank} {
-		bubble(t, func(t *testing.T) {
-			w, _ := newWaiting(t)
+		runInBubble(t, func(t *testing.T) {
+			w, _ := newHeldWaitingDouble(t)
 			w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 				<-ctx.Done()
 				return backend.Lease{Ticket: returned}, ctx.Err()
@@ -223,7 +223,7 @@ func TestOnlyARankOutlivesItsQueueEntry(t *testing.T) {
 }
 
 func TestWriterThatBacksOffLetsReadersIn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		keepHolding(t, newSession(t, b, nil).RWMutex("k").RDo, time.Minute)
 		synctest.Wait()

@@ -22,39 +22,39 @@ import (
 type Credential string
 
 const (
-	hidden         = "<credential of a hold>"
-	credentialForm = "distmutex1" // the first part of a Credential; a later form has another number
+	credentialPlaceholder = "<credential of a hold>"
+	credentialVersion     = "distmutex1" // the first part of a Credential; a later form has another number
 )
 
 // Format implements fmt.Formatter. It shows nothing of the text, whatever the verb.
-func (Credential) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, hidden) }
+func (Credential) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, credentialPlaceholder) }
 
 // LogValue implements slog.LogValuer likewise.
-func (Credential) LogValue() slog.Value { return slog.StringValue(hidden) }
+func (Credential) LogValue() slog.Value { return slog.StringValue(credentialPlaceholder) }
 
 // newCredential encodes an exported lease as form.key.owner.token.
 func newCredential(l backend.Lease) Credential {
 	key := base64.RawURLEncoding.EncodeToString([]byte(l.Key))
 	owner := base64.RawURLEncoding.EncodeToString([]byte(l.Owner))
 	token := strconv.FormatInt(int64(l.Token), 10)
-	return Credential(strings.Join([]string{credentialForm, key, owner, token}, "."))
+	return Credential(strings.Join([]string{credentialVersion, key, owner, token}, "."))
 }
 
 // lease returns the lease that was exported.
 func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 	if len(c) > MaxCredential {
-		return backend.Lease{}, invalid("Credential", "has %d bytes, more than %d", len(c), MaxCredential)
+		return backend.Lease{}, newInvalidError("Credential", "has %d bytes, more than %d", len(c), MaxCredential)
 	}
 	parts := strings.Split(string(c), ".")
-	if len(parts) != 4 || parts[0] != credentialForm {
-		return backend.Lease{}, invalid("Credential", "was not made by Hold.Export")
+	if len(parts) != 4 || parts[0] != credentialVersion {
+		return backend.Lease{}, newInvalidError("Credential", "was not made by Hold.Export")
 	}
 	key, badKey := base64.RawURLEncoding.DecodeString(parts[1])
 	owner, badOwner := base64.RawURLEncoding.DecodeString(parts[2])
 	token, badToken := strconv.ParseInt(parts[3], 10, 64)
 	l := backend.Lease{Key: string(key), Owner: string(owner), Token: backend.Token(token), TTL: ttl}
 	if errors.Join(badKey, badOwner, badToken, l.Validate()) != nil {
-		return backend.Lease{}, invalid("Credential", "was cut short or changed")
+		return backend.Lease{}, newInvalidError("Credential", "was cut short or changed")
 	}
 	return l, nil
 }

@@ -15,22 +15,22 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// transferring is a double that offers Transfer.
-type transferring struct {
+// transferringDouble is a double that offers Transfer.
+type transferringDouble struct {
 	*backendtest.Double
 	backend.Transferrer
 }
 
-func newTransferring() transferring {
+func newTransferringDouble() transferringDouble {
 	m := memory.New(nil)
-	return transferring{backendtest.New(m), m}
+	return transferringDouble{backendtest.New(m), m}
 }
 
 func TestAHoldGoesOnInAnotherProcess(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newTransferring()
+	runInBubble(t, func(t *testing.T) {
+		b := newTransferringDouble()
 		giver, worker, other := newSession(t, b, nil), newSession(t, b, nil), newMutex(t, b, nil)
-		first := hold(t, giver.Mutex("k"))
+		first := mustHold(t, giver.Mutex("k"))
 		ctx, cancel := first.Context(t.Context())
 		defer cancel()
 		begin := time.Now()
@@ -73,10 +73,10 @@ func TestAHoldGoesOnInAnotherProcess(t *testing.T) {
 	})
 }
 
-func TestACredentialEndsWithItsTime(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestCredentialExpires(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		s := newSession(t, memory.New(nil), nil)
-		c, until, err := hold(t, s.Mutex("k")).Export(t.Context(), 0)
+		c, until, err := mustHold(t, s.Mutex("k")).Export(t.Context(), 0)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,7 +88,7 @@ func TestACredentialEndsWithItsTime(t *testing.T) {
 
 // Within one session too: Import does not stand behind the giver, who has yet to unlock.
 func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
 		if err := m.Lock(t.Context()); err != nil {
 			t.Fatal(err)
@@ -102,7 +102,7 @@ func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
 			t.Fatal(err)
 		}
 		next := make(chan *mutex.Hold)
-		go func() { next <- hold(t, m) }()
+		go func() { next <- mustHold(t, m) }()
 		time.Sleep(time.Second)
 		if err := errors.Join(h.Unlock(t.Context()), m.Unlock(t.Context())); err != nil {
 			t.Error(err)
@@ -114,13 +114,13 @@ func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
 }
 
 func TestAfterAnExportThatFailedTheHoldGoesOn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newTransferring()
-		h := hold(t, newMutex(t, b, nil))
-		b.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+	runInBubble(t, func(t *testing.T) {
+		b := newTransferringDouble()
+		h := mustHold(t, newMutex(t, b, nil))
+		b.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 		_, _, err := h.Export(t.Context(), time.Minute)
-		wantErr(t, err, errLink)
-		b.OnRenew(silence)
+		wantErr(t, err, errLinkDown)
+		b.OnRenew(neverAnswer)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, _, err = h.Export(ctx, time.Minute)
@@ -136,16 +136,16 @@ func TestAfterAnExportThatFailedTheHoldGoesOn(t *testing.T) {
 		_, _, err = h.Export(t.Context(), time.Minute)
 		wantErr(t, err, mutex.ErrNotLocked)
 
-		h = hold(t, newMutex(t, b, nil))
-		steal(t, b.Inner, b.Calls(backendtest.Acquire)[1].Lease.Owner)
+		h = mustHold(t, newMutex(t, b, nil))
+		stealKey(t, b.Inner, b.Calls(backendtest.Acquire)[1].Lease.Owner)
 		_, _, err = h.Export(t.Context(), time.Minute)
 		wantErr(t, err, mutex.ErrLost)
 	})
 }
 
-func TestExportSaysThatTheBackendCannot(t *testing.T) {
-	b := newNetwork()
-	h := hold(t, newMutex(t, b, nil))
+func TestExportIsUnsupportedWithoutTransfer(t *testing.T) {
+	b := newDouble()
+	h := mustHold(t, newMutex(t, b, nil))
 	b.Forget()
 	_, _, err := h.Export(t.Context(), time.Minute)
 	wantErr(t, err, errors.ErrUnsupported)
@@ -158,10 +158,10 @@ func TestExportSaysThatTheBackendCannot(t *testing.T) {
 }
 
 func TestImportIsRepeatedAfterALostReply(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := memory.New(nil)
-		lossy := &lostTransfer{Backend: m, lose: 2}
-		c, _, err := hold(t, newMutex(t, m, nil)).Export(t.Context(), time.Minute)
+		lossy := &lossyTransferBackend{Backend: m, repliesToLose: 2}
+		c, _, err := mustHold(t, newMutex(t, m, nil)).Export(t.Context(), time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -172,38 +172,38 @@ func TestImportIsRepeatedAfterALostReply(t *testing.T) {
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		free(t, m)
+		wantKeyFree(t, m)
 
-		lossy.lose = 1e9
-		c, _, err = hold(t, newMutex(t, m, nil)).Export(t.Context(), time.Minute)
+		lossy.repliesToLose = 1e9
+		c, _, err = mustHold(t, newMutex(t, m, nil)).Export(t.Context(), time.Minute)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = newSession(t, lossy, nil).Import(t.Context(), c)
 		wantErr(t, err, backend.ErrUnavailable)
 		time.Sleep(time.Second)
-		free(t, m) // what it may have got is given back
+		wantKeyFree(t, m) // what it may have got is given back
 	})
 }
 
-// lostTransfer loses replies.
-type lostTransfer struct {
+// lossyTransferBackend loses replies.
+type lossyTransferBackend struct {
 	*memory.Backend
-	lose int
+	repliesToLose int
 }
 
-func (l *lostTransfer) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (l *lossyTransferBackend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	got, err := l.Backend.Transfer(ctx, from, to)
-	if l.lose > 0 {
-		l.lose--
+	if l.repliesToLose > 0 {
+		l.repliesToLose--
 		return backend.Lease{}, backend.ErrUnavailable
 	}
 	return got, err
 }
 
-func TestCredentials(t *testing.T) {
+func TestCredentialIsHiddenInLogsAndValidatedOnImport(t *testing.T) {
 	s := newSession(t, memory.New(nil), nil)
-	c, _, err := hold(t, s.Mutex("k")).Export(t.Context(), time.Minute)
+	c, _, err := mustHold(t, s.Mutex("k")).Export(t.Context(), time.Minute)
 	if err != nil {
 		t.Fatal(err)
 	}

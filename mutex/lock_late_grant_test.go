@@ -22,8 +22,8 @@ func TestLockOutlivesOneStall(t *testing.T) {
 		"without patience": {(*mutex.Leased).Lock, -1, 1, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnReply(func(_ context.Context, c backendtest.Call) error {
 					if c.Verb == backendtest.Acquire && len(n.Calls(c.Verb)) <= tc.stalls {
 						time.Sleep(11 * time.Second)

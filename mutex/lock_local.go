@@ -40,20 +40,20 @@ func newLocalLockTable(clock *clock.Clock, work *inflight.Counter) localLockTabl
 //
 // Unlike an ordinary mutex, it can carry a lease from one holder to the next (see holdCallbacks.Offer).
 type localLock struct {
-	key     string
-	refs    int            // callers, holds and idle leases that refer to it
-	locked  bool           // a goroutine has it, and asks the backend or holds the key
-	waiters list.List      // of *localWaiter, in order
-	holder  *Hold          // the hold for which it is locked; nil while the backend is asked
-	current *Hold          // the hold that Unlock and Current of a Leased refer to
-	idle    *lease.Manager // while it is free: a lease that the next caller takes over
-	yield   bool           // the next caller lets other processes have the key first
+	key       string
+	refs      int            // callers, holds and idle leases that refer to it
+	locked    bool           // a goroutine has it, and asks the backend or holds the key
+	waiters   list.List      // of *localWaiter, in order
+	holder    *Hold          // the hold for which it is locked; nil while the backend is asked
+	current   *Hold          // the hold that Unlock and Current of a Leased refer to
+	idleLease *lease.Manager // while it is free: a lease that the next caller takes over
+	mustYield bool           // the next caller lets other processes have the key first
 
 	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (lock_grace.go)
 
-	reading       *reading    // nil unless goroutines of the session read (rwmutex_local.go)
-	ahead         aheadStatus // of the goroutine that has it, for the readers that wait
-	behindReaders bool        // that goroutine is a writer, and took it while others of the session read
+	reading       *readerState // nil unless goroutines of the session read (rwmutex_local.go)
+	ahead         aheadStatus  // of the goroutine that has it, for the readers that wait
+	behindReaders bool         // that goroutine is a writer, and took it while others of the session read
 
 	backendCtx *lazy.Context  // of the caller that has it, until its hold begins; close cancels it
 	outage     acquire.Outage // of this key; needs no lock
@@ -68,15 +68,15 @@ type localWaiter struct {
 	wakeUp      chan struct{}   // has an element when the caller has to look at the local lock again
 	element     *list.Element
 
-	grant  localGrant // zero until the wait has succeeded
-	failed error      // the wait has ended with this error
+	grant   localGrant // zero until the wait has succeeded
+	failure error      // the wait has ended with this error
 }
 
 // localGrant is the result of taking a local lock.
 type localGrant struct {
 	lock          *localLock
 	inherited     acquire.Inheritance // from the last holder, or from a batch
-	pending       *pending            // from a caller that has given up; or nil
+	pending       *pendingAcquisition // from a caller that has given up; or nil
 	behindReaders bool                // the caller is a writer, and goroutines of the session still read
 	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
 }
@@ -121,11 +121,11 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 		t.byKey[key] = l
 	}
 	if waits != acquire.ForHolder && l.refusesTry(opts, waits) {
-		return localGrant{lock: l}, nil, l.refusal()
+		return localGrant{lock: l}, nil, l.refusalError()
 	}
 
 	if waits == acquire.ForHolder {
-		if g, ok := t.resume(l, opts); ok {
+		if g, ok := t.resumePending(l, opts); ok {
 			return g, nil, nil
 		}
 	}
@@ -133,7 +133,7 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 	// Take a free lock. It may still have waiters, while the first waiter wakes. Only a writer may overtake
 	// those waiters, and a try was refused above.
 	mayBarge := !opts.Reader
-	mayTake := !l.locked && (mayBarge || l.first() == nil)
+	mayTake := !l.locked && (mayBarge || l.firstWaiter() == nil)
 	if mayTake {
 		l.refs++
 		return t.take(l, opts), nil, nil
@@ -154,11 +154,11 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (granted bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	err = cmp.Or(err, me.failed)
+	err = cmp.Or(err, me.failure)
 	switch {
 	case me.grant.lock != nil:
 		return true, err
-	case !l.locked && me.failed == nil:
+	case !l.locked && me.failure == nil:
 		// Take the lock even if the caller gives up. Its unlock then wakes the next waiter, which nobody else would do.
 		l.dequeue(me, t.take(l, me.opts))
 		return true, err
@@ -218,7 +218,7 @@ func (t *localLockTable) endLinger(key string, m *lease.Manager) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := t.byKey[key]
-	if l == nil || l.idle != m || l.first() != nil {
+	if l == nil || l.idleLease != m || l.firstWaiter() != nil {
 		return false
 	}
 	t.takeIdle(l)
@@ -262,12 +262,12 @@ func (t *localLockTable) state(key string) localState {
 	if l == nil {
 		return localState{}
 	}
-	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), lingers: l.idle != nil}
+	s := localState{waiters: l.waiters.Len(), inUse: l.inUse(), lingers: l.idleLease != nil}
 	if l.holder != nil { // otherwise l.current is kept only for a repeated Unlock
 		s.current = l.current
 	}
 	if l.reading != nil {
-		s.waiters = l.writers()
+		s.waiters = l.waitingWriters()
 	}
 	return s
 }
@@ -292,7 +292,7 @@ func (t *localLockTable) close() (calls []*lazy.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.byKey {
-		for w := range l.inOrder {
+		for w := range l.waitersInOrder {
 			l.waiters.Remove(w.element)
 			w.wake()
 		}
@@ -317,9 +317,9 @@ func (t *localLockTable) take(l *localLock, opts *settings) localGrant {
 
 // takeIdle removes the idle lease from l, if there is one. The caller has to use it or release it.
 func (t *localLockTable) takeIdle(l *localLock) *lease.Manager {
-	m := l.idle
+	m := l.idleLease
 	if m != nil {
-		l.idle = nil
+		l.idleLease = nil
 		t.unref(l)
 	}
 	return m
@@ -333,10 +333,10 @@ func (t *localLockTable) unref(l *localLock) {
 	}
 }
 
-func (l *localLock) inUse() bool { return l.locked || l.first() != nil || l.reading != nil }
+func (l *localLock) inUse() bool { return l.locked || l.firstWaiter() != nil || l.reading != nil }
 
-// first returns the waiter that came first, or nil.
-func (l *localLock) first() *localWaiter {
+// firstWaiter returns the waiter that came first, or nil.
+func (l *localLock) firstWaiter() *localWaiter {
 	if front := l.waiters.Front(); front != nil {
 		return front.Value.(*localWaiter)
 	}
@@ -348,7 +348,7 @@ func (l *localLock) first() *localWaiter {
 func (l *localLock) passToFirst(idle *lease.Manager) bool {
 	l.holder = nil
 	l.backendCtx = nil
-	first := l.first()
+	first := l.firstWaiter()
 	if first == nil {
 		l.locked = false
 		return false
@@ -362,20 +362,20 @@ func (l *localLock) passToFirst(idle *lease.Manager) bool {
 func (l *localLock) unlockWith(idle *lease.Manager) {
 	l.holder = nil
 	l.locked = false
-	l.idle = idle
+	l.idleLease = idle
 	l.refs++ // for the lease, until takeIdle
 }
 
 // newGrant notes what kind of goroutine takes l now, and returns what it gets.
 func (l *localLock) newGrant(idle *lease.Manager, opts *settings) localGrant {
-	l.ahead = keyTaken
+	l.ahead = aheadKeyTaken
 	if opts.Reader {
-		l.ahead = readerAhead
+		l.ahead = aheadReader
 	}
 	l.behindReaders = !opts.Reader && l.reading != nil
 
-	inherited := acquire.Inheritance{Lease: idle, Yield: l.yield}
-	l.yield = false
+	inherited := acquire.Inheritance{Lease: idle, Yield: l.mustYield}
+	l.mustYield = false
 	return localGrant{lock: l, inherited: inherited, behindReaders: l.behindReaders}
 }
 
@@ -385,16 +385,16 @@ func (l *localLock) dequeue(w *localWaiter, g localGrant) {
 	w.grant = g
 }
 
-// refusal returns the error of a try that can't have l.
-func (l *localLock) refusal() error {
+// refusalError returns the error of a try that can't have l.
+func (l *localLock) refusalError() error {
 	if failure := l.outage.Failure(); failure != nil {
 		return fmt.Errorf("%w: %w", errBehindOutage, failure)
 	}
 	return ErrHeld
 }
 
-// inOrder yields the waiters from first to last. The one that it yields may be removed.
-func (l *localLock) inOrder(yield func(*localWaiter) bool) {
+// waitersInOrder yields the waiters from first to last. The one that it yields may be removed.
+func (l *localLock) waitersInOrder(yield func(*localWaiter) bool) {
 	for e := l.waiters.Front(); e != nil; {
 		next := e.Next()
 		if !yield(e.Value.(*localWaiter)) {
@@ -406,10 +406,10 @@ func (l *localLock) inOrder(yield func(*localWaiter) bool) {
 
 // fail ends the wait of the chosen waiters.
 func (l *localLock) fail(err error, chosen func(*localWaiter) bool) {
-	for w := range l.inOrder {
+	for w := range l.waitersInOrder {
 		if chosen(w) {
 			l.waiters.Remove(w.element)
-			w.failed = err
+			w.failure = err
 			w.wake()
 		}
 	}

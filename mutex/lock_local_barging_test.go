@@ -11,14 +11,14 @@ import (
 
 // Whoever locks again at once overtakes one who still has to wake, but not for long.
 func TestNobodyIsOvertakenForLong(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const held = 50 * time.Microsecond
-		m := newMutex(t, newNetwork(), &mutex.Options{HandOver: time.Second})
+		m := newMutex(t, newDouble(), &mutex.Options{HandOver: time.Second})
 		done := make(chan time.Duration, 1)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		go func() {
 			begin := time.Now()
-			h := hold(t, m)
+			h := mustHold(t, m)
 			done <- time.Since(begin)
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Error(err)
@@ -30,7 +30,7 @@ func TestNobodyIsOvertakenForLong(t *testing.T) {
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			h = hold(t, m)
+			h = mustHold(t, m)
 			select {
 			case waited := <-done:
 				if most := 200*time.Microsecond + held; waited > most {
@@ -48,13 +48,13 @@ func TestNobodyIsOvertakenForLong(t *testing.T) {
 
 // A waiter that gives up just as it is woken leaves the local lock, and the lease, to the
 // next waiter, or the key to others.
-func TestWhoIsCalledAndGivesUpHoldsNobodyUp(t *testing.T) {
+func TestWaiterThatGivesUpWhileWakingBlocksNobody(t *testing.T) {
 	for _, others := range []int{0, 1} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newMutex(t, n, nil)
 			for range 300 {
-				h := hold(t, m)
+				h := mustHold(t, m)
 				ctx, cancel := context.WithCancel(t.Context())
 				done := make(chan error)
 				lock := func(ctx context.Context) {
@@ -80,30 +80,30 @@ func TestWhoIsCalledAndGivesUpHoldsNobodyUp(t *testing.T) {
 					}
 				}
 				synctest.Wait()
-				free(t, n)
+				wantKeyFree(t, n)
 			}
 		})
 	}
 }
 
-// drowsy is the context of who takes a while to look when called.
-type drowsy struct{ context.Context }
+// slowErrContext is the context of who takes a while to look when called.
+type slowErrContext struct{ context.Context }
 
-func (d drowsy) Err() error {
+func (d slowErrContext) Err() error {
 	time.Sleep(10 * time.Microsecond)
 	return d.Context.Err()
 }
 
 // That holds as long as the session lasts, and for each who waits.
-func TestWhoStillHasToWakeIsOvertaken(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newMutex(t, newNetwork(), lingering(ms))
+func TestWakingWaiterCanBeOvertaken(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		m := newMutex(t, newDouble(), lingerOptions(ms))
 		time.Sleep(time.Second)
-		hold(t, m).Unlock(t.Context())
-		h := hold(t, m)
+		mustHold(t, m).Unlock(t.Context())
+		h := mustHold(t, m)
 		done := make(chan error, 1)
 		go func() {
-			h, err := m.Hold(drowsy{t.Context()})
+			h, err := m.Hold(slowErrContext{t.Context()})
 			if err == nil {
 				err = h.Unlock(t.Context())
 			}
@@ -112,8 +112,8 @@ func TestWhoStillHasToWakeIsOvertaken(t *testing.T) {
 		time.Sleep(20 * time.Microsecond)
 		h.Unlock(t.Context())
 		begin := time.Now()
-		h = hold(t, m)
-		wantNow(t, begin, 0)
+		h = mustHold(t, m)
+		wantElapsed(t, begin, 0)
 		h.Unlock(t.Context())
 		if err := <-done; err != nil {
 			t.Error(err)

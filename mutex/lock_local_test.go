@@ -11,16 +11,16 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestCancelAtTheLocalLockShowsBoth(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestTimeOutAtTheLocalLockAlsoMatchesErrHeld(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		hold(t, m)
+		mustHold(t, m)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
 		wantErr(t, m.Lock(ctx), context.DeadlineExceeded, mutex.ErrHeld)
-		wantNow(t, begin, time.Second)
+		wantElapsed(t, begin, time.Second)
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		if got := len(n.Calls("acquire")); got != 1 {
 			t.Errorf("%d attempts; want none for those who did not get the local lock", got-1)
@@ -29,7 +29,7 @@ func TestCancelAtTheLocalLockShowsBoth(t *testing.T) {
 }
 
 func TestGoroutinesOfASessionExcludeEachOtherInOrder(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		s, err := mutex.NewSession(memory.New(nil), nil)
 		if err != nil {
 			t.Fatal(err)
@@ -67,8 +67,8 @@ func TestGoroutinesOfASessionExcludeEachOtherInOrder(t *testing.T) {
 }
 
 func TestKeysTakeNoMemoryWhenNobodyUsesThem(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		s, err := mutex.NewSession(n, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -80,8 +80,8 @@ func TestKeysTakeNoMemoryWhenNobodyUsesThem(t *testing.T) {
 			}
 			wantErr(t, key(i).TryLock(t.Context()), mutex.ErrHeld)
 		}
-		n.OnRelease(silence)
-		wantErr(t, key(0).Unlock(dead(t)), context.Canceled)
+		n.OnRelease(neverAnswer)
+		wantErr(t, key(0).Unlock(cancelledContext(t)), context.Canceled)
 		n.OnRelease(nil)
 		for i := range 9 {
 			if err := key(i + 1).Unlock(t.Context()); err != nil {

@@ -11,21 +11,21 @@ import (
 // A session remembers missed deadlines, to decide which calls get a rank and which get a grace. lock_pending.go says
 // what those are for.
 const (
-	rememberFor = time.Second
+	missRetention = time.Second
 
-	// loopsAfter is the number of comebacks that make a loop. A job that tries three times and exits is no loop.
-	loopsAfter = 3
+	// minLoopComebacks is the number of comebacks that make a loop. A job that tries three times and exits is no loop.
+	minLoopComebacks = 3
 
 	// A caller comes straight back if it pauses for at most half of its wait, within these bounds. A caller that
 	// pauses for longer means to let others pass.
-	minStraightPause = 5 * time.Millisecond
-	maxStraightPause = 100 * time.Millisecond
+	minLoopPause = 5 * time.Millisecond
+	maxLoopPause = 100 * time.Millisecond
 
 	// A grace lasts for twice the caller's last pause, plus minGrace. Once the queue entry's turn has come, the
 	// grace lasts for at most minGrace.
 	minGrace = 5 * time.Millisecond
 
-	minSweep = 64 // a smaller map is not searched for old entries
+	minSweepSize = 64 // a smaller map is not searched for old entries
 )
 
 // missID is what the store sees of a request.
@@ -35,19 +35,19 @@ type missID struct {
 	reader bool
 }
 
-// miss is what a session remembers of the missed deadlines of one kind of request.
-type miss struct {
+// missRecord is what a session remembers of the missed deadlines of one kind of request.
+type missRecord struct {
 	at        time.Time // of the last miss, or of the success that followed it
 	served    bool      // a call has succeeded since
 	rank      int64     // see backend.RankTicket
-	comebacks int       // misses that another call has followed within rememberFor
+	comebacks int       // misses that another call has followed within missRetention
 }
 
-// misses remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing running.
+// missTable remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing running.
 // Without this record, a caller whose deadline is shorter than the queue would get no turn.
-type misses struct {
+type missTable struct {
 	mu      sync.Mutex
-	byID    map[missID]miss
+	byID    map[missID]missRecord
 	sweepAt int // the size at which old entries are removed
 }
 
@@ -59,24 +59,24 @@ type comeback struct {
 }
 
 // isPrompt reports whether the call may turn out to have come straight back.
-func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxStraightPause }
+func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxLoopPause }
 
 // graceTime returns the time for which to expect another call, now that this call has ended with ctx. It is zero
 // unless the caller loops.
 func (c comeback) graceTime(ctx context.Context) time.Duration {
-	if c.count < loopsAfter || !timedOut(ctx) {
+	if c.count < minLoopComebacks || !timedOut(ctx) {
 		return 0
 	}
 	waited := time.Since(c.at)
-	straight := min(max(waited/2, minStraightPause), maxStraightPause)
+	straight := min(max(waited/2, minLoopPause), maxLoopPause)
 	if c.paused > straight {
 		return 0
 	}
 	return 2*c.paused + minGrace
 }
 
-// arrive returns the comeback of a call that is about to wait for the holder. It is zero if no recent call has missed.
-func (ms *misses) arrive(id missID) comeback {
+// findComeback returns the comeback of a call that is about to wait for the holder. It is zero if no recent call has missed.
+func (ms *missTable) findComeback(id missID) comeback {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	last, ok := ms.byID[id]
@@ -85,7 +85,7 @@ func (ms *misses) arrive(id missID) comeback {
 	}
 	now := time.Now()
 	paused := now.Sub(last.at)
-	if paused > rememberFor {
+	if paused > missRetention {
 		delete(ms.byID, id)
 		return comeback{}
 	}
@@ -96,32 +96,32 @@ func (ms *misses) arrive(id missID) comeback {
 }
 
 // rank returns the rank of the last miss, or zero if a call has succeeded since.
-func (ms *misses) rank(id missID) int64 {
+func (ms *missTable) rank(id missID) int64 {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	return ms.byID[id].rank
 }
 
-// succeeded notes that a call has got the lock, which uses up the rank. The count of comebacks stays for rememberFor,
+// noteSuccess notes that a call has got the lock, which uses up the rank. The count of comebacks stays for missRetention,
 // so that a loop need not miss three more deadlines for each turn.
-func (ms *misses) succeeded(id missID) {
+func (ms *missTable) noteSuccess(id missID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if last, ok := ms.byID[id]; ok && !last.served {
-		ms.byID[id] = miss{at: time.Now(), served: true, comebacks: last.comebacks}
+		ms.byID[id] = missRecord{at: time.Now(), served: true, comebacks: last.comebacks}
 	}
 }
 
-// missed notes that a call has reached its deadline. rank is zero if the call has learned none.
-func (ms *misses) missed(id missID, c comeback, rank int64) {
+// noteMiss notes that a call has reached its deadline. rank is zero if the call has learned none.
+func (ms *missTable) noteMiss(id missID, c comeback, rank int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	now := time.Now()
 	last := ms.byID[id]
-	ms.byID[id] = miss{at: now, rank: cmp.Or(rank, last.rank), comebacks: max(c.count, last.comebacks)}
+	ms.byID[id] = missRecord{at: now, rank: cmp.Or(rank, last.rank), comebacks: max(c.count, last.comebacks)}
 
-	if len(ms.byID) >= max(ms.sweepAt, minSweep) {
-		maps.DeleteFunc(ms.byID, func(_ missID, m miss) bool { return now.Sub(m.at) > rememberFor })
+	if len(ms.byID) >= max(ms.sweepAt, minSweepSize) {
+		maps.DeleteFunc(ms.byID, func(_ missID, m missRecord) bool { return now.Sub(m.at) > missRetention })
 		ms.sweepAt = 2 * len(ms.byID)
 	}
 }
@@ -130,8 +130,8 @@ func (c *lockCall) missID() missID { return missID{c.key, c.opts.TTL, c.opts.Rea
 
 // recallMisses finds out whether a call that waits for the holder follows a missed deadline.
 func (c *lockCall) recallMisses() {
-	if !c.try() {
-		c.comeback = c.s.misses.arrive(c.missID())
+	if !c.isTry() {
+		c.comeback = c.s.misses.findComeback(c.missID())
 	}
 }
 
@@ -150,11 +150,11 @@ func (c *lockCall) rank() int64 {
 // noteOutcome tells the session's next call how this call has ended.
 func (c *lockCall) noteOutcome(err error) {
 	switch {
-	case c.try(): // a try has no place in the queue to remember
+	case c.isTry(): // a try has no place in the queue to remember
 	case err == nil:
-		c.s.misses.succeeded(c.missID())
+		c.s.misses.noteSuccess(c.missID())
 	case timedOut(c.ctx):
-		c.s.misses.missed(c.missID(), c.comeback, c.call.Findings().Rank)
+		c.s.misses.noteMiss(c.missID(), c.comeback, c.call.Findings().Rank)
 	}
 }
 

@@ -15,12 +15,12 @@ type requestID struct{}
 
 // The context of a hold ends before another can begin, so a Lock with it waits in vain.
 func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
 		err := m.Do(t.Context(), func(ctx context.Context) error {
 			begin := time.Now()
 			err := m.Lock(context.WithValue(ctx, requestID{}, 7))
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 			return err
 		})
 		wantErr(t, err, mutex.ErrHeld)
@@ -33,7 +33,7 @@ func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
 
 // With a context that outlives the hold, it is a job that follows.
 func TestLockOfAFollowUpJobWaits(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
 		var wg sync.WaitGroup
 		err := m.Do(t.Context(), func(ctx context.Context) error {
@@ -59,16 +59,16 @@ func TestLockOfAFollowUpJobWaits(t *testing.T) {
 	})
 }
 
-// valuesOf is a context that ends with its own channel, and has the values of another.
-type valuesOf struct {
+// valuesOnlyContext is a context that ends with its own channel, and has the values of another.
+type valuesOnlyContext struct {
 	context.Context
 	end context.Context
 }
 
-func (c valuesOf) Done() <-chan struct{} { return c.end.Done() }
-func (c valuesOf) Err() error            { return c.end.Err() }
+func (c valuesOnlyContext) Done() <-chan struct{} { return c.end.Done() }
+func (c valuesOnlyContext) Err() error            { return c.end.Err() }
 
-func TestNestedCallsWithDerivedContexts(t *testing.T) {
+func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 	type derive func(*testing.T, context.Context) context.Context
 	timed := func(t *testing.T, ctx context.Context) context.Context {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
@@ -86,7 +86,7 @@ func TestNestedCallsWithDerivedContexts(t *testing.T) {
 			return timed(t, struct{ context.Context }{ctx})
 		}, false},
 		"within another lock": {func(t *testing.T, ctx context.Context) context.Context {
-			ctx, cancel := rhold(t, newRW(t, memory.New(nil), nil)).Context(timed(t, ctx))
+			ctx, cancel := mustRHold(t, newRW(t, memory.New(nil), nil)).Context(timed(t, ctx))
 			t.Cleanup(cancel)
 			return timed(t, ctx)
 		}, false},
@@ -94,7 +94,7 @@ func TestNestedCallsWithDerivedContexts(t *testing.T) {
 			return timed(t, context.WithoutCancel(timed(t, ctx)))
 		}, true},
 		"detached by hand": {func(t *testing.T, ctx context.Context) context.Context {
-			return timed(t, valuesOf{ctx, t.Context()})
+			return timed(t, valuesOnlyContext{ctx, t.Context()})
 		}, true},
 	}
 	type do func(*mutex.RWMutex, context.Context, func(context.Context) error) error
@@ -102,14 +102,14 @@ func TestNestedCallsWithDerivedContexts(t *testing.T) {
 	for name, c := range contexts {
 		for order, calls := range map[string][2]do{"write in read": {read, write}, "read in write": {write, read}, "write in write": {write, write}} {
 			t.Run(name+"/"+order, func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
+				runInBubble(t, func(t *testing.T) {
 					m := newRW(t, memory.New(nil), nil)
-					var inner *pending
+					var inner *pendingAcquisition
 					wantNoErr(t, calls[0](m, t.Context(), func(ctx context.Context) error {
 						inner = beginCall(c.derive(t, ctx), func(ctx context.Context) (*mutex.Hold, error) {
 							return nil, calls[1](m, ctx, func(context.Context) error { return nil })
 						})
-						if inner.waits() != c.waits {
+						if inner.isWaiting() != c.waits {
 							t.Errorf("the inner call waits: %v", !c.waits)
 						}
 						return nil
@@ -127,7 +127,7 @@ func TestNestedCallsWithDerivedContexts(t *testing.T) {
 
 // The inner call queues for every slot, the caller's own included.
 func TestNestedAcquireWaitsForAnotherSlot(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		pool := newSession(t, memory.New(nil), nil).Semaphore("pool", 2)
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -142,9 +142,9 @@ func TestNestedAcquireWaitsForAnotherSlot(t *testing.T) {
 }
 
 func TestContextHasTheInnermostHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSession(t, newNetwork(), nil)
-		outer, inner := hold(t, s.Mutex("outer")), hold(t, s.Mutex("inner"))
+	runInBubble(t, func(t *testing.T) {
+		s := newSession(t, newDouble(), nil)
+		outer, inner := mustHold(t, s.Mutex("outer")), mustHold(t, s.Mutex("inner"))
 		defer s.Close(t.Context())
 		one, _ := outer.Context(t.Context())
 		two, _ := inner.Context(one)

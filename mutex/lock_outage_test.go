@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func within(t *testing.T, d time.Duration) context.Context {
+func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	t.Cleanup(cancel)
 	return ctx
@@ -26,31 +26,31 @@ func TestAnswerEndsAnOutage(t *testing.T) {
 		"a renewal": func(*testing.T, *mutex.Session) { time.Sleep(2 * time.Second) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				s := newSession(t, n, &mutex.Options{TTL: 2 * time.Minute})
-				hold(t, newMutexOf(t, n.Inner, "busy"))
+				mustHold(t, newMutexForKey(t, n.Inner, "busy"))
 				if name == "a renewal" {
-					hold(t, s.Mutex("renewed")) // within the first 40 s, and until that succeeds
+					mustHold(t, s.Mutex("renewed")) // within the first 40 s, and until that succeeds
 				}
-				away(n, 40*time.Second+ms)
-				wantErr(t, s.Mutex("k").Lock(within(t, 40*time.Second)), backend.ErrUnavailable)
+				beginOutage(n, 40*time.Second+ms)
+				wantErr(t, s.Mutex("k").Lock(timeoutContext(t, 40*time.Second)), backend.ErrUnavailable)
 				time.Sleep(2 * ms)
 				answer(t, s)
 				if name == "a renewal" {
 					time.Sleep(10 * time.Second)
 				}
-				away(n, 30*time.Second)
+				beginOutage(n, 30*time.Second)
 				wantNoErr(t, s.Mutex("k").Lock(t.Context()))
 			})
 		})
 	}
 }
 
-func TestTryBehindAnOutageIsNotHeld(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 10*time.Second)
+func TestTryBehindAnOutageIsNotErrHeld(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 10*time.Second)
 		m, first := newMutex(t, n, nil), make(chan error)
 		go func() { first <- m.TryDo(t.Context(), doNothing) }()
 		time.Sleep(time.Second)
@@ -62,33 +62,33 @@ func TestTryBehindAnOutageIsNotHeld(t *testing.T) {
 }
 
 func TestTimeWithoutCallsDoesNotUseUpPatience(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{Patience: 15 * time.Second})
-		away(n, time.Second)
-		wantErr(t, m.Lock(within(t, 100*ms)), backend.ErrUnavailable)
+		beginOutage(n, time.Second)
+		wantErr(t, m.Lock(timeoutContext(t, 100*ms)), backend.ErrUnavailable)
 		time.Sleep(14 * time.Second)
-		away(n, 10*time.Second)
+		beginOutage(n, 10*time.Second)
 		wantNoErr(t, m.Lock(t.Context()))
 	})
 }
 
 // The deadline cuts off a call. The caller, and one who waits behind it, learn what the server said before.
 func TestErrorAtTheDeadlineSaysWhatTheServerSaid(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var calls atomic.Int32
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			if calls.Add(1) == 1 {
-				return backend.Lease{}, unavailable(backend.Error{Unsent: true})
+				return backend.Lease{}, unavailableError(backend.Error{Unsent: true})
 			}
 			return silentAcquire(ctx, l)
 		})
 		m, errs := newMutex(t, n, nil), make(chan error)
-		go func() { errs <- m.Lock(within(t, 2*time.Second)) }()
+		go func() { errs <- m.Lock(timeoutContext(t, 2*time.Second)) }()
 		time.Sleep(ms)
-		for _, err := range []error{m.Lock(within(t, time.Second)), <-errs} {
-			wantErr(t, err, context.DeadlineExceeded, backend.ErrUnavailable, errLink)
+		for _, err := range []error{m.Lock(timeoutContext(t, time.Second)), <-errs} {
+			wantErr(t, err, context.DeadlineExceeded, backend.ErrUnavailable, errLinkDown)
 			if errors.Is(err, mutex.ErrHeld) {
 				t.Errorf("nobody holds the lock, but: %v", err)
 			}
@@ -98,14 +98,14 @@ func TestErrorAtTheDeadlineSaysWhatTheServerSaid(t *testing.T) {
 
 // A server is frozen for longer than a term. When it wakes, it grants the request that has waited in its
 // socket, for a whole term.
-func TestTryDoDoesNotMeetItsOwnOldRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestTryDoIsNotRefusedByItsOwnOldRequest(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		first := true
 		n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 			unsent := !first
 			first = false
-			return unavailable(backend.Error{Unsent: unsent})
+			return unavailableError(backend.Error{Unsent: unsent})
 		})
 		time.AfterFunc(20*time.Second, func() {
 			old := n.Calls(backendtest.Acquire)[0].Lease
@@ -122,15 +122,15 @@ func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
 	const length = 31 * time.Second
 	noWork := func(context.Context) error { return nil }
 	for name, c := range map[string]struct {
-		run         func(context.Context, *mutex.Session) error
-		least, most int // attempts
+		run                      func(context.Context, *mutex.Session) error
+		minAttempts, maxAttempts int // attempts
 	}{
 		"Do":        {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, noWork) }, 17, 17},
 		"Semaphore": {func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 1).Do(ctx, 1, noWork) }, 17, 17},
 		"TryDo":     {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryDo(ctx, noWork) }, 32, 200},
 	} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			end := time.Now().Add(length)
 			n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 				if left := time.Until(end); left > 0 {
@@ -140,8 +140,8 @@ func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
 			})
 			wantNoErr(t, c.run(t.Context(), newSession(t, n, nil)))
 			attempts, late := len(n.Calls("acquire")), time.Since(end)
-			if attempts < c.least || attempts > c.most || late > 20*ms {
-				t.Errorf("%s: got %d attempts and the lock %v late, want %d to %d and 20 ms", name, attempts, late, c.least, c.most)
+			if attempts < c.minAttempts || attempts > c.maxAttempts || late > 20*ms {
+				t.Errorf("%s: got %d attempts and the lock %v late, want %d to %d and 20 ms", name, attempts, late, c.minAttempts, c.maxAttempts)
 			}
 		})
 	}
@@ -156,8 +156,8 @@ func (c lateTimerContext) Deadline() (time.Time, bool) {
 }
 
 func TestLockThatFailsJustAfterItsDeadlineSaysSo(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{}, &backend.Error{Err: backend.ErrUnavailable, Unsent: true}
 		})
@@ -168,10 +168,10 @@ func TestLockThatFailsJustAfterItsDeadlineSaysSo(t *testing.T) {
 }
 
 func TestUnsentRequestThatWasPassedOnNeedsNoRelease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			return backend.Lease{}, &backend.Error{Err: silence(ctx, l), Unsent: true}
+			return backend.Lease{}, &backend.Error{Err: neverAnswer(ctx, l), Unsent: true}
 		})
 		m := newMutex(t, n, nil)
 		for range 10 {
@@ -187,8 +187,8 @@ func TestUnsentRequestThatWasPassedOnNeedsNoRelease(t *testing.T) {
 }
 
 func TestLockBacksOffIfAnOutageOutlastsItsLeastLength(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{}, &backend.Error{Err: backend.ErrUnavailable, For: 10 * ms, Unsent: true}
 		})

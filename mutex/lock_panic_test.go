@@ -17,8 +17,8 @@ func TestBackendThatPanicsLeavesTheLocalLockFree(t *testing.T) {
 		"Goexit": runtime.Goexit,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				m := newMutex(t, n, nil)
 				apart := func(f func(context.Context) error) {
 					done := make(chan struct{})
@@ -47,11 +47,11 @@ func TestBackendThatPanicsLeavesTheLocalLockFree(t *testing.T) {
 	}
 }
 
-func TestRenewalThatNeverReturnsToItsCallerEndsNothingElse(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLossIsSignalledThoughRenewCallsGoexit(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRenew(func(context.Context, backend.Lease) error { runtime.Goexit(); return nil })
-		h := hold(t, newMutex(t, n, nil))
+		h := mustHold(t, newMutex(t, n, nil))
 		time.Sleep(time.Minute)
 		if !isClosed(h.Lost()) {
 			t.Error("the loss was not told")
@@ -61,9 +61,9 @@ func TestRenewalThatNeverReturnsToItsCallerEndsNothingElse(t *testing.T) {
 
 // Who counts what is held would count the lock for ever.
 func TestObserverIsToldOfTheEndThoughTheBackendPanics(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		r := newRecorder(n)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		r := newEventRecorder(n)
 		m := newMutex(t, r, nil)
 		recovered := func(f func(context.Context) error) {
 			defer func() { _ = recover() }()
@@ -73,7 +73,7 @@ func TestObserverIsToldOfTheEndThoughTheBackendPanics(t *testing.T) {
 		recovered(m.Lock)
 		wantEvents(t, r, "begin lock 0", "acquire in lock", "end lock: no answer: the outcome is unknown")
 		n.OnAcquire(nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		r.take()
 		n.OnRelease(func(context.Context, backend.Lease) error { panic("release") })
 		recovered(h.Unlock)

@@ -24,9 +24,9 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 		"a quarantine, a failure": {{44 * time.Second, true}, {32 * time.Second, false}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				const gap = 40 * time.Second
-				began, n := time.Now(), newNetwork()
+				began, n := time.Now(), newDouble()
 				n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 					o, end := shards[0], began.Add(shards[0].lasts)
 					if l.Key == "second" {
@@ -36,9 +36,9 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 					case left <= 0:
 						return n.Inner.Acquire(ctx, l)
 					case o.known:
-						return backend.Lease{}, unavailable(backend.Error{Unsent: true, For: left})
+						return backend.Lease{}, unavailableError(backend.Error{Unsent: true, For: left})
 					}
-					return backend.Lease{}, unavailable(backend.Error{Unsent: true, Partial: !shards[0].known && !shards[1].known})
+					return backend.Lease{}, unavailableError(backend.Error{Unsent: true, Partial: !shards[0].known && !shards[1].known})
 				})
 				s := newSession(t, n, nil)
 				var first sync.WaitGroup
@@ -52,7 +52,7 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 }
 
 func TestOutageWhoseEndKeepsMovingUsesUpPatience(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		soon := func() time.Time { return time.Now().Add(time.Second) }
 		m, began := newMutex(t, backend.Wrap(memory.New(nil), backendtest.RefuseUntil(soon)), nil), time.Now()
 		var all sync.WaitGroup
@@ -67,16 +67,16 @@ func TestOutageWhoseEndKeepsMovingUsesUpPatience(t *testing.T) {
 }
 
 func TestSlowRefusalsOfKnownLengthDoNotLengthenThePauses(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		for range 20 { // the pauses are random
-			end, n := time.Now().Add(32*time.Second), newNetwork()
+			end, n := time.Now().Add(32*time.Second), newDouble()
 			n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 				if time.Until(end) <= time.Second {
 					time.Sleep(time.Until(end))
 					return n.Inner.Acquire(ctx, l)
 				}
 				time.Sleep(time.Second)
-				return backend.Lease{}, unavailable(backend.Error{Unsent: true, For: time.Until(end)})
+				return backend.Lease{}, unavailableError(backend.Error{Unsent: true, For: time.Until(end)})
 			})
 			wantNoErr(t, newMutex(t, n, nil).Do(t.Context(), doNothing))
 			if late := time.Since(end); late > time.Second {

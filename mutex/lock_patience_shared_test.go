@@ -15,9 +15,9 @@ import (
 )
 
 // A hundred callers share one patience, whatever repeats their calls, and however long a call takes.
-func TestCallersDoNotWaitForOneOutageInTurn(t *testing.T) {
+func TestCallersSharePatienceForOneOutage(t *testing.T) {
 	refused := func(context.Context, backend.Lease) (backend.Lease, error) {
-		return backend.Lease{}, unavailable(backend.Error{})
+		return backend.Lease{}, unavailableError(backend.Error{})
 	}
 	for name, tc := range map[string]struct {
 		acquire backendtest.Grant
@@ -28,8 +28,8 @@ func TestCallersDoNotWaitForOneOutageInTurn(t *testing.T) {
 		"silent":   {silentAcquire, nil},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnAcquire(tc.acquire)
 				s, err := mutex.NewSession(backend.Wrap(n, tc.layers...), nil)
 				if err != nil {
@@ -64,15 +64,15 @@ func TestCallersDoNotWaitForOneOutageInTurn(t *testing.T) {
 
 // A layer repeats calls whose errors have no mark for as long as a term. A hundred callers don't
 // wait for that one after the other.
-func TestCallersDoNotWaitForRepetitionsInTurn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
+func TestCallersShareTheWaitForARetryLayer(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
 		m := newMutex(t, backend.Wrap(n, retry.Middleware(retry.FullJitter(20*ms, time.Second))), nil)
 		begin := time.Now()
 		var all sync.WaitGroup
 		for range 100 {
-			all.Go(func() { wantErr(t, m.Lock(context.Background()), errLink) })
+			all.Go(func() { wantErr(t, m.Lock(context.Background()), errLinkDown) })
 		}
 		all.Wait()
 		if took := time.Since(begin); took > time.Minute {
@@ -85,11 +85,11 @@ func TestCallersDoNotWaitForRepetitionsInTurn(t *testing.T) {
 
 // Clients that repeat at once what timed out keep an overloaded server so.
 func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRequest(func(context.Context, backendtest.Call) error {
 			time.Sleep(time.Second)
-			return unavailable(backend.Error{Unsent: true})
+			return unavailableError(backend.Error{Unsent: true})
 		})
 		begin := time.Now()
 		wantErr(t, newMutex(t, n, &mutex.Options{Patience: time.Hour}).Lock(t.Context()), backend.ErrUnavailable)
@@ -108,9 +108,9 @@ func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
 
 // A program skips its job after ErrHeld, so an outage must not look like it.
 func TestWaitBehindAGoroutineInAnOutageIsNotErrHeld(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 10*time.Second)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 10*time.Second)
 		m := newMutex(t, n, nil)
 		first := make(chan error)
 		go func() { first <- m.Lock(t.Context()) }()

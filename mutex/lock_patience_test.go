@@ -15,22 +15,22 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// unavailable is the error of a server that may be back soon.
-func unavailable(e backend.Error) error {
-	e.Err = fmt.Errorf("%w: %w", backend.ErrUnavailable, errLink)
+// unavailableError is the error of a server that may be back soon.
+func unavailableError(e backend.Error) error {
+	e.Err = fmt.Errorf("%w: %w", backend.ErrUnavailable, errLinkDown)
 	return &e
 }
 
-// away has no call arrive for d.
-func away(n *backendtest.Double, d time.Duration) {
-	n.OnRequest(func(context.Context, backendtest.Call) error { return unavailable(backend.Error{Unsent: true}) })
+// beginOutage has no call arrive for d.
+func beginOutage(n *backendtest.Double, d time.Duration) {
+	n.OnRequest(func(context.Context, backendtest.Call) error { return unavailableError(backend.Error{Unsent: true}) })
 	time.AfterFunc(d, func() { n.OnRequest(nil) })
 }
 
-func TestLockWaitsForAServerAsLongAsItsCallerSaid(t *testing.T) {
+func TestLockWaitsForAServerUntilDeadlineOrPatienceEnds(t *testing.T) {
 	for name, tc := range map[string]struct {
 		patience, deadline, outage time.Duration
-		fails                      time.Duration // when Lock does, if it does
+		failsAfter                 time.Duration // when Lock does, if it does
 	}{
 		"back in time":                   {0, 0, 30 * time.Second, 0},
 		"away for too long":              {0, 0, time.Hour, 45 * time.Second},
@@ -41,9 +41,9 @@ func TestLockWaitsForAServerAsLongAsItsCallerSaid(t *testing.T) {
 		"no patience, and some deadline": {-1, time.Minute, 30 * time.Second, 1},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				away(n, tc.outage)
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				beginOutage(n, tc.outage)
 				m := newMutex(t, n, &mutex.Options{Patience: tc.patience})
 				ctx := t.Context()
 				if tc.deadline > 0 {
@@ -54,7 +54,7 @@ func TestLockWaitsForAServerAsLongAsItsCallerSaid(t *testing.T) {
 				begin := time.Now()
 				err := m.Lock(ctx)
 				took := time.Since(begin)
-				if tc.fails == 0 {
+				if tc.failsAfter == 0 {
 					if err != nil || took < tc.outage || took > tc.outage+time.Second {
 						t.Fatalf("got %v after %v; want a lock after %v", err, took, tc.outage)
 					}
@@ -63,8 +63,8 @@ func TestLockWaitsForAServerAsLongAsItsCallerSaid(t *testing.T) {
 					}
 					return
 				}
-				wantErr(t, err, backend.ErrUnavailable, errLink)
-				if want := tc.fails.Truncate(time.Second); took != want {
+				wantErr(t, err, backend.ErrUnavailable, errLinkDown)
+				if want := tc.failsAfter.Truncate(time.Second); took != want {
 					t.Errorf("failed after %v; want %v", took, want)
 				}
 				if errors.Is(err, context.DeadlineExceeded) != (ctx.Err() != nil) {
@@ -84,17 +84,17 @@ func TestLockWaitsForAServerAsLongAsItsCallerSaid(t *testing.T) {
 }
 
 // What needs somebody to act is no reason to wait, and neither is an error without a mark.
-func TestLockDoesNotWaitForWhatDoesNotPass(t *testing.T) {
+func TestLockFailsAtOnceOnALastingError(t *testing.T) {
 	for name, err := range map[string]error{
 		"wrong password": errors.New("WRONGPASS"),
-		"too long":       unavailable(backend.Error{For: 46 * time.Second}),
+		"too long":       unavailableError(backend.Error{For: 46 * time.Second}),
 	} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, err })
 			begin := time.Now()
 			wantErr(t, newMutex(t, n, nil).Lock(t.Context()), err)
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 			if got := len(n.Calls(backendtest.Acquire)); got != 1 {
 				t.Errorf("%s: %d attempts", name, got)
 			}
@@ -105,9 +105,9 @@ func TestLockDoesNotWaitForWhatDoesNotPass(t *testing.T) {
 
 // A caller with a deadline goes on when those without one give up.
 func TestDeadlineOutlivesThePatienceOfOthers(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 2*time.Minute)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 2*time.Minute)
 		s, err := mutex.NewSession(n, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -129,11 +129,11 @@ func TestDeadlineOutlivesThePatienceOfOthers(t *testing.T) {
 }
 
 // Replies are lost, for a while. Lock never meets what an attempt of its own has left.
-func TestLockDoesNotMeetItsOwnOrphan(t *testing.T) {
+func TestLockIsNotBlockedByItsOwnUnansweredGrant(t *testing.T) {
 	for _, outage := range []time.Duration{time.Second, 9 * time.Second, 30 * time.Second} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			n.OnReply(func(context.Context, backendtest.Call) error { return unavailable(backend.Error{}) })
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			n.OnReply(func(context.Context, backendtest.Call) error { return unavailableError(backend.Error{}) })
 			time.AfterFunc(outage, func() { n.OnReply(nil) })
 			begin := time.Now()
 			m := newMutex(t, n, nil)
@@ -164,25 +164,25 @@ func TestLockDoesNotMeetItsOwnOrphan(t *testing.T) {
 			if err := m.Unlock(t.Context()); err != nil {
 				t.Error(err)
 			}
-			free(t, n)
+			wantKeyFree(t, n)
 		})
 	}
 }
 
 // A connection was dead, and nobody knew: neither TryLock nor Unlock fails for that.
 func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
-	for name, link := range map[string]func(*backendtest.Double, backendtest.Link){
+	for name, link := range map[string]func(*backendtest.Double, backendtest.CallHook){
 		"request lost": (*backendtest.Double).OnRequest,
 		"reply lost":   (*backendtest.Double).OnReply,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				die := func() {
 					link(n, func(context.Context, backendtest.Call) error {
 						time.Sleep(3 * time.Second)
 						link(n, nil)
-						return unavailable(backend.Error{})
+						return unavailableError(backend.Error{})
 					})
 				}
 				m := newMutex(t, n, nil)
@@ -194,7 +194,7 @@ func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
 				if err := m.Unlock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
-				free(t, n)
+				wantKeyFree(t, n)
 			})
 		})
 	}
@@ -207,8 +207,8 @@ func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
 		"by a layer":     {retry.Middleware(retry.Constant(10 * ms))},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				m, next := newMutex(t, backend.Wrap(n, layers...), nil), newMutex(t, n.Inner, nil)
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)
@@ -218,7 +218,7 @@ func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
 					if err := next.Lock(ctx); err != nil {
 						t.Error(err)
 					}
-					return unavailable(backend.Error{})
+					return unavailableError(backend.Error{})
 				})
 				if err := m.Unlock(t.Context()); err != nil {
 					t.Errorf("Unlock of a valid hold: %v", err)
@@ -232,35 +232,35 @@ func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
 }
 
 func TestLockerTellsOfAnOutageAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 10*time.Second)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 10*time.Second)
 		begin := time.Now()
 		var told []error
 		l := mutex.Locker(t.Context(), newMutex(t, n, &mutex.Options{Report: func(_ string, err error) {
 			told = append(told, err)
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 		}}))
 		l.Lock()
 		defer l.Unlock()
-		if len(told) != 1 || !errors.Is(told[0], errLink) {
-			t.Errorf("reported %v; want %v, once", told, errLink)
+		if len(told) != 1 || !errors.Is(told[0], errLinkDown) {
+			t.Errorf("reported %v; want %v, once", told, errLinkDown)
 		}
 	})
 }
 
 // A Lock that takes over the last holder's lease first asks the server for more tokens.
 func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const patience = 2 * time.Second
-		n := newNetwork()
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{Patience: patience, Linger: 10 * time.Millisecond})
 		if err := errors.Join(m.Lock(t.Context()), m.Unlock(t.Context())); err != nil {
 			t.Fatal(err)
 		}
 		n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
 			<-ctx.Done()
-			return errors.Join(errLink, ctx.Err())
+			return errors.Join(errLinkDown, ctx.Err())
 		})
 		defer n.OnRequest(nil)
 
@@ -269,7 +269,7 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 		if took := time.Since(begin); took != patience {
 			t.Errorf("failed after %v; want %v", took, patience)
 		}
-		wantErr(t, err, backend.ErrUnavailable, errLink)
+		wantErr(t, err, backend.ErrUnavailable, errLinkDown)
 		if errors.Is(err, context.Canceled) {
 			t.Errorf("got %v, though the caller's context has not ended", err)
 		}
@@ -296,7 +296,7 @@ func TestPatienceCoversABatchThatALayerHoldsUp(t *testing.T) {
 	}})
 	for name, call := range calls {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				s := newSession(t, full(memory.New(nil)), &mutex.Options{Patience: patience})
 				defer s.Close(t.Context())
 				begin := time.Now()

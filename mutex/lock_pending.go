@@ -25,19 +25,19 @@ import (
 // coming straight back also gets a grace. Other callers get none, since other processes may have to wait for a
 // queue entry that has no caller, and a process that exits leaves the entry behind.
 
-// pending is an acquisition whose caller has given up.
+// pendingAcquisition is an acquisition whose caller has given up.
 // When calls pile up on a store of package cas, passing the acquisition on cuts the missed deadlines from 56 to 30 %.
-type pending struct {
+type pendingAcquisition struct {
 	opts      *settings
 	attempt   *acquire.Attempt // may be nil
 	turnstile turnstile
 }
 
 // isEmpty reports whether p has nothing that the next caller could continue.
-func (p *pending) isEmpty() bool { return p.attempt == nil && p.turnstile.due == 0 }
+func (p *pendingAcquisition) isEmpty() bool { return p.attempt == nil && p.turnstile.nextTryAt == 0 }
 
 // abandon removes p from the store in the background. Only the values of ctx are used.
-func (p *pending) abandon(ctx context.Context) {
+func (p *pendingAcquisition) abandon(ctx context.Context) {
 	p.turnstile.unlock()
 	if p.attempt != nil {
 		p.attempt.Abandon(ctx)
@@ -49,7 +49,7 @@ func sharesQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader =
 
 // nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu is locked.
 func (l *localLock) nextCaller(opts *settings) *localWaiter {
-	for w := range l.inOrder {
+	for w := range l.waitersInOrder {
 		if w.waits == acquire.ForHolder && sharesQueueEntry(w.opts, opts) {
 			return w
 		}
@@ -103,7 +103,7 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 // which unlockLocal passes on.
 func (c *lockCall) leavePending() {
 	if c.ctx.Err() != nil {
-		c.local.pending = &pending{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}
+		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}
 		c.turnstile = turnstile{}
 	}
 }

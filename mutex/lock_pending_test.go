@@ -45,8 +45,8 @@ func wantInQueue(t *testing.T, b backend.Backend, want int) {
 func forReadersAndWriters(t *testing.T, test func(t *testing.T, w backendtest.Waiting, do doFunc)) {
 	for _, mode := range []string{"reader", "writer"} {
 		t.Run(mode, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w := backendtest.Waiting{Double: newNetwork()}
+			runInBubble(t, func(t *testing.T) {
+				w := backendtest.Waiting{Double: newDouble()}
 				m := newSession(t, w, nil).RWMutex("k")
 				test(t, w, map[string]doFunc{"reader": m.RDo, "writer": m.Do}[mode])
 			})
@@ -60,11 +60,11 @@ func TestQueueEntryPassesToTheNextCaller(t *testing.T) {
 		begin := time.Now()
 		go func() {
 			wantErr(t, doWithin(t, 250*ms, do), context.DeadlineExceeded, mutex.ErrHeld)
-			wantNow(t, begin, 250*ms)
+			wantElapsed(t, begin, 250*ms)
 		}()
 		synctest.Wait()
 		wantNoErr(t, doWithin(t, time.Second, do))
-		wantNow(t, begin, 303*ms)
+		wantElapsed(t, begin, 303*ms)
 		if got := w.Calls("wait"); len(got) != 1 {
 			t.Errorf("got %v; want one Wait for both", got)
 		}
@@ -87,7 +87,7 @@ func TestCallerThatComesBackGetsItsTurn(t *testing.T) {
 }
 
 func TestCallerThatComesBackGetsASlot(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		newProcess := func() doFunc {
 			m := newSession(t, b, nil).Semaphore("k", 1)
@@ -103,10 +103,10 @@ func TestCallerThatComesBackGetsASlot(t *testing.T) {
 
 // When calls have piled up, each has less time left than the request for more tokens takes.
 func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		first := hold(t, m)
+		first := mustHold(t, m)
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			if !sleep.For(ctx, 10*ms) {
 				return backend.Lease{}, ctx.Err()
@@ -119,8 +119,8 @@ func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 		}
 		begin := time.Now()
 		time.AfterFunc(ms, func() { wantNoErr(t, first.Unlock(t.Context())) })
-		last := hold(t, m)
-		wantNow(t, begin, 11*ms)
+		last := mustHold(t, m)
+		wantElapsed(t, begin, 11*ms)
 		if last.Token() <= first.Token() || len(n.Calls("release")) > 0 {
 			t.Errorf("got token %d after %d, and %v; want a larger one of the same lease", last.Token(), first.Token(), n.Calls())
 		}
@@ -129,7 +129,7 @@ func TestHandOverOutlastsTheCallerThatAskedForTokens(t *testing.T) {
 
 func TestQueueEntryEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 	forReadersAndWriters(t, func(t *testing.T, w backendtest.Waiting, do doFunc) {
-		hold(t, newMutex(t, w.Inner, nil))
+		mustHold(t, newMutex(t, w.Inner, nil))
 		ctx, cancel := context.WithCancel(t.Context())
 		for range 20 {
 			own, stop := context.WithCancel(ctx)
@@ -143,8 +143,8 @@ func TestQueueEntryEndsWithTheLastGoroutineThatWaited(t *testing.T) {
 }
 
 func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			sleep.For(ctx, 100*ms)
 			return n.Inner.Acquire(ctx, l)
@@ -155,15 +155,15 @@ func TestInheritedGrantCountsFromItsRequest(t *testing.T) {
 		}
 		asked := time.Now()
 		wantErr(t, doWithin(t, 20*ms, m.Do), context.DeadlineExceeded)
-		if got, want := hold(t, m).Until(), asked.Add(validity); !got.Equal(want) {
+		if got, want := mustHold(t, m).Until(), asked.Add(defaultValidity); !got.Equal(want) {
 			t.Errorf("Until is %v; want %v", got, want)
 		}
 	})
 }
 
 func TestAcquireOnADeadConnectionIsNotPassedOnForEver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(silentAcquire)
 		time.AfterFunc(350*ms, func() { n.OnAcquire(nil) }) // the fourth call's request is the first to be passed on
 		m := newMutex(t, n, nil)
@@ -180,11 +180,11 @@ func TestQueueEntryServesOnlyItsOwnModeAndTerm(t *testing.T) {
 		"mode": func(s *mutex.Session) doFunc { return s.RWMutex("k").RDo },
 		"term": func(s *mutex.Session) doFunc { return s.Mutex("k").With(mutex.LockOptions{TTL: time.Second}).Do },
 	} {
-		bubble(t, func(t *testing.T) {
-			w, _ := newWaiting(t)
+		runInBubble(t, func(t *testing.T) {
+			w, _ := newHeldWaitingDouble(t)
 			s := newSession(t, w, nil)
 			defer s.Close(t.Context())
-			beginGrace(t, leaver(s))
+			loopUntilGrace(t, leaver(s))
 			w.Forget()
 			wantErr(t, doWithin(t, grace+ms, s.Mutex("k").Do), mutex.ErrHeld)
 			got := w.Calls("acquire")
@@ -222,7 +222,7 @@ func wantTurn(t *testing.T, deadline time.Duration, do doFunc) {
 }
 
 func TestImpatientWriterGetsItsTurnAmongReadersOfItsSession(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newSession(t, memory.New(nil), nil).RWMutex("k")
 		for range 4 {
 			keepHolding(t, m.RDo, 200*ms)
@@ -233,7 +233,7 @@ func TestImpatientWriterGetsItsTurnAmongReadersOfItsSession(t *testing.T) {
 }
 
 func TestImpatientReaderAndWriterOfOneSessionGetTheirTurns(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		for range 3 {
 			keepHolding(t, newMutex(t, b, nil).Do, 500*ms)
@@ -249,7 +249,7 @@ func TestImpatientReaderAndWriterOfOneSessionGetTheirTurns(t *testing.T) {
 }
 
 func TestWriterThatMostlyPausesLetsReadersIn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		keepHolding(t, newSession(t, b, nil).RWMutex("k").RDo, time.Minute)
 		synctest.Wait()
@@ -265,8 +265,8 @@ func TestWriterThatMostlyPausesLetsReadersIn(t *testing.T) {
 
 func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
 	type traceKey struct{}
-	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, _ := newHeldWaitingDouble(t)
 		var trace any
 		var ended error
 		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
@@ -287,9 +287,9 @@ func TestWaitSeesTheValuesAndTheErrorOfItsCaller(t *testing.T) {
 }
 
 func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		bug := errors.New("a bug")
-		w, _ := newWaiting(t)
+		w, _ := newHeldWaitingDouble(t)
 		w.OnWait(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 			if sleep.For(ctx, loopWait+ms) {
 				panic(bug)
@@ -298,7 +298,7 @@ func TestPanicOfWaitReachesItsCallerOrReport(t *testing.T) {
 		})
 		reports := make(chan error, 1)
 		m := newMutex(t, w, &mutex.Options{Report: func(_ string, err error) { reports <- err }})
-		beginGrace(t, m.Do)
+		loopUntilGrace(t, m.Do)
 		wantErr(t, <-reports, bug)
 
 		defer func() {

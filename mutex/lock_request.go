@@ -20,8 +20,8 @@ type request struct {
 	onRetry   func(error) // if set, gets the error of any other attempt that is repeated after a pause
 }
 
-// try reports whether the caller gives up if the key is held.
-func (r *request) try() bool { return r.waits != acquire.ForHolder }
+// isTry reports whether the caller gives up if the key is held.
+func (r *request) isTry() bool { return r.waits != acquire.ForHolder }
 
 // queuesLater reports whether this try is a step of a call that waits, for several keys or for a slot.
 func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }

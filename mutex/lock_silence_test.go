@@ -29,8 +29,8 @@ func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T
 		"an answer since":       {missedKey: "k", misses: 4, answered: true, wantHeld: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				n.OnAcquire(silentAcquire)
 				s := newSession(t, n, nil)
 				defer s.Close(t.Context())
@@ -66,8 +66,8 @@ func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T
 }
 
 func TestLockThatOutlastsItsPatienceNamesTheSilentNode(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
 			return backend.Lease{}, &backend.Error{Op: "acquire", Key: l.Key, Node: "db", Err: ctx.Err()}
@@ -91,8 +91,8 @@ func TestOldFailureDoesNotHideTheSilenceAfterIt(t *testing.T) {
 			return err
 		},
 	} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 				n.OnAcquire(silentAcquire)
 				return backend.Lease{}, backend.Unavailable(errors.New("LOADING"))

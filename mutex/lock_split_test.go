@@ -17,24 +17,24 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// afar is a node of a quorum at the end of a network, whose tokens follow the clock as
+// distantNode is a node of a quorum at the end of a network, whose tokens follow the clock as
 // those of Redis do.
-func afar(node backend.Backend) backend.Backend {
+func distantNode(node backend.Backend) backend.Backend {
 	d := backendtest.New(node)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		time.Sleep(trip())
-		defer func() { time.Sleep(trip()) }()
+		time.Sleep(networkDelay())
+		defer func() { time.Sleep(networkDelay()) }()
 		want.Token = max(want.Token, backend.Token(want.Start.UnixMicro()))
 		return node.Acquire(ctx, want)
 	})
 	return d
 }
 
-func trip() time.Duration { return 100*time.Microsecond + rand.N(200*time.Microsecond) }
+func networkDelay() time.Duration { return 100*time.Microsecond + rand.N(200*time.Microsecond) }
 
 // Those who try at the same moment get parts of the nodes, and each is refused. Who
 // wants a job done by one machine of many relies on it that one has the lock then.
-func TestOneOfManyWhoTryAtOnceHasTheLock(t *testing.T) {
+func TestOneOfManyConcurrentTriesWinsAQuorum(t *testing.T) {
 	const rounds, clients = 100, 8
 	for _, nodes := range []int{3, 4, 5} {
 		t.Run(fmt.Sprint(nodes, " nodes"), func(t *testing.T) {
@@ -43,7 +43,7 @@ func TestOneOfManyWhoTryAtOnceHasTheLock(t *testing.T) {
 				for i := range stores {
 					stores[i] = memory.New(nil)
 				}
-				all := apart(t, stores, clients, nil)
+				all := newQuorumSessions(t, stores, clients, nil)
 				for round := range effort.Rounds(rounds) {
 					if won := tryAtOnce(t, all, fmt.Sprint("job ", round)); won != 1 {
 						t.Errorf("round %d: %d of %d have the lock", round, won, clients)
@@ -54,9 +54,9 @@ func TestOneOfManyWhoTryAtOnceHasTheLock(t *testing.T) {
 	}
 }
 
-// frozen is a node that does not answer.
-func frozen() backend.Backend {
-	d := newNetwork()
+// newFrozenNode is a node that does not answer.
+func newFrozenNode() backend.Backend {
+	d := newDouble()
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
 		<-ctx.Done()
 		return ctx.Err()
@@ -65,10 +65,10 @@ func frozen() backend.Backend {
 }
 
 // Who had to wait for a silent node does not pause for as long again.
-func TestThoseWhoTryAgainDoNotPauseForASilentNode(t *testing.T) {
+func TestSilentNodeDoesNotLengthenThePauseAfterASplitVote(t *testing.T) {
 	for round := range 20 {
 		synctest.Test(t, func(t *testing.T) {
-			all := apart(t, []backend.Backend{memory.New(nil), memory.New(nil), frozen()}, 4, nil)
+			all := newQuorumSessions(t, []backend.Backend{memory.New(nil), memory.New(nil), newFrozenNode()}, 4, nil)
 			begin := time.Now()
 			won := tryAtOnce(t, all, fmt.Sprint("job ", round))
 			if took := time.Since(begin); won != 1 || took > 1500*time.Millisecond {
@@ -78,12 +78,12 @@ func TestThoseWhoTryAgainDoNotPauseForASilentNode(t *testing.T) {
 	}
 }
 
-// apart makes clients of a quorum that are a network away from its nodes.
-func apart(t *testing.T, nodes []backend.Backend, clients int, o *mutex.Options) (all []*mutex.Session) {
+// newQuorumSessions makes clients of a quorum that are a network away from its nodes.
+func newQuorumSessions(t *testing.T, nodes []backend.Backend, clients int, o *mutex.Options) (all []*mutex.Session) {
 	for range clients {
 		mine := make([]backend.Backend, len(nodes))
 		for i := range mine {
-			mine[i] = afar(nodes[i])
+			mine[i] = distantNode(nodes[i])
 		}
 		q, err := quorum.New(mine, nil)
 		if err != nil {

@@ -16,8 +16,8 @@ import (
 
 // The server is silent, and grants late.
 func TestCancelledLockIsBackPromptlyAndLeavesNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			n.Inner.Acquire(ctx, l) // applied, and the reply never comes
 			return silentAcquire(ctx, l)
@@ -26,14 +26,14 @@ func TestCancelledLockIsBackPromptlyAndLeavesNothing(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
 		defer cancel()
 		err := m.Lock(ctx)
-		wantNow(t, begin, 100*ms)
+		wantElapsed(t, begin, 100*ms)
 		wantErr(t, err, context.DeadlineExceeded)
 		if errors.Is(err, mutex.ErrHeld) {
 			t.Errorf("%v; but nobody held it", err)
 		}
 		synctest.Wait()
-		wantNow(t, begin, 100*ms)
-		free(t, n.Inner)
+		wantElapsed(t, begin, 100*ms)
+		wantKeyFree(t, n.Inner)
 		if got := n.Calls("release"); len(got) != 1 || got[0].Lease.Token != 0 ||
 			got[0].Lease.Owner != n.Calls("acquire")[0].Lease.Owner {
 			t.Errorf("released %+v; want what was asked for", got)
@@ -43,29 +43,29 @@ func TestCancelledLockIsBackPromptlyAndLeavesNothing(t *testing.T) {
 
 // The release fails at first.
 func TestReleaseOfAnUnknownOutcomeIsRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			n.Inner.Acquire(ctx, l)
-			return backend.Lease{}, errLink
+			return backend.Lease{}, errLinkDown
 		})
-		n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+		n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 		m, begin := newMutex(t, n, nil), time.Now()
 		err := m.Lock(t.Context())
-		wantNow(t, begin, 0)
-		wantErr(t, err, errLink)
+		wantElapsed(t, begin, 0)
+		wantErr(t, err, errLinkDown)
 		time.Sleep(time.Second)
 		n.OnRelease(nil)
 		time.Sleep(time.Second)
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 func TestReleaseOfAnUnknownOutcomeEndsWithTheTerm(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(silentAcquire)
-		n.OnRelease(silence)
+		n.OnRelease(neverAnswer)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		m, begin := newMutex(t, n, nil), time.Now()
@@ -73,16 +73,16 @@ func TestReleaseOfAnUnknownOutcomeEndsWithTheTerm(t *testing.T) {
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		wantNow(t, begin, 11*time.Second)
+		wantElapsed(t, begin, 11*time.Second)
 	})
 }
 
-func TestAcquisitionThatTookLongerThanItsTermIsNone(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLockFailsIfItsGrantTakesLongerThanTheTerm(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := n.Inner.Acquire(ctx, l)
-			time.Sleep(validity - ms)
+			time.Sleep(defaultValidity - ms)
 			return got, err
 		})
 		m := newMutex(t, n, nil)
@@ -95,7 +95,7 @@ func TestAcquisitionThatTookLongerThanItsTermIsNone(t *testing.T) {
 			t.Errorf("Lock = %v; want an error that says late", err)
 		}
 		synctest.Wait()
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 		wantErr(t, m.Unlock(t.Context()), mutex.ErrNotLocked)
 	})
 }
@@ -103,8 +103,8 @@ func TestAcquisitionThatTookLongerThanItsTermIsNone(t *testing.T) {
 func TestValidityCountsFromBeforeTheRequest(t *testing.T) {
 	for name, start := range map[string]time.Duration{"not told": -1, "told": 0, "later": 3 * time.Second} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n, begin := newNetwork(), time.Now()
+			runInBubble(t, func(t *testing.T) {
+				n, begin := newDouble(), time.Now()
 				n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 					time.Sleep(3 * time.Second)
 					got, err := n.Inner.Acquire(ctx, l)
@@ -113,8 +113,8 @@ func TestValidityCountsFromBeforeTheRequest(t *testing.T) {
 					}
 					return got, err
 				})
-				h := hold(t, newMutex(t, n, nil))
-				if want := begin.Add(validity); !h.Until().Equal(want) {
+				h := mustHold(t, newMutex(t, n, nil))
+				if want := begin.Add(defaultValidity); !h.Until().Equal(want) {
 					t.Errorf("Until is %v; want %v", h.Until(), want)
 				}
 			})
@@ -123,9 +123,9 @@ func TestValidityCountsFromBeforeTheRequest(t *testing.T) {
 }
 
 // A lease that was passed on is older and shorter than what was asked for.
-func TestValidityIsThatOfTheTermReallyGranted(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestValidityFollowsTheGrantedTerm(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		time.Sleep(time.Minute)
 		begin := time.Now()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -133,13 +133,13 @@ func TestValidityIsThatOfTheTermReallyGranted(t *testing.T) {
 			got.TTL, got.Start = 5*time.Second, l.Start.Add(-time.Second)
 			return got, err
 		})
-		n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
-		h := hold(t, newMutex(t, n, nil))
+		n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
+		h := mustHold(t, newMutex(t, n, nil))
 		if want := begin.Add(4*time.Second - 52*ms); !h.Until().Equal(want) {
 			t.Errorf("Until is %v; want %v", h.Until(), want)
 		}
 		<-h.Lost()
-		wantNow(t, begin, 4*time.Second-53*ms)
+		wantElapsed(t, begin, 4*time.Second-53*ms)
 		first := n.Calls("renew")[0]
 		if first.Lease.TTL != 10*time.Second || first.At.After(begin.Add(time.Second)) {
 			t.Errorf("renewed after %v for %v; want a third of the short term, for the full one",
@@ -148,27 +148,27 @@ func TestValidityIsThatOfTheTermReallyGranted(t *testing.T) {
 	})
 }
 
-func TestCancelWhileAnotherHoldsShowsBoth(t *testing.T) {
+func TestCancelledLockOfAHeldKeyAlsoMatchesErrHeld(t *testing.T) {
 	b := memory.New
 	for name, wrap := range map[string]func(backend.Backend) backend.Backend{
 		"waiter":  func(b backend.Backend) backend.Backend { return b },
 		"polling": func(b backend.Backend) backend.Backend { return backendtest.New(b) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := wrap(b(nil))
-				other := hold(t, newMutex(t, b, nil))
+				other := mustHold(t, newMutex(t, b, nil))
 				m, begin := newMutex(t, b, nil), time.Now()
 				ctx, cancel := context.WithCancelCause(t.Context())
 				why := errors.New("shutting down")
 				time.AfterFunc(25*time.Second, func() { cancel(why) })
 				wantErr(t, m.Lock(ctx), context.Canceled, mutex.ErrHeld, why)
-				wantNow(t, begin, 25*time.Second)
+				wantElapsed(t, begin, 25*time.Second)
 				if err := other.Unlock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				synctest.Wait()
-				free(t, b)
+				wantKeyFree(t, b)
 			})
 		})
 	}
@@ -176,29 +176,29 @@ func TestCancelWhileAnotherHoldsShowsBoth(t *testing.T) {
 
 // What the nodes said is not lost when the context ends.
 func TestCancelKeepsTheCausesOfTheNodes(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
-			return l, &backend.QuorumError{Op: "acquire", Key: "k", Need: 2, Nodes: []error{errLink, ctx.Err(), nil}}
+			return l, &backend.QuorumError{Op: "acquire", Key: "k", Need: 2, Nodes: []error{errLinkDown, ctx.Err(), nil}}
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantErr(t, newMutex(t, n, nil).Lock(ctx), context.DeadlineExceeded, errLink)
+		wantErr(t, newMutex(t, n, nil).Lock(ctx), context.DeadlineExceeded, errLinkDown)
 		synctest.Wait()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
-			return l, errLink
+			return l, errLinkDown
 		})
 		ctx, cancel = context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantErr(t, newMutex(t, n, nil).Lock(ctx), context.DeadlineExceeded, errLink)
+		wantErr(t, newMutex(t, n, nil).Lock(ctx), context.DeadlineExceeded, errLinkDown)
 	})
 }
 
-func TestLockWithADeadContextSendsNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLockWithACancelledContextSendsNothing(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		m := newMutex(t, n, nil)
@@ -211,9 +211,9 @@ func TestLockWithADeadContextSendsNothing(t *testing.T) {
 }
 
 func TestOwnersAreRandomAndForOneAttempt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newMutex(t, n.Inner, nil))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newMutex(t, n.Inner, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		wantErr(t, newMutex(t, n, nil).Lock(ctx), mutex.ErrHeld)
@@ -241,20 +241,20 @@ func TestOwnersAreRandomAndForOneAttempt(t *testing.T) {
 }
 
 func TestTryLockMakesOneAttempt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newMutex(t, n.Inner, nil))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newMutex(t, n.Inner, nil))
 		m, begin := newMutex(t, n, nil), time.Now()
 		err := m.TryLock(t.Context())
 		wantErr(t, err, mutex.ErrHeld, backend.ErrHeld)
-		wantNow(t, begin, 0)
+		wantElapsed(t, begin, 0)
 		if got := len(n.Calls()); got != 1 {
 			t.Errorf("%d calls; want 1", got)
 		}
 	})
 }
 
-func dead(t *testing.T) context.Context {
+func cancelledContext(t *testing.T) context.Context {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
 	return ctx

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-func TestOnePolicyServesManyLocksAndTwice(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newNetwork()
+func TestWaitPolicyCanBeSharedAndReused(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := newDouble()
 		h, err := newMutex(t, b.Inner, nil).Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -29,7 +29,7 @@ func TestOnePolicyServesManyLocksAndTwice(t *testing.T) {
 				wg.Go(func() {
 					begin := time.Now()
 					wantErr(t, m.Lock(t.Context()), mutex.ErrHeld)
-					wantNow(t, begin, 700*ms)
+					wantElapsed(t, begin, 700*ms)
 				})
 			}
 			wg.Wait()
@@ -45,9 +45,9 @@ func TestOnePolicyServesManyLocksAndTwice(t *testing.T) {
 
 // An ExponentialBackOff reads InitialInterval only in Reset.
 func TestBackOffOfWaitIsReset(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newMutex(t, n.Inner, nil))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newMutex(t, n.Inner, nil))
 		wait := retry.Limit(func() backoff.BackOff {
 			b := backoff.NewExponentialBackOff()
 			b.InitialInterval, b.Multiplier, b.RandomizationFactor = 10*ms, 2, 0
@@ -55,7 +55,7 @@ func TestBackOffOfWaitIsReset(t *testing.T) {
 		}, 3)
 		begin := time.Now()
 		wantErr(t, newMutex(t, n, &mutex.Options{Wait: wait}).Lock(t.Context()), mutex.ErrHeld)
-		wantNow(t, begin, 70*ms)
+		wantElapsed(t, begin, 70*ms)
 	})
 }
 
@@ -71,12 +71,12 @@ func TestDefaultPollSlowsDownForOneLongHold(t *testing.T) {
 		"many holds": {nil, manyHolds, ms, 250 * ms},
 		"own policy": {retry.Constant(70 * ms), oneHold, 70 * ms, 70 * ms},
 	} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 				return backend.Lease{Token: c.holder()}, backend.ErrHeld
 			})
-			wantErr(t, newMutex(t, n, &mutex.Options{Wait: c.wait}).Lock(within(t, 30*time.Second)), mutex.ErrHeld)
+			wantErr(t, newMutex(t, n, &mutex.Options{Wait: c.wait}).Lock(timeoutContext(t, 30*time.Second)), mutex.ErrHeld)
 			calls := n.Calls("acquire")
 			for i := len(calls) - 20; i < len(calls); i++ {
 				if got := calls[i].At.Sub(calls[i-1].At); got < c.shortest || got > c.longest {
@@ -87,10 +87,10 @@ func TestDefaultPollSlowsDownForOneLongHold(t *testing.T) {
 	}
 }
 
-func TestPolicyThatDoesNotRestIsNoBusyLoop(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newMutex(t, n.Inner, nil))
+func TestWaitPolicyWithoutPausesCausesNoBusyLoop(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newMutex(t, n.Inner, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		o := &mutex.Options{Wait: func() backoff.BackOff { return &backoff.ZeroBackOff{} }}

@@ -13,25 +13,25 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newWaiting is a network with a Wait, whose inner backend another client holds.
-func newWaiting(t *testing.T) (backendtest.Waiting, *mutex.Hold) {
-	w := backendtest.Waiting{Double: newNetwork()}
-	return w, hold(t, newMutex(t, w.Inner, nil))
+// newHeldWaitingDouble is a network with a Wait, whose inner backend another client holds.
+func newHeldWaitingDouble(t *testing.T) (backendtest.Waiting, *mutex.Hold) {
+	w := backendtest.Waiting{Double: newDouble()}
+	return w, mustHold(t, newMutex(t, w.Inner, nil))
 }
 
 // Progress without a single wake-up.
 func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 	for name, wait := range map[string]func(context.Context, backend.Lease) (backend.Lease, error){
-		"fails":                 func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink },
+		"fails":                 func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown },
 		"returns for no reason": func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w, other := newWaiting(t)
+			runInBubble(t, func(t *testing.T) {
+				w, other := newHeldWaitingDouble(t)
 				w.OnWait(wait)
 				begin := time.Now()
 				time.AfterFunc(10*time.Second, func() { other.Unlock(t.Context()) })
-				hold(t, newMutex(t, w, nil))
+				mustHold(t, newMutex(t, w, nil))
 				if d := time.Since(begin); d > 11*time.Second {
 					t.Errorf("held %v after it was free", d-10*time.Second)
 				}
@@ -44,8 +44,8 @@ func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 }
 
 func TestHintIsFollowedByAnAcquireOfTheSameAttempt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, other := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, other := newHeldWaitingDouble(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			time.Sleep(20 * time.Second)
 			if l.Ticket == "second" {
@@ -53,8 +53,8 @@ func TestHintIsFollowedByAnAcquireOfTheSameAttempt(t *testing.T) {
 			}
 			return backend.Lease{Ticket: map[string]string{"": "first", "first": "second", "second": "third"}[l.Ticket]}, nil
 		})
-		h := hold(t, newMutex(t, w, nil))
-		if want := time.Now().Add(validity); !h.Until().Equal(want) {
+		h := mustHold(t, newMutex(t, w, nil))
+		if want := time.Now().Add(defaultValidity); !h.Until().Equal(want) {
 			t.Errorf("Until is %v; want %v: from before the Acquire", h.Until(), want)
 		}
 		if err := h.Unlock(t.Context()); err != nil {
@@ -82,8 +82,8 @@ func TestHintIsFollowedByAnAcquireOfTheSameAttempt(t *testing.T) {
 }
 
 func TestGrantOfWaitIsHeldAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, _ := newHeldWaitingDouble(t)
 		var pushed time.Time
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			time.Sleep(time.Minute)
@@ -93,12 +93,12 @@ func TestGrantOfWaitIsHeldAtOnce(t *testing.T) {
 			return l, nil
 		})
 		w.OnRenew(func(context.Context, backend.Lease) error { return nil })
-		h := hold(t, newMutex(t, w, nil))
+		h := mustHold(t, newMutex(t, w, nil))
 		if want := pushed.Add(2*time.Second - 22*ms); !h.Until().Equal(want) || h.Token() != 99 {
 			t.Errorf("Until is %v, token %v; want %v, 99", h.Until(), h.Token(), want)
 		}
 		time.Sleep(time.Second)
-		if want := time.Now().Add(validity - time.Second); h.Until().Before(want) {
+		if want := time.Now().Add(defaultValidity - time.Second); h.Until().Before(want) {
 			t.Errorf("Until is %v; want the full term in the background", h.Until())
 		}
 		if got := len(w.Calls("acquire")); got != 1 {
@@ -113,8 +113,8 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 		"of unknown age": func(l backend.Lease) time.Time { return time.Time{} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				w, other := newWaiting(t)
+			runInBubble(t, func(t *testing.T) {
+				w, other := newHeldWaitingDouble(t)
 				w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 					time.Sleep(30 * time.Second)
 					l.Start = start(l)
@@ -127,13 +127,13 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 				err := m.Lock(ctx)
 				wantErr(t, err, context.DeadlineExceeded, mutex.ErrHeld)
 				synctest.Wait()
-				free(t, w.Inner)
+				wantKeyFree(t, w.Inner)
 				if got := len(w.Calls("release")); got != 1 {
 					t.Errorf("%d releases; want one, of the queue entry", got)
 				}
 				time.Sleep(time.Second)
-				h := hold(t, m) // free now: no wait
-				if want := time.Now().Add(validity); !h.Until().Equal(want) {
+				h := mustHold(t, m) // free now: no wait
+				if want := time.Now().Add(defaultValidity); !h.Until().Equal(want) {
 					t.Errorf("Until is %v; want %v (%v after begin)", h.Until(), want, time.Since(begin))
 				}
 			})
@@ -142,9 +142,9 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 }
 
 func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
-		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) { return l, silence(ctx, l) })
+	runInBubble(t, func(t *testing.T) {
+		w, _ := newHeldWaitingDouble(t)
+		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) { return l, neverAnswer(ctx, l) })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		wantErr(t, newMutex(t, w, nil).Lock(ctx), context.DeadlineExceeded, mutex.ErrHeld)
@@ -158,8 +158,8 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 
 // The same while it rests between two attempts.
 func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, _ := newHeldWaitingDouble(t)
 		w.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{Ticket: "seven"}, nil
 		})
@@ -175,14 +175,14 @@ func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
 	})
 }
 
-func TestHandOverOfMemoryTakesNoTime(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestMemoryBackendWakesAWaiterAtOnce(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		h := hold(t, newMutex(t, b, nil))
+		h := mustHold(t, newMutex(t, b, nil))
 		begin := time.Now()
 		time.AfterFunc(time.Minute, func() { h.Unlock(t.Context()) })
-		next := hold(t, newMutex(t, b, nil))
-		wantNow(t, begin, time.Minute)
+		next := mustHold(t, newMutex(t, b, nil))
+		wantElapsed(t, begin, time.Minute)
 		if next.Token() <= h.Token() {
 			t.Errorf("token %v after %v", next.Token(), h.Token())
 		}
@@ -194,24 +194,24 @@ func TestHandOverOfMemoryTakesNoTime(t *testing.T) {
 }
 
 func TestGrantOfWaitThatCannotBeRenewedIsConfirmed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, other := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, other := newHeldWaitingDouble(t)
 		w.OnWait(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			other.Unlock(ctx)
 			l.Start, l.TTL = time.Now(), 2*time.Second
 			short, err := w.Inner.Acquire(ctx, l)
 			return short, err
 		})
-		h := hold(t, newMutex(t, w, &mutex.Options{RenewEvery: -1}))
-		if want := time.Now().Add(validity); !h.Until().Equal(want) {
+		h := mustHold(t, newMutex(t, w, &mutex.Options{RenewEvery: -1}))
+		if want := time.Now().Add(defaultValidity); !h.Until().Equal(want) {
 			t.Errorf("Until is %v; want the full term, %v", h.Until(), want)
 		}
 	})
 }
 
 func TestTryLockDoesNotWait(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w, _ := newWaiting(t)
+	runInBubble(t, func(t *testing.T) {
+		w, _ := newHeldWaitingDouble(t)
 		wantErr(t, newMutex(t, w, nil).TryLock(t.Context()), mutex.ErrHeld)
 		if got := w.Calls(); len(got) != 1 || got[0].Verb != "acquire" {
 			t.Errorf("calls are %v; want one acquire", got)
@@ -220,11 +220,11 @@ func TestTryLockDoesNotWait(t *testing.T) {
 }
 
 // A context that has ended, and a session that was closed, send nothing.
-func TestNothingIsSentForALockThatIsOver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLockSendsNothingAfterCancelOrClose(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		wantErr(t, m.Lock(dead(t)), context.Canceled)
+		wantErr(t, m.Lock(cancelledContext(t)), context.Canceled)
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -25,7 +25,7 @@ func TestFailingWithdrawalsDoNotKeepAnotherKeyLocked(t *testing.T) {
 		return reply, err
 	}})
 	for _, maxInFlight := range []int{0, 1} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			s := newSession(t, faulty(b), &mutex.Options{MaxInFlight: maxInFlight})
 			defer s.Close(t.Context())

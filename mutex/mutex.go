@@ -195,7 +195,7 @@ func runAndUnlock(ctx context.Context, h anyHold, f func(ctx context.Context) er
 		case err == nil:
 			err = unlockErr
 		case !errors.Is(err, unlockErr): // f may have returned the loss, as its context's cause
-			err = oneLine([]error{err, unlockErr})
+			err = joinInOneLine([]error{err, unlockErr})
 		}
 	}()
 	return f(hctx)

@@ -15,7 +15,7 @@ import (
 var errJob = errors.New("job failed")
 
 func TestDoUnlocksHoweverItsFunctionEnds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newMutex(t, b, nil)
 		for name, f := range map[string]func(context.Context) error{
@@ -40,13 +40,13 @@ func TestDoUnlocksHoweverItsFunctionEnds(t *testing.T) {
 			if (name == "panic") != (panicked == errJob) {
 				t.Errorf("%s: panicked with %v", name, panicked)
 			}
-			free(t, b)
+			wantKeyFree(t, b)
 		}
 	})
 }
 
 func TestDoTellsOfALossWhateverItsFunctionReturns(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), &mutex.Options{RenewEvery: -1})
 		for name, f := range map[string]func(ctx context.Context) error{
 			"nil":     func(context.Context) error { return nil },
@@ -74,20 +74,20 @@ func TestDoTellsOfALossWhateverItsFunctionReturns(t *testing.T) {
 }
 
 func TestDoDoesNotRunWithoutTheLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
 		err := newMutex(t, n, nil).Do(t.Context(), func(context.Context) error {
 			t.Error("runs without the lock")
 			return nil
 		})
-		wantErr(t, err, errLink)
+		wantErr(t, err, errLinkDown)
 	})
 }
 
 // The context of Do ends with the caller's, and the lock is still unlocked.
 func TestDoUnlocksAfterItsContextEnded(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
@@ -98,21 +98,21 @@ func TestDoUnlocksAfterItsContextEnded(t *testing.T) {
 		if err != context.DeadlineExceeded {
 			t.Errorf("Do = %v; want %v", err, context.DeadlineExceeded)
 		}
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
 // Nobody has the hold of a Do, to repeat its Unlock.
 func TestDoRepeatsAReleaseThatFailed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 		m := newMutex(t, n, nil)
-		wantErr(t, m.Do(t.Context(), func(context.Context) error { return nil }), errLink)
+		wantErr(t, m.Do(t.Context(), func(context.Context) error { return nil }), errLinkDown)
 		time.Sleep(100 * ms)
 		n.OnRelease(nil)
 		time.Sleep(time.Second)
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 		if err := m.Session().Close(t.Context()); err != nil || m.Session().LocalLocks() != 0 {
 			t.Errorf("Close = %v, and %d local locks are left", err, m.Session().LocalLocks())
 		}

@@ -68,7 +68,7 @@ func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 			r.onAttempt(nil)
 			return h, nil
 		}
-		temporary := fail.MayPass(err) || errors.Is(err, fail.ErrLate)
+		temporary := fail.IsTemporary(err) || errors.Is(err, fail.ErrLate)
 		if !temporary || ctx.Err() != nil {
 			return nil, err
 		}
@@ -153,7 +153,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 	}
 	open, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stop := context.AfterFunc(l.s.open, cancel)
+	stop := context.AfterFunc(l.s.openCtx, cancel)
 	defer stop()
 
 	outage := l.Reporter()
@@ -171,7 +171,7 @@ func (l *Leased) Follow(ctx context.Context, f func(Leader)) error {
 				last = &leader
 				f(leader)
 			}
-		case timedOut || fail.MayPass(err):
+		case timedOut || fail.IsTemporary(err):
 			outage.Report(errmask.Context(err))
 		default:
 			return err

@@ -28,7 +28,7 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 		{&mutex.Options{TTL: 2 * time.Hour}, 1}, // longer than the default
 		{&mutex.Options{TTL: time.Minute, MaxHold: 40 * time.Minute}, 5},
 	} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)
 			defer cancel()
 			terms := 0
@@ -42,7 +42,7 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 			if terms != c.terms {
 				t.Errorf("%+v: led %d times in three hours, want %d", c.o, terms, c.terms)
 			}
-			free(t, b)
+			wantKeyFree(t, b)
 		})
 	}
 }
@@ -50,8 +50,8 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 // After a loss the deposed leader's function has to return before it is called again, and
 // has a larger token then.
 func TestDeposedLeaderCampaignsAgain(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var owner string
 		n.OnReply(func(_ context.Context, c backendtest.Call) error {
 			if c.Verb == "acquire" {
@@ -72,7 +72,7 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 			if len(tokens) == 3 {
 				return errJob
 			}
-			thief := steal(t, n.Inner, owner)
+			thief := stealKey(t, n.Inner, owner)
 			time.AfterFunc(10*time.Second, func() { n.Inner.Release(context.Background(), thief) })
 			<-ctx.Done()
 			wantErr(t, context.Cause(ctx), mutex.ErrLost)
@@ -85,18 +85,18 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 		if fmt.Sprint(tokens) != "[1 3 5]" {
 			t.Errorf("the tokens are %v, want one above each thief's", tokens)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 // Servers that are away don't end a campaign, and a wrong password does.
 func TestCampaignOutlastsAnOutage(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		back := time.Now().Add(10 * time.Minute)
 		n.OnRequest(func(context.Context, backendtest.Call) error {
 			if time.Now().Before(back) {
-				return fmt.Errorf("%w: %w", backend.ErrUnavailable, errLink)
+				return fmt.Errorf("%w: %w", backend.ErrUnavailable, errLinkDown)
 			}
 			return nil
 		})
@@ -111,8 +111,8 @@ func TestCampaignOutlastsAnOutage(t *testing.T) {
 		if calls := len(n.Calls("acquire")); calls > 3000 {
 			t.Errorf("%d attempts in ten minutes", calls)
 		}
-		n.OnRequest(func(context.Context, backendtest.Call) error { return errLink })
-		wantErr(t, m.Lead(t.Context(), func(context.Context) error { return nil }), errLink)
+		n.OnRequest(func(context.Context, backendtest.Call) error { return errLinkDown })
+		wantErr(t, m.Lead(t.Context(), func(context.Context) error { return nil }), errLinkDown)
 		time.Sleep(time.Minute) // until its release is given up
 	})
 }
@@ -124,16 +124,16 @@ func leadUntilDone(ctx context.Context) error {
 
 func TestLeadReportsEachFaultOnceAndItsEnd(t *testing.T) {
 	for name, fault := range map[string]error{
-		"unavailable": unavailable(backend.Error{Unsent: true}),
-		"full":        fmt.Errorf("%w: %w", backend.ErrFull, errLink),
+		"unavailable": unavailableError(backend.Error{Unsent: true}),
+		"full":        fmt.Errorf("%w: %w", backend.ErrFull, errLinkDown),
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				var leader, standby reports
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				var leader, standby reportLog
 				ctx, cancel := context.WithCancel(t.Context())
 				var all sync.WaitGroup
-				for _, told := range []*reports{&leader, &standby} {
+				for _, told := range []*reportLog{&leader, &standby} {
 					all.Go(func() { _ = newMutex(t, n, &mutex.Options{Report: told.report}).Lead(ctx, leadUntilDone) })
 					time.Sleep(time.Second)
 				}
@@ -155,11 +155,11 @@ func TestLeadReportsEachFaultOnceAndItsEnd(t *testing.T) {
 }
 
 func TestLossIsReportedThoughTheLeaderHangs(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var told reports
-		n := newNetwork()
-		err := newMutex(t, n, &mutex.Options{Report: told.report}).Lead(within(t, 30*time.Second), func(context.Context) error {
-			remove(t, n, "k")
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		n := newDouble()
+		err := newMutex(t, n, &mutex.Options{Report: told.report}).Lead(timeoutContext(t, 30*time.Second), func(context.Context) error {
+			deleteKey(t, n, "k")
 			time.Sleep(time.Minute)
 			told.want(t, `lost "k"`)
 			return nil
@@ -169,18 +169,18 @@ func TestLossIsReportedThoughTheLeaderHangs(t *testing.T) {
 }
 
 func TestLeadOutlastsGrantsThatComeTooLate(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := slowNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newSlowAcquireDouble()
 		time.AfterFunc(time.Minute, func() { n.OnAcquire(nil) })
 		wantNoErr(t, newMutex(t, n, &mutex.Options{TTL: time.Second, Report: func(string, error) {}}).Lead(t.Context(), doNothing))
 	})
 }
 
-func TestCancelledLeadSaysSo(t *testing.T) {
+func TestCancelledLeadReturnsTheContextError(t *testing.T) {
 	for d := range 20 { // during a call, and in the pauses between calls
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			away(n, time.Hour)
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			beginOutage(n, time.Hour)
 			ctx, cancel := context.WithCancel(t.Context())
 			time.AfterFunc(time.Duration(d)*700*ms+1, cancel)
 			m := newMutex(t, n, &mutex.Options{Patience: time.Second, Report: func(string, error) {}})
@@ -189,13 +189,13 @@ func TestCancelledLeadSaysSo(t *testing.T) {
 	}
 }
 
-// inspected is a backend whose Inspect can fail.
-type inspected struct {
+// failingInspectBackend is a backend whose Inspect can fail.
+type failingInspectBackend struct {
 	*memory.Backend
 	failure atomic.Pointer[error]
 }
 
-func (b *inspected) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (b *failingInspectBackend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := b.failure.Load(); err != nil {
 		return backend.Inspection{}, *err
 	}
@@ -203,9 +203,9 @@ func (b *inspected) Inspect(ctx context.Context, key string) (backend.Inspection
 }
 
 func TestFollowerIsToldOfEachLeaderOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := &inspected{Backend: memory.New(nil)}
-		var told reports
+	runInBubble(t, func(t *testing.T) {
+		b := &failingInspectBackend{Backend: memory.New(nil)}
+		var told reportLog
 		follower := newMutex(t, b, &mutex.Options{Report: told.report})
 		var leaders []string
 		ended := make(chan error)
@@ -219,13 +219,13 @@ func TestFollowerIsToldOfEachLeaderOnce(t *testing.T) {
 				if l, err := follower.Leader(ctx); err != nil || l.Label != name || l.PID == 0 {
 					t.Errorf("in the first moment of %s: %+v, %v", name, l, err)
 				}
-				wantNow(t, begin, 0)
+				wantElapsed(t, begin, 0)
 				time.Sleep(5 * time.Minute) // it describes itself several times
 				return nil
 			}))
 		}
 		time.Sleep(time.Second)
-		outage := unavailable(backend.Error{})
+		outage := unavailableError(backend.Error{})
 		b.failure.Store(&outage)
 		time.Sleep(time.Minute)
 		b.failure.Store(nil)
@@ -237,7 +237,7 @@ func TestFollowerIsToldOfEachLeaderOnce(t *testing.T) {
 		if want := []string{"false 0 ", "true 1 ann", "false 0 ", "true 2 bob", "false 0 "}; !slices.Equal(leaders, want) {
 			t.Errorf("got %q; want %q", leaders, want)
 		}
-		b.failure.Store(&errLink)
-		wantErr(t, newMutex(t, b, nil).Follow(t.Context(), nil), errLink)
+		b.failure.Store(&errLinkDown)
+		wantErr(t, newMutex(t, b, nil).Follow(t.Context(), nil), errLinkDown)
 	})
 }

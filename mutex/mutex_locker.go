@@ -50,11 +50,11 @@ type locker struct {
 	m   Mutex
 }
 
-// lockerPace paces a Locker's Lock after an error that it can't return.
-var lockerPace = retry.FullJitter(20*time.Millisecond, time.Second)
+// lockerBackOff paces a Locker's Lock after an error that it can't return.
+var lockerBackOff = retry.FullJitter(20*time.Millisecond, time.Second)
 
 func (l *locker) Lock() {
-	pace := lockerPace()
+	pace := lockerBackOff()
 	told := false
 	tellOnce := func(err error) {
 		if err != nil && !told && !errors.Is(err, ErrHeld) {
@@ -67,7 +67,7 @@ func (l *locker) Lock() {
 		if err == nil {
 			return
 		}
-		if misused(err) || !sleep.For(l.ctx, pace.NextBackOff()) {
+		if isMisuse(err) || !sleep.For(l.ctx, pace.NextBackOff()) {
 			panic(fmt.Errorf("mutex: Lock of a Locker: %w", err))
 		}
 		tellOnce(err)
@@ -125,7 +125,7 @@ func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 
 func (l *locker) TryLock() bool {
 	err := l.lock(acquire.ForNothing, nil)
-	if misused(err) {
+	if isMisuse(err) {
 		panic(fmt.Errorf("mutex: TryLock of a Locker: %w", err))
 	}
 	return err == nil
@@ -137,10 +137,10 @@ func (l *locker) Unlock() {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
 		h.inner.ReportLoss() // unless it was reported when it happened
-	case errors.Is(err, ErrNotLocked) || misused(err):
+	case errors.Is(err, ErrNotLocked) || isMisuse(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:
-		l.report(fail.OfRelease(err))
+		l.report(fail.WithReleaseHeadline(err))
 	}
 }
 
@@ -171,5 +171,5 @@ func (l *locker) report(err error) {
 	}
 }
 
-// misused reports whether repeating the call would always give the same error.
-func misused(err error) bool { return errors.Is(err, ErrClosed) || fail.IsInvalid(err) }
+// isMisuse reports whether repeating the call would always give the same error.
+func isMisuse(err error) bool { return errors.Is(err, ErrClosed) || fail.IsInvalid(err) }

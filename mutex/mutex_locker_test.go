@@ -15,19 +15,19 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// panicOf is what f panics with.
-func panicOf(f func()) (err error) {
+// recoverError is what f panics with.
+func recoverError(f func()) (err error) {
 	defer func() { err, _ = recover().(error) }()
 	f()
 	return nil
 }
 
-func TestLockerPanicsOnMisuseAlone(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestLockerPanicsOnlyOnMisuse(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newMutex(t, b, nil)
 		l := mutex.Locker(t.Context(), m)
-		wantErr(t, panicOf(l.Unlock), mutex.ErrNotLocked)
+		wantErr(t, recoverError(l.Unlock), mutex.ErrNotLocked)
 		l.Lock()
 		if l.TryLock() {
 			t.Error("locked twice")
@@ -38,20 +38,20 @@ func TestLockerPanicsOnMisuseAlone(t *testing.T) {
 		}
 		l.Unlock()
 		bad := mutex.Locker(t.Context(), m.Session().Mutex(""))
-		wantInvalid(t, panicOf(bad.Lock), "Key")
-		wantInvalid(t, panicOf(func() { bad.TryLock() }), "Key")
+		wantInvalid(t, recoverError(bad.Lock), "Key")
+		wantInvalid(t, recoverError(func() { bad.TryLock() }), "Key")
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		wantErr(t, panicOf(l.Lock), mutex.ErrClosed)
-		wantErr(t, panicOf(func() { l.TryLock() }), mutex.ErrClosed)
+		wantErr(t, recoverError(l.Lock), mutex.ErrClosed)
+		wantErr(t, recoverError(func() { l.TryLock() }), mutex.ErrClosed)
 	})
 }
 
 func TestLockerGoesOnThroughAnOutage(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		down := func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink }
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		down := func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown }
 		n.OnAcquire(down)
 		var told []error
 		m := newMutex(t, n, &mutex.Options{Report: func(_ string, err error) { told = append(told, err) }})
@@ -68,15 +68,15 @@ func TestLockerGoesOnThroughAnOutage(t *testing.T) {
 		if got := len(n.Calls("acquire")); got > 1000 {
 			t.Errorf("%d attempts in a minute", got)
 		}
-		if len(told) != 1 || !errors.Is(told[0], errLink) {
-			t.Errorf("reported %v; want %v, once", told, errLink)
+		if len(told) != 1 || !errors.Is(told[0], errLinkDown) {
+			t.Errorf("reported %v; want %v, once", told, errLinkDown)
 		}
 		l.Unlock()
 
 		n.OnAcquire(down)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		wantErr(t, panicOf(mutex.Locker(ctx, m).Lock), errLink)
+		wantErr(t, recoverError(mutex.Locker(ctx, m).Lock), errLinkDown)
 		if ctx.Err() == nil {
 			t.Error("panicked before its context ended")
 		}
@@ -84,8 +84,8 @@ func TestLockerGoesOnThroughAnOutage(t *testing.T) {
 }
 
 func TestLockerReportsALostOrUnconfirmedUnlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var got []error
 		l := mutex.Locker(t.Context(), newMutex(t, n, &mutex.Options{
 			RenewEvery: -1,
@@ -101,17 +101,17 @@ func TestLockerReportsALostOrUnconfirmedUnlock(t *testing.T) {
 		l.Unlock()
 		synctest.Wait()
 		l.Lock()
-		n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+		n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 		l.Unlock()
-		if len(got) != 2 || !errors.Is(got[0], mutex.ErrLost) || !errors.Is(got[1], errLink) {
-			t.Errorf("reported %v; want ErrLost and %v", got, errLink)
+		if len(got) != 2 || !errors.Is(got[0], mutex.ErrLost) || !errors.Is(got[1], errLinkDown) {
+			t.Errorf("reported %v; want ErrLost and %v", got, errLinkDown)
 		}
 		time.Sleep(time.Minute) // the release is tried again for a term
 	})
 }
 
 func TestCondOverALockerWakesThisProcess(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		c := sync.NewCond(mutex.Locker(t.Context(), newMutex(t, memory.New(nil), nil)))
 		ready, seen := false, 0
 		var wg sync.WaitGroup
@@ -139,11 +139,11 @@ func TestCondOverALockerWakesThisProcess(t *testing.T) {
 
 // Nobody can repeat the Unlock of a Locker: one lost connection is not to cost a term.
 func TestLockerRepeatsAReleaseThatFailed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(context.Context, backend.Lease) error {
 			n.OnRelease(nil)
-			return errLink
+			return errLinkDown
 		})
 		mu := mutex.Locker(t.Context(), newMutex(t, n, &mutex.Options{Report: func(string, error) {}}))
 		mu.Lock()
@@ -159,8 +159,8 @@ func TestLockerRepeatsAReleaseThatFailed(t *testing.T) {
 
 // That another has the lock is not reported, though Options.Wait says stop.
 func TestLockerDoesNotReportContention(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		other := newMutex(t, n, nil)
 		if err := other.Lock(t.Context()); err != nil {
 			t.Fatal(err)
@@ -175,10 +175,10 @@ func TestLockerDoesNotReportContention(t *testing.T) {
 	})
 }
 
-func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var told reports
-		n := newNetwork()
+func TestLockerReportsALossImmediatelyAndOnlyOnce(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{MaxHold: time.Minute, Report: told.report})
 		l := mutex.Locker(t.Context(), m)
 		for _, lock := range []func(){l.Lock, func() { l.TryLock() }} {
@@ -190,7 +190,7 @@ func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
 		}
 
 		l.Lock()
-		thief := steal(t, n.Inner, n.Calls("acquire")[2].Lease.Owner)
+		thief := stealKey(t, n.Inner, n.Calls("acquire")[2].Lease.Owner)
 		l.Unlock() // only the release finds this loss
 		told.want(t, "lease lost")
 		wantNoErr(t, n.Inner.Release(t.Context(), thief))
@@ -202,7 +202,7 @@ func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
 		told.want(t)
 
 		wantNoErr(t, m.Lock(t.Context())) // this caller can watch its hold
-		steal(t, n.Inner, n.Calls("acquire")[4].Lease.Owner)
+		stealKey(t, n.Inner, n.Calls("acquire")[4].Lease.Owner)
 		<-m.Current().Lost()
 		told.want(t)
 		l.Unlock()
@@ -211,9 +211,9 @@ func TestLockerReportsALossAtOnceAndOnce(t *testing.T) {
 }
 
 func TestLockerOfAReaderReportsALossOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var told reports
-		s := newSession(t, newNetwork(), &mutex.Options{MaxHold: time.Minute, Report: told.report})
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		s := newSession(t, newDouble(), &mutex.Options{MaxHold: time.Minute, Report: told.report})
 		l := mutex.RWLocker(t.Context(), s.RWMutex("k"))
 		l.RLock()
 		time.Sleep(time.Minute)
@@ -228,9 +228,9 @@ type namedServer struct{ backend.Backend }
 func (namedServer) Name() string { return "locks-1" }
 
 func TestLockerSaysOnceForWhichServerItWaits(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 10*time.Minute)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 10*time.Minute)
 		var told []error
 		m := newMutex(t, namedServer{n}, &mutex.Options{Report: func(_ string, err error) { told = append(told, err) }})
 		l := mutex.Locker(t.Context(), m)
@@ -245,8 +245,8 @@ func TestLockerSaysOnceForWhichServerItWaits(t *testing.T) {
 }
 
 func TestLockerDoesNotBlameTheServerForAClosedClient(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			return backend.Lease{}, backend.ClientClosed(errors.New("closed"))
 		})

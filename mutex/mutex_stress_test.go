@@ -18,45 +18,45 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// storm is a link that delays, loses requests and loses replies. It stays within the
+// faultyLink is a link that delays, loses requests and loses replies. It stays within the
 // contract: a call returns when ctx ends, and what has not been applied by then never is.
-type storm struct {
+type faultyLink struct {
 	mu  sync.Mutex
 	rng *rand.Rand
 }
 
-func (s *storm) float() float64 {
+func (s *faultyLink) randFloat() float64 {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.rng.Float64()
 }
 
-// travel takes a while, now and then as long as a term, and may end in failure.
-func (s *storm) travel(ctx context.Context, _ backendtest.Call) error {
-	d := time.Duration(s.float() * float64(20*ms))
-	if s.float() < 0.1 {
+// delayOrFail takes a while, now and then as long as a term, and may end in failure.
+func (s *faultyLink) delayOrFail(ctx context.Context, _ backendtest.Call) error {
+	d := time.Duration(s.randFloat() * float64(20*ms))
+	if s.randFloat() < 0.1 {
 		d *= 50
 	}
 	if !sleep.For(ctx, d) {
 		return ctx.Err()
 	}
-	if s.float() < 0.2 {
-		return errLink
+	if s.randFloat() < 0.2 {
+		return errLinkDown
 	}
 	return nil
 }
 
-// witness checks every hold against all others.
-type witness struct {
+// exclusionChecker checks every hold against all others.
+type exclusionChecker struct {
 	t *testing.T
 
-	mu    sync.Mutex
-	last  backend.Token
-	holds map[*mutex.Hold]bool // told, and not yet unlocked
-	count int
+	mu        sync.Mutex
+	lastToken backend.Token
+	holds     map[*mutex.Hold]bool // told, and not yet unlocked
+	count     int
 }
 
-func (w *witness) told(h *mutex.Hold) {
+func (w *exclusionChecker) noteLocked(h *mutex.Hold) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.count++
@@ -65,13 +65,13 @@ func (w *witness) told(h *mutex.Hold) {
 			w.t.Errorf("two hold: tokens %v and %v", other.Token(), h.Token())
 		}
 	}
-	if h.Token() <= w.last {
-		w.t.Errorf("token %v after %v", h.Token(), w.last)
+	if h.Token() <= w.lastToken {
+		w.t.Errorf("token %v after %v", h.Token(), w.lastToken)
 	}
-	w.last, w.holds[h] = h.Token(), true
+	w.lastToken, w.holds[h] = h.Token(), true
 }
 
-func (w *witness) unlocked(h *mutex.Hold) {
+func (w *exclusionChecker) noteUnlocked(h *mutex.Hold) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	delete(w.holds, h)
@@ -82,22 +82,22 @@ func (w *witness) unlocked(h *mutex.Hold) {
 func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 	for seed := range uint64(effort.Rounds(40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
-				s := &storm{rng: rand.New(rand.NewPCG(seed, 0))}
+				s := &faultyLink{rng: rand.New(rand.NewPCG(seed, 0))}
 				double := backendtest.New(b)
-				double.OnRequest(s.travel)
-				double.OnReply(s.travel)
+				double.OnRequest(s.delayOrFail)
+				double.OnReply(s.delayOrFail)
 				var link backend.Backend = double
 				if seed%2 == 1 {
 					link = backendtest.Waiting{Double: double}
 				}
-				w := &witness{t: t, holds: make(map[*mutex.Hold]bool)}
+				w := &exclusionChecker{t: t, holds: make(map[*mutex.Hold]bool)}
 				var wg sync.WaitGroup
 				for i := range 4 {
 					m := newMutex(t, link, &mutex.Options{TTL: time.Second})
 					for range 3 {
-						wg.Go(func() { contend(t, w, s, m) })
+						wg.Go(func() { contendUntilClosed(t, w, s, m) })
 					}
 					wg.Go(func() {
 						time.Sleep(time.Duration(20+5*i) * time.Second)
@@ -112,21 +112,21 @@ func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 				}
 				time.Sleep(2 * time.Second) // an unlock that failed leaves its key for a term
 				synctest.Wait()
-				free(t, b)
+				wantKeyFree(t, b)
 			})
 		})
 	}
 }
 
-// contend locks and unlocks until the session is closed.
-func contend(t *testing.T, w *witness, s *storm, m *mutex.Leased) {
+// contendUntilClosed locks and unlocks until the session is closed.
+func contendUntilClosed(t *testing.T, w *exclusionChecker, s *faultyLink, m *mutex.Leased) {
 	for {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(s.float()*float64(3*time.Second)))
+		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(s.randFloat()*float64(3*time.Second)))
 		h, err := m.Hold(ctx)
 		if err == nil {
-			w.told(h)
-			work := time.Duration(s.float() * float64(400*ms))
-			if s.float() < 0.3 {
+			w.noteLocked(h)
+			work := time.Duration(s.randFloat() * float64(400*ms))
+			if s.randFloat() < 0.3 {
 				work *= 10
 			}
 			select {
@@ -136,7 +136,7 @@ func contend(t *testing.T, w *witness, s *storm, m *mutex.Leased) {
 			if h.Err() == nil && !time.Now().Before(h.Until()) {
 				t.Error("not lost, and not valid")
 			}
-			w.unlocked(h) // the critical section ends before Unlock
+			w.noteUnlocked(h) // the critical section ends before Unlock
 			h.Unlock(ctx)
 		}
 		cancel()

@@ -19,38 +19,38 @@ import (
 // Twenty hosts, whose clocks differ, start a job of a millisecond.
 func TestJobRunsOnOneOfManyHosts(t *testing.T) {
 	for _, nodes := range []int{1, 3, 5} {
-		for name, job := range map[string]schedule{
+		for name, job := range map[string]scheduledJob{
 			"every minute": {time.Minute, 10 * time.Second, 30 * time.Second, 30},
 			"every night":  {24 * time.Hour, 10 * time.Minute, 15 * time.Minute, 3},
 		} {
 			t.Run(fmt.Sprint(nodes, " nodes ", name), func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
+				runInBubble(t, func(t *testing.T) {
 					stores := make([]backend.Backend, nodes)
 					for i := range stores {
 						stores[i] = memory.New(nil)
 					}
-					job.run(t, apart(t, stores, 20, &mutex.Options{MinHold: job.minHold}))
+					job.run(t, newQuorumSessions(t, stores, 20, &mutex.Options{MinHold: job.minHold}))
 				})
 			})
 		}
 	}
 }
 
-// schedule is a job that all hosts start by their clocks, which differ by up to late. In every
+// scheduledJob is a job that all hosts start by their clocks, which differ by up to late. In every
 // second round they don't.
-type schedule struct {
-	every, late, minHold time.Duration
-	rounds               int
+type scheduledJob struct {
+	interval, maxSkew, minHold time.Duration
+	rounds                     int
 }
 
-func (j schedule) run(t *testing.T, hosts []*mutex.Session) {
+func (j scheduledJob) run(t *testing.T, hosts []*mutex.Session) {
 	for round := range j.rounds {
 		begin := time.Now()
 		var runs atomic.Int32
 		var jobs sync.WaitGroup
 		for _, s := range hosts {
 			jobs.Go(func() {
-				time.Sleep(rand.N(time.Duration(1-round%2)*j.late + 1))
+				time.Sleep(rand.N(time.Duration(1-round%2)*j.maxSkew + 1))
 				err := s.Mutex("job").TryDo(t.Context(), func(context.Context) error {
 					runs.Add(1)
 					time.Sleep(ms)
@@ -65,14 +65,14 @@ func (j schedule) run(t *testing.T, hosts []*mutex.Session) {
 		if got := runs.Load(); got != 1 {
 			t.Errorf("round %d: the job ran %d times", round, got)
 		}
-		time.Sleep(time.Until(begin.Add(j.every)))
+		time.Sleep(time.Until(begin.Add(j.interval)))
 	}
 }
 
 func TestTryDoWaitsForAServerAndNotForAHolder(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		away(n, 10*time.Second)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		beginOutage(n, 10*time.Second)
 		m, ran := newMutex(t, n, nil), 0
 		job := func(ctx context.Context) error {
 			ran++
@@ -80,14 +80,14 @@ func TestTryDoWaitsForAServerAndNotForAHolder(t *testing.T) {
 			if m.Current() != nil {
 				t.Error("Current shows a hold that Lock did not begin")
 			}
-			return errLink
+			return errLinkDown
 		}
-		wantErr(t, m.TryDo(t.Context(), job), errLink)
+		wantErr(t, m.TryDo(t.Context(), job), errLinkDown)
 		if ran != 1 {
 			t.Errorf("the job ran %d times", ran)
 		}
 		synctest.Wait()
-		free(t, n)
+		wantKeyFree(t, n)
 	})
 }
 

@@ -12,16 +12,16 @@ import (
 )
 
 func TestOptionsOfOneLockLeaveTheOthersAlone(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		s := newSession(t, b, &mutex.Options{Label: "web", Linger: ms})
 		own := mutex.LockOptions{TTL: 2 * time.Second, MinHold: time.Minute, MaxHold: 5 * time.Second, Label: "job"}
-		h := hold(t, s.Mutex("mutex").With(own))
+		h := mustHold(t, s.Mutex("mutex").With(own))
 		group, err := s.All("a", "b").With(own).Hold(t.Context())
 		wantNoErr(t, err)
 		slots, err := s.Semaphore("pool", 1).With(own).Acquire(t.Context(), 1)
 		wantNoErr(t, err)
-		other := hold(t, s.Mutex("k"))
+		other := mustHold(t, s.Mutex("k"))
 		time.Sleep(1500 * ms)
 		for key, label := range map[string]string{"mutex": "job", "a": "job", "pool#0": "job", "k": "web"} {
 			seen, _ := s.Inspect(t.Context(), key)
@@ -32,19 +32,19 @@ func TestOptionsOfOneLockLeaveTheOthersAlone(t *testing.T) {
 		wantNoErr(t, group.Unlock(t.Context()))
 		wantNoErr(t, slots.Unlock(t.Context()))
 		time.Sleep(5 * time.Second)
-		if reason(h) != mutex.MaxHold || other.Err() != nil {
+		if lossReason(h) != mutex.MaxHold || other.Err() != nil {
 			t.Errorf("after its MaxHold: %v; the other lock: %v", h.Err(), other.Err())
 		}
 		wantNoErr(t, other.Unlock(t.Context()))
-		wantFree(t, b, "k", "pool#door")
+		wantKeysFree(t, b, "k", "pool#door")
 		for _, key := range []string{"a", "pool#0"} {
-			wantErr(t, newMutexOf(t, b, key).TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, newMutexForKey(t, b, key).TryLock(t.Context()), mutex.ErrHeld)
 		}
 	})
 }
 
 func TestOptionsOfOneLockAreChecked(t *testing.T) {
-	n := newLimited()
+	n := newLimitedTTLDouble()
 	s := newSession(t, n, nil)
 	for field, all := range map[string][]mutex.LockOptions{
 		"TTL":     {{TTL: -1}, {TTL: time.Minute}, {TTL: time.Second + 1}},
@@ -77,8 +77,8 @@ func TestDefaultsYieldToWhatTheUserHasSet(t *testing.T) {
 		"the session": {session: mutex.Options{MaxHold: time.Hour}},
 		"the lock":    {lock: mutex.LockOptions{MaxHold: time.Hour}},
 	} {
-		bubble(t, func(t *testing.T) {
-			h := hold(t, newMutex(t, memory.New(nil), &c.session).With(c.lock).WithDefaults(unlimited))
+		runInBubble(t, func(t *testing.T) {
+			h := mustHold(t, newMutex(t, memory.New(nil), &c.session).With(c.lock).WithDefaults(unlimited))
 			time.Sleep(2 * time.Hour)
 			if (h.Err() == nil) != c.lasts {
 				t.Errorf("%s is set, and after two hours: %v", name, h.Err())
@@ -87,7 +87,7 @@ func TestDefaultsYieldToWhatTheUserHasSet(t *testing.T) {
 	}
 }
 
-func TestLeaseIsHandedOverOnlyBetweenLikeLocks(t *testing.T) {
+func TestLeaseIsHandedOverOnlyBetweenCompatibleLocks(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, next mutex.LockOptions
 		releases    int
@@ -99,15 +99,15 @@ func TestLeaseIsHandedOverOnlyBetweenLikeLocks(t *testing.T) {
 		"MinHold first": {first: mutex.LockOptions{MinHold: 1}, releases: 1},
 	} {
 		for _, lingers := range []bool{false, true} {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
 				m := newMutex(t, n, &mutex.Options{Linger: 10 * ms})
-				first, next := hold(t, m.With(c.first)), make(chan *mutex.Hold)
+				first, next := mustHold(t, m.With(c.first)), make(chan *mutex.Hold)
 				go func() {
 					if lingers {
 						time.Sleep(2 * ms)
 					}
-					next <- hold(t, m.With(c.next))
+					next <- mustHold(t, m.With(c.next))
 				}()
 				time.Sleep(ms)
 				wantNoErr(t, first.Unlock(context.Background()))

@@ -21,15 +21,15 @@ func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	return c.joinExclusive(older) // the older lease is exclusive, so the backend would refuse a second lease
 }
 
-// acquireEvery is the time after which a reader asks for a lease again, whatever Inspect says. Only Acquire
+// reacquireInterval is the time after which a reader asks for a lease again, whatever Inspect says. Only Acquire
 // knows all reasons to stop readers, such as other processes that wait for room.
-const acquireEvery = 5 * time.Second
+const reacquireInterval = 5 * time.Second
 
 // writerCheck caches the evidence that a shared lease still exists, and that no writer waits for it.
 type writerCheck struct {
-	openUntil  time.Duration // readers join without a request before this time
-	acquireAt  time.Duration // from this time on, Inspect is not enough
-	blindUntil time.Duration // Inspect could not tell, and is not called before this time
+	openUntil        time.Duration // readers join without a request before this time
+	acquireAt        time.Duration // from this time on, Inspect is not enough
+	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
 
 	// lastSeen is the token that Inspect has shown last. It may be the token of another reader, node or store.
 	// Once a later grant has shown that the lease is still good, that token is confirmed, and stands for the lease too.
@@ -39,7 +39,7 @@ type writerCheck struct {
 // confirm notes that another grant has had the token of the lease.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.openUntil = now + openFor
-	c.acquireAt = now + acquireEvery
+	c.acquireAt = now + reacquireInterval
 	c.confirmed = c.lastSeen
 }
 
@@ -56,11 +56,11 @@ func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
-	if now < known.openUntil && !c.try() { // a try skips the cache, since it promises to fail if a writer waits
+	if now < known.openUntil && !c.isTry() { // a try skips the cache, since it promises to fail if a writer waits
 		return older.admit(c.opts)
 	}
 	known.openUntil = 0
-	inspectWillDo := c.renews() && now >= known.blindUntil && now < known.acquireAt
+	inspectWillDo := c.renews() && now >= known.skipInspectUntil && now < known.acquireAt
 	if !inspectWillDo || !older.members.Pin() {
 		return nil
 	}
@@ -70,13 +70,13 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 	defer cancel()
 	defer older.members.Unpin(ctx)
 
-	if c.s.runs.due(c.key, now) && c.s.lookAtTurnstile(ctx, c.request) {
+	if c.s.readRuns.isCheckDue(c.key, now) && c.s.checkTurnstile(ctx, c.request) {
 		return nil
 	}
 	seen, err := c.s.inspect(ctx, c.key)
 	now = c.s.clock.Elapsed()
 	if err != nil || seen.Waiting < 0 || seen.Token == 0 {
-		known.blindUntil = now + fail.SlowCall
+		known.skipInspectUntil = now + fail.SlowCall
 		return nil
 	}
 	known.lastSeen = seen.Token
@@ -87,30 +87,30 @@ func (c *lockCall) joinShared(older *localReaders) *Hold {
 		return nil
 	}
 	known.openUntil = now + c.opts.HandOver
-	c.s.runs.granted(c.key, older.sharedLease.Token(), now)
+	c.s.readRuns.noteGrant(c.key, older.sharedLease.Token(), now)
 	return older.admit(c.opts)
 }
 
 const (
-	// firstDrain is the age at which an exclusive lease first stops admitting readers.
-	firstDrain = time.Second
+	// firstDrainAge is the age at which an exclusive lease first stops admitting readers.
+	firstDrainAge = time.Second
 
-	// maxGap bounds the time for which a session leaves the key alone after such a lease has drained. Other
+	// maxPauseAfterDrain bounds the time for which a session leaves the key alone after such a lease has drained. Other
 	// processes may only poll, by default about once a second if they have waited for long.
-	maxGap = time.Second
+	maxPauseAfterDrain = time.Second
 )
 
-// drain returns how much is left of the current drain, and its whole length, or zeros if there is none. A drain is a
+// currentDrain returns how much is left of the current drain, and its whole length, or zeros if there is none. A drain is a
 // time in which an exclusive lease admits no readers. The session can't see whether another process waits for the key.
 // So the lease drains whenever its age has doubled, for an eighth of that age, which in the end outlasts any reader.
 // Without drains, readers that overlap would keep all other processes from the key.
-func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
+func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Duration) {
 	granted := rs.sharedLease.inner.Status().Since
-	if now-granted < firstDrain {
+	if now-granted < firstDrainAge {
 		return 0, 0
 	}
-	doublings := bits.Len64(uint64((now-granted)/firstDrain)) - 1
-	age := firstDrain << doublings // at which the latest drain began
+	doublings := bits.Len64(uint64((now-granted)/firstDrainAge)) - 1
+	age := firstDrainAge << doublings // at which the latest drain began
 	began := granted + age
 	length = age / 8
 	left = began + length - now
@@ -124,7 +124,7 @@ func (rs *localReaders) drain(now time.Duration) (left, length time.Duration) {
 
 // joinExclusive joins a reader group whose lease is not shared.
 func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
-	left, length := older.drain(c.s.clock.Elapsed())
+	left, length := older.currentDrain(c.s.clock.Elapsed())
 	if left == 0 {
 		return older.admit(c.opts), nil
 	}
@@ -139,9 +139,9 @@ func (c *lockCall) joinExclusive(older *localReaders) (*Hold, error) {
 	case <-timer.C: // a reader has outlasted the drain
 		return older.admit(c.opts), nil
 	case <-older.gone: // the lease has drained, so other processes get their chance
-		sleep.For(ctx, min(length, maxGap))
+		sleep.For(ctx, min(length, maxPauseAfterDrain))
 	case <-older.sharedLease.Lost():
 	case <-ctx.Done():
 	}
-	return nil, c.cancelled()
+	return nil, c.checkCancelled()
 }

@@ -17,23 +17,23 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// askedStore counts the questions of readers about "k", and can change the answers of Inspect.
-type askedStore struct {
+// countingStore counts the questions of readers about "k", and can change the answers of Inspect.
+type countingStore struct {
 	*memory.Backend
 	acquires, inspects atomic.Int64
-	first              atomic.Pointer[backend.Lease]
+	firstRequest       atomic.Pointer[backend.Lease]
 	onInspect          func(context.Context, *backend.Inspection) error // may be nil
 }
 
-func newAskedStore() *askedStore { return &askedStore{Backend: memory.New(nil)} }
+func newCountingStore() *countingStore { return &countingStore{Backend: memory.New(nil)} }
 
-func (s *askedStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (s *countingStore) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	s.acquires.Add(1)
-	s.first.CompareAndSwap(nil, &want)
+	s.firstRequest.CompareAndSwap(nil, &want)
 	return s.Backend.Acquire(ctx, want)
 }
 
-func (s *askedStore) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (s *countingStore) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := s.Backend.Inspect(ctx, key)
 	if key == "k" {
 		s.inspects.Add(1)
@@ -45,11 +45,11 @@ func (s *askedStore) Inspect(ctx context.Context, key string) (backend.Inspectio
 }
 
 // onEachStack runs f in a bubble, with a store and a backend that leads to it.
-func onEachStack(t *testing.T, f func(*testing.T, *askedStore, backend.Backend)) {
+func onEachStack(t *testing.T, f func(*testing.T, *countingStore, backend.Backend)) {
 	for _, stack := range []string{"alone", "fenced", "move"} {
 		t.Run(stack, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				store := newAskedStore()
+			runInBubble(t, func(t *testing.T) {
+				store := newCountingStore()
 				switch stack {
 				case "alone":
 					f(t, store, store)
@@ -70,28 +70,28 @@ func onEachStack(t *testing.T, f func(*testing.T, *askedStore, backend.Backend))
 }
 
 func TestReadersJoinWithoutWrites(t *testing.T) {
-	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
 		m := newRW(t, b, nil)
 		for range 1200 {
-			rhold(t, m)
+			mustRHold(t, m)
 			time.Sleep(10 * ms)
 		}
-		wantLeases(t, store, 1)
+		wantSharedLeases(t, store, 1)
 		if acquires, inspects := store.acquires.Load(), store.inspects.Load(); acquires > 4 || inspects > 610 {
 			t.Errorf("got %d Acquires and %d Inspects in 12 s, want one in 5 s and one in 20 ms", acquires, inspects)
 		}
 	})
 }
 
-func TestReaderDoesNotTakeOtherReadersForItsLostLease(t *testing.T) {
-	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+func TestReaderDoesNotMistakeOtherReadersForItsLostLease(t *testing.T) {
+	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
 		m := newRW(t, b, nil)
-		older := rhold(t, m)
-		rhold(t, m)
-		wantNoErr(t, store.Release(t.Context(), *store.first.Load()))
+		older := mustRHold(t, m)
+		mustRHold(t, m)
+		wantNoErr(t, store.Release(t.Context(), *store.firstRequest.Load()))
 		time.Sleep(20 * ms)
-		rhold(t, newRW(t, store, nil))
-		later := rhold(t, m)
+		mustRHold(t, newRW(t, store, nil))
+		later := mustRHold(t, m)
 		<-older.Lost()
 		wantNoErr(t, later.Err())
 	})
@@ -106,21 +106,21 @@ func TestJoiningReadersNoticeAWriter(t *testing.T) {
 		"Inspect sees it":       {waiting: 1, within: 20 * ms},
 		"without HandOver":      {waiting: 1, handOver: -1},
 		"Inspect does not know": {waiting: -1, within: 20 * ms},
-		"Inspect fails":         {err: errLink, within: 20 * ms},
+		"Inspect fails":         {err: errLinkDown, within: 20 * ms},
 		"Inspect overlooks it":  {waiting: 0, within: 5*time.Second + 20*ms},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				store := newAskedStore()
+			runInBubble(t, func(t *testing.T) {
+				store := newCountingStore()
 				store.onInspect = func(_ context.Context, seen *backend.Inspection) error {
 					seen.Waiting = min(seen.Waiting, c.waiting)
 					return c.err
 				}
 				m := newRW(t, store, &mutex.Options{HandOver: c.handOver})
-				rhold(t, m)
-				rhold(t, m)
+				mustRHold(t, m)
+				mustRHold(t, m)
 				beginCall(t.Context(), newRW(t, store, nil).Hold)
-				for begin := time.Now(); !beginCall(t.Context(), m.RHold).waits(); time.Sleep(10 * ms) {
+				for begin := time.Now(); !beginCall(t.Context(), m.RHold).isWaiting(); time.Sleep(10 * ms) {
 					if waited := time.Since(begin); waited >= c.within {
 						t.Fatalf("a reader got past a writer that had waited for %v", waited)
 					}
@@ -131,20 +131,20 @@ func TestJoiningReadersNoticeAWriter(t *testing.T) {
 }
 
 func TestTryRLockNoticesAWriterAtOnce(t *testing.T) {
-	onEachStack(t, func(t *testing.T, store *askedStore, b backend.Backend) {
+	onEachStack(t, func(t *testing.T, store *countingStore, b backend.Backend) {
 		m := newRW(t, b, nil)
-		rhold(t, m)
-		rhold(t, m)
+		mustRHold(t, m)
+		mustRHold(t, m)
 		beginCall(t.Context(), newRW(t, store, nil).Hold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 	})
 }
 
-func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
+func TestLastReaderCanUnlockWhileAnotherInspects(t *testing.T) {
 	for _, then := range []string{"joins", "is cancelled", "is closed", "gets an error"} {
 		t.Run(then, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				store := newAskedStore()
+			runInBubble(t, func(t *testing.T) {
+				store := newCountingStore()
 				store.onInspect = func(ctx context.Context, _ *backend.Inspection) error {
 					if sleep.For(ctx, 10*ms) && then == "gets an error" {
 						return errors.ErrUnsupported
@@ -152,7 +152,7 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 					return ctx.Err()
 				}
 				m, begin := newRW(t, store, nil), time.Now()
-				first := rhold(t, m)
+				first := mustRHold(t, m)
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				second := beginCall(ctx, m.RHold)
@@ -164,22 +164,22 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 					cancel()
 					<-second.done
 					wantErr(t, second.err, context.Canceled)
-					wantNow(t, begin, 0)
+					wantElapsed(t, begin, 0)
 				case "is closed":
 					wantNoErr(t, m.Session().Close(t.Context()))
 					<-second.done
 					wantErr(t, second.err, mutex.ErrClosed)
-					wantNow(t, begin, 0)
+					wantElapsed(t, begin, 0)
 				case "gets an error":
 					wantAcquires = 2
 					fallthrough
 				default:
-					h := second.held(t)
-					wantLeases(t, store.Backend, 1)
+					h := second.mustSucceed(t)
+					wantSharedLeases(t, store.Backend, 1)
 					wantNoErr(t, h.Unlock(t.Context()))
 				}
 				synctest.Wait()
-				free(t, store.Backend)
+				wantKeyFree(t, store.Backend)
 				if acquires, locals := store.acquires.Load(), m.Session().LocalLocks(); acquires != wantAcquires || locals != 0 {
 					t.Errorf("got %d Acquires and %d local locks, want %d and none", acquires, locals, wantAcquires)
 				}
@@ -188,8 +188,8 @@ func TestLastReaderLeavesWhileAnotherInspects(t *testing.T) {
 	}
 }
 
-// farAway delays each request by 30 ms.
-var farAway = backend.NewLayer(backend.Hooks{
+// latencyLayer delays each request by 30 ms.
+var latencyLayer = backend.NewLayer(backend.Hooks{
 	Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if !sleep.For(ctx, 30*ms) {
 			return backend.Reply{}, ctx.Err()
@@ -199,14 +199,14 @@ var farAway = backend.NewLayer(backend.Hooks{
 })
 
 func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		store := newAskedStore()
-		m := newRW(t, farAway(store), nil)
-		last := rhold(t, m)
+	runInBubble(t, func(t *testing.T) {
+		store := newCountingStore()
+		m := newRW(t, latencyLayer(store), nil)
+		last := mustRHold(t, m)
 		for begin := time.Now(); time.Since(begin) < 4*time.Second; time.Sleep(20 * ms) {
 			next := beginCall(t.Context(), m.RHold)
 			wantNoErr(t, last.Unlock(t.Context()))
-			last = next.held(t)
+			last = next.mustSucceed(t)
 		}
 		if got := store.acquires.Load(); got != 1 {
 			t.Errorf("got %d Acquires, want 1", got)
@@ -218,12 +218,12 @@ func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
 func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 	for name, writers := range map[string]func(backend.Backend) backend.Backend{
 		"writer queues": func(b backend.Backend) backend.Backend { return b },
-		"writer polls":  func(b backend.Backend) backend.Backend { return threeVerbs{b} },
+		"writer polls":  func(b backend.Backend) backend.Backend { return coreOnlyBackend{b} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				store := memory.New(nil)
-				m, writer := newRW(t, farAway(store), nil), newRW(t, writers(store), nil)
+				m, writer := newRW(t, latencyLayer(store), nil), newRW(t, writers(store), nil)
 				var all sync.WaitGroup
 				all.Go(func() {
 					time.Sleep(time.Second)

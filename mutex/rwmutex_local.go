@@ -13,12 +13,12 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// reading is the part of a local lock that exists while goroutines of the session read.
+// readerState is the part of a local lock that exists while goroutines of the session read.
 //
 // A reader has the local lock only until its hold begins. So a writer can take the local lock while others read.
 // The writer then waits at the backend, where it stops the new readers of all processes. The new readers of its
 // own session wait for the local lock.
-type reading struct {
+type readerState struct {
 	groups  []*localReaders          // whose readers have not all unlocked, oldest first
 	current []currentReader          // the holds that RUnlock ends, by their limits
 	overdue map[*lease.Hold]struct{} // readers that have ended, and not unlocked
@@ -74,8 +74,8 @@ func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l := rs.localLock
-	l.ahead = readerAhead
-	for w := range l.inOrder {
+	l.ahead = aheadReader
+	for w := range l.waitersInOrder {
 		if !w.opts.Reader {
 			break
 		}
@@ -133,7 +133,7 @@ func (t *localLockTable) addReaders(rs *localReaders) {
 	defer t.mu.Unlock()
 	l := rs.localLock
 	if l.reading == nil {
-		l.reading = &reading{overdue: make(map[*lease.Hold]struct{})}
+		l.reading = &readerState{overdue: make(map[*lease.Hold]struct{})}
 		l.refs++
 	}
 	l.reading.groups = append(l.reading.groups, rs)
@@ -160,17 +160,17 @@ func (t *localLockTable) newestReaders(l *localLock, ttl time.Duration) *localRe
 type aheadStatus uint8
 
 const (
-	keyTaken    aheadStatus = iota // it is a writer, or a reader that was refused
-	noServer                       // it is a reader whose last attempt has failed otherwise
-	readerAhead                    // it is a reader that makes its first attempt, or has the key
+	aheadKeyTaken    aheadStatus = iota // it is a writer, or a reader that was refused
+	aheadUnavailable                    // it is a reader whose last attempt has failed otherwise
+	aheadReader                         // it is a reader that makes its first attempt, or has the key
 )
 
 // deters reports whether a reader with this wait mode should give up.
 func (a aheadStatus) deters(waits acquire.WaitFor) bool {
 	switch a {
-	case keyTaken:
+	case aheadKeyTaken:
 		return waits != acquire.ForHolder
-	case noServer:
+	case aheadUnavailable:
 		return waits == acquire.ForNothing
 	}
 	return false
@@ -182,10 +182,10 @@ func (t *localLockTable) failTries(l *localLock, err error) {
 	defer t.mu.Unlock()
 	before := l.ahead
 	if errors.Is(err, ErrHeld) {
-		l.ahead = keyTaken
+		l.ahead = aheadKeyTaken
 		err = ErrHeld
 	} else {
-		l.ahead = noServer
+		l.ahead = aheadUnavailable
 		err = fmt.Errorf("%w: %w", errBehindOutage, errmask.Context(err))
 	}
 	if l.ahead != before { // otherwise refusesTry has kept such readers out
@@ -228,7 +228,7 @@ func (t *localLockTable) takeCurrentReader(key string) *Hold {
 
 // The methods below expect localLockTable.mu locked.
 
-func (r *reading) isOverdue(c currentReader) bool {
+func (r *readerState) isOverdue(c currentReader) bool {
 	_, overdue := r.overdue[&c.hold.inner]
 	return overdue
 }
@@ -240,7 +240,7 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 		return l.inUse()
 	}
 	if !l.locked {
-		return l.first() != nil
+		return l.firstWaiter() != nil
 	}
 	// Refuse the try if a writer waits anywhere in the queue.
 	for e := l.waiters.Back(); e != nil; e = e.Prev() {
@@ -255,12 +255,12 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	return l.ahead.deters(waits)
 }
 
-// writers counts the writers that wait for the readers of l.
-func (l *localLock) writers() (n int) {
+// waitingWriters counts the writers that wait for the readers of l.
+func (l *localLock) waitingWriters() (n int) {
 	if l.locked && l.behindReaders { // it waits at the backend
 		n++
 	}
-	for w := range l.inOrder {
+	for w := range l.waitersInOrder {
 		if !w.opts.Reader {
 			n++
 		}

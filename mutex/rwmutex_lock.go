@@ -35,7 +35,7 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	// A reader within another reader's hold joins that hold at once. The outer reader keeps writers out anyway,
 	// and an inner reader that queued behind a waiting writer would deadlock.
-	for outer := range ancestors(ctx) {
+	for outer := range ancestorHolds(ctx) {
 		if outer.reader && outer.s == s && outer.Key() == r.key {
 			h, nested := newReader(s, r.opts)
 			if outer.inner.Nest(nested) {
@@ -46,7 +46,7 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold // of the hold on the lease, which no caller gets
 	c := s.newLockCall(ctx, r)
 	defer c.recycle()
-	c.inGroup = true
+	c.inReaderGroup = true
 	h, err := c.run(r.key)
 	if c.spare != nil {
 		c.giveBackSpare(h)
@@ -72,7 +72,7 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 	}
 	shared := c.call.Findings().Shared
 	if shared {
-		c.s.runs.granted(c.key, granted.Token(), c.s.clock.Elapsed())
+		c.s.readRuns.noteGrant(c.key, granted.Token(), c.s.clock.Elapsed())
 	}
 
 	// Join the older lease if the new grant shows that it is still good. The process then has only one entry in the store.
@@ -89,7 +89,7 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 // beginReaderGroup makes a reader group of the caller, whose hold it returns, and the readers behind it.
 func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	readers := &localReaders{sharedLease: sharedLease, localLock: c.local.lock, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
-	readers.writerCheck.acquireAt = c.s.clock.Elapsed() + acquireEvery
+	readers.writerCheck.acquireAt = c.s.clock.Elapsed() + reacquireInterval
 	c.s.locals.addReaders(readers)
 	h, first := newReader(c.s, c.opts)
 	readers.members.Begin(c.ctx, &sharedLease.inner, readers, first)
@@ -100,7 +100,7 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 func (c *lockCall) holdBack() error {
 	c.Failed(ErrHeld)
 	c.heldBack = true
-	if c.try() {
+	if c.isTry() {
 		return ErrHeld
 	}
 	return nil
@@ -112,7 +112,7 @@ func (c *lockCall) Failed(err error) {
 	if !c.opts.Reader {
 		return
 	}
-	concernsOthers := c.cancelled() == nil && !fail.IsInvalid(err)
+	concernsOthers := c.checkCancelled() == nil && !fail.IsInvalid(err)
 	if concernsOthers {
 		c.s.locals.failTries(c.local.lock, err)
 	}

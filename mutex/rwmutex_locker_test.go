@@ -33,7 +33,7 @@ func TestSyncRWMutexHasExactlyTheMethodsOfSync(t *testing.T) {
 }
 
 func TestSyncRWMutexAdmitsAllReadersAtOnce(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		mu := newRWLocker(t, b)
 		var inside, left sync.WaitGroup
 		inside.Add(50)
@@ -46,12 +46,12 @@ func TestSyncRWMutexAdmitsAllReadersAtOnce(t *testing.T) {
 			})
 		}
 		left.Wait()
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
-func TestSyncRWMutexTries(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+func TestSyncRWMutexTriesFailOnlyOnConflict(t *testing.T) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		mu := newRWLocker(t, b)
 		mu.Lock()
 		if mu.TryLock() || mu.TryRLock() {
@@ -78,7 +78,7 @@ func TestSyncRWMutexTries(t *testing.T) {
 
 func TestSyncRWMutexKeepsReadersAndWritersApart(t *testing.T) {
 	for _, sessions := range []int{1, 3} {
-		onEachKind(t, func(t *testing.T, b backend.Backend) {
+		onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 			var readers, writers atomic.Int32
 			var wg sync.WaitGroup
 			for range sessions {
@@ -103,13 +103,13 @@ func TestSyncRWMutexKeepsReadersAndWritersApart(t *testing.T) {
 				}
 			}
 			wg.Wait()
-			free(t, b)
+			wantKeyFree(t, b)
 		})
 	}
 }
 
 func TestRLockerSharesWithReadersOnly(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		mu := newRWLocker(t, b)
 		reader := mu.RLocker()
 		reader.Lock()
@@ -133,7 +133,7 @@ func TestRLockerSharesWithReadersOnly(t *testing.T) {
 }
 
 func TestSyncRWMutexPanicsOnAnUnlockOfTheWrongSide(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		mu := newRWLocker(t, b)
 		wantPanic := func(unlock func()) {
 			t.Helper()

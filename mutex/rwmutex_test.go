@@ -19,28 +19,28 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// unshared is a backend that knows neither readers nor waiters.
-type unshared struct{ inner backend.Backend }
+// exclusiveOnlyBackend is a backend that knows neither readers nor waiters.
+type exclusiveOnlyBackend struct{ inner backend.Backend }
 
-func (u unshared) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+func (u exclusiveOnlyBackend) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 	l.Reader = false
 	return u.inner.Acquire(ctx, l)
 }
 
-func (u unshared) Renew(ctx context.Context, l backend.Lease) error {
+func (u exclusiveOnlyBackend) Renew(ctx context.Context, l backend.Lease) error {
 	l.Reader = false
 	return u.inner.Renew(ctx, l)
 }
 
-func (u unshared) Release(ctx context.Context, l backend.Lease) error {
+func (u exclusiveOnlyBackend) Release(ctx context.Context, l backend.Lease) error {
 	l.Reader = false
 	return u.inner.Release(ctx, l)
 }
 
-// onEachKind runs f in a bubble, on a backend that shares leases and on one that does not.
-func onEachKind(t *testing.T, f func(*testing.T, backend.Backend)) {
-	t.Run("shared", func(t *testing.T) { bubble(t, func(t *testing.T) { f(t, memory.New(nil)) }) })
-	t.Run("exclusive", func(t *testing.T) { bubble(t, func(t *testing.T) { f(t, unshared{memory.New(nil)}) }) })
+// onSharedAndExclusive runs f in a bubble, on a backend that shares leases and on one that does not.
+func onSharedAndExclusive(t *testing.T, f func(*testing.T, backend.Backend)) {
+	t.Run("shared", func(t *testing.T) { runInBubble(t, func(t *testing.T) { f(t, memory.New(nil)) }) })
+	t.Run("exclusive", func(t *testing.T) { runInBubble(t, func(t *testing.T) { f(t, exclusiveOnlyBackend{memory.New(nil)}) }) })
 }
 
 // newRW makes the lock of "k" in a new session.
@@ -51,25 +51,25 @@ func newRW(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.RWMutex {
 	return s.RWMutex("k")
 }
 
-func rhold(t *testing.T, m *mutex.RWMutex) *mutex.Hold {
+func mustRHold(t *testing.T, m *mutex.RWMutex) *mutex.Hold {
 	t.Helper()
 	h, err := m.RHold(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kept(t, h)
+	return keepReachable(t, h)
 }
 
-// pending is a call that runs on another goroutine.
-type pending struct {
+// pendingAcquisition is a call that runs on another goroutine.
+type pendingAcquisition struct {
 	done chan struct{}
 	hold *mutex.Hold
 	err  error
 }
 
 // beginCall starts a call, and returns when that has ended or waits.
-func beginCall(ctx context.Context, call func(context.Context) (*mutex.Hold, error)) *pending {
-	p := &pending{done: make(chan struct{})}
+func beginCall(ctx context.Context, call func(context.Context) (*mutex.Hold, error)) *pendingAcquisition {
+	p := &pendingAcquisition{done: make(chan struct{})}
 	go func() {
 		defer close(p.done)
 		p.hold, p.err = call(ctx)
@@ -78,9 +78,9 @@ func beginCall(ctx context.Context, call func(context.Context) (*mutex.Hold, err
 	return p
 }
 
-func (p *pending) waits() bool { synctest.Wait(); return !isClosed(p.done) }
+func (p *pendingAcquisition) isWaiting() bool { synctest.Wait(); return !isClosed(p.done) }
 
-func (p *pending) held(t *testing.T) *mutex.Hold {
+func (p *pendingAcquisition) mustSucceed(t *testing.T) *mutex.Hold {
 	t.Helper()
 	if <-p.done; p.err != nil {
 		t.Fatal(p.err)
@@ -88,7 +88,7 @@ func (p *pending) held(t *testing.T) *mutex.Hold {
 	return p.hold
 }
 
-func wantLeases(t *testing.T, b backend.Backend, want int) {
+func wantSharedLeases(t *testing.T, b backend.Backend, want int) {
 	t.Helper()
 	if seen, err := backend.Resolve(b).Inspect(t.Context(), "k"); err != nil || seen.Readers != want {
 		t.Errorf("%d shared leases hold the key (%v); want %d", seen.Readers, err, want)
@@ -99,9 +99,9 @@ func delayReplies(n *backendtest.Double, d time.Duration) {
 	n.OnReply(func(context.Context, backendtest.Call) error { time.Sleep(d); return nil })
 }
 
-func TestFreeReadCycleTakesTwoRequests(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestUncontendedReadLockTakesTwoRequests(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, &mutex.Options{MinHold: time.Minute}) // not for readers
 		wantNoErr(t, m.RLock(t.Context()))
 		wantNoErr(t, m.RUnlock(t.Context()))
@@ -111,21 +111,21 @@ func TestFreeReadCycleTakesTwoRequests(t *testing.T) {
 		if locals := m.Session().LocalLocks(); locals != 0 {
 			t.Errorf("%d local locks are left", locals)
 		}
-		free(t, n)
+		wantKeyFree(t, n)
 	})
 }
 
 func TestReadersThatWaitTogetherMakeOneRequest(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		delayReplies(n, ms)
 		m := newRW(t, n, nil)
-		var calls []*pending
+		var calls []*pendingAcquisition
 		for range 20 {
 			calls = append(calls, beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.TryRHold))
 		}
 		for _, p := range calls {
-			wantNoErr(t, p.held(t).Unlock(t.Context()))
+			wantNoErr(t, p.mustSucceed(t).Unlock(t.Context()))
 		}
 		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
 			t.Errorf("the requests were %v", got)
@@ -133,33 +133,33 @@ func TestReadersThatWaitTogetherMakeOneRequest(t *testing.T) {
 	})
 }
 
-func TestLaterReadersMoveUnderTheOlderLease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestLaterReadersJoinTheOlderLease(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newRW(t, b, nil)
 		var holds []*mutex.Hold
 		for range 10 {
-			holds = append(holds, rhold(t, m))
+			holds = append(holds, mustRHold(t, m))
 			time.Sleep(7 * time.Second)
 		}
-		wantLeases(t, b, 1)
-		holds = append(holds, rhold(t, m.With(mutex.LockOptions{TTL: time.Minute})))
-		wantLeases(t, b, 2)
+		wantSharedLeases(t, b, 1)
+		holds = append(holds, mustRHold(t, m.With(mutex.LockOptions{TTL: time.Minute})))
+		wantSharedLeases(t, b, 2)
 		for _, h := range holds {
 			wantErr(t, newRW(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
 			wantNoErr(t, h.Unlock(t.Context()))
 		}
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
-func TestLaterReaderDoesNotMoveUnderALeaseThatIsGone(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestLaterReaderDoesNotJoinADeletedLease(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, nil)
-		older := rhold(t, m)
-		remove(t, n, "k")
-		later := rhold(t, m)
+		older := mustRHold(t, m)
+		deleteKey(t, n, "k")
+		later := mustRHold(t, m)
 		wantErr(t, newRW(t, n, nil).TryLock(t.Context()), mutex.ErrHeld)
 		<-older.Lost()
 		wantNoErr(t, later.Err())
@@ -168,10 +168,10 @@ func TestLaterReaderDoesNotMoveUnderALeaseThatIsGone(t *testing.T) {
 
 func TestWaitingWriterStopsNewReaders(t *testing.T) {
 	for _, local := range []bool{true, false} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			m, other := newRW(t, b, nil), newRW(t, b, nil)
-			first := rhold(t, m)
+			first := mustRHold(t, m)
 			writers := newRW(t, b, nil).Session()
 			if local {
 				writers = m.Session()
@@ -182,53 +182,53 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 			}
 			wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 			wantErr(t, other.TryRLock(t.Context()), mutex.ErrHeld)
-			readers := []*pending{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), other.RHold)}
+			readers := []*pendingAcquisition{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), other.RHold)}
 			wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 			wantNoErr(t, first.Unlock(t.Context()))
-			h := writer.held(t)
-			if slices.ContainsFunc(readers, func(p *pending) bool { return !p.waits() }) {
+			h := writer.mustSucceed(t)
+			if slices.ContainsFunc(readers, func(p *pendingAcquisition) bool { return !p.isWaiting() }) {
 				t.Fatal("a reader got past the writer")
 			}
 			wantNoErr(t, h.Unlock(t.Context()))
 			for _, p := range readers {
-				p.held(t)
+				p.mustSucceed(t)
 			}
-			wantLeases(t, b, 2)
+			wantSharedLeases(t, b, 2)
 		})
 	}
 }
 
-func TestReadersBehindALocalWriterStayThere(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestReadersDoNotOvertakeALocalWriter(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		delayReplies(n, ms)
 		m := newRW(t, n, nil)
 		first, writer, second := beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
-		wantNoErr(t, first.held(t).Unlock(t.Context()))
-		if writer.held(t); !second.waits() {
+		wantNoErr(t, first.mustSucceed(t).Unlock(t.Context()))
+		if writer.mustSucceed(t); !second.isWaiting() {
 			t.Error("the second reader got past the writer")
 		}
 	})
 }
 
-func TestTriesFailWithTheAttemptAhead(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		hold(t, newRW(t, n.Inner, nil).Leased)
+func TestTryRLockFailsWhenTheReaderAheadIsRefused(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		mustHold(t, newRW(t, n.Inner, nil).Leased)
 		delayReplies(n, ms)
 		m, begin := newRW(t, n, nil), time.Now()
 		beginCall(t.Context(), m.RHold)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
 		wantErr(t, m.TryRLock(t.Context()), mutex.ErrHeld)
-		wantNow(t, begin, ms)
+		wantElapsed(t, begin, ms)
 	})
 }
 
 // Readers that overlap without end must not starve a writer, even one that the backend can't see.
 func TestBusyReadersLetAWriterIn(t *testing.T) {
 	for _, length := range []time.Duration{10 * ms, 3 * time.Second} {
-		onEachKind(t, func(t *testing.T, b backend.Backend) {
+		onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 			ctx, stop := context.WithCancel(t.Context())
 			m := newRW(t, b, nil)
 			var wg sync.WaitGroup
@@ -248,13 +248,13 @@ func TestBusyReadersLetAWriterIn(t *testing.T) {
 	}
 }
 
-func TestReaderThatStaysDoesNotShutOutItsSession(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+func TestLongReaderDelaysNoReaderOfItsSession(t *testing.T) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
-		rhold(t, m)
+		mustRHold(t, m)
 		for time.Since(begin) < time.Minute {
 			asked := time.Now()
-			wantNoErr(t, rhold(t, m).Unlock(t.Context()))
+			wantNoErr(t, mustRHold(t, m).Unlock(t.Context()))
 			if waited := time.Since(asked); waited > 0 {
 				t.Fatalf("after %v a reader waited for %v", asked.Sub(begin), waited)
 			}
@@ -264,109 +264,109 @@ func TestReaderThatStaysDoesNotShutOutItsSession(t *testing.T) {
 }
 
 func TestWriterWaitsForLocalReadersThatLostTheirLease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, nil)
-		reader := rhold(t, m)
-		remove(t, n, "k")
+		reader := mustRHold(t, m)
+		deleteKey(t, n, "k")
 		<-reader.Lost()
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		writer := beginCall(t.Context(), m.Hold)
-		free(t, n) // the writer keeps no lease meanwhile
-		if time.Sleep(time.Hour); !writer.waits() {
+		wantKeyFree(t, n) // the writer keeps no lease meanwhile
+		if time.Sleep(time.Hour); !writer.isWaiting() {
 			t.Fatalf("the writer did not wait for the reader: %v", writer.err)
 		}
 		wantErr(t, reader.Unlock(t.Context()), mutex.ErrLost)
-		wantNoErr(t, writer.held(t).Err())
+		wantNoErr(t, writer.mustSucceed(t).Err())
 		wantErr(t, newRW(t, n, nil).TryRLock(t.Context()), mutex.ErrHeld)
 	})
 }
 
 func TestGroupGivesBackWhatItHasWhileALostReaderHangs(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newRW(t, b, &mutex.Options{MaxHold: time.Minute})
-		reader := rhold(t, m)
+		reader := mustRHold(t, m)
 		done := make(chan error)
 		go func() {
 			done <- m.Session().All("a", "k").Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
 		}()
 		time.Sleep(2 * time.Minute)
-		wantFree(t, b, "a", "k")
+		wantKeysFree(t, b, "a", "k")
 		wantErr(t, reader.Unlock(t.Context()), mutex.ErrLost)
 		wantNoErr(t, <-done)
 	})
 }
 
 func TestReaderWaitsForALocalWriterThatLostItsLease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, nil)
-		writer := hold(t, m.Leased)
-		remove(t, n, "k")
+		writer := mustHold(t, m.Leased)
+		deleteKey(t, n, "k")
 		<-writer.Lost()
 		reader := beginCall(t.Context(), m.RHold)
-		if time.Sleep(time.Minute); !reader.waits() {
+		if time.Sleep(time.Minute); !reader.isWaiting() {
 			t.Fatal("the reader did not wait")
 		}
 		wantErr(t, writer.Unlock(t.Context()), mutex.ErrLost)
-		reader.held(t)
+		reader.mustSucceed(t)
 	})
 }
 
 func TestReaderDoesNotTakeOverAWritersLease(t *testing.T) {
 	for _, waits := range []bool{true, false} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			m := newRW(t, b, &mutex.Options{HandOver: time.Second, Linger: time.Second})
-			writer := hold(t, m.Leased)
+			writer := mustHold(t, m.Leased)
 			if waits {
 				reader := beginCall(t.Context(), m.RHold)
 				wantNoErr(t, writer.Unlock(t.Context()))
-				reader.held(t)
+				reader.mustSucceed(t)
 			} else {
 				wantNoErr(t, writer.Unlock(t.Context()))
 				wantNoErr(t, m.TryRLock(t.Context()))
 			}
-			wantLeases(t, b, 1)
+			wantSharedLeases(t, b, 1)
 		})
 	}
 }
 
 // The release of the second grant is so slow that the older lease ends before RHold returns.
 func TestReaderIsNotGivenAHoldThatEndedWhileItWaited(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, &mutex.Options{TTL: 300 * ms})
-		older := rhold(t, m)
-		n.OnRenew(silence)
-		slowRelease(n, 500*ms)
-		wantNoErr(t, rhold(t, m).Err())
+		older := mustRHold(t, m)
+		n.OnRenew(neverAnswer)
+		delayReleases(n, 500*ms)
+		wantNoErr(t, mustRHold(t, m).Err())
 		wantErr(t, older.Err(), mutex.ErrLost)
 	})
 }
 
 func TestCancelledReadersLeaveTheOthersWaiting(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		writer, m := hold(t, newRW(t, b, nil).Leased), newRW(t, b, nil)
+		writer, m := mustHold(t, newRW(t, b, nil).Leased), newRW(t, b, nil)
 		ctx, cancel := context.WithCancel(t.Context())
 		asker, stays, behind := beginCall(ctx, m.RHold), beginCall(t.Context(), m.RHold), beginCall(ctx, m.RHold)
 		cancel()
-		for _, p := range []*pending{asker, behind} {
+		for _, p := range []*pendingAcquisition{asker, behind} {
 			<-p.done
 			wantErr(t, p.err, context.Canceled, mutex.ErrHeld)
 		}
 		wantNoErr(t, writer.Unlock(t.Context()))
-		wantNoErr(t, stays.held(t).Unlock(t.Context()))
+		wantNoErr(t, stays.mustSucceed(t).Unlock(t.Context()))
 		synctest.Wait()
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
 func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		delayReplies(n, ms)
 		m := newRW(t, n, nil)
 		for range 100 {
@@ -378,7 +378,7 @@ func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
 			wg.Wait()
 			cancel()
 			time.Sleep(10 * ms)
-			free(t, n.Inner)
+			wantKeyFree(t, n.Inner)
 		}
 		if locals := m.Session().LocalLocks(); locals != 0 {
 			t.Errorf("%d local locks are left", locals)
@@ -387,44 +387,44 @@ func TestReadersCancelledAtTheGrantLeaveNothingBehind(t *testing.T) {
 }
 
 func TestMaxHoldCountsForEachReader(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m, begin := newRW(t, b, &mutex.Options{MaxHold: time.Minute}), time.Now()
-		first := rhold(t, m)
+		first := mustRHold(t, m)
 		time.Sleep(59 * time.Second)
 		if until := first.Until(); !until.Equal(begin.Add(time.Minute)) {
 			t.Errorf("the hold is valid for %v", until.Sub(begin))
 		}
-		second := rhold(t, m)
+		second := mustRHold(t, m)
 		<-first.Lost()
-		wantNow(t, begin, time.Minute-ms)
+		wantElapsed(t, begin, time.Minute-ms)
 		<-second.Lost()
-		wantNow(t, begin, 119*time.Second-ms)
-		if reason(first) != mutex.MaxHold || reason(second) != mutex.MaxHold {
+		wantElapsed(t, begin, 119*time.Second-ms)
+		if lossReason(first) != mutex.MaxHold || lossReason(second) != mutex.MaxHold {
 			t.Errorf("the holds ended with %v and %v", first.Err(), second.Err())
 		}
-		wantLeases(t, b, 1) // they may still be at work
+		wantSharedLeases(t, b, 1) // they may still be at work
 		time.Sleep(10 * time.Second)
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
 func TestHungReaderIsNotRenewedAfterTheLastLiveOneHasLeft(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newRW(t, b, nil)
-		hung, live := rhold(t, m.With(mutex.LockOptions{MaxHold: time.Minute})), rhold(t, m)
+		hung, live := mustRHold(t, m.With(mutex.LockOptions{MaxHold: time.Minute})), mustRHold(t, m)
 		<-hung.Lost()
 		wantNoErr(t, live.Unlock(t.Context()))
-		wantLeases(t, b, 1)
+		wantSharedLeases(t, b, 1)
 		time.Sleep(10 * time.Second)
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
 // Each of these readers is short, although somebody always reads.
 func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newRW(t, memory.New(nil), &mutex.Options{MaxHold: time.Minute})
 		wantNoErr(t, m.RLock(t.Context()))
 		for range 10 {
@@ -447,7 +447,7 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 		"no renewal": {mutex.Options{TTL: time.Hour, RenewEvery: -1}, mutex.LockOptions{TTL: time.Minute}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := memory.New(nil)
 				m := newRW(t, b, &c.session)
 				wantNoErr(t, m.RLock(t.Context()))
@@ -461,8 +461,8 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 		})
 	}
 	t.Run("lost", func(t *testing.T) {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			m := newRW(t, n, &mutex.Options{TTL: time.Hour})
 			wantNoErr(t, m.RLock(t.Context()))
 			wantNoErr(t, m.With(mutex.LockOptions{TTL: time.Second, MaxHold: mutex.Unlimited}).RLock(t.Context()))
@@ -476,10 +476,10 @@ func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 	})
 }
 
-func TestNestedReadWithADerivedContext(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+func TestNestedReadWithADerivedContextPassesAWaitingWriter(t *testing.T) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		m := newRW(t, b, nil)
-		other, outer := rhold(t, m), rhold(t, m)
+		other, outer := mustRHold(t, m), mustRHold(t, m)
 		hctx, stop := outer.Context(t.Context())
 		defer stop()
 		writer := beginCall(t.Context(), m.Hold)
@@ -491,16 +491,16 @@ func TestNestedReadWithADerivedContext(t *testing.T) {
 		wantNoErr(t, outer.Unlock(t.Context()))
 		wantErr(t, m.TryRLock(context.WithoutCancel(ctx)), mutex.ErrHeld)
 		wantNoErr(t, other.Unlock(t.Context()))
-		writer.held(t)
+		writer.mustSucceed(t)
 	})
 }
 
 func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 	for _, written := range []bool{false, true} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			if written {
-				hold(t, newRW(t, n.Inner, nil).Leased)
+				mustHold(t, newRW(t, n.Inner, nil).Leased)
 			}
 			m, begin := newRW(t, n, nil), time.Now()
 			n.OnRequest(func(context.Context, backendtest.Call) error {
@@ -517,7 +517,7 @@ func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 			time.Sleep(500 * ms)
 			late := beginCall(t.Context(), try)
 			wantErr(t, m.TryRLock(t.Context()), backend.ErrUnavailable)
-			for _, p := range []*pending{early, late} {
+			for _, p := range []*pendingAcquisition{early, late} {
 				if <-p.done; errors.Is(p.err, mutex.ErrHeld) != written || errors.Is(p.err, backend.ErrUnavailable) {
 					t.Errorf("with a writer: %v; got %v", written, p.err)
 				}
@@ -527,9 +527,9 @@ func TestTryRDoWaitsForAServerBesideOtherReaders(t *testing.T) {
 }
 
 func TestReaderThatHangsPastItsLeaseStopsNoOtherReader(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		m := newRW(t, b, nil)
-		rhold(t, m)
+		mustRHold(t, m)
 		time.Sleep(2 * time.Hour)
 		for range 24 {
 			wantNoErr(t, m.TryRDo(t.Context(), func(context.Context) error { return nil }))
@@ -538,14 +538,14 @@ func TestReaderThatHangsPastItsLeaseStopsNoOtherReader(t *testing.T) {
 	})
 }
 
-func TestNestedCallsOfAnRWMutex(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+func TestRWMutexAllowsOnlyReadsToNest(t *testing.T) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		m, begin := newRW(t, b, nil), time.Now()
 		wantNoErr(t, m.Do(t.Context(), func(ctx context.Context) error {
 			wantErr(t, m.RLock(ctx), mutex.ErrHeld)
 			return nil
 		}))
-		var writer *pending
+		var writer *pendingAcquisition
 		wantNoErr(t, m.RDo(t.Context(), func(ctx context.Context) error {
 			err := m.Session().Mutex("k").Lock(ctx)
 			if wantErr(t, err, mutex.ErrHeld); !strings.Contains(fmt.Sprint(err), "can't become a writer") {
@@ -554,13 +554,13 @@ func TestNestedCallsOfAnRWMutex(t *testing.T) {
 			writer = beginCall(t.Context(), m.Hold)
 			return m.RDo(ctx, func(context.Context) error { return nil })
 		}))
-		wantNow(t, begin, 0)
-		writer.held(t)
+		wantElapsed(t, begin, 0)
+		writer.mustSucceed(t)
 	})
 }
 
 func TestReaderHasNoTokenAndNoExport(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newRW(t, memory.New(nil), nil)
 		wantNoErr(t, m.RDo(fencing.NewContext(t.Context(), 7), func(ctx context.Context) error {
 			h := mutex.FromContext(ctx)
@@ -578,17 +578,17 @@ func TestReaderHasNoTokenAndNoExport(t *testing.T) {
 }
 
 func TestCloseEndsReaders(t *testing.T) {
-	onEachKind(t, func(t *testing.T, b backend.Backend) {
+	onSharedAndExclusive(t, func(t *testing.T, b backend.Backend) {
 		m := newRW(t, b, nil)
-		h := rhold(t, m)
+		h := mustRHold(t, m)
 		wantNoErr(t, m.RLock(t.Context()))
-		waiters := []*pending{beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)}
+		waiters := []*pendingAcquisition{beginCall(t.Context(), m.Hold), beginCall(t.Context(), m.RHold)}
 		wantNoErr(t, m.Session().Close(t.Context()))
 		for _, p := range waiters {
 			<-p.done
 			wantErr(t, p.err, mutex.ErrClosed)
 		}
-		if free(t, b); reason(h) != mutex.Closed {
+		if wantKeyFree(t, b); lossReason(h) != mutex.Closed {
 			t.Errorf("the hold ended with %v", h.Err())
 		}
 		wantErr(t, m.RUnlock(t.Context()), mutex.ErrLost)
@@ -597,69 +597,69 @@ func TestCloseEndsReaders(t *testing.T) {
 }
 
 func TestReadersShareTheirPatience(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRequest(func(context.Context, backendtest.Call) error {
 			return &backend.Error{Op: "call", Key: "k", Err: backend.ErrUnavailable, Unsent: true}
 		})
 		m, begin := newRW(t, n, &mutex.Options{Patience: 5 * time.Second}), time.Now()
-		calls := []*pending{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold)}
+		calls := []*pendingAcquisition{beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold), beginCall(t.Context(), m.RHold)}
 		wantErr(t, m.TryRLock(t.Context()), backend.ErrUnavailable)
-		wantNow(t, begin, 0)
+		wantElapsed(t, begin, 0)
 		for _, p := range calls {
 			<-p.done
 			wantErr(t, p.err, backend.ErrUnavailable)
 		}
-		wantNow(t, begin, 5*time.Second)
+		wantElapsed(t, begin, 5*time.Second)
 	})
 }
 
 func TestRevokeEndsAllReaders(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m, other, operator := newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil).Session()
-		holds := []*mutex.Hold{rhold(t, m), rhold(t, m), rhold(t, other)}
+		holds := []*mutex.Hold{mustRHold(t, m), mustRHold(t, m), mustRHold(t, other)}
 		seen, err := operator.Inspect(t.Context(), "k")
 		wantNoErr(t, err)
 		wantNoErr(t, operator.Revoke(t.Context(), "k", seen.Token))
 		for _, h := range holds {
-			if reason(h) != mutex.Taken {
+			if lossReason(h) != mutex.Taken {
 				t.Errorf("a hold ended with %v", h.Err())
 			}
 		}
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
 func TestUnconfirmedReleaseOfReadersIsRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var down atomic.Bool
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			if down.Load() {
-				return errLink
+				return errLinkDown
 			}
 			return n.Inner.Release(ctx, l)
 		})
 		m := newRW(t, n, nil)
-		h := rhold(t, m)
+		h := mustRHold(t, m)
 		down.Store(true)
-		wantErr(t, h.Unlock(t.Context()), errLink)
+		wantErr(t, h.Unlock(t.Context()), errLinkDown)
 		down.Store(false)
 		wantNoErr(t, h.Unlock(t.Context())) // by the caller
-		free(t, n)
+		wantKeyFree(t, n)
 
 		wantNoErr(t, m.RLock(t.Context()))
 		down.Store(true)
-		wantErr(t, m.RUnlock(t.Context()), errLink)
+		wantErr(t, m.RUnlock(t.Context()), errLinkDown)
 		down.Store(false)
 		time.Sleep(time.Second) // by the session
-		free(t, n)
+		wantKeyFree(t, n)
 	})
 }
 
-// eventLog is an Observer that counts the events of readers.
-type eventLog struct {
+// readerEventCounter is an Observer that counts the events of readers.
+type readerEventCounter struct {
 	*backendtest.Double
 	t *testing.T
 
@@ -667,7 +667,7 @@ type eventLog struct {
 	count map[string]int
 }
 
-func (l *eventLog) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (l *readerEventCounter) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if !e.Reader || e.Token != 0 || (e.Link == nil) != (e.Op == mutex.OpLock) {
 		l.t.Errorf("a reader's event is %+v", e)
 	}
@@ -678,12 +678,12 @@ func (l *eventLog) Observe(ctx context.Context, e mutex.Event) (context.Context,
 }
 
 func TestObserverSeesEachReaderAndEachLease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		l := &eventLog{Double: newNetwork(), t: t, count: map[string]int{}}
+	runInBubble(t, func(t *testing.T) {
+		l := &readerEventCounter{Double: newDouble(), t: t, count: map[string]int{}}
 		m := newRW(t, l, nil)
-		first := rhold(t, m)
-		rhold(t, m)
-		rhold(t, m)
+		first := mustRHold(t, m)
+		mustRHold(t, m)
+		mustRHold(t, m)
 		time.Sleep(4 * time.Second)
 		wantNoErr(t, first.Unlock(t.Context()))
 		wantNoErr(t, m.Session().Close(t.Context()))

@@ -17,54 +17,54 @@ import (
 // Errors of the turnstile are ignored, since only progress depends on that lock.
 
 const (
-	// turnstileEvery is the interval at which such a writer tries to lock the turnstile, and at which
+	// turnstileInterval is the interval at which such a writer tries to lock the turnstile, and at which
 	// a session checks the turnstile while the key is read without a break.
-	turnstileEvery = time.Second
+	turnstileInterval = time.Second
 
-	// blindLeases is the number of shared leases after which a session checks the turnstile, whatever their
+	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile, whatever their
 	// tokens were. Readers that overlap may have different tokens, as the readers of different processes do on etcd.
-	blindLeases = 32
+	maxUncheckedLeases = 32
 
-	// maxRuns bounds the keys whose runs a session remembers.
-	maxRuns = 1024
+	// maxReadRuns bounds the keys whose runs a session remembers.
+	maxReadRuns = 1024
 )
 
-func turnstileOf(key string) string { return auxiliaryKey(key, "#turnstile") }
+func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 
-// atTurnstile returns one attempt at the turnstile of r's key, as a reader or a writer like r.
-func atTurnstile(r *request) request {
+// turnstileRequest returns one attempt at the turnstile of r's key, as a reader or a writer like r.
+func turnstileRequest(r *request) request {
 	opts := r.opts.auxiliary(r.opts.Label)
 	opts.RenewEvery = max(opts.RenewEvery, 0) // always renew, or readers would slip through at the end of each term
-	return request{key: turnstileOf(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
+	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
 }
 
 // turnstile is a writer's hold on the key's turnstile, or its plan to get that hold. It passes from a call that
 // gives up to the next caller. Otherwise a writer with short deadlines would never lock the turnstile, or would
 // let readers through after each deadline.
 type turnstile struct {
-	due time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
+	nextTryAt time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
 
-	// life lasts for an attempt and the hold that it gets. It is nil before the first attempt.
-	life context.Context
-	end  context.CancelFunc
+	// holdCtx lasts for an attempt and the hold that it gets. It is nil before the first attempt.
+	holdCtx    context.Context
+	cancelHold context.CancelFunc
 }
 
-// lock tries to lock the turnstile, at most once in turnstileEvery. The writer calls it each time that readers
+// lock tries to lock the turnstile, at most once in turnstileInterval. The writer calls it each time that readers
 // have refused it. lock works in the background, since the caller may have less time left than a request takes.
 // Only the values of ctx are used.
 func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
-	if t.due == 0 {
-		t.due = now + turnstileEvery // wait before the first try, since most readers leave sooner by themselves
+	if t.nextTryAt == 0 {
+		t.nextTryAt = now + turnstileInterval // wait before the first try, since most readers leave sooner by themselves
 	}
-	underWay := t.life != nil && t.life.Err() == nil
-	if now < t.due || underWay || !s.work.Begin() {
+	underWay := t.holdCtx != nil && t.holdCtx.Err() == nil
+	if now < t.nextTryAt || underWay || !s.work.Begin() {
 		return
 	}
-	t.due = now + turnstileEvery
+	t.nextTryAt = now + turnstileInterval
 	life, end := context.WithCancel(context.WithoutCancel(ctx))
-	t.life, t.end = life, end
-	r := atTurnstile(writer)
+	t.holdCtx, t.cancelHold = life, end
+	r := turnstileRequest(writer)
 	go parallel.Catch(func() { s.holdTurnstile(life, r) }, func(aborted error) {
 		defer s.work.End()
 		end()
@@ -83,7 +83,7 @@ func (s *Session) holdTurnstile(ctx context.Context, r request) {
 	select {
 	case <-ctx.Done():
 	case <-h.Lost():
-	case <-s.open.Done():
+	case <-s.openCtx.Done():
 	}
 	ended, cancel := context.WithCancel(ctx)
 	cancel() // with an ended context, Unlock releases a provisional hold in the background
@@ -92,8 +92,8 @@ func (s *Session) holdTurnstile(ctx context.Context, r request) {
 
 // unlock releases the turnstile in the background, if the writer has it.
 func (t *turnstile) unlock() {
-	if t.end != nil {
-		t.end()
+	if t.cancelHold != nil {
+		t.cancelHold()
 	}
 }
 
@@ -105,12 +105,12 @@ func (c *lockCall) passTurnstile() error {
 	s, r := c.s, c.request
 	// A reader that is already in the store's queue skips the turnstile. The store could grant it the key while it waits here.
 	inQueue := c.local.pending != nil && c.local.pending.attempt != nil
-	if inQueue || !s.runs.due(r.key, s.clock.Elapsed()) {
+	if inQueue || !s.readRuns.isCheckDue(r.key, s.clock.Elapsed()) {
 		return nil
 	}
 	ctx := c.BackendContext()
 	defer ctx.Cancel(nil)
-	for s.lookAtTurnstile(ctx, r) {
+	for s.checkTurnstile(ctx, r) {
 		if err := c.holdBack(); err != nil {
 			return err
 		}
@@ -121,21 +121,21 @@ func (c *lockCall) passTurnstile() error {
 
 	// If the caller has given up, repeat the check in the background. When readers have piled up, each may reach
 	// the local lock with too little time left for a request.
-	err := c.cancelled()
-	if err != nil && s.runs.mayRepeatLook(r.key, s.clock.Elapsed()) && s.work.Begin() {
+	err := c.checkCancelled()
+	if err != nil && s.readRuns.mayRepeatCheck(r.key, s.clock.Elapsed()) && s.work.Begin() {
 		go func(ctx context.Context, r request) {
 			defer s.work.End()
-			s.lookAtTurnstile(ctx, r)
+			s.checkTurnstile(ctx, r)
 		}(context.WithoutCancel(c.ctx), r)
 	}
 	return err
 }
 
-// lookAtTurnstile inspects the turnstile, or reads under it if a layer hides Inspect.
-func (s *Session) lookAtTurnstile(ctx context.Context, reader request) (locked bool) {
+// checkTurnstile inspects the turnstile, or reads under it if a layer hides Inspect.
+func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bool) {
 	limited, cancel := context.WithTimeout(ctx, fail.SlowCall)
 	defer cancel()
-	look := s.newLockCall(limited, atTurnstile(&reader))
+	look := s.newLockCall(limited, turnstileRequest(&reader))
 	defer look.recycle()
 	seen, err := s.inspect(limited, look.key)
 	locked = err == nil && seen.Held && seen.Readers == 0
@@ -147,7 +147,7 @@ func (s *Session) lookAtTurnstile(ctx context.Context, reader request) (locked b
 		locked = errors.Is(err, ErrHeld)
 	}
 	if !locked && ctx.Err() == nil {
-		s.runs.looked(reader.key, s.clock.Elapsed())
+		s.readRuns.noteTurnstileFree(reader.key, s.clock.Elapsed())
 	}
 	return locked
 }
@@ -161,27 +161,27 @@ type readRuns struct {
 
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
-	token  backend.Token // of the session's last shared lease
-	owed   int           // looks that are to come because two leases in a row had one token
-	looked time.Duration // when the turnstile was last seen free, or the key was first read
-	leases int           // shared leases since that time
+	token      backend.Token // of the session's last shared lease
+	checksOwed int           // looks that are to come because two leases in a row had one token
+	checkedAt  time.Duration // when the turnstile was last seen free, or the key was first read
+	leases     int           // shared leases since that time
 
-	repeated time.Duration // when a look that was cut short was last repeated
+	repeatedAt time.Duration // when a look that was cut short was last repeated
 }
 
-// granted notes a shared lease.
-func (r *readRuns) granted(key string, token backend.Token, now time.Duration) {
+// noteGrant notes a shared lease.
+func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run, known := r.byKey[key]
 	if !known {
-		run.looked = now
+		run.checkedAt = now
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
 		// Check the turnstile twice. If a writer locks it just after the first check, the other readers stop, and
 		// the repeated token that triggers a check is gone.
-		run.owed = 2
+		run.checksOwed = 2
 	}
 	run.token = token
 	run.leases++
@@ -192,43 +192,43 @@ func (r *readRuns) granted(key string, token backend.Token, now time.Duration) {
 // remembered for long enough. mu is locked.
 func (r *readRuns) makeRoom() {
 	for key := range r.byKey {
-		if len(r.byKey) < maxRuns {
+		if len(r.byKey) < maxReadRuns {
 			return
 		}
 		delete(r.byKey, key)
 	}
 }
 
-// due reports whether a reader has to look at the turnstile.
-func (r *readRuns) due(key string, now time.Duration) bool {
+// isCheckDue reports whether a reader has to look at the turnstile.
+func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run := r.byKey[key]
-	mayBeUnbroken := run.owed > 0 || run.leases >= blindLeases
-	return mayBeUnbroken && now-run.looked >= turnstileEvery
+	mayBeUnbroken := run.checksOwed > 0 || run.leases >= maxUncheckedLeases
+	return mayBeUnbroken && now-run.checkedAt >= turnstileInterval
 }
 
-// mayRepeatLook allows one look in the background in each turnstileEvery.
-func (r *readRuns) mayRepeatLook(key string, now time.Duration) bool {
+// mayRepeatCheck allows one look in the background in each turnstileInterval.
+func (r *readRuns) mayRepeatCheck(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	run, known := r.byKey[key]
-	if !known || now-run.repeated < turnstileEvery {
+	if !known || now-run.repeatedAt < turnstileInterval {
 		return false
 	}
-	run.repeated = now
+	run.repeatedAt = now
 	r.byKey[key] = run
 	return true
 }
 
-// looked notes that the turnstile was free.
-func (r *readRuns) looked(key string, now time.Duration) {
+// noteTurnstileFree notes that the turnstile was free.
+func (r *readRuns) noteTurnstileFree(key string, now time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if run, known := r.byKey[key]; known {
-		run.looked = now
+		run.checkedAt = now
 		run.leases = 0
-		run.owed = max(run.owed-1, 0)
+		run.checksOwed = max(run.checksOwed-1, 0)
 		r.byKey[key] = run
 	}
 }

@@ -18,8 +18,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// threeVerbs is a layer that hides Wait and Inspect.
-type threeVerbs struct{ backend.Backend }
+// coreOnlyBackend is a layer that hides Wait and Inspect.
+type coreOnlyBackend struct{ backend.Backend }
 
 // keepReading has each of the locks read again and again, so that the key is never free, until the test ends.
 func keepReading(t *testing.T, length time.Duration, locks ...*mutex.RWMutex) {
@@ -48,14 +48,14 @@ func TestReadersLetInAWriterThatOnlyPolls(t *testing.T) {
 		for _, length := range []time.Duration{30 * ms, 3 * time.Second, time.Minute} {
 			for _, bothSides := range []bool{true, false} {
 				t.Run(fmt.Sprintf("%s/reads of %v/layer on both sides: %v", name, length, bothSides), func(t *testing.T) {
-					bubble(t, func(t *testing.T) {
+					runInBubble(t, func(t *testing.T) {
 						b := store(t)
 						readers := b
 						if bothSides {
-							readers = threeVerbs{b}
+							readers = coreOnlyBackend{b}
 						}
 						keepReading(t, length, newRW(t, readers, nil), newRW(t, readers, nil), newRW(t, readers, nil))
-						writer := newRW(t, threeVerbs{b}, nil)
+						writer := newRW(t, coreOnlyBackend{b}, nil)
 						for range 2 {
 							ctx, cancel := context.WithTimeout(t.Context(), 3*length+3*time.Second)
 							defer cancel()
@@ -81,10 +81,10 @@ func writeWithin(t *testing.T, m *mutex.RWMutex, deadline time.Duration) bool {
 
 func TestTurnstileOutlastsShortDeadlines(t *testing.T) {
 	for _, deadline := range []time.Duration{50 * ms, 700 * ms, 1500 * ms} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
-			writer := newRW(t, threeVerbs{b}, nil)
+			writer := newRW(t, coreOnlyBackend{b}, nil)
 			for began := time.Now(); !writeWithin(t, writer, deadline); time.Sleep(20 * ms) {
 				if time.Since(began) > 15*time.Second {
 					t.Fatalf("a writer with deadlines of %v starves", deadline)
@@ -94,8 +94,8 @@ func TestTurnstileOutlastsShortDeadlines(t *testing.T) {
 	}
 }
 
-// acrossALink delays each call of b by a round trip.
-func acrossALink(b backend.Backend, roundTrip time.Duration) backend.Backend {
+// withLatency delays each call of b by a round trip.
+func withLatency(b backend.Backend, roundTrip time.Duration) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if !sleep.For(ctx, roundTrip) {
 			return backend.Reply{}, ctx.Err()
@@ -115,14 +115,14 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 		"callers that queue":             {false, 30 * ms, 700 * ms, 40},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				b, err := quorum.New([]backend.Backend{threeVerbs{memory.New(nil)}}, nil)
+			runInBubble(t, func(t *testing.T) {
+				b, err := quorum.New([]backend.Backend{coreOnlyBackend{memory.New(nil)}}, nil)
 				wantNoErr(t, err)
 				t.Cleanup(func() { _ = b.Close(context.Background()) })
 				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
-				far := acrossALink(b, c.roundTrip)
+				far := withLatency(b, c.roundTrip)
 				if !c.hints {
-					far = threeVerbs{far}
+					far = coreOnlyBackend{far}
 				}
 				writer := newRW(t, far, nil)
 
@@ -147,10 +147,10 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 }
 
 // The others stop between one session's look and its next lease, so that lease has a new token.
-func TestLastReaderNoticesATurnstileThatShutAfterItsLook(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		other := rhold(t, newRW(t, b, nil))
+		other := mustRHold(t, newRW(t, b, nil))
 		reader := newRW(t, b, nil)
 		read := func() error {
 			return reader.TryRDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil })
@@ -159,7 +159,7 @@ func TestLastReaderNoticesATurnstileThatShutAfterItsLook(t *testing.T) {
 		wantNoErr(t, read())
 		wantNoErr(t, other.Unlock(t.Context()))
 		wantNoErr(t, read())
-		hold(t, newSession(t, b, nil).Mutex("k#turnstile"))
+		mustHold(t, newSession(t, b, nil).Mutex("k#turnstile"))
 		if err := read(); !errors.Is(err, mutex.ErrHeld) {
 			t.Errorf("got %v, want ErrHeld", err)
 		}
@@ -167,10 +167,10 @@ func TestLastReaderNoticesATurnstileThatShutAfterItsLook(t *testing.T) {
 }
 
 func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		rhold(t, newRW(t, b, nil))
-		writer := newRW(t, threeVerbs{b}, nil)
+		mustRHold(t, newRW(t, b, nil))
+		writer := newRW(t, coreOnlyBackend{b}, nil)
 		for range 20 {
 			writeWithin(t, writer, 100*ms)
 		}
@@ -178,24 +178,24 @@ func TestTurnstileOpensIfItsWriterDoesNotComeBack(t *testing.T) {
 			t.Errorf("the turnstile is open between two calls: %+v, %v", seen, err)
 		}
 		time.Sleep(101 * ms)
-		wantFree(t, b, "k#turnstile")
+		wantKeysFree(t, b, "k#turnstile")
 	})
 }
 
 func TestTurnstileOutlastsTheTermOfAWriterThatDoesNotRenew(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		keepReading(t, time.Minute, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
 		defer cancel()
-		writer := newRW(t, threeVerbs{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
+		writer := newRW(t, coreOnlyBackend{b}, &mutex.Options{TTL: 2 * time.Second, RenewEvery: -1})
 		wantNoErr(t, writer.Do(ctx, func(context.Context) error { return nil }))
 	})
 }
 
 // A quorum and a move have Wait even if their stores have none, or forget the writer at each poll.
 func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
-	hidden := func() backend.Backend { return threeVerbs{memory.New(nil)} }
+	hidden := func() backend.Backend { return coreOnlyBackend{memory.New(nil)} }
 	quorumOf := func(t *testing.T, nodes ...backend.Backend) backend.Backend {
 		q, err := quorum.New(nodes, nil)
 		wantNoErr(t, err)
@@ -218,7 +218,7 @@ func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				b := store(t)
 				keepReading(t, 3*time.Second, newRW(t, b, nil), newRW(t, b, nil), newRW(t, b, nil))
 				ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
@@ -229,13 +229,13 @@ func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 	}
 }
 
-// ownTokens is a layer that shows each reader another token.
-type ownTokens struct {
+// distinctTokenBackend is a layer that shows each reader another token.
+type distinctTokenBackend struct {
 	backend.Backend
 	last *atomic.Int64
 }
 
-func (o ownTokens) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (o distinctTokenBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := o.Backend.Acquire(ctx, want)
 	if err == nil && got.Shared {
 		got.Token = backend.Token(o.last.Add(1))
@@ -244,8 +244,8 @@ func (o ownTokens) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 }
 
 func TestReadersWithTokensOfTheirOwnLetInAWriterThatOnlyPolls(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := ownTokens{memory.New(nil), new(atomic.Int64)}
+	runInBubble(t, func(t *testing.T) {
+		b := distinctTokenBackend{memory.New(nil), new(atomic.Int64)}
 		keepReading(t, 300*ms, newRW(t, b, nil), newRW(t, b, nil))
 		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
 		defer cancel()
@@ -254,40 +254,40 @@ func TestReadersWithTokensOfTheirOwnLetInAWriterThatOnlyPolls(t *testing.T) {
 }
 
 func TestTurnstileStopsReadersOnlyWhileItsWriterWaits(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newRW(t, b, nil)
-		rhold(t, m)
+		mustRHold(t, m)
 		try := func() error { return m.TryRDo(t.Context(), func(context.Context) error { return nil }) }
 		for range 600 {
 			wantNoErr(t, try())
 			time.Sleep(100 * ms)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		writer := beginCall(ctx, newRW(t, threeVerbs{b}, nil).Hold)
+		writer := beginCall(ctx, newRW(t, coreOnlyBackend{b}, nil).Hold)
 		time.Sleep(time.Minute)
 		wantErr(t, try(), mutex.ErrHeld)
 		reader := beginCall(t.Context(), m.RHold)
 		wantErr(t, try(), mutex.ErrHeld)
-		if time.Sleep(time.Minute); !reader.waits() {
+		if time.Sleep(time.Minute); !reader.isWaiting() {
 			t.Error("a reader got past the writer")
 		}
 		cancel()
 		<-writer.done
 		synctest.Wait()
-		wantFree(t, b, "k#turnstile")
-		reader.held(t)
+		wantKeysFree(t, b, "k#turnstile")
+		reader.mustSucceed(t)
 	})
 }
 
 func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newRW(t, n, nil)
 		for range 10 {
 			wantNoErr(t, m.RDo(t.Context(), func(context.Context) error { time.Sleep(2 * time.Second); return nil }))
 		}
-		hold(t, m.Leased)
+		mustHold(t, m.Leased)
 		beginCall(t.Context(), newRW(t, n, nil).Hold)
 		time.Sleep(5 * time.Second)
 		for _, c := range n.Calls("acquire") {
@@ -299,15 +299,15 @@ func TestTurnstileCostsNothingUnlessReadersOverlap(t *testing.T) {
 }
 
 func TestCloseOpensATurnstileBetweenTwoCalls(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		rhold(t, newRW(t, b, nil))
-		s, err := mutex.NewSession(threeVerbs{b}, nil)
+		mustRHold(t, newRW(t, b, nil))
+		s, err := mutex.NewSession(coreOnlyBackend{b}, nil)
 		wantNoErr(t, err)
 		for range 20 {
 			writeWithin(t, s.RWMutex("k"), 100*ms)
 		}
 		wantNoErr(t, s.Close(t.Context()))
-		wantFree(t, b, "k#turnstile")
+		wantKeysFree(t, b, "k#turnstile")
 	})
 }

@@ -102,17 +102,17 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	if err := m.validate(); err != nil {
 		return SemaphoreInspection{}, err
 	}
-	queueLock, err := m.s.Inspect(ctx, m.queueLock())
+	queueLock, err := m.s.Inspect(ctx, m.queueLockKey())
 	if err != nil {
-		return SemaphoreInspection{}, m.named(err)
+		return SemaphoreInspection{}, m.withOwnKey(err)
 	}
-	waiting := m.s.locals.state(m.queueLock()).waiters
+	waiting := m.s.locals.state(m.queueLockKey()).waiters
 	if queueLock.Held { // its holder waits for slots
 		waiting += 1 + max(queueLock.Waiting, 0)
 	}
 	held, err := m.inspectSlots(ctx)
 	if err != nil {
-		return SemaphoreInspection{}, m.named(err)
+		return SemaphoreInspection{}, m.withOwnKey(err)
 	}
 	return SemaphoreInspection{Held: held, Waiting: waiting}, nil
 }
@@ -124,7 +124,7 @@ func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Insp
 	for first := 0; first < m.n && failure == nil; {
 		count := min(m.n-first, parallel.Limit)
 		parallel.Each(ctx, count, func(ctx context.Context, i int) {
-			seen, err := m.s.Inspect(ctx, m.slot(first+i))
+			seen, err := m.s.Inspect(ctx, m.slotKey(first+i))
 			mu.Lock()
 			defer mu.Unlock()
 			failure = cmp.Or(failure, err)
@@ -145,9 +145,9 @@ func (m *Semaphore) validate() error {
 	case err != nil:
 		return err
 	case m.n < 1:
-		return invalid("Semaphore", "has n = %d, and n must be at least 1", m.n)
+		return newInvalidError("Semaphore", "has n = %d, and n must be at least 1", m.n)
 	case len(m.key) > room:
-		return invalid("Key", "has %d bytes, more than the %d that this semaphore allows", len(m.key), room)
+		return newInvalidError("Key", "has %d bytes, more than the %d that this semaphore allows", len(m.key), room)
 	}
 	return m.opts.err
 }
@@ -157,9 +157,9 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	case err != nil:
 		return nil, err
 	case weight < 1 || weight > m.n:
-		return nil, invalid("weight", "is %d, and must be from 1 to %d", weight, m.n)
+		return nil, newInvalidError("weight", "is %d, and must be from 1 to %d", weight, m.n)
 	case weight > MaxLocks:
-		return nil, invalid("weight", "is %d, more than the %d slots that one call may take", weight, MaxLocks)
+		return nil, newInvalidError("weight", "is %d, more than the %d slots that one call may take", weight, MaxLocks)
 	case m.ownSlots(ctx) > m.n-weight:
 		return nil, fail.WithKey("lock", m.key, errNested)
 	}
@@ -179,7 +179,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 	c := &slotCall{Semaphore: m, weight: weight, try: try, size: size}
 	hs, err = m.s.gather(ctx, m.key, c)
 	if err != nil {
-		return nil, m.named(c.callerError(ctx, err))
+		return nil, m.withOwnKey(c.callerError(ctx, err))
 	}
 	// Leave the watch when the first slot ends. All slots end together.
 	hs.parts[0].inner.Listen(&lease.Listener{Ended: func(error) { size.leave() }})
@@ -194,7 +194,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 // ownSlots counts the slots that the caller holds for as long as ctx lasts.
 func (m *Semaphore) ownSlots(ctx context.Context) int {
 	own := make(map[*Hold]struct{}) // a hold can be behind several contexts
-	for h := range enclosing(ctx) {
+	for h := range enclosingHolds(ctx) {
 		if _, ok := m.slotNumber(h.Key()); ok && h.s == m.s {
 			own[h] = struct{}{}
 		}
@@ -202,8 +202,8 @@ func (m *Semaphore) ownSlots(ctx context.Context) int {
 	return len(own)
 }
 
-// named puts the semaphore's key into the error of a slot or of the queue lock.
-func (m *Semaphore) named(err error) error {
+// withOwnKey puts the semaphore's key into the error of a slot or of the queue lock.
+func (m *Semaphore) withOwnKey(err error) error {
 	if e, ok := err.(*backend.Error); ok { //nolint:errorlint // what it wraps stays
 		own := *e
 		own.Key = m.key
@@ -215,10 +215,10 @@ func (m *Semaphore) named(err error) error {
 	return err
 }
 
-// queueLock returns the key of the lock at which waiters queue. "#door" is its stored name.
-func (m *Semaphore) queueLock() string { return auxiliaryKey(m.key, "#door") }
+// queueLockKey returns the key of the lock at which waiters queue. "#door" is its stored name.
+func (m *Semaphore) queueLockKey() string { return auxiliaryKey(m.key, "#door") }
 
-func (m *Semaphore) slot(i int) string { return m.key + "#" + strconv.Itoa(i) }
+func (m *Semaphore) slotKey(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
 // auxiliaryKey returns the key of a lock that serves the lock or the semaphore of key. If there is no
 // room for the suffix, the SHA-256 of key stands for it.
@@ -235,5 +235,5 @@ func (m *Semaphore) slotNumber(key string) (int, bool) {
 	if err != nil || i < 0 || i >= m.n {
 		return 0, false
 	}
-	return i, key == m.slot(i) // Atoi also accepts "+1" and "01"
+	return i, key == m.slotKey(i) // Atoi also accepts "+1" and "01"
 }

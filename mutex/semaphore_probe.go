@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// fewSlots is the number of slots up to which the holder of the queue lock queues for each slot.
+	// smallSemaphoreSlots is the number of slots up to which the holder of the queue lock queues for each slot.
 	// With more slots it polls.
-	fewSlots = 32
+	smallSemaphoreSlots = 32
 
-	// probePage is the number of slots in one probe. It leaves room for the queue lock.
-	probePage = backend.MaxProbe - 1
+	// slotsPerProbe is the number of slots in one probe. It leaves room for the queue lock.
+	slotsPerProbe = backend.MaxProbe - 1
 
-	// probeEvery is the longest pause between the probes of a waiter, for each page of slots.
-	probeEvery = 200 * time.Millisecond
+	// maxProbePause is the longest pause between the probes of a waiter, for each page of slots.
+	maxProbePause = 200 * time.Millisecond
 )
 
 // prober finds the free slots of a semaphore for one caller, without taking them.
@@ -51,11 +51,11 @@ func newProber(m *Semaphore, size *sizeWatch) prober {
 	return p
 }
 
-// allLocal reports whether goroutines of the session have or want every slot. A try is then refused
+// allUsedLocally reports whether goroutines of the session have or want every slot. A try is then refused
 // without a request.
-func (p *prober) allLocal() bool {
+func (p *prober) allUsedLocally() bool {
 	for i := range p.n {
-		if !p.s.locals.state(p.slot(i)).inUse {
+		if !p.s.locals.state(p.slotKey(i)).inUse {
 			return false
 		}
 	}
@@ -70,9 +70,9 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	}
 	keys := make([]string, len(slots), len(slots)+1)
 	for j, i := range slots {
-		keys[j] = p.slot(i)
+		keys[j] = p.slotKey(i)
 	}
-	keys = append(keys, p.queueLock())
+	keys = append(keys, p.queueLockKey())
 	stamps, err := p.s.probe(ctx, keys)
 	if err != nil || len(stamps) != len(keys) {
 		p.state = probesOn
@@ -83,7 +83,7 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	}
 	p.state = probeAnswered
 	for j, i := range slots {
-		if stamps[j] == 0 || p.s.hasUnused(keys[j]) {
+		if stamps[j] == 0 || p.s.hasUnusedLease(keys[j]) {
 			free = append(free, i)
 		} else {
 			p.noteStamp(i, stamps[j])
@@ -108,12 +108,12 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	p.stamps[slot] = stamp
 }
 
-// suffices reports whether the holder of the queue lock, which has waited for so long, can go on probing
+// canKeepProbing reports whether the holder of the queue lock, which has waited for so long, can go on probing
 // in place of queueing for slots. Other callers may take each slot between two probes. Only a queue
 // prevents that, so a waiter that has been overtaken queues from then on. Without a Waiter,
 // Options.Wait decides when to ask again.
-func (p *prober) suffices(waited time.Duration) bool {
-	mayStarve := p.overtaken && waited >= lookAgainAfter
+func (p *prober) canKeepProbing(waited time.Duration) bool {
+	mayStarve := p.overtaken && waited >= rescanInterval
 	return p.state == probeAnswered && p.s.hasWaiter && !mayStarve
 }
 
@@ -123,16 +123,16 @@ func (p *prober) pause(waited time.Duration) time.Duration {
 }
 
 // longestPause returns the longest time between two probes. It grows with the number of requests that a probe of
-// all slots takes, up to lookAgainAfter.
+// all slots takes, up to rescanInterval.
 func (p *prober) longestPause() time.Duration {
-	const mostPages = int(lookAgainAfter / probeEvery)
-	pages := min(1+p.n/probePage, mostPages)
-	return time.Duration(pages) * probeEvery
+	const mostPages = int(rescanInterval / maxProbePause)
+	pages := min(1+p.n/slotsPerProbe, mostPages)
+	return time.Duration(pages) * maxProbePause
 }
 
-// hasUnused reports whether the session has a lease of key that no hold uses. Its next Lock takes
+// hasUnusedLease reports whether the session has a lease of key that no hold uses. Its next Lock takes
 // that lease over or completes its release, so the key is as good as free.
-func (s *Session) hasUnused(key string) bool {
+func (s *Session) hasUnusedLease(key string) bool {
 	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }
 
@@ -151,7 +151,7 @@ func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	stop := context.AfterFunc(s.open, cancel)
+	stop := context.AfterFunc(s.openCtx, cancel)
 	defer stop()
 	return s.stack.Probe(ctx, keys)
 }

@@ -32,7 +32,7 @@ func keepAsking(t *testing.T, do doFunc, deadline, pause time.Duration) {
 }
 
 func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const slots, processes = 4, 5
 		b := memory.New(nil)
 		m := newSession(t, b, nil).Semaphore("k", slots)
@@ -52,8 +52,8 @@ func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
 
 // Its calls end before the store answers, and the grant is given back before the next one comes.
 func TestCallerThatCannotGetASlotGivesUpTheQueueLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		w := backendtest.Waiting{Double: newNetwork()}
+	runInBubble(t, func(t *testing.T) {
+		w := backendtest.Waiting{Double: newDouble()}
 		w.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			sleep.For(ctx, 10*ms)
 			return w.Inner.Acquire(ctx, l)

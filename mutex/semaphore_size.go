@@ -12,14 +12,14 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// sizeCheck is the interval at which a session compares a semaphore's n with that of others.
-const sizeCheck = time.Second
+// sizeCheckInterval is the interval at which a session compares a semaphore's n with that of others.
+const sizeCheckInterval = time.Second
 
-// sizeTimeout limits the requests of one such comparison.
-const sizeTimeout = 5 * time.Second
+// sizeCheckTimeout limits the requests of one such comparison.
+const sizeCheckTimeout = 5 * time.Second
 
-// sizeLabel is the label with which a session announces the n of a semaphore.
-const sizeLabel = "semaphore of %d"
+// sizeLabelFormat is the label with which a session announces the n of a semaphore.
+const sizeLabelFormat = "semaphore of %d"
 
 type semaphoreID struct {
 	key string
@@ -34,19 +34,19 @@ type semaphoreID struct {
 // has no other n. If that marker is free, a session in sustained use takes it, and describes it with
 // its n. So while two values are in use, every session sees both, and a brief use costs one read.
 type sizeWatch struct {
-	m        *Semaphore
-	began    time.Time
-	users    atomic.Int64 // callers and holders
-	used     time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
-	scanned  time.Time    // when a waiter last tried all slots; guarded by sizeWatches.mu
-	crowded  atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
-	reported atomic.Bool
+	m         *Semaphore
+	began     time.Time
+	users     atomic.Int64 // callers and holders
+	usedAt    time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
+	scannedAt time.Time    // when a waiter last tried all slots; guarded by sizeWatches.mu
+	crowded   atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
+	reported  atomic.Bool
 
 	queueLockGrace atomic.Pointer[grace[*Hold]] // keeps the queue lock for a caller that is expected back; or nil
 
 	// Only check uses these fields, and check never runs twice at once.
 	announcement *Hold // of the marker that this session holds, or nil
-	other        int   // another n that the markers showed last time, or zero
+	otherSize    int   // another n that the markers showed last time, or zero
 }
 
 // sizeWatches has the running watches of one session.
@@ -67,7 +67,7 @@ func (all *sizeWatches) join(m *Semaphore) *sizeWatch {
 		time.AfterFunc(time.Millisecond, w.check)
 	}
 	w.users.Add(1)
-	w.used = time.Now()
+	w.usedAt = time.Now()
 	return w
 }
 
@@ -78,9 +78,9 @@ func (w *sizeWatch) leave() { w.users.Add(-1) }
 func (w *sizeWatch) claimScan() bool {
 	w.m.s.sizes.mu.Lock()
 	defer w.m.s.sizes.mu.Unlock()
-	due := time.Since(w.scanned) >= lookAgainAfter
+	due := time.Since(w.scannedAt) >= rescanInterval
 	if due {
-		w.scanned = time.Now()
+		w.scannedAt = time.Now()
 	}
 	return due
 }
@@ -90,7 +90,7 @@ func (w *sizeWatch) check() {
 	needed, sustained := w.takeUsage()
 	defer func() {
 		if needed {
-			time.AfterFunc(sizeCheck, w.check)
+			time.AfterFunc(sizeCheckInterval, w.check)
 		}
 	}()
 	other, ok := w.update(needed, sustained)
@@ -99,10 +99,10 @@ func (w *sizeWatch) check() {
 	}
 	switch {
 	case other != 0:
-		w.other = other
+		w.otherSize = other
 		w.report(other) // outside of update, since Report may close the session
-	case w.other != 0:
-		w.other = 0
+	case w.otherSize != 0:
+		w.otherSize = 0
 		w.reported.Store(false) // the next change is reported again
 	}
 }
@@ -113,8 +113,8 @@ func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	s := w.m.s
 	s.sizes.mu.Lock()
 	defer s.sizes.mu.Unlock()
-	lastUse := w.used
-	w.used = time.Time{}
+	lastUse := w.usedAt
+	w.usedAt = time.Time{}
 	if w.users.Load() > 0 {
 		lastUse = time.Now()
 	}
@@ -122,7 +122,7 @@ func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 		delete(s.sizes.byID, semaphoreID{w.m.key, w.m.n})
 		return false, false
 	}
-	return true, lastUse.Sub(w.began) >= sizeCheck
+	return true, lastUse.Sub(w.began) >= sizeCheckInterval
 }
 
 // update reads the markers, and announces or withdraws this session's n. It returns another n that is
@@ -133,7 +133,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 		return 0, false
 	}
 	defer s.work.End()
-	ctx, cancel := context.WithTimeout(s.open, sizeTimeout)
+	ctx, cancel := context.WithTimeout(s.openCtx, sizeCheckTimeout)
 	defer cancel()
 	ctx = spanbudget.With(ctx, spanbudget.Empty) // no caller has asked for this work, so it begins no traces
 	if !needed {
@@ -172,7 +172,7 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 			announced = true // assume that the marker has our n, since its description is still on its way
 		default:
 			var n int
-			_, err := fmt.Sscanf(seen.Holder.Label, sizeLabel, &n)
+			_, err := fmt.Sscanf(seen.Holder.Label, sizeLabelFormat, &n)
 			if n == w.m.n {
 				announced = true
 			} else if err == nil {
@@ -185,7 +185,7 @@ func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int,
 
 // announce tries to take a free marker, and describes it with this session's n.
 func (w *sizeWatch) announce(ctx context.Context, marker string) {
-	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabel, w.m.n))
+	opts := w.m.opts.auxiliary(fmt.Sprintf(sizeLabelFormat, w.m.n))
 	h, err := w.m.s.lock(ctx, request{key: marker, opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true})
 	if err == nil {
 		w.announcement = h

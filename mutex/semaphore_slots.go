@@ -17,22 +17,22 @@ import (
 )
 
 const (
-	// fewTries is the number of slots that a caller may try before it has to wait for the queue lock. That lock
+	// maxNewcomerTries is the number of slots that a caller may try before it has to wait for the queue lock. That lock
 	// admits one caller in several round trips, so with fewer tries slots stay idle beside a queue. With
 	// more tries, newcomers leave so few slots free that the queue lock gets slower still.
-	fewTries = 8
+	maxNewcomerTries = 8
 
-	// lookAgainAfter is the interval at which a waiter looks for free slots that it is not queued for.
-	lookAgainAfter = time.Second
+	// rescanInterval is the interval at which a waiter looks for free slots that it is not queued for.
+	rescanInterval = time.Second
 
-	// maxQueues limits the slots for which a caller queues at once. It leaves room for the request of lookForLarger.
-	maxQueues = maxBatch - 1
+	// maxSlotQueues limits the slots for which a caller queues at once. It leaves room for the request of checkForLargerSize.
+	maxSlotQueues = maxBatch - 1
 
-	// maxTries limits how often a TryAcquire tries when other callers take the slots first.
-	maxTries = 5
+	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
+	maxTryRounds = 5
 
-	// manyRefusals is the number of refusals after which a caller in a hurry tries more slots at a time.
-	manyRefusals = 8
+	// hurryAfterRefusals is the number of refusals after which a caller in a hurry tries more slots at a time.
+	hurryAfterRefusals = 8
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
@@ -45,12 +45,12 @@ type slotCall struct {
 	try    bool
 	size   *sizeWatch
 
-	g         *gathering
-	queueHold *Hold // nil until the caller has got the queue lock
-	next      int   // the slot to look at next
-	probes    prober
-	behind    bool // the caller waits for the queue lock, so its holder comes first
-	raced     bool // a slot that a probe had shown to be free was refused
+	gathered        *gatheredLocks
+	queueHold       *Hold // nil until the caller has got the queue lock
+	nextSlot        int   // the slot to look at next
+	probes          prober
+	awaitsQueueLock bool // the caller waits for the queue lock, so its holder comes first
+	raced           bool // a slot that a probe had shown to be free was refused
 
 	mu        sync.Mutex // guards the rest during requests in parallel
 	got       map[int]*Hold
@@ -58,8 +58,8 @@ type slotCall struct {
 }
 
 // collect gets the caller's slots. It starts anew each time that gather calls it.
-func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
-	c.g = g
+func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error) {
+	c.gathered = g
 	c.queueHold = nil
 	c.got = make(map[int]*Hold)
 	c.probes = newProber(c.Semaphore, c.size)
@@ -67,7 +67,7 @@ func (c *slotCall) collect(ctx context.Context, g *gathering) ([]*Hold, error) {
 	// Begin at a random slot, so that callers spread out. Callers that want more than half of the slots exclude each
 	// other, so they all begin at slot 0, where one of them wins.
 	if c.weight <= c.n/2 {
-		c.next = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
+		c.nextSlot = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
 	}
 	var err error
 	if c.try {
@@ -101,8 +101,8 @@ func (c *slotCall) missing() int { return c.weight - len(c.got) }
 
 func (c *slotCall) hasEnough() bool { return c.missing() <= 0 }
 
-// others returns the number of slots that the caller does not have.
-func (c *slotCall) others() int { return c.n - len(c.got) }
+// otherSlotCount returns the number of slots that the caller does not have.
+func (c *slotCall) otherSlotCount() int { return c.n - len(c.got) }
 
 // tryAll takes the slots if enough are free. Callers that try at the same time can share out the
 // free slots, so that nobody has enough. They can also take the slots that a probe has shown, while other slots
@@ -110,16 +110,16 @@ func (c *slotCall) others() int { return c.n - len(c.got) }
 func (c *slotCall) tryAll(ctx context.Context) error {
 	for n := 1; ; n++ {
 		begun := time.Now()
-		first := c.next
+		first := c.nextSlot
 		c.raced = false
-		if err := c.takeFree(ctx, search{maxRefusals: c.n - c.weight}); err != nil || c.hasEnough() {
+		if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n - c.weight}); err != nil || c.hasEnough() {
 			return err
 		}
 		metRivals := len(c.got) > 0 || c.raced
-		if !metRivals || n == maxTries {
+		if !metRivals || n == maxTryRounds {
 			return ErrHeld
 		}
-		c.next = first
+		c.nextSlot = first
 		c.giveBack(ctx)
 		pause := fail.SplitBackOff(time.Since(begun)).Pause(acquire.NewOwner(), n)
 		if !sleep.For(ctx, pause) {
@@ -131,13 +131,13 @@ func (c *slotCall) tryAll(ctx context.Context) error {
 // waitForAll takes the slots, and waits for them if it has to.
 func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if c.mayKeepQueueLock() && ctx.Err() == nil {
-		back := c.s.misses.arrive(c.missID())
+		back := c.s.misses.findComeback(c.missID())
 		c.queueHold, _ = c.size.queueLockGrace.Swap(nil).take()
 		defer c.noteOutcome(ctx, back)
 	}
 	if c.queueHold != nil { // the session still has its entries in the queues of the slots
-		c.g.add(c.queueHold)
-		parallel.Alongside(ctx, func(ctx context.Context) { err = c.await(ctx) }, c.lookForLarger)
+		c.gathered.add(c.queueHold)
+		parallel.Alongside(ctx, func(ctx context.Context) { err = c.queueForSlots(ctx) }, c.checkForLargerSize)
 		return err
 	}
 	if c.weight == 1 {
@@ -148,7 +148,7 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	if err := c.waitForQueueLock(ctx); err != nil || c.hasEnough() {
 		return err
 	}
-	parallel.Alongside(ctx, func(ctx context.Context) { err = c.waitWithQueueLock(ctx) }, c.lookForLarger)
+	parallel.Alongside(ctx, func(ctx context.Context) { err = c.waitWithQueueLock(ctx) }, c.checkForLargerSize)
 	return err
 }
 
@@ -159,13 +159,13 @@ func (c *slotCall) missID() missID { return missID{key: c.key} }
 // noteOutcome notes how the call has ended. If its caller loops, it leaves the queue lock to the session's next call.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	if c.hasEnough() {
-		c.s.misses.succeeded(c.missID())
+		c.s.misses.noteSuccess(c.missID())
 		return
 	}
 	if !timedOut(ctx) {
 		return
 	}
-	c.s.misses.missed(c.missID(), back, 0)
+	c.s.misses.noteMiss(c.missID(), back, 0)
 	if d := back.graceTime(ctx); d > 0 && c.queueHold != nil {
 		c.keepQueueLock(ctx, d)
 	}
@@ -177,14 +177,14 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 // A caller that loops with short deadlines then gets 93 % of its share of turns, instead of 57 %.
 func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
 	hold := c.queueHold
-	c.g.remove(hold)
+	c.gathered.remove(hold)
 	c.size.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 }
 
 // mayKeepQueueLock reports whether the next caller could go on where this call stops. That needs a call
 // that has no slot to give back, and queues for every slot.
 func (c *slotCall) mayKeepQueueLock() bool {
-	return c.weight == 1 && c.n <= fewSlots && c.s.hasWaiter
+	return c.weight == 1 && c.n <= smallSemaphoreSlots && c.s.hasWaiter
 }
 
 // waitWithQueueLock collects slots as they become free, for the holder of the queue lock. If few slots remain it
@@ -195,15 +195,15 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 	scan := c.weight < c.n // a caller that wants all slots queues for them at once
 	for !c.hasEnough() {
 		if scan {
-			if err := c.takeFree(ctx, search{maxRefusals: c.n, hurry: true}); err != nil || c.hasEnough() {
+			if err := c.takeFree(ctx, slotSearch{maxRefusals: c.n, hurry: true}); err != nil || c.hasEnough() {
 				return err
 			}
 		}
 		scan = true
 
 		waited := time.Since(begun)
-		if c.others() <= fewSlots || !c.probes.suffices(waited) {
-			if err := c.await(ctx); err != nil {
+		if c.otherSlotCount() <= smallSemaphoreSlots || !c.probes.canKeepProbing(waited) {
+			if err := c.queueForSlots(ctx); err != nil {
 				return err
 			}
 		} else if !sleep.For(ctx, c.probes.pause(waited)) {
@@ -218,18 +218,18 @@ func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	// Try one slot at random first. While most slots are free, that saves the probe.
 	if c.probes.state != probesOff && !c.size.crowded.Load() {
-		if err := c.takeFree(ctx, search{maxRefusals: 0}); err != nil || c.hasEnough() {
+		if err := c.takeFree(ctx, slotSearch{maxRefusals: 0}); err != nil || c.hasEnough() {
 			return err
 		}
 	}
-	slots := c.nextSlots(min(c.n, probePage))
+	slots := c.nextSlots(min(c.n, slotsPerProbe))
 	free, queued, ok := c.probes.probe(ctx, slots)
 	if !ok {
-		return c.takeFree(ctx, search{maxRefusals: fewTries - 1})
+		return c.takeFree(ctx, slotSearch{maxRefusals: maxNewcomerTries - 1})
 	}
 	c.contended = c.contended || len(free) == 0
-	for _, i := range free[:min(len(free), fewTries)] {
-		if queued && slices.Index(slots, i) >= fewTries {
+	for _, i := range free[:min(len(free), maxNewcomerTries)] {
+		if queued && slices.Index(slots, i) >= maxNewcomerTries {
 			break
 		}
 		if err := c.lockAll(ctx, []int{i}, acquire.ForServer); err != nil || c.hasEnough() {
@@ -249,14 +249,14 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
-	c.behind = true
-	defer func() { c.behind = false }()
+	c.awaitsQueueLock = true
+	defer func() { c.awaitsQueueLock = false }()
 
 	lockQueue := func(ctx context.Context) {
-		c.queueHold, err = c.g.lock(ctx, request{key: c.queueLock(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
+		c.queueHold, err = c.gathered.lock(ctx, request{key: c.queueLockKey(), opts: c.opts.auxiliary(c.opts.Label), unobserved: true})
 	}
 	lookAround := func(ctx context.Context) {
-		for c.weight < c.n && sleep.For(ctx, lookAgainAfter) {
+		for c.weight < c.n && sleep.For(ctx, rescanInterval) {
 			if c.takeWithoutQueueLock(ctx) {
 				found()
 				return
@@ -273,9 +273,9 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 // takeWithoutQueueLock takes all the caller's slots or none, and reports which.
 func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 	spare := c.n - c.weight // after more refusals, too few slots are left
-	how := search{maxRefusals: min(fewTries/2-1, spare)}
+	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
 	if c.size.claimScan() {
-		how = search{maxRefusals: spare, hurry: true}
+		how = slotSearch{maxRefusals: spare, hurry: true}
 	}
 	_ = c.takeFree(ctx, how) // the caller goes on waiting for the queue lock in any case
 	if c.hasEnough() {
@@ -285,8 +285,8 @@ func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 	return false
 }
 
-// search says how takeFree looks for slots.
-type search struct {
+// slotSearch says how takeFree looks for slots.
+type slotSearch struct {
 	maxRefusals int  // the search ends when more slots than this were held
 	hurry       bool // after many refusals, try more slots at a time; the caller may then get a few too many
 }
@@ -294,13 +294,13 @@ type search struct {
 // takeFree tries one slot after the other, until the caller has enough, all were tried, or too many were held.
 //
 // A try, and a caller in a hurry, probe from their first refusal on, or at once if the semaphore is crowded.
-func (c *slotCall) takeFree(ctx context.Context, how search) error {
+func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
 	if mayProbe && !how.hurry {
-		mayProbe = c.try && !c.probes.allLocal()
+		mayProbe = c.try && !c.probes.allUsedLocally()
 	}
 	var (
-		left     = c.others() // slots that were not tried, nor seen to be held
+		left     = c.otherSlotCount() // slots that were not tried, nor seen to be held
 		refusals int
 		probing  bool
 		free     []int // slots that a probe has shown as free, and that were not tried yet
@@ -310,12 +310,12 @@ func (c *slotCall) takeFree(ctx context.Context, how search) error {
 			// The search begins anew, once, so that the probe shows all slots at one time.
 			mayProbe = false
 			probing = true
-			left = c.others()
+			left = c.otherSlotCount()
 			refusals = 0
 		}
 		if probing && len(free) == 0 {
 			var held int
-			free, held, probing = c.probeNext(ctx, min(left, probePage))
+			free, held, probing = c.probeNext(ctx, min(left, slotsPerProbe))
 			left -= held
 			refusals += held
 			continue
@@ -323,10 +323,10 @@ func (c *slotCall) takeFree(ctx context.Context, how search) error {
 
 		// The more slots the caller has got, the more it tries at a time.
 		count := min(c.missing(), 1+len(c.got))
-		if how.hurry && !probing && refusals >= manyRefusals {
+		if how.hurry && !probing && refusals >= hurryAfterRefusals {
 			count += refusals / 2
 		}
-		count = min(count, left, maxQueues)
+		count = min(count, left, maxSlotQueues)
 		var slots []int
 		if probing {
 			slots = free[:min(count, len(free))]
@@ -359,30 +359,30 @@ func (c *slotCall) trySlots(ctx context.Context, slots []int) (refused int, err 
 // probeNext probes the next count slots. It returns those that look free, and how many are held. If
 // the probe fails, the same slots are still the next ones.
 func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held int, ok bool) {
-	first := c.next
+	first := c.nextSlot
 	free, _, ok = c.probes.probe(ctx, c.nextSlots(count))
 	if !ok {
-		c.next = first
+		c.nextSlot = first
 		return nil, 0, false
 	}
 	c.contended = c.contended || len(free) == 0
-	if c.behind && len(free) > 0 {
+	if c.awaitsQueueLock && len(free) > 0 {
 		sleep.For(ctx, c.probes.longestPause()*3/2) // let the holder of the queue lock see the free slots first
 	}
 	return free, count - len(free), true
 }
 
-// await queues for the missing slots, and returns when the caller has enough. If there are more than
-// maxQueues, it queues only for that many, and returns after a while.
-func (c *slotCall) await(ctx context.Context) error {
-	others := c.others()
+// queueForSlots queues for the missing slots, and returns when the caller has enough. If there are more than
+// maxSlotQueues, it queues only for that many, and returns after a while.
+func (c *slotCall) queueForSlots(ctx context.Context) error {
+	others := c.otherSlotCount()
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	if others > maxQueues {
-		timer := time.AfterFunc(lookAgainAfter, cancel)
+	if others > maxSlotQueues {
+		timer := time.AfterFunc(rescanInterval, cancel)
 		defer timer.Stop()
 	}
-	slots := c.nextSlots(min(others, maxQueues))
+	slots := c.nextSlots(min(others, maxSlotQueues))
 	err := c.lockAll(waiting, slots, acquire.ForHolder)
 	if ctx.Err() == nil && errors.Is(err, context.Canceled) {
 		return nil // the timer has ended the wait
@@ -394,10 +394,10 @@ func (c *slotCall) await(ctx context.Context) error {
 func (c *slotCall) nextSlots(count int) []int {
 	slots := make([]int, 0, count)
 	for len(slots) < count {
-		if c.got[c.next] == nil {
-			slots = append(slots, c.next)
+		if c.got[c.nextSlot] == nil {
+			slots = append(slots, c.nextSlot)
 		}
-		c.next = (c.next + 1) % c.n
+		c.nextSlot = (c.nextSlot + 1) % c.n
 	}
 	return slots
 }
@@ -411,11 +411,11 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 
 	keys := make([]string, len(slots))
 	for i, slot := range slots {
-		keys[i] = c.slot(slot)
+		keys[i] = c.slotKey(slot)
 	}
 
 	lock := func(ctx context.Context, i int, batched *localGrant) {
-		h, err := c.g.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, unobserved: true, batched: batched})
+		h, err := c.gathered.lock(ctx, request{key: keys[i], opts: c.opts, waits: waits, unobserved: true, batched: batched})
 		held := errors.Is(err, ErrHeld)
 		refused := onlyTries && held
 		queuesLater := waits == acquire.ForServer && errors.Is(err, errBehindOutage)
@@ -453,22 +453,22 @@ func (c *slotCall) lockAll(ctx context.Context, slots []int, waits acquire.WaitF
 
 // giveBack releases the slots that the caller has so far.
 func (c *slotCall) giveBack(ctx context.Context) {
-	holds := slices.SortedFunc(maps.Values(c.got), byKey)
+	holds := slices.SortedFunc(maps.Values(c.got), compareByKey)
 	clear(c.got)
-	c.g.giveBack(ctx, holds...)
+	c.gathered.giveBack(ctx, holds...)
 }
 
-// lookForLarger checks, after a while, whether the slot after the last one is in use. That slot is free if all
+// checkForLargerSize checks, after a while, whether the slot after the last one is in use. That slot is free if all
 // clients use the same n, since only the holder of the queue lock tries it. The check finds a larger n that
 // sizeWatch can't see, because the backend stores no descriptions or the client is too old to announce its n.
-func (c *slotCall) lookForLarger(ctx context.Context) {
-	if !sleep.For(ctx, lookAgainAfter) {
+func (c *slotCall) checkForLargerSize(ctx context.Context) {
+	if !sleep.For(ctx, rescanInterval) {
 		return
 	}
-	h, err := c.g.lock(ctx, request{key: c.slot(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: acquire.ForNothing, unobserved: true})
+	h, err := c.gathered.lock(ctx, request{key: c.slotKey(c.n), opts: c.opts.auxiliary(c.opts.Label), waits: acquire.ForNothing, unobserved: true})
 	switch {
 	case err == nil:
-		c.g.giveBack(ctx, h)
+		c.gathered.giveBack(ctx, h)
 	case errors.Is(err, ErrHeld) && ctx.Err() == nil:
 		c.size.report(c.n + 1)
 	}
@@ -480,5 +480,5 @@ func (c *slotCall) callerError(ctx context.Context, err error) error {
 	if ctx.Err() == nil || !c.contended || explained {
 		return err
 	}
-	return &backend.Error{Op: "lock", Key: c.key, Err: oneLine([]error{err, ErrHeld})}
+	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine([]error{err, ErrHeld})}
 }

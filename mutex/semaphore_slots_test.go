@@ -18,20 +18,20 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func acquire(t *testing.T, m *mutex.Semaphore, weight int) *mutex.Holds {
+func mustAcquire(t *testing.T, m *mutex.Semaphore, weight int) *mutex.Holds {
 	t.Helper()
 	hs, err := m.Acquire(t.Context(), weight)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return kept(t, hs)
+	return keepReachable(t, hs)
 }
 
 // The context ends just as the nth slot is granted.
 func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 	for nth := range int32(4) {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			var replies atomic.Int32
@@ -48,7 +48,7 @@ func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 				wantNoErr(t, hs.Unlock(ctx))
 			}
 			synctest.Wait()
-			wantFree(t, n.Inner, "k#0", "k#1", "k#2", "k#door")
+			wantKeysFree(t, n.Inner, "k#0", "k#1", "k#2", "k#door")
 		})
 	}
 }
@@ -56,12 +56,12 @@ func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 // Callers do job after job. In order, each would wait for 230 ms.
 func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
 	const slots, callers, job = 30, 100, 100 * ms
-	bubble(t, func(t *testing.T) {
-		b, ctx := memory.New(nil), within(t, 2*time.Second)
+	runInBubble(t, func(t *testing.T) {
+		b, ctx := memory.New(nil), timeoutContext(t, 2*time.Second)
 		var jobs atomic.Int32
 		var all sync.WaitGroup
 		for range 4 {
-			pool := newSession(t, distant(b), nil).Semaphore("k", slots)
+			pool := newSession(t, withRandomLatency(b), nil).Semaphore("k", slots)
 			for range callers / 4 {
 				all.Go(func() {
 					time.Sleep(rand.N(job))
@@ -88,25 +88,25 @@ func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
 	})
 }
 
-func TestTriesAtTheSameTime(t *testing.T) {
-	for _, c := range []struct{ n, callers, weight, succeed int }{
+func TestConcurrentTryAcquiresSucceedWhileSlotsSuffice(t *testing.T) {
+	for _, c := range []struct{ n, callers, weight, wantSuccesses int }{
 		{32, 4, 2, 4},
 		{8, 4, 2, 4},
 		{4, 4, 4, 1},
 	} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			var got atomic.Int32
 			var all sync.WaitGroup
 			for range c.callers {
 				all.Go(func() {
-					if _, err := newSession(t, distant(b), nil).Semaphore("k", c.n).TryAcquire(t.Context(), c.weight); err == nil {
+					if _, err := newSession(t, withRandomLatency(b), nil).Semaphore("k", c.n).TryAcquire(t.Context(), c.weight); err == nil {
 						got.Add(1)
 					}
 				})
 			}
 			all.Wait()
-			if int(got.Load()) != c.succeed {
+			if int(got.Load()) != c.wantSuccesses {
 				t.Errorf("%+v: %d succeeded", c, got.Load())
 			}
 		})
@@ -123,7 +123,7 @@ func TestNestedAcquireThatCannotSucceedFailsAtOnce(t *testing.T) {
 		{[]int{1, 1, 2}, true},
 		{[]int{1, 1, 1}, false},
 	} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			s, begin := newSession(t, memory.New(nil), nil), time.Now()
 			var nest func(context.Context, []int) error
 			nest = func(ctx context.Context, weights []int) error {
@@ -136,23 +136,23 @@ func TestNestedAcquireThatCannotSucceedFailsAtOnce(t *testing.T) {
 			if (err != nil) != c.fails || c.fails && !strings.Contains(err.Error(), "not re-entrant") {
 				t.Errorf("%v: %v", c.weights, err)
 			}
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 		})
 	}
 }
 
-func TestBothSidesReportAnotherN(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestBothProcessesReportASemaphoreSizeMismatch(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		var small, same, large reports
-		writer := acquire(t, newSession(t, b, &mutex.Options{Report: small.report}).Semaphore("k", 4), 4)
+		var small, same, large reportLog
+		writer := mustAcquire(t, newSession(t, b, &mutex.Options{Report: small.report}).Semaphore("k", 4), 4)
 		time.Sleep(time.Minute)
 		_, err := newSession(t, b, &mutex.Options{Report: same.report}).Semaphore("k", 4).TryAcquire(t.Context(), 1)
 		wantErr(t, err, mutex.ErrHeld)
 		time.Sleep(time.Minute)
 		same.want(t)
 
-		reader := acquire(t, newSession(t, b, &mutex.Options{Report: large.report}).Semaphore("k", 8), 1)
+		reader := mustAcquire(t, newSession(t, b, &mutex.Options{Report: large.report}).Semaphore("k", 8), 1)
 		time.Sleep(3 * time.Second)
 		small.want(t, "more than 4")
 		large.want(t, "fewer than 8")
@@ -182,8 +182,8 @@ func (b *markerCounter) Acquire(ctx context.Context, want backend.Lease) (backen
 	return b.Backend.Acquire(ctx, want)
 }
 
-func TestBriefUseCostsOneRead(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestBriefSemaphoreUseCostsOneMarkerRead(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := &markerCounter{Backend: memory.New(nil)}
 		wantNoErr(t, newSession(t, b, nil).Semaphore("k", 3).Do(t.Context(), 1, func(context.Context) error { time.Sleep(900 * ms); return nil }))
 		if time.Sleep(time.Minute); b.reads.Load() != 1 || b.writes.Load() != 0 {
@@ -193,62 +193,62 @@ func TestBriefUseCostsOneRead(t *testing.T) {
 }
 
 // The session that came second has to move to the first marker, which is all that a brief user reads.
-func TestBriefUserNoticesAnotherN(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestBriefSemaphoreUseNoticesASizeMismatch(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
-		first := acquire(t, newSession(t, b, quiet).Semaphore("k", 4), 1)
+		first := mustAcquire(t, newSession(t, b, quiet).Semaphore("k", 4), 1)
 		time.Sleep(3 * time.Second)
-		acquire(t, newSession(t, b, quiet).Semaphore("k", 8), 1)
+		mustAcquire(t, newSession(t, b, quiet).Semaphore("k", 8), 1)
 		time.Sleep(3 * time.Second)
 		wantNoErr(t, first.Unlock(t.Context()))
 		time.Sleep(5 * time.Second)
-		var told reports
+		var told reportLog
 		wantNoErr(t, newSession(t, b, &mutex.Options{Report: told.report}).Semaphore("k", 4).Do(t.Context(), 1, doNothing))
 		time.Sleep(10 * ms)
 		told.want(t, "more than 4")
-		wantFree(t, b, "k#n2")
+		wantKeysFree(t, b, "k#n2")
 	})
 }
 
-func TestLargerNPassesASmallerOneThatHasTheQueueLock(t *testing.T) {
+func TestLargerSemaphoreGetsSlotsWhileASmallerHasTheQueueLock(t *testing.T) {
 	for weight := 1; weight <= 2; weight++ {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
 			old, fresh := newSession(t, b, quiet).Semaphore("k", 2), newSession(t, b, quiet).Semaphore("k", 4)
-			acquire(t, old, 2)
-			further := acquire(t, fresh, 2)
+			mustAcquire(t, old, 2)
+			further := mustAcquire(t, fresh, 2)
 			go old.Acquire(t.Context(), 1)
 			time.Sleep(time.Second)
 			time.AfterFunc(5*time.Second, func() { wantNoErr(t, further.Unlock(t.Context())) })
-			_, err := fresh.Acquire(within(t, 10*time.Second), weight)
+			_, err := fresh.Acquire(timeoutContext(t, 10*time.Second), weight)
 			wantNoErr(t, err)
 		})
 	}
 }
 
-func TestLargerNFindsScatteredSlots(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestLargerSemaphoreFindsScatteredSlots(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
 		old := newSession(t, b, quiet)
 		_, err := old.All(slices.Delete(manyKeys(39), 20, 21)...).Hold(t.Context())
 		wantNoErr(t, err)
 		go old.Semaphore("k", 20).Acquire(t.Context(), 1)
 		time.Sleep(100 * ms)
-		hs, err := newSession(t, b, quiet).Semaphore("k", 40).Acquire(within(t, 3*time.Second), 2)
+		hs, err := newSession(t, b, quiet).Semaphore("k", 40).Acquire(timeoutContext(t, 3*time.Second), 2)
 		if err != nil || !slices.Equal(hs.Slots(), []int{20, 39}) {
 			t.Error(err)
 		}
 	})
 }
 
-func TestEachChangeOfNIsReported(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestEachNewSemaphoreSizeMismatchIsReported(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		var told reports
-		acquire(t, newSession(t, b, &mutex.Options{Report: told.report}).Semaphore("k", 4), 1)
+		var told reportLog
+		mustAcquire(t, newSession(t, b, &mutex.Options{Report: told.report}).Semaphore("k", 4), 1)
 		for range 2 {
 			other := newSession(t, b, &mutex.Options{Report: func(string, error) {}})
-			acquire(t, other.Semaphore("k", 8), 1)
+			mustAcquire(t, other.Semaphore("k", 8), 1)
 			time.Sleep(5 * time.Second)
 			told.want(t, "more than 4")
 			wantNoErr(t, other.Close(t.Context()))
@@ -258,40 +258,40 @@ func TestEachChangeOfNIsReported(t *testing.T) {
 }
 
 func TestSemaphoreWithTheLongestKeyCanWait(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		pool := newSession(t, memory.New(nil), nil).Semaphore(strings.Repeat("k", backend.MaxKey-len("#1")), 2)
-		hs := acquire(t, pool, 2)
+		hs := mustAcquire(t, pool, 2)
 		time.AfterFunc(5*time.Second, func() { wantNoErr(t, hs.Unlock(t.Context())) })
-		acquire(t, pool, 1)
+		mustAcquire(t, pool, 1)
 	})
 }
 
 // With more slots than a waiter queues for at once, it still finds the one that becomes free.
 func TestWaiterFindsAnySlotOfALargeSemaphore(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		last := hold(t, newMutexOf(t, b, "k#599"))
+		last := mustHold(t, newMutexForKey(t, b, "k#599"))
 		_, err := newSession(t, b, nil).All(manyKeys(599)...).Hold(t.Context())
 		wantNoErr(t, err)
 		time.AfterFunc(1500*ms, func() { wantNoErr(t, last.Unlock(t.Context())) })
-		hs, err := newSession(t, b, nil).Semaphore("k", 600).Acquire(within(t, 3*time.Second), 1)
+		hs, err := newSession(t, b, nil).Semaphore("k", 600).Acquire(timeoutContext(t, 3*time.Second), 1)
 		if err != nil || !slices.Equal(hs.Slots(), []int{599}) {
 			t.Error(err)
 		}
 	})
 }
 
-func TestSemaphoreDoesNotCallAnOutageHeld(t *testing.T) {
+func TestSemaphoreOutageIsNotErrHeld(t *testing.T) {
 	for weight := 1; weight <= 3; weight++ {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 				if c.Lease.Key == "k#door" {
 					return nil
 				}
-				return unavailable(backend.Error{Unsent: true})
+				return unavailableError(backend.Error{Unsent: true})
 			})
-			_, err := newSession(t, n, nil).Semaphore("k", 3).Acquire(within(t, 2*time.Second), weight)
+			_, err := newSession(t, n, nil).Semaphore("k", 3).Acquire(timeoutContext(t, 2*time.Second), weight)
 			wantErr(t, err, context.DeadlineExceeded, backend.ErrUnavailable)
 			if errors.Is(err, mutex.ErrHeld) {
 				t.Error(err)
@@ -300,13 +300,13 @@ func TestSemaphoreDoesNotCallAnOutageHeld(t *testing.T) {
 	}
 }
 
-// counter counts the events of an observer.
-type counter struct {
+// countingObserver counts the events of an observer.
+type countingObserver struct {
 	*memory.Backend
 	calls, waiting, held, failed atomic.Int32
 }
 
-func (c *counter) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (c *countingObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	switch e.Op {
 	case mutex.OpAcquired:
 		c.held.Add(1)
@@ -325,10 +325,10 @@ func (c *counter) Observe(ctx context.Context, e mutex.Event) (context.Context, 
 }
 
 func TestSemaphoreCountsCallersAndSlots(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := &counter{Backend: memory.New(nil)}
+	runInBubble(t, func(t *testing.T) {
+		b := &countingObserver{Backend: memory.New(nil)}
 		pool := newSession(t, b, nil).Semaphore("k", 10)
-		first := acquire(t, pool, 10)
+		first := mustAcquire(t, pool, 10)
 		var all sync.WaitGroup
 		for _, m := range []*mutex.Semaphore{pool, pool, newSession(t, b, nil).Semaphore("k", 10)} {
 			all.Go(func() { wantNoErr(t, m.Do(t.Context(), 1, doNothing)) })

@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// distant has requests and answers take up to a millisecond.
-func distant(b backend.Backend) backend.Backend {
+// withRandomLatency has requests and answers take up to a millisecond.
+func withRandomLatency(b backend.Backend) backend.Backend {
 	n := backendtest.New(b)
 	n.OnRequest(func(context.Context, backendtest.Call) error { time.Sleep(rand.N(ms)); return nil })
 	n.OnReply(func(context.Context, backendtest.Call) error { time.Sleep(rand.N(ms)); return nil })
@@ -31,7 +31,7 @@ func distant(b backend.Backend) backend.Backend {
 func TestSemaphoreLetsInAtMostN(t *testing.T) {
 	for name, servers := range map[string]int{"one": 1, "quorum": 3} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				nodes := make([]backend.Backend, servers)
 				for i := range nodes {
 					nodes[i] = memory.New(nil)
@@ -40,9 +40,9 @@ func TestSemaphoreLetsInAtMostN(t *testing.T) {
 				var inside, most atomic.Int64
 				var wg sync.WaitGroup
 				for _, weight := range []int{1, 1, 1, 1, 1, 1, 2, 2, 3, 4} {
-					b := distant(nodes[0])
+					b := withRandomLatency(nodes[0])
 					if servers > 1 {
-						q, err := quorum.New([]backend.Backend{distant(nodes[0]), distant(nodes[1]), distant(nodes[2])}, nil)
+						q, err := quorum.New([]backend.Backend{withRandomLatency(nodes[0]), withRandomLatency(nodes[1]), withRandomLatency(nodes[2])}, nil)
 						wantNoErr(t, err)
 						b = q
 					}
@@ -79,13 +79,13 @@ func TestSemaphoreLetsInAtMostN(t *testing.T) {
 }
 
 // Readers that never rest take one slot each. A writer, who takes all, has its turn.
-func TestWriterAmongReaders(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestCallerThatWantsAllSlotsDoesNotStarve(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
 		done := make(chan struct{})
 		var wg sync.WaitGroup
 		for range 8 {
-			pool := newSession(t, distant(mem), nil).Semaphore("pool", 4)
+			pool := newSession(t, withRandomLatency(mem), nil).Semaphore("pool", 4)
 			wg.Go(func() {
 				for !isClosed(done) {
 					wantNoErr(t, pool.Do(t.Context(), 1, func(context.Context) error { time.Sleep(rand.N(10 * ms)); return nil }))
@@ -93,7 +93,7 @@ func TestWriterAmongReaders(t *testing.T) {
 			})
 		}
 		time.Sleep(100 * ms)
-		writer := newSession(t, distant(mem), nil).Semaphore("pool", 4)
+		writer := newSession(t, withRandomLatency(mem), nil).Semaphore("pool", 4)
 		for range 5 {
 			begin := time.Now()
 			wantNoErr(t, writer.Do(t.Context(), 4, func(context.Context) error { return nil }))
@@ -112,11 +112,11 @@ func TestWriterAmongReaders(t *testing.T) {
 func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 	for _, part := range []string{"pool#0", "pool#door"} {
 		t.Run(part, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				busy := newMutexOf(t, n.Inner, "pool#1")
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				busy := newMutexForKey(t, n.Inner, "pool#1")
 				wantNoErr(t, busy.Lock(t.Context()))
-				time.AfterFunc(time.Second, func() { remove(t, n, part) })
+				time.AfterFunc(time.Second, func() { deleteKey(t, n, part) })
 				var waiting int
 				time.AfterFunc(20*time.Second, func() {
 					waiting = len(n.Calls("release"))
@@ -130,7 +130,7 @@ func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 				wantNoErr(t, hs.Err())
 				wantNoErr(t, hs.Unlock(t.Context()))
 				time.Sleep(time.Minute)
-				wantFree(t, n.Inner, "pool#0", "pool#1", "pool#door")
+				wantKeysFree(t, n.Inner, "pool#0", "pool#1", "pool#door")
 			})
 		})
 	}
@@ -138,41 +138,41 @@ func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 
 // MaxHold counts from the end of the wait, and MinHold does not keep what was got in vain.
 func TestSemaphoreThatGivesUpKeepsNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
 		pool := newSession(t, mem, &mutex.Options{MinHold: 5 * time.Second, MaxHold: time.Minute}).Semaphore("pool", 3)
-		busy := newMutexOf(t, mem, "pool#2")
+		busy := newMutexForKey(t, mem, "pool#2")
 		wantNoErr(t, busy.Lock(t.Context()))
 		_, err := pool.TryAcquire(t.Context(), 3)
 		wantErr(t, err, mutex.ErrHeld)
 		if !strings.Contains(fmt.Sprint(err), `"pool"`) {
 			t.Errorf("the error names no semaphore: %v", err)
 		}
-		wantFree(t, mem, "pool#0", "pool#1", "pool#door")
+		wantKeysFree(t, mem, "pool#0", "pool#1", "pool#door")
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
 		_, err = pool.Acquire(ctx, 3)
 		wantErr(t, err, mutex.ErrHeld, context.DeadlineExceeded)
-		wantNow(t, begin, time.Second)
+		wantElapsed(t, begin, time.Second)
 		time.Sleep(ms)
-		wantFree(t, mem, "pool#0", "pool#1", "pool#door")
+		wantKeysFree(t, mem, "pool#0", "pool#1", "pool#door")
 
 		time.AfterFunc(50*time.Second, func() { wantNoErr(t, busy.Unlock(t.Context())) })
 		hs, err := pool.Acquire(t.Context(), 3)
 		wantNoErr(t, err)
 		begin = time.Now()
 		<-hs.Lost()
-		wantNow(t, begin, time.Minute-ms)
+		wantElapsed(t, begin, time.Minute-ms)
 		wantErr(t, hs.Unlock(t.Context()), mutex.ErrLost)
 		time.Sleep(time.Minute)
 	})
 }
 
-func TestSemaphoreNoticesALargerOne(t *testing.T) {
+func TestSemaphoreReportsAProcessWithALargerSize(t *testing.T) {
 	for _, larger := range []bool{true, false} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			mem := memory.New(nil)
 			n := 2
 			if larger {
@@ -193,7 +193,7 @@ func TestSemaphoreNoticesALargerOne(t *testing.T) {
 }
 
 func TestSemaphoreSendsNothingOnMisuse(t *testing.T) {
-	n := newNetwork()
+	n := newDouble()
 	s := newSession(t, n, nil)
 	var invalid *backend.InvalidError
 	for _, pool := range []*mutex.Semaphore{s.Semaphore("", 3), s.Semaphore("pool", 0), s.Semaphore("pool", 1)} {
@@ -211,9 +211,9 @@ func TestSemaphoreSendsNothingOnMisuse(t *testing.T) {
 
 func TestSemaphoreWaitsForAServer(t *testing.T) {
 	for weight := 1; weight <= 3; weight++ {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			away(n, 5*time.Second)
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			beginOutage(n, 5*time.Second)
 			pool := newSession(t, n, nil).Semaphore("k", 3)
 			_, err := pool.TryAcquire(t.Context(), weight)
 			wantErr(t, err, backend.ErrUnavailable)

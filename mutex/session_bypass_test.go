@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// renamer puts "acme/" before the keys of the three verbs, and has no other method.
-func renamer(b backend.Backend) *backendtest.Double {
+// newKeyRenamer puts "acme/" before the keys of the three verbs, and has no other method.
+func newKeyRenamer(b backend.Backend) *backendtest.Double {
 	return backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		key := c.Lease.Key
 		c.Lease.Key = "acme/" + key
@@ -30,7 +30,9 @@ func renamer(b backend.Backend) *backendtest.Double {
 	})
 }
 
-func skippedRenamer(b backend.Backend) backend.Backend { return backendtest.Layer{Double: renamer(b)} }
+func skippedRenamer(b backend.Backend) backend.Backend {
+	return backendtest.Layer{Double: newKeyRenamer(b)}
+}
 
 // inheritingRenamer embeds a backend, and overrides only its three verbs.
 type inheritingRenamer struct {
@@ -52,8 +54,8 @@ func withWait(b backend.Backend) backend.Backend {
 	return forwardingWait{backendtest.Layer{Double: backendtest.New(b)}}
 }
 
-// reporting returns a session, and a function that returns what it has reported.
-func reporting(t *testing.T, b backend.Backend, o mutex.Options) (*mutex.Session, func() []string) {
+// newSessionWithReports returns a session, and a function that returns what it has reported.
+func newSessionWithReports(t *testing.T, b backend.Backend, o mutex.Options) (*mutex.Session, func() []string) {
 	var mu sync.Mutex
 	var reports []string
 	o.Report = func(_ string, err error) {
@@ -111,7 +113,7 @@ func TestWaitThatBypassesARenamingLayerGrantsNothing(t *testing.T) {
 		"below retry":          over(retry.Middleware(retry.FullJitter(time.Millisecond, time.Second)), skippedRenamer),
 		"below fencing":        over(fencing.Middleware(fencing.NewCounter(0)), skippedRenamer),
 		"below a foreign Wait": over(withWait, skippedRenamer),
-		"inherited":            func(m *memory.Backend) backend.Backend { return inheritingRenamer{renamer(m), embeddedStore{m}} },
+		"inherited":            func(m *memory.Backend) backend.Backend { return inheritingRenamer{newKeyRenamer(m), embeddedStore{m}} },
 		"on a node": func(m *memory.Backend) backend.Backend {
 			q, _ := quorum.New([]backend.Backend{skippedRenamer(m)}, nil)
 			return q
@@ -120,8 +122,8 @@ func TestWaitThatBypassesARenamingLayerGrantsNothing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := memory.New(nil)
-				first, _ := reporting(t, stack(m), mutex.Options{})
-				second, reports := reporting(t, stack(m), mutex.Options{})
+				first, _ := newSessionWithReports(t, stack(m), mutex.Options{})
+				second, reports := newSessionWithReports(t, stack(m), mutex.Options{})
 				for range 2 {
 					waitBehind(t, first, second, func() {
 						if keys := storedKeys(m); len(keys) != 1 {
@@ -153,8 +155,8 @@ func TestOnlyGrantsThatBypassForeignCodeCostARenew(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := memory.New(nil)
 				calls := backendtest.New(m)
-				first, _ := reporting(t, backend.Wrap(m, c.layers...), mutex.Options{})
-				second, reports := reporting(t, backend.Wrap(backendtest.WithAll(calls), c.layers...), mutex.Options{})
+				first, _ := newSessionWithReports(t, backend.Wrap(m, c.layers...), mutex.Options{})
+				second, reports := newSessionWithReports(t, backend.Wrap(backendtest.WithAll(calls), c.layers...), mutex.Options{})
 				waitBehind(t, first, second, func() {})
 				if n := len(calls.Calls(backendtest.Renew)); n != c.renews || len(calls.Calls(backendtest.Acquire)) != 1 || len(reports()) > 0 {
 					t.Errorf("got the calls %v and the reports %q, want one Acquire, %d Renews and no report", calls.Verbs(), reports(), c.renews)
@@ -167,10 +169,10 @@ func TestOnlyGrantsThatBypassForeignCodeCostARenew(t *testing.T) {
 func TestUnconfirmedGrantOfWaitIsNoHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(nil)
-		layer := renamer(m)
+		layer := newKeyRenamer(m)
 		layer.OnRenew(func(context.Context, backend.Lease) error { return backend.ErrUnavailable })
-		first, _ := reporting(t, renamer(m), mutex.Options{})
-		second, reports := reporting(t, backendtest.Layer{Double: layer}, mutex.Options{TTL: 100 * time.Millisecond})
+		first, _ := newSessionWithReports(t, newKeyRenamer(m), mutex.Options{})
+		second, reports := newSessionWithReports(t, backendtest.Layer{Double: layer}, mutex.Options{TTL: 100 * time.Millisecond})
 		waitBehind(t, first, second, func() {})
 		if got := reports(); len(got) > 0 {
 			t.Errorf("got the reports %q, although no Renew has contradicted anything", got)
@@ -178,10 +180,10 @@ func TestUnconfirmedGrantOfWaitIsNoHold(t *testing.T) {
 	})
 }
 
-func TestParkOfAnotherKeyIsNoLoss(t *testing.T) {
+func TestParkThatBypassesARenamingLayerIsNoLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(nil)
-		s, reports := reporting(t, inheritingRenamer{renamer(m), embeddedStore{m}}, mutex.Options{MinHold: time.Hour})
+		s, reports := newSessionWithReports(t, inheritingRenamer{newKeyRenamer(m), embeddedStore{m}}, mutex.Options{MinHold: time.Hour})
 		for _, key := range []string{"a", "b"} {
 			if err := s.Mutex(key).Do(t.Context(), func(context.Context) error { return nil }); err != nil {
 				t.Fatal(err)
@@ -194,10 +196,10 @@ func TestParkOfAnotherKeyIsNoLoss(t *testing.T) {
 	})
 }
 
-func TestLossThatARenewConfirmsIsALoss(t *testing.T) {
+func TestLossAtParkIsReturnedIfARenewConfirmsIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := memory.New(nil)
-		s, reports := reporting(t, embeddedStore{m}, mutex.Options{MinHold: time.Hour})
+		s, reports := newSessionWithReports(t, embeddedStore{m}, mutex.Options{MinHold: time.Hour})
 		h, err := s.Mutex("k").Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -216,8 +218,8 @@ func TestImportThatBypassesARenamingLayerIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := memory.New(nil)
-				from, _ := reporting(t, exporter(m), mutex.Options{})
-				to, reports := reporting(t, skippedRenamer(m), mutex.Options{})
+				from, _ := newSessionWithReports(t, exporter(m), mutex.Options{})
+				to, reports := newSessionWithReports(t, skippedRenamer(m), mutex.Options{})
 				h, err := from.Mutex("k").Hold(t.Context())
 				if err != nil {
 					t.Fatal(err)
@@ -240,11 +242,11 @@ func TestImportThatBypassesARenamingLayerIsRefused(t *testing.T) {
 	}
 }
 
-type halfMinute struct{ backendtest.Layer }
+type halfMinuteTTLLayer struct{ backendtest.Layer }
 
-func (halfMinute) MaxTTL() time.Duration { return 30 * time.Second }
+func (halfMinuteTTLLayer) MaxTTL() time.Duration { return 30 * time.Second }
 
-func TestMinHoldThatNeedsTheProgramIsReportedOnce(t *testing.T) {
+func TestMinHoldThatNeedsARunningProcessIsReportedOnce(t *testing.T) {
 	for name, c := range map[string]struct {
 		layer   backend.Middleware
 		minHold time.Duration
@@ -258,8 +260,8 @@ func TestMinHoldThatNeedsTheProgramIsReportedOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				store := halfMinute{backendtest.Layer{Double: backendtest.New(memory.New(nil))}}
-				s, reports := reporting(t, c.layer(store), mutex.Options{MinHold: c.minHold})
+				store := halfMinuteTTLLayer{backendtest.Layer{Double: backendtest.New(memory.New(nil))}}
+				s, reports := newSessionWithReports(t, c.layer(store), mutex.Options{MinHold: c.minHold})
 				for _, key := range []string{"a", "b"} {
 					h, err := s.Mutex(key).Hold(t.Context())
 					if err == nil && !c.byClose {

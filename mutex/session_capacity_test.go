@@ -17,9 +17,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// narrowStore serves 200 requests a second, in order. As on SQL, a renewal costs twice as much as a grant.
+// newThrottledStore serves 200 requests a second, in order. As on SQL, a renewal costs twice as much as a grant.
 // So it can renew 330 locks at the usual pace.
-func narrowStore() backend.Backend {
+func newThrottledStore() backend.Backend {
 	const perRequest = 5 * time.Millisecond
 	server := make(chan struct{}, 1)
 	narrow := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -41,7 +41,7 @@ func narrowStore() backend.Backend {
 func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const asked = 1500
-		s, err := mutex.NewSession(narrowStore(), &mutex.Options{Report: func(string, error) {}})
+		s, err := mutex.NewSession(newThrottledStore(), &mutex.Options{Report: func(string, error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -73,11 +73,11 @@ func TestLocksBeyondCapacityAreRefusedAndNoneIsLost(t *testing.T) {
 	})
 }
 
-func TestInspectionsCostNoLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSession(t, narrowStore(), &mutex.Options{TTL: 2 * time.Second, Report: func(string, error) {}})
+func TestManyInspectsCauseNoLoss(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s := newSession(t, newThrottledStore(), &mutex.Options{TTL: 2 * time.Second, Report: func(string, error) {}})
 		defer s.Close(t.Context())
-		h := hold(t, s.Mutex("held"))
+		h := mustHold(t, s.Mutex("held"))
 		var all sync.WaitGroup
 		for i := range 800 {
 			all.Go(func() {
@@ -93,10 +93,10 @@ func TestInspectionsCostNoLock(t *testing.T) {
 
 func TestRefusalsOfInspectDoNotWaitForTheStore(t *testing.T) {
 	for key, b := range map[string]backend.Backend{
-		"":  acrossALink(memory.New(nil), time.Second),
-		"k": threeVerbs{acrossALink(memory.New(nil), time.Second)},
+		"":  withLatency(memory.New(nil), time.Second),
+		"k": coreOnlyBackend{withLatency(memory.New(nil), time.Second)},
 	} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			s := newSession(t, b, nil)
 			var all sync.WaitGroup
 			defer all.Wait()
@@ -114,9 +114,9 @@ func TestRefusalsOfInspectDoNotWaitForTheStore(t *testing.T) {
 }
 
 // As on etcd, each waiter sends a request a second from within Wait.
-func TestRequestsOfWaitCostNoLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		store := narrowStore()
+func TestPollsWithinWaitCauseNoLoss(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		store := newThrottledStore()
 		inspector, _ := backend.As[backend.Inspector](store)
 		var polls atomic.Int64
 		polling := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -143,10 +143,10 @@ func TestRequestsOfWaitCostNoLock(t *testing.T) {
 
 		const waiters = 600
 		for i := range waiters {
-			hold(t, rival.Mutex(strconv.Itoa(i)))
+			mustHold(t, rival.Mutex(strconv.Itoa(i)))
 		}
 		time.Sleep(5 * time.Second) // the rival describes its locks
-		h := hold(t, s.Mutex("held"))
+		h := mustHold(t, s.Mutex("held"))
 		for i := range waiters {
 			go s.Mutex(strconv.Itoa(i)).Hold(t.Context())
 			time.Sleep(10 * time.Millisecond)
@@ -159,31 +159,31 @@ func TestRequestsOfWaitCostNoLock(t *testing.T) {
 	})
 }
 
-func TestSilentShardCostsNoLockOnAnother(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestSilentShardCausesNoLossOnAnotherShard(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRenew(func(ctx context.Context, held backend.Lease) error {
 			if held.Key != "healthy" {
-				return silence(ctx, held)
+				return neverAnswer(ctx, held)
 			}
 			return n.Inner.Renew(ctx, held)
 		})
 		s := newSession(t, n, &mutex.Options{Report: func(string, error) {}})
 		defer s.Close(t.Context())
-		h := hold(t, s.Mutex("healthy").With(mutex.LockOptions{TTL: 2 * time.Second}))
+		h := mustHold(t, s.Mutex("healthy").With(mutex.LockOptions{TTL: 2 * time.Second}))
 		for i := range 200 {
-			hold(t, s.Mutex(strconv.Itoa(i)))
+			mustHold(t, s.Mutex(strconv.Itoa(i)))
 		}
 		time.Sleep(15 * time.Second)
 		wantNoErr(t, h.Err())
 	})
 }
 
-func TestWaitersThatGiveUpCostNoLock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestWaitersThatGiveUpCauseNoLoss(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const waiters = 300
 		store := memory.New(nil)
-		s := newSession(t, narrowLink(store), &mutex.Options{TTL: 1500 * ms, Report: func(string, error) {}})
+		s := newSession(t, withThrottling(store), &mutex.Options{TTL: 1500 * ms, Report: func(string, error) {}})
 		defer s.Close(t.Context())
 		rival := newSession(t, store, nil)
 		defer rival.Close(t.Context())
@@ -194,7 +194,7 @@ func TestWaitersThatGiveUpCostNoLock(t *testing.T) {
 			go s.Mutex(strconv.Itoa(i)).Lock(ctx)
 		}
 		time.Sleep(3 * time.Second)
-		h := hold(t, s.Mutex("held"))
+		h := mustHold(t, s.Mutex("held"))
 		time.Sleep(400 * ms) // its renewal is nearly due
 		giveUp()
 		time.Sleep(3 * time.Second)
@@ -202,8 +202,8 @@ func TestWaitersThatGiveUpCostNoLock(t *testing.T) {
 	})
 }
 
-// narrowLink serves 200 requests a second, in order. A Wait takes no capacity.
-func narrowLink(b backend.Backend) backend.Backend {
+// withThrottling serves 200 requests a second, in order. A Wait takes no capacity.
+func withThrottling(b backend.Backend) backend.Backend {
 	connection := make(chan struct{}, 1)
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Wait {

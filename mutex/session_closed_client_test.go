@@ -16,26 +16,26 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// closable returns a backend in memory whose calls fail as those of a closed client do, once closed is set.
-func closable(closed *atomic.Bool) backend.Backend {
+// newClosableBackend returns a backend in memory whose calls fail as those of a closed client do, once closed is set.
+func newClosableBackend(closed *atomic.Bool) backend.Backend {
 	refuse := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		r, err := c.Next(ctx) // so that the session can't know that nothing was sent
 		if closed.Load() {
-			return backend.Reply{}, backend.ClientClosed(errLink)
+			return backend.Reply{}, backend.ClientClosed(errLinkDown)
 		}
 		return r, err
 	}
 	return backend.NewLayer(backend.Hooks{Around: refuse})(memory.New(nil))
 }
 
-func TestCloseAfterTheClientSaysWhatIsLeft(t *testing.T) {
+func TestCloseWithAClosedClientReportsUnreleasedKeys(t *testing.T) {
 	stacks := map[string]func(*testing.T, *atomic.Bool) backend.Backend{
-		"alone": func(_ *testing.T, closed *atomic.Bool) backend.Backend { return closable(closed) },
+		"alone": func(_ *testing.T, closed *atomic.Bool) backend.Backend { return newClosableBackend(closed) },
 		"retry": func(_ *testing.T, closed *atomic.Bool) backend.Backend {
-			return retry.Middleware(retry.FullJitter(time.Second, time.Second))(closable(closed))
+			return retry.Middleware(retry.FullJitter(time.Second, time.Second))(newClosableBackend(closed))
 		},
 		"quorum": func(t *testing.T, closed *atomic.Bool) backend.Backend {
-			q, err := quorum.New([]backend.Backend{closable(closed), closable(closed), closable(closed)}, nil)
+			q, err := quorum.New([]backend.Backend{newClosableBackend(closed), newClosableBackend(closed), newClosableBackend(closed)}, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -47,14 +47,14 @@ func TestCloseAfterTheClientSaysWhatIsLeft(t *testing.T) {
 		_ = m.Do(t.Context(), func(context.Context) error { closeClient(); return nil })
 	}
 	unlockBefore := func(t *testing.T, m *mutex.Leased, closeClient func()) {
-		wantNoErr(t, hold(t, m).Unlock(t.Context()))
+		wantNoErr(t, mustHold(t, m).Unlock(t.Context()))
 		closeClient()
 	}
 	for name, c := range map[string]struct {
 		options mutex.Options
 		work    func(t *testing.T, m *mutex.Leased, closeClient func())
 	}{
-		"a hold":      {work: func(t *testing.T, m *mutex.Leased, closeClient func()) { hold(t, m); closeClient() }},
+		"a hold":      {work: func(t *testing.T, m *mutex.Leased, closeClient func()) { mustHold(t, m); closeClient() }},
 		"an Unlock":   {work: unlockAfter},
 		"AsyncUnlock": {mutex.Options{AsyncUnlock: true}, unlockAfter},
 		"MinHold":     {mutex.Options{MinHold: 8 * time.Second}, unlockBefore},
@@ -65,7 +65,7 @@ func TestCloseAfterTheClientSaysWhatIsLeft(t *testing.T) {
 	} {
 		for stack, build := range stacks {
 			t.Run(name+"/"+stack, func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
+				runInBubble(t, func(t *testing.T) {
 					var closed atomic.Bool
 					c.options.Report = func(string, error) {}
 					m, begin := newMutex(t, build(t, &closed), &c.options), time.Now()
@@ -87,10 +87,10 @@ func TestCloseAfterTheClientSaysWhatIsLeft(t *testing.T) {
 	}
 }
 
-func TestCloseDoesNotReportWhatHasExpiredBehindAClosedClient(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestCloseWithAClosedClientIgnoresExpiredLeases(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var closed atomic.Bool
-		m := newMutex(t, closable(&closed), nil)
+		m := newMutex(t, newClosableBackend(&closed), nil)
 		closed.Store(true)
 		wantErr(t, m.Lock(t.Context()), backend.ErrClientClosed)
 		time.Sleep(time.Minute)

@@ -47,9 +47,9 @@ func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, err
 }
 
-// settleFor is the time within which a leader, or the last holder of a lease that was handed over,
+// descriptionWait is the time within which a leader, or the last holder of a lease that was handed over,
 // describes itself.
-const settleFor = 100 * time.Millisecond
+const descriptionWait = 100 * time.Millisecond
 
 // inspectSettled is Inspect, but gives a holder that has not described itself a moment to do so.
 func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspection, error) {
@@ -58,7 +58,7 @@ func (s *Session) inspectSettled(ctx context.Context, key string) (backend.Inspe
 	if err != nil || !undescribed {
 		return seen, err
 	}
-	if !sleep.For(ctx, settleFor) {
+	if !sleep.For(ctx, descriptionWait) {
 		return backend.Inspection{}, fail.WithKey("inspect", key, ctx.Err())
 	}
 	return s.Inspect(ctx, key)

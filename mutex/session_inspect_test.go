@@ -13,14 +13,14 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// registry is a backend of which a test sees what holders say of themselves.
-type registry struct {
+// describeSpy is a backend of which a test sees what holders say of themselves.
+type describeSpy struct {
 	*memory.Backend
 	calls    atomic.Int32
 	describe func(ctx context.Context) error // nil: as memory does
 }
 
-func (r *registry) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+func (r *describeSpy) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	r.calls.Add(1)
 	if r.describe != nil {
 		return r.describe(ctx)
@@ -28,13 +28,13 @@ func (r *registry) Describe(ctx context.Context, held backend.Lease, by backend.
 	return r.Backend.Describe(ctx, held, by)
 }
 
-func newRegistry(describe func(ctx context.Context) error) *registry {
-	return &registry{Backend: memory.New(nil), describe: describe}
+func newDescribeSpy(describe func(ctx context.Context) error) *describeSpy {
+	return &describeSpy{Backend: memory.New(nil), describe: describe}
 }
 
 func TestAHoldThatLastsIsDescribed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(nil)
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(nil)
 		m := newMutex(t, b, &mutex.Options{Label: "nightly"})
 		inspect := func() backend.Inspection {
 			t.Helper()
@@ -48,7 +48,7 @@ func TestAHoldThatLastsIsDescribed(t *testing.T) {
 			t.Errorf("a free lock is held: %+v", seen)
 		}
 		since := time.Now()
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(time.Second - time.Millisecond)
 		if seen := inspect(); !seen.Held || seen.Token != h.Token() || seen.Holder != nil || b.calls.Load() != 0 {
 			t.Errorf("after a second: %+v, want token %d and no description yet", seen, h.Token())
@@ -75,11 +75,11 @@ func TestAHoldThatLastsIsDescribed(t *testing.T) {
 }
 
 func TestShortHoldsAreNotDescribed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(nil)
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(nil)
 		m := newMutex(t, b, nil)
 		for range 100 {
-			h := hold(t, m)
+			h := mustHold(t, m)
 			time.Sleep(time.Second - time.Nanosecond)
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Fatal(err)
@@ -103,14 +103,14 @@ func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
 		"the park describes it":  {minHold: 150 * time.Second, canPark: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				registry := newRegistry(nil)
+			runInBubble(t, func(t *testing.T) {
+				registry := newDescribeSpy(nil)
 				var b backend.Backend = registry
 				if !test.canPark {
-					b = parkless{registry}
+					b = noParkBackend{registry}
 				}
 				m := newMutex(t, b, &mutex.Options{Label: "nightly", MinHold: test.minHold, Report: func(string, error) {}})
-				wantNoErr(t, hold(t, m).Unlock(t.Context()))
+				wantNoErr(t, mustHold(t, m).Unlock(t.Context()))
 				for _, pause := range []time.Duration{time.Second + ms, test.minHold - 2*time.Second} {
 					time.Sleep(pause)
 					seen, err := m.Session().Inspect(t.Context(), "k")
@@ -127,31 +127,31 @@ func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
 	}
 }
 
-// parkless is a registry that can't park, like the file locks of dmutex.
-type parkless struct{ *registry }
+// noParkBackend is a registry that can't park, like the file locks of dmutex.
+type noParkBackend struct{ *describeSpy }
 
-func (parkless) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
+func (noParkBackend) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
 	return errors.ErrUnsupported
 }
 
-// interruptible is a parkless registry whose renewals fail while it is down.
-type interruptible struct {
-	parkless
+// failingRenewBackend is a parkless registry whose renewals fail while it is down.
+type failingRenewBackend struct {
+	noParkBackend
 	down atomic.Bool
 }
 
-func (b *interruptible) Renew(ctx context.Context, held backend.Lease) error {
+func (b *failingRenewBackend) Renew(ctx context.Context, held backend.Lease) error {
 	if b.down.Load() {
 		return backend.ErrUnavailable
 	}
-	return b.parkless.Renew(ctx, held)
+	return b.noParkBackend.Renew(ctx, held)
 }
 
 func TestKeyThatMinHoldKeepsIsDescribedAfterAnOutageAtUnlock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := &interruptible{parkless: parkless{newRegistry(nil)}}
+	runInBubble(t, func(t *testing.T) {
+		b := &failingRenewBackend{noParkBackend: noParkBackend{newDescribeSpy(nil)}}
 		m := newMutex(t, b, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})
-		h := hold(t, m)
+		h := mustHold(t, m)
 		b.down.Store(true)
 		wantNoErr(t, h.Unlock(t.Context()))
 		b.down.Store(false)
@@ -163,35 +163,35 @@ func TestKeyThatMinHoldKeepsIsDescribedAfterAnOutageAtUnlock(t *testing.T) {
 }
 
 func TestCloseEndsADescribeDuringMinHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
-		m := newMutex(t, parkless{b}, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})
-		wantNoErr(t, hold(t, m).Unlock(t.Context()))
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+		m := newMutex(t, noParkBackend{b}, &mutex.Options{MinHold: time.Hour, Report: func(string, error) {}})
+		wantNoErr(t, mustHold(t, m).Unlock(t.Context()))
 		time.Sleep(time.Second + ms)
 		if got := b.calls.Load(); got != 1 {
 			t.Fatalf("Describe was called %d times, want once", got)
 		}
 		begin := time.Now()
 		wantNoErr(t, m.Session().Close(t.Context()))
-		wantNow(t, begin, 0)
+		wantElapsed(t, begin, 0)
 	})
 }
 
 // Nothing but the description depends on Describe: not Unlock, not renewals, not Close.
 func TestDescribeThatHangsDelaysNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })
 		m := newMutex(t, b, &mutex.Options{TTL: 3 * time.Second})
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(time.Second + time.Millisecond)
 		begin := time.Now()
 		if err := h.Unlock(t.Context()); err != nil || b.calls.Load() != 1 {
 			t.Errorf("Unlock during Describe: %v", err)
 		}
-		wantNow(t, begin, 0)
-		free(t, b)
+		wantElapsed(t, begin, 0)
+		wantKeyFree(t, b)
 
-		h = hold(t, m)
+		h = mustHold(t, m)
 		time.Sleep(10 * time.Minute)
 		if h.Err() != nil {
 			t.Errorf("the hold was lost: %v", h.Err())
@@ -201,16 +201,16 @@ func TestDescribeThatHangsDelaysNothing(t *testing.T) {
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		wantNow(t, begin, 0)
+		wantElapsed(t, begin, 0)
 	})
 }
 
 func TestABackendWithoutDescriptionsIsAskedOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(func(context.Context) error { return &backend.Error{Op: "describe", Err: errors.ErrUnsupported} })
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(func(context.Context) error { return &backend.Error{Op: "describe", Err: errors.ErrUnsupported} })
 		m := newMutex(t, b, nil)
 		for range 3 {
-			h := hold(t, m)
+			h := mustHold(t, m)
 			time.Sleep(5 * time.Minute)
 			if err := h.Unlock(t.Context()); err != nil {
 				t.Error(err)
@@ -224,12 +224,12 @@ func TestABackendWithoutDescriptionsIsAskedOnce(t *testing.T) {
 
 // A description names one holder, so its lease does not pass to the next goroutine.
 func TestADescribedLeaseIsNotHandedOver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := newRegistry(nil)
+	runInBubble(t, func(t *testing.T) {
+		b := newDescribeSpy(nil)
 		m := newMutex(t, b, &mutex.Options{HandOver: time.Minute})
-		h := hold(t, m)
+		h := mustHold(t, m)
 		next := make(chan *mutex.Hold)
-		go func() { next <- hold(t, m) }()
+		go func() { next <- mustHold(t, m) }()
 		time.Sleep(2 * time.Second)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -245,8 +245,8 @@ func TestADescribedLeaseIsNotHandedOver(t *testing.T) {
 	})
 }
 
-func TestInspectSaysWhyItCannot(t *testing.T) {
-	s, err := mutex.NewSession(newNetwork(), nil)
+func TestInspectSaysWhyItFails(t *testing.T) {
+	s, err := mutex.NewSession(newDouble(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}

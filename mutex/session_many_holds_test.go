@@ -17,8 +17,8 @@ import (
 //
 // However long it takes to get ten thousand, no time passes here: a hold is described when it is
 // a second old, which takes a goroutine for a moment.
-func TestTenThousandHoldsAtOnce(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const many = 10_000
 		s, err := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: time.Hour}) // no renewal is due
 		if err != nil {
@@ -62,14 +62,14 @@ func TestTenThousandHoldsAtOnce(t *testing.T) {
 // Renewals of many holds against a dead server: a bounded number of calls, and
 // every loss in time.
 func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const many = 2000
-		n := newNetwork()
+		n := newDouble()
 		var now, most atomic.Int64
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			most.Store(max(most.Load(), now.Add(1)))
 			defer now.Add(-1)
-			return silence(ctx, l)
+			return neverAnswer(ctx, l)
 		})
 		s, err := mutex.NewSession(n, nil)
 		if err != nil {
@@ -84,7 +84,7 @@ func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
 			}
 			holds = append(holds, h)
 		}
-		time.Sleep(validity - 2*ms)
+		time.Sleep(defaultValidity - 2*ms)
 		for _, h := range holds {
 			if h.Err() != nil {
 				t.Fatal("lost too early")
@@ -93,7 +93,7 @@ func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
 		for _, h := range holds {
 			<-h.Lost()
 		}
-		wantNow(t, begin, validity-ms)
+		wantElapsed(t, begin, defaultValidity-ms)
 		if got := most.Load(); got == 0 || got > 256 {
 			t.Errorf("%d renewals at a time", got)
 		}

@@ -18,8 +18,8 @@ import (
 func TestMaxInFlightSetsThePaceOfABurst(t *testing.T) {
 	const locks, roundTrip = 300, 10 * ms
 	for maxInFlight, rounds := range map[int]time.Duration{5: 60, 150: 2, -1: 1} {
-		bubble(t, func(t *testing.T) {
-			s := newSession(t, acrossALink(memory.New(nil), roundTrip), &mutex.Options{MaxInFlight: maxInFlight})
+		runInBubble(t, func(t *testing.T) {
+			s := newSession(t, withLatency(memory.New(nil), roundTrip), &mutex.Options{MaxInFlight: maxInFlight})
 			defer s.Close(t.Context())
 			began := time.Now()
 			var all sync.WaitGroup
@@ -27,7 +27,7 @@ func TestMaxInFlightSetsThePaceOfABurst(t *testing.T) {
 				all.Go(func() { wantNoErr(t, s.Mutex(strconv.Itoa(i)).Lock(t.Context())) })
 			}
 			all.Wait()
-			wantNow(t, began, rounds*roundTrip)
+			wantElapsed(t, began, rounds*roundTrip)
 		})
 	}
 }
@@ -57,10 +57,10 @@ func sessionWithOneSlot(t *testing.T, patience time.Duration) (s *mutex.Session,
 	}
 }
 
-func TestHolderPassesAFullWindow(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestHolderRenewsAndUnlocksAtMaxInFlight(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		s, jam := sessionWithOneSlot(t, 0)
-		h := hold(t, s.Mutex("held"))
+		h := mustHold(t, s.Mutex("held"))
 		go jam()
 		time.Sleep(time.Minute)
 		wantNoErr(t, h.Unlock(t.Context()))
@@ -92,7 +92,7 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 		"no patience":    {patience: -1, want: backend.ErrUnavailable},
 	} {
 		for name, call := range calls {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				s, jam := sessionWithOneSlot(t, c.patience)
 				go jam()
 				synctest.Wait()
@@ -115,7 +115,7 @@ func TestLockThatWasNeverSentSaysSo(t *testing.T) {
 }
 
 func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		s, jam := sessionWithOneSlot(t, 0)
 		go jam()
 		synctest.Wait()
@@ -133,7 +133,7 @@ func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
 }
 
 func TestLockThatWasSentOnceIsNotUnsent(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		s, jam := sessionWithOneSlot(t, 0)
 		time.AfterFunc(time.Second, jam)
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)

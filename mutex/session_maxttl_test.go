@@ -10,30 +10,30 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// limited is a network whose backend takes terms of 30 s at most.
-type limited struct{ *backendtest.Double }
+// limitedTTLDouble is a network whose backend takes terms of 30 s at most.
+type limitedTTLDouble struct{ *backendtest.Double }
 
-func (limited) MaxTTL() time.Duration { return 30 * time.Second }
+func (limitedTTLDouble) MaxTTL() time.Duration { return 30 * time.Second }
 
-func newLimited() limited {
-	n := newNetwork()
+func newLimitedTTLDouble() limitedTTLDouble {
+	n := newDouble()
 	n.OnRequest(func(_ context.Context, c backendtest.Call) error {
 		if c.Lease.TTL > 30*time.Second {
 			return &backend.InvalidError{Field: "TTL", Reason: "is too long"}
 		}
 		return nil
 	})
-	return limited{n}
+	return limitedTTLDouble{n}
 }
 
 func TestTermIsWithinWhatTheBackendAllows(t *testing.T) {
-	n := newLimited()
+	n := newLimitedTTLDouble()
 	_, err := mutex.New(n, "k", &mutex.Options{TTL: 5 * time.Minute})
 	wantInvalid(t, err, "TTL")
 	if len(n.Calls()) > 0 {
 		t.Error("something was sent")
 	}
-	short := shortTerms(n)
+	short := oneSecondTTLDouble(n)
 	if err := newMutex(t, short, nil).Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -42,6 +42,6 @@ func TestTermIsWithinWhatTheBackendAllows(t *testing.T) {
 	}
 }
 
-type shortTerms struct{ *backendtest.Double }
+type oneSecondTTLDouble struct{ *backendtest.Double }
 
-func (shortTerms) MaxTTL() time.Duration { return time.Second }
+func (oneSecondTTLDouble) MaxTTL() time.Duration { return time.Second }

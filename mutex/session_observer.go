@@ -91,11 +91,11 @@ type Event struct {
 // observe tells the observer, if there is one.
 func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(error)) {
 	if s.observer == nil {
-		return ctx, ignore
+		return ctx, ignoreError
 	}
 	ctx, end := s.observer.Observe(ctx, e)
 	if end == nil {
-		end = ignore
+		end = ignoreError
 	}
 	return ctx, end
 }
@@ -139,4 +139,4 @@ func (s *Session) observeHold(ctx context.Context, e lease.Event) (context.Conte
 	return s.observe(ctx, public)
 }
 
-func ignore(error) {}
+func ignoreError(error) {}

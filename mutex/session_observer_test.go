@@ -16,9 +16,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// recorder is a layer that writes down what it observes, and in which event the
+// eventRecorder is a layer that writes down what it observes, and in which event the
 // calls of the backend are made.
-type recorder struct {
+type eventRecorder struct {
 	*backendtest.Double
 
 	mu     sync.Mutex
@@ -26,27 +26,27 @@ type recorder struct {
 	held   int
 }
 
-func newRecorder(b backend.Backend) *recorder {
-	r := &recorder{Double: backendtest.New(b)}
+func newEventRecorder(b backend.Backend) *eventRecorder {
+	r := &eventRecorder{Double: backendtest.New(b)}
 	r.OnRequest(func(ctx context.Context, c backendtest.Call) error {
-		r.note("%s in %v", c.Verb, ctx.Value(inEvent{}))
+		r.note("%s in %v", c.Verb, ctx.Value(currentOpKey{}))
 		return nil
 	})
 	return r
 }
 
-type inEvent struct{}
+type currentOpKey struct{}
 
-func (r *recorder) note(format string, args ...any) {
+func (r *eventRecorder) note(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.events = append(r.events, fmt.Sprintf(format, args...))
 }
 
-func (r *recorder) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (r *eventRecorder) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	link := ""
 	if e.Link != nil {
-		link = fmt.Sprint(" of ", e.Link.Value(inEvent{}))
+		link = fmt.Sprint(" of ", e.Link.Value(currentOpKey{}))
 	}
 	switch e.Op {
 	case mutex.OpAcquired, mutex.OpEnded:
@@ -59,11 +59,11 @@ func (r *recorder) Observe(ctx context.Context, e mutex.Event) (context.Context,
 		return ctx, nil
 	}
 	r.note("begin %s %d%s", e.Op, e.Token, link)
-	return context.WithValue(ctx, inEvent{}, e.Op), func(err error) { r.note("end %s: %v", e.Op, kind(err)) }
+	return context.WithValue(ctx, currentOpKey{}, e.Op), func(err error) { r.note("end %s: %v", e.Op, errorKind(err)) }
 }
 
-func kind(err error) string {
-	for name, target := range map[string]error{"held": mutex.ErrHeld, "lost": mutex.ErrLost, "link": errLink} {
+func errorKind(err error) string {
+	for name, target := range map[string]error{"held": mutex.ErrHeld, "lost": mutex.ErrLost, "link": errLinkDown} {
 		if errors.Is(err, target) {
 			return name
 		}
@@ -72,25 +72,25 @@ func kind(err error) string {
 }
 
 // take returns the events so far and forgets them.
-func (r *recorder) take() []string {
+func (r *eventRecorder) take() []string {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	defer func() { r.events = nil }()
 	return r.events
 }
 
-func wantEvents(t *testing.T, r *recorder, want ...string) {
+func wantEvents(t *testing.T, r *eventRecorder, want ...string) {
 	t.Helper()
 	if got := r.take(); !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
 }
 
-func TestObserverSeesALifeOfAHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		r := newRecorder(memory.New(nil))
+func TestObserverSeesTheWholeLifeOfAHold(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		r := newEventRecorder(memory.New(nil))
 		m := newMutex(t, r, nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		wantEvents(t, r, "begin lock 0", "acquire in lock", "acquired 1 after 0s,  of lock", "end lock: <nil>")
 		wantErr(t, m.TryLock(t.Context()), mutex.ErrHeld)
 		wantEvents(t, r, "begin lock 0", "end lock: held")
@@ -107,22 +107,22 @@ func TestObserverSeesALifeOfAHold(t *testing.T) {
 func TestObserverSeesEachEndOnce(t *testing.T) {
 	for want, end := range map[mutex.Reason]func(t *testing.T, n *backendtest.Double, m *mutex.Leased){
 		mutex.Unlocked: func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+			n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 		},
 		mutex.Expired: func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			n.OnRenew(func(context.Context, backend.Lease) error { return errLink })
+			n.OnRenew(func(context.Context, backend.Lease) error { return errLinkDown })
 			time.Sleep(time.Minute)
 		},
 		mutex.MaxHold: func(t *testing.T, n *backendtest.Double, m *mutex.Leased) { time.Sleep(2 * time.Hour) },
 		mutex.Taken: func(t *testing.T, n *backendtest.Double, m *mutex.Leased) {
-			steal(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
+			stealKey(t, n.Inner, n.Calls("acquire")[0].Lease.Owner)
 		},
 		mutex.Closed: func(t *testing.T, n *backendtest.Double, m *mutex.Leased) { m.Session().Close(t.Context()) },
 	} {
 		t.Run(string(want), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				r := newRecorder(n)
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				r := newEventRecorder(n)
 				m := newMutex(t, r, nil)
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)

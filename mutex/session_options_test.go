@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func TestBadInputIsRefusedByName(t *testing.T) {
-	n := newNetwork()
+func TestBadInputIsRefusedWithTheFieldName(t *testing.T) {
+	n := newDouble()
 	var nothing *memory.Backend
 	for _, c := range []struct {
 		field string
@@ -32,7 +32,7 @@ func TestBadInputIsRefusedByName(t *testing.T) {
 		{"MaxHold", n, mutex.Options{MaxHold: -1}},
 		{"MinHold", n, mutex.Options{MinHold: -1}},
 		{"MinHold", n, mutex.Options{MinHold: 11 * time.Second, RenewEvery: -1}},
-		{"RenewEvery", n, mutex.Options{RenewEvery: validity}},
+		{"RenewEvery", n, mutex.Options{RenewEvery: defaultValidity}},
 		{"RenewEvery", n, mutex.Options{RenewEvery: time.Microsecond}},
 	} {
 		_, err := mutex.NewSession(c.b, &c.o)
@@ -64,16 +64,16 @@ func wantInvalid(t *testing.T, err error, field string) {
 }
 
 func TestLongTermsRaiseTheDefaultOfMaxHold(t *testing.T) {
-	if _, err := mutex.NewSession(newNetwork(), &mutex.Options{TTL: backend.MaxTTL, RenewEvery: -1}); err != nil {
+	if _, err := mutex.NewSession(newDouble(), &mutex.Options{TTL: backend.MaxTTL, RenewEvery: -1}); err != nil {
 		t.Error(err)
 	}
 }
 
 func TestMaxHoldMayBeForEver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newMutex(t, newNetwork(), &mutex.Options{TTL: time.Minute, MaxHold: math.MaxInt64})
+	runInBubble(t, func(t *testing.T) {
+		m := newMutex(t, newDouble(), &mutex.Options{TTL: time.Minute, MaxHold: math.MaxInt64})
 		time.Sleep(time.Second)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(24 * time.Hour)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -83,7 +83,7 @@ func TestMaxHoldMayBeForEver(t *testing.T) {
 
 // What the backend refuses is returned as it is, and nothing is left behind.
 func TestRefusalOfTheBackendIsReturned(t *testing.T) {
-	n := newNetwork()
+	n := newDouble()
 	n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 		return backend.Lease{}, &backend.InvalidError{Field: "TTL", Reason: "is more than this node allows"}
 	})

@@ -13,10 +13,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// deaf is a client whose process stands still: none of its renewals are sent.
-func deaf(m *memory.Backend) backend.Backend {
+// withHangingRenewals is a client whose process stands still: none of its renewals are sent.
+func withHangingRenewals(m *memory.Backend) backend.Backend {
 	d := backendtest.WithWait(m, m.Wait)
-	d.OnRenew(silence)
+	d.OnRenew(neverAnswer)
 	return struct {
 		backendtest.Waiting
 		backend.Describer
@@ -28,21 +28,21 @@ func deaf(m *memory.Backend) backend.Backend {
 func TestRevokeEndsAHoldBeforeTheNextBegins(t *testing.T) {
 	for name, stuck := range map[string]bool{"of a process that lives": false, "of one that stands still": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				m := memory.New(nil)
 				var b backend.Backend = m
 				if stuck {
-					b = deaf(m)
+					b = withHangingRenewals(m)
 				}
 				operator := newMutex(t, m, nil).Session()
-				h := hold(t, newMutex(t, b, &mutex.Options{TTL: 9 * time.Second}))
+				h := mustHold(t, newMutex(t, b, &mutex.Options{TTL: 9 * time.Second}))
 				type grant struct {
 					*mutex.Hold
 					at time.Time
 				}
 				next := make(chan grant)
 				go func() {
-					h := hold(t, newMutex(t, m, nil))
+					h := mustHold(t, newMutex(t, m, nil))
 					next <- grant{h, time.Now()}
 				}()
 				time.Sleep(time.Second)
@@ -77,15 +77,15 @@ func TestRevokeEndsAHoldBeforeTheNextBegins(t *testing.T) {
 }
 
 func TestRevokeSparesTheNextHolder(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		old := h.Token()
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		wantErr(t, m.Session().Revoke(t.Context(), "k", old), mutex.ErrLost)
-		h = hold(t, m)
+		h = mustHold(t, m)
 		wantErr(t, m.Session().Revoke(t.Context(), "k", old), mutex.ErrLost)
 		time.Sleep(time.Minute)
 		if err := h.Unlock(t.Context()); err != nil {
@@ -94,16 +94,16 @@ func TestRevokeSparesTheNextHolder(t *testing.T) {
 	})
 }
 
-func TestRevokeWhoseContextEnds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestLockStaysRevokedIfRevokeTimesOut(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		m := newMutex(t, b, nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		begin := time.Now()
 		err := m.Session().Revoke(ctx, "k", h.Token())
-		wantNow(t, begin, time.Second)
+		wantElapsed(t, begin, time.Second)
 		wantErr(t, err, context.DeadlineExceeded)
 		if !strings.Contains(err.Error(), "revoked") {
 			t.Errorf("%v does not say that the lock is revoked", err)
@@ -115,12 +115,12 @@ func TestRevokeWhoseContextEnds(t *testing.T) {
 		if err := m.Session().Revoke(t.Context(), "k", h.Token()); err != nil { // waits for the rest
 			t.Errorf("the second Revoke: %v", err)
 		}
-		free(t, b)
+		wantKeyFree(t, b)
 	})
 }
 
-func TestRevokeSaysWhyItCannot(t *testing.T) {
-	s, err := mutex.NewSession(newNetwork(), nil)
+func TestRevokeSaysWhyItFails(t *testing.T) {
+	s, err := mutex.NewSession(newDouble(), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,23 +136,23 @@ func TestRevokeSaysWhyItCannot(t *testing.T) {
 	wantErr(t, s.Revoke(t.Context(), "k", 1), mutex.ErrClosed)
 }
 
-// returns is a backend that has the old holder again when the revoked term is over, once: its
+// forgetfulRevoker is a backend that has the old holder again when the revoked term is over, once: its
 // server was replaced by a replica that did not know.
-type returns struct {
+type forgetfulRevoker struct {
 	*memory.Backend
 	calls int
 }
 
-func (r *returns) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+func (r *forgetfulRevoker) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	if r.calls++; r.calls <= 2 {
 		return 5 * time.Second, nil
 	}
 	return r.Backend.Revoke(ctx, key, token)
 }
 
-func TestRevokeLooksAgainAtTheEnd(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		b := &returns{Backend: memory.New(nil)}
+func TestRevokeChecksAgainWhenTheTermEnds(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		b := &forgetfulRevoker{Backend: memory.New(nil)}
 		begin := time.Now()
 		if err := newMutex(t, b, nil).Session().Revoke(t.Context(), "k", 7); err != nil {
 			t.Fatal(err)
@@ -167,17 +167,17 @@ func TestRevokeLooksAgainAtTheEnd(t *testing.T) {
 // describes itself.
 func TestRevokeSparesALaterHolderOfTheSameSession(t *testing.T) {
 	for _, pause := range []time.Duration{0, 10 * ms, 500 * ms} {
-		bubble(t, func(t *testing.T) {
+		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
 			m, operator := newMutex(t, b, nil), newSession(t, b, nil)
 			handOver := func(h *mutex.Hold) *mutex.Hold {
 				next := make(chan *mutex.Hold)
-				go func() { next <- hold(t, m) }()
+				go func() { next <- mustHold(t, m) }()
 				time.Sleep(ms)
 				wantNoErr(t, h.Unlock(t.Context()))
 				return <-next
 			}
-			second := handOver(hold(t, m))
+			second := handOver(mustHold(t, m))
 			seen, _ := operator.Inspect(t.Context(), "k")
 			third := handOver(second)
 			time.Sleep(pause)

@@ -21,7 +21,7 @@ type settings struct {
 	maxTTL     time.Duration // the backend's largest term
 	err        error         // an *InvalidError if the options are not valid
 	ownMinHold bool          // MinHold was set for this lock, and not for the session
-	leads      bool          // see Event.Leader
+	isLeader   bool          // see Event.Leader
 	scheduled  bool          // see Leased.ForJob
 }
 
@@ -63,7 +63,7 @@ func (o *settings) with(own LockOptions) *settings {
 	}
 	next := newSettings(given, o.maxTTL)
 	next.ownMinHold = o.ownMinHold || own.MinHold != 0
-	next.leads = o.leads
+	next.isLeader = o.isLeader
 	next.scheduled = o.scheduled
 	return next
 }
@@ -81,7 +81,7 @@ func (o *settings) withDefaults(defaults LockOptions) *settings {
 // everybody from leading after an orderly shutdown.
 func (o *settings) forLeader() *settings {
 	leader := o.withDefaults(LockOptions{MaxHold: Unlimited})
-	leader.leads = true
+	leader.isLeader = true
 	if !leader.ownMinHold {
 		leader.MinHold = 0
 		leader.given.MinHold = 0 // otherwise a later With would bring the session's MinHold back
@@ -119,30 +119,30 @@ func (o *settings) check() error {
 	validity := o.TTL - backend.Drift(o.TTL)
 	switch {
 	case o.TTL > o.maxTTL:
-		return invalid("TTL", "is %v, more than the %v that the backend allows. "+
+		return newInvalidError("TTL", "is %v, more than the %v that the backend allows. "+
 			"A lock is renewed, so a long job needs no long term", o.TTL, o.maxTTL)
 	case o.MaxHold < o.TTL:
-		return invalid("MaxHold", "is %v, less than TTL, %v", o.MaxHold, o.TTL)
+		return newInvalidError("MaxHold", "is %v, less than TTL, %v", o.MaxHold, o.TTL)
 	case o.MinHold < 0:
-		return invalid("MinHold", "is %v, and must not be negative", o.MinHold)
+		return newInvalidError("MinHold", "is %v, and must not be negative", o.MinHold)
 	case o.MinHold > o.TTL && o.RenewEvery < 0:
-		return invalid("MinHold", "is %v, more than TTL, %v, but RenewEvery forbids renewals", o.MinHold, o.TTL)
+		return newInvalidError("MinHold", "is %v, more than TTL, %v, but RenewEvery forbids renewals", o.MinHold, o.TTL)
 	case o.Linger < 0:
-		return invalid("Linger", "is %v, and must not be negative", o.Linger)
+		return newInvalidError("Linger", "is %v, and must not be negative", o.Linger)
 	case o.Linger > max(o.HandOver, 0):
-		return invalid("Linger", "is %v, more than HandOver, %v", o.Linger, o.HandOver)
+		return newInvalidError("Linger", "is %v, more than HandOver, %v", o.Linger, o.HandOver)
 	case o.Linger > 0 && o.MinHold > 0:
-		return invalid("Linger", "is %v, but a lease with MinHold is never passed on", o.Linger)
+		return newInvalidError("Linger", "is %v, but a lease with MinHold is never passed on", o.Linger)
 	case len(o.Label) > 256:
-		return invalid("Label", "has %d bytes, more than 256", len(o.Label))
+		return newInvalidError("Label", "has %d bytes, more than 256", len(o.Label))
 	case o.RenewEvery > 0 && o.RenewEvery < time.Millisecond:
-		return invalid("RenewEvery", "is %v, less than %v", o.RenewEvery, time.Millisecond)
+		return newInvalidError("RenewEvery", "is %v, less than %v", o.RenewEvery, time.Millisecond)
 	case o.RenewEvery >= validity:
-		return invalid("RenewEvery", "is %v, not less than the validity of a term, %v", o.RenewEvery, validity)
+		return newInvalidError("RenewEvery", "is %v, not less than the validity of a term, %v", o.RenewEvery, validity)
 	}
 	return nil
 }
 
-func invalid(field, format string, args ...any) error {
+func newInvalidError(field, format string, args ...any) error {
 	return &backend.InvalidError{Field: field, Reason: fmt.Sprintf(format, args...)}
 }

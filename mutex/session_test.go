@@ -18,15 +18,15 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestCloseSendsWaitersHomeAndReleasesHolds(t *testing.T) {
+func TestCloseFailsWaitersAndReleasesHolds(t *testing.T) {
 	for name, b := range map[string]func(backend.Backend) backend.Backend{
 		"waiter":  func(b backend.Backend) backend.Backend { return b },
 		"polling": func(b backend.Backend) backend.Backend { return backendtest.New(b) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				inner := memory.New(nil)
-				hold(t, newMutex(t, inner, nil)) // keeps "k"
+				mustHold(t, newMutex(t, inner, nil)) // keeps "k"
 				s, err := mutex.NewSession(b(inner), nil)
 				if err != nil {
 					t.Fatal(err)
@@ -53,8 +53,8 @@ func TestCloseSendsWaitersHomeAndReleasesHolds(t *testing.T) {
 					}
 				}
 				wg.Wait()
-				wantNow(t, begin, 0)
-				if reason(mine) != mutex.Closed || !isClosed(mine.Lost()) {
+				wantElapsed(t, begin, 0)
+				if lossReason(mine) != mutex.Closed || !isClosed(mine.Lost()) {
 					t.Errorf("after Close: %v; want %q", mine.Err(), mutex.Closed)
 				}
 				l := backend.Lease{Key: "mine", Owner: "other", TTL: time.Second}
@@ -71,10 +71,10 @@ func TestCloseSendsWaitersHomeAndReleasesHolds(t *testing.T) {
 
 // The holder is told before its key is released.
 func TestCloseTellsHoldersFirst(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		h := hold(t, m)
+		h := mustHold(t, m)
 		ctx, cancel := h.Context(t.Context())
 		defer cancel()
 		lost := h.Lost()
@@ -93,48 +93,48 @@ func TestCloseTellsHoldersFirst(t *testing.T) {
 	})
 }
 
-func TestCloseWorksWithADeadContextAndIsBounded(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestCloseWorksWithACancelledContextAndIsBounded(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		m := newMutex(t, n, nil)
-		hold(t, m)
-		if err := m.Session().Close(dead(t)); err != nil {
+		mustHold(t, m)
+		if err := m.Session().Close(cancelledContext(t)); err != nil {
 			t.Error(err)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 
-		n.OnRelease(silence)
+		n.OnRelease(neverAnswer)
 		m, begin := newMutex(t, n, nil), time.Now()
-		hold(t, m)
-		err := m.Session().Close(dead(t))
-		wantNow(t, begin, time.Second)
+		mustHold(t, m)
+		err := m.Session().Close(cancelledContext(t))
+		wantElapsed(t, begin, time.Second)
 		wantErr(t, err, context.Canceled)
 	})
 }
 
 // What works in the background is waited for, and ended at last.
 func TestCloseEndsReleasesInTheBackground(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
-		n.OnRelease(silence)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown })
+		n.OnRelease(neverAnswer)
 		m, begin := newMutex(t, n, nil), time.Now()
-		wantErr(t, m.Lock(t.Context()), errLink)
+		wantErr(t, m.Lock(t.Context()), errLinkDown)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		wantErr(t, m.Session().Close(ctx), context.DeadlineExceeded)
 		synctest.Wait()
-		wantNow(t, begin, 2*time.Second)
+		wantElapsed(t, begin, 2*time.Second)
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Errorf("nothing is under way any more, but: %v", err)
 		}
-		wantNow(t, begin, 2*time.Second)
+		wantElapsed(t, begin, 2*time.Second)
 	})
 }
 
 func TestGrantThatArrivesDuringCloseIsReleased(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
 			return n.Inner.Acquire(t.Context(), l)
@@ -146,16 +146,16 @@ func TestGrantThatArrivesDuringCloseIsReleased(t *testing.T) {
 		if err := m.Session().Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 		wg.Wait()
 	})
 }
 
-func TestSessionsAreStrangers(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestSessionsOfOneProcessExcludeEachOther(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		one, two := newMutex(t, b, nil), newMutex(t, b, nil)
-		hold(t, one)
+		mustHold(t, one)
 		wantErr(t, two.TryLock(t.Context()), mutex.ErrHeld)
 		if err := two.Session().Close(t.Context()); err != nil {
 			t.Error(err)
@@ -165,9 +165,9 @@ func TestSessionsAreStrangers(t *testing.T) {
 
 // Each call is told what ended it.
 func TestCloseEndsCallsUnderWay(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		var causes []error
-		n := newNetwork()
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
 			causes = append(causes, context.Cause(ctx))
@@ -190,42 +190,42 @@ func TestCloseEndsCallsUnderWay(t *testing.T) {
 }
 
 // An Unlock that was not confirmed is tried again: what it leaves is Close's to say.
-func TestCloseReleasesWhatUnlockDidNot(t *testing.T) {
+func TestCloseRetriesAnUnconfirmedRelease(t *testing.T) {
 	for _, down := range []bool{false, true} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
-			n.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
+			n.OnRelease(func(context.Context, backend.Lease) error { return errLinkDown })
 			m := newMutex(t, n, nil)
-			wantErr(t, hold(t, m).Unlock(t.Context()), errLink)
+			wantErr(t, mustHold(t, m).Unlock(t.Context()), errLinkDown)
 			if !down {
 				n.OnRelease(nil)
 			}
-			if err := m.Session().Close(t.Context()); errors.Is(err, errLink) != down {
+			if err := m.Session().Close(t.Context()); errors.Is(err, errLinkDown) != down {
 				t.Errorf("Close = %v; is the link down: %v", err, down)
 			}
 			if !down {
-				free(t, n.Inner)
+				wantKeyFree(t, n.Inner)
 			}
 		})
 	}
 }
 
 func TestCloseIsBoundedWithoutADeadline(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRelease(silence)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRelease(neverAnswer)
 		s, begin := newMutex(t, n, nil).Session(), time.Now()
-		hold(t, s.Mutex("k"))
+		mustHold(t, s.Mutex("k"))
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			time.Sleep(time.Minute) // whatever its context says
-			return backend.Lease{}, errLink
+			return backend.Lease{}, errLinkDown
 		})
 		go s.Mutex("other").Lock(t.Context())
 		synctest.Wait()
 		if err := s.Close(t.Context()); err == nil || errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("Close = %v; want an unknown outcome", err)
 		}
-		wantNow(t, begin, 11*time.Second)
+		wantElapsed(t, begin, 11*time.Second)
 		time.Sleep(time.Minute)
 	})
 }

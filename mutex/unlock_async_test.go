@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// releasingIn puts a layer over b in which each release takes d to arrive.
-func releasingIn(d time.Duration, b backend.Backend) backend.Backend {
+// withReleaseDelay puts a layer over b in which each release takes d to arrive.
+func withReleaseDelay(d time.Duration, b backend.Backend) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpRelease {
 			time.Sleep(d)
@@ -24,19 +24,19 @@ func releasingIn(d time.Duration, b backend.Backend) backend.Backend {
 }
 
 func TestAsyncUnlockReturnsAtOnceAndCloseWaits(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b, begin := memory.New(nil), time.Now()
-		s := newSession(t, releasingIn(time.Second, b), &mutex.Options{AsyncUnlock: true})
+		s := newSession(t, withReleaseDelay(time.Second, b), &mutex.Options{AsyncUnlock: true})
 		ctx, cancel := context.WithCancel(t.Context())
-		h := hold(t, s.Mutex("k"))
+		h := mustHold(t, s.Mutex("k"))
 		wantNoErr(t, h.Unlock(ctx))
 		wantNoErr(t, h.Unlock(ctx))
 		wantNoErr(t, s.Mutex("do").Do(ctx, doNothing))
 		cancel()
-		wantNow(t, begin, 0)
+		wantElapsed(t, begin, 0)
 		wantNoErr(t, s.Close(t.Context()))
-		wantNow(t, begin, time.Second)
-		wantFree(t, b, "k", "do")
+		wantElapsed(t, begin, time.Second)
+		wantKeysFree(t, b, "k", "do")
 	})
 }
 
@@ -55,8 +55,8 @@ func TestAsyncUnlockRefusesNoCallOfItsSession(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				s := newSession(t, releasingIn(10*ms, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
+			runInBubble(t, func(t *testing.T) {
+				s := newSession(t, withReleaseDelay(10*ms, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
 				for i := range 5 {
 					h, err := try(t.Context(), s)
 					if err != nil {
@@ -65,7 +65,7 @@ func TestAsyncUnlockRefusesNoCallOfItsSession(t *testing.T) {
 					}
 					begin := time.Now()
 					wantNoErr(t, h.Unlock(t.Context()))
-					wantNow(t, begin, 0)
+					wantElapsed(t, begin, 0)
 				}
 				wantNoErr(t, s.Close(t.Context()))
 			})
@@ -74,26 +74,26 @@ func TestAsyncUnlockRefusesNoCallOfItsSession(t *testing.T) {
 }
 
 func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		var told reports
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		var told reportLog
+		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{AsyncUnlock: true, MaxHold: time.Minute, Report: told.report})
-		h := hold(t, m)
+		h := mustHold(t, m)
 		time.Sleep(time.Minute)
 		told.want(t, "max_hold")
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		told.want(t)
 
-		h = hold(t, m)
-		thief := steal(t, n.Inner, n.Calls("acquire")[1].Lease.Owner)
+		h = mustHold(t, m)
+		thief := stealKey(t, n.Inner, n.Calls("acquire")[1].Lease.Owner)
 		wantNoErr(t, h.Unlock(t.Context()))
 		told.want(t, "lease lost")
 		wantNoErr(t, n.Inner.Release(t.Context(), thief))
 
-		fail := func(context.Context, backend.Lease) error { return errLink }
+		fail := func(context.Context, backend.Lease) error { return errLinkDown }
 		n.OnRelease(fail)
 		wantNoErr(t, m.Do(t.Context(), doNothing))
-		wantErr(t, m.TryLock(t.Context()), errLink) // and not ErrHeld
+		wantErr(t, m.TryLock(t.Context()), errLinkDown) // and not ErrHeld
 		n.OnRelease(nil)
 		wantNoErr(t, m.TryLock(t.Context()))
 		time.Sleep(time.Second)
@@ -106,29 +106,29 @@ func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
 	})
 }
 
-func TestAsyncUnlockWaitsAtItsBound(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		s := newSession(t, releasingIn(time.Second, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
+func TestAsyncUnlockWaitsIfTooManyReleasesAreUnderWay(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		s := newSession(t, withReleaseDelay(time.Second, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
 		for range 2 { // the room comes back
 			begin := time.Now()
 			for i := range 256 {
 				wantNoErr(t, s.Mutex(fmt.Sprint(i)).Do(t.Context(), doNothing))
 			}
-			wantNow(t, begin, 0)
+			wantElapsed(t, begin, 0)
 			wantNoErr(t, s.Mutex("k").Do(t.Context(), doNothing))
-			wantNow(t, begin, time.Second)
+			wantElapsed(t, begin, time.Second)
 			synctest.Wait()
 		}
 	})
 }
 
 func TestAsyncUnlockDoesNotApplyToMinHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b, begin := memory.New(nil), time.Now()
-		m := newMutex(t, releasingIn(time.Second, b), &mutex.Options{AsyncUnlock: true, MinHold: ms})
+		m := newMutex(t, withReleaseDelay(time.Second, b), &mutex.Options{AsyncUnlock: true, MinHold: ms})
 		wantNoErr(t, m.Do(t.Context(), func(context.Context) error { time.Sleep(2 * ms); return nil }))
-		wantNow(t, begin, time.Second+2*ms)
-		free(t, b)
+		wantElapsed(t, begin, time.Second+2*ms)
+		wantKeyFree(t, b)
 	})
 }
 
@@ -142,10 +142,10 @@ func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
 		"the hold was lost": {mutex.Options{MaxHold: 15 * time.Second}, 15 * time.Second, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			runInBubble(t, func(t *testing.T) {
 				c.options.AsyncUnlock = true
-				s := newSession(t, releasingIn(10*ms, memory.New(nil)), &c.options)
-				h := hold(t, s.Mutex("k"))
+				s := newSession(t, withReleaseDelay(10*ms, memory.New(nil)), &c.options)
+				h := mustHold(t, s.Mutex("k"))
 				time.Sleep(c.job)
 				_ = h.Unlock(t.Context())
 				time.Sleep(c.pause)
@@ -158,10 +158,10 @@ func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
 
 // Where waiters have no queue, the pause after the release is their only chance.
 func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		s := newSession(t, releasingIn(10*ms, b), &mutex.Options{AsyncUnlock: true})
-		h := hold(t, s.Mutex("k"))
+		s := newSession(t, withReleaseDelay(10*ms, b), &mutex.Options{AsyncUnlock: true})
+		h := mustHold(t, s.Mutex("k"))
 		var next sync.WaitGroup
 		next.Go(func() {
 			wantNoErr(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(ms); return nil }))
@@ -169,15 +169,15 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 		time.Sleep(30 * ms)
 		wantNoErr(t, h.Unlock(t.Context()))
 		time.Sleep(10*ms + ms/2)
-		free(t, b)
+		wantKeyFree(t, b)
 		next.Wait()
 		wantNoErr(t, s.Close(t.Context()))
 	})
 }
 
 // The look shows the slot as held, although its holder has gone on and may have taken another.
-func TestAsyncUnlockDuringALookRefusesNoTry(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestAsyncUnlockDuringAProbeRefusesNoTry(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
 		var own *mutex.Holds
 		unlocksDuringLook := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -186,7 +186,7 @@ func TestAsyncUnlockDuringALookRefusesNoTry(t *testing.T) {
 			}
 			return c.Next(ctx)
 		}})
-		s := newSession(t, unlocksDuringLook(releasingIn(10*ms, b)), &mutex.Options{AsyncUnlock: true})
+		s := newSession(t, unlocksDuringLook(withReleaseDelay(10*ms, b)), &mutex.Options{AsyncUnlock: true})
 		_, err := newSession(t, b, nil).Semaphore("s", 2).Acquire(t.Context(), 1)
 		wantNoErr(t, err)
 		own, err = s.Semaphore("s", 2).Acquire(t.Context(), 1)

@@ -14,19 +14,19 @@ import (
 
 // What an outage leaves to be released waits for it without a goroutine, and is
 // released when it is over.
-func TestOutageCollectsNoGoroutines(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		const many = 3000
-		n := newNetwork()
+		n := newDouble()
 		n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			if _, err := n.Inner.Acquire(ctx, l); err != nil {
 				t.Error(err)
 			}
-			return backend.Lease{}, errLink // it was granted, and nobody is told
+			return backend.Lease{}, errLinkDown // it was granted, and nobody is told
 		})
 		n.OnRelease(func(context.Context, backend.Lease) error {
 			time.Sleep(time.Second)
-			return errLink
+			return errLinkDown
 		})
 		s, err := mutex.NewSession(n, &mutex.Options{TTL: time.Hour})
 		if err != nil {
@@ -34,7 +34,7 @@ func TestOutageCollectsNoGoroutines(t *testing.T) {
 		}
 		before := runtime.NumGoroutine()
 		for i := range many {
-			wantErr(t, s.Mutex(fmt.Sprint("key-", i)).Lock(t.Context()), errLink)
+			wantErr(t, s.Mutex(fmt.Sprint("key-", i)).Lock(t.Context()), errLinkDown)
 		}
 		synctest.Wait()
 		if got := runtime.NumGoroutine() - before; got > 600 {

@@ -14,8 +14,8 @@ import (
 )
 
 func TestUnlockWaitsForARenewalOnItsWayAndNothingFollows(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		var returned time.Time
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			<-ctx.Done() // the reply is held back
@@ -24,17 +24,17 @@ func TestUnlockWaitsForARenewalOnItsWayAndNothingFollows(t *testing.T) {
 			returned = time.Now()
 			return ctx.Err()
 		})
-		h, begin := hold(t, newMutex(t, n, nil)), time.Now()
+		h, begin := mustHold(t, newMutex(t, n, nil)), time.Now()
 		time.Sleep(4 * time.Second)
-		if err := h.Unlock(dead(t)); err != nil {
+		if err := h.Unlock(cancelledContext(t)); err != nil {
 			t.Error(err)
 		}
-		wantNow(t, begin, 4*time.Second+50*ms)
+		wantElapsed(t, begin, 4*time.Second+50*ms)
 		got := n.Calls()
 		if last := got[len(got)-1]; last.Verb != "release" || last.At.Before(returned) {
 			t.Errorf("%s at %v; want the release, after %v", last.Verb, last.At, returned)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 		time.Sleep(time.Minute)
 		if after := n.Calls(); len(after) != len(got) {
 			t.Errorf("sent after Unlock: %v", after[len(got):])
@@ -44,13 +44,13 @@ func TestUnlockWaitsForARenewalOnItsWayAndNothingFollows(t *testing.T) {
 
 // A renewal that succeeds after Unlock began does not revive the hold.
 func TestStaleRenewalChangesNothing(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			<-ctx.Done()
 			return n.Inner.Renew(t.Context(), l)
 		})
-		h := hold(t, newMutex(t, n, nil))
+		h := mustHold(t, newMutex(t, n, nil))
 		time.Sleep(4 * time.Second)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -64,9 +64,9 @@ func TestStaleRenewalChangesNothing(t *testing.T) {
 	})
 }
 
-func TestUnlockWorksWithADeadContext(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+func TestUnlockWorksWithACancelledContext(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			select {
 			case <-time.After(900 * ms):
@@ -79,37 +79,37 @@ func TestUnlockWorksWithADeadContext(t *testing.T) {
 		if err := m.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.Unlock(dead(t)); err != nil {
+		if err := m.Unlock(cancelledContext(t)); err != nil {
 			t.Error(err)
 		}
-		free(t, n.Inner)
+		wantKeyFree(t, n.Inner)
 	})
 }
 
 func TestUnlockWaitsUntilTheLaterOfContextAndASecond(t *testing.T) {
 	for _, c := range []struct {
-		name       string
-		held, ctx  time.Duration // how long it was held; when ctx ends
-		want       time.Duration
-		isDeadline bool
+		name         string
+		heldFor, ctx time.Duration // how long it was held; when ctx ends
+		want         time.Duration
+		isDeadline   bool
 	}{
 		{"dead context", 0, 0, time.Second, true},
 		{"short context", 0, 300 * ms, time.Second, true},
 		{"long context", 0, 4 * time.Second, 4 * time.Second, true},
-		{"never past validity", 0, time.Minute, validity, false},
-		{"nor with a dead context", validity - 500*ms, 0, 500 * ms, true},
+		{"never past validity", 0, time.Minute, defaultValidity, false},
+		{"nor with a dead context", defaultValidity - 500*ms, 0, 500 * ms, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				n := newNetwork()
-				n.OnRelease(silence)
-				h := hold(t, newMutex(t, n, &mutex.Options{RenewEvery: -1}))
-				time.Sleep(c.held)
+			runInBubble(t, func(t *testing.T) {
+				n := newDouble()
+				n.OnRelease(neverAnswer)
+				h := mustHold(t, newMutex(t, n, &mutex.Options{RenewEvery: -1}))
+				time.Sleep(c.heldFor)
 				begin := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), c.ctx)
 				defer cancel()
 				err := h.Unlock(ctx)
-				wantNow(t, begin, c.want)
+				wantElapsed(t, begin, c.want)
 				if err == nil || errors.Is(err, mutex.ErrLost) || errors.Is(err, context.DeadlineExceeded) != c.isDeadline {
 					t.Errorf("Unlock = %v; want an unknown outcome, which is the end of ctx: %v", err, c.isDeadline)
 				}
@@ -119,17 +119,17 @@ func TestUnlockWaitsUntilTheLaterOfContextAndASecond(t *testing.T) {
 }
 
 func TestRepeatedUnlockDoesNotTouchTheNextHold(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
 		n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			n.Inner.Release(ctx, l)
-			return errLink // the reply is lost
+			return errLinkDown // the reply is lost
 		})
 		m := newMutex(t, n, nil)
-		old := hold(t, m)
-		wantErr(t, old.Unlock(t.Context()), errLink)
+		old := mustHold(t, m)
+		wantErr(t, old.Unlock(t.Context()), errLinkDown)
 		n.OnRelease(nil)
-		next := hold(t, m)
+		next := mustHold(t, m)
 		// The lease would still be valid, so nobody else can have freed the key.
 		if err := old.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -143,37 +143,37 @@ func TestRepeatedUnlockDoesNotTouchTheNextHold(t *testing.T) {
 
 func TestFailedUnlockCanBeRepeated(t *testing.T) {
 	for _, applied := range []bool{false, true} {
-		bubble(t, func(t *testing.T) {
-			n := newNetwork()
+		runInBubble(t, func(t *testing.T) {
+			n := newDouble()
 			n.OnRelease(func(ctx context.Context, l backend.Lease) error {
 				if applied {
 					n.Inner.Release(ctx, l)
 				}
-				return errLink
+				return errLinkDown
 			})
 			m := newMutex(t, n, nil)
 			if err := m.Lock(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			for range 3 {
-				wantErr(t, m.Unlock(t.Context()), errLink)
+				wantErr(t, m.Unlock(t.Context()), errLinkDown)
 			}
 			n.OnRelease(nil)
 			if err := m.Unlock(t.Context()); err != nil {
 				t.Error(err)
 			}
 			wantErr(t, m.Unlock(t.Context()), mutex.ErrNotLocked)
-			free(t, n.Inner)
+			wantKeyFree(t, n.Inner)
 		})
 	}
 }
 
 func TestStaleHandleDoesNotReleaseTheNewHolder(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
-		stale := hold(t, newMutex(t, b, &mutex.Options{RenewEvery: -1}))
+		stale := mustHold(t, newMutex(t, b, &mutex.Options{RenewEvery: -1}))
 		time.Sleep(20 * time.Second)
-		next := hold(t, newMutex(t, b, nil))
+		next := mustHold(t, newMutex(t, b, nil))
 		wantErr(t, stale.Unlock(t.Context()), mutex.ErrLost)
 		synctest.Wait()
 		wantErr(t, newMutex(t, b, nil).TryLock(t.Context()), mutex.ErrHeld)
@@ -184,10 +184,10 @@ func TestStaleHandleDoesNotReleaseTheNewHolder(t *testing.T) {
 }
 
 func TestManyUnlocksOfOneHoldSendOneRelease(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		slowRelease(n, 100*ms)
-		h := hold(t, newMutex(t, n, nil))
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		delayReleases(n, 100*ms)
+		h := mustHold(t, newMutex(t, n, nil))
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
@@ -195,7 +195,7 @@ func TestManyUnlocksOfOneHoldSendOneRelease(t *testing.T) {
 				if err := h.Unlock(t.Context()); err != nil {
 					t.Error(err)
 				}
-				wantNow(t, begin, 100*ms)
+				wantElapsed(t, begin, 100*ms)
 			})
 		}
 		wg.Wait()
@@ -208,10 +208,10 @@ func TestManyUnlocksOfOneHoldSendOneRelease(t *testing.T) {
 	})
 }
 
-func TestOfManyUnlocksOfALockOneSucceeds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		slowRelease(n, 100*ms)
+func TestOnlyOneOfManyConcurrentUnlocksSucceeds(t *testing.T) {
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		delayReleases(n, 100*ms)
 		m := newMutex(t, n, nil)
 		if err := m.Lock(t.Context()); err != nil {
 			t.Fatal(err)
@@ -239,11 +239,11 @@ func TestOfManyUnlocksOfALockOneSucceeds(t *testing.T) {
 
 // The first one's outcome stayed unknown: there is an answer even so.
 func TestUnlockRepeatedAfterTheTermIsDefinite(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		n := newNetwork()
-		n.OnRelease(silence)
-		h := hold(t, newMutex(t, n, nil))
-		wantErr(t, h.Unlock(dead(t)), context.Canceled)
+	runInBubble(t, func(t *testing.T) {
+		n := newDouble()
+		n.OnRelease(neverAnswer)
+		h := mustHold(t, newMutex(t, n, nil))
+		wantErr(t, h.Unlock(cancelledContext(t)), context.Canceled)
 		n.OnRelease(nil)
 		time.Sleep(time.Minute)
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)

@@ -15,7 +15,7 @@ import (
 
 // AcquireBatch repeats the leases whose outcome is unknown, until one lease is granted or refused.
 // Then it postpones the others: the caller can't renew or release a grant that it does not know of.
-func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	sent := make([]backend.Lease, len(wants))
 	open := make([]int, len(wants)) // the leases without an answer, by their index
 	for i, want := range wants {
@@ -25,12 +25,12 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 	if err != nil {
 		return nil, err
 	}
-	results, tries := make([]backend.Result, len(wants)), make([]attempts, len(wants))
-	pace := pauses{policy: r.policy}
+	results, tries := make([]backend.Result, len(wants)), make([]attemptHistory, len(wants))
+	pace := pauseSchedule{policy: r.policy}
 	for {
 		var unknown []int
 		for j, i := range open {
-			again, err := tries[i].note(ctx, sent[i], answers[j].Err)
+			again, err := tries[i].record(ctx, sent[i], answers[j].Err)
 			if results[i] = (backend.Result{Lease: answers[j].Lease, Err: err}); err == nil {
 				results[i].Lease.Start = wants[i].Start
 			}
@@ -46,7 +46,7 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 		if wait == backoff.Stop || len(open) == 0 {
 			return results, nil
 		}
-		if slices.ContainsFunc(results, answered) {
+		if slices.ContainsFunc(results, isAnswered) {
 			for _, i := range open {
 				results[i].Err = fmt.Errorf("%w; %w", results[i].Err, backend.ErrPostponed)
 			}
@@ -56,7 +56,7 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 		first := slices.MinFunc(open, func(i, j int) int { return tries[i].outageEnd.Compare(tries[j].outageEnd) })
 		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries[first].outageEnd, sent[first]) {
 			for _, i := range open {
-				results[i].Err = ended(ctx, results[i].Err)
+				results[i].Err = withContextError(ctx, results[i].Err)
 			}
 			return results, nil
 		}
@@ -65,11 +65,11 @@ func (r *repeater) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]b
 	}
 }
 
-func answered(r backend.Result) bool { return r.Err == nil || errors.Is(r.Err, backend.ErrHeld) }
+func isAnswered(r backend.Result) bool { return r.Err == nil || errors.Is(r.Err, backend.ErrHeld) }
 
 // acquireAgain makes another attempt for some of the leases. If the backend declines the batch, it
 // makes single calls: the layer can't decline any more, since the first attempt may have had an effect.
-func (r *repeater) acquireAgain(ctx context.Context, all []backend.Lease, some []int) []backend.Result {
+func (r *retryLayer) acquireAgain(ctx context.Context, all []backend.Lease, some []int) []backend.Result {
 	wants := make([]backend.Lease, len(some))
 	for j, i := range some {
 		wants[j] = all[i]

@@ -18,22 +18,22 @@ import (
 // lossyBatcher loses all results of its first batches, and then those of the key "lost" alone.
 type lossyBatcher struct {
 	*memory.Backend
-	losses   int   // how many batches are lost
-	partial  bool  // the key "lost" gets no answer in later batches either
-	declines bool  // after the first batch
-	sizes    []int // of its batches
+	batchesToLose      int   // how many batches are lost
+	keepsLosingOneKey  bool  // the key "lost" gets no answer in later batches either
+	declinesAfterFirst bool  // after the first batch
+	batchSizes         []int // of its batches
 }
 
 func (b *lossyBatcher) Batches(self backend.Backend) bool { return self == b }
 
 func (b *lossyBatcher) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	if b.declines && len(b.sizes) > 0 {
+	if b.declinesAfterFirst && len(b.batchSizes) > 0 {
 		return nil, errors.ErrUnsupported
 	}
-	b.sizes = append(b.sizes, len(wants))
+	b.batchSizes = append(b.batchSizes, len(wants))
 	results, err := b.Backend.AcquireBatch(ctx, wants)
 	for i, want := range wants {
-		if len(b.sizes) <= b.losses || b.partial && want.Key == "lost" {
+		if len(b.batchSizes) <= b.batchesToLose || b.keepsLosingOneKey && want.Key == "lost" {
 			results[i] = backend.Result{Err: backend.ErrUnavailable}
 		}
 	}
@@ -47,11 +47,11 @@ func TestBatchIsRepeatedUntilALeaseHasAnAnswer(t *testing.T) {
 		sizes   []int
 		want    []string // for the keys free, lost and held
 	}{
-		"until it is answered":   {lossyBatcher{losses: 2}, time.Hour, []int{3, 3, 3}, []string{"token 2", "token 3", "held"}},
-		"alone after a decline":  {lossyBatcher{losses: 9, declines: true}, time.Hour, []int{3}, []string{"token 2", "token 3", "held"}},
-		"not beside an answer":   {lossyBatcher{losses: 1, partial: true}, time.Hour, []int{3, 3}, []string{"token 2", "postponed, unavailable", "held"}},
-		"not after its term":     {lossyBatcher{losses: 9}, time.Hour, []int{3, 3, 3, 3}, slices.Repeat([]string{"unavailable"}, 3)},
-		"not after its deadline": {lossyBatcher{losses: 9}, 1500 * time.Millisecond, []int{3, 3}, slices.Repeat([]string{"deadline, unavailable"}, 3)},
+		"until it is answered":   {lossyBatcher{batchesToLose: 2}, time.Hour, []int{3, 3, 3}, []string{"token 2", "token 3", "held"}},
+		"alone after a decline":  {lossyBatcher{batchesToLose: 9, declinesAfterFirst: true}, time.Hour, []int{3}, []string{"token 2", "token 3", "held"}},
+		"not beside an answer":   {lossyBatcher{batchesToLose: 1, keepsLosingOneKey: true}, time.Hour, []int{3, 3}, []string{"token 2", "postponed, unavailable", "held"}},
+		"not after its term":     {lossyBatcher{batchesToLose: 9}, time.Hour, []int{3, 3, 3, 3}, slices.Repeat([]string{"unavailable"}, 3)},
+		"not after its deadline": {lossyBatcher{batchesToLose: 9}, 1500 * time.Millisecond, []int{3, 3}, slices.Repeat([]string{"deadline, unavailable"}, 3)},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -71,8 +71,8 @@ func TestBatchIsRepeatedUntilALeaseHasAnAnswer(t *testing.T) {
 				for _, r := range results {
 					got = append(got, outcomeOf(r))
 				}
-				if err != nil || !slices.Equal(got, c.want) || !slices.Equal(b.sizes, c.sizes) {
-					t.Errorf("got %q and %v in batches of %v, want %q in batches of %v", got, err, b.sizes, c.want, c.sizes)
+				if err != nil || !slices.Equal(got, c.want) || !slices.Equal(b.batchSizes, c.sizes) {
+					t.Errorf("got %q and %v in batches of %v, want %q in batches of %v", got, err, b.batchSizes, c.want, c.sizes)
 				}
 			})
 		})

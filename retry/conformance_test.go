@@ -28,18 +28,18 @@ func TestConformanceOverALossyLink(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{
 		New: func(testing.TB) backend.Backend {
-			return backend.Wrap(lossy(), retry.Middleware(retry.Constant(ms)))
+			return backend.Wrap(newLossyBackend(), retry.Middleware(retry.Constant(ms)))
 		},
 		Around: synctest.Test,
 	})
 }
 
-// lossy loses the reply of the first Acquire of each owner, and its first Release
+// newLossyBackend loses the reply of the first Acquire of each owner, and its first Release
 // before it arrives. A stranger's Release arrives, so that the suite sees a plain ErrLost.
-func lossy() backend.Backend {
+func newLossyBackend() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	var seen sync.Map
-	lose := func(verb string) backendtest.Link {
+	lose := func(verb string) backendtest.CallHook {
 		return func(ctx context.Context, c backendtest.Call) error {
 			if c.Verb != verb || ctx.Err() != nil || c.Lease.Validate() != nil {
 				return nil
@@ -50,7 +50,7 @@ func lossy() backend.Backend {
 			if _, again := seen.LoadOrStore(verb+c.Lease.Owner, true); again {
 				return nil
 			}
-			return errLink
+			return errLinkDown
 		}
 	}
 	d.OnReply(lose(backendtest.Acquire))

@@ -56,13 +56,13 @@ func ExampleLimit() {
 	// Output: 1s 1s true
 }
 
-// flaky loses the first reply.
-type flaky struct {
+// flakyBackend loses the first reply.
+type flakyBackend struct {
 	backend.Backend
 	calls int
 }
 
-func (f *flaky) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (f *flakyBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := f.Backend.Acquire(ctx, want)
 	if f.calls++; f.calls == 1 {
 		return backend.Lease{}, errors.New("connection reset")
@@ -72,7 +72,7 @@ func (f *flaky) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 
 // The key was ours when the first reply got lost, and the repeat finds it so.
 func ExampleMiddleware() {
-	store := &flaky{Backend: memory.New(nil)}
+	store := &flakyBackend{Backend: memory.New(nil)}
 	b := backend.Wrap(store, retry.Middleware(retry.FullJitter(time.Millisecond, 20*time.Millisecond)))
 	got, err := b.Acquire(context.Background(), backend.Lease{
 		Key: "report", Owner: "of one attempt", TTL: 10 * time.Second, Start: time.Now(),

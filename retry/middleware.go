@@ -36,17 +36,17 @@ func Middleware(p Policy) backend.Middleware {
 	if p == nil {
 		panic("retry: Middleware of a nil Policy")
 	}
-	return func(b backend.Backend) backend.Backend { return &repeater{Stack: backend.Resolve(b), policy: p} }
+	return func(b backend.Backend) backend.Backend { return &retryLayer{Stack: backend.Resolve(b), policy: p} }
 }
 
-// repeater repeats Acquire and Release, and passes every other call on.
-type repeater struct {
+// retryLayer repeats Acquire and Release, and passes every other call on.
+type retryLayer struct {
 	_ bypass.Safe
 	*backend.Stack
 	policy Policy
 }
 
-func (r *repeater) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
+func (r *retryLayer) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	err = r.repeat(ctx, want, func(l backend.Lease) error {
 		got, err = r.Unwrap().Acquire(ctx, l)
 		return err
@@ -57,16 +57,16 @@ func (r *repeater) Acquire(ctx context.Context, want backend.Lease) (got backend
 	return got, err
 }
 
-func (r *repeater) Release(ctx context.Context, held backend.Lease) error {
+func (r *retryLayer) Release(ctx context.Context, held backend.Lease) error {
 	return r.repeat(ctx, held, func(l backend.Lease) error { return r.Unwrap().Release(ctx, l) })
 }
 
-func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backend.Lease) error) error {
+func (r *retryLayer) repeat(ctx context.Context, l backend.Lease, call func(backend.Lease) error) error {
 	l = l.Started() // a repetition is the same call
-	pace := pauses{policy: r.policy}
-	var tries attempts
+	pace := pauseSchedule{policy: r.policy}
+	var tries attemptHistory
 	for {
-		if again, err := tries.note(ctx, l, call(l)); !again {
+		if again, err := tries.record(ctx, l, call(l)); !again {
 			return err
 		}
 		wait := pace.next()
@@ -74,22 +74,22 @@ func (r *repeater) repeat(ctx context.Context, l backend.Lease, call func(backen
 			return tries.cause
 		}
 		if !sleep.For(ctx, wait) || !pace.skipUntil(ctx, tries.outageEnd, l) {
-			return ended(ctx, tries.cause)
+			return withContextError(ctx, tries.cause)
 		}
 	}
 }
 
-// attempts sums up the attempts for one lease so far.
-type attempts struct {
-	sent      bool      // one of them may have reached the server
+// attemptHistory sums up the attempts for one lease so far.
+type attemptHistory struct {
+	maybeSent bool      // one of them may have reached the server
 	cause     error     // the caller's error if no attempt follows
 	outageEnd time.Time // as the last one has told it; zero if it is unknown
 }
 
-// note takes the outcome of an attempt for l. It reports whether another may follow, and returns the
+// record takes the outcome of an attempt for l. It reports whether another may follow, and returns the
 // caller's error if none does.
-func (a *attempts) note(ctx context.Context, l backend.Lease, err error) (again bool, _ error) {
-	if a.sent && errors.Is(err, backend.ErrLost) {
+func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error) (again bool, _ error) {
+	if a.maybeSent && errors.Is(err, backend.ErrLost) {
 		return false, backend.Repeated(err)
 	}
 	if err == nil || backend.IsDefinite(err) {
@@ -99,19 +99,19 @@ func (a *attempts) note(ctx context.Context, l backend.Lease, err error) (again 
 	if a.cause == nil || ctx.Err() == nil || !errors.Is(err, ctx.Err()) {
 		a.cause = err
 	}
-	if a.sent = a.sent || !backend.Unsent(err); a.sent && backend.Unsent(a.cause) {
+	if a.maybeSent = a.maybeSent || !backend.Unsent(err); a.maybeSent && backend.Unsent(a.cause) {
 		a.cause = backend.Repeated(a.cause)
 	}
 	if ctx.Err() != nil {
-		return false, ended(ctx, a.cause)
+		return false, withContextError(ctx, a.cause)
 	}
 	a.outageEnd = outageEnd(err)
-	futile := errors.Is(err, backend.ErrClientClosed) || tooLate(ctx, l, a.outageEnd)
+	futile := errors.Is(err, backend.ErrClientClosed) || isTooLate(ctx, l, a.outageEnd)
 	return !futile, a.cause
 }
 
-// ended returns an error that wraps both cause and the error of ctx.
-func ended(ctx context.Context, cause error) error {
+// withContextError returns an error that wraps both cause and the error of ctx.
+func withContextError(ctx context.Context, cause error) error {
 	if errors.Is(cause, ctx.Err()) {
 		return cause
 	}

@@ -16,11 +16,11 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-var errLink = errors.New("link down")
+var errLinkDown = errors.New("link down")
 
-// scripted answers the calls in order, the last answer for ever. The answer errHang
+// newScriptedBackend answers the calls in order, the last answer for ever. The answer errHang
 // waits for the end of ctx.
-func scripted(answers ...error) *backendtest.Double {
+func newScriptedBackend(answers ...error) *backendtest.Double {
 	d := backendtest.New(nil)
 	answer := func(ctx context.Context, l backend.Lease) error {
 		err := answers[min(len(d.Calls()), len(answers))-1]
@@ -44,12 +44,12 @@ func scripted(answers ...error) *backendtest.Double {
 
 var errHang = errors.New("hang")
 
-func lease() backend.Lease {
+func newLease() backend.Lease {
 	return backend.Lease{Key: "k", Owner: "o", TTL: time.Second, Token: 7, Start: time.Now(), Ticket: "t"}
 }
 
-// verbs are the two that are repeated.
-var verbs = map[string]func(context.Context, backend.Backend, backend.Lease) error{
+// retriedCalls are the two that are repeated.
+var retriedCalls = map[string]func(context.Context, backend.Backend, backend.Lease) error{
 	"acquire": func(ctx context.Context, b backend.Backend, l backend.Lease) error {
 		_, err := b.Acquire(ctx, l)
 		return err
@@ -57,28 +57,28 @@ var verbs = map[string]func(context.Context, backend.Backend, backend.Lease) err
 	"release": func(ctx context.Context, b backend.Backend, l backend.Lease) error { return b.Release(ctx, l) },
 }
 
-// refusing calls refusal once for each request, and fails all of the request's leases with its error.
-type refusing struct {
+// refusingBackend calls refusal once for each request, and fails all of the request's leases with its error.
+type refusingBackend struct {
 	*memory.Backend
 	refusal func() error
 }
 
-func (r *refusing) Batches(self backend.Backend) bool { return self == r }
+func (r *refusingBackend) Batches(self backend.Backend) bool { return self == r }
 
-func (r *refusing) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
+func (r *refusingBackend) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
 	return want, r.refusal()
 }
 
-func (r *refusing) Release(context.Context, backend.Lease) error { return r.refusal() }
+func (r *refusingBackend) Release(context.Context, backend.Lease) error { return r.refusal() }
 
-func (r *refusing) AcquireBatch(_ context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (r *refusingBackend) AcquireBatch(_ context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	return slices.Repeat([]backend.Result{{Err: r.refusal()}}, len(wants)), nil
 }
 
-// verbsAndBatch adds a batch of the lease and a second one.
-var verbsAndBatch = map[string]func(context.Context, backend.Backend, backend.Lease) error{
-	"acquire": verbs["acquire"],
-	"release": verbs["release"],
+// retriedCallsAndBatch adds a batch of the lease and a second one.
+var retriedCallsAndBatch = map[string]func(context.Context, backend.Backend, backend.Lease) error{
+	"acquire": retriedCalls["acquire"],
+	"release": retriedCalls["release"],
 	"batch": func(ctx context.Context, b backend.Backend, l backend.Lease) error {
 		first := backend.Lease{Key: l.Key, Owner: l.Owner, TTL: l.TTL}
 		second := backend.Lease{Key: "second", Owner: "second", TTL: l.TTL}
@@ -90,9 +90,9 @@ var verbsAndBatch = map[string]func(context.Context, backend.Backend, backend.Le
 	},
 }
 
-// bubble runs f for both verbs in bubbles of their own.
-func bubble(t *testing.T, f func(*testing.T, func(context.Context, backend.Backend, backend.Lease) error)) {
-	for name, verb := range verbs {
+// forEachRetriedCall runs f for both verbs in bubbles of their own.
+func forEachRetriedCall(t *testing.T, f func(*testing.T, func(context.Context, backend.Backend, backend.Lease) error)) {
+	for name, verb := range retriedCalls {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { f(t, verb) })
 		})
@@ -100,9 +100,9 @@ func bubble(t *testing.T, f func(*testing.T, func(context.Context, backend.Backe
 }
 
 func TestUnknownOutcomesAreRepeatedWithTheSameLease(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-		s := scripted(errLink, errLink, nil)
-		l, begin := lease(), time.Now()
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		s := newScriptedBackend(errLinkDown, errLinkDown, nil)
+		l, begin := newLease(), time.Now()
 		if err := verb(t.Context(), retry.Middleware(retry.Exponential(10*ms, time.Second))(s), l); err != nil {
 			t.Fatalf("got %v; want nil", err)
 		}
@@ -120,11 +120,11 @@ func TestUnknownOutcomesAreRepeatedWithTheSameLease(t *testing.T) {
 	})
 }
 
-func TestGrantIsReturnedAsItCame(t *testing.T) {
+func TestGrantIsReturnedUnchanged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := retry.Middleware(retry.Constant(ms))(scripted(errLink, nil))
+		b := retry.Middleware(retry.Constant(ms))(newScriptedBackend(errLinkDown, nil))
 		for _, start := range []time.Time{time.Now(), {}} {
-			want := lease()
+			want := newLease()
 			want.Start = start
 			got, err := b.Acquire(t.Context(), want)
 			want.Token, want.TTL = 42, want.TTL/2
@@ -136,10 +136,10 @@ func TestGrantIsReturnedAsItCame(t *testing.T) {
 }
 
 // A zero Start is the moment of the call, and a repetition is no other call.
-func TestRepeatsKeepTheMomentOfTheCall(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-		s := scripted(errLink, errLink, nil)
-		l, begin := lease(), time.Now()
+func TestRetriesKeepTheStartOfTheFirstAttempt(t *testing.T) {
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		s := newScriptedBackend(errLinkDown, errLinkDown, nil)
+		l, begin := newLease(), time.Now()
 		l.Start = time.Time{}
 		if err := verb(t.Context(), retry.Middleware(retry.Constant(10*ms))(s), l); err != nil {
 			t.Fatal(err)
@@ -157,9 +157,9 @@ func TestDefiniteAnswersAreNotRepeated(t *testing.T) {
 		if answer != nil {
 			answer = &backend.Error{Op: "acquire", Key: "k", Err: answer}
 		}
-		bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-			s := scripted(errLink, answer)
-			err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), lease())
+		forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+			s := newScriptedBackend(errLinkDown, answer)
+			err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), newLease())
 			if !errors.Is(err, answer) || len(s.Calls()) != 2 {
 				t.Errorf("got %v in %d calls; want %v in 2", err, len(s.Calls()), answer)
 			}
@@ -168,12 +168,12 @@ func TestDefiniteAnswersAreNotRepeated(t *testing.T) {
 }
 
 func TestRepeatsEndWithTheTerm(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-		s := scripted(errLink)
-		l := lease()
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		s := newScriptedBackend(errLinkDown)
+		l := newLease()
 		time.Sleep(250 * ms) // the attempt is that old already
 		err := verb(t.Context(), retry.Middleware(retry.Constant(100*ms))(s), l)
-		if err != errLink {
+		if err != errLinkDown {
 			t.Errorf("got %v; want the last attempt's error", err)
 		}
 		if since := time.Since(l.Start); since != 950*ms || len(s.Calls()) != 8 {
@@ -185,10 +185,10 @@ func TestRepeatsEndWithTheTerm(t *testing.T) {
 // A holder learns of its loss after the term: its release is sent all the same.
 func TestReleaseAfterTheTermIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := scripted(errLink)
-		l := lease()
+		s := newScriptedBackend(errLinkDown)
+		l := newLease()
 		time.Sleep(2 * time.Second)
-		if err := retry.Middleware(retry.Constant(ms))(s).Release(t.Context(), l); err != errLink || len(s.Calls()) != 1 {
+		if err := retry.Middleware(retry.Constant(ms))(s).Release(t.Context(), l); err != errLinkDown || len(s.Calls()) != 1 {
 			t.Errorf("got %v in %d calls; want link down in 1", err, len(s.Calls()))
 		}
 	})
@@ -203,12 +203,12 @@ func TestRepeatsEndWhenThePolicyStops(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-				s := scripted(errLink)
+			forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+				s := newScriptedBackend(errLinkDown)
 				b := retry.Middleware(p)(s)
 				for range 2 { // each call has a back-off of its own
 					s.Forget()
-					if err := verb(t.Context(), b, lease()); err != errLink || len(s.Calls()) != 3 {
+					if err := verb(t.Context(), b, newLease()); err != errLinkDown || len(s.Calls()) != 3 {
 						t.Errorf("got %v in %d calls; want link down in 3", err, len(s.Calls()))
 					}
 				}
@@ -217,7 +217,7 @@ func TestRepeatsEndWhenThePolicyStops(t *testing.T) {
 	}
 }
 
-func TestKnownOutage(t *testing.T) {
+func TestRetriesSkipAKnownOutage(t *testing.T) {
 	every := retry.Constant(100 * ms)
 	for name, c := range map[string]struct {
 		policy          retry.Policy
@@ -235,21 +235,21 @@ func TestKnownOutage(t *testing.T) {
 		"outlasts the last pause": {every, 950 * ms, time.Hour, []time.Duration{0, 900 * ms}, false},
 		"meets no pauses":         {func() backoff.BackOff { return &backoff.ZeroBackOff{} }, 450 * ms, time.Hour, []time.Duration{0, 450 * ms}, true},
 	} {
-		for verbName, verb := range verbsAndBatch {
+		for verbName, verb := range retriedCallsAndBatch {
 			t.Run(name+"/"+verbName, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					ctx, cancel := context.WithTimeout(t.Context(), c.timeout)
 					defer cancel()
 					begin := time.Now()
 					var attempts []time.Duration
-					b := &refusing{Backend: memory.New(nil), refusal: func() error {
+					b := &refusingBackend{Backend: memory.New(nil), refusal: func() error {
 						attempts = append(attempts, time.Since(begin))
 						if left := c.outage - time.Since(begin); left > 0 {
 							return &backend.Error{Err: backend.ErrUnavailable, For: left}
 						}
 						return nil
 					}}
-					err := verb(ctx, retry.Middleware(c.policy)(b), lease())
+					err := verb(ctx, retry.Middleware(c.policy)(b), newLease())
 					took := time.Since(begin)
 					if !slices.Equal(attempts, c.attempts) || took != attempts[len(attempts)-1] {
 						t.Errorf("got attempts at %v and a return at %v; want them at %v and no pause after them", attempts, took, c.attempts)
@@ -264,12 +264,12 @@ func TestKnownOutage(t *testing.T) {
 }
 
 func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(250*ms, cancel)
-		s := scripted(&backend.Error{Err: backend.ErrUnavailable, For: 900 * ms})
+		s := newScriptedBackend(&backend.Error{Err: backend.ErrUnavailable, For: 900 * ms})
 		begin := time.Now()
-		err := verb(ctx, retry.Middleware(retry.Constant(100*ms))(s), lease())
+		err := verb(ctx, retry.Middleware(retry.Constant(100*ms))(s), newLease())
 		if !errors.Is(err, context.Canceled) || !errors.Is(err, backend.ErrUnavailable) || time.Since(begin) != 250*ms || len(s.Calls()) != 1 {
 			t.Errorf("got %v after %v and %d calls; want both errors after 250ms and 1", err, time.Since(begin), len(s.Calls()))
 		}
@@ -277,11 +277,11 @@ func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
 }
 
 // UnavailableFor has no end for a quorum whose majority fails in another way, but that is no known outage.
-func TestOtherFailureOfAQuorumIsRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+func TestQuorumFailureWithoutAKnownOutageIsRepeated(t *testing.T) {
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Hour}
-		s := scripted(&backend.QuorumError{Need: 2, Nodes: []error{errLink, errLink, quarantined}}, nil)
-		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), lease()); err != nil || len(s.Calls()) != 2 {
+		s := newScriptedBackend(&backend.QuorumError{Need: 2, Nodes: []error{errLinkDown, errLinkDown, quarantined}}, nil)
+		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), newLease()); err != nil || len(s.Calls()) != 2 {
 			t.Errorf("got %v in %d calls; want nil in 2", err, len(s.Calls()))
 		}
 	})
@@ -294,12 +294,12 @@ func TestBackOffIsReset(t *testing.T) {
 		b.InitialInterval, b.Multiplier, b.RandomizationFactor = 10*ms, 2, 0
 		return b
 	}, 3)
-	for name, verb := range verbsAndBatch {
+	for name, verb := range retriedCallsAndBatch {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
-			b := &refusing{Backend: memory.New(nil), refusal: func() error { return errLink }}
-			err := verb(t.Context(), retry.Middleware(policy)(b), lease())
-			if took := time.Since(begin); !errors.Is(err, errLink) || took != 70*ms {
+			b := &refusingBackend{Backend: memory.New(nil), refusal: func() error { return errLinkDown }}
+			err := verb(t.Context(), retry.Middleware(policy)(b), newLease())
+			if took := time.Since(begin); !errors.Is(err, errLinkDown) || took != 70*ms {
 				t.Errorf("%s: got %v after %v; want link down after 70ms", name, err, took)
 			}
 		})
@@ -309,16 +309,16 @@ func TestBackOffIsReset(t *testing.T) {
 // Where ctx ends makes no difference: the error tells of both.
 func TestEndOfContextKeepsTheCause(t *testing.T) {
 	for name, answers := range map[string][]error{
-		"while pausing": {errLink},
-		"in a repeat":   {errLink, errHang},
+		"while pausing": {errLinkDown},
+		"in a repeat":   {errLinkDown, errHang},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+			forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 				ctx, cancel := context.WithTimeout(t.Context(), 45*ms)
 				defer cancel()
 				begin := time.Now()
-				err := verb(ctx, retry.Middleware(retry.Constant(10*ms))(scripted(answers...)), lease())
-				if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, errLink) {
+				err := verb(ctx, retry.Middleware(retry.Constant(10*ms))(newScriptedBackend(answers...)), newLease())
+				if !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, errLinkDown) {
 					t.Errorf("got %v; want both the deadline and the cause", err)
 				}
 				if took := time.Since(begin); took != 45*ms {
@@ -330,11 +330,11 @@ func TestEndOfContextKeepsTheCause(t *testing.T) {
 }
 
 func TestEndedContextIsNotRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(20*ms, cancel)
-		s := scripted(errHang)
-		err := verb(ctx, retry.Middleware(retry.Constant(ms))(s), lease())
+		s := newScriptedBackend(errHang)
+		err := verb(ctx, retry.Middleware(retry.Constant(ms))(s), newLease())
 		if op, ok := err.(*backend.Error); !ok || op.Err != context.Canceled || len(s.Calls()) != 1 {
 			t.Errorf("got %v in %d calls; want the backend's own error in 1", err, len(s.Calls()))
 		}
@@ -342,24 +342,24 @@ func TestEndedContextIsNotRepeated(t *testing.T) {
 }
 
 // A time-out below that is not the caller's is an unknown outcome like another.
-func TestForeignDeadlineIsRepeated(t *testing.T) {
-	bubble(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
-		s := scripted(context.DeadlineExceeded, nil)
-		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), lease()); err != nil || len(s.Calls()) != 2 {
+func TestBackendsOwnTimeoutIsRepeated(t *testing.T) {
+	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
+		s := newScriptedBackend(context.DeadlineExceeded, nil)
+		if err := verb(t.Context(), retry.Middleware(retry.Constant(ms))(s), newLease()); err != nil || len(s.Calls()) != 2 {
 			t.Errorf("got %v in %d calls; want nil in 2", err, len(s.Calls()))
 		}
 	})
 }
 
 func TestRenewPassesThrough(t *testing.T) {
-	s := scripted(errLink)
-	if err := retry.Middleware(retry.Constant(ms))(s).Renew(t.Context(), lease()); err != errLink || len(s.Calls()) != 1 {
+	s := newScriptedBackend(errLinkDown)
+	if err := retry.Middleware(retry.Constant(ms))(s).Renew(t.Context(), newLease()); err != errLinkDown || len(s.Calls()) != 1 {
 		t.Errorf("got %v in %d calls; want link down in 1", err, len(s.Calls()))
 	}
 }
 
 func TestBackendIsFoundThroughTheMiddleware(t *testing.T) {
-	s := scripted()
+	s := newScriptedBackend()
 	b := backend.Wrap(s, retry.Middleware(retry.Constant(ms)), retry.Middleware(retry.Constant(ms)))
 	if got, ok := backend.As[*backendtest.Double](b); !ok || got != s {
 		t.Errorf("As = %v, %v; want the backend below", got, ok)

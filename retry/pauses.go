@@ -11,15 +11,15 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// pauses are the pauses between the attempts of one call.
-type pauses struct {
+// pauseSchedule are the pauses between the attempts of one call.
+type pauseSchedule struct {
 	policy  Policy
 	backOff backoff.BackOff // made by the first pause
 	stopped bool
 }
 
 // next returns the next pause. Once it has returned backoff.Stop, it always does.
-func (p *pauses) next() time.Duration {
+func (p *pauseSchedule) next() time.Duration {
 	if p.stopped {
 		return backoff.Stop
 	}
@@ -35,7 +35,7 @@ func (p *pauses) next() time.Duration {
 // skipUntil sleeps further pauses until an outage ends, and so skips the attempts that would fall within it. It returns
 // early if the policy or the term of l leaves no further pause. The attempt that follows then gets a fresh error.
 // It reports false if ctx ends first.
-func (p *pauses) skipUntil(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
+func (p *pauseSchedule) skipUntil(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
 	for time.Now().Before(outageEnd) {
 		pause := p.next()
 		if pause == backoff.Stop || l.Ended(time.Now().Add(pause)) {
@@ -58,8 +58,8 @@ func outageEnd(err error) time.Time {
 	return time.Now().Add(left)
 }
 
-// tooLate reports whether an attempt at t would come after the term of l or the deadline of ctx.
-func tooLate(ctx context.Context, l backend.Lease, t time.Time) bool {
+// isTooLate reports whether an attempt at t would come after the term of l or the deadline of ctx.
+func isTooLate(ctx context.Context, l backend.Lease, t time.Time) bool {
 	deadline, hasDeadline := ctx.Deadline()
 	return l.Ended(t) || hasDeadline && !t.Before(deadline)
 }

@@ -34,14 +34,14 @@ type Policy func() backoff.BackOff
 //
 // Contenders that wait equally long collide again. [FullJitter] separates them.
 func Constant(d time.Duration) Policy {
-	check("Constant", d, d)
+	mustBeValidRange("Constant", d, d)
 	return func() backoff.BackOff { return backoff.NewConstantBackOff(d) }
 }
 
 // Exponential waits initial, then twice as long each time, up to longest. It
 // panics unless 0 < initial ≤ longest.
 func Exponential(initial, longest time.Duration) Policy {
-	check("Exponential", initial, longest)
+	mustBeValidRange("Exponential", initial, longest)
 	return func() backoff.BackOff {
 		return backoff.NewExponentialBackOff(
 			backoff.WithInitialInterval(initial),
@@ -58,7 +58,7 @@ func Exponential(initial, longest time.Duration) Policy {
 // not know of each other (M. Brooker, "Exponential Backoff And Jitter", AWS
 // Architecture Blog, 2015).
 func FullJitter(base, longest time.Duration) Policy {
-	check("FullJitter", base, longest)
+	mustBeValidRange("FullJitter", base, longest)
 	exponential := Exponential(base, longest)
 	return func() backoff.BackOff { return &fullJitter{exponential()} }
 }
@@ -68,8 +68,8 @@ func FullJitter(base, longest time.Duration) Policy {
 // Backoff And Jitter", AWS Architecture Blog, 2015. It panics unless
 // 0 < base ≤ longest.
 func Decorrelated(base, longest time.Duration) Policy {
-	check("Decorrelated", base, longest)
-	return func() backoff.BackOff { return &decorrelated{base, longest, base} }
+	mustBeValidRange("Decorrelated", base, longest)
+	return func() backoff.BackOff { return &decorrelatedJitter{base, longest, base} }
 }
 
 // Limit gives up after n waits of p, that is after n+1 attempts. It panics if p
@@ -81,7 +81,7 @@ func Limit(p Policy, n int) Policy {
 	return func() backoff.BackOff { return backoff.WithMaxRetries(p(), uint64(n)) }
 }
 
-func check(name string, shortest, longest time.Duration) {
+func mustBeValidRange(name string, shortest, longest time.Duration) {
 	if shortest <= 0 || longest < shortest {
 		panic(fmt.Sprintf("retry: %s from %v to %v: want 0 < shortest ≤ longest", name, shortest, longest))
 	}
@@ -89,19 +89,19 @@ func check(name string, shortest, longest time.Duration) {
 
 type fullJitter struct{ backoff.BackOff }
 
-func (j *fullJitter) NextBackOff() time.Duration { return upTo(1, j.BackOff.NextBackOff()) }
+func (j *fullJitter) NextBackOff() time.Duration { return randomBetween(1, j.BackOff.NextBackOff()) }
 
-type decorrelated struct{ base, longest, last time.Duration }
+type decorrelatedJitter struct{ base, longest, last time.Duration }
 
-func (d *decorrelated) Reset() { d.last = d.base }
+func (d *decorrelatedJitter) Reset() { d.last = d.base }
 
-func (d *decorrelated) NextBackOff() time.Duration {
+func (d *decorrelatedJitter) NextBackOff() time.Duration {
 	triple := 3 * min(d.last, math.MaxInt64/3)
-	d.last = min(d.longest, upTo(d.base, triple))
+	d.last = min(d.longest, randomBetween(d.base, triple))
 	return d.last
 }
 
-// upTo returns a random duration from lo to hi, both included.
-func upTo(lo, hi time.Duration) time.Duration {
+// randomBetween returns a random duration from lo to hi, both included.
+func randomBetween(lo, hi time.Duration) time.Duration {
 	return lo + time.Duration(rand.Uint64N(uint64(hi-lo)+1))
 }

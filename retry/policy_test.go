@@ -15,8 +15,8 @@ import (
 
 const ms = time.Millisecond
 
-// draw makes n waits of a fresh back-off.
-func draw(p retry.Policy, n int) []time.Duration {
+// firstWaits makes n waits of a fresh back-off.
+func firstWaits(p retry.Policy, n int) []time.Duration {
 	b := p()
 	waits := make([]time.Duration, n)
 	for i := range waits {
@@ -38,7 +38,7 @@ func TestPoliciesWithoutJitterAreExact(t *testing.T) {
 		"limited to 0":   {retry.Limit(retry.Constant(5*ms), 0), []time.Duration{backoff.Stop}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if got := draw(c.policy, len(c.want)); !slices.Equal(got, c.want) {
+			if got := firstWaits(c.policy, len(c.want)); !slices.Equal(got, c.want) {
 				t.Errorf("waits are %v; want %v", got, c.want)
 			}
 		})
@@ -47,13 +47,13 @@ func TestPoliciesWithoutJitterAreExact(t *testing.T) {
 
 // The ranges are used to both ends, and evenly: a mean that is off by a tenth
 // is ten standard deviations away.
-func TestFullJitterIsEvenBelowTheExponential(t *testing.T) {
+func TestFullJitterIsUniformUpToTheExponentialWait(t *testing.T) {
 	const draws = 4000
 	p := retry.FullJitter(10*ms, 100*ms)
 	for i, longest := range []time.Duration{10 * ms, 20 * ms, 40 * ms, 80 * ms, 100 * ms, 100 * ms} {
 		lo, hi, sum := time.Duration(math.MaxInt64), time.Duration(0), time.Duration(0)
 		for range draws {
-			w := draw(p, i+1)[i]
+			w := firstWaits(p, i+1)[i]
 			lo, hi, sum = min(lo, w), max(hi, w), sum+w
 		}
 		if lo <= 0 || hi > longest {
@@ -74,7 +74,7 @@ func TestDecorrelatedStaysBetweenBaseAndThreeTimesTheLast(t *testing.T) {
 	atLongest, spread := 0, map[time.Duration]bool{}
 	for range 200 {
 		last := base
-		for i, w := range draw(p, 50) {
+		for i, w := range firstWaits(p, 50) {
 			if w < base || w > min(longest, 3*last) {
 				t.Fatalf("wait %d: %v after %v; want %v to %v", i, w, last, base, min(longest, 3*last))
 			}
@@ -118,14 +118,14 @@ func TestPoliciesNeverStopNorExceedTheirMaximum(t *testing.T) {
 	}
 }
 
-func TestPoliciesTakeTheLongestDuration(t *testing.T) {
+func TestPoliciesDoNotOverflowAtTheMaximumDuration(t *testing.T) {
 	const longest = time.Duration(math.MaxInt64)
 	for name, p := range map[string]retry.Policy{
 		"exponential":  retry.Exponential(longest/2, longest),
 		"full jitter":  retry.FullJitter(longest, longest),
 		"decorrelated": retry.Decorrelated(longest-1, longest),
 	} {
-		for _, w := range draw(p, 100) {
+		for _, w := range firstWaits(p, 100) {
 			if w <= 0 {
 				t.Errorf("%s: a wait of %v", name, w)
 			}
@@ -151,13 +151,13 @@ func TestResetStartsAnew(t *testing.T) {
 }
 
 // A policy value that many share neither races nor runs dry.
-func TestPolicyIsSharedByMany(t *testing.T) {
+func TestPolicyCanBeSharedByGoroutines(t *testing.T) {
 	p := retry.Limit(retry.FullJitter(ms, 10*ms), 3)
 	for range 2 {
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
-				waits := draw(p, 4)
+				waits := firstWaits(p, 4)
 				if i := slices.Index(waits, backoff.Stop); i != 3 {
 					t.Errorf("waits are %v; want three and a stop", waits)
 				}

@@ -70,7 +70,7 @@ func TestDeclinedBatchIsNoFailure(t *testing.T) {
 		}
 		r.wantSpans("acquire batch: 0s, unsupported, keys 2, node a")
 		r.wantMetrics()
-		if backend.Resolve(r.tel.Middleware(newServer("a"))).CanBatch() || backend.Resolve(telemetry.Log(nil)(newServer("a"))).CanBatch() {
+		if backend.Resolve(r.tel.Middleware(newFakeServer("a"))).CanBatch() || backend.Resolve(telemetry.Log(nil)(newFakeServer("a"))).CanBatch() {
 			t.Error("a layer offers batches over a backend that has none")
 		}
 	})

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// layerings are the configurations whose cost is compared.
-func layerings(t testing.TB) map[string]backend.Middleware {
+// layerConfigs are the configurations whose cost is compared.
+func layerConfigs(t testing.TB) map[string]backend.Middleware {
 	measured := func(o *telemetry.Options) backend.Middleware {
 		tel, err := telemetry.New(o)
 		if err != nil {
@@ -47,7 +47,7 @@ func lockUnlock(tb testing.TB, ctx context.Context, m *mutex.Leased) {
 func BenchmarkLockUnlock(b *testing.B) {
 	for _, name := range []string{"none", "noop", "global", "sdk"} {
 		b.Run(name, func(b *testing.B) {
-			m, err := mutex.New(layerings(b)[name](memory.New(nil)), "k", nil)
+			m, err := mutex.New(layerConfigs(b)[name](memory.New(nil)), "k", nil)
 			if err != nil {
 				b.Fatal(err)
 			}
@@ -62,9 +62,9 @@ func BenchmarkLockUnlock(b *testing.B) {
 
 // Without a provider that records, a Lock and an Unlock allocate no more than
 // the session does for any observer: the context that a hold keeps.
-func TestNothingRecordedAllocatesNothing(t *testing.T) {
+func TestLayerAllocatesNothingWithoutAnSDK(t *testing.T) {
 	allocs := map[string]float64{}
-	for name, layer := range layerings(t) {
+	for name, layer := range layerConfigs(t) {
 		m, err := mutex.New(layer(memory.New(nil)), "k", nil)
 		if err != nil {
 			t.Fatal(err)

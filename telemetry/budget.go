@@ -15,10 +15,10 @@ type lateSpan struct {
 	options []trace.SpanStartOption
 }
 
-// trace starts the span of o if the budget and the sampling of its hold allow it. The context that it returns
+// startOperationSpan starts the span of o if the budget and the sampling of its hold allow it. The context that it returns
 // has the budget for the calls of the backend that o makes.
-func (l *layer) trace(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
-	muted := l.mutedBy(e)
+func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
+	muted := l.mutingLock(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
 		// Count the failures of all muted keys together, or an outage would give each of them a span.
 		ctx = spanbudget.With(ctx, muted.budget)
@@ -28,14 +28,14 @@ func (l *layer) trace(ctx context.Context, o *operation, e mutex.Event, name str
 		o.late = &lateSpan{name, options}
 		return spanbudget.With(ctx, spanbudget.Empty)
 	}
-	ctx, o.span = l.span(ctx, name, e.Key, options...)
+	ctx, o.span = l.startSpan(ctx, name, e.Key, options...)
 	o.recorded = o.span.IsRecording()
 	return ctx
 }
 
-// mutedBy returns the Lock of a renewal if that Lock had no span left for the key, and otherwise nil. Such a key's
+// mutingLock returns the Lock of a renewal if that Lock had no span left for the key, and otherwise nil. Such a key's
 // renewals are not shown either, since the session would make spans for all keys in every term.
-func (l *layer) mutedBy(e mutex.Event) *operation {
+func (l *layer) mutingLock(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
 	}
@@ -56,7 +56,7 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 		return false
 	}
 	beginsTrace := e.Op == mutex.OpRenew || !trace.SpanContextFromContext(ctx).IsValid()
-	request := lock.lock.hold.parent.SpanContext()
+	request := lock.lock.hold.callerSpan.SpanContext()
 	sampled := request.IsSampled() || lock.span.SpanContext().IsSampled() // a sampler may overrule the request
 	return beginsTrace && request.IsValid() && !sampled
 }

@@ -22,9 +22,9 @@ import (
 )
 
 const (
-	maxSpans = 400 // of one call, as the package comment says
-	manyKeys = 450
-	fewKeys  = 5
+	maxSpansPerCall = 400 // of one call, as the package comment says
+	manyKeys        = 450
+	fewKeys         = 5
 )
 
 func keysUpTo(n int) (keys []string) {
@@ -35,7 +35,7 @@ func keysUpTo(n int) (keys []string) {
 }
 
 // countSpans returns how many spans call starts, with what it leaves to the background.
-func (r *rig) countSpans(call func()) int {
+func (r *testRig) countSpans(call func()) int {
 	before := len(r.spans.Started())
 	call()
 	synctest.Wait()
@@ -43,15 +43,15 @@ func (r *rig) countSpans(call func()) int {
 }
 
 // wantFewSpans fails the test if call starts no span, or more than the package comment promises.
-func (r *rig) wantFewSpans(name string, call func()) {
+func (r *testRig) wantFewSpans(name string, call func()) {
 	r.t.Helper()
-	if n := r.countSpans(call); n == 0 || n >= maxSpans {
-		r.t.Errorf("%s has made %d spans, want 1 to %d", name, n, maxSpans-1)
+	if n := r.countSpans(call); n == 0 || n >= maxSpansPerCall {
+		r.t.Errorf("%s has made %d spans, want 1 to %d", name, n, maxSpansPerCall-1)
 	}
 }
 
 // wantOneBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow with the nodes.
-func (r *rig) wantOneBudget(name string, call func()) {
+func (r *testRig) wantOneBudget(name string, call func()) {
 	r.t.Helper()
 	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures
 	if n := r.countSpans(call); n == 0 || n > most {
@@ -59,22 +59,22 @@ func (r *rig) wantOneBudget(name string, call func()) {
 	}
 }
 
-func (r *rig) wantNoErr(err error) {
+func (r *testRig) wantNoErr(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// endedFor returns the ended spans of a key that have the name.
-func (r *rig) endedFor(name, key string) []sdktrace.ReadOnlySpan {
+// endedSpansFor returns the ended spans of a key that have the name.
+func (r *testRig) endedSpansFor(name, key string) []sdktrace.ReadOnlySpan {
 	return slices.DeleteFunc(r.spans.Ended(), func(s sdktrace.ReadOnlySpan) bool {
 		return s.Name() != name || !slices.Contains(s.Attributes(), attribute.String("distmutex.key", key))
 	})
 }
 
-// failing returns a backend whose requests fail while down is set.
-func failing(down *atomic.Bool) backend.Backend {
+// newFailingBackend returns a backend whose requests fail while down is set.
+func newFailingBackend(down *atomic.Bool) backend.Backend {
 	return backend.NewLayer(backend.Hooks{
 		Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if down.Load() {
@@ -85,33 +85,33 @@ func failing(down *atomic.Bool) backend.Backend {
 	})(memory.New(nil))
 }
 
-// cluster is a rig whose session is on one server, or on a quorum of measured nodes.
-type cluster struct {
-	*rig
+// clusterRig is a rig whose session is on one server, or on a quorum of measured nodes.
+type clusterRig struct {
+	*testRig
 	nodes int         // zero without a quorum
 	down  atomic.Bool // while it is set, every request fails
 }
 
-// aloneAndOnQuorum runs f with a session that renews, on one server and on seven nodes.
-func aloneAndOnQuorum(t *testing.T, o mutex.Options, f func(t *testing.T, c *cluster)) {
+// onServerAndQuorum runs f with a session that renews, on one server and on seven nodes.
+func onServerAndQuorum(t *testing.T, o mutex.Options, f func(t *testing.T, c *clusterRig)) {
 	o.TTL = ttl
 	o.Report = func(string, error) {}
 	for name, nodes := range map[string]int{"alone": 0, "quorum": 7} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := &cluster{rig: newRig(t, nil), nodes: nodes}
-				b := failing(&c.down)
+				c := &clusterRig{testRig: newRig(t, nil), nodes: nodes}
+				b := newFailingBackend(&c.down)
 				if nodes > 0 {
 					var measured []backend.Backend
 					for range nodes {
-						measured = append(measured, c.tel.Middleware(failing(&c.down)))
+						measured = append(measured, c.tel.Middleware(newFailingBackend(&c.down)))
 					}
 					q, err := quorum.New(measured, nil)
 					c.wantNoErr(err)
 					defer q.Close(t.Context())
 					b = q
 				}
-				c.use(c.tel.Middleware(b), &o)
+				c.startSession(c.tel.Middleware(b), &o)
 				defer c.session.Close(t.Context())
 				f(t, c)
 			})
@@ -119,7 +119,7 @@ func aloneAndOnQuorum(t *testing.T, o mutex.Options, f func(t *testing.T, c *clu
 	}
 }
 
-func (c *cluster) holdAll(keys int) *mutex.Holds {
+func (c *clusterRig) mustHoldAll(keys int) *mutex.Holds {
 	c.t.Helper()
 	hs, err := c.session.All(keysUpTo(keys)...).Hold(c.t.Context())
 	c.wantNoErr(err)
@@ -137,7 +137,7 @@ func TestManyKeysMakeFewSpans(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
+			onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
 				var hs *mutex.Holds
 				c.wantFewSpans("the Lock", func() {
 					var err error
@@ -164,7 +164,7 @@ func TestDoMakesFewSpansWheneverItReleases(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
 	for name, o := range releaseModes {
 		t.Run(name, func(t *testing.T) {
-			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
 				c.wantFewSpans("Do", func() {
 					nothing := func(context.Context, *mutex.Holds) error { return nil }
 					c.wantNoErr(c.session.All(keysUpTo(manyKeys)...).Do(t.Context(), nothing))
@@ -177,15 +177,15 @@ func TestDoMakesFewSpansWheneverItReleases(t *testing.T) {
 
 func TestUnlockThatParksMakesFewSpans(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
-	aloneAndOnQuorum(t, mutex.Options{MinHold: time.Hour}, func(t *testing.T, c *cluster) {
-		hs := c.holdAll(manyKeys)
+	onServerAndQuorum(t, mutex.Options{MinHold: time.Hour}, func(t *testing.T, c *clusterRig) {
+		hs := c.mustHoldAll(manyKeys)
 		c.wantOneBudget("Unlock", func() { c.wantNoErr(hs.Unlock(t.Context())) })
 	})
 }
 
 func TestDoInAnOutageMakesFewSpans(t *testing.T) {
 	effort.Full(t, "many keys on seven nodes")
-	aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
+	onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
 		c.wantFewSpans("Do", func() {
 			err := c.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error {
 				c.down.Store(true)
@@ -202,8 +202,8 @@ func TestDoInAnOutageMakesFewSpans(t *testing.T) {
 }
 
 func TestRenewHasOneBudget(t *testing.T) {
-	aloneAndOnQuorum(t, mutex.Options{RenewEvery: -1}, func(t *testing.T, c *cluster) {
-		hs := c.holdAll(100)
+	onServerAndQuorum(t, mutex.Options{RenewEvery: -1}, func(t *testing.T, c *clusterRig) {
+		hs := c.mustHoldAll(100)
 		c.wantOneBudget("Renew", func() { c.wantNoErr(hs.Renew(t.Context())) })
 		c.down.Store(true)
 		c.wantOneBudget("Renew in an outage", func() {
@@ -218,14 +218,14 @@ func TestRenewHasOneBudget(t *testing.T) {
 func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
 	for name, o := range map[string]mutex.Options{"releases": {}, "parks": {MinHold: time.Hour}} {
 		t.Run(name, func(t *testing.T) {
-			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
+			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
 				for _, key := range keysUpTo(manyKeys) {
 					c.wantNoErr(c.session.Mutex(key).Lock(t.Context()))
 				}
 				synctest.Wait()
 				c.wantOneBudget("Close", func() { c.wantNoErr(c.session.Close(t.Context())) })
 				for _, key := range keysUpTo(manyKeys)[manyKeys-fewKeys:] {
-					if len(c.endedFor("hold lock", key)) != 1 {
+					if len(c.endedSpansFor("hold lock", key)) != 1 {
 						t.Errorf("the Lock of %s has lost the span of its hold", key)
 					}
 				}
@@ -237,8 +237,8 @@ func TestCloseOfManyHoldsMakesFewSpans(t *testing.T) {
 func TestFewKeysKeepAllSpans(t *testing.T) {
 	for name, o := range releaseModes {
 		t.Run(name, func(t *testing.T) {
-			aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
-				hs := c.holdAll(fewKeys)
+			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
+				hs := c.mustHoldAll(fewKeys)
 				want := fewKeys * (1 + c.nodes)
 				for range spanbudget.MaxKeys { // together they are more than one budget
 					if got := c.countSpans(func() { c.wantNoErr(hs.Renew(t.Context())) }); got != want {
@@ -260,27 +260,27 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 func TestLongLockMakesFewSpansAndKeepsItsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		r.use(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, it polls
-		r.elsewhere(10 * time.Minute)
+		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, it polls
+		r.holdElsewhere(10 * time.Minute)
 		r.wantFewSpans("Lock", func() { r.wantNoErr(r.m.Lock(t.Context())) })
 		time.Sleep(ttl / 2)
 		r.wantNoErr(r.m.Unlock(t.Context()))
 
 		want := map[string]int{"acquire attempt": spanbudget.MaxCalls, "wait": 1, "hold lock": 1, "renew lock": 1, "release lock": 1}
 		for name, n := range want {
-			if got := len(r.endedFor(name, "k")); got != n {
+			if got := len(r.endedSpansFor(name, "k")); got != n {
 				t.Errorf("got %d spans %q, want %d", got, name, n)
 			}
 		}
 		attempts := attribute.Int("distmutex.attempts", len(r.server.owners()))
-		if got := r.endedFor("acquire lock", "k")[0].Attributes(); !slices.Contains(got, attempts) {
+		if got := r.endedSpansFor("acquire lock", "k")[0].Attributes(); !slices.Contains(got, attempts) {
 			t.Errorf("got %v, want %v", got, attempts)
 		}
 	})
 }
 
 func TestReleasesThatKeepFailingMakeFewSpans(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnRelease(func(context.Context, backend.Lease) error { return errors.New("refused") })
 		r.wantFewSpans("Do", func() {
 			err := r.session.All(keysUpTo(100)...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return nil })
@@ -293,7 +293,7 @@ func TestReleasesThatKeepFailingMakeFewSpans(t *testing.T) {
 }
 
 func TestKeyBeyondTheLimitIsShownIfItWaitsOrFails(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		keys := keysUpTo(spanbudget.MaxKeys + 3)
 		free, busy, stuck := keys[spanbudget.MaxKeys], keys[spanbudget.MaxKeys+1], keys[spanbudget.MaxKeys+2]
 		for key, d := range map[string]time.Duration{busy: time.Second, stuck: time.Hour} {
@@ -307,11 +307,11 @@ func TestKeyBeyondTheLimitIsShownIfItWaitsOrFails(t *testing.T) {
 		}
 		r.wantNoErr(r.session.Close(t.Context()))
 
-		if got := r.endedFor("acquire lock", free); len(got) != 0 {
+		if got := r.endedSpansFor("acquire lock", free); len(got) != 0 {
 			t.Errorf("the free key has %d spans", len(got))
 		}
 		for _, key := range []string{busy, stuck} {
-			got := r.endedFor("acquire lock", key)
+			got := r.endedSpansFor("acquire lock", key)
 			if len(got) != 1 || got[0].EndTime().Sub(got[0].StartTime()) < time.Second {
 				t.Errorf("%s has %d spans, want one that covers its wait", key, len(got))
 			}

@@ -37,7 +37,7 @@ func TestConformance(t *testing.T) {
 		"above retry": func(t testing.TB) []backend.Middleware { return []backend.Middleware{recording(t), paced} },
 		"below retry": func(t testing.TB) []backend.Middleware { return []backend.Middleware{paced, recording(t)} },
 		"idle": func(t testing.TB) []backend.Middleware {
-			return []backend.Middleware{layerings(t)["noop"], layerings(t)["global"]}
+			return []backend.Middleware{layerConfigs(t)["noop"], layerConfigs(t)["global"]}
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -12,12 +12,12 @@ import (
 
 // holder identifies a hold that is in somebody's way. It never changes.
 type holder struct {
-	token backend.Token     // zero for readers, and if the store does not tell it
-	lease backend.Token     // the token that the store has for it; see mutex.Event.LeaseToken
-	span  trace.SpanContext // of its Lock; valid only if that was traced in this process
+	token      backend.Token     // zero for readers, and if the store does not tell it
+	leaseToken backend.Token     // the token that the store has for it; see mutex.Event.LeaseToken
+	lockSpan   trace.SpanContext // of its Lock; valid only if that was traced in this process
 }
 
-func (h *holder) isKnown() bool { return h.token != 0 || h.span.IsValid() }
+func (h *holder) isKnown() bool { return h.token != 0 || h.lockSpan.IsValid() }
 
 // lockID tells a semaphore from the mutex with the same key.
 type lockID struct {
@@ -25,32 +25,32 @@ type lockID struct {
 	slots int
 }
 
-// contention knows who is in the way of the Locks of one layer. A Lock's own calls can't show that, since
+// contentionTracker knows who is in the way of the Locks of one layer. A Lock's own calls can't show that, since
 // only one goroutine of a session asks the store for a key, and none does while the session holds it.
-type contention struct {
+type contentionTracker struct {
 	mu    sync.Mutex
 	locks map[lockID]*lockState
 
 	// A lost hold blocks its session until Unlock, which is no event. The next call for the lock shows it.
-	lost map[lockID]*holder
+	lostHolders map[lockID]*holder
 }
 
-// maxLost bounds the lost holds that a layer remembers.
-const maxLost = 1024
+// maxLostHolders bounds the lost holds that a layer remembers.
+const maxLostHolders = 1024
 
 // lockState exists while a lock is held or asked for.
 type lockState struct {
-	asking     int       // Locks in progress, and their calls of the backend
+	inProgress int       // Locks in progress, and their calls of the backend
 	holds      list.List // of localHold, from old to new
-	refusal    *holder   // the store's last answer to a waiter, if that was ErrHeld
+	refusedBy  *holder   // the store's last answer to a waiter, if that was ErrHeld
 	unanswered bool      // the last Acquire is under way, or the last call has failed
 
 	// The Locks that nobody has blocked so far share these. Each is nil if there are none.
-	forWriters, forReaders *blocker
+	writersBlocker, readersBlocker *blockerRef
 }
 
-// blocker is the first holder in the way of a Lock. It is nil until there is one.
-type blocker = atomic.Pointer[holder]
+// blockerRef is the first holder in the way of a Lock. It is nil until there is one.
+type blockerRef = atomic.Pointer[holder]
 
 type localHold struct {
 	*holder
@@ -58,7 +58,7 @@ type localHold struct {
 }
 
 // update calls f with the state of a lock, and forgets what is outdated afterwards.
-func (c *contention) update(id lockID, f func(*lockState)) {
+func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.locks[id]
@@ -67,125 +67,125 @@ func (c *contention) update(id lockID, f func(*lockState)) {
 		c.locks[id] = s
 	}
 	f(s)
-	if s.asking > 0 {
+	if s.inProgress > 0 {
 		return
 	}
-	s.refusal = nil
+	s.refusedBy = nil
 	s.unanswered = false
 	if s.holds.Len() == 0 {
 		delete(c.locks, id)
 	}
 }
 
-// enter notes that a Lock begins. leave has to follow.
-func (c *contention) enter(id lockID, reader bool) (b *blocker) {
+// beginLock notes that a Lock begins. leave has to follow.
+func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 	c.update(id, func(s *lockState) {
-		s.asking++
-		if h := s.inTheWay(id, reader); h != nil {
-			b = new(blocker)
+		s.inProgress++
+		if h := s.blockingHolder(id, reader); h != nil {
+			b = new(blockerRef)
 			b.Store(h)
 			return
 		}
-		shared := &s.forWriters
+		shared := &s.writersBlocker
 		if reader {
-			shared = &s.forReaders
+			shared = &s.readersBlocker
 		}
 		if *shared == nil {
-			*shared = new(blocker)
+			*shared = new(blockerRef)
 		}
 		b = *shared
 	})
 	return b
 }
 
-// leave notes the end of a Lock, and reports whether the store still owes an answer.
-func (c *contention) leave(id lockID) (unanswered bool) {
+// endLock notes the end of a Lock, and reports whether the store still owes an answer.
+func (c *contentionTracker) endLock(id lockID) (unanswered bool) {
 	c.update(id, func(s *lockState) {
-		s.asking--
+		s.inProgress--
 		unanswered = s.unanswered
 	})
 	return unanswered
 }
 
-// ask notes that an Acquire or a Wait begins. answered has to follow.
-func (c *contention) ask(id lockID, v *verb) {
+// beginRequest notes that an Acquire or a Wait begins. answered has to follow.
+func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 	c.update(id, func(s *lockState) {
-		s.asking++
-		delete(c.lost, id)
-		if v != wait {
+		s.inProgress++
+		delete(c.lostHolders, id)
+		if v != waitCall {
 			s.unanswered = true
 		}
 	})
 }
 
-// answered notes the end of a call. refusal is nil unless it has refused a caller that goes on waiting.
-func (c *contention) answered(id lockID, failed bool, refusal *holder) {
+// endRequest notes the end of a call. refusal is nil unless it has refused a caller that goes on waiting.
+func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) {
 	c.update(id, func(s *lockState) {
-		s.asking--
+		s.inProgress--
 		s.unanswered = failed
 		if failed || refusal != nil {
-			s.refusal = refusal
-			s.block(id)
+			s.refusedBy = refusal
+			s.recordBlockers(id)
 		}
 	})
 }
 
 // addHold notes a grant. Its result is for removeHold.
-func (c *contention) addHold(id lockID, h localHold) (e *list.Element) {
+func (c *contentionTracker) addHold(id lockID, h localHold) (e *list.Element) {
 	c.update(id, func(s *lockState) {
 		e = s.holds.PushBack(h)
-		s.refusal = nil
-		s.block(id)
+		s.refusedBy = nil
+		s.recordBlockers(id)
 	})
 	return e
 }
 
-func (c *contention) removeHold(id lockID, e *list.Element, lost bool) {
+func (c *contentionTracker) removeHold(id lockID, e *list.Element, lost bool) {
 	c.update(id, func(s *lockState) {
 		h := s.holds.Remove(e).(localHold)
 		if !lost {
 			return
 		}
-		for old := range c.lost {
-			if len(c.lost) < maxLost {
+		for old := range c.lostHolders {
+			if len(c.lostHolders) < maxLostHolders {
 				break
 			}
-			delete(c.lost, old)
+			delete(c.lostHolders, old)
 		}
-		c.lost[id] = h.holder
+		c.lostHolders[id] = h.holder
 	})
 }
 
 // lostHolder returns the hold that was lost since the store was last asked for the lock, or nil.
-func (c *contention) lostHolder(id lockID) *holder {
+func (c *contentionTracker) lostHolder(id lockID) *holder {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.lost[id]
+	return c.lostHolders[id]
 }
 
-// block tells the Locks that were not blocked so far who is in their way now, if anybody is.
-func (s *lockState) block(id lockID) {
-	if h := s.inTheWay(id, false); h != nil && s.forWriters != nil {
-		s.forWriters.Store(h)
-		s.forWriters = nil
+// recordBlockers tells the Locks that were not blocked so far who is in their way now, if anybody is.
+func (s *lockState) recordBlockers(id lockID) {
+	if h := s.blockingHolder(id, false); h != nil && s.writersBlocker != nil {
+		s.writersBlocker.Store(h)
+		s.writersBlocker = nil
 	}
-	if h := s.inTheWay(id, true); h != nil && s.forReaders != nil {
-		s.forReaders.Store(h)
-		s.forReaders = nil
+	if h := s.blockingHolder(id, true); h != nil && s.readersBlocker != nil {
+		s.readersBlocker.Store(h)
+		s.readersBlocker = nil
 	}
 }
 
-// inTheWay returns the holder that a Lock has to wait for now, or nil. Of several it is the oldest, which
+// blockingHolder returns the holder that a Lock has to wait for now, or nil. Of several it is the oldest, which
 // is the most likely to hang.
-func (s *lockState) inTheWay(id lockID, reader bool) *holder {
+func (s *lockState) blockingHolder(id lockID, reader bool) *holder {
 	if s.holds.Len() < max(id.slots, 1) {
-		return s.refusal
+		return s.refusedBy
 	}
 	oldest := s.holds.Front().Value.(localHold)
 	newest := s.holds.Back().Value.(localHold)
 	switch {
 	case newest.reader && reader:
-		return s.refusal
+		return s.refusedBy
 	case newest.reader, id.slots > 0:
 		return oldest.holder
 	}

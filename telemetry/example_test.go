@@ -70,8 +70,8 @@ func Example() {
 	// distmutex.failures
 }
 
-// printer logs to the standard output, without what differs from run to run.
-func printer() *slog.Logger {
+// newStdoutLogger logs to the standard output, without what differs from run to run.
+func newStdoutLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{
 		Level: slog.LevelDebug,
 		ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
@@ -85,7 +85,7 @@ func printer() *slog.Logger {
 
 func ExampleLog() {
 	ctx := context.Background()
-	s, err := mutex.NewSession(backend.Wrap(memory.New(nil), telemetry.Log(printer())), nil)
+	s, err := mutex.NewSession(backend.Wrap(memory.New(nil), telemetry.Log(newStdoutLogger())), nil)
 	if err != nil {
 		fmt.Println(err)
 		return
@@ -99,7 +99,7 @@ func ExampleLog() {
 }
 
 func ExampleLogNode() {
-	onNode := telemetry.LogNode(printer()) // for quorum.Options
+	onNode := telemetry.LogNode(newStdoutLogger()) // for quorum.Options
 	onNode(backend.NodeState{Name: "r1:6379", Aside: true, Err: errors.New("connection refused")})
 	onNode(backend.NodeState{Name: "r1:6379"})
 	// Output:

@@ -4,12 +4,12 @@ import "github.com/distmutex/distmutex/backend"
 
 // Tracked counts the locks and holds that a layer from Middleware remembers.
 func Tracked(b backend.Backend) (n int) {
-	o, ok := b.(*observing)
+	o, ok := b.(*observerLayer)
 	if !ok {
-		o = b.(*waiting).observing
+		o = b.(*waitingObserverLayer).observerLayer
 	}
 	l := o.Observer.(*layer)
-	for range l.t.holders.Range {
+	for range l.tel.holders.Range {
 		n++
 	}
 	l.contention.mu.Lock()

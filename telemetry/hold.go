@@ -11,20 +11,20 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// hold is what one Lock has got: a key, or slots of a semaphore. It has one span.
-type hold struct {
-	parent trace.Span // the caller's
+// trackedHold is what one Lock has got: a key, or slots of a semaphore. It has one span.
+type trackedHold struct {
+	callerSpan trace.Span // the caller's
 
-	mu    sync.Mutex
-	span  trace.Span      // nil if it has none
-	parts map[string]part // by key; those that have not ended
-	muted map[string]bool // the slots that the budget had no spans for, also after their end
-	why   mutex.Reason
-	loss  error
+	mu         sync.Mutex
+	span       trace.Span          // nil if it has none
+	parts      map[string]holdPart // by key; those that have not ended
+	mutedSlots map[string]bool     // the slots that the budget had no spans for, also after their end
+	endReason  mutex.Reason
+	lossErr    error
 }
 
-// part is one key of a hold.
-type part struct {
+// holdPart is one key of a hold.
+type holdPart struct {
 	lease   leaseID
 	holder  *holder
 	element *list.Element // for contention.removeHold
@@ -44,104 +44,104 @@ func (t *Instrumentation) holderOf(key string, refusal backend.Lease) *holder {
 	if local, ok := t.holders.Load(leaseID{key, refusal.Token}); ok {
 		return local.(*holder)
 	}
-	return &holder{token: refusal.Token, lease: refusal.Token}
+	return &holder{token: refusal.Token, leaseToken: refusal.Token}
 }
 
-func (l *layer) acquired(ctx context.Context, e mutex.Event) {
+func (l *layer) onAcquired(ctx context.Context, e mutex.Event) {
 	o := l.lockOperation(e)
 	if o == nil {
 		return
 	}
-	o.lock.granted(e.Token)
+	o.lock.noteGrant(e.Token)
 	if e.Token != 0 && o.recorded {
 		o.span.SetAttributes(attrToken.Int64(int64(e.Token)))
 		if e.LeaseToken > e.Token {
 			o.span.SetAttributes(attrLease.Int64(int64(e.LeaseToken)))
 		}
 	}
-	if o.metrics {
-		l.t.meters.count(ctx, l.t.meters.held, 1, e.Key)
+	if o.metricsEnabled {
+		l.tel.meters.addCount(ctx, l.tel.meters.held, 1, e.Key)
 	}
 
-	p := part{
+	p := holdPart{
 		lease:  leaseID{e.Key, e.LeaseToken},
-		holder: &holder{token: e.Token, lease: e.LeaseToken, span: o.span.SpanContext()},
+		holder: &holder{token: e.Token, leaseToken: e.LeaseToken, lockSpan: o.span.SpanContext()},
 	}
 	p.element = l.contention.addHold(o.lock.id, localHold{p.holder, e.Reader})
 	if e.LeaseToken != 0 && o.recorded {
-		l.t.holders.Store(p.lease, p.holder)
+		l.tel.holders.Store(p.lease, p.holder)
 	}
 	h := &o.lock.hold
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.parts == nil {
-		h.parts = make(map[string]part)
+		h.parts = make(map[string]holdPart)
 	}
 	isFurtherSlot := len(h.parts) > 0
 	if isFurtherSlot && o.budget != nil && !o.budget.TakeKey() {
-		if h.muted == nil {
-			h.muted = make(map[string]bool)
+		if h.mutedSlots == nil {
+			h.mutedSlots = make(map[string]bool)
 		}
-		h.muted[e.Key] = true
+		h.mutedSlots[e.Key] = true
 	}
 	h.parts[e.Key] = p
 	if !o.recorded || o.lock.leader {
 		return
 	}
 	if h.span == nil {
-		if h.parent.SpanContext().IsValid() { // otherwise the Lock's span is the root of the trace
-			ctx = trace.ContextWithSpan(ctx, h.parent)
+		if h.callerSpan.SpanContext().IsValid() { // otherwise the Lock's span is the root of the trace
+			ctx = trace.ContextWithSpan(ctx, h.callerSpan)
 		}
-		_, h.span = l.span(ctx, "hold lock", o.lock.id.key)
+		_, h.span = l.startSpan(ctx, "hold lock", o.lock.id.key)
 	}
 	if e.Token != 0 {
 		h.span.SetAttributes(attrToken.Int64(int64(e.Token)))
 	}
 }
 
-func (h *hold) isMuted(key string) bool {
+func (h *trackedHold) isMuted(key string) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.muted[key]
+	return h.mutedSlots[key]
 }
 
-// ended returns the function that takes the error of the loss, or nil if the hold was not measured.
-func (l *layer) ended(ctx context.Context, e mutex.Event) func(error) {
+// onHoldEnded returns the function that takes the error of the loss, or nil if the hold was not measured.
+func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	o := l.lockOperation(e)
 	if o == nil {
 		return nil
 	}
-	if o.metrics {
-		m, why := l.t.meters, labels{key: e.Key, reason: string(e.Why)}
-		m.count(ctx, m.held, -1, e.Key)
-		m.took(ctx, m.hold, e.Held, why)
+	if o.metricsEnabled {
+		m, why := l.tel.meters, metricLabels{key: e.Key, reason: string(e.Why)}
+		m.addCount(ctx, m.held, -1, e.Key)
+		m.recordDuration(ctx, m.hold, e.Held, why)
 		if e.Why != mutex.Unlocked {
-			m.lost.Add(ctx, 1, m.with(why).add...)
+			m.lost.Add(ctx, 1, m.optionsFor(why).add...)
 		}
 	}
 	key, why := e.Key, e.Why // or e would escape, also while nothing records
 	return func(loss error) {
 		if p, ok := o.lock.hold.endPart(key, why, loss); ok {
 			l.contention.removeHold(o.lock.id, p.element, loss != nil)
-			l.t.holders.CompareAndDelete(p.lease, p.holder) // the lease may have been handed over
+			l.tel.holders.CompareAndDelete(p.lease, p.holder) // the lease may have been handed over
 		}
 	}
 }
 
 // endPart removes the part of key, and returns it. The span ends with the last part, and shows the loss
 // that has caused any others.
-func (h *hold) endPart(key string, why mutex.Reason, loss error) (_ part, found bool) {
+func (h *trackedHold) endPart(key string, why mutex.Reason, loss error) (_ holdPart, found bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	p, found := h.parts[key]
 	delete(h.parts, key)
-	if h.loss == nil || h.why == mutex.Together && loss != nil {
-		h.why = why
-		h.loss = loss
+	if h.lossErr == nil || h.endReason == mutex.Together && loss != nil {
+		h.endReason = why
+		h.lossErr = loss
 	}
 	if len(h.parts) == 0 && h.span != nil {
-		h.span.SetAttributes(attrReason.String(string(h.why)))
-		outcomeOf(h.loss).end(h.span)
+		h.span.SetAttributes(attrReason.String(string(h.endReason)))
+		outcomeOf(h.lossErr).endSpan(h.span)
 	}
 	return p, found
 }

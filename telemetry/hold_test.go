@@ -18,22 +18,22 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// renewing makes a hold renew at about 3 s, 6 s and so on.
-var renewing = &mutex.Options{TTL: ttl, MaxHold: time.Minute}
+// renewingOptions makes a hold renew at about 3 s, 6 s and so on.
+var renewingOptions = &mutex.Options{TTL: ttl, MaxHold: time.Minute}
 
-// acquired is what the start of a hold leaves in spans and metrics.
-func acquired(spans ...string) []string {
+// withAcquireSpans is what the start of a hold leaves in spans and metrics.
+func withAcquireSpans(spans ...string) []string {
 	return append(spans,
 		"acquire attempt < acquire lock: 0s, ok, token 1",
 		"acquire lock: 0s, ok, token 1, attempts 1")
 }
 
-func counted(metrics ...string) []string {
+func withAcquireMetrics(metrics ...string) []string {
 	return append(metrics, `acquire.duration{outcome=ok} 1: 0s`, `acquire.attempts{outcome=ok} 1: 1`, `waiting{} 0`)
 }
 
-// answers makes renewals take 5 ms and end with err.
-func (s *server) answers(err error) {
+// answerRenewalsWith makes renewals take 5 ms and end with err.
+func (s *fakeServer) answerRenewalsWith(err error) {
 	s.OnRenew(func(ctx context.Context, held backend.Lease) error {
 		time.Sleep(5 * ms)
 		if err != nil {
@@ -44,16 +44,16 @@ func (s *server) answers(err error) {
 }
 
 // A renewal has its own trace, even if the context of Lock had one.
-func TestRenewal(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
-		r.server.answers(nil)
+func TestRenewalHasItsOwnTrace(t *testing.T) {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
+		r.server.answerRenewalsWith(nil)
 		ctx, parent := r.tracer().Start(t.Context(), "caller")
 		if err := r.m.Lock(ctx); err != nil {
 			t.Fatal(err)
 		}
 		parent.End()
 		time.Sleep(4 * time.Second)
-		all := r.ended()
+		all := r.endedSpans()
 		locked, renewed := all["acquire lock"][0], all["renew lock"][0]
 		if renewed.Parent().IsValid() || renewed.SpanContext().TraceID() == locked.SpanContext().TraceID() {
 			t.Errorf("the renewal is part of the trace of the Lock; parent %v", renewed.Parent())
@@ -61,15 +61,15 @@ func TestRenewal(t *testing.T) {
 		if locked.Parent().SpanID() != parent.SpanContext().SpanID() {
 			t.Error("the Lock is not the caller's")
 		}
-		if got := r.describe(renewed, r.names()); got != "renew lock ~ acquire lock: 5ms, ok, token 1" {
+		if got := r.describeSpan(renewed, r.spanNames()); got != "renew lock ~ acquire lock: 5ms, ok, token 1" {
 			t.Errorf("got %s", got)
 		}
-		r.wantMetrics(counted(`held{} 1`, `renew.duration{outcome=ok} 1: 0.005s`, `renew.validity{} 1: 0.7`)...)
+		r.wantMetrics(withAcquireMetrics(`held{} 1`, `renew.duration{outcome=ok} 1: 0.005s`, `renew.validity{} 1: 0.7`)...)
 	})
 }
 
-// unsampled returns the context of a request that its gateway has not sampled.
-func unsampled(t *testing.T) context.Context {
+// unsampledContext returns the context of a request that its gateway has not sampled.
+func unsampledContext(t *testing.T) context.Context {
 	request := trace.NewSpanContext(trace.SpanContextConfig{TraceID: trace.TraceID{1}, SpanID: trace.SpanID{1}})
 	return trace.ContextWithRemoteSpanContext(t.Context(), request)
 }
@@ -100,8 +100,8 @@ func TestUnsampledRequestLeavesNoSpans(t *testing.T) {
 	for how, o := range map[string]mutex.Options{"plain": {}, "MinHold": {MinHold: time.Minute}, "AsyncUnlock": {AsyncUnlock: true}, "Linger": {Linger: 10 * ms}} {
 		for name, request := range requests {
 			t.Run(how+"/"+name, func(t *testing.T) {
-				aloneAndOnQuorum(t, o, func(t *testing.T, c *cluster) {
-					c.wantNoErr(request(unsampled(t), c.session))
+				onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
+					c.wantNoErr(request(unsampledContext(t), c.session))
 					time.Sleep(2 * time.Minute)
 					for _, s := range c.spans.Started() {
 						t.Errorf("got the span %q, want none", s.Name())
@@ -116,52 +116,52 @@ func TestUnsampledRequestLeavesNoSpans(t *testing.T) {
 }
 
 func TestReleaseWithoutASpanFollowsTheUnsampledLock(t *testing.T) {
-	aloneAndOnQuorum(t, mutex.Options{}, func(t *testing.T, c *cluster) {
-		c.wantNoErr(c.m.Lock(unsampled(t)))
+	onServerAndQuorum(t, mutex.Options{}, func(t *testing.T, c *clusterRig) {
+		c.wantNoErr(c.m.Lock(unsampledContext(t)))
 		c.wantNoErr(c.m.Unlock(context.Background()))
-		c.wantNoErr(c.m.Lock(unsampled(t)))
+		c.wantNoErr(c.m.Lock(unsampledContext(t)))
 		c.wantNoErr(c.session.Close(context.Background()))
 		c.wantSpans()
 	})
 }
 
-func TestTroubleOfAnUnsampledRequestHasSpans(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
-		r.wantNoErr(r.m.Lock(unsampled(t)))
+func TestFailedRenewalsOfAnUnsampledRequestHaveSpans(t *testing.T) {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
+		r.wantNoErr(r.m.Lock(unsampledContext(t)))
 		var want []string
 		for range spanbudget.MaxFailures + 1 { // each has a budget of its own
 			r.wantNoErr(r.m.Current().Renew(t.Context())) // so that no regular renewal is due during the failure
-			r.server.answers(errLink)
+			r.server.answerRenewalsWith(errConnReset)
 			_ = r.m.Current().Renew(t.Context())
-			r.server.answers(nil)
+			r.server.answerRenewalsWith(nil)
 			time.Sleep(ttl / 2)
 			want = append(want, "renew lock ~ : 5ms, !unknown, token 1")
 		}
-		r.server.answers(backend.ErrLost)
+		r.server.answerRenewalsWith(backend.ErrLost)
 		time.Sleep(ttl / 2)
 		r.wantSpans(append(want, "renew lock ~ : 5ms, !lost, token 1")...)
 	})
 }
 
 func TestUnlockThatCutsAnUnsampledRenewalShortLeavesNoSpan(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.server.OnRenew(func(ctx context.Context, l backend.Lease) error {
-			_, err := silent(ctx, l)
+			_, err := neverAnswer(ctx, l)
 			return err
 		})
-		r.wantNoErr(r.m.Lock(unsampled(t)))
+		r.wantNoErr(r.m.Lock(unsampledContext(t)))
 		time.Sleep(3500 * ms)
-		r.wantNoErr(r.m.Unlock(unsampled(t)))
+		r.wantNoErr(r.m.Unlock(unsampledContext(t)))
 		r.wantSpans()
 	})
 }
 
-// dropLocks is a sampler that ignores parents, and has a decision of its own for the span of a Lock.
-type dropLocks bool
+// lockDroppingSampler is a sampler that ignores parents, and has a decision of its own for the span of a Lock.
+type lockDroppingSampler bool
 
-func (dropLocks) Description() string { return "all, or all but Locks" }
+func (lockDroppingSampler) Description() string { return "all, or all but Locks" }
 
-func (drop dropLocks) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
+func (drop lockDroppingSampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
 	if bool(drop) && p.Name == "acquire lock" {
 		return sdktrace.SamplingResult{Decision: sdktrace.Drop}
 	}
@@ -170,11 +170,11 @@ func (drop dropLocks) ShouldSample(p sdktrace.SamplingParameters) sdktrace.Sampl
 
 func TestSamplerDecidesOnRenewals(t *testing.T) {
 	for name, c := range map[string]struct {
-		sampler dropLocks
+		sampler lockDroppingSampler
 		ctx     func(*testing.T) context.Context
 	}{
 		"if the Lock has no parent":       {true, (*testing.T).Context},
-		"if it has overruled the request": {false, unsampled},
+		"if it has overruled the request": {false, unsampledContext},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, nil)
@@ -182,11 +182,11 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 				TracerProvider: sdktrace.NewTracerProvider(sdktrace.WithSampler(c.sampler), sdktrace.WithSpanProcessor(r.spans)),
 			})
 			r.wantNoErr(err)
-			r.use(tel.Middleware(r.server), renewing)
+			r.startSession(tel.Middleware(r.server), renewingOptions)
 			defer r.session.Close(t.Context())
 			r.wantNoErr(r.m.Lock(c.ctx(t)))
 			time.Sleep(4 * time.Second)
-			if n := len(r.ended()["renew lock"]); n != 1 {
+			if n := len(r.endedSpans()["renew lock"]); n != 1 {
 				t.Errorf("%s: got %d spans of renewals, want 1", name, n)
 			}
 		})
@@ -196,11 +196,11 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 // The store is away for most of a term. Each attempt is quick, so only the validity shows the danger.
 func TestValidityShowsALateRenewal(t *testing.T) {
 	for outage, want := range map[time.Duration][2]float64{0: {0.6, 0.7}, 8 * time.Second: {0, 0.2}} {
-		bubble(t, renewing, func(t *testing.T, r *rig) {
-			r.server.answers(errLink)
-			r.lock()
+		runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
+			r.server.answerRenewalsWith(errConnReset)
+			r.mustLock()
 			time.Sleep(outage)
-			r.server.answers(nil)
+			r.server.answerRenewalsWith(nil)
 			var n int
 			var share float64
 			for end := time.Now().Add(ttl); n == 0 && time.Now().Before(end); time.Sleep(10 * ms) {
@@ -216,24 +216,24 @@ func TestValidityShowsALateRenewal(t *testing.T) {
 }
 
 // Failed renewals are tried again, until the hold expires.
-func TestRenewalsThatFail(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
-		r.server.answers(errLink)
-		r.lock()
+func TestFailedRenewalsHaveFailedSpans(t *testing.T) {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
+		r.server.answerRenewalsWith(errConnReset)
+		r.mustLock()
 		time.Sleep(3500 * ms) // the first is due between 2.9 and 3.3 s
-		all := r.ended()["renew lock"]
+		all := r.endedSpans()["renew lock"]
 		if len(all) == 0 {
 			t.Fatal("no renewal")
 		}
 		for _, s := range all {
-			if got := r.describe(s, r.names()); got != "renew lock ~ acquire lock: 5ms, !unknown, token 1" {
+			if got := r.describeSpan(s, r.spanNames()); got != "renew lock ~ acquire lock: 5ms, !unknown, token 1" {
 				t.Errorf("got %s", got)
 			}
 		}
-		r.server.answers(nil)
+		r.server.answerRenewalsWith(nil)
 		time.Sleep(time.Second)
-		last := r.ended()["renew lock"]
-		if got := r.describe(last[len(last)-1], r.names()); got != "renew lock ~ acquire lock: 5ms, ok, token 1" {
+		last := r.endedSpans()["renew lock"]
+		if got := r.describeSpan(last[len(last)-1], r.spanNames()); got != "renew lock ~ acquire lock: 5ms, ok, token 1" {
 			t.Errorf("got %s", got)
 		}
 		if r.m.Current().Err() != nil {
@@ -244,17 +244,17 @@ func TestRenewalsThatFail(t *testing.T) {
 
 // A renewal without an answer has the outcome unknown, not deadline, since the time-out
 // is not the caller's.
-func TestRenewalWithoutAnswer(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
+func TestUnansweredRenewalHasAnUnknownOutcome(t *testing.T) {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.server.OnRenew(func(ctx context.Context, l backend.Lease) error {
-			_, err := silent(ctx, l)
+			_, err := neverAnswer(ctx, l)
 			return err
 		})
-		r.lock()
+		r.mustLock()
 		time.Sleep(8 * time.Second)
 		closed := time.Now()
 		r.session.Close(t.Context())
-		all := r.ended()["renew lock"]
+		all := r.endedSpans()["renew lock"]
 		if len(all) == 0 {
 			t.Error("no renewal")
 		}
@@ -264,7 +264,7 @@ func TestRenewalWithoutAnswer(t *testing.T) {
 			if failed {
 				want = ", !unknown, token 1, cause unavailable"
 			}
-			if got := r.describe(s, r.names()); !strings.HasSuffix(got, want) || (s.Status().Description != "") != failed {
+			if got := r.describeSpan(s, r.spanNames()); !strings.HasSuffix(got, want) || (s.Status().Description != "") != failed {
 				t.Errorf("got %s: %v", got, s.Status())
 			}
 		}
@@ -278,36 +278,36 @@ func TestRenewalWithoutAnswer(t *testing.T) {
 }
 
 // Each way to lose a hold is counted once, at the moment of the loss.
-func TestLosses(t *testing.T) {
+func TestEachKindOfLossIsCountedOnce(t *testing.T) {
 	for reason, tc := range map[mutex.Reason]struct {
 		options *mutex.Options
-		end     func(t *testing.T, r *rig)
+		end     func(t *testing.T, r *testRig)
 		spans   []string
 		metrics []string
 	}{
 		mutex.Expired: {
-			end: func(t *testing.T, r *rig) { time.Sleep(ttl) },
+			end: func(t *testing.T, r *testRig) { time.Sleep(ttl) },
 			// Unlock releases in the background what may still be there.
 			spans:   []string{"release attempt: 0s, !lost, token 1", "hold lock < acquire lock: 9.897s, !lost, token 1, reason expired"},
 			metrics: []string{`hold.duration{reason=expired} 1: 9.897s`},
 		},
 		mutex.MaxHold: {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
-			end:     func(t *testing.T, r *rig) { time.Sleep(12 * time.Second) },
+			end:     func(t *testing.T, r *testRig) { time.Sleep(12 * time.Second) },
 			spans: []string{"renew lock ~ acquire lock: 0s, ok, token 1", "release attempt: 0s, ok, token 1",
 				"hold lock < acquire lock: 10.999s, !lost, token 1, reason max_hold"},
 			metrics: []string{`hold.duration{reason=max_hold} 1: 10.999s`, `renew.duration{outcome=ok} 1: 0s`, `renew.validity{} 1: 0.5`},
 		},
 		mutex.Taken: {
 			options: &mutex.Options{TTL: ttl, RenewEvery: 3 * time.Second},
-			end: func(t *testing.T, r *rig) {
+			end: func(t *testing.T, r *testRig) {
 				time.Sleep(time.Second)
-				r.server.steal(t)
+				r.server.stealKey(t)
 				time.Sleep(5 * time.Second)
 			},
 		},
 		mutex.Closed: {
-			end: func(t *testing.T, r *rig) {
+			end: func(t *testing.T, r *testRig) {
 				time.Sleep(3 * time.Second)
 				if err := r.session.Close(t.Context()); err != nil {
 					t.Error(err)
@@ -318,8 +318,8 @@ func TestLosses(t *testing.T) {
 		},
 	} {
 		t.Run(string(reason), func(t *testing.T) {
-			bubble(t, tc.options, func(t *testing.T, r *rig) {
-				r.lock()
+			runWithRig(t, tc.options, func(t *testing.T, r *testRig) {
+				r.mustLock()
 				h := r.m.Current()
 				tc.end(t, r)
 				if err := h.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
@@ -329,78 +329,78 @@ func TestLosses(t *testing.T) {
 					r.wantTaken()
 					return
 				}
-				r.wantSpans(acquired(tc.spans...)...)
-				r.wantMetrics(counted(append(tc.metrics, `held{} 0`, `lost{reason=`+string(reason)+`} 1`)...)...)
+				r.wantSpans(withAcquireSpans(tc.spans...)...)
+				r.wantMetrics(withAcquireMetrics(append(tc.metrics, `held{} 0`, `lost{reason=`+string(reason)+`} 1`)...)...)
 			})
 		})
 	}
 }
 
 // wantTaken checks a loss that a renewal discovered at a random time.
-func (r *rig) wantTaken() {
+func (r *testRig) wantTaken() {
 	r.t.Helper()
-	renewed := r.ended()["renew lock"]
+	renewed := r.endedSpans()["renew lock"]
 	if len(renewed) != 1 {
 		r.t.Fatalf("%d renewals, want 1", len(renewed))
 	}
 	took := renewed[0].EndTime().Sub(renewed[0].StartTime())
-	held := renewed[0].EndTime().Sub(r.ended()["acquire lock"][0].EndTime())
-	r.wantSpans(acquired("renew lock ~ acquire lock: "+took.String()+", !lost, token 1",
+	held := renewed[0].EndTime().Sub(r.endedSpans()["acquire lock"][0].EndTime())
+	r.wantSpans(withAcquireSpans("renew lock ~ acquire lock: "+took.String()+", !lost, token 1",
 		"hold lock < acquire lock: "+held.String()+", !lost, token 1, reason taken")...)
-	r.wantMetrics(counted(`held{} 0`, `lost{reason=taken} 1`, `failures{cause=other,operation=renew} 1`,
-		histogram(`hold.duration{reason=taken}`, held), histogram(`renew.duration{outcome=lost,error.type=lost}`, took))...)
+	r.wantMetrics(withAcquireMetrics(`held{} 0`, `lost{reason=taken} 1`, `failures{cause=other,operation=renew} 1`,
+		formatSingleSample(`hold.duration{reason=taken}`, held), formatSingleSample(`renew.duration{outcome=lost,error.type=lost}`, took))...)
 }
 
-func TestUnlockOfATakenLock(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.lock()
+func TestUnlockOfATakenLockCountsAsALoss(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.mustLock()
 		time.Sleep(time.Second)
-		r.server.steal(t)
+		r.server.stealKey(t)
 		if err := r.m.Unlock(t.Context()); !errors.Is(err, mutex.ErrLost) {
 			t.Error(err)
 		}
-		r.wantSpans(acquired("release lock ~ acquire lock: 0s, !lost, token 1", "hold lock < acquire lock: 1s, !lost, token 1, reason taken")...)
-		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=taken} 1: 1s`, `lost{reason=taken} 1`,
+		r.wantSpans(withAcquireSpans("release lock ~ acquire lock: 0s, !lost, token 1", "hold lock < acquire lock: 1s, !lost, token 1, reason taken")...)
+		r.wantMetrics(withAcquireMetrics(`held{} 0`, `hold.duration{reason=taken} 1: 1s`, `lost{reason=taken} 1`,
 			`release.duration{outcome=lost,error.type=lost} 1: 0s`, `failures{cause=other,operation=release} 1`)...)
 	})
 }
 
 // An Unlock whose outcome is unknown ends the hold, and can be repeated. The repetition
 // counts as a release, but not as another hold.
-func TestUnlockOfUnknownOutcome(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.lock()
+func TestRepeatedUnlockCountsTwoReleasesAndOneHold(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.mustLock()
 		time.Sleep(time.Second)
 		r.server.OnRelease(func(context.Context, backend.Lease) error {
 			time.Sleep(5 * ms)
-			return errLink
+			return errConnReset
 		})
-		if err := r.m.Unlock(t.Context()); !errors.Is(err, errLink) {
+		if err := r.m.Unlock(t.Context()); !errors.Is(err, errConnReset) {
 			t.Error(err)
 		}
 		r.server.OnRelease(nil)
 		if err := r.m.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		r.wantSpans(acquired(
+		r.wantSpans(withAcquireSpans(
 			"hold lock < acquire lock: 1.005s, ok, token 1, reason unlocked",
 			"release lock ~ acquire lock: 5ms, !unknown, token 1",
 			"release lock ~ acquire lock: 0s, ok, token 1")...)
-		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `failures{cause=other,operation=release} 1`,
+		r.wantMetrics(withAcquireMetrics(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `failures{cause=other,operation=release} 1`,
 			`release.duration{outcome=unknown,error.type=unknown} 1: 0.005s`, `release.duration{outcome=ok} 1: 0s`)...)
 	})
 }
 
 // A release belongs to the trace of its caller.
-func TestUnlockIsTheCallers(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.lock()
+func TestReleaseSpanBelongsToTheCallersTrace(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.mustLock()
 		ctx, parent := r.tracer().Start(t.Context(), "caller")
 		if err := r.m.Unlock(ctx); err != nil {
 			t.Error(err)
 		}
 		parent.End()
-		if got := r.describe(r.ended()["release lock"][0], r.names()); got != "release lock < caller ~ acquire lock: 0s, ok, token 1" {
+		if got := r.describeSpan(r.endedSpans()["release lock"][0], r.spanNames()); got != "release lock < caller ~ acquire lock: 0s, ok, token 1" {
 			t.Errorf("got %s", got)
 		}
 	})

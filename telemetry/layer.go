@@ -19,28 +19,28 @@ import (
 
 // layer measures the calls of one backend.
 type layer struct {
-	t    *Instrumentation
+	tel  *Instrumentation
 	next mutex.Observer // the observer below; nil if there is none
 	node string         // the name of the backend, if it is a backend.Namer
 
-	contention contention
-	stalls     stalls
+	contention contentionTracker
+	stalls     stallTracker
 }
 
-// observing is a layer that is also an observer.
-type observing struct {
+// observerLayer is a layer that is also an observer.
+type observerLayer struct {
 	_ bypass.Safe
 	*backend.Stack
 	mutex.Observer
 	inner backend.Backend
 }
 
-func (o *observing) Unwrap() backend.Backend { return o.inner }
+func (o *observerLayer) Unwrap() backend.Backend { return o.inner }
 
-// waiting is observing with the Wait of its hooks.
-type waiting struct {
+// waitingObserverLayer is observing with the Wait of its hooks.
+type waitingObserverLayer struct {
 	_ bypass.Safe
-	*observing
+	*observerLayer
 	backend.Waiter
 }
 
@@ -49,94 +49,94 @@ var errPanicked = errors.New("the backend panicked")
 
 // around measures the calls that have a verb. A batch is one attempt, under its first key.
 func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, err error) {
-	v := verbs[of.Op]
+	v := callKindByOp[of.Op]
 	switch {
 	case v == nil:
 		return of.Next(ctx)
 	case of.Wait:
-		v = wait
+		v = waitCall
 	case of.Batch:
-		v = batch
+		v = batchCall
 	}
-	traced, c := l.call(ctx, v, of)
+	traced, c := l.beginBackendCall(ctx, v, of)
 	err = errPanicked
 	defer func() { c.end(traced, of.Token(), r, err) }()
 	return of.Next(lazy.Keep(ctx, traced))
 }
 
-// verb is a method of the backend.
-type verb struct {
-	name string
-	span string
-	part mutex.Op // within this operation, the call has no span of its own
+// callKind is a method of the backend.
+type callKind struct {
+	name     string
+	spanName string
+	partOf   mutex.Op // within this operation, the call has no span of its own
 }
 
 var (
-	acquire = &verb{"acquire", "acquire attempt", ""}
-	renew   = &verb{"renew", "renew attempt", mutex.OpRenew}
-	park    = &verb{"park", "park attempt", mutex.OpRenew}
-	release = &verb{"release", "release attempt", mutex.OpUnlock}
-	wait    = &verb{"wait", "wait", ""}
-	batch   = &verb{"acquire", "acquire batch", ""}
+	acquireCall = &callKind{"acquire", "acquire attempt", ""}
+	renewCall   = &callKind{"renew", "renew attempt", mutex.OpRenew}
+	parkCall    = &callKind{"park", "park attempt", mutex.OpRenew}
+	releaseCall = &callKind{"release", "release attempt", mutex.OpUnlock}
+	waitCall    = &callKind{"wait", "wait", ""}
+	batchCall   = &callKind{"acquire", "acquire batch", ""}
 )
 
-// grants reports whether a call can get a lock.
-func (v *verb) grants() bool { return v == acquire || v == wait || v == batch }
+// canGrant reports whether a call can get a lock.
+func (v *callKind) canGrant() bool { return v == acquireCall || v == waitCall || v == batchCall }
 
-var verbs = map[backend.Op]*verb{backend.OpAcquire: acquire, backend.OpRenew: renew, backend.OpPark: park, backend.OpRelease: release}
+var callKindByOp = map[backend.Op]*callKind{backend.OpAcquire: acquireCall, backend.OpRenew: renewCall, backend.OpPark: parkCall, backend.OpRelease: releaseCall}
 
-// call is one call of the backend. Only l and verb are set unless it is measured.
-type call struct {
-	l     *layer
-	of    *operation // the operation that makes the call, or nil
-	verb  *verb
-	keys  []string
-	span  *trace.Span // a pointer, since spans need not be comparable
-	owner *lockCall   // has adopted the span; or nil
-	begun time.Time
+// backendCall is one call of the backend. Only l and verb are set unless it is measured.
+type backendCall struct {
+	layer     *layer
+	parent    *operation // the operation that makes the call, or nil
+	kind      *callKind
+	keys      []string
+	span      *trace.Span // a pointer, since spans need not be comparable
+	spanOwner *lockCall   // has adopted the span; or nil
+	begun     time.Time
 }
 
-// above is what the layer of a session tells the layers of a quorum's nodes about a call of a Lock.
-type above struct {
+// outerCall is what the layer of a session tells the layers of a quorum's nodes about a call of a Lock.
+type outerCall struct {
 	lock   *lockCall
 	hidden bool // the call has no span, so its parts get none
 }
 
-type aboveKey struct{}
+type outerCallKey struct{}
 
-// call begins to measure a call of the backend.
-func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Context, call) {
-	c := call{l: l, verb: v}
-	tracing := l.t.tracing()
-	measured := l.node != "" && v != wait && l.t.meters.node.Enabled(ctx)
-	if !tracing && !measured && !l.t.meters.enabled(ctx) {
+// beginBackendCall begins to measure a call of the backend.
+func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Call) (context.Context, backendCall) {
+	c := backendCall{layer: l, kind: v}
+	tracing := l.tel.isTracing()
+	measured := l.node != "" && v != waitCall && l.tel.meters.node.Enabled(ctx)
+	if !tracing && !measured && !l.tel.meters.enabled(ctx) {
 		return ctx, c
 	}
 	if measured {
 		c.begun = time.Now()
 	}
 	c.keys = of.Keys()
-	if c.of = l.operation(ctx); c.of != nil && v == acquire {
-		c.of.attempts.Add(1)
+	if c.parent = l.operationFrom(ctx); c.parent != nil && v == acquireCall {
+		c.parent.attempts.Add(1)
 	}
 	if c.asksForLock() {
-		l.contention.ask(c.of.lock.id, v)
+		l.contention.beginRequest(c.parent.lock.id, v)
 	}
 
-	var a above
+	var a outerCall
 	switch {
-	case c.of == nil:
-		a, _ = ctx.Value(aboveKey{}).(above)
-		if a.lock != nil && v.grants() && a.lock.hasGivenUp() {
+	case c.parent == nil:
+		a, _ = ctx.Value(outerCallKey{}).(outerCall)
+		if a.lock != nil && v.canGrant() && a.lock.hasGivenUp() {
 			a.hidden = true
 		}
-	case c.of.lock == nil:
+	case c.parent.lock == nil:
 		// An operation that is not recorded gets no child spans.
-		a.hidden = c.of.op == v.part || !c.of.recorded
+		a.hidden = c.parent.op == v.partOf || !c.parent.recorded
 	default:
-		a = above{lock: c.of.lock, hidden: !c.of.lock.beginCall(v)}
-		if c.of.recorded || c.of.late != nil {
-			ctx = context.WithValue(ctx, aboveKey{}, a)
+		a = outerCall{lock: c.parent.lock, hidden: !c.parent.lock.beginCall(v)}
+		if c.parent.recorded || c.parent.late != nil {
+			ctx = context.WithValue(ctx, outerCallKey{}, a)
 		}
 	}
 	if !tracing || a.hidden {
@@ -150,75 +150,77 @@ func (l *layer) call(ctx context.Context, v *verb, of backend.Call) (context.Con
 		}
 	}
 	c.span = new(trace.Span)
-	ctx, *c.span = l.span(ctx, v.span, strings.Clone(c.keys[0])) // the span is exported after the call
-	if v == batch {
+	ctx, *c.span = l.startSpan(ctx, v.spanName, strings.Clone(c.keys[0])) // the span is exported after the call
+	if v == batchCall {
 		(*c.span).SetAttributes(attrKeys.Int(len(c.keys)))
 	}
-	if a.lock != nil && v.grants() {
-		c.owner = a.lock
-		c.owner.adopt(c.span)
+	if a.lock != nil && v.canGrant() {
+		c.spanOwner = a.lock
+		c.spanOwner.adoptSpan(c.span)
 	}
 	return ctx, c
 }
 
 // asksForLock reports whether this is an Acquire or a Wait of a Lock.
-func (c call) asksForLock() bool { return c.of != nil && c.of.lock != nil && c.verb.grants() }
+func (c backendCall) asksForLock() bool {
+	return c.parent != nil && c.parent.lock != nil && c.kind.canGrant()
+}
 
 // refusedBy returns the holder that has refused an Acquire of the lock, or nil.
-func (c call) refusedBy(r backend.Reply, err error) *holder {
+func (c backendCall) refusedBy(r backend.Reply, err error) *holder {
 	results := r.Results()
-	if c.verb == acquire {
+	if c.kind == acquireCall {
 		results = []backend.Result{{Lease: r.Lease(), Err: err}}
 	}
 	for i, result := range results[:min(len(results), len(c.keys))] {
-		if errors.Is(result.Err, backend.ErrHeld) && c.of.lock.wants(c.keys[i]) {
-			return c.l.t.holderOf(c.keys[i], result.Lease)
+		if errors.Is(result.Err, backend.ErrHeld) && c.parent.lock.wantsKey(c.keys[i]) {
+			return c.layer.tel.holderOf(c.keys[i], result.Lease)
 		}
 	}
 	return nil
 }
 
-// span starts a span with the key and the node, and marks that of a reader.
-func (l *layer) span(ctx context.Context, name, key string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
+// startSpan starts a span with the key and the node, and marks that of a reader.
+func (l *layer) startSpan(ctx context.Context, name, key string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
 	attrs := append(make([]attribute.KeyValue, 0, 2), attrKey.String(validText(key)))
 	if l.node != "" {
 		attrs = append(attrs, attrNode.String(l.node))
 	}
-	if reads(ctx) {
+	if isReaderContext(ctx) {
 		attrs = append(attrs, attrReader.Bool(true))
 	}
 	opts := []trace.SpanStartOption{trace.WithSpanKind(trace.SpanKindInternal), trace.WithAttributes(attrs...)}
-	ctx, span := l.t.tracer.Start(ctx, name, append(opts, more...)...)
-	l.t.noteIdle(span)
+	ctx, span := l.tel.tracer.Start(ctx, name, append(opts, more...)...)
+	l.tel.noteMissingSDK(span)
 	return ctx, span
 }
 
 // end records the outcome of a call that was made with token.
-func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err error) {
+func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Reply, err error) {
 	granted := err == nil && r.Lease().TTL > 0
-	declined := (c.verb == park || c.verb == batch) && errors.Is(err, errors.ErrUnsupported) // the caller makes other calls
-	if c.of != nil && (c.verb == wait && granted || c.verb == batch && !declined) {
-		c.of.attempts.Add(1) // no Acquire follows
+	declined := (c.kind == parkCall || c.kind == batchCall) && errors.Is(err, errors.ErrUnsupported) // the caller makes other calls
+	if c.parent != nil && (c.kind == waitCall && granted || c.kind == batchCall && !declined) {
+		c.parent.attempts.Add(1) // no Acquire follows
 	}
 	if c.begun.IsZero() && c.span == nil && !c.asksForLock() {
 		return
 	}
-	o := outcomeOf(worstOf(r.Results(), err))
+	o := outcomeOf(batchError(r.Results(), err))
 	switch {
 	case declined:
-		o = outcome{word: "unsupported"}
-	case c.verb == wait:
-		o = waited(ctx, r.Lease(), err)
+		o = outcome{name: "unsupported"}
+	case c.kind == waitCall:
+		o = outcomeOfWait(ctx, r.Lease(), err)
 	case !c.begun.IsZero():
-		c.l.t.meters.took(ctx, c.l.t.meters.node, time.Since(c.begun),
-			labels{verb: c.verb.name, node: c.l.node, outcome: o.word, failure: o.failure()})
+		c.layer.tel.meters.recordDuration(ctx, c.layer.tel.meters.node, time.Since(c.begun),
+			metricLabels{operation: c.kind.name, node: c.layer.node, outcome: o.name, errorType: o.failureType()})
 	}
 	var by *holder
 	if c.asksForLock() {
 		by = c.refusedBy(r, err)
-		c.of.lock.answered(o.failed, by)
+		c.parent.lock.noteAnswer(o.failed, by)
 	}
-	if c.span == nil || c.owner != nil && !c.owner.disown(c.span) {
+	if c.span == nil || c.spanOwner != nil && !c.spanOwner.disownSpan(c.span) {
 		return
 	}
 	span := *c.span
@@ -227,17 +229,17 @@ func (c call) end(ctx context.Context, token backend.Token, r backend.Reply, err
 	}
 	if granted {
 		token = r.Lease().Token
-	} else if c.verb == acquire || c.verb == wait {
+	} else if c.kind == acquireCall || c.kind == waitCall {
 		token = 0 // it was only a floor
 	}
-	if token != 0 && span.IsRecording() && !reads(ctx) { // that of a reader fences nothing
+	if token != 0 && span.IsRecording() && !isReaderContext(ctx) { // that of a reader fences nothing
 		span.SetAttributes(attrToken.Int64(int64(token)))
 	}
-	o.end(span)
+	o.endSpan(span)
 }
 
-// worstOf returns the error that stands for a batch: its first failure, or else a refusal, or nil.
-func worstOf(results []backend.Result, err error) error {
+// batchError returns the error that stands for a batch: its first failure, or else a refusal, or nil.
+func batchError(results []backend.Result, err error) error {
 	for _, r := range results {
 		if r.Err != nil && !errors.Is(r.Err, backend.ErrHeld) {
 			return r.Err

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// shortestWait is the time from which a delay within the session counts as a wait.
-const shortestWait = time.Millisecond
+// minReportedWait is the time from which a delay within the session counts as a wait.
+const minReportedWait = time.Millisecond
 
 // lockCall is what the operation of a Lock knows beyond any other: who blocked it, and which calls of the
 // backend belong in its trace.
@@ -24,37 +24,37 @@ const shortestWait = time.Millisecond
 // A call can outlive its Lock, and serve the session's next caller. So a Lock that gives up ends the spans
 // of its calls, and a Lock that waits without a call of its own gets a wait span all the same.
 type lockCall struct {
-	l       *layer
-	o       *operation
-	ctx     context.Context // has the Lock's span
-	id      lockID
-	leader  bool
-	expired bool // the caller's context had ended before the Lock began
-	hold    hold
+	layer           *layer
+	operation       *operation
+	ctx             context.Context // has the Lock's span
+	id              lockID
+	leader          bool
+	ctxEndedAtStart bool // the caller's context had ended before the Lock began
+	hold            trackedHold
 
-	mu        sync.Mutex
-	blocker   *blocker      // nil once the Lock is granted
-	holder    *holder       // the first in its way; see firstHolder
-	token     backend.Token // of the grant
-	open      []*trace.Span // of the Acquires and Waits under way, also those of nodes
-	hasCall   bool          // a call has got a span
-	idleSince time.Time     // the beginning of a wait that no span shows; or zero
-	gaveUp    bool
+	mu                sync.Mutex
+	blocker           *blockerRef   // nil once the Lock is granted
+	holder            *holder       // the first in its way; see firstHolder
+	grantedToken      backend.Token // of the grant
+	openSpans         []*trace.Span // of the Acquires and Waits under way, also those of nodes
+	hasCallSpan       bool          // a call has got a span
+	untracedWaitStart time.Time     // the beginning of a wait that no span shows; or zero
+	gaveUp            bool
 }
 
 // newLockCall begins to follow a Lock. end has to be called.
 func (l *layer) newLockCall(ctx context.Context, o *operation, e mutex.Event) *lockCall {
 	id := lockID{e.Key, e.Slots}
 	return &lockCall{
-		l: l, o: o, ctx: ctx, id: id, leader: e.Leader, expired: ctx.Err() != nil,
-		blocker: l.contention.enter(id, e.Reader), idleSince: o.begun,
+		layer: l, operation: o, ctx: ctx, id: id, leader: e.Leader, ctxEndedAtStart: ctx.Err() != nil,
+		blocker: l.contention.beginLock(id, e.Reader), untracedWaitStart: o.begun,
 	}
 }
 
 func (c *lockCall) isSemaphore() bool { return c.id.slots > 0 }
 
-// wants reports whether key is the lock or one of its slots, and no auxiliary lock.
-func (c *lockCall) wants(key string) bool {
+// wantsKey reports whether key is the lock or one of its slots, and no auxiliary lock.
+func (c *lockCall) wantsKey(key string) bool {
 	if !c.isSemaphore() {
 		return key == c.id.key
 	}
@@ -64,28 +64,28 @@ func (c *lockCall) wants(key string) bool {
 
 // beginCall notes that a call of the backend begins, and reports whether it gets a span. Of a semaphore only
 // the first does, since it makes several for each slot.
-func (c *lockCall) beginCall(v *verb) (shown bool) {
+func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	behind := c.firstHolder()
 	switch {
-	case !c.o.recorded, c.isSemaphore() && c.hasCall:
+	case !c.operation.recorded, c.isSemaphore() && c.hasCallSpan:
 		return false
-	case !v.grants():
+	case !v.canGrant():
 		return true // it may be the work of a later call, so the layer asks the budget of its context
 	case c.gaveUp:
 		return false
-	case !c.o.budget.TakeCall():
-		if c.idleSince.IsZero() { // one wait span stands for all further calls
-			c.idleSince = time.Now()
+	case !c.operation.budget.TakeCall():
+		if c.untracedWaitStart.IsZero() { // one wait span stands for all further calls
+			c.untracedWaitStart = time.Now()
 		}
 		return false
 	}
-	c.hasCall = true
+	c.hasCallSpan = true
 	if behind != nil {
-		c.showWait(outcome{word: hint})
+		c.addWaitSpan(outcome{name: outcomeHint})
 	}
-	c.idleSince = time.Time{}
+	c.untracedWaitStart = time.Time{}
 	return true
 }
 
@@ -95,43 +95,43 @@ func (c *lockCall) hasGivenUp() bool {
 	return c.gaveUp
 }
 
-// adopt has the span of an Acquire or a Wait end when the Lock gives up, unless disown comes first.
-func (c *lockCall) adopt(span *trace.Span) {
+// adoptSpan has the span of an Acquire or a Wait end when the Lock gives up, unless disown comes first.
+func (c *lockCall) adoptSpan(span *trace.Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.open = append(c.open, span)
+	c.openSpans = append(c.openSpans, span)
 	if c.gaveUp {
-		c.endCalls()
+		c.endOpenSpans()
 	}
 }
 
-// disown reports whether the span is still open. The caller then has to end it.
-func (c *lockCall) disown(span *trace.Span) bool {
+// disownSpan reports whether the span is still open. The caller then has to end it.
+func (c *lockCall) disownSpan(span *trace.Span) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	i := slices.Index(c.open, span)
+	i := slices.Index(c.openSpans, span)
 	if i < 0 {
 		return false
 	}
-	c.open = slices.Delete(c.open, i, i+1)
-	if c.isSemaphore() && c.idleSince.IsZero() {
-		c.idleSince = time.Now()
+	c.openSpans = slices.Delete(c.openSpans, i, i+1)
+	if c.isSemaphore() && c.untracedWaitStart.IsZero() {
+		c.untracedWaitStart = time.Now()
 	}
 	return true
 }
 
-// answered notes the end of an Acquire or a Wait. by is the holder that has refused it, or nil.
-func (c *lockCall) answered(failed bool, by *holder) {
+// noteAnswer notes the end of an Acquire or a Wait. by is the holder that has refused it, or nil.
+func (c *lockCall) noteAnswer(failed bool, by *holder) {
 	if by != nil {
-		c.refused(by)
+		c.noteRefusal(by)
 	}
-	if c.o.try {
+	if c.operation.try {
 		by = nil // nobody waits behind a try
 	}
-	c.l.contention.answered(c.id, failed, by)
+	c.layer.contention.endRequest(c.id, failed, by)
 }
 
-func (c *lockCall) refused(by *holder) {
+func (c *lockCall) noteRefusal(by *holder) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.holder != nil && c.holder.isKnown() {
@@ -147,39 +147,39 @@ func (c *lockCall) refused(by *holder) {
 	}
 }
 
-// granted notes that the Lock has a hold, which must not count as one in its own way.
-func (c *lockCall) granted(token backend.Token) {
+// noteGrant notes that the Lock has a hold, which must not count as one in its own way.
+func (c *lockCall) noteGrant(token backend.Token) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.firstHolder()
 	c.blocker = nil
-	c.token = token
+	c.grantedToken = token
 }
 
 // end records who was in the Lock's way, and returns out with its cause.
 func (c *lockCall) end(out outcome) outcome {
-	unanswered := c.l.contention.leave(c.id)
+	unanswered := c.layer.contention.endLock(c.id)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.firstHolder() == nil && c.blocker != nil && errors.Is(out.err, backend.ErrHeld) {
 		c.holder = c.blocker.Load()
 	}
 	out.cause = c.causeOf(out, unanswered)
-	if out.cause == blocked && c.holder == nil {
-		c.holder = c.l.contention.lostHolder(c.id)
+	if out.cause == causeBlocked && c.holder == nil {
+		c.holder = c.layer.contention.lostHolder(c.id)
 	}
-	if c.o.metrics {
+	if c.operation.metricsEnabled {
 		c.measureStall(out)
 	}
-	if !c.o.recorded {
+	if !c.operation.recorded {
 		return out
 	}
 	if out.err != nil && c.ctx.Err() != nil {
 		c.gaveUp = true
-		c.endCalls()
+		c.endOpenSpans()
 	}
-	if c.holder != nil || out.cause == blocked {
-		c.showWait(outcome{word: out.word})
+	if c.holder != nil || out.cause == causeBlocked {
+		c.addWaitSpan(outcome{name: out.name})
 	}
 	return out
 }
@@ -191,18 +191,18 @@ func (c *lockCall) hasWaited() bool {
 	return c.holder != nil
 }
 
-// showHolder names the first holder in the Lock's way on the Lock's span.
-func (c *lockCall) showHolder(span trace.Span) {
+// addHolderToSpan names the first holder in the Lock's way on the Lock's span.
+func (c *lockCall) addHolderToSpan(span trace.Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.holder == nil {
 		return
 	}
-	if c.holder.token != 0 && !c.o.try {
+	if c.holder.token != 0 && !c.operation.try {
 		span.SetAttributes(attrHolder.Int64(int64(c.holder.token)))
 	}
-	if c.holder.span.IsValid() {
-		span.AddLink(trace.Link{SpanContext: c.holder.span})
+	if c.holder.lockSpan.IsValid() {
+		span.AddLink(trace.Link{SpanContext: c.holder.lockSpan})
 	}
 }
 
@@ -210,7 +210,7 @@ func (c *lockCall) showHolder(span trace.Span) {
 
 // firstHolder returns the first hold that the Lock has waited for so far, or nil.
 func (c *lockCall) firstHolder() *holder {
-	if c.holder == nil && c.blocker != nil && time.Since(c.o.begun) >= shortestWait {
+	if c.holder == nil && c.blocker != nil && time.Since(c.operation.begun) >= minReportedWait {
 		c.holder = c.blocker.Load()
 	}
 	return c.holder
@@ -218,60 +218,60 @@ func (c *lockCall) firstHolder() *holder {
 
 // causeOf says whether the lock or the store has made the caller give up. The error alone does not: a
 // session also returns ErrHeld to callers behind a goroutine that waits for a silent store.
-func (c *lockCall) causeOf(out outcome, unanswered bool) cause {
-	if out.err == nil || out.cause != "" || c.expired {
+func (c *lockCall) causeOf(out outcome, unanswered bool) errorCause {
+	if out.err == nil || out.cause != "" || c.ctxEndedAtStart {
 		return out.cause
 	}
 	held := errors.Is(out.err, backend.ErrHeld)
 	timedOut := errors.Is(out.err, context.DeadlineExceeded)
 	cutShort := timedOut || errors.Is(out.err, context.Canceled)
 	contended := c.holder != nil || held && !unanswered
-	expectsHolder := c.o.try || c.leader
+	expectsHolder := c.operation.try || c.leader
 	switch {
 	case !contended && timedOut:
-		return unavailable
+		return causeUnavailable
 	case expectsHolder, errors.Is(out.err, mutex.ErrClosed):
 		return ""
 	case contended && (held || cutShort):
-		return blocked
+		return causeBlocked
 	}
 	return ""
 }
 
 func (c *lockCall) measureStall(out outcome) {
-	id := stallID{c.id, c.o.reader}
+	id := stallID{c.id, c.operation.reader}
 	if out.err == nil {
-		c.l.stalls.end(id)
+		c.layer.stalls.end(id)
 	}
-	if out.cause != blocked {
+	if out.cause != causeBlocked {
 		return
 	}
 	var token backend.Token
 	if c.holder != nil && !c.isSemaphore() { // another token may be another slot's
-		token = c.holder.lease
+		token = c.holder.leaseToken
 	}
-	m := c.l.t.meters
-	m.took(c.ctx, m.stall, c.l.stalls.extend(id, token), labels{key: c.id.key})
+	m := c.layer.tel.meters
+	m.recordDuration(c.ctx, m.stall, c.layer.stalls.extend(id, token), metricLabels{key: c.id.key})
 }
 
-func (c *lockCall) endCalls() {
-	for _, span := range c.open {
-		outcome{word: errorType(c.ctx.Err())}.end(*span)
+func (c *lockCall) endOpenSpans() {
+	for _, span := range c.openSpans {
+		outcome{name: errorType(c.ctx.Err())}.endSpan(*span)
 	}
-	c.open = nil
+	c.openSpans = nil
 }
 
-// showWait adds a span for the wait that ends now, unless a call shows it.
-func (c *lockCall) showWait(out outcome) {
-	if c.o.try || c.idleSince.IsZero() || time.Since(c.idleSince) < shortestWait {
+// addWaitSpan adds a span for the wait that ends now, unless a call shows it.
+func (c *lockCall) addWaitSpan(out outcome) {
+	if c.operation.try || c.untracedWaitStart.IsZero() || time.Since(c.untracedWaitStart) < minReportedWait {
 		return
 	}
-	if !c.o.budget.TakeWait() {
+	if !c.operation.budget.TakeWait() {
 		return
 	}
-	_, span := c.l.span(c.ctx, wait.span, c.id.key, trace.WithTimestamp(c.idleSince))
-	if c.token != 0 {
-		span.SetAttributes(attrToken.Int64(int64(c.token)))
+	_, span := c.layer.startSpan(c.ctx, waitCall.spanName, c.id.key, trace.WithTimestamp(c.untracedWaitStart))
+	if c.grantedToken != 0 {
+		span.SetAttributes(attrToken.Int64(int64(c.grantedToken)))
 	}
-	out.end(span)
+	out.endSpan(span)
 }

@@ -10,12 +10,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-var errLink = errors.New("connection reset")
+var errConnReset = errors.New("connection reset")
 
 // Each metric fires, and contention is never a failure.
-func TestLockAtOnceAndUnlock(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.lock()
+func TestUncontendedLockRecordsSpansAndMetrics(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.mustLock()
 		time.Sleep(3 * time.Second)
 		r.wantMetrics(`acquire.duration{outcome=ok} 1: 0s`, `acquire.attempts{outcome=ok} 1: 1`, `waiting{} 0`, `held{} 1`)
 		if err := r.m.Unlock(t.Context()); err != nil {
@@ -31,14 +31,14 @@ func TestLockAtOnceAndUnlock(t *testing.T) {
 	})
 }
 
-func TestLockAfterAWait(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.elsewhere(2 * time.Second)
+func TestLockThatWaitsHasAWaitSpan(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.holdElsewhere(2 * time.Second)
 		go func() {
 			time.Sleep(time.Second)
 			r.wantMetrics(`waiting{} 1`)
 		}()
-		r.lock()
+		r.mustLock()
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, held, holder.token 1",
 			"wait < acquire lock: 2s, ok, token 2",
@@ -48,14 +48,14 @@ func TestLockAfterAWait(t *testing.T) {
 }
 
 // A wait that ends in a hint is the first part of an attempt.
-func TestLockAfterAHint(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
+func TestHintAndItsAcquireCountAsOneAttempt(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnWait(func(context.Context, backend.Lease) (backend.Lease, error) {
 			time.Sleep(time.Second)
 			return backend.Lease{}, nil
 		})
-		r.elsewhere(time.Second)
-		r.lock()
+		r.holdElsewhere(time.Second)
+		r.mustLock()
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, held, holder.token 1",
 			"wait < acquire lock: 1s, hint",
@@ -65,9 +65,9 @@ func TestLockAfterAHint(t *testing.T) {
 	})
 }
 
-func TestTryLockRefused(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.elsewhere(time.Hour)
+func TestRefusedTryLockIsNotAFailure(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.holdElsewhere(time.Hour)
 		if err := r.m.TryLock(t.Context()); !errors.Is(err, mutex.ErrHeld) {
 			t.Error(err)
 		}
@@ -78,9 +78,9 @@ func TestTryLockRefused(t *testing.T) {
 	})
 }
 
-func TestTryLockRefusedInTheSameSession(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.lock()
+func TestTryLockRefusedInTheSameSessionCountsNoAttempt(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.mustLock()
 		if err := r.m.TryLock(t.Context()); !errors.Is(err, mutex.ErrHeld) {
 			t.Error(err)
 		}
@@ -94,26 +94,26 @@ func TestTryLockRefusedInTheSameSession(t *testing.T) {
 }
 
 // A Lock that gives up on a held lock is not a failure.
-func TestWaitsThatWereGivenUp(t *testing.T) {
-	for outcome, end := range map[string]func(r *rig, ctx context.Context) context.Context{
-		"deadline": func(r *rig, ctx context.Context) context.Context {
+func TestLockThatGivesUpWaitingHasNoFailedSpan(t *testing.T) {
+	for outcome, end := range map[string]func(r *testRig, ctx context.Context) context.Context{
+		"deadline": func(r *testRig, ctx context.Context) context.Context {
 			ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 			r.t.Cleanup(cancel)
 			return ctx
 		},
-		"canceled": func(r *rig, ctx context.Context) context.Context {
+		"canceled": func(r *testRig, ctx context.Context) context.Context {
 			ctx, cancel := context.WithCancel(ctx)
 			time.AfterFunc(5*time.Second, cancel)
 			return ctx
 		},
-		"closed": func(r *rig, ctx context.Context) context.Context {
+		"closed": func(r *testRig, ctx context.Context) context.Context {
 			time.AfterFunc(5*time.Second, func() { r.session.Close(context.Background()) })
 			return ctx
 		},
 	} {
 		t.Run(outcome, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, r *rig) {
-				r.elsewhere(time.Hour)
+			runWithRig(t, nil, func(t *testing.T, r *testRig) {
+				r.holdElsewhere(time.Hour)
 				if err := r.m.Lock(end(r, t.Context())); !errors.Is(err, mutex.ErrHeld) {
 					t.Error(err)
 				}
@@ -138,13 +138,13 @@ func TestWaitsThatWereGivenUp(t *testing.T) {
 	}
 }
 
-// silent never answers.
-func silent(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
+// neverAnswer never answers.
+func neverAnswer(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 	<-ctx.Done()
 	return backend.Lease{}, ctx.Err()
 }
 
-func TestLocksThatFail(t *testing.T) {
+func TestFailedLockRecordsItsErrorType(t *testing.T) {
 	fails := func(err error) func(context.Context, backend.Lease) (backend.Lease, error) {
 		return func(context.Context, backend.Lease) (backend.Lease, error) {
 			time.Sleep(5 * time.Second)
@@ -152,13 +152,13 @@ func TestLocksThatFail(t *testing.T) {
 		}
 	}
 	for outcome, acquire := range map[string]func(context.Context, backend.Lease) (backend.Lease, error){
-		"deadline":    silent,
-		"unknown":     fails(errLink),
-		"unreachable": fails(&backend.QuorumError{Nodes: []error{errLink, backend.ErrHeld}}),
+		"deadline":    neverAnswer,
+		"unknown":     fails(errConnReset),
+		"unreachable": fails(&backend.QuorumError{Nodes: []error{errConnReset, backend.ErrHeld}}),
 		"invalid":     fails(&backend.InvalidError{Field: "TTL", Reason: "is too long"}),
 	} {
 		t.Run(outcome, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, r *rig) {
+			runWithRig(t, nil, func(t *testing.T, r *testRig) {
 				r.server.OnAcquire(acquire)
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
@@ -189,8 +189,8 @@ func TestLocksThatFail(t *testing.T) {
 	}
 }
 
-func TestLockOfADeadContext(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
+func TestLockWithACanceledContextCountsNoAttempt(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()
 		if err := r.m.Lock(ctx); !errors.Is(err, context.Canceled) {
@@ -202,9 +202,9 @@ func TestLockOfADeadContext(t *testing.T) {
 	})
 }
 
-func TestLockGrantedTooLate(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.use(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // for one attempt
+func TestLockGrantedTooLateHasTheOutcomeLate(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.startSession(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // for one attempt
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := r.server.Inner.Acquire(ctx, want)
 			time.Sleep(ttl)
@@ -223,8 +223,8 @@ func TestLockGrantedTooLate(t *testing.T) {
 }
 
 // A session that closes while a grant is on its way gives it back, and nobody has held or lost it.
-func TestLockGrantedToAClosedSession(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
+func TestGrantToAClosedSessionCountsNoHold(t *testing.T) {
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := r.server.Inner.Acquire(ctx, want)
 			go r.session.Close(context.Background())

@@ -19,9 +19,9 @@ import (
 // has the key and any token, but never the owner. That of a reader has reader=true.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
-		lg := &logger{l: l}
+		lg := &logObserver{l: l}
 		lg.next, _ = backend.As[mutex.Observer](b)
-		return &observing{Stack: backend.Resolve(b), Observer: lg, inner: b}
+		return &observerLayer{Stack: backend.Resolve(b), Observer: lg, inner: b}
 	}
 }
 
@@ -30,7 +30,7 @@ func Log(l *slog.Logger) backend.Middleware {
 // record goes to the current slog.Default.
 func LogNode(l *slog.Logger) func(backend.NodeState) {
 	return func(s backend.NodeState) {
-		to, node := orDefault(l), validText(s.Name)
+		to, node := loggerOrDefault(l), validText(s.Name)
 		switch {
 		case !s.Aside && s.Err != nil: // its quarantine is reported next
 		case !s.Aside:
@@ -43,39 +43,39 @@ func LogNode(l *slog.Logger) func(backend.NodeState) {
 	}
 }
 
-func orDefault(l *slog.Logger) *slog.Logger {
+func loggerOrDefault(l *slog.Logger) *slog.Logger {
 	if l == nil {
 		return slog.Default()
 	}
 	return l
 }
 
-type logger struct {
+type logObserver struct {
 	next mutex.Observer
 	l    *slog.Logger
 }
 
 // Observe makes a logger a mutex.Observer.
-func (lg *logger) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
+func (lg *logObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if token, ok := ctx.Value(lg).(*backend.Token); ok && e.Op == mutex.OpAcquired {
 		*token = e.Token
 	}
-	m, known := messages[e.Op]
+	m, known := logMessages[e.Op]
 	if !known {
-		return pass(lg.next, ctx, e, nil)
+		return forwardEvent(lg.next, ctx, e, nil)
 	}
 	begun := time.Now()
-	if e.Op == mutex.OpLock && orDefault(lg.l).Enabled(ctx, slog.LevelDebug) {
+	if e.Op == mutex.OpLock && loggerOrDefault(lg.l).Enabled(ctx, slog.LevelDebug) {
 		ctx = context.WithValue(ctx, lg, &e.Token) // OpAcquired fills in the token
 	}
-	return pass(lg.next, ctx, e, func(err error) { lg.log(ctx, m, e, time.Since(begun), err) })
+	return forwardEvent(lg.next, ctx, e, func(err error) { lg.log(ctx, m, e, time.Since(begun), err) })
 }
 
-// message is the text of the record when an event ends. OpAcquired has none, since
+// logMessage is the text of the record when an event ends. OpAcquired has none, since
 // the record of its OpLock says the same.
-type message struct{ succeeded, failed string }
+type logMessage struct{ succeeded, failed string }
 
-var messages = map[mutex.Op]message{
+var logMessages = map[mutex.Op]logMessage{
 	mutex.OpLock:   {"distmutex: lock acquired", "distmutex: lock not acquired"},
 	mutex.OpRenew:  {"distmutex: lock renewed", "distmutex: lock not renewed"},
 	mutex.OpUnlock: {"distmutex: lock released", "distmutex: lock not released"},
@@ -83,8 +83,8 @@ var messages = map[mutex.Op]message{
 	mutex.OpEnded:  {"distmutex: hold ended", "distmutex: lock lost"},
 }
 
-func (lg *logger) log(ctx context.Context, m message, e mutex.Event, took time.Duration, err error) {
-	at, to := level(ctx, e, err), orDefault(lg.l)
+func (lg *logObserver) log(ctx context.Context, m logMessage, e mutex.Event, took time.Duration, err error) {
+	at, to := logLevel(ctx, e, err), loggerOrDefault(lg.l)
 	if !to.Enabled(ctx, at) {
 		return
 	}
@@ -111,7 +111,7 @@ func (lg *logger) log(ctx context.Context, m message, e mutex.Event, took time.D
 	to.LogAttrs(ctx, at, what, attrs...)
 }
 
-func level(ctx context.Context, e mutex.Event, err error) slog.Level {
+func logLevel(ctx context.Context, e mutex.Event, err error) slog.Level {
 	switch {
 	case e.Op == mutex.OpRenew && wasCutShort(ctx, err):
 		return slog.LevelDebug

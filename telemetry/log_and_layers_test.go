@@ -18,10 +18,10 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// records is a log: its lines without the time.
-type records struct{ bytes.Buffer }
+// logBuffer is a log: its lines without the time.
+type logBuffer struct{ bytes.Buffer }
 
-func (r *records) logger(at slog.Level) *slog.Logger {
+func (r *logBuffer) logger(at slog.Level) *slog.Logger {
 	return slog.New(slog.NewTextHandler(&r.Buffer, &slog.HandlerOptions{Level: at, ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
 		if a.Key == slog.TimeKey {
 			return slog.Attr{}
@@ -31,7 +31,7 @@ func (r *records) logger(at slog.Level) *slog.Logger {
 	}}))
 }
 
-func (r *records) want(t *testing.T, want ...string) {
+func (r *logBuffer) wantLines(t *testing.T, want ...string) {
 	t.Helper()
 	synctest.Wait()
 	got := strings.Split(strings.TrimSuffix(r.String(), "\n"), "\n")
@@ -40,24 +40,24 @@ func (r *records) want(t *testing.T, want ...string) {
 	}
 }
 
-func TestLogOfALifeOfAHold(t *testing.T) {
+func TestLogRecordsEachStepOfAHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, log := newRig(t, nil), &records{}
-		r.use(telemetry.Log(log.logger(slog.LevelDebug))(r.server), &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second})
-		r.elsewhere(2 * time.Second)
-		r.lock()
+		r, log := newRig(t, nil), &logBuffer{}
+		r.startSession(telemetry.Log(log.logger(slog.LevelDebug))(r.server), &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second})
+		r.holdElsewhere(2 * time.Second)
+		r.mustLock()
 		wantErr(t, r.m.TryLock(t.Context()), mutex.ErrHeld)
 		time.Sleep(6 * time.Second)
 		if err := r.m.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		log.want(t,
+		log.wantLines(t,
 			`level=DEBUG msg="lock acquired" key=k duration=2s token=2 outcome=ok`,
 			`level=DEBUG msg="lock not acquired" key=k duration=0s outcome=held error="lock \"k\": held by another"`,
 			`level=DEBUG msg="lock renewed" key=k duration=0s token=2 outcome=ok`,
 			`level=DEBUG msg="lock released" key=k duration=0s token=2 outcome=ok`,
 			`level=DEBUG msg="hold ended" key=k duration=6s token=2 reason=unlocked`)
-		r.ownerNotIn(log.String())
+		r.wantNoOwnerIn(log.String())
 	})
 }
 
@@ -69,32 +69,32 @@ func wantErr(t *testing.T, got, want error) {
 }
 
 // Only a loss, or what may become one, is logged above Info.
-func TestLogOfLosses(t *testing.T) {
+func TestLogReportsLossesAboveInfo(t *testing.T) {
 	for name, tc := range map[string]struct {
 		options *mutex.Options
-		run     func(t *testing.T, r *rig)
+		run     func(t *testing.T, r *testRig)
 		want    []string
 	}{
-		"expired": {run: func(t *testing.T, r *rig) { time.Sleep(ttl) },
+		"expired": {run: func(t *testing.T, r *testRig) { time.Sleep(ttl) },
 			want: []string{`level=ERROR msg="lock lost" key=k duration=9.897s token=1 reason=expired error="lost \"k\": expired"`}},
-		"closed": {run: func(t *testing.T, r *rig) { r.session.Close(t.Context()) },
+		"closed": {run: func(t *testing.T, r *testRig) { r.session.Close(t.Context()) },
 			want: []string{`level=WARN msg="lock lost" key=k duration=0s token=1 reason=closed error="lost \"k\": closed"`}},
 		"held too long": {
 			options: &mutex.Options{TTL: ttl, MaxHold: 11 * time.Second, RenewEvery: 5 * time.Second},
-			run:     func(t *testing.T, r *rig) { time.Sleep(12 * time.Second) },
+			run:     func(t *testing.T, r *testRig) { time.Sleep(12 * time.Second) },
 			want:    []string{`level=WARN msg="lock lost" key=k duration=10.999s token=1 reason=max_hold error="lost \"k\": max_hold: held for all that MaxHold allows (an hour by default)"`}},
 		"taken": {
-			run: func(t *testing.T, r *rig) {
-				r.server.steal(t)
+			run: func(t *testing.T, r *testRig) {
+				r.server.stealKey(t)
 				r.m.Unlock(t.Context())
 			},
 			want: []string{`level=ERROR msg="lock lost" key=k duration=0s token=1 reason=taken error="lost \"k\": lease lost"`}},
 		"not renewed": {
 			options: &mutex.Options{TTL: ttl, MaxHold: time.Minute},
-			run: func(t *testing.T, r *rig) {
+			run: func(t *testing.T, r *testRig) {
 				r.server.OnRenew(func(context.Context, backend.Lease) error {
 					r.server.OnRenew(nil)
-					return errLink
+					return errConnReset
 				})
 				time.Sleep(5 * time.Second)
 				r.m.Unlock(t.Context())
@@ -103,12 +103,12 @@ func TestLogOfLosses(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, log := newRig(t, nil), &records{}
-				r.use(telemetry.Log(log.logger(slog.LevelInfo))(r.server), tc.options)
-				r.lock()
+				r, log := newRig(t, nil), &logBuffer{}
+				r.startSession(telemetry.Log(log.logger(slog.LevelInfo))(r.server), tc.options)
+				r.mustLock()
 				tc.run(t, r)
-				log.want(t, tc.want...)
-				r.ownerNotIn(log.String())
+				log.wantLines(t, tc.want...)
+				r.wantNoOwnerIn(log.String())
 			})
 		})
 	}
@@ -116,7 +116,7 @@ func TestLogOfLosses(t *testing.T) {
 
 // backend.As finds only the outermost observer, which calls the one below. A
 // layer between them that observes nothing is no obstacle.
-func TestTwoObservers(t *testing.T) {
+func TestStackedObserversBothGetEvents(t *testing.T) {
 	paced := retry.Middleware(retry.Constant(ms))
 	for name, layers := range map[string]func(tel *telemetry.Instrumentation, log *slog.Logger) []backend.Middleware{
 		"log outermost": func(tel *telemetry.Instrumentation, log *slog.Logger) []backend.Middleware {
@@ -128,16 +128,16 @@ func TestTwoObservers(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, log := newRig(t, nil), &records{}
-				r.use(backend.Wrap(r.server, layers(r.tel, log.logger(slog.LevelDebug))...), nil)
-				r.lock()
+				r, log := newRig(t, nil), &logBuffer{}
+				r.startSession(backend.Wrap(r.server, layers(r.tel, log.logger(slog.LevelDebug))...), nil)
+				r.mustLock()
 				time.Sleep(3 * time.Second)
 				if err := r.m.Unlock(t.Context()); err != nil {
 					t.Error(err)
 				}
-				r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 3s, ok, token 1, reason unlocked")...)
-				r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 3s`, `release.duration{outcome=ok} 1: 0s`)...)
-				log.want(t,
+				r.wantSpans(withAcquireSpans("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 3s, ok, token 1, reason unlocked")...)
+				r.wantMetrics(withAcquireMetrics(`held{} 0`, `hold.duration{reason=unlocked} 1: 3s`, `release.duration{outcome=ok} 1: 0s`)...)
+				log.wantLines(t,
 					`level=DEBUG msg="lock acquired" key=k duration=0s token=1 outcome=ok`,
 					`level=DEBUG msg="lock released" key=k duration=0s token=1 outcome=ok`,
 					`level=DEBUG msg="hold ended" key=k duration=3s token=1 reason=unlocked`)
@@ -148,19 +148,19 @@ func TestTwoObservers(t *testing.T) {
 
 // Two instrumentations, say of different providers, don't take each other's
 // operations for their own.
-func TestTwoInstrumentations(t *testing.T) {
+func TestStackedInstrumentationsMeasureIndependently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		outer, inner := newRig(t, nil), newRig(t, nil)
-		outer.use(backend.Wrap(outer.server, outer.tel.Middleware, inner.tel.Middleware), nil)
-		outer.lock()
+		outer.startSession(backend.Wrap(outer.server, outer.tel.Middleware, inner.tel.Middleware), nil)
+		outer.mustLock()
 		if err := outer.m.Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		metrics := counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 0s`, `release.duration{outcome=ok} 1: 0s`)
+		metrics := withAcquireMetrics(`held{} 0`, `hold.duration{reason=unlocked} 1: 0s`, `release.duration{outcome=ok} 1: 0s`)
 		outer.wantMetrics(metrics...)
 		inner.wantMetrics(metrics...)
-		for _, r := range []*rig{outer, inner} {
-			if got := r.ended(); len(r.spans.Ended()) != 4 || len(got["acquire lock"]) != 1 || len(got["acquire attempt"]) != 1 || len(got["release lock"]) != 1 {
+		for _, r := range []*testRig{outer, inner} {
+			if got := r.endedSpans(); len(r.spans.Ended()) != 4 || len(got["acquire lock"]) != 1 || len(got["acquire attempt"]) != 1 || len(got["release lock"]) != 1 {
 				t.Errorf("got %v", got)
 			}
 		}
@@ -168,27 +168,27 @@ func TestTwoInstrumentations(t *testing.T) {
 }
 
 // The layer above a retry sees a call once, the one below each repetition.
-func TestAttemptsBelowARetry(t *testing.T) {
+func TestLayerBelowRetrySeesEachAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
 			r.server.OnAcquire(nil)
-			return backend.Lease{}, errLink
+			return backend.Lease{}, errConnReset
 		})
-		r.use(backend.Wrap(r.server, retry.Middleware(retry.Constant(ms)), r.tel.Middleware), nil)
-		r.lock()
+		r.startSession(backend.Wrap(r.server, retry.Middleware(retry.Constant(ms)), r.tel.Middleware), nil)
+		r.mustLock()
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, !unknown",
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 1ms, ok, token 1, attempts 2")
-		r.noOwner()
+		r.wantNoOwnerExported()
 	})
 }
 
 // withoutWaiter hides what a backend offers besides its verbs.
 type withoutWaiter struct{ backend.Backend }
 
-func TestLayersOfferWaitOnlyIfThereIsOne(t *testing.T) {
+func TestLayersOfferWaitOnlyIfTheBackendDoes(t *testing.T) {
 	tel, err := telemetry.New(nil)
 	if err != nil {
 		t.Fatal(err)

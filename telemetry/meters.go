@@ -16,39 +16,39 @@ import (
 
 // The attributes.
 const (
-	attrKey      = attribute.Key("distmutex.key")
-	attrKeys     = attribute.Key("distmutex.keys")
-	attrToken    = attribute.Key("distmutex.token")
-	attrHolder   = attribute.Key("distmutex.holder.token")
-	attrLease    = attribute.Key("distmutex.lease.token")
-	attrCause    = attribute.Key("distmutex.cause")
-	attrTry      = attribute.Key("distmutex.try")
-	attrReader   = attribute.Key("distmutex.reader")
-	attrAttempts = attribute.Key("distmutex.attempts")
-	attrOutcome  = attribute.Key("distmutex.outcome")
-	attrReason   = attribute.Key("distmutex.reason")
-	attrNode     = attribute.Key("distmutex.node")
-	attrVerb     = attribute.Key("distmutex.operation")
-	attrError    = attribute.Key("error.type")
+	attrKey       = attribute.Key("distmutex.key")
+	attrKeys      = attribute.Key("distmutex.keys")
+	attrToken     = attribute.Key("distmutex.token")
+	attrHolder    = attribute.Key("distmutex.holder.token")
+	attrLease     = attribute.Key("distmutex.lease.token")
+	attrCause     = attribute.Key("distmutex.cause")
+	attrTry       = attribute.Key("distmutex.try")
+	attrReader    = attribute.Key("distmutex.reader")
+	attrAttempts  = attribute.Key("distmutex.attempts")
+	attrOutcome   = attribute.Key("distmutex.outcome")
+	attrReason    = attribute.Key("distmutex.reason")
+	attrNode      = attribute.Key("distmutex.node")
+	attrOperation = attribute.Key("distmutex.operation")
+	attrError     = attribute.Key("error.type")
 )
 
 // The upper bounds of the buckets. Those of waits and holds cover long jobs, and
 // those of calls cover the usual time-outs.
 var (
-	waitBounds    = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
-	holdBounds    = []float64{.001, .0025, .005, .01, .025, .05, .075, .1, .15, .25, .5, .75, 1, 1.5, 2.5, 5, 7.5, 10, 15, 30, 60, 120, 300, 900, 1800, 3600}
-	stallBounds   = []float64{.001, 1, 10, 30, 60, 120, 300, 600, 1800, 3600}
-	callBounds    = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
-	shareBounds   = []float64{.1, .2, .3, .4, .5, .6, .7, .8, .9}
-	attemptBounds = []float64{0, 1, 2, 3, 4, 6, 8, 12, 16, 32, 64}
+	waitBounds     = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
+	holdBounds     = []float64{.001, .0025, .005, .01, .025, .05, .075, .1, .15, .25, .5, .75, 1, 1.5, 2.5, 5, 7.5, 10, 15, 30, 60, 120, 300, 900, 1800, 3600}
+	stallBounds    = []float64{.001, 1, 10, 30, 60, 120, 300, 600, 1800, 3600}
+	callBounds     = []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10}
+	validityBounds = []float64{.1, .2, .3, .4, .5, .6, .7, .8, .9}
+	attemptBounds  = []float64{0, 1, 2, 3, 4, 6, 8, 12, 16, 32, 64}
 )
 
 // meters are the instruments, and the sets of attributes that they were used with.
 type meters struct {
-	withKey bool
-	sets    sync.Map             // labels to *set
-	started sync.Map             // the keys whose counters have their series; only "" unless withKey
-	idle    metric.MeterProvider // the global provider, if it had no SDK at New
+	withKey            bool
+	optionsCache       sync.Map             // labels to *set
+	startedKeys        sync.Map             // the keys whose counters have their series; only "" unless withKey
+	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK at New
 
 	acquire, hold, renew, release, node, validity, stall metric.Float64Histogram
 	attempts                                             metric.Int64Histogram
@@ -84,7 +84,7 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 		metric.WithDescription("Attempts that a Lock or TryLock made."), metric.WithExplicitBucketBoundaries(attemptBounds...))
 	errs = append(errs, err)
 	ms.validity, err = m.Float64Histogram("distmutex.renew.validity", metric.WithUnit("1"),
-		metric.WithDescription("The share of a term that was left when its renewal succeeded."), metric.WithExplicitBucketBoundaries(shareBounds...))
+		metric.WithDescription("The share of a term that was left when its renewal succeeded."), metric.WithExplicitBucketBoundaries(validityBounds...))
 	errs = append(errs, err)
 	ms.lost, err = m.Int64Counter("distmutex.lost", metric.WithUnit("{lock}"),
 		metric.WithDescription("Locks lost before they were unlocked."))
@@ -96,7 +96,7 @@ func newMeters(m metric.Meter, withKey bool) (*meters, error) {
 
 // enabled reports whether any measurement of a lock has an effect.
 func (m *meters) enabled(ctx context.Context) bool {
-	if m.idle != nil && m.idle == otel.GetMeterProvider() {
+	if m.providerWithoutSDK != nil && m.providerWithoutSDK == otel.GetMeterProvider() {
 		return false
 	}
 	return m.acquire.Enabled(ctx) || m.held.Enabled(ctx) || m.lost.Enabled(ctx) || m.waiting.Enabled(ctx) ||
@@ -107,8 +107,8 @@ func (m *meters) enabled(ctx context.Context) bool {
 // lossReasons are the values of distmutex.reason on distmutex.lost.
 var lossReasons = []mutex.Reason{mutex.Expired, mutex.Taken, mutex.MaxHold, mutex.Closed, mutex.Together}
 
-// counted has the values of distmutex.operation on distmutex.failures.
-var counted = map[mutex.Op]*verb{mutex.OpLock: acquire, mutex.OpRenew: renew, mutex.OpUnlock: release}
+// failureKindByOp has the values of distmutex.operation on distmutex.failures.
+var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.OpRenew: renewCall, mutex.OpUnlock: releaseCall}
 
 // startCounters makes the series of the counters exist with the value 0. An alert on a rising
 // counter misses a series whose first sample is already 1.
@@ -116,76 +116,76 @@ func (m *meters) startCounters(ctx context.Context, key string) {
 	if !m.withKey {
 		key = ""
 	}
-	if _, done := m.started.Load(key); done {
+	if _, done := m.startedKeys.Load(key); done {
 		return
 	}
-	m.started.Store(key, nil)
+	m.startedKeys.Store(key, nil)
 	for _, reason := range lossReasons {
-		m.lost.Add(ctx, 0, m.with(labels{key: key, reason: string(reason)}).add...)
+		m.lost.Add(ctx, 0, m.optionsFor(metricLabels{key: key, reason: string(reason)}).add...)
 	}
-	m.addFailures(ctx, 0, key, acquire, blocked)
-	for _, v := range counted {
-		m.addFailures(ctx, 0, key, v, unavailable)
-		m.addFailures(ctx, 0, key, v, other)
+	m.addFailures(ctx, 0, key, acquireCall, causeBlocked)
+	for _, v := range failureKindByOp {
+		m.addFailures(ctx, 0, key, v, causeUnavailable)
+		m.addFailures(ctx, 0, key, v, causeOther)
 	}
 }
 
 // countFailure counts an operation that has a cause, or has failed without being canceled.
 func (m *meters) countFailure(ctx context.Context, op mutex.Op, key string, out outcome) {
-	switch v := counted[op]; {
+	switch v := failureKindByOp[op]; {
 	case v == nil:
 	case out.cause != "":
 		m.addFailures(ctx, 1, key, v, out.cause)
 	case out.failed && ctx.Err() == nil:
-		m.addFailures(ctx, 1, key, v, other)
+		m.addFailures(ctx, 1, key, v, causeOther)
 	}
 }
 
-func (m *meters) addFailures(ctx context.Context, n int64, key string, v *verb, why cause) {
-	m.failures.Add(ctx, n, m.with(labels{key: key, verb: v.name, cause: string(why)}).add...)
+func (m *meters) addFailures(ctx context.Context, n int64, key string, v *callKind, why errorCause) {
+	m.failures.Add(ctx, n, m.optionsFor(metricLabels{key: key, operation: v.name, cause: string(why)}).add...)
 }
 
-// labels are the attributes of a measurement; empty ones are left out.
-type labels struct{ key, outcome, failure, reason, node, verb, cause string }
+// metricLabels are the attributes of a measurement; empty ones are left out.
+type metricLabels struct{ key, outcome, errorType, reason, node, operation, cause string }
 
-// set is labels converted to the options that instruments take.
-type set struct {
+// measurementOptions is labels converted to the options that instruments take.
+type measurementOptions struct {
 	record []metric.RecordOption
 	add    []metric.AddOption
 }
 
-// with returns the set for l. It caches sets without a key, since only their number
+// optionsFor returns the set for l. It caches sets without a key, since only their number
 // is bounded.
-func (m *meters) with(l labels) *set {
+func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	if !m.withKey {
 		l.key = ""
 	}
-	if s, ok := m.sets.Load(l); ok {
-		return s.(*set)
+	if s, ok := m.optionsCache.Load(l); ok {
+		return s.(*measurementOptions)
 	}
 	var kvs []attribute.KeyValue
 	for _, kv := range []attribute.KeyValue{
-		attrKey.String(validText(l.key)), attrOutcome.String(l.outcome), attrError.String(l.failure),
-		attrReason.String(l.reason), attrNode.String(l.node), attrVerb.String(l.verb), attrCause.String(l.cause),
+		attrKey.String(validText(l.key)), attrOutcome.String(l.outcome), attrError.String(l.errorType),
+		attrReason.String(l.reason), attrNode.String(l.node), attrOperation.String(l.operation), attrCause.String(l.cause),
 	} {
 		if kv.Value.AsString() != "" {
 			kvs = append(kvs, kv)
 		}
 	}
 	o := metric.WithAttributeSet(attribute.NewSet(kvs...))
-	s := &set{[]metric.RecordOption{o}, []metric.AddOption{o}}
+	s := &measurementOptions{[]metric.RecordOption{o}, []metric.AddOption{o}}
 	if l.key == "" {
-		m.sets.Store(l, s)
+		m.optionsCache.Store(l, s)
 	}
 	return s
 }
 
-func (m *meters) count(ctx context.Context, c metric.Int64UpDownCounter, by int64, key string) {
-	c.Add(ctx, by, m.with(labels{key: key}).add...)
+func (m *meters) addCount(ctx context.Context, c metric.Int64UpDownCounter, by int64, key string) {
+	c.Add(ctx, by, m.optionsFor(metricLabels{key: key}).add...)
 }
 
-func (m *meters) took(ctx context.Context, h metric.Float64Histogram, d time.Duration, l labels) {
-	h.Record(ctx, d.Seconds(), m.with(l).record...)
+func (m *meters) recordDuration(ctx context.Context, h metric.Float64Histogram, d time.Duration, l metricLabels) {
+	h.Record(ctx, d.Seconds(), m.optionsFor(l).record...)
 }
 
 // setAside adds up changes, so that the sum is right even if they come from several
@@ -195,5 +195,5 @@ func (m *meters) setAside(s backend.NodeState) {
 	if s.Aside {
 		by = 1
 	}
-	m.aside.Add(context.Background(), by, m.with(labels{node: validText(s.Name)}).add...)
+	m.aside.Add(context.Background(), by, m.optionsFor(metricLabels{node: validText(s.Name)}).add...)
 }

@@ -19,7 +19,7 @@ import (
 //	name{attributes} value
 //
 // the names without distmutex, the value of a histogram being its count and sum.
-func (r *rig) wantMetrics(want ...string) {
+func (r *testRig) wantMetrics(want ...string) {
 	r.t.Helper()
 	synctest.Wait()
 	got := r.metrics()
@@ -30,35 +30,35 @@ func (r *rig) wantMetrics(want ...string) {
 }
 
 // metrics returns all series but those of counters that are still 0.
-func (r *rig) metrics() []string {
+func (r *testRig) metrics() []string {
 	r.t.Helper()
-	return slices.DeleteFunc(r.allMetrics(), func(s string) bool { return isNoLoss(s) || isNoFailure(s) })
+	return slices.DeleteFunc(r.allMetrics(), func(s string) bool { return isZeroLossSeries(s) || isZeroFailureSeries(s) })
 }
 
-func isNoFailure(series string) bool {
+func isZeroFailureSeries(series string) bool {
 	return strings.HasPrefix(series, "failures{") && strings.HasSuffix(series, "} 0")
 }
 
-func isNoLoss(series string) bool {
+func isZeroLossSeries(series string) bool {
 	return strings.HasPrefix(series, "lost{") && strings.HasSuffix(series, "} 0")
 }
 
 // wantNoLoss checks that distmutex.lost is 0 for each reason, with these other attributes.
-func (r *rig) wantNoLoss(attributes string) {
+func (r *testRig) wantNoLoss(attributes string) {
 	r.t.Helper()
 	var want []string
 	for _, reason := range []string{"closed", "expired", "max_hold", "taken", "together"} {
 		want = append(want, fmt.Sprintf("lost{%sreason=%s} 0", attributes, reason))
 	}
-	if got := slices.DeleteFunc(r.allMetrics(), func(s string) bool { return !isNoLoss(s) }); !slices.Equal(got, want) {
+	if got := slices.DeleteFunc(r.allMetrics(), func(s string) bool { return !isZeroLossSeries(s) }); !slices.Equal(got, want) {
 		r.t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-func (r *rig) allMetrics() []string {
+func (r *testRig) allMetrics() []string {
 	r.t.Helper()
 	var data metricdata.ResourceMetrics
-	if err := r.reader.Collect(context.Background(), &data); err != nil {
+	if err := r.metricReader.Collect(context.Background(), &data); err != nil {
 		r.t.Fatal(err)
 	}
 	var all []string
@@ -67,14 +67,14 @@ func (r *rig) allMetrics() []string {
 			r.t.Errorf("scope %v", scope.Scope)
 		}
 		for _, m := range scope.Metrics {
-			all = append(all, points(m)...)
+			all = append(all, formatPoints(m)...)
 		}
 	}
 	slices.Sort(all)
 	return all
 }
 
-func points(m metricdata.Metrics) []string {
+func formatPoints(m metricdata.Metrics) []string {
 	var all []string
 	add := func(attrs attribute.Set, format string, values ...any) {
 		var kvs []string
@@ -106,7 +106,7 @@ func points(m metricdata.Metrics) []string {
 	return all
 }
 
-// histogram is how wantMetrics shows one that took d once.
-func histogram(name string, d time.Duration) string {
+// formatSingleSample is how wantMetrics shows one that took d once.
+func formatSingleSample(name string, d time.Duration) string {
 	return fmt.Sprintf("%s 1: %gs", name, d.Seconds())
 }

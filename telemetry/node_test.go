@@ -14,18 +14,18 @@ import (
 
 // In a quorum each node is measured by its name, within the quorum's span. That includes the repair of a node
 // that has missed the grant.
-func TestNodesOfAQuorum(t *testing.T) {
+func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		var nodes []backend.Backend
 		for _, name := range []string{"a", "b", "c"} {
-			s := newServer(name)
+			s := newFakeServer(name)
 			if name == "c" {
 				s.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 					if quorum.IsRepair(ctx) {
 						return s.Inner.Acquire(ctx, want)
 					}
-					return backend.Lease{}, errLink
+					return backend.Lease{}, errConnReset
 				})
 				r.server = s
 			}
@@ -35,8 +35,8 @@ func TestNodesOfAQuorum(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.use(r.tel.Middleware(q), nil)
-		r.lock()
+		r.startSession(r.tel.Middleware(q), nil)
+		r.mustLock()
 		time.Sleep(time.Second)
 		if err := r.m.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -57,7 +57,7 @@ func TestNodesOfAQuorum(t *testing.T) {
 			"release attempt < release lock: 0s, ok, token 1, node c",
 			"hold lock < acquire lock: 1s, ok, token 1, reason unlocked",
 			"release lock ~ acquire lock: 0s, ok, token 1")
-		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `release.duration{outcome=ok} 1: 0s`,
+		r.wantMetrics(withAcquireMetrics(`held{} 0`, `hold.duration{reason=unlocked} 1: 1s`, `release.duration{outcome=ok} 1: 0s`,
 			`node.duration{node=a,operation=acquire,outcome=ok} 1: 0s`,
 			`node.duration{node=a,operation=release,outcome=ok} 1: 0s`,
 			`node.duration{node=b,operation=acquire,outcome=ok} 1: 0s`,
@@ -68,22 +68,22 @@ func TestNodesOfAQuorum(t *testing.T) {
 			`node.duration{node=c,operation=renew,outcome=lost,error.type=lost} 2: 0s`,
 			`node.duration{node=c,operation=acquire,outcome=ok} 1: 0s`,
 			`node.duration{node=c,operation=release,outcome=ok} 1: 0s`)...)
-		r.noOwner()
+		r.wantNoOwnerExported()
 		q.Close(t.Context())
 	})
 }
 
 // A node that fails is set aside, and one that answers again is not.
-func TestNodeSetAside(t *testing.T) {
+func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		var nodes []backend.Backend
 		for _, name := range []string{"a", "b", "c"} {
-			r.server = newServer(name)
+			r.server = newFakeServer(name)
 			nodes = append(nodes, r.server)
 		}
-		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLink })
-		r.server.OnRelease(func(context.Context, backend.Lease) error { return errLink })
+		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errConnReset })
+		r.server.OnRelease(func(context.Context, backend.Lease) error { return errConnReset })
 		q, err := quorum.New(nodes, &quorum.Options{OnNode: r.tel.OnNode})
 		if err != nil {
 			t.Fatal(err)
@@ -118,7 +118,7 @@ func TestNodeSetAside(t *testing.T) {
 }
 
 // Two quorums report the same node, in any order.
-func TestNodeSetAsideByTwo(t *testing.T) {
+func TestAsideMetricSumsTheReportsOfTwoQuorums(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		for _, aside := range []bool{true, false, true, true, false} {
@@ -129,13 +129,13 @@ func TestNodeSetAsideByTwo(t *testing.T) {
 }
 
 // A single server that has a name is a node too.
-func TestNodeAlone(t *testing.T) {
+func TestSingleServerWithANameIsMeasuredAsANode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		r.server.name = "a"
-		r.use(r.tel.Middleware(r.server), nil)
-		r.elsewhere(time.Second)
-		r.lock()
+		r.startSession(r.tel.Middleware(r.server), nil)
+		r.holdElsewhere(time.Second)
+		r.mustLock()
 		r.wantSpans(
 			"acquire attempt < acquire lock: 0s, held, node a, holder.token 1",
 			"wait < acquire lock: 1s, ok, token 2, node a",

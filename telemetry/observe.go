@@ -16,34 +16,34 @@ import (
 // operation is an event that takes time. The context carries it to the calls of the
 // backend that it makes, and from a Lock to the later events of its hold.
 type operation struct {
-	op         mutex.Op
-	try        bool
-	reader     bool
-	lock       *lockCall // nil unless op is OpLock
-	metrics    bool      // metrics were enabled at its start; otherwise its end is not counted either
-	begun      time.Time
-	left, term time.Duration // of a renewal: see mutex.Event
-	span       trace.Span
-	recorded   bool // the span was recording before it ended
-	attempts   atomic.Int64
+	op             mutex.Op
+	try            bool
+	reader         bool
+	lock           *lockCall // nil unless op is OpLock
+	metricsEnabled bool      // metrics were enabled at its start; otherwise its end is not counted either
+	begun          time.Time
+	left, term     time.Duration // of a renewal: see mutex.Event
+	span           trace.Span
+	recorded       bool // the span was recording before it ended
+	attempts       atomic.Int64
 
 	budget *spanbudget.Budget // of the program's call that it belongs to; nil unless it is traced
 	late   *lateSpan          // nil unless it got no span at its start
 }
 
-// operationOf is the context key of a layer's operation. Each layer has its own, so
+// operationKey is the context key of a layer's operation. Each layer has its own, so
 // that the layers of a quorum's nodes don't see the quorum's operations.
-type operationOf struct{ *layer }
+type operationKey struct{ *layer }
 
-func (l *layer) operation(ctx context.Context) *operation {
-	o, _ := ctx.Value(operationOf{l}).(*operation)
+func (l *layer) operationFrom(ctx context.Context) *operation {
+	o, _ := ctx.Value(operationKey{l}).(*operation)
 	return o
 }
 
 // readerKey marks the context of a reader's operation, also for the layers of a quorum's nodes.
 type readerKey struct{}
 
-func reads(ctx context.Context) bool {
+func isReaderContext(ctx context.Context) bool {
 	reader, _ := ctx.Value(readerKey{}).(bool)
 	return reader
 }
@@ -53,26 +53,26 @@ func (l *layer) Observe(ctx context.Context, e mutex.Event) (context.Context, fu
 	var end func(error)
 	switch e.Op {
 	case mutex.OpLock:
-		ctx, end = l.begin(ctx, e, "acquire lock")
+		ctx, end = l.beginOperation(ctx, e, "acquire lock")
 	case mutex.OpRenew:
 		// The trace of the Lock may have ended long ago.
-		ctx, end = l.begin(ctx, e, "renew lock", trace.WithNewRoot())
+		ctx, end = l.beginOperation(ctx, e, "renew lock", trace.WithNewRoot())
 	case mutex.OpUnlock:
 		var traced context.Context
-		traced, end = l.begin(ctx, e, "release lock")
+		traced, end = l.beginOperation(ctx, e, "release lock")
 		ctx = lazy.Keep(ctx, traced)
 	case mutex.OpRevoke:
-		ctx, end = l.begin(ctx, e, "revoke lock")
+		ctx, end = l.beginOperation(ctx, e, "revoke lock")
 	case mutex.OpAcquired:
-		l.acquired(ctx, e)
+		l.onAcquired(ctx, e)
 	case mutex.OpEnded:
-		end = l.ended(ctx, e)
+		end = l.onHoldEnded(ctx, e)
 	}
-	return pass(l.next, ctx, e, end)
+	return forwardEvent(l.next, ctx, e, end)
 }
 
-// pass forwards e to the observer below, since a session calls only the outermost.
-func pass(next mutex.Observer, ctx context.Context, e mutex.Event, end func(error)) (context.Context, func(error)) {
+// forwardEvent forwards e to the observer below, since a session calls only the outermost.
+func forwardEvent(next mutex.Observer, ctx context.Context, e mutex.Event, end func(error)) (context.Context, func(error)) {
 	if next == nil {
 		return ctx, end
 	}
@@ -89,35 +89,35 @@ func pass(next mutex.Observer, ctx context.Context, e mutex.Event, end func(erro
 	}
 }
 
-func (l *layer) begin(ctx context.Context, e mutex.Event, name string, how ...trace.SpanStartOption) (context.Context, func(error)) {
-	tracing, metrics := l.t.tracing(), l.t.meters.enabled(ctx)
+func (l *layer) beginOperation(ctx context.Context, e mutex.Event, name string, how ...trace.SpanStartOption) (context.Context, func(error)) {
+	tracing, metrics := l.tel.isTracing(), l.tel.meters.enabled(ctx)
 	if !tracing && !metrics {
 		return ctx, nil
 	}
-	o := &operation{op: e.Op, try: e.Try, reader: e.Reader, metrics: metrics, begun: time.Now(), left: e.Left, term: e.Term, span: noSpan}
+	o := &operation{op: e.Op, try: e.Try, reader: e.Reader, metricsEnabled: metrics, begun: time.Now(), left: e.Left, term: e.Term, span: noSpan}
 	if e.Batched {
 		o.attempts.Store(1)
 	}
 	caller := trace.SpanFromContext(ctx)
 	if tracing {
-		if e.Reader != reads(ctx) {
+		if e.Reader != isReaderContext(ctx) {
 			ctx = context.WithValue(ctx, readerKey{}, e.Reader)
 		}
-		ctx = l.trace(ctx, o, e, name, append(how, l.spanOptions(e)...))
+		ctx = l.startOperationSpan(ctx, o, e, name, append(how, l.spanOptions(e)...))
 	}
 	if e.Op == mutex.OpLock {
 		o.lock = l.newLockCall(ctx, o, e)
-		o.lock.hold.parent = caller
+		o.lock.hold.callerSpan = caller
 	}
 	if metrics && e.Op == mutex.OpLock {
-		l.t.meters.startCounters(ctx, e.Key) // if New could not: the key or the provider is new
+		l.tel.meters.startCounters(ctx, e.Key) // if New could not: the key or the provider is new
 		if !e.Try {
-			l.t.meters.count(ctx, l.t.meters.waiting, 1, e.Key)
+			l.tel.meters.addCount(ctx, l.tel.meters.waiting, 1, e.Key)
 		}
 	}
-	octx := context.WithValue(ctx, operationOf{l}, o)
+	octx := context.WithValue(ctx, operationKey{l}, o)
 	key := e.Key // or e would escape, also while nothing records
-	return octx, func(err error) { l.end(octx, o, key, outcomeOf(err)) }
+	return octx, func(err error) { l.endOperation(octx, o, key, outcomeOf(err)) }
 }
 
 // noSpan is the span of an operation that is not traced.
@@ -139,46 +139,46 @@ func (l *layer) spanOptions(e mutex.Event) []trace.SpanStartOption {
 	return opts
 }
 
-func (l *layer) end(ctx context.Context, o *operation, key string, out outcome) {
+func (l *layer) endOperation(ctx context.Context, o *operation, key string, out outcome) {
 	switch {
 	case o.op == mutex.OpLock:
 		out = o.lock.end(out)
 	case o.op == mutex.OpRenew && wasCutShort(ctx, out.err):
-		out = outcome{word: canceled, err: out.err}
+		out = outcome{name: outcomeCanceled, err: out.err}
 	case out.failed && !backend.IsDefinite(out.err) && o.timedOut(ctx):
-		out.cause = unavailable
+		out.cause = causeUnavailable
 	}
-	if o.metrics {
-		l.t.meters.countFailure(ctx, o.op, key, out)
-		m, took := l.t.meters, time.Since(o.begun)
-		as := labels{key: key, outcome: out.word, failure: out.failure()}
+	if o.metricsEnabled {
+		l.tel.meters.countFailure(ctx, o.op, key, out)
+		m, took := l.tel.meters, time.Since(o.begun)
+		as := metricLabels{key: key, outcome: out.name, errorType: out.failureType()}
 		switch o.op {
 		case mutex.OpLock:
 			withCause := as
 			withCause.cause = string(out.cause)
-			m.took(ctx, m.acquire, took, withCause)
-			m.attempts.Record(ctx, o.attempts.Load(), m.with(as).record...)
+			m.recordDuration(ctx, m.acquire, took, withCause)
+			m.attempts.Record(ctx, o.attempts.Load(), m.optionsFor(as).record...)
 			if !o.try {
-				m.count(ctx, m.waiting, -1, key)
+				m.addCount(ctx, m.waiting, -1, key)
 			}
 		case mutex.OpRenew:
-			m.took(ctx, m.renew, took, as)
+			m.recordDuration(ctx, m.renew, took, as)
 			if out.err == nil && o.term > 0 {
-				m.validity.Record(ctx, float64(max(o.left-took, 0))/float64(o.term), m.with(labels{key: key}).record...)
+				m.validity.Record(ctx, float64(max(o.left-took, 0))/float64(o.term), m.optionsFor(metricLabels{key: key}).record...)
 			}
 		case mutex.OpUnlock:
-			m.took(ctx, m.release, took, as)
+			m.recordDuration(ctx, m.release, took, as)
 		}
 	}
 	span := o.span
 	if o.late != nil && o.earnsLateSpan(ctx, out) {
-		_, span = l.span(ctx, o.late.name, key, append(o.late.options, trace.WithTimestamp(o.begun))...)
+		_, span = l.startSpan(ctx, o.late.name, key, append(o.late.options, trace.WithTimestamp(o.begun))...)
 	}
 	if o.op == mutex.OpLock && span.IsRecording() {
 		span.SetAttributes(attrAttempts.Int64(o.attempts.Load()))
-		o.lock.showHolder(span)
+		o.lock.addHolderToSpan(span)
 	}
-	out.end(span)
+	out.endSpan(span)
 }
 
 // wasCutShort reports whether a renewal has ended with err only because nobody needs it any more, as after Unlock.
@@ -196,10 +196,10 @@ func (o *operation) timedOut(ctx context.Context) bool {
 
 // lockOperation returns the Lock that began the hold of e, or nil if it was not measured.
 func (l *layer) lockOperation(e mutex.Event) *operation {
-	if e.Link == nil || !l.t.tracing() && !l.t.meters.enabled(e.Link) {
+	if e.Link == nil || !l.tel.isTracing() && !l.tel.meters.enabled(e.Link) {
 		return nil
 	}
-	if o := l.operation(e.Link); o != nil && o.lock != nil {
+	if o := l.operationFrom(e.Link); o != nil && o.lock != nil {
 		return o
 	}
 	return nil

@@ -24,12 +24,12 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-func TestKeyOnMetrics(t *testing.T) {
+func TestKeyOnMetricsAddsTheKeyAttribute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, &telemetry.Options{KeyOnMetrics: true})
-		r.use(r.tel.Middleware(r.server), nil)
+		r.startSession(r.tel.Middleware(r.server), nil)
 		for range 2 {
-			r.lock()
+			r.mustLock()
 			if err := r.m.Unlock(t.Context()); err != nil {
 				t.Error(err)
 			}
@@ -46,21 +46,21 @@ func TestLostStartsAtZero(t *testing.T) {
 }
 
 // The names and units are what dashboards depend on.
-func TestInstruments(t *testing.T) {
+func TestInstrumentsKeepTheirNamesAndUnits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		r.server.name = "a"
-		r.use(r.tel.Middleware(r.server), &mutex.Options{TTL: ttl, MaxHold: 2 * ttl})
-		r.lock()
+		r.startSession(r.tel.Middleware(r.server), &mutex.Options{TTL: ttl, MaxHold: 2 * ttl})
+		r.mustLock()
 		<-r.m.Current().Lost()
 		synctest.Wait() // the loss is counted just after Lost is closed
 		r.session.Close(t.Context())
-		r.use(r.tel.Middleware(r.server), nil)
-		r.lock()
-		r.request(time.Second, r.m.Lock)
+		r.startSession(r.tel.Middleware(r.server), nil)
+		r.mustLock()
+		r.runInNewTrace(time.Second, r.m.Lock)
 		r.m.Unlock(t.Context())
 		var data metricdata.ResourceMetrics
-		if err := r.reader.Collect(t.Context(), &data); err != nil {
+		if err := r.metricReader.Collect(t.Context(), &data); err != nil {
 			t.Fatal(err)
 		}
 		units := map[string]string{}
@@ -102,7 +102,7 @@ func TestProviderThatIsNilIsRefused(t *testing.T) {
 }
 
 // Only one of the two is measured where the other has a noop provider.
-func TestMetricsOrTracesAlone(t *testing.T) {
+func TestMetricsAndTracesWorkWithoutEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reader, spans := sdkmetric.NewManualReader(), tracetest.NewSpanRecorder()
 		metrics := sdkmetric.NewMeterProvider(sdkmetric.WithReader(reader))
@@ -115,15 +115,15 @@ func TestMetricsOrTracesAlone(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			cycle(t, tel.Middleware(memory.New(nil)))
+			lockAndUnlockOnce(t, tel.Middleware(memory.New(nil)))
 		}
-		r := &rig{t: t, reader: reader, spans: spans}
-		r.wantMetrics(counted(`held{} 0`, `hold.duration{reason=unlocked} 1: 0s`, `release.duration{outcome=ok} 1: 0s`)...)
-		r.wantSpans(acquired("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 0s, ok, token 1, reason unlocked")...)
+		r := &testRig{t: t, metricReader: reader, spans: spans}
+		r.wantMetrics(withAcquireMetrics(`held{} 0`, `hold.duration{reason=unlocked} 1: 0s`, `release.duration{outcome=ok} 1: 0s`)...)
+		r.wantSpans(withAcquireSpans("release lock ~ acquire lock: 0s, ok, token 1", "hold lock < acquire lock: 0s, ok, token 1, reason unlocked")...)
 	})
 }
 
-func cycle(t *testing.T, b backend.Backend) {
+func lockAndUnlockOnce(t *testing.T, b backend.Backend) {
 	t.Helper()
 	m, err := mutex.New(b, "k", nil)
 	if err != nil {
@@ -133,30 +133,30 @@ func cycle(t *testing.T, b backend.Backend) {
 }
 
 // A Lock that is not sampled has no sampled parts.
-func TestWhatIsNotSampledHasNoParts(t *testing.T) {
+func TestUnsampledLockHasNoChildSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		spans := tracetest.NewSpanRecorder()
 		tel, err := telemetry.New(&telemetry.Options{
-			TracerProvider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans), sdktrace.WithSampler(noLocks{})),
+			TracerProvider: sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans), sdktrace.WithSampler(allButLocksSampler{})),
 			MeterProvider:  metricnoop.NewMeterProvider(),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
-		cycle(t, tel.Middleware(memory.New(nil)))
+		lockAndUnlockOnce(t, tel.Middleware(memory.New(nil)))
 		if got := spans.Ended(); len(got) != 1 || got[0].Name() != "release lock" {
 			t.Errorf("got %v", got)
 		}
 	})
 }
 
-// noLocks samples all but the spans of a Lock, which it must be able to tell
+// allButLocksSampler samples all but the spans of a Lock, which it must be able to tell
 // from those of a TryLock.
-type noLocks struct{ sdktrace.Sampler }
+type allButLocksSampler struct{ sdktrace.Sampler }
 
-func (noLocks) Description() string { return "no locks" }
+func (allButLocksSampler) Description() string { return "no locks" }
 
-func (noLocks) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
+func (allButLocksSampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.SamplingResult {
 	for _, kv := range p.Attributes {
 		if kv.Key == "distmutex.try" && !kv.Value.AsBool() {
 			return sdktrace.SamplingResult{Decision: sdktrace.Drop}
@@ -188,9 +188,9 @@ func TestGlobalProvidersSetLater(t *testing.T) {
 	if err := m.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r := &rig{t: t, reader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder()} // no bubble: nothing waits
+	r := &testRig{t: t, metricReader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder()} // no bubble: nothing waits
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans)))
-	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader)))
+	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.metricReader)))
 	if err := m.Unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -214,7 +214,7 @@ func TestGlobalProvidersSetLater(t *testing.T) {
 }
 
 // metricNames returns the series of metrics, without the values.
-func (r *rig) metricNames() string {
+func (r *testRig) metricNames() string {
 	var all []string
 	for _, m := range r.metrics() {
 		all = append(all, strings.Fields(m)[0])
@@ -222,21 +222,23 @@ func (r *rig) metricNames() string {
 	return strings.Join(all, " ")
 }
 
-// refusing is a MeterProvider that refuses to create one instrument.
-type refusing struct{ metricnoop.MeterProvider }
+// refusingMeterProvider is a MeterProvider that refuses to create one instrument.
+type refusingMeterProvider struct{ metricnoop.MeterProvider }
 
 type refusingMeter struct{ metricnoop.Meter }
 
 var errMeter = errors.New("no such instrument")
 
-func (refusing) Meter(string, ...metric.MeterOption) metric.Meter { return refusingMeter{} }
+func (refusingMeterProvider) Meter(string, ...metric.MeterOption) metric.Meter {
+	return refusingMeter{}
+}
 
 func (refusingMeter) Int64Counter(string, ...metric.Int64CounterOption) (metric.Int64Counter, error) {
 	return nil, errMeter
 }
 
-func TestInstrumentsThatCannotBeMade(t *testing.T) {
-	if _, err := telemetry.New(&telemetry.Options{MeterProvider: refusing{}}); !errors.Is(err, errMeter) {
+func TestNewReturnsTheMeterProvidersError(t *testing.T) {
+	if _, err := telemetry.New(&telemetry.Options{MeterProvider: refusingMeterProvider{}}); !errors.Is(err, errMeter) {
 		t.Errorf("got %v, want %v", err, errMeter)
 	}
 }

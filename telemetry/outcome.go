@@ -13,42 +13,42 @@ import (
 
 // outcome is the result of an operation or a call.
 type outcome struct {
-	word   string
+	name   string
 	failed bool
-	cause  cause // may be empty
+	cause  errorCause // may be empty
 	err    error
 }
 
-// cause says whether the lock or the store is the reason for an error.
-type cause string
+// errorCause says whether the lock or the store is the reason for an error.
+type errorCause string
 
 const (
-	blocked     cause = "blocked"     // a Lock has given up waiting for a holder
-	unavailable cause = "unavailable" // the store is down, or has not answered in time
-	other       cause = "other"       // only on distmutex.failures
+	causeBlocked     errorCause = "blocked"     // a Lock has given up waiting for a holder
+	causeUnavailable errorCause = "unavailable" // the store is down, or has not answered in time
+	causeOther       errorCause = "other"       // only on distmutex.failures
 )
 
 const (
-	ok       = "ok"
-	hint     = "hint" // of a wait: try now
-	canceled = "canceled"
+	outcomeOK       = "ok"
+	outcomeHint     = "hint" // of a wait: try now
+	outcomeCanceled = "canceled"
 )
 
 // outcomeOf classifies err. ErrHeld is never a failure, even if the caller's deadline
 // passed while it waited.
 func outcomeOf(err error) outcome {
-	o := outcome{word: errorType(err), failed: err != nil && !errors.Is(err, backend.ErrHeld), err: err}
+	o := outcome{name: errorType(err), failed: err != nil && !errors.Is(err, backend.ErrHeld), err: err}
 	if errors.Is(err, backend.ErrUnavailable) {
-		o.cause = unavailable
+		o.cause = causeUnavailable
 	}
 	return o
 }
 
-// waited returns the outcome of a wait. It is not a failure if the caller gave up.
-func waited(ctx context.Context, got backend.Lease, err error) outcome {
+// outcomeOfWait returns the outcome of a wait. It is not a failure if the caller gave up.
+func outcomeOfWait(ctx context.Context, got backend.Lease, err error) outcome {
 	o := outcomeOf(err)
 	if err == nil && got.TTL <= 0 {
-		o.word = hint
+		o.name = outcomeHint
 	}
 	if err != nil && ctx.Err() != nil && errors.Is(err, ctx.Err()) {
 		o.failed = false
@@ -62,7 +62,7 @@ func errorType(err error) string {
 	var typed backend.TypedError
 	switch {
 	case err == nil:
-		return ok
+		return outcomeOK
 	case errors.Is(err, backend.ErrLost):
 		return "lost"
 	case errors.As(err, &invalid):
@@ -70,7 +70,7 @@ func errorType(err error) string {
 	case errors.Is(err, mutex.ErrClosed):
 		return "closed"
 	case errors.Is(err, context.Canceled):
-		return canceled
+		return outcomeCanceled
 	case errors.Is(err, context.DeadlineExceeded):
 		return "deadline"
 	case errors.Is(err, backend.ErrHeld):
@@ -81,23 +81,23 @@ func errorType(err error) string {
 	return "unknown"
 }
 
-// failure returns the error.type, or "" if o is not a failure.
-func (o outcome) failure() string {
+// failureType returns the error.type, or "" if o is not a failure.
+func (o outcome) failureType() string {
 	if o.failed {
-		return o.word
+		return o.name
 	}
 	return ""
 }
 
-// end puts the outcome on the span and ends it.
-func (o outcome) end(span trace.Span) {
+// endSpan puts the outcome on the span and ends it.
+func (o outcome) endSpan(span trace.Span) {
 	if span.IsRecording() {
-		span.SetAttributes(attrOutcome.String(o.word))
+		span.SetAttributes(attrOutcome.String(o.name))
 		if o.cause != "" {
 			span.SetAttributes(attrCause.String(string(o.cause)))
 		}
 		if o.failed {
-			span.SetAttributes(attrError.String(o.word))
+			span.SetAttributes(attrError.String(o.name))
 			span.SetStatus(codes.Error, validText(o.err.Error()))
 		}
 	}

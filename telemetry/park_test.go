@@ -12,13 +12,13 @@ import (
 
 // parkingServer is a named server that can park.
 type parkingServer struct {
-	*server
+	*fakeServer
 	backend.Parker
 }
 
 func TestParkIsMeasuredLikeARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r, s := newRig(t, nil), newServer("a")
+		r, s := newRig(t, nil), newFakeServer("a")
 		b := r.tel.Middleware(parkingServer{s, backendtest.Parking{Double: s.Double}})
 		held, err := s.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "secret", TTL: time.Second})
 		if err != nil {
@@ -37,7 +37,7 @@ func TestAnUnsupportedParkIsNoFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
 		held := backend.Lease{Key: "k", Owner: "secret", TTL: time.Second, Token: 1}
-		err := backend.Resolve(r.tel.Middleware(newServer("a"))).Park(t.Context(), held, time.Hour, backend.Holder{})
+		err := backend.Resolve(r.tel.Middleware(newFakeServer("a"))).Park(t.Context(), held, time.Hour, backend.Holder{})
 		if !errors.Is(err, errors.ErrUnsupported) {
 			t.Fatalf("got %v, want errors.ErrUnsupported", err)
 		}

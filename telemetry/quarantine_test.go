@@ -18,20 +18,20 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// text is a log that several goroutines write.
-type text struct {
+// concurrentLog is a log that several goroutines write.
+type concurrentLog struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
 }
 
-func (w *text) Write(p []byte) (int, error) {
+func (w *concurrentLog) Write(p []byte) (int, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.buf.Write(p)
 }
 
-// has reports whether a line has all the words.
-func (w *text) has(words ...string) bool {
+// hasLineWith reports whether a line has all the words.
+func (w *concurrentLog) hasLineWith(words ...string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.ContainsFunc(strings.Split(w.buf.String(), "\n"), func(line string) bool {
@@ -41,7 +41,7 @@ func (w *text) has(words ...string) bool {
 
 // A server that restarted empty is healthy, but quarantined for a while: a line in
 // the log and the metric say when that begins, why, and when it ends.
-func TestNodeThatForgotIsMeasuredAsAside(t *testing.T) {
+func TestQuarantinedNodeIsReportedAsSetAside(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -50,7 +50,7 @@ func TestNodeThatForgotIsMeasuredAsAside(t *testing.T) {
 		for _, s := range servers {
 			clients = append(clients, s.Client())
 		}
-		r, log := newRig(t, nil), new(text)
+		r, log := newRig(t, nil), new(concurrentLog)
 		q, err := redis.NewQuorum(clients, &redis.Options{
 			MaxTTL: time.Second, Logger: slog.New(slog.NewTextHandler(log, nil)), Quorum: quorum.Options{OnNode: r.tel.OnNode},
 		})
@@ -66,7 +66,7 @@ func TestNodeThatForgotIsMeasuredAsAside(t *testing.T) {
 		}
 		becomes := func(aside int, words ...string) {
 			t.Helper()
-			until(t, func() bool {
+			waitUntil(t, func() bool {
 				if err := m.Lock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
@@ -74,7 +74,7 @@ func TestNodeThatForgotIsMeasuredAsAside(t *testing.T) {
 					t.Error(err)
 				}
 				return slices.Contains(r.metrics(), fmt.Sprintf("node.aside{node=%s} %d", servers[2].Addr, aside)) &&
-					log.has(append(words, servers[2].Addr)...)
+					log.hasLineWith(append(words, servers[2].Addr)...)
 			})
 		}
 		servers[2].Restart()

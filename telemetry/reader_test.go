@@ -8,7 +8,7 @@ import (
 )
 
 func TestSpansOfAReaderAreMarkedAndHaveNoToken(t *testing.T) {
-	bubble(t, &mutex.Options{TTL: ttl}, func(t *testing.T, r *rig) {
+	runWithRig(t, &mutex.Options{TTL: ttl}, func(t *testing.T, r *testRig) {
 		h, err := r.session.RWMutex("k").RHold(t.Context())
 		if err != nil {
 			t.Fatal(err)

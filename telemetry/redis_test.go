@@ -25,14 +25,14 @@ import (
 
 // On real servers, one of which dies: each is measured by its address, contention
 // is no failure, and no owner is exported.
-func TestQuorumOnServers(t *testing.T) {
+func TestQuorumOnServersIsMeasuredByAddress(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers := redistest.Start(t, f, 3)
 		r := newRig(t, nil)
 		var out bytes.Buffer
 		log := slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug}))
-		states := &states{}
+		states := &nodeStates{}
 		var clients []goredis.UniversalClient
 		for _, s := range servers {
 			clients = append(clients, s.Client())
@@ -57,18 +57,18 @@ func TestQuorumOnServers(t *testing.T) {
 
 		// Servers that have just started may have to wait before they count.
 		var owners []string
-		until(t, func() bool { return pair[0].Lock(t.Context()) == nil })
+		waitUntil(t, func() bool { return pair[0].Lock(t.Context()) == nil })
 		if err := pair[0].Unlock(t.Context()); err != nil {
 			t.Error(err)
 		}
-		until(t, func() bool {
-			owners = append(owners, servedCycle(t, pair, clients[0])...)
-			return states.aside() == ""
+		waitUntil(t, func() bool {
+			owners = append(owners, contendAndReadOwner(t, pair, clients[0])...)
+			return states.asideNodes() == ""
 		})
 		servers[2].Kill()
-		until(t, func() bool {
-			owners = append(owners, servedCycle(t, pair, clients[0])...)
-			return states.aside() == servers[2].Addr
+		waitUntil(t, func() bool {
+			owners = append(owners, contendAndReadOwner(t, pair, clients[0])...)
+			return states.asideNodes() == servers[2].Addr
 		})
 		if len(owners) == 0 {
 			t.Error("no owner was seen: the check is blind")
@@ -107,27 +107,27 @@ func TestQuorumOnServers(t *testing.T) {
 	})
 }
 
-// states records the calls of OnNode.
-type states struct {
-	mu  sync.Mutex
-	now map[string]bool
+// nodeStates records the calls of OnNode.
+type nodeStates struct {
+	mu          sync.Mutex
+	asideByName map[string]bool
 }
 
-func (s *states) set(n backend.NodeState) {
+func (s *nodeStates) set(n backend.NodeState) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.now == nil {
-		s.now = make(map[string]bool)
+	if s.asideByName == nil {
+		s.asideByName = make(map[string]bool)
 	}
-	s.now[n.Name] = n.Aside
+	s.asideByName[n.Name] = n.Aside
 }
 
-// aside returns the nodes that are set aside.
-func (s *states) aside() string {
+// asideNodes returns the nodes that are set aside.
+func (s *nodeStates) asideNodes() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var all []string
-	for name, aside := range s.now {
+	for name, aside := range s.asideByName {
 		if aside {
 			all = append(all, name)
 		}
@@ -135,8 +135,8 @@ func (s *states) aside() string {
 	return strings.Join(all, " ")
 }
 
-// until waits for something that takes its time on a real server.
-func until(t *testing.T, is func() bool) {
+// waitUntil waits for something that takes its time on a real server.
+func waitUntil(t *testing.T, is func() bool) {
 	t.Helper()
 	for begun := time.Now(); !is(); time.Sleep(20 * ms) {
 		if time.Since(begun) > time.Minute {
@@ -145,9 +145,9 @@ func until(t *testing.T, is func() bool) {
 	}
 }
 
-// servedCycle locks and unlocks, has another one refused in between, and returns
+// contendAndReadOwner locks and unlocks, has another one refused in between, and returns
 // the owner as the server knows it.
-func servedCycle(t *testing.T, pair [2]*mutex.Leased, server goredis.UniversalClient) []string {
+func contendAndReadOwner(t *testing.T, pair [2]*mutex.Leased, server goredis.UniversalClient) []string {
 	t.Helper()
 	if err := pair[0].Lock(t.Context()); err != nil {
 		t.Fatal(err)

@@ -12,12 +12,12 @@ import (
 )
 
 // A lock that was taken from its holder by hand is a span and a warning, whoever did it.
-func TestRevokeIsSeen(t *testing.T) {
+func TestRevokeRecordsASpanAndAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		r := newRig(t, nil)
-		r.use(backend.Wrap(memory.New(nil), r.tel.Middleware, telemetry.Log(slog.New(slog.NewTextHandler(&log, nil)))), nil)
-		r.lock()
+		r.startSession(backend.Wrap(memory.New(nil), r.tel.Middleware, telemetry.Log(slog.New(slog.NewTextHandler(&log, nil)))), nil)
+		r.mustLock()
 		if err := r.session.Revoke(t.Context(), "k", 1); err != nil {
 			t.Fatal(err)
 		}

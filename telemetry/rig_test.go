@@ -27,28 +27,28 @@ const (
 	ttl = 10 * time.Second
 )
 
-// server is a double of a backend in memory, with a name.
-type server struct {
+// fakeServer is a double of a backend in memory, with a name.
+type fakeServer struct {
 	backendtest.Waiting
 	name string
 }
 
-func newServer(name string) *server {
-	return &server{backendtest.Waiting{Double: backendtest.New(memory.New(nil))}, name}
+func newFakeServer(name string) *fakeServer {
+	return &fakeServer{backendtest.Waiting{Double: backendtest.New(memory.New(nil))}, name}
 }
 
-func (s *server) Name() string { return s.name }
+func (s *fakeServer) Name() string { return s.name }
 
 // owners returns the owners of all attempts.
-func (s *server) owners() (all []string) {
+func (s *fakeServer) owners() (all []string) {
 	for _, c := range s.Calls(backendtest.Acquire, backendtest.Wait) {
 		all = append(all, c.Lease.Owner)
 	}
 	return all
 }
 
-// steal frees the key under its holder and takes it.
-func (s *server) steal(t *testing.T) {
+// stealKey frees the key under its holder and takes it.
+func (s *fakeServer) stealKey(t *testing.T) {
 	t.Helper()
 	all := s.owners()
 	err := s.Inner.Release(t.Context(), backend.Lease{Key: "k", Owner: all[len(all)-1], TTL: ttl, Token: 1, Start: time.Now()})
@@ -60,39 +60,39 @@ func (s *server) steal(t *testing.T) {
 	}
 }
 
-// rig is a measured session and all that is exported of it.
-type rig struct {
-	t       *testing.T
-	server  *server
-	spans   *tracetest.SpanRecorder
-	reader  *sdkmetric.ManualReader
-	traces  trace.TracerProvider
-	tel     *telemetry.Instrumentation
-	session *mutex.Session
-	m       *mutex.Leased
+// testRig is a measured session and all that is exported of it.
+type testRig struct {
+	t              *testing.T
+	server         *fakeServer
+	spans          *tracetest.SpanRecorder
+	metricReader   *sdkmetric.ManualReader
+	tracerProvider trace.TracerProvider
+	tel            *telemetry.Instrumentation
+	session        *mutex.Session
+	m              *mutex.Leased
 }
 
-// bubble runs f on a rig in a synctest bubble. Whatever f does, no owner may be
+// runWithRig runs f on a rig in a synctest bubble. Whatever f does, no owner may be
 // exported. The session does not renew if o is nil.
-func bubble(t *testing.T, o *mutex.Options, f func(t *testing.T, r *rig)) {
+func runWithRig(t *testing.T, o *mutex.Options, f func(t *testing.T, r *testRig)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		r.use(r.tel.Middleware(r.server), o)
+		r.startSession(r.tel.Middleware(r.server), o)
 		f(t, r)
-		r.noOwner()
+		r.wantNoOwnerExported()
 	})
 }
 
-func newRig(t *testing.T, o *telemetry.Options) *rig {
+func newRig(t *testing.T, o *telemetry.Options) *testRig {
 	t.Helper()
-	r := &rig{t: t, server: newServer(""), spans: tracetest.NewSpanRecorder(), reader: sdkmetric.NewManualReader()}
+	r := &testRig{t: t, server: newFakeServer(""), spans: tracetest.NewSpanRecorder(), metricReader: sdkmetric.NewManualReader()}
 	if o == nil {
 		o = &telemetry.Options{}
 	}
-	r.traces = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans))
-	o.TracerProvider = r.traces
-	o.MeterProvider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader))
+	r.tracerProvider = sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans))
+	o.TracerProvider = r.tracerProvider
+	o.MeterProvider = sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.metricReader))
 	var err error
 	if r.tel, err = telemetry.New(o); err != nil {
 		t.Fatal(err)
@@ -100,7 +100,7 @@ func newRig(t *testing.T, o *telemetry.Options) *rig {
 	return r
 }
 
-func (r *rig) use(b backend.Backend, o *mutex.Options) {
+func (r *testRig) startSession(b backend.Backend, o *mutex.Options) {
 	r.t.Helper()
 	if o == nil {
 		o = &mutex.Options{TTL: ttl, RenewEvery: -1}
@@ -112,8 +112,8 @@ func (r *rig) use(b backend.Backend, o *mutex.Options) {
 	r.m = r.session.Mutex("k")
 }
 
-// elsewhere holds the key in another process for d.
-func (r *rig) elsewhere(d time.Duration) {
+// holdElsewhere holds the key in another process for d.
+func (r *testRig) holdElsewhere(d time.Duration) {
 	r.t.Helper()
 	_, err := r.server.Inner.Acquire(r.t.Context(), backend.Lease{Key: "k", Owner: "stranger", TTL: d})
 	if err != nil {
@@ -121,7 +121,7 @@ func (r *rig) elsewhere(d time.Duration) {
 	}
 }
 
-func (r *rig) lock() {
+func (r *testRig) mustLock() {
 	r.t.Helper()
 	if err := r.m.Lock(r.t.Context()); err != nil {
 		r.t.Fatal(err)
@@ -133,12 +133,12 @@ func (r *rig) lock() {
 //	name < parent ~ linked: duration, outcome, attributes that are set
 //
 // where a failed one has "!" before the outcome.
-func (r *rig) wantSpans(want ...string) {
+func (r *testRig) wantSpans(want ...string) {
 	r.t.Helper()
 	synctest.Wait()
 	var got []string
 	for _, s := range r.spans.Ended() {
-		got = append(got, r.describe(s, r.names()))
+		got = append(got, r.describeSpan(s, r.spanNames()))
 	}
 	for _, s := range r.spans.Started() {
 		stillHeld := s.Name() == "hold lock" && r.m != nil && r.m.Current() != nil
@@ -153,8 +153,8 @@ func (r *rig) wantSpans(want ...string) {
 	}
 }
 
-// names returns the names of all started spans.
-func (r *rig) names() map[trace.SpanID]string {
+// spanNames returns the names of all started spans.
+func (r *testRig) spanNames() map[trace.SpanID]string {
 	names := map[trace.SpanID]string{}
 	for _, s := range r.spans.Started() {
 		names[s.SpanContext().SpanID()] = s.Name()
@@ -162,8 +162,8 @@ func (r *rig) names() map[trace.SpanID]string {
 	return names
 }
 
-// ended returns the spans that have ended, by name, in order.
-func (r *rig) ended() map[string][]sdktrace.ReadOnlySpan {
+// endedSpans returns the spans that have ended, by name, in order.
+func (r *testRig) endedSpans() map[string][]sdktrace.ReadOnlySpan {
 	synctest.Wait()
 	all := map[string][]sdktrace.ReadOnlySpan{}
 	for _, s := range r.spans.Ended() {
@@ -172,9 +172,9 @@ func (r *rig) ended() map[string][]sdktrace.ReadOnlySpan {
 	return all
 }
 
-func (r *rig) tracer() trace.Tracer { return r.traces.Tracer("test") }
+func (r *testRig) tracer() trace.Tracer { return r.tracerProvider.Tracer("test") }
 
-func (r *rig) describe(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) string {
+func (r *testRig) describeSpan(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) string {
 	line := s.Name()
 	if s.Parent().IsValid() {
 		line += " < " + names[s.Parent().SpanID()]
@@ -208,18 +208,18 @@ func (r *rig) describe(s sdktrace.ReadOnlySpan, names map[trace.SpanID]string) s
 	return line
 }
 
-// noOwner fails if an owner, or a part of one, is in anything exported.
-func (r *rig) noOwner() {
+// wantNoOwnerExported fails if an owner, or a part of one, is in anything exported.
+func (r *testRig) wantNoOwnerExported() {
 	r.t.Helper()
 	synctest.Wait()
 	text := fmt.Sprintf("%+v", r.metrics())
 	for _, s := range tracetest.SpanStubsFromReadOnlySpans(r.spans.Ended()) {
 		text += fmt.Sprintf("%+v", s)
 	}
-	r.ownerNotIn(text)
+	r.wantNoOwnerIn(text)
 }
 
-func (r *rig) ownerNotIn(text string) {
+func (r *testRig) wantNoOwnerIn(text string) {
 	r.t.Helper()
 	owners := r.server.owners()
 	if len(owners) == 0 && len(text) > 4000 {

@@ -8,19 +8,19 @@ import (
 )
 
 const (
-	// stallGap is the time without a caller that gives up after which a stall counts as over.
-	stallGap = 10 * time.Minute
+	// maxStallGap is the time without a caller that gives up after which a stall counts as over.
+	maxStallGap = 10 * time.Minute
 
-	// tokenlessGap replaces stallGap if no token shows that the holder is still the same. It is well below
+	// maxTokenlessStallGap replaces maxStallGap if no token shows that the holder is still the same. It is well below
 	// the five minutes of the alert, or two unrelated time-outs would look like a stuck lock.
-	tokenlessGap = 90 * time.Second
+	maxTokenlessStallGap = 90 * time.Second
 
 	// maxStalls bounds the locks whose stalls a layer remembers.
 	maxStalls = 1024
 )
 
-// stalls tells a stuck lock from a busy one. Callers give up on both, but a busy lock changes hands.
-type stalls struct {
+// stallTracker tells a stuck lock from a busy one. Callers give up on both, but a busy lock changes hands.
+type stallTracker struct {
 	mu   sync.Mutex
 	byID map[stallID]stall
 }
@@ -33,29 +33,29 @@ type stallID struct {
 
 // stall is a series of Locks that have given up, with no sign that the lock has changed hands.
 type stall struct {
-	holder      backend.Token // zero if unknown
+	holderToken backend.Token // zero if unknown
 	first, last time.Time
 }
 
 // extend notes a Lock that has given up behind holder, which may be zero. It returns the age of the stall.
-func (all *stalls) extend(id stallID, holder backend.Token) time.Duration {
+func (all *stallTracker) extend(id stallID, holder backend.Token) time.Duration {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	now := time.Now()
 	s, known := all.byID[id]
 	if !known && len(all.byID) >= maxStalls {
-		all.dropStalest()
+		all.dropLeastRecent()
 	}
-	changedHands := holder != 0 && s.holder != 0 && holder != s.holder
-	gap := stallGap
-	if holder == 0 || s.holder == 0 {
-		gap = tokenlessGap
+	changedHands := holder != 0 && s.holderToken != 0 && holder != s.holderToken
+	gap := maxStallGap
+	if holder == 0 || s.holderToken == 0 {
+		gap = maxTokenlessStallGap
 	}
 	if !known || changedHands || now.Sub(s.last) > gap {
 		s = stall{first: now}
 	}
 	if holder != 0 {
-		s.holder = holder
+		s.holderToken = holder
 	}
 	s.last = now
 	all.byID[id] = s
@@ -63,13 +63,13 @@ func (all *stalls) extend(id stallID, holder backend.Token) time.Duration {
 }
 
 // end notes that a caller has got the lock.
-func (all *stalls) end(id stallID) {
+func (all *stallTracker) end(id stallID) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	delete(all.byID, id)
 }
 
-func (all *stalls) dropStalest() {
+func (all *stallTracker) dropLeastRecent() {
 	var stalest stallID
 	var last time.Time
 	for id, s := range all.byID {

@@ -36,11 +36,11 @@ type Options struct {
 // Instrumentation measures locks. It is safe for concurrent use, by any number of
 // backends.
 type Instrumentation struct {
-	tracer    trace.Tracer
-	noTraces  bool                                 // the TracerProvider is a noop
-	noMetrics bool                                 // the MeterProvider is a noop
-	global    bool                                 // the provider is the global one, which may have no SDK yet
-	idle      atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
+	tracer             trace.Tracer
+	noTraces           bool                                 // the TracerProvider is a noop
+	noMetrics          bool                                 // the MeterProvider is a noop
+	usesGlobalTracer   bool                                 // the provider is the global one, which may have no SDK yet
+	providerWithoutSDK atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
 
 	meters  *meters
 	holders *sync.Map // leaseID to *holder, for the traced holds of all layers
@@ -56,8 +56,8 @@ func New(o *Options) (*Instrumentation, error) {
 	if err := opts.check(); err != nil {
 		return nil, err
 	}
-	t := &Instrumentation{global: opts.TracerProvider == nil, holders: new(sync.Map)}
-	if t.global {
+	t := &Instrumentation{usesGlobalTracer: opts.TracerProvider == nil, holders: new(sync.Map)}
+	if t.usesGlobalTracer {
 		opts.TracerProvider = otel.GetTracerProvider()
 	} else {
 		_, t.noTraces = opts.TracerProvider.(noop.TracerProvider)
@@ -77,7 +77,7 @@ func New(o *Options) (*Instrumentation, error) {
 	case enabled && !opts.KeyOnMetrics:
 		t.meters.startCounters(context.Background(), "")
 	case !enabled && !explicit && reflect.ValueOf(opts.MeterProvider).Comparable():
-		t.meters.idle = opts.MeterProvider
+		t.meters.providerWithoutSDK = opts.MeterProvider
 	}
 	return t, nil
 }
@@ -102,18 +102,18 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 	if t.noTraces && t.noMetrics {
 		return b
 	}
-	l := &layer{t: t}
+	l := &layer{tel: t}
 	l.contention.locks = make(map[lockID]*lockState)
-	l.contention.lost = make(map[lockID]*holder)
+	l.contention.lostHolders = make(map[lockID]*holder)
 	l.stalls.byID = make(map[stallID]stall)
 	l.next, _ = backend.As[mutex.Observer](b)
 	if named, ok := backend.As[backend.Namer](b); ok {
 		l.node = validText(named.Name())
 	}
 	measured := backend.NewLayer(backend.Hooks{Around: l.around})(b)
-	o := &observing{Stack: backend.Resolve(measured), Observer: l, inner: b}
+	o := &observerLayer{Stack: backend.Resolve(measured), Observer: l, inner: b}
 	if w, ok := measured.(backend.Waiter); ok {
-		return &waiting{observing: o, Waiter: w}
+		return &waitingObserverLayer{observerLayer: o, Waiter: w}
 	}
 	return o
 }
@@ -121,23 +121,23 @@ func (t *Instrumentation) Middleware(b backend.Backend) backend.Backend {
 // OnNode counts the nodes that are set aside. It is for quorum.Options.OnNode.
 func (t *Instrumentation) OnNode(s backend.NodeState) { t.meters.setAside(s) }
 
-// tracing reports whether a span may be recorded. Without an SDK, starting a span
+// isTracing reports whether a span may be recorded. Without an SDK, starting a span
 // would cost more than the rest of the layer.
-func (t *Instrumentation) tracing() bool {
-	if !t.global {
+func (t *Instrumentation) isTracing() bool {
+	if !t.usesGlobalTracer {
 		return !t.noTraces
 	}
-	idle := t.idle.Load()
+	idle := t.providerWithoutSDK.Load()
 	return idle == nil || *idle != otel.GetTracerProvider()
 }
 
-// noteIdle remembers the global provider if span shows that it has no SDK. The
+// noteMissingSDK remembers the global provider if span shows that it has no SDK. The
 // spans of an SDK are valid even if they are not recorded.
-func (t *Instrumentation) noteIdle(span trace.Span) {
-	if !t.global || span.SpanContext().IsValid() {
+func (t *Instrumentation) noteMissingSDK(span trace.Span) {
+	if !t.usesGlobalTracer || span.SpanContext().IsValid() {
 		return
 	}
 	if p := otel.GetTracerProvider(); reflect.ValueOf(p).Comparable() {
-		t.idle.Store(&p)
+		t.providerWithoutSDK.Store(&p)
 	}
 }

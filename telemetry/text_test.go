@@ -14,15 +14,15 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// rawLog keeps the values of log records unescaped, as a bridge to OTLP gets them.
-type rawLog struct {
+// rawLogHandler keeps the values of log records unescaped, as a bridge to OTLP gets them.
+type rawLogHandler struct {
 	slog.Handler
 	text *strings.Builder
 }
 
-func (rawLog) Enabled(context.Context, slog.Level) bool { return true }
+func (rawLogHandler) Enabled(context.Context, slog.Level) bool { return true }
 
-func (l rawLog) Handle(_ context.Context, r slog.Record) error {
+func (l rawLogHandler) Handle(_ context.Context, r slog.Record) error {
 	r.Attrs(func(a slog.Attr) bool {
 		fmt.Fprintln(l.text, a)
 		return true
@@ -33,10 +33,10 @@ func (l rawLog) Handle(_ context.Context, r slog.Record) error {
 func TestAllThatIsExportedIsUTF8(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var logged, spans strings.Builder
-		log := slog.New(rawLog{text: &logged})
+		log := slog.New(rawLogHandler{text: &logged})
 		r := newRig(t, &telemetry.Options{KeyOnMetrics: true})
 		r.server.name = "node\xfd"
-		r.use(backend.Wrap(r.server, r.tel.Middleware, telemetry.Log(log)), nil)
+		r.startSession(backend.Wrap(r.server, r.tel.Middleware, telemetry.Log(log)), nil)
 		m := r.session.Mutex("user/\xff\xfe")
 		lockUnlock(t, t.Context(), m)
 		refusal := errors.New("the server said \xfc")

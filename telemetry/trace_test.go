@@ -23,8 +23,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// twoProcesses runs f with two processes on one server, and then with two on a quorum.
-func twoProcesses(t *testing.T, f func(t *testing.T, a, b *rig)) {
+// withTwoProcesses runs f with two processes on one server, and then with two on a quorum.
+func withTwoProcesses(t *testing.T, f func(t *testing.T, a, b *testRig)) {
 	for _, n := range []int{1, 3} {
 		t.Run(fmt.Sprint(n, " nodes"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -38,7 +38,7 @@ func twoProcesses(t *testing.T, f func(t *testing.T, a, b *rig)) {
 	}
 }
 
-func newProcess(t *testing.T, servers []backend.Backend) *rig {
+func newProcess(t *testing.T, servers []backend.Backend) *testRig {
 	r := newRig(t, nil)
 	var nodes []backend.Backend
 	for _, s := range servers {
@@ -53,7 +53,7 @@ func newProcess(t *testing.T, servers []backend.Backend) *rig {
 		t.Cleanup(func() { q.Close(context.Background()) })
 		b = r.tel.Middleware(q)
 	}
-	r.use(b, &mutex.Options{Report: func(string, error) {}})
+	r.startSession(b, &mutex.Options{Report: func(string, error) {}})
 	t.Cleanup(func() {
 		r.session.Close(context.Background())
 		time.Sleep(time.Minute)
@@ -64,8 +64,8 @@ func newProcess(t *testing.T, servers []backend.Backend) *rig {
 	return r
 }
 
-// request calls f in a new trace, with a deadline.
-func (r *rig) request(d time.Duration, f func(context.Context) error) trace.TraceID {
+// runInNewTrace calls f in a new trace, with a deadline.
+func (r *testRig) runInNewTrace(d time.Duration, f func(context.Context) error) trace.TraceID {
 	ctx, cancel := context.WithTimeout(r.t.Context(), d)
 	defer cancel()
 	ctx, span := r.tracer().Start(ctx, "request")
@@ -74,15 +74,15 @@ func (r *rig) request(d time.Duration, f func(context.Context) error) trace.Trac
 	return span.SpanContext().TraceID()
 }
 
-func (r *rig) trace(id trace.TraceID) []sdktrace.ReadOnlySpan {
+func (r *testRig) spansOfTrace(id trace.TraceID) []sdktrace.ReadOnlySpan {
 	synctest.Wait()
 	return slices.DeleteFunc(r.spans.Ended(), func(s sdktrace.ReadOnlySpan) bool { return s.SpanContext().TraceID() != id })
 }
 
-// span returns the first span of a trace with that name.
-func (r *rig) span(id trace.TraceID, name string) sdktrace.ReadOnlySpan {
+// mustFindSpan returns the first span of a trace with that name.
+func (r *testRig) mustFindSpan(id trace.TraceID, name string) sdktrace.ReadOnlySpan {
 	r.t.Helper()
-	for _, s := range r.trace(id) {
+	for _, s := range r.spansOfTrace(id) {
 		if s.Name() == name {
 			return s
 		}
@@ -91,9 +91,9 @@ func (r *rig) span(id trace.TraceID, name string) sdktrace.ReadOnlySpan {
 	return nil
 }
 
-func (r *rig) wantSpan(id trace.TraceID, name, want string) {
+func (r *testRig) wantSpan(id trace.TraceID, name, want string) {
 	r.t.Helper()
-	if got := r.describe(r.span(id, name), r.names()); got != name+want {
+	if got := r.describeSpan(r.mustFindSpan(id, name), r.spanNames()); got != name+want {
 		r.t.Errorf("got  %s\nwant %s", got, name+want)
 	}
 }
@@ -107,32 +107,32 @@ func attributeOf(s sdktrace.ReadOnlySpan, name string) string {
 	return ""
 }
 
-func (r *rig) wantAttribute(id trace.TraceID, name, want string) {
+func (r *testRig) wantAttribute(id trace.TraceID, name, want string) {
 	r.t.Helper()
-	if got := attributeOf(r.span(id, "acquire lock"), name); got != want {
+	if got := attributeOf(r.mustFindSpan(id, "acquire lock"), name); got != want {
 		r.t.Errorf("%s is %q, want %q", name, got, want)
 	}
 }
 
-func (r *rig) wantLink(waiter, holder trace.TraceID) {
+func (r *testRig) wantLink(waiter, holder trace.TraceID) {
 	r.t.Helper()
-	links := r.span(waiter, "acquire lock").Links()
-	if len(links) != 1 || !links[0].SpanContext.Equal(r.span(holder, "acquire lock").SpanContext()) {
+	links := r.mustFindSpan(waiter, "acquire lock").Links()
+	if len(links) != 1 || !links[0].SpanContext.Equal(r.mustFindSpan(holder, "acquire lock").SpanContext()) {
 		r.t.Errorf("got the links %v, want one to the trace %v", links, holder)
 	}
 }
 
-func TestWaitersLeadToTheirHolder(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, a, b *rig) {
-		holder := a.request(time.Second, a.m.Lock)
+func TestWaiterSpansNameTheirHolder(t *testing.T) {
+	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
+		holder := a.runInNewTrace(time.Second, a.m.Lock)
 		a.wantAttribute(holder, "holder.token", "")
-		for _, r := range []*rig{a, b} {
+		for _, r := range []*testRig{a, b} {
 			var waiters [4]trace.TraceID // at most one of them asks the store
 			var all sync.WaitGroup
 			for i := range waiters {
 				all.Go(func() {
 					time.Sleep(time.Duration(i/2) * 300 * ms)
-					waiters[i] = r.request(time.Second, r.m.Lock)
+					waiters[i] = r.runInNewTrace(time.Second, r.m.Lock)
 				})
 			}
 			all.Wait()
@@ -148,31 +148,31 @@ func TestWaitersLeadToTheirHolder(t *testing.T) {
 }
 
 func TestWaiterLinksToAHolderInAnotherSession(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		holder := r.request(time.Second, r.m.Lock)
-		r.use(r.tel.Middleware(r.server), nil)
-		r.wantLink(r.request(time.Second, r.m.Lock), holder)
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		holder := r.runInNewTrace(time.Second, r.m.Lock)
+		r.startSession(r.tel.Middleware(r.server), nil)
+		r.wantLink(r.runInNewTrace(time.Second, r.m.Lock), holder)
 	})
 }
 
 func TestWriterLinksToTheOldestReader(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, r, _ *rig) {
+	withTwoProcesses(t, func(t *testing.T, r, _ *testRig) {
 		rw := r.session.RWMutex("k")
-		first := r.request(time.Second, rw.RLock)
-		r.request(time.Second, rw.RLock)
-		r.wantLink(r.request(500*ms, rw.Lock), first)
+		first := r.runInNewTrace(time.Second, rw.RLock)
+		r.runInNewTrace(time.Second, rw.RLock)
+		r.wantLink(r.runInNewTrace(500*ms, rw.Lock), first)
 	})
 }
 
-func TestHoldAfterAHandOver(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, a, b *rig) {
-		first := a.request(time.Second, a.m.Lock)
+func TestWaiterIdentifiesItsHolderAfterAHandOver(t *testing.T) {
+	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
+		first := a.runInNewTrace(time.Second, a.m.Lock)
 		time.AfterFunc(5*ms, func() { a.m.Unlock(t.Context()) })
-		second := a.request(time.Second, a.m.Lock)
+		second := a.runInNewTrace(time.Second, a.m.Lock)
 		a.wantLink(second, first)
 		token := int64(a.m.Current().Token())
 
-		told := attributeOf(b.span(b.request(time.Second, b.m.Lock), "acquire lock"), "holder.token")
+		told := attributeOf(b.mustFindSpan(b.runInNewTrace(time.Second, b.m.Lock), "acquire lock"), "holder.token")
 		if told == "" {
 			t.Fatal("the waiter names no holder")
 		}
@@ -185,31 +185,31 @@ func TestHoldAfterAHandOver(t *testing.T) {
 }
 
 func TestInheritedWaitStaysOutOfTheFirstTrace(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, a, b *rig) {
-		a.lock()
+	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
+		a.mustLock()
 		synctest.Wait() // for the last node
 		time.AfterFunc(3*time.Second, func() { a.m.Unlock(t.Context()) })
 		gaveUp := make(chan trace.TraceID, 1)
 		deadline := time.Now().Add(time.Second)
-		go func() { gaveUp <- b.request(time.Second, b.m.Lock) }()
+		go func() { gaveUp <- b.runInNewTrace(time.Second, b.m.Lock) }()
 		time.Sleep(500 * ms)
-		second := b.request(time.Minute, b.m.Lock)
+		second := b.runInNewTrace(time.Minute, b.m.Lock)
 
-		for _, s := range b.trace(<-gaveUp) {
+		for _, s := range b.spansOfTrace(<-gaveUp) {
 			if s.EndTime().After(deadline) || attributeOf(s, "token") != "" {
-				t.Errorf("the trace of the caller that gave up has %s", b.describe(s, b.names()))
+				t.Errorf("the trace of the caller that gave up has %s", b.describeSpan(s, b.spanNames()))
 			}
 		}
 		b.wantAttribute(second, "token", fmt.Sprint(int64(b.m.Current().Token())))
-		if got, want := b.span(second, "wait").StartTime(), deadline.Add(-500*ms); !got.Equal(want) {
+		if got, want := b.mustFindSpan(second, "wait").StartTime(), deadline.Add(-500*ms); !got.Equal(want) {
 			t.Errorf("the second caller's wait begins at %v, want %v", got, want)
 		}
 	})
 }
 
 func TestFullSemaphoreMakesFewSpans(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, a, b *rig) {
-		use := func(r *rig, weight int) func(context.Context) error {
+	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
+		use := func(r *testRig, weight int) func(context.Context) error {
 			return func(ctx context.Context) error {
 				return r.session.Semaphore("k", 20).Do(ctx, weight, func(context.Context) error {
 					time.Sleep(5 * time.Second)
@@ -217,13 +217,13 @@ func TestFullSemaphoreMakesFewSpans(t *testing.T) {
 				})
 			}
 		}
-		go a.request(time.Minute, use(a, 20))
+		go a.runInNewTrace(time.Minute, use(a, 20))
 		time.Sleep(time.Second)
 		for _, patience := range []time.Duration{2 * time.Second, time.Minute} {
-			waiter := b.request(patience, use(b, 1))
+			waiter := b.runInNewTrace(patience, use(b, 1))
 			var got []string
-			for _, s := range b.trace(waiter) {
-				parent := b.names()[s.Parent().SpanID()]
+			for _, s := range b.spansOfTrace(waiter) {
+				parent := b.spanNames()[s.Parent().SpanID()]
 				if ofNode := parent == "acquire attempt" || parent == "release lock"; !ofNode {
 					got = append(got, s.Name())
 				}
@@ -235,22 +235,22 @@ func TestFullSemaphoreMakesFewSpans(t *testing.T) {
 			if !slices.Equal(got, want) {
 				t.Errorf("got the spans %q, want %q", got, want)
 			}
-			if s := b.span(waiter, "wait"); s.EndTime().Sub(s.StartTime()) < 2*time.Second {
-				t.Errorf("got %s, want the whole wait", b.describe(s, b.names()))
+			if s := b.mustFindSpan(waiter, "wait"); s.EndTime().Sub(s.StartTime()) < 2*time.Second {
+				t.Errorf("got %s, want the whole wait", b.describeSpan(s, b.spanNames()))
 			}
-			if attributeOf(b.span(waiter, "acquire lock"), "holder.token") == "" {
+			if attributeOf(b.mustFindSpan(waiter, "acquire lock"), "holder.token") == "" {
 				t.Error("the waiter names no holder")
 			}
 		}
-		if n := len(a.ended()["hold lock"]); n != 1 {
+		if n := len(a.endedSpans()["hold lock"]); n != 1 {
 			t.Errorf("a hold of 20 slots has %d spans, want 1", n)
 		}
 	})
 }
 
 func TestLossFailsTheCallersTrace(t *testing.T) {
-	bubble(t, renewing, func(t *testing.T, r *rig) {
-		id := r.request(time.Hour, func(outer context.Context) error {
+	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
+		id := r.runInNewTrace(time.Hour, func(outer context.Context) error {
 			return r.m.Do(outer, func(ctx context.Context) error {
 				if trace.SpanFromContext(ctx) != trace.SpanFromContext(outer) {
 					t.Error("the caller's spans get another parent")
@@ -264,66 +264,66 @@ func TestLossFailsTheCallersTrace(t *testing.T) {
 }
 
 func TestLeaderHasNoHoldSpanAndStandbyIsNotBlocked(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, a, b *rig) {
+	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
 		a.m.Lead(t.Context(), func(context.Context) error {
 			standby := b.m.ForLeader().With(mutex.LockOptions{Label: "b"})
-			b.wantAttribute(b.request(time.Second, standby.Lock), "cause", "")
+			b.wantAttribute(b.runInNewTrace(time.Second, standby.Lock), "cause", "")
 			return nil
 		})
-		if all := a.ended(); len(all["hold lock"]) != 0 || len(all["release lock"]) != 1 {
+		if all := a.endedSpans(); len(all["hold lock"]) != 0 || len(all["release lock"]) != 1 {
 			t.Errorf("got %v, want a release and no hold", all)
 		}
 	})
 }
 
 func TestCallerBehindASilentStoreIsNotBlocked(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.server.OnAcquire(silent)
-		go r.request(2*time.Second, r.m.Lock)
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.server.OnAcquire(neverAnswer)
+		go r.runInNewTrace(2*time.Second, r.m.Lock)
 		synctest.Wait()
-		r.wantAttribute(r.request(time.Second, r.m.Lock), "cause", "unavailable")
+		r.wantAttribute(r.runInNewTrace(time.Second, r.m.Lock), "cause", "unavailable")
 		time.Sleep(time.Minute)
 	})
 }
 
 func TestOutageHasACause(t *testing.T) {
-	bubble(t, &mutex.Options{Patience: -1}, func(t *testing.T, r *rig) {
+	runWithRig(t, &mutex.Options{Patience: -1}, func(t *testing.T, r *testRig) {
 		r.server.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
-			return backend.Lease{}, errors.Join(backend.ErrUnavailable, errLink)
+			return backend.Lease{}, errors.Join(backend.ErrUnavailable, errConnReset)
 		})
-		r.wantSpan(r.request(time.Second, r.m.TryLock), "acquire lock", " < request: 0s, !unknown, attempts 1, try true, cause unavailable")
+		r.wantSpan(r.runInNewTrace(time.Second, r.m.TryLock), "acquire lock", " < request: 0s, !unknown, attempts 1, try true, cause unavailable")
 	})
 }
 
 func TestStallLastsWhileOneHolderBlocks(t *testing.T) {
 	for name, tc := range map[string]struct {
-		between func(holder *rig)
+		between func(holder *testRig)
 		want    string
 	}{
-		"the same holder": {func(*rig) {}, "2: 11s"},
-		"a long gap":      {func(*rig) { time.Sleep(10 * time.Minute) }, "2: 0s"},
-		"another holder": {func(holder *rig) {
+		"the same holder": {func(*testRig) {}, "2: 11s"},
+		"a long gap":      {func(*testRig) { time.Sleep(10 * time.Minute) }, "2: 0s"},
+		"another holder": {func(holder *testRig) {
 			holder.m.Unlock(holder.t.Context())
 			synctest.Wait()
-			holder.lock()
+			holder.mustLock()
 		}, "2: 0s"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			twoProcesses(t, func(t *testing.T, a, b *rig) {
-				a.lock()
+			withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
+				a.mustLock()
 				synctest.Wait() // for the last node
-				b.request(time.Second, b.m.Lock)
+				b.runInNewTrace(time.Second, b.m.Lock)
 				time.Sleep(10 * time.Second)
 				tc.between(a)
 				synctest.Wait()
-				b.request(time.Second, b.m.Lock)
+				b.runInNewTrace(time.Second, b.m.Lock)
 				b.wantStalls(tc.want)
 			})
 		})
 	}
 }
 
-func (r *rig) wantStalls(want string) {
+func (r *testRig) wantStalls(want string) {
 	r.t.Helper()
 	if got := r.metrics(); !slices.Contains(got, "stall.duration{} "+want) {
 		r.t.Errorf("want stalls of %s in\n%s", want, strings.Join(got, "\n"))
@@ -332,26 +332,26 @@ func (r *rig) wantStalls(want string) {
 
 // After a hand-over, the holder's session and the store know one hold by different tokens.
 func TestStallLastsBehindAnUntracedHandOver(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, r *rig) {
-		r.reader = sdkmetric.NewManualReader()
+	runWithRig(t, nil, func(t *testing.T, r *testRig) {
+		r.metricReader = sdkmetric.NewManualReader()
 		tel, err := telemetry.New(&telemetry.Options{
 			TracerProvider: noop.NewTracerProvider(),
-			MeterProvider:  sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.reader)),
+			MeterProvider:  sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.metricReader)),
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		b := tel.Middleware(r.server)
-		r.use(b, &mutex.Options{})
+		r.startSession(b, &mutex.Options{})
 		held := r.m
-		r.lock()
+		r.mustLock()
 		time.AfterFunc(5*ms, func() { held.Unlock(t.Context()) })
-		r.lock()
+		r.mustLock()
 		defer held.Unlock(t.Context())
 
-		r.use(b, nil)
-		r.request(time.Second, held.Lock)
-		r.request(time.Second, r.m.Lock)
+		r.startSession(b, nil)
+		r.runInNewTrace(time.Second, held.Lock)
+		r.runInNewTrace(time.Second, r.m.Lock)
 		r.wantStalls("2: 1s")
 	})
 }
@@ -359,12 +359,12 @@ func TestStallLastsBehindAnUntracedHandOver(t *testing.T) {
 func TestStallWithoutATokenNeedsFrequentCallers(t *testing.T) {
 	for gap, want := range map[time.Duration]string{10 * time.Second: "2: 11s", 6 * time.Minute: "2: 0s"} {
 		t.Run(gap.String(), func(t *testing.T) {
-			twoProcesses(t, func(t *testing.T, a, b *rig) {
+			withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
 				rw := a.session.RWMutex("k")
 				for range 2 {
-					a.request(time.Second, rw.RLock)
+					a.runInNewTrace(time.Second, rw.RLock)
 					synctest.Wait() // for the last node
-					b.request(time.Second, b.m.Lock)
+					b.runInNewTrace(time.Second, b.m.Lock)
 					rw.RUnlock(t.Context())
 					time.Sleep(gap)
 				}
@@ -375,15 +375,15 @@ func TestStallWithoutATokenNeedsFrequentCallers(t *testing.T) {
 }
 
 func TestWaiterLinksToAHolderThatHangsPastMaxHold(t *testing.T) {
-	twoProcesses(t, func(t *testing.T, r, _ *rig) {
+	withTwoProcesses(t, func(t *testing.T, r, _ *testRig) {
 		m := r.m.With(mutex.LockOptions{MaxHold: time.Minute})
-		holder := r.request(time.Second, m.Lock)
+		holder := r.runInNewTrace(time.Second, m.Lock)
 		time.Sleep(2 * time.Minute)
-		waiter := r.request(time.Second, m.Lock)
+		waiter := r.runInNewTrace(time.Second, m.Lock)
 		r.wantLink(waiter, holder)
-		r.wantAttribute(waiter, "holder.token", attributeOf(r.span(holder, "acquire lock"), "token"))
+		r.wantAttribute(waiter, "holder.token", attributeOf(r.mustFindSpan(holder, "acquire lock"), "token"))
 
 		m.Unlock(t.Context())
-		r.wantAttribute(r.request(time.Second, m.Lock), "holder.token", "")
+		r.wantAttribute(r.runInNewTrace(time.Second, m.Lock), "holder.token", "")
 	})
 }

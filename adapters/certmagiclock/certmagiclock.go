@@ -27,13 +27,13 @@ import (
 type Locker struct {
 	s        *mutex.Session
 	options  mutex.LockOptions
-	sections *sections
+	sections *sectionTable
 }
 
 // New returns a Locker that uses each name as a key of s. certmagic keeps a lock while it retries,
 // for up to 30 days, so MaxHold is unlimited unless the session or With sets it.
 func New(s *mutex.Session) *Locker {
-	return &Locker{s: s, sections: &sections{byName: map[string]*section{}}}
+	return &Locker{s: s, sections: &sectionTable{byName: map[string]*section{}}}
 }
 
 // With returns a Locker for the same locks that takes them with the options o. Zero in a field
@@ -52,7 +52,7 @@ func (l *Locker) Lock(ctx context.Context, name string) error {
 		m := l.mutex(name)
 		sec, began := l.sections.begin(m)
 		if began {
-			return l.first(ctx, sec, m.Lock)
+			return l.takeFirstHold(ctx, sec, m.Lock)
 		}
 		select {
 		case <-sec.ended:
@@ -69,7 +69,7 @@ func (l *Locker) TryLock(ctx context.Context, name string) (bool, error) {
 	if !began {
 		return false, nil
 	}
-	err := l.first(ctx, sec, m.TryLock)
+	err := l.takeFirstHold(ctx, sec, m.TryLock)
 	if errors.Is(err, mutex.ErrHeld) {
 		return false, nil
 	}
@@ -115,28 +115,28 @@ func (l *Locker) RenewLockLease(ctx context.Context, name string, _ time.Duratio
 	}
 	watch.Failure(sec.reporter, lost)
 	_ = h.Unlock(ctx)
-	if err := l.take(ctx, sec, m.Lock); err != nil {
+	if err := l.takeHold(ctx, sec, m.Lock); err != nil {
 		return fmt.Errorf("%w, and locking it again failed: %w", lost, err)
 	}
 	sec.reporter.Report(nil)
 	return nil
 }
 
-// first takes the first hold of a section, which ends if that fails.
-func (l *Locker) first(ctx context.Context, sec *section, lock func(context.Context) error) error {
+// takeFirstHold takes the first hold of a section, which ends if that fails.
+func (l *Locker) takeFirstHold(ctx context.Context, sec *section, lock func(context.Context) error) error {
 	locked := false
 	defer func() {
 		if !locked {
 			l.sections.end(sec)
 		}
 	}()
-	err := l.take(ctx, sec, lock)
+	err := l.takeHold(ctx, sec, lock)
 	locked = err == nil
 	return err
 }
 
-// take calls lock, and makes the new hold that of the section.
-func (l *Locker) take(ctx context.Context, sec *section, lock func(context.Context) error) error {
+// takeHold calls lock, and makes the new hold that of the section.
+func (l *Locker) takeHold(ctx context.Context, sec *section, lock func(context.Context) error) error {
 	if err := lock(ctx); err != nil {
 		return err
 	}
@@ -159,13 +159,13 @@ type section struct {
 	hold     *mutex.Hold // the latest, which may be lost; nil until Lock has returned
 }
 
-type sections struct {
+type sectionTable struct {
 	mu     sync.Mutex
 	byName map[string]*section
 }
 
 // begin starts a section for m, or returns the one in progress and false.
-func (ss *sections) begin(m *mutex.Leased) (sec *section, began bool) {
+func (ss *sectionTable) begin(m *mutex.Leased) (sec *section, began bool) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if sec := ss.byName[m.Key()]; sec != nil {
@@ -177,7 +177,7 @@ func (ss *sections) begin(m *mutex.Leased) (sec *section, began bool) {
 }
 
 // find returns the section of a name and its latest hold, or nil if no Lock has returned.
-func (ss *sections) find(name string) (*section, *mutex.Hold) {
+func (ss *sectionTable) find(name string) (*section, *mutex.Hold) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if sec := ss.byName[name]; sec != nil && sec.hold != nil {
@@ -187,14 +187,14 @@ func (ss *sections) find(name string) (*section, *mutex.Hold) {
 }
 
 // setHold reports false if the section has ended.
-func (ss *sections) setHold(sec *section, h *mutex.Hold) bool {
+func (ss *sectionTable) setHold(sec *section, h *mutex.Hold) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	sec.hold = h
 	return ss.byName[sec.name] == sec
 }
 
-func (ss *sections) end(sec *section) {
+func (ss *sectionTable) end(sec *section) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
 	if ss.byName[sec.name] == sec {

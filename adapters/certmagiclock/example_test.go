@@ -26,10 +26,10 @@ type storage struct {
 
 type shared struct{ Storage }
 
-// printer is a Storage that prints what it is asked to store.
-type printer struct{ Storage }
+// printingStorage is a Storage that prints what it is asked to store.
+type printingStorage struct{ Storage }
 
-func (printer) Store(_ context.Context, key string, _ []byte) error {
+func (printingStorage) Store(_ context.Context, key string, _ []byte) error {
 	fmt.Println("stored", key)
 	return nil
 }
@@ -42,7 +42,7 @@ func ExampleNew() {
 	}
 	defer locks.Close(ctx)
 
-	var s Storage = storage{certmagiclock.New(locks), shared{printer{}}}
+	var s Storage = storage{certmagiclock.New(locks), shared{printingStorage{}}}
 
 	// With certmagic.Config{Storage: s}, certmagic does this for each certificate:
 	if err := s.Lock(ctx, "issue_cert_example.com"); err != nil {

@@ -11,13 +11,13 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// refusing fails each Acquire with err, if that is set.
-type refusing struct {
+// refusingBackend fails each Acquire with err, if that is set.
+type refusingBackend struct {
 	backend.Backend
 	err error
 }
 
-func (b *refusing) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *refusingBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if b.err != nil {
 		return backend.Lease{}, b.err
 	}
@@ -32,20 +32,20 @@ func testRemembersOnlyAFewJobs(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want int
-	}{{nil, 0}, {backend.ErrHeld, 0}, {&backend.Error{Err: backend.ErrUnavailable, Unsent: true}, maxFaults}} {
-		b := &refusing{memory.New(nil), c.err}
+	}{{nil, 0}, {backend.ErrHeld, 0}, {&backend.Error{Err: backend.ErrUnavailable, Unsent: true}, maxFailedJobs}} {
+		b := &refusingBackend{memory.New(nil), c.err}
 		s, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer s.Close(t.Context())
 		locker := NewLocker[Lock](s)
-		for i := range maxFaults + 10 {
+		for i := range maxFailedJobs + 10 {
 			if lock, err := locker.Lock(t.Context(), strconv.Itoa(i)); err == nil {
 				_ = lock.Unlock(t.Context())
 			}
 		}
-		if got := len(locker.faults.open); got != c.want {
+		if got := len(locker.failedJobs.reporters); got != c.want {
 			t.Errorf("after runs that ended with %v, the Locker remembers %d jobs, want %d", c.err, got, c.want)
 		}
 	}

@@ -45,9 +45,9 @@ type Lock interface {
 // gocron does not stop a job whose lock is lost. A job that should stop, or needs its token, finds
 // its hold with Session.Mutex(name).Current().
 type Locker[L Lock] struct {
-	s       *mutex.Session
-	options mutex.LockOptions
-	faults  *faults
+	s          *mutex.Session
+	options    mutex.LockOptions
+	failedJobs *failedJobs
 }
 
 // NewLocker returns a Locker on s. The type argument is gocron.Lock. Give it a MinHold with
@@ -59,13 +59,13 @@ func NewLocker[L Lock](s *mutex.Session) *Locker[L] {
 	if _, ok := any((*mutex.Hold)(nil)).(L); !ok {
 		panic(fmt.Sprintf("gocronlock: the type argument is gocron.Lock, not %v", reflect.TypeFor[L]()))
 	}
-	return &Locker[L]{s: s, faults: &faults{open: make(map[string]*mutex.Reporter)}}
+	return &Locker[L]{s: s, failedJobs: &failedJobs{reporters: make(map[string]*mutex.Reporter)}}
 }
 
 // With returns a Locker for the same locks that takes them with the options o. Zero in a field
 // keeps the present value.
 func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
-	return &Locker[L]{l.s, options.Merge(l.options, o), l.faults}
+	return &Locker[L]{l.s, options.Merge(l.options, o), l.failedJobs}
 }
 
 // Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It waits out a
@@ -73,7 +73,7 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 // it fails. After any error gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
-	reporter := jobReporter{l.faults, m}
+	reporter := jobReporter{l.failedJobs, m}
 	err := m.ForJob().TryLock(ctx)
 	watch.Attempt(reporter, err)
 	if err != nil {

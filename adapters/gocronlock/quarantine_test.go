@@ -17,15 +17,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-const quarantine = 32 * time.Second
+const quarantineTime = 32 * time.Second
 
-// quarantined returns a view of store that grants nothing for the length of a quarantine, from now on.
-func quarantined(store backend.Backend) backend.Backend {
-	end := time.Now().Add(quarantine)
+// withQuarantine returns a view of store that grants nothing for the length of a quarantine, from now on.
+func withQuarantine(store backend.Backend) backend.Backend {
+	end := time.Now().Add(quarantineTime)
 	return backend.Wrap(store, backendtest.RefuseUntil(func() time.Time { return end }))
 }
 
-func newHost(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
+func newHostSession(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
 	o.Report = func(string, error) {}
 	s, err := mutex.NewSession(b, &o)
 	if err != nil {
@@ -62,11 +62,11 @@ func TestJobRunsOnceAfterAQuarantine(t *testing.T) {
 	for name, due := range schedulers {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := quarantined(memory.New(nil))
+				b := withQuarantine(memory.New(nil))
 				var runs atomic.Int32
 				var hosts sync.WaitGroup
 				for range 5 {
-					s := newHost(t, b, mutex.Options{})
+					s := newHostSession(t, b, mutex.Options{})
 					hosts.Go(func() {
 						due(t.Context(), s, func() {
 							runs.Add(1)
@@ -86,10 +86,10 @@ func TestJobRunsOnceAfterAQuarantine(t *testing.T) {
 
 func TestJobIsSkippedAtOnceIfAQuarantineOutlastsPatience(t *testing.T) {
 	for name, due := range schedulers {
-		for _, patience := range []time.Duration{-1, quarantine / 2} {
+		for _, patience := range []time.Duration{-1, quarantineTime / 2} {
 			synctest.Test(t, func(t *testing.T) {
 				began := time.Now()
-				s := newHost(t, quarantined(memory.New(nil)), mutex.Options{Patience: patience})
+				s := newHostSession(t, withQuarantine(memory.New(nil)), mutex.Options{Patience: patience})
 				due(t.Context(), s, func() { t.Errorf("%s ran the job", name) })
 				if took := time.Since(began); took > 0 {
 					t.Errorf("with a Patience of %v, %s waited for %v", patience, name, took)
@@ -104,9 +104,9 @@ func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store, o := memory.New(nil), mutex.Options{MinHold: 10 * time.Second}
 		runs := 0
-		schedulers["Locker"](t.Context(), newHost(t, store, o), func() { runs++ })
+		schedulers["Locker"](t.Context(), newHostSession(t, store, o), func() { runs++ })
 		time.Sleep(2 * time.Second)
-		schedulers["Locker"](t.Context(), newHost(t, quarantined(store), o), func() { runs++ })
+		schedulers["Locker"](t.Context(), newHostSession(t, withQuarantine(store), o), func() { runs++ })
 		if runs != 1 {
 			t.Errorf("the job ran %d times", runs)
 		}
@@ -118,10 +118,10 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 	const clockError = 2 * time.Second
 	// Each fault returns the store as the late host sees it.
 	faults := map[string]func(store backend.Backend) backend.Backend{
-		"a quarantine that the other host does not see": quarantined,
+		"a quarantine that the other host does not see": withQuarantine,
 		"an outage after a quarantine": func(store backend.Backend) backend.Backend {
 			back := time.Now().Add(44 * time.Second) // just within the default Patience
-			return quarantined(backend.Wrap(store, downUntil(back)))
+			return withQuarantine(backend.Wrap(store, downUntil(back)))
 		},
 	}
 	settings := []struct {
@@ -139,11 +139,11 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 					store := memory.New(nil)
 					var runs atomic.Int32
 					run := func() { runs.Add(1) }
-					late := newHost(t, fault(store), set.o)
+					late := newHostSession(t, fault(store), set.o)
 					var hosts sync.WaitGroup
 					hosts.Go(func() { schedulers[adapter](t.Context(), late, run) })
 					time.Sleep(clockError) // the late host has begun first, so it has seen no holder
-					schedulers[adapter](t.Context(), newHost(t, store, set.o), run)
+					schedulers[adapter](t.Context(), newHostSession(t, store, set.o), run)
 					hosts.Wait()
 					if got := runs.Load(); got != set.runs {
 						t.Errorf("%s, %s, MinHold %v, Patience %v: got %d runs, want %d", adapter, name, set.o.MinHold, set.o.Patience, got, set.runs)
@@ -166,7 +166,7 @@ func downUntil(end time.Time) backend.Middleware {
 
 func TestRunsOfOneJobDoNotPileUpInAQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newHost(t, quarantined(memory.New(nil)), mutex.Options{})
+		s := newHostSession(t, withQuarantine(memory.New(nil)), mutex.Options{})
 		var runs atomic.Int32
 		var all sync.WaitGroup
 		for range 6 {
@@ -187,9 +187,9 @@ func TestFormerLeaderWaitsOutAQuarantine(t *testing.T) {
 			if time.Now().Before(failover) {
 				return time.Time{}
 			}
-			return failover.Add(quarantine)
+			return failover.Add(quarantineTime)
 		}))
-		e := gocronlock.NewElector(newHost(t, b, mutex.Options{MaxHold: time.Minute}).Mutex("leader"))
+		e := gocronlock.NewElector(newHostSession(t, b, mutex.Options{MaxHold: time.Minute}).Mutex("leader"))
 		if err := e.IsLeader(t.Context()); err != nil {
 			t.Fatal(err)
 		}

@@ -24,10 +24,10 @@ type Driver interface {
 	Drop() error
 }
 
-// printer is a database that prints its migrations.
-type printer struct{ Driver }
+// printingDriver is a database that prints its migrations.
+type printingDriver struct{ Driver }
 
-func (printer) Run(migration io.Reader) error {
+func (printingDriver) Run(migration io.Reader) error {
 	text, err := io.ReadAll(migration)
 	fmt.Printf("%s\n", text)
 	return err
@@ -40,7 +40,7 @@ func ExampleNew() {
 	}
 	defer locks.Close(context.Background())
 
-	var db Driver = printer{} // what a driver's WithInstance returns
+	var db Driver = printingDriver{} // what a driver's WithInstance returns
 	locked := migratelock.New[Driver](db, locks.Mutex("migrations"), 0)
 
 	// With migrate.NewWithInstance("iofs", files, "clickhouse", locked), Migrate.Up does this:

@@ -105,8 +105,8 @@ func (d *Driver[D]) Unlock() error {
 	return nil
 }
 
-// lost returns the *mutex.LostError if the lock was lost.
-func (d *Driver[D]) lost() error {
+// lostErr returns the *mutex.LostError if the lock was lost.
+func (d *Driver[D]) lostErr() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.hold == nil {
@@ -117,7 +117,7 @@ func (d *Driver[D]) lost() error {
 
 // Run runs a migration, unless the lock was lost.
 func (d *Driver[D]) Run(migration io.Reader) error {
-	if err := d.lost(); err != nil {
+	if err := d.lostErr(); err != nil {
 		return err
 	}
 	return d.db.Run(migration)
@@ -127,13 +127,13 @@ func (d *Driver[D]) Run(migration io.Reader) error {
 // refuses to begin a migration (dirty), but still stores the end of one. Until then other
 // processes find the database dirty, and leave it alone.
 func (d *Driver[D]) SetVersion(version int, dirty bool) error {
-	if err := d.lost(); dirty && err != nil {
+	if err := d.lostErr(); dirty && err != nil {
 		return err
 	}
 	if err := d.db.SetVersion(version, dirty); dirty || err != nil {
 		return err
 	}
-	return d.lost()
+	return d.lostErr()
 }
 
 // Version returns the version of the database.
@@ -142,13 +142,13 @@ func (d *Driver[D]) Version() (version int, dirty bool, err error) { return d.db
 // Drop deletes everything, unless the lock was lost. It also returns mutex.ErrLost if the lock is
 // lost meanwhile.
 func (d *Driver[D]) Drop() error {
-	if err := d.lost(); err != nil {
+	if err := d.lostErr(); err != nil {
 		return err
 	}
 	if err := d.db.Drop(); err != nil {
 		return err
 	}
-	return d.lost()
+	return d.lostErr()
 }
 
 // lockedText is the text of database.ErrLocked. Without importing golang-migrate, that error can be

@@ -110,7 +110,7 @@ func (l *Lock) holdOrNil() hold {
 		return nil
 	}
 	if l.hold == nil && l.Client != nil {
-		if s, ok := l.store.(server); ok {
+		if s, ok := l.store.(serverStore); ok {
 			return &serverHold{client: s.client}
 		}
 	}

@@ -83,7 +83,7 @@ type hold interface {
 }
 
 // New keeps the locks on the server of client, without fencing tokens. It sends nothing.
-func New(client RedisClient) *Client { return &Client{server{client}} }
+func New(client RedisClient) *Client { return &Client{serverStore{client}} }
 
 // On keeps the locks in a session, and so gives them its store, fencing tokens, order and telemetry. A
 // lock still ends with its TTL, unless it is refreshed. It also ends when the session is closed. The store's
@@ -91,12 +91,12 @@ func New(client RedisClient) *Client { return &Client{server{client}} }
 // outlast an outage of a term.
 //
 // The store knows neither Token nor Metadata, so Options.Token fails with errors.ErrUnsupported.
-func On(s *mutex.Session) *Client { return &Client{&session{expiring.Source{Session: s}}} }
+func On(s *mutex.Session) *Client { return &Client{&sessionStore{expiring.Source{Session: s}}} }
 
 // Renewing is [On] for locks that need no Refresh. They last until Release or the session's MaxHold.
 // The TTL sets the store's term as with On, so a crashed holder blocks others for that long.
 func Renewing(s *mutex.Session) *Client {
-	return &Client{&session{expiring.Source{Session: s, Renew: true}}}
+	return &Client{&sessionStore{expiring.Source{Session: s, Renew: true}}}
 }
 
 // Obtain is [Client.Obtain] of a new Client.

@@ -16,15 +16,15 @@ import (
 
 var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
 
-// server is the store of New.
-type server struct{ client RedisClient }
+// serverStore is the store of New.
+type serverStore struct{ client RedisClient }
 
-func (s server) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
+func (s serverStore) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
 	if _, queues := s.client.(goredis.Pipeliner); queues { // its Exec would take a lock that nobody holds
 		return nil, errPipeline
 	}
 	h := &serverHold{client: s.client, keys: keys, value: token + o.Metadata}
-	h.announces = plainlock.Announces(s.client, keys[0])
+	h.publishesRelease = plainlock.Announces(s.client, keys[0])
 	millis := max(ttl.Milliseconds(), 1) // the original takes any TTL, and SET does not
 	try := func() error { return h.run(ctx, obtainScript, ErrNotObtained, h.value, token, millis) }
 	waiter := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{s.client}}
@@ -44,7 +44,7 @@ func (s server) obtain(ctx context.Context, keys []string, token string, ttl tim
 		}
 		// If the reply to an early try is lost, the next try finds its own token.
 		if waiter.Pause(ctx, pause, func() bool { return try() == nil }) {
-			h.announces = false // see plainlock.Waiter
+			h.publishesRelease = false // see plainlock.Waiter
 			return h, nil
 		}
 		if ctx.Err() != nil {
@@ -54,10 +54,10 @@ func (s server) obtain(ctx context.Context, keys []string, token string, ttl tim
 }
 
 type serverHold struct {
-	client    RedisClient
-	keys      []string
-	value     string
-	announces bool // its release is published
+	client           RedisClient
+	keys             []string
+	value            string
+	publishesRelease bool // its release is published
 }
 
 func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
@@ -74,7 +74,7 @@ func (h *serverHold) refresh(ctx context.Context, ttl time.Duration) error {
 
 func (h *serverHold) release(ctx context.Context) error {
 	prefix := plainlock.ChannelPrefix
-	if !h.announces {
+	if !h.publishesRelease {
 		prefix = ""
 	}
 	ctx, cancel := plainlock.ForRelease(ctx)

@@ -17,8 +17,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// checkHours compares the TTL of a key, rounded to hours.
-func checkHours(t *testing.T, s *redistest.Server, key string, want time.Duration) {
+// wantTTLHours compares the TTL of a key, rounded to hours.
+func wantTTLHours(t *testing.T, s *redistest.Server, key string, want time.Duration) {
 	t.Helper()
 	if got := must(s.Look().PTTL(t.Context(), key).Result()).Round(time.Hour); got != want {
 		t.Errorf("%s lasts for %v, want %v", key, got, want)
@@ -42,8 +42,8 @@ func TestLateObtainKeepsTheTermOfARefresh(t *testing.T) {
 		if !deliver() {
 			t.Fatal("no request was kept back")
 		}
-		checkHours(t, s, "report", 5*time.Hour)
-		checkHours(t, s, "archive", 5*time.Hour)
+		wantTTLHours(t, s, "report", 5*time.Hour)
+		wantTTLHours(t, s, "archive", 5*time.Hour)
 	})
 }
 
@@ -57,12 +57,12 @@ func TestTakeoverOnlyLengthensATerm(t *testing.T) {
 
 		job.Metadata = "/second"
 		both := must(locks.ObtainMulti(t.Context(), []string{"short", "long"}, 3*time.Hour, job))
-		checkHours(t, s, "short", 3*time.Hour)
-		checkHours(t, s, "long", 5*time.Hour)
+		wantTTLHours(t, s, "short", 3*time.Hour)
+		wantTTLHours(t, s, "long", 5*time.Hour)
 
 		if err := both.Refresh(t.Context(), 2*time.Hour, nil); err != nil {
 			t.Fatal(err)
 		}
-		checkHours(t, s, "long", 2*time.Hour)
+		wantTTLHours(t, s, "long", 2*time.Hour)
 	})
 }

@@ -11,10 +11,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// session is the store of On and Renewing.
-type session struct{ source expiring.Source }
+// sessionStore is the store of On and Renewing.
+type sessionStore struct{ source expiring.Source }
 
-func (s *session) obtain(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {
+func (s *sessionStore) obtain(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {
 	if o.Token != "" {
 		return nil, fmt.Errorf("redislock: Options.Token for %q on a session: %w: use redislock.New, or Export and Import of package mutex",
 			keys[0], errors.ErrUnsupported)

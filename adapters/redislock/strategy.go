@@ -15,18 +15,18 @@ type RetryStrategy interface {
 }
 
 // NoRetry allows one try.
-func NoRetry() RetryStrategy { return constant{} }
+func NoRetry() RetryStrategy { return constantStrategy{} }
 
 // LinearBackoff always pauses for the same time.
-func LinearBackoff(pause time.Duration) RetryStrategy { return constant{pause} }
+func LinearBackoff(pause time.Duration) RetryStrategy { return constantStrategy{pause} }
 
-type constant struct{ pause time.Duration }
+type constantStrategy struct{ pause time.Duration }
 
-func (c constant) NextBackoff() time.Duration { return c.pause }
+func (c constantStrategy) NextBackoff() time.Duration { return c.pause }
 
 // LimitRetry gives up after n pauses of s.
 func LimitRetry(s RetryStrategy, n int) RetryStrategy {
-	return &counting{nth: func(call int64) time.Duration {
+	return &countingStrategy{pauseForCall: func(call int64) time.Duration {
 		if call > int64(n) {
 			return 0
 		}
@@ -38,7 +38,7 @@ func LimitRetry(s RetryStrategy, n int) RetryStrategy {
 // shortest, and for at most longest unless that is zero.
 func ExponentialBackoff(shortest, longest time.Duration) RetryStrategy {
 	const maxDoublings = 24
-	return &counting{nth: func(call int64) time.Duration {
+	return &countingStrategy{pauseForCall: func(call int64) time.Duration {
 		pause := 4 * time.Millisecond << min(call-1, maxDoublings)
 		if longest == 0 || pause < shortest {
 			return max(pause, shortest)
@@ -47,10 +47,10 @@ func ExponentialBackoff(shortest, longest time.Duration) RetryStrategy {
 	}}
 }
 
-// counting is a strategy whose pause depends on the number of the call, counted from 1.
-type counting struct {
-	calls atomic.Int64
-	nth   func(call int64) time.Duration
+// countingStrategy is a strategy whose pause depends on the number of the call, counted from 1.
+type countingStrategy struct {
+	calls        atomic.Int64
+	pauseForCall func(call int64) time.Duration
 }
 
-func (c *counting) NextBackoff() time.Duration { return c.nth(c.calls.Add(1)) }
+func (c *countingStrategy) NextBackoff() time.Duration { return c.pauseForCall(c.calls.Add(1)) }

@@ -6,12 +6,12 @@ import "errors"
 type vote uint8
 
 const (
-	pending   vote = iota
-	agreed         // it did what was asked
-	refused        // the key is not the caller's
-	foundFree      // there was nothing to release
-	failed         // the outcome is unknown
-	skipped        // no request was needed
+	votePending   vote = iota
+	voteAgreed         // it did what was asked
+	voteRefused        // the key is not the caller's
+	voteFoundFree      // there was nothing to release
+	voteFailed         // the outcome is unknown
+	voteSkipped        // no request was needed
 )
 
 type answer struct {
@@ -19,7 +19,7 @@ type answer struct {
 	err  error // why it failed
 }
 
-func failure(err error) answer { return answer{failed, err} }
+func failedAnswer(err error) answer { return answer{voteFailed, err} }
 
 // answers has the answer of each server to one call.
 type answers []answer
@@ -33,12 +33,12 @@ func (all answers) count(v vote) (n int) {
 	return n
 }
 
-func (all answers) majority(v vote) bool { return all.count(v) > len(all)/2 }
+func (all answers) hasMajority(v vote) bool { return all.count(v) > len(all)/2 }
 
 // settled reports whether the pending answers can't change if a majority has agreed, or has refused.
 func (all answers) settled() bool {
-	leading := max(all.count(agreed), all.count(refused))
-	return leading > len(all)/2 || leading+all.count(pending) <= len(all)/2
+	leading := max(all.count(voteAgreed), all.count(voteRefused))
+	return leading > len(all)/2 || leading+all.count(votePending) <= len(all)/2
 }
 
 // err returns the error that the original has for these answers, or nil if all have agreed.
@@ -47,16 +47,16 @@ func (all answers) err() error {
 	var each []error
 	for node, a := range all {
 		switch a.vote {
-		case refused:
+		case voteRefused:
 			refusers = append(refusers, node)
 			each = append(each, &ErrNodeTaken{Node: node})
-		case foundFree:
+		case voteFoundFree:
 			each = append(each, ErrLockAlreadyExpired)
-		case failed:
+		case voteFailed:
 			each = append(each, &RedisError{Node: node, Err: a.err})
 		}
 	}
-	if all.majority(refused) {
+	if all.hasMajority(voteRefused) {
 		return &ErrTaken{Nodes: refusers}
 	}
 	return errors.Join(each...)

@@ -18,28 +18,28 @@ import (
 //
 // Requests may outlive their calls, and an Option may change the settings then. So they use copies.
 type claim struct {
-	value     string // of the latest try
-	prefix    string // of the values of all tries; empty if the program gave the value
-	tries     int
-	undone    bool // the latest try has failed, and may have had a grant to undo
-	lanes     []lane
-	ambiguous bool // the program chose the value, so a key with it may be another's
-	wonEarly  bool // its release is not announced: see plainlock.Waiter
+	value       string // of the latest try
+	valuePrefix string // of the values of all tries; empty if the program gave the value
+	tries       int
+	undone      bool // the latest try has failed, and may have had a grant to undo
+	queues      []requestQueue
+	customValue bool // the program chose the value, so a key with it may be another's
+	wonEarly    bool // its release is not announced: see plainlock.Waiter
 
-	mu  sync.Mutex
-	end time.Time
+	mu         sync.Mutex
+	validUntil time.Time
 }
 
 func newClaim(nodes []*node, value string) *claim {
-	c := &claim{value: value, lanes: make([]lane, len(nodes))}
+	c := &claim{value: value, queues: make([]requestQueue, len(nodes))}
 	for i, n := range nodes {
-		c.lanes[i].node = n
+		c.queues[i].node = n
 	}
 	return c
 }
 
-// prefixLength leaves 96 random bits, and room for eight digits in a value of the original's length.
-const prefixLength = 16
+// valuePrefixLength leaves 96 random bits, and room for eight digits in a value of the original's length.
+const valuePrefixLength = 16
 
 // nextValue returns the value of a new try. It must differ from any that was undone, since that undo may
 // arrive after this try has won. The original calls the program's function once for a Lock, so we call
@@ -47,8 +47,8 @@ const prefixLength = 16
 func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
 	switch {
-	case !c.ambiguous:
-		return fmt.Sprintf("%s%08d", c.prefix, c.tries), nil
+	case !c.customValue:
+		return fmt.Sprintf("%s%08d", c.valuePrefix, c.tries), nil
 	case c.undone:
 		return s.newValue()
 	}
@@ -65,26 +65,26 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	c.value = value
 	start := time.Now()
 	expires := start.Add(expiry)
-	ctx, cancel := context.WithTimeout(ctx, s.ofExpiry(s.timeoutShare))
-	got := c.ask(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
+	ctx, cancel := context.WithTimeout(ctx, s.shareOfExpiry(s.timeoutShare))
+	got := c.runRound(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
 		a := setIfFree(conn, key, value, expiry)
 		// A refusal may answer the client's own repetition of a request that was granted.
-		l.mayDelete = a.vote == agreed || !c.ambiguous
+		l.mayDelete = a.vote == voteAgreed || !c.customValue
 		c.disownIfExpired(l, expires)
 		return a
 	}})
-	if got.majority(agreed) && c.startTerm(s, start) {
+	if got.hasMajority(voteAgreed) && c.startTerm(s, start) {
 		return nil
 	}
-	c.undone = got.count(agreed)+got.count(pending) > 0
+	c.undone = got.count(voteAgreed)+got.count(votePending) > 0
 	c.undo(ctx, key, value, expires, got)
 	return cmp.Or(got.err(), ErrFailed)
 }
 
 // disownIfExpired gives up the key of a try that has outlasted its expiry, if the next holder may have
 // set the same value since.
-func (c *claim) disownIfExpired(l *lane, expires time.Time) {
-	if c.ambiguous && !time.Now().Before(expires) {
+func (c *claim) disownIfExpired(l *requestQueue, expires time.Time) {
+	if c.customValue && !time.Now().Before(expires) {
 		l.mayDelete = false
 	}
 }
@@ -92,7 +92,7 @@ func (c *claim) disownIfExpired(l *lane, expires time.Time) {
 // settledWithoutLaggards ends an early try. Woken waiters often split the servers among themselves,
 // and would all block the lock while they wait for a dead one to decide.
 func (c *claim) settledWithoutLaggards(got answers) bool {
-	return got.settled() || got.count(refused) > 0 && c.onlyLaggardsLeft(got)
+	return got.settled() || got.count(voteRefused) > 0 && c.onlyLaggardsLeft(got)
 }
 
 // undo deletes what a failed try may have set, and waits for the servers that answered the try. It
@@ -100,37 +100,37 @@ func (c *claim) settledWithoutLaggards(got answers) bool {
 func (c *claim) undo(ctx context.Context, key, value string, expires time.Time, try answers) {
 	settled := func(undone answers) bool {
 		for i, a := range try {
-			if (a.vote == agreed || a.vote == refused) && undone[i].vote == pending {
+			if (a.vote == voteAgreed || a.vote == voteRefused) && undone[i].vote == votePending {
 				return false
 			}
 		}
 		return true
 	}
 	ctx, cancel := plainlock.ForRelease(ctx)
-	c.ask(ctx, cancel, round{settled: settled, failFast: true, release: true, send: func(conn redis.Conn, l *lane) answer {
+	c.runRound(ctx, cancel, round{settled: settled, failFast: true, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
 		c.disownIfExpired(l, expires)
 		if !l.mayDelete {
-			return answer{vote: skipped}
+			return answer{vote: voteSkipped}
 		}
 		l.mayDelete = false
-		return run(conn, releaseScript, key, value, "", c.prefix)
+		return runScript(conn, releaseScript, key, value, "", c.valuePrefix)
 	}})
 }
 
 func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
 	ctx, cancel := plainlock.ForRelease(ctx)
-	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, release: true, send: func(conn redis.Conn, l *lane) answer {
-		if c.ambiguous && !l.mayDelete { // the next holder may be there already
+	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
+		if c.customValue && !l.mayDelete { // the next holder may be there already
 			return freeOrTaken(conn, key)
 		}
 		channel := ""
 		if !c.wonEarly && plainlock.Announces(l.node.client, key) {
 			channel = plainlock.ChannelPrefix + key
 		}
-		return run(conn, releaseScript, key, c.value, channel, c.prefix)
+		return runScript(conn, releaseScript, key, c.value, channel, c.valuePrefix)
 	}})
-	if !got.majority(agreed) {
+	if !got.hasMajority(voteAgreed) {
 		return false, got.err()
 	}
 	return true, nil
@@ -139,17 +139,17 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 func (c *claim) extend(ctx context.Context, s *settings) (bool, error) {
 	key, expiry := s.key, s.expiry
 	ifFree := "refuse"
-	if s.retake {
+	if s.retakeOnExtend {
 		ifFree = "take"
 	}
 	start := time.Now()
 	ctx, cancel := context.WithCancel(ctx)
-	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, l *lane) answer {
-		a := run(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree, c.prefix)
-		l.mayDelete = l.mayDelete || a.vote == agreed
+	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
+		a := runScript(conn, extendScript, key, c.value, expiry.Milliseconds(), ifFree, c.valuePrefix)
+		l.mayDelete = l.mayDelete || a.vote == voteAgreed
 		return a
 	}})
-	if !got.majority(agreed) {
+	if !got.hasMajority(voteAgreed) {
 		return false, got.err()
 	}
 	if !c.startTerm(s, start) {
@@ -161,28 +161,28 @@ func (c *claim) extend(ctx context.Context, s *settings) (bool, error) {
 func (c *claim) valid(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
 	ctx, cancel := context.WithCancel(ctx)
-	got := c.ask(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, _ *lane) answer {
+	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, send: func(conn redis.Conn, _ *requestQueue) answer {
 		return hasValue(conn, key, c.value)
 	}})
-	return got.majority(agreed), got.err()
+	return got.hasMajority(voteAgreed), got.err()
 }
 
 // startTerm notes an expiry that counts from start, unless it is over already.
 func (c *claim) startTerm(s *settings, start time.Time) bool {
-	end := start.Add(s.expiry - s.ofExpiry(s.driftShare))
+	end := start.Add(s.expiry - s.shareOfExpiry(s.driftShare))
 	if !time.Now().Before(end) {
 		return false
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.end = end
+	c.validUntil = end
 	return true
 }
 
 func (c *claim) until() time.Time {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.end
+	return c.validUntil
 }
 
 func (*claim) token(*settings) backend.Token { return 0 }

@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// readHolder begins each script. The key is ours if it has the claim's value, which is the first of
+// scriptPrelude begins each script. The key is ours if it has the claim's value, which is the first of
 // ARGV, or that of an earlier try. The last of ARGV is the claim's prefix, or nothing.
-const readHolder = `
+const scriptPrelude = `
 local holder = redis.call('GET', KEYS[1])
 local prefix = ARGV[#ARGV]
 local function tryNumber(value)
@@ -22,7 +22,7 @@ local ofEarlierTry = tryNumber(holder) and tryNumber(holder) < tryNumber(ARGV[1]
 // The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to release.
 var (
 	// ARGV: the value, a channel or nothing, and the prefix. The user may lack the right to publish.
-	releaseScript = newScript(readHolder + `
+	releaseScript = newScript(scriptPrelude + `
 if holder ~= ARGV[1] and not ofEarlierTry then
   return holder and 0 or -1
 end
@@ -34,7 +34,7 @@ return 1`)
 
 	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the prefix. The value
 	// of an earlier try is replaced, since its undo may still arrive.
-	extendScript = newScript(readHolder + `
+	extendScript = newScript(scriptPrelude + `
 if ofEarlierTry or not holder and ARGV[3] == 'take' then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
   return 1
@@ -46,17 +46,17 @@ func newScript(text string) *redis.Script {
 	return redis.NewScript(1, text, goredis.NewScript(text).Hash())
 }
 
-func run(conn redis.Conn, script *redis.Script, keyAndArgs ...any) answer {
+func runScript(conn redis.Conn, script *redis.Script, keyAndArgs ...any) answer {
 	reply, err := conn.Eval(script, keyAndArgs...)
 	switch {
 	case err != nil:
-		return failure(err)
+		return failedAnswer(err)
 	case reply == int64(0):
-		return answer{vote: refused}
+		return answer{vote: voteRefused}
 	case reply == int64(-1):
-		return answer{vote: foundFree}
+		return answer{vote: voteFoundFree}
 	}
-	return answer{vote: agreed} // a server says 1; the original also accepts whatever else a mock returns
+	return answer{vote: voteAgreed} // a server says 1; the original also accepts whatever else a mock returns
 }
 
 func setIfFree(conn redis.Conn, key, value string, expiry time.Duration) answer {
@@ -65,7 +65,7 @@ func setIfFree(conn redis.Conn, key, value string, expiry time.Duration) answer 
 
 func hasValue(conn redis.Conn, key, value string) answer {
 	if value == "" { // which Get returns for a free key
-		return answer{vote: refused}
+		return answer{vote: voteRefused}
 	}
 	stored, err := conn.Get(key)
 	return agreedIf(stored == value, err)
@@ -75,7 +75,7 @@ func hasValue(conn redis.Conn, key, value string) answer {
 func freeOrTaken(conn redis.Conn, key string) answer {
 	stored, err := conn.Get(key)
 	if err == nil && stored == "" {
-		return answer{vote: foundFree}
+		return answer{vote: voteFoundFree}
 	}
 	return agreedIf(false, err)
 }
@@ -83,9 +83,9 @@ func freeOrTaken(conn redis.Conn, key string) answer {
 func agreedIf(ok bool, err error) answer {
 	switch {
 	case err != nil:
-		return failure(err)
+		return failedAnswer(err)
 	case ok:
-		return answer{vote: agreed}
+		return answer{vote: voteAgreed}
 	}
-	return answer{vote: refused}
+	return answer{vote: voteRefused}
 }

@@ -34,10 +34,10 @@ func (m *Mutex) Value() string {
 
 // Until returns the time before which the holder may rely on the lock, or zero before the first
 // Lock or Extend. On a session it is at most one term of the store ahead, and moves with each renewal.
-func (m *Mutex) Until() time.Time { return m.latest().until() }
+func (m *Mutex) Until() time.Time { return m.latestHold().until() }
 
 // FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is zero.
-func (m *Mutex) FencingToken() backend.Token { return m.latest().token(&m.settings) }
+func (m *Mutex) FencingToken() backend.Token { return m.latestHold().token(&m.settings) }
 
 // Context returns a copy of ctx that ends with the latest hold, and carries its token for fencing.FromContext.
 // The cause is a *mutex.LostError if the lock was lost or has expired, and context.Canceled after Unlock.
@@ -46,7 +46,7 @@ func (m *Mutex) FencingToken() backend.Token { return m.latest().token(&m.settin
 // It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
 // cause. So has the result for a mutex that never got its lock, with mutex.ErrNotLocked.
 func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
-	return m.latest().context(orBackground(ctx), &m.settings)
+	return m.latestHold().context(orBackground(ctx), &m.settings)
 }
 
 // Lock is LockContext without a deadline.
@@ -69,7 +69,7 @@ func (m *Mutex) Unlock() (bool, error) { return m.UnlockContext(context.Backgrou
 // ErrLockAlreadyExpired if the key was free, and an *ErrTaken if another holds it. The release gets
 // at least a second, even if ctx has ended.
 func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
-	return m.latest().unlock(orBackground(ctx), &m.settings)
+	return m.latestHold().unlock(orBackground(ctx), &m.settings)
 }
 
 // Extend is ExtendContext without a deadline.
@@ -78,7 +78,7 @@ func (m *Mutex) Extend() (bool, error) { return m.ExtendContext(context.Backgrou
 // ExtendContext starts the expiry anew, and reports whether it did. The error is an *ErrTaken if the
 // hold has ended, whether or not another has the key.
 func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
-	return m.latest().extend(orBackground(ctx), &m.settings)
+	return m.latestHold().extend(orBackground(ctx), &m.settings)
 }
 
 // Valid is ValidContext without a deadline.
@@ -87,7 +87,7 @@ func (m *Mutex) Valid() (bool, error) { return m.ValidContext(context.Background
 // ValidContext reports whether the latest hold lasted during the call. With true, an error is about a
 // minority of the servers. The hold may have ended since, so prefer Until.
 func (m *Mutex) ValidContext(ctx context.Context) (bool, error) {
-	return m.latest().valid(orBackground(ctx), &m.settings)
+	return m.latestHold().valid(orBackground(ctx), &m.settings)
 }
 
 func (m *Mutex) lock(ctx context.Context, tries int) error {
@@ -113,7 +113,7 @@ func (m *Mutex) setLatest(value string, h hold) {
 	m.hold = h
 }
 
-func (m *Mutex) latest() hold {
+func (m *Mutex) latestHold() hold {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.hold == nil {

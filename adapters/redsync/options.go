@@ -9,20 +9,20 @@ import (
 
 // settings are the key and the options of a Mutex.
 type settings struct {
-	key          string
-	expiry       time.Duration
-	tries        int
-	pause        DelayFunc
-	driftShare   float64
-	timeoutShare float64
-	ownValue     func() (string, error) // nil: values are random
-	retake       bool
-	failFast     bool
+	key            string
+	expiry         time.Duration
+	tries          int
+	pause          DelayFunc
+	driftShare     float64
+	timeoutShare   float64
+	genValue       func() (string, error) // nil: values are random
+	retakeOnExtend bool
+	failFast       bool
 }
 
 func (s *settings) newValue() (string, error) {
-	if s.ownValue != nil {
-		value, err := s.ownValue()
+	if s.genValue != nil {
+		value, err := s.genValue()
 		return strings.Clone(value), err
 	}
 	var random [16]byte
@@ -30,7 +30,7 @@ func (s *settings) newValue() (string, error) {
 	return base64.StdEncoding.EncodeToString(random[:]), nil
 }
 
-func (s *settings) ofExpiry(share float64) time.Duration {
+func (s *settings) shareOfExpiry(share float64) time.Duration {
 	return time.Duration(share * float64(s.expiry))
 }
 
@@ -87,7 +87,7 @@ func WithTimeoutFactor(share float64) Option {
 // a release or an undo that the network delays frees any later key with the same value, even that of a
 // later try of the same Lock.
 func WithGenValueFunc(f func() (string, error)) Option {
-	return OptionFunc(func(m *Mutex) { m.settings.ownValue = f })
+	return OptionFunc(func(m *Mutex) { m.settings.genValue = f })
 }
 
 // WithValue lets the mutex unlock or extend the lock whose Value is v, which another process may have
@@ -99,7 +99,7 @@ func WithValue(v string) Option {
 
 // WithSetNXOnExtend makes Extend take the key again where it is free. Others may have held it meanwhile.
 func WithSetNXOnExtend() Option {
-	return OptionFunc(func(m *Mutex) { m.settings.retake = true })
+	return OptionFunc(func(m *Mutex) { m.settings.retakeOnExtend = true })
 }
 
 // WithFailFast makes a call return as soon as its result is certain. By default it gives the

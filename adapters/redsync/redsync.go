@@ -52,7 +52,7 @@ type hold interface {
 // Keep the result: it remembers which servers don't answer.
 //
 // As with the original, there are no fencing tokens, and a server that has lost its data counts at once.
-func New(pools ...redis.Pool) *Redsync { return &Redsync{newServers(pools)} }
+func New(pools ...redis.Pool) *Redsync { return &Redsync{newServerStore(pools)} }
 
 // On keeps the locks in a session, and so gives them its store, tokens, order and telemetry. A lock
 // still ends with its expiry, unless it is extended. It also ends when the session is closed. An expiry
@@ -60,12 +60,12 @@ func New(pools ...redis.Pool) *Redsync { return &Redsync{newServers(pools)} }
 //
 // The store does not know a lock's Value, so a mutex that has only [WithValue] fails with
 // errors.ErrUnsupported. The session's options replace those for drift and time-outs.
-func On(s *mutex.Session) *Redsync { return &Redsync{&session{expiring.Source{Session: s}}} }
+func On(s *mutex.Session) *Redsync { return &Redsync{&sessionStore{expiring.Source{Session: s}}} }
 
 // Renewing is [On] for locks that need no Extend. They last until Unlock or the session's MaxHold.
 // The expiry sets the store's term as with On, so a crashed holder blocks others for that long.
 func Renewing(s *mutex.Session) *Redsync {
-	return &Redsync{&session{expiring.Source{Session: s, Renew: true}}}
+	return &Redsync{&sessionStore{expiring.Source{Session: s, Renew: true}}}
 }
 
 // NewMutex returns a mutex for the key name. It sends nothing.
@@ -79,7 +79,7 @@ func (r *Redsync) NewMutex(name string, options ...Option) *Mutex {
 		timeoutShare: 0.05,
 	}}
 	if m.store == nil {
-		m.store = newServers(nil)
+		m.store = newServerStore(nil)
 	}
 	for _, option := range options {
 		option.Apply(m)

@@ -15,26 +15,26 @@ const stragglerWait = 50 * time.Millisecond
 
 // round is one request to each server.
 type round struct {
-	send     func(redis.Conn, *lane) answer
-	settled  func(answers) bool // whether the result is certain
-	failFast bool               // the call does not wait for stragglers
-	release  bool               // the request is sent however long it has to wait in its lane
+	send      func(redis.Conn, *requestQueue) answer
+	settled   func(answers) bool // whether the result is certain
+	failFast  bool               // the call does not wait for stragglers
+	isRelease bool               // the request is sent however long it has to wait in its lane
 }
 
-// ask runs a round. It calls cancel, which ends ctx, when stragglers have had time to finish.
-func (c *claim) ask(ctx context.Context, cancel context.CancelFunc, r round) answers {
+// runRound runs a round. It calls cancel, which ends ctx, when stragglers have had time to finish.
+func (c *claim) runRound(ctx context.Context, cancel context.CancelFunc, r round) answers {
 	type arrival struct {
 		node   int
 		answer answer
 	}
-	arrivals := make(chan arrival, len(c.lanes))
-	for i := range c.lanes {
-		c.lanes[i].start(ctx, r, func(a answer) { arrivals <- arrival{i, a} })
+	arrivals := make(chan arrival, len(c.queues))
+	for i := range c.queues {
+		c.queues[i].start(ctx, r, func(a answer) { arrivals <- arrival{i, a} })
 	}
 
-	got := make(answers, len(c.lanes))
+	got := make(answers, len(c.queues))
 	defer func() {
-		if got.count(pending) == 0 {
+		if got.count(votePending) == 0 {
 			cancel()
 		} else {
 			time.AfterFunc(plainlock.ReleaseTime, cancel)
@@ -63,7 +63,7 @@ func (c *claim) ask(ctx context.Context, cancel context.CancelFunc, r round) ans
 
 func (c *claim) onlyLaggardsLeft(got answers) bool {
 	for i, a := range got {
-		if a.vote == pending && !c.lanes[i].node.lagging.Load() {
+		if a.vote == votePending && !c.queues[i].node.lagging.Load() {
 			return false
 		}
 	}
@@ -72,31 +72,31 @@ func (c *claim) onlyLaggardsLeft(got answers) bool {
 
 func (c *claim) noteLaggards(got answers) {
 	for i, a := range got {
-		if a.vote == pending {
-			c.lanes[i].node.lagging.Store(true)
+		if a.vote == votePending {
+			c.queues[i].node.lagging.Store(true)
 		}
 	}
 }
 
-// lane sends the requests of one claim to one server, each after the end of the one before. Calls
+// requestQueue sends the requests of one claim to one server, each after the end of the one before. Calls
 // don't wait for all servers, so a release could otherwise overtake its grant, or delete the next one.
-type lane struct {
+type requestQueue struct {
 	node *node
 
 	// mayDelete says that the claim may have set the key there, and that a key with its value is not
 	// another's. Only the request whose turn it is uses it.
 	mayDelete bool
 
-	mu   sync.Mutex
-	last chan struct{} // closed when the latest request has ended; nil before the first
+	mu       sync.Mutex
+	lastDone chan struct{} // closed when the latest request has ended; nil before the first
 }
 
 // start sends a request in the background, and calls report once.
-func (l *lane) start(ctx context.Context, r round, report func(answer)) {
+func (l *requestQueue) start(ctx context.Context, r round, report func(answer)) {
 	done := make(chan struct{})
 	l.mu.Lock()
-	before := l.last
-	l.last = done
+	before := l.lastDone
+	l.lastDone = done
 	l.mu.Unlock()
 
 	go func() {
@@ -105,9 +105,9 @@ func (l *lane) start(ctx context.Context, r round, report func(answer)) {
 			report(l.send(ctx, r))
 			return
 		}
-		report(failure(ctx.Err()))
+		report(failedAnswer(ctx.Err()))
 		<-before
-		if r.release {
+		if r.isRelease {
 			ctx, cancel := plainlock.ForRelease(ctx)
 			defer cancel()
 			l.send(ctx, r)
@@ -127,17 +127,17 @@ func awaitTurn(ctx context.Context, before <-chan struct{}) bool {
 	}
 }
 
-func (l *lane) send(ctx context.Context, r round) answer {
+func (l *requestQueue) send(ctx context.Context, r round) answer {
 	began := time.Now()
 	conn, err := l.node.pool.Get(ctx)
 	if err != nil {
 		l.node.lagging.Store(true)
-		return failure(err)
+		return failedAnswer(err)
 	}
 	defer conn.Close()
 	a := r.send(conn, l)
-	if a.vote != skipped {
-		l.node.lagging.Store(a.vote == failed || time.Since(began) > stragglerWait)
+	if a.vote != voteSkipped {
+		l.node.lagging.Store(a.vote == voteFailed || time.Since(began) > stragglerWait)
 	}
 	return a
 }

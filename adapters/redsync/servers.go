@@ -10,9 +10,9 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// servers is the store of New. It does not build on backend/redis, whose contract differs from the
+// serverStore is the store of New. It does not build on backend/redis, whose contract differs from the
 // original's: that grants again to an equal value, stores more than the value, and limits keys and terms.
-type servers struct {
+type serverStore struct {
 	nodes   []*node
 	clients []goredis.Scripter // of each node
 }
@@ -23,8 +23,8 @@ type node struct {
 	lagging atomic.Bool      // its latest request was slow or failed
 }
 
-func newServers(pools []redis.Pool) *servers {
-	s := &servers{}
+func newServerStore(pools []redis.Pool) *serverStore {
+	s := &serverStore{}
 	for _, pool := range pools {
 		n := &node{pool: pool}
 		if p, ok := pool.(interface {
@@ -38,13 +38,13 @@ func newServers(pools []redis.Pool) *servers {
 	return s
 }
 
-func (s *servers) adopt(value string) hold { return newClaim(s.nodes, value) }
+func (s *serverStore) adopt(value string) hold { return newClaim(s.nodes, value) }
 
-func (s *servers) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
+func (s *serverStore) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
 	c := newClaim(s.nodes, value)
-	c.ambiguous = set.ownValue != nil
-	if !c.ambiguous {
-		c.prefix = value[:prefixLength]
+	c.customValue = set.genValue != nil
+	if !c.customValue {
+		c.valuePrefix = value[:valuePrefixLength]
 	}
 	waiter := plainlock.Waiter{Keys: []string{set.key}, Servers: s.clients}
 	defer waiter.Close()

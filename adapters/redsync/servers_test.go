@@ -16,32 +16,32 @@ import (
 
 // These tests are about the timing of requests. test/compat/dropin runs the scripts on real servers.
 
-// server is a pool with one key that never expires. Like go-redis, it finishes a request whose
+// fakeServer is a pool with one key that never expires. Like go-redis, it finishes a request whose
 // context has ended.
-type server struct {
+type fakeServer struct {
 	redis.Conn
-	setTakes, releaseTakes time.Duration
-	replyTakes             time.Duration // after SetNX has acted
-	losesReplies           bool          // to SetNX
+	setDelay, releaseDelay time.Duration
+	setReplyDelay          time.Duration // after SetNX has acted
+	losesSetReplies        bool          // to SetNX
 
 	mu    sync.Mutex
 	value string
 }
 
-type pool struct{ *server }
+type fakePool struct{ *fakeServer }
 
-func (p pool) Get(ctx context.Context) (redis.Conn, error) { return p.server, ctx.Err() }
+func (p fakePool) Get(ctx context.Context) (redis.Conn, error) { return p.fakeServer, ctx.Err() }
 
-func (*server) Close() error                 { return nil }
-func (s *server) Get(string) (string, error) { return s.holder(), nil }
+func (*fakeServer) Close() error                 { return nil }
+func (s *fakeServer) Get(string) (string, error) { return s.holder(), nil }
 
-func (s *server) holder() string {
+func (s *fakeServer) holder() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.value
 }
 
-func (s *server) swap(old, next string) bool {
+func (s *fakeServer) swap(old, next string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.value != old {
@@ -53,30 +53,30 @@ func (s *server) swap(old, next string) bool {
 
 var errNoReply = errors.New("no reply")
 
-func (s *server) SetNX(_, value string, _ time.Duration) (bool, error) {
-	time.Sleep(s.setTakes)
+func (s *fakeServer) SetNX(_, value string, _ time.Duration) (bool, error) {
+	time.Sleep(s.setDelay)
 	set := s.swap("", value)
-	time.Sleep(s.replyTakes)
-	if s.losesReplies {
+	time.Sleep(s.setReplyDelay)
+	if s.losesSetReplies {
 		return false, errNoReply
 	}
 	return set, nil
 }
 
-func (s *server) Eval(script *redis.Script, keyAndArgs ...any) (any, error) {
+func (s *fakeServer) Eval(script *redis.Script, keyAndArgs ...any) (any, error) {
 	if !strings.Contains(script.Src, "DEL") {
 		return nil, errors.ErrUnsupported
 	}
-	time.Sleep(s.releaseTakes)
+	time.Sleep(s.releaseDelay)
 	if s.swap(keyAndArgs[1].(string), "") {
 		return int64(1), nil
 	}
 	return int64(0), nil
 }
 
-// besideTwo returns a quorum of third and two healthy servers.
-func besideTwo(third *server) *redsync.Redsync {
-	return redsync.New(pool{&server{}}, pool{&server{}}, pool{third})
+// newQuorumWith returns a quorum of third and two healthy servers.
+func newQuorumWith(third *fakeServer) *redsync.Redsync {
+	return redsync.New(fakePool{&fakeServer{}}, fakePool{&fakeServer{}}, fakePool{third})
 }
 
 func mustLock(t *testing.T, m *redsync.Mutex) *redsync.Mutex {
@@ -98,8 +98,8 @@ var sameValue = redsync.WithGenValueFunc(func() (string, error) { return "same",
 
 func TestSilentServerDelaysOneCallAndKeepsNoKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		silent := &server{setTakes: time.Minute}
-		rs, began := besideTwo(silent), time.Now()
+		silent := &fakeServer{setDelay: time.Minute}
+		rs, began := newQuorumWith(silent), time.Now()
 		for range 100 {
 			mustUnlock(t, mustLock(t, rs.NewMutex("k")))
 		}
@@ -115,8 +115,8 @@ func TestSilentServerDelaysOneCallAndKeepsNoKey(t *testing.T) {
 
 func TestCallsWaitForAHealthyServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		far := &server{setTakes: 10 * time.Millisecond, releaseTakes: 10 * time.Millisecond}
-		m := mustLock(t, besideTwo(far).NewMutex("k"))
+		far := &fakeServer{setDelay: 10 * time.Millisecond, releaseDelay: 10 * time.Millisecond}
+		m := mustLock(t, newQuorumWith(far).NewMutex("k"))
 		if far.holder() != m.Value() {
 			t.Error("Lock has returned before the last server had the key")
 		}
@@ -130,8 +130,8 @@ func TestCallsWaitForAHealthyServer(t *testing.T) {
 func TestEqualValuesExcludeEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, losesReplies := range []bool{false, true} {
-			s := &server{value: "same", losesReplies: losesReplies}
-			err := redsync.New(pool{s}).NewMutex("k", sameValue).Lock()
+			s := &fakeServer{value: "same", losesSetReplies: losesReplies}
+			err := redsync.New(fakePool{s}).NewMutex("k", sameValue).Lock()
 			time.Sleep(time.Minute)
 			if err == nil || s.holder() != "same" {
 				t.Errorf("lost replies %v: got %v and the holder %q, want an error and no change", losesReplies, err, s.holder())
@@ -142,8 +142,8 @@ func TestEqualValuesExcludeEachOther(t *testing.T) {
 
 func TestLateReleaseSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := &server{value: "stale", releaseTakes: time.Second}
-		rs := besideTwo(slow)
+		slow := &fakeServer{value: "stale", releaseDelay: time.Second}
+		rs := newQuorumWith(slow)
 		mustUnlock(t, mustLock(t, rs.NewMutex("k", sameValue)))
 		slow.swap("stale", "")
 		mustLock(t, rs.NewMutex("k", sameValue))
@@ -156,10 +156,10 @@ func TestLateReleaseSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 
 func TestTryWithoutAReplyIsUndoneAfterItsContextHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &server{setTakes: 2 * time.Second, losesReplies: true}
+		s := &fakeServer{setDelay: 2 * time.Second, losesSetReplies: true}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		err := redsync.New(pool{s}).NewMutex("k").TryLockContext(ctx)
+		err := redsync.New(fakePool{s}).NewMutex("k").TryLockContext(ctx)
 		synctest.Wait()
 		if !errors.Is(err, errNoReply) || s.holder() != "" {
 			t.Errorf("got %v and the holder %q, want %v and a free key", err, s.holder(), errNoReply)
@@ -169,8 +169,8 @@ func TestTryWithoutAReplyIsUndoneAfterItsContextHasEnded(t *testing.T) {
 
 func TestLateUndoSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fast, busy := &server{}, &server{value: "another"}
-		rs := redsync.New(pool{fast}, pool{busy}, pool{&server{setTakes: time.Minute}})
+		fast, busy := &fakeServer{}, &fakeServer{value: "another"}
+		rs := redsync.New(fakePool{fast}, fakePool{busy}, fakePool{&fakeServer{setDelay: time.Minute}})
 		go func() { _ = rs.NewMutex("k", sameValue).TryLock() }() // waits for the third server
 		time.Sleep(55 * time.Second)
 		fast.swap("same", "") // both keys have expired
@@ -186,8 +186,8 @@ func TestLateUndoSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 
 func TestLateGrantIsNoRightToDeleteAnEqualValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := &server{replyTakes: time.Minute}
-		rs := besideTwo(slow)
+		slow := &fakeServer{setReplyDelay: time.Minute}
+		rs := newQuorumWith(slow)
 		mustUnlock(t, mustLock(t, rs.NewMutex("k", sameValue)))
 		time.Sleep(55 * time.Second)
 		slow.swap("same", "") // it has expired
@@ -199,10 +199,10 @@ func TestLateGrantIsNoRightToDeleteAnEqualValue(t *testing.T) {
 	})
 }
 
-func TestProgramGivesANewValueOnlyAfterAnUndo(t *testing.T) {
+func TestGenValueFuncIsCalledAgainOnlyAfterAnUndo(t *testing.T) {
 	for holderOfThird, want := range map[string]string{"another": "1", "": "2"} {
 		synctest.Test(t, func(t *testing.T) {
-			all := []*server{{value: "another"}, {value: "another"}, {value: holderOfThird}}
+			all := []*fakeServer{{value: "another"}, {value: "another"}, {value: holderOfThird}}
 			time.AfterFunc(time.Millisecond, func() { // between the first two tries
 				for _, s := range all {
 					s.swap("another", "")
@@ -213,7 +213,7 @@ func TestProgramGivesANewValueOnlyAfterAnUndo(t *testing.T) {
 				calls++
 				return strconv.Itoa(calls), nil
 			})
-			m := mustLock(t, redsync.New(pool{all[0]}, pool{all[1]}, pool{all[2]}).NewMutex("k", counting))
+			m := mustLock(t, redsync.New(fakePool{all[0]}, fakePool{all[1]}, fakePool{all[2]}).NewMutex("k", counting))
 			if m.Value() != want || all[2].holder() != want {
 				t.Errorf("got the value %q and the stored value %q, want %q", m.Value(), all[2].holder(), want)
 			}

@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// session is the store of On and Renewing. Its errors are those of a single server.
-type session struct{ source expiring.Source }
+// sessionStore is the store of On and Renewing. Its errors are those of a single server.
+type sessionStore struct{ source expiring.Source }
 
-func (s *session) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
+func (s *sessionStore) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
 	made := 0
 	l, err := s.source.Lock(ctx, []string{set.key}, set.expiry, func() (time.Duration, bool) {
 		made++
@@ -28,26 +28,26 @@ func (s *session) lock(ctx context.Context, set *settings, value string, tries i
 	case err != nil && ctx.Err() != nil && tries > 1:
 		return nil, "", ErrFailed
 	case err != nil:
-		return nil, "", translate(err)
+		return nil, "", translateError(err)
 	}
 	h := &sessionHold{source: &s.source}
 	h.lock.Store(l)
 	return h, value, nil
 }
 
-func (s *session) adopt(value string) hold { return noHold{hasValue: value != ""} }
+func (s *sessionStore) adopt(value string) hold { return noHold{hasValue: value != ""} }
 
-// translate returns the original's error for that of a session.
-func translate(err error) error {
+// translateError returns the original's error for that of a session.
+func translateError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case errors.Is(err, mutex.ErrHeld):
-		return answers{{vote: refused}}.err()
+		return answers{{vote: voteRefused}}.err()
 	case errors.Is(err, mutex.ErrLost):
-		return answers{{vote: foundFree}}.err()
+		return answers{{vote: voteFoundFree}}.err()
 	}
-	return answers{failure(err)}.err()
+	return answers{failedAnswer(err)}.err()
 }
 
 type sessionHold struct {
@@ -64,21 +64,21 @@ func (h *sessionHold) context(ctx context.Context, _ *settings) (context.Context
 
 func (h *sessionHold) unlock(ctx context.Context, _ *settings) (bool, error) {
 	err := h.lock.Load().Unlock(ctx)
-	return err == nil, translate(err)
+	return err == nil, translateError(err)
 }
 
 func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 	old := h.lock.Load()
 	if err := old.Extend(ctx, s.expiry); !errors.Is(err, mutex.ErrLost) {
-		return err == nil, translate(err)
+		return err == nil, translateError(err)
 	}
-	if !s.retake {
-		return false, translate(mutex.ErrHeld)
+	if !s.retakeOnExtend {
+		return false, translateError(mutex.ErrHeld)
 	}
 	_ = old.Unlock(ctx) // it has ended, but its release may still be on its way
 	l, err := h.source.Lock(ctx, []string{s.key}, s.expiry, expiring.NoPauses)
 	if err != nil {
-		return false, translate(err)
+		return false, translateError(err)
 	}
 	h.lock.Store(l)
 	return true, nil
@@ -86,9 +86,9 @@ func (h *sessionHold) extend(ctx context.Context, s *settings) (bool, error) {
 
 func (h *sessionHold) valid(ctx context.Context, _ *settings) (bool, error) {
 	if err := h.lock.Load().Confirm(ctx); !errors.Is(err, mutex.ErrLost) {
-		return err == nil, translate(err)
+		return err == nil, translateError(err)
 	}
-	return false, translate(mutex.ErrHeld)
+	return false, translateError(mutex.ErrHeld)
 }
 
 // noHold is the hold of a mutex on a session that has not locked.
@@ -110,5 +110,5 @@ func (h noHold) fail(s *settings, usual error) (bool, error) {
 		return false, fmt.Errorf("redsync: WithValue for %q on a session: %w: use redsync.New, or Export and Import of package mutex",
 			s.key, errors.ErrUnsupported)
 	}
-	return false, translate(usual)
+	return false, translateError(usual)
 }

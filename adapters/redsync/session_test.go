@@ -102,7 +102,7 @@ func TestExtendAndValidOnASessionAskTheStore(t *testing.T) {
 	}
 }
 
-func TestWhenALockOnASessionEnds(t *testing.T) {
+func TestLockOnASessionEndsAtItsExpiryOrMaxHold(t *testing.T) {
 	for name, c := range map[string]struct {
 		on           func(*mutex.Session) *redsync.Redsync
 		expiry, want time.Duration
@@ -182,7 +182,7 @@ func TestTriesWithoutPausesTakeTimeOnASession(t *testing.T) {
 	})
 }
 
-func TestFewTriesInALoopGetTheirTurn(t *testing.T) {
+func TestRepeatedLockWithFewTriesDoesNotStarve(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		store := memory.New(nil)
 		for range 3 {
@@ -256,7 +256,7 @@ func TestContextThatCannotFollowALockHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, m := range map[error]*redsync.Mutex{
 			mutex.ErrNotLocked:    redsync.On(newSession(t, memory.New(nil))).NewMutex("k"),
-			errors.ErrUnsupported: mustLock(t, redsync.New(pool{&server{}}).NewMutex("k")),
+			errors.ErrUnsupported: mustLock(t, redsync.New(fakePool{&fakeServer{}}).NewMutex("k")),
 		} {
 			ctx, cancel := m.Context(t.Context())
 			wantCause(t, ctx, want)

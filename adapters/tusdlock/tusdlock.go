@@ -27,8 +27,8 @@ import (
 )
 
 const (
-	askEvery   = time.Second // how often a holder asks the backend whether somebody waits
-	unlockWait = time.Second // tusd answers its client only after Unlock
+	wantedPollInterval = time.Second // how often a holder asks the backend whether somebody waits
+	unlockTimeout      = time.Second // tusd answers its client only after Unlock
 )
 
 // Lock has the methods of handler.Lock.
@@ -41,11 +41,11 @@ type Lock interface {
 type Locker[L Lock] struct {
 	s       *mutex.Session
 	prefix  string
-	failed  error
+	lockErr error
 	options mutex.LockOptions
 
 	// Hold.Wanted has its own reporter, since it can fail for good while locking works.
-	locking, asking *mutex.Reporter
+	lockReporter, wantedReporter *mutex.Reporter
 }
 
 // NewWithPrefix returns a Locker that locks the key prefix+ID for an upload. The type argument is
@@ -60,11 +60,11 @@ type Locker[L Lock] struct {
 // The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as Unordered Redis,
 // a holder releases the lock only for requests to its own server.
 func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locker[L] {
-	if _, ok := any((*upload)(nil)).(L); !ok {
+	if _, ok := any((*uploadLock)(nil)).(L); !ok {
 		panic(fmt.Sprintf("tusdlock: the type argument is handler.Lock, not %v", reflect.TypeFor[L]()))
 	}
 	all := s.Mutex(prefix + "*")
-	return &Locker[L]{s: s, prefix: strings.Clone(prefix), failed: failed, locking: all.Reporter(), asking: all.Reporter()}
+	return &Locker[L]{s: s, prefix: strings.Clone(prefix), lockErr: failed, lockReporter: all.Reporter(), wantedReporter: all.Reporter()}
 }
 
 // New is NewWithPrefix with an empty prefix.
@@ -85,41 +85,41 @@ func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 // NewLock returns the lock of an upload, for one request.
 func (l *Locker[L]) NewLock(id string) (L, error) {
 	m := l.s.Mutex(l.prefix + id).With(l.options).WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})
-	return any(&upload{m: m, failed: l.failed, locking: l.locking, asking: l.asking}).(L), nil
+	return any(&uploadLock{m: m, lockErr: l.lockErr, lockReporter: l.lockReporter, wantedReporter: l.wantedReporter}).(L), nil
 }
 
-// upload is the lock of an upload, for one request.
-type upload struct {
-	m               *mutex.Leased
-	failed          error
-	locking, asking *mutex.Reporter
-	hold            *mutex.Hold // nil until Lock has succeeded
+// uploadLock is the lock of an upload, for one request.
+type uploadLock struct {
+	m                            *mutex.Leased
+	lockErr                      error
+	lockReporter, wantedReporter *mutex.Reporter
+	hold                         *mutex.Hold // nil until Lock has succeeded
 }
 
 // Lock waits for the lock until ctx ends. Afterwards it calls requestUnlock once if another request
 // waits, or if the lock is lost.
-func (u *upload) Lock(ctx context.Context, requestUnlock func()) error {
+func (u *uploadLock) Lock(ctx context.Context, requestUnlock func()) error {
 	h, err := u.m.Hold(ctx)
 	if backend.ValidateKey(u.m.Key()) == nil { // a client must not be able to fill the log with bad IDs
-		watch.Attempt(u.locking, err)
+		watch.Attempt(u.lockReporter, err)
 	}
 	if err != nil {
-		return fmt.Errorf("%w: %w", u.failed, err)
+		return fmt.Errorf("%w: %w", u.lockErr, err)
 	}
 	u.hold = h
 	go func() {
-		if u.mustYield(h) {
+		if u.awaitReasonToYield(h) {
 			requestUnlock()
 		}
 	}()
 	return nil
 }
 
-// mustYield waits until h is wanted, lost or unlocked, and returns false in the last case.
-func (u *upload) mustYield(h *mutex.Hold) bool {
+// awaitReasonToYield waits until h is wanted, lost or unlocked, and returns false in the last case.
+func (u *uploadLock) awaitReasonToYield(h *mutex.Hold) bool {
 	ctx, cancel := h.Context(context.Background())
 	defer cancel()
-	tick := time.NewTicker(askEvery)
+	tick := time.NewTicker(wantedPollInterval)
 	defer tick.Stop()
 	for {
 		select {
@@ -129,7 +129,7 @@ func (u *upload) mustYield(h *mutex.Hold) bool {
 			wanted, err := h.Wanted(ctx)
 			ended := ctx.Err() != nil || errors.Is(err, mutex.ErrLost) || errors.Is(err, mutex.ErrNotLocked)
 			if !ended && !errors.Is(err, errors.ErrUnsupported) {
-				u.asking.Report(err)
+				u.wantedReporter.Report(err)
 			}
 			if wanted {
 				return true
@@ -139,13 +139,13 @@ func (u *upload) mustYield(h *mutex.Hold) bool {
 }
 
 // Unlock releases the lock.
-func (u *upload) Unlock() error {
+func (u *uploadLock) Unlock() error {
 	if u.hold == nil {
 		return mutex.ErrNotLocked
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), unlockWait)
+	ctx, cancel := context.WithTimeout(context.Background(), unlockTimeout)
 	defer cancel()
 	err := u.hold.Unlock(ctx)
-	watch.Failure(u.locking, err)
+	watch.Failure(u.lockReporter, err)
 	return err
 }

@@ -86,15 +86,15 @@ type Backend struct {
 	opts  Options
 
 	// The parts below have their own locks.
-	requests *limit.Limiter
-	seen     tracker
-	late     lateCreates
-	guesser  *guesser
-	optional optional
-	trust    trust
-	sweeps   schedule
-	waiters  atomic.Int64 // the calls of Wait in progress
-	writes   writeTimes
+	limiter     *limit.Limiter
+	tracker     tracker
+	lateCreates lateCreates
+	guesser     *guesser
+	breakers    optionalRecordBreakers
+	trust       storeTrust
+	sweeps      sweepSchedule
+	waiters     atomic.Int64 // the calls of Wait in progress
+	writeTimes  writeTimes
 }
 
 var (
@@ -132,7 +132,7 @@ func New(s Store, o *Options) (*Backend, error) {
 	}
 	// Let a request wait for only three quarters of its time-out. One that is sent later would load the store in vain.
 	requests := limit.Adaptive(limit.MaxPeriod, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
-	return &Backend{store: s, opts: opts, requests: requests, guesser: newGuesser(s), trust: newTrust()}, nil
+	return &Backend{store: s, opts: opts, limiter: requests, guesser: newGuesser(s), trust: newStoreTrust()}, nil
 }
 
 // Store returns the store that was passed to New. Package conformance finds it by this method.

@@ -16,24 +16,24 @@ import (
 	"github.com/distmutex/distmutex/internal/repair"
 )
 
-const exact = time.Microsecond
+const exactTick = time.Microsecond
 
-func bubble(t *testing.T, name string, f func(*testing.T)) {
+func runInBubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
-func TestRequestsOfEachVerb(t *testing.T) {
+func TestEachVerbSendsTheExpectedNumberOfRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := connect(t, newServer(exact), true, nil)
-		is(t, "Check", c.Check(t.Context()), nil)
-		second := connect(t, c.server, true, nil)
+		c := newClient(t, newFakeServer(exactTick), true, nil)
+		wantErrorIs(t, "Check", c.Check(t.Context()), nil)
+		second := newClient(t, c.server, true, nil)
 		var held backend.Lease
 		got := []int{
-			second.count(func() { is(t, "Check", second.Check(t.Context()), nil) }),
-			c.count(func() { held = acquire(t, c, lease("k", "a", time.Minute)) }),
-			c.count(func() { refused(t, c, "k") }),
-			c.count(func() { is(t, "Renew", c.Renew(t.Context(), held), nil) }),
-			c.count(func() { is(t, "Release", c.Release(t.Context(), held), nil) }),
+			second.countRequests(func() { wantErrorIs(t, "Check", second.Check(t.Context()), nil) }),
+			c.countRequests(func() { held = mustAcquire(t, c, newLease("k", "a", time.Minute)) }),
+			c.countRequests(func() { wantRefused(t, c, "k") }),
+			c.countRequests(func() { wantErrorIs(t, "Renew", c.Renew(t.Context(), held), nil) }),
+			c.countRequests(func() { wantErrorIs(t, "Release", c.Release(t.Context(), held), nil) }),
 		}
 		if want := []int{4, 2, 1, 2, 1}; !slices.Equal(got, want) {
 			t.Errorf("self-test, grant, refusal, renewal and release took %v requests, want %v", got, want)
@@ -42,36 +42,36 @@ func TestRequestsOfEachVerb(t *testing.T) {
 }
 
 func TestNewProcessGetsTheLockOfADeadHolder(t *testing.T) {
-	for _, tick := range []time.Duration{exact, time.Second} {
-		bubble(t, tick.String(), func(t *testing.T) {
-			s := newServer(tick)
-			s.offset = -400 * 24 * time.Hour // the clients' clocks are far off
+	for _, tick := range []time.Duration{exactTick, time.Second} {
+		runInBubble(t, tick.String(), func(t *testing.T) {
+			s := newFakeServer(tick)
+			s.clockOffset = -400 * 24 * time.Hour // the clients' clocks are far off
 			time.Sleep(940 * time.Millisecond)
-			acquire(t, checked(t, s), lease("k", "dead", 10*time.Second))
+			mustAcquire(t, newCheckedClient(t, s), newLease("k", "dead", 10*time.Second))
 			time.Sleep(10*time.Second - time.Microsecond)
-			refused(t, checked(t, s), "k")
+			wantRefused(t, newCheckedClient(t, s), "k")
 			time.Sleep(2*tick + time.Millisecond)
-			acquire(t, checked(t, s), lease("k", "next", time.Second))
+			mustAcquire(t, newCheckedClient(t, s), newLease("k", "next", time.Second))
 		})
 	}
 }
 
 func TestTermEndsByTheLocalClock(t *testing.T) {
-	for name, s := range map[string]func() *server{
-		"no clock":       func() *server { return newServer(0) },
-		"clock set back": func() *server { return newServer(exact) },
+	for name, s := range map[string]func() *fakeServer{
+		"no clock":       func() *fakeServer { return newFakeServer(0) },
+		"clock set back": func() *fakeServer { return newFakeServer(exactTick) },
 	} {
-		bubble(t, name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			s := s()
-			acquire(t, checked(t, s), lease("k", "dead", 10*time.Second))
-			s.with(func() { s.offset = -time.Hour })
+			mustAcquire(t, newCheckedClient(t, s), newLease("k", "dead", 10*time.Second))
+			s.withLock(func() { s.clockOffset = -time.Hour })
 			time.Sleep(time.Minute)
-			c := checked(t, s)
-			refused(t, c, "k")
+			c := newCheckedClient(t, s)
+			wantRefused(t, c, "k")
 			time.Sleep(10*time.Second - time.Microsecond)
-			refused(t, c, "k")
+			wantRefused(t, c, "k")
 			time.Sleep(time.Microsecond)
-			acquire(t, c, lease("k", "next", time.Second))
+			mustAcquire(t, c, newLease("k", "next", time.Second))
 		})
 	}
 }
@@ -79,7 +79,7 @@ func TestTermEndsByTheLocalClock(t *testing.T) {
 // The Swap of each verb is delayed until a later call has given a definite answer.
 func TestLateSwapChangesNothing(t *testing.T) {
 	const ttl = 10 * time.Second
-	a, b := lease("k", "a", ttl), lease("k", "b", time.Hour)
+	a, b := newLease("k", "a", ttl), newLease("k", "b", time.Hour)
 	release := func(l backend.Lease) func(context.Context, *client) error {
 		return func(ctx context.Context, c *client) error { return c.Release(ctx, l) }
 	}
@@ -99,30 +99,30 @@ func TestLateSwapChangesNothing(t *testing.T) {
 		"Transfer, Release": {true, transfer, release(b), nil},
 		"Transfer twice":    {true, transfer, transfer, backend.ErrLost},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			c := checked(t, newServer(exact))
+		runInBubble(t, name, func(t *testing.T) {
+			c := newCheckedClient(t, newFakeServer(exactTick))
 			if test.held {
-				acquire(t, c, a)
+				mustAcquire(t, c, a)
 			}
-			deliver := c.delay("k", "swap")
+			deliver := c.delayRequest("k", "swap")
 			err := test.late(t.Context(), c)
 			if !errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) || backend.Unsent(err) {
 				t.Fatalf("a Swap without an answer: got %v, want ErrUnavailable that was sent and is no deadline", err)
 			}
 			time.Sleep(ttl)
-			is(t, "the next call", test.then(t.Context(), checked(t, c.server)), test.want)
+			wantErrorIs(t, "the next call", test.then(t.Context(), newCheckedClient(t, c.server)), test.want)
 			if !deliver() {
 				t.Fatal("no Swap was delayed")
 			}
-			acquire(t, checked(t, c.server), lease("k", "other", ttl))
+			mustAcquire(t, newCheckedClient(t, c.server), newLease("k", "other", ttl))
 		})
 	}
 }
 
 // A store's client library repeats each Swap, so the caller sees a conflict with its own write.
-func TestSwapThatArrivesTwice(t *testing.T) {
+func TestVerbsSucceedIfASwapArrivesTwice(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := connect(t, newServer(exact), true, nil), t.Context()
+		c, ctx := newClient(t, newFakeServer(exactTick), true, nil), t.Context()
 		var repeat bool
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.apply(); r.op == "swap" && repeat {
@@ -132,65 +132,65 @@ func TestSwapThatArrivesTwice(t *testing.T) {
 			return nil
 		})
 		repeat = true
-		is(t, "Check", c.Check(ctx), nil)
+		wantErrorIs(t, "Check", c.Check(ctx), nil)
 		repeat = true
-		held := acquire(t, c, lease("k", "a", time.Second))
+		held := mustAcquire(t, c, newLease("k", "a", time.Second))
 		repeat = true
-		next, err := c.Transfer(ctx, held, lease("k", "b", time.Second))
-		is(t, "Transfer", err, nil)
+		next, err := c.Transfer(ctx, held, newLease("k", "b", time.Second))
+		wantErrorIs(t, "Transfer", err, nil)
 		repeat = true
-		is(t, "Park", c.Park(ctx, next, time.Hour, backend.Holder{}), nil)
+		wantErrorIs(t, "Park", c.Park(ctx, next, time.Hour, backend.Holder{}), nil)
 		time.Sleep(time.Minute)
 		repeat = true
 		_, err = c.Revoke(ctx, "k", next.Token)
-		is(t, "Revoke", err, nil)
-		held = acquire(t, c, lease("k", "c", time.Second))
+		wantErrorIs(t, "Revoke", err, nil)
+		held = mustAcquire(t, c, newLease("k", "c", time.Second))
 		repeat = true
-		is(t, "Release", c.Release(ctx, held), nil)
+		wantErrorIs(t, "Release", c.Release(ctx, held), nil)
 	})
 }
 
 func TestRepeatWithASlowReplyKeepsTheLongerTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		held := acquire(t, c, lease("k", "a", 10*time.Second))
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		held := mustAcquire(t, c, newLease("k", "a", 10*time.Second))
 		c.intercept("k", "get", 0, func(_ context.Context, r request) error {
 			r.apply()
 			time.Sleep(3 * time.Second)
 			return nil
 		})
-		acquire(t, c, lease("k", "a", time.Second))
+		mustAcquire(t, c, newLease("k", "a", time.Second))
 		time.Sleep(time.Until(held.Start.Add(held.TTL)) - time.Microsecond)
-		refused(t, checked(t, c.server), "k")
+		wantRefused(t, newCheckedClient(t, c.server), "k")
 	})
 }
 
 func TestFailedReadIsUnsent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(exact)
+		s := newFakeServer(exactTick)
 		s.down = true
-		c := connect(t, s, true, &cas.Options{Name: "db1"})
-		_, err := c.Acquire(t.Context(), lease("k", "a", time.Second))
+		c := newClient(t, s, true, &cas.Options{Name: "db1"})
+		_, err := c.Acquire(t.Context(), newLease("k", "a", time.Second))
 		if !backend.Unsent(err) || !errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), `"k" on db1`) {
 			t.Errorf("got %v, want an unsent ErrUnavailable that names key and store", err)
 		}
-		s.with(func() { s.down = false })
-		acquire(t, c, lease("k", "a", time.Second))
+		s.withLock(func() { s.down = false })
+		mustAcquire(t, c, newLease("k", "a", time.Second))
 	})
 }
 
 func TestWaitersAreServedInOrder(t *testing.T) {
 	for _, watch := range []bool{true, false} {
-		bubble(t, fmt.Sprint("watch=", watch), func(t *testing.T) {
-			s := newServer(exact)
-			c := checked(t, s)
-			held := acquire(t, c, lease("k", "holder", time.Hour))
+		runInBubble(t, fmt.Sprint("watch=", watch), func(t *testing.T) {
+			s := newFakeServer(exactTick)
+			c := newCheckedClient(t, s)
+			held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
 			var order []int // guarded by the lock
 			var wg sync.WaitGroup
 			for i := range 10 {
 				wg.Go(func() {
-					w := connect(t, s, watch, nil)
-					got, err := w.Wait(t.Context(), lease("k", fmt.Sprint(i), time.Minute))
+					w := newClient(t, s, watch, nil)
+					got, err := w.Wait(t.Context(), newLease("k", fmt.Sprint(i), time.Minute))
 					order = append(order, i)
 					if err := errors.Join(err, w.Release(t.Context(), got)); err != nil {
 						t.Error(err)
@@ -200,7 +200,7 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 			}
 			time.Sleep(30*time.Second + 123*time.Millisecond)
 			began := time.Now()
-			is(t, "Release", c.Release(t.Context(), held), nil)
+			wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 			wg.Wait()
 			if len(order) != 10 || !slices.IsSorted(order) {
 				t.Errorf("served in the order %v", order)
@@ -212,27 +212,27 @@ func TestWaitersAreServedInOrder(t *testing.T) {
 	}
 }
 
-func TestDeadWaitersCostATryOneTurn(t *testing.T) {
+func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		held := acquire(t, c, lease("k", "holder", time.Hour))
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
 		for i := range 200 { // more than a queue takes
-			die(t, c, fmt.Sprint(i))
+			addDeadWaiter(t, c, fmt.Sprint(i))
 		}
-		is(t, "Release", c.Release(t.Context(), held), nil)
-		refused(t, checked(t, c.server), "k")
+		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
+		wantRefused(t, newCheckedClient(t, c.server), "k")
 		time.Sleep(2*time.Second + 41*time.Millisecond) // the turn, and the time for a waiter to pass it on
-		acquire(t, checked(t, c.server), lease("k", "cron", time.Second))
+		mustAcquire(t, newCheckedClient(t, c.server), newLease("k", "cron", time.Second))
 	})
 }
 
 func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
-	for tick, late := range map[time.Duration]bool{exact: false, time.Second: true, 0: true} {
-		bubble(t, tick.String(), func(t *testing.T) {
-			c := checked(t, newServer(tick))
+	for tick, late := range map[time.Duration]bool{exactTick: false, time.Second: true, 0: true} {
+		runInBubble(t, tick.String(), func(t *testing.T) {
+			c := newCheckedClient(t, newFakeServer(tick))
 			var r repair.Request
 			before := c.Tracked()
-			is(t, "Park", c.Park(r.Context(t.Context()), acquire(t, c, lease("k", "a", time.Second)), time.Hour, backend.Holder{}), nil)
+			wantErrorIs(t, "Park", c.Park(r.Context(t.Context()), mustAcquire(t, c, newLease("k", "a", time.Second)), time.Hour, backend.Holder{}), nil)
 			if asked, kept := r.Release(), c.Tracked() > before; asked != late || kept != late {
 				t.Errorf("the session was asked to remember it: %v, the backend does: %v; want %v", asked, kept, late)
 			}
@@ -242,12 +242,12 @@ func TestOnlyAParkThatEndsLateIsRemembered(t *testing.T) {
 
 func TestDescriptionExpiresUnlessParked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, by := checked(t, newServer(exact)), backend.Holder{Label: "report"}
-		is(t, "Describe", c.Describe(t.Context(), acquire(t, c, lease("held", "a", time.Hour)), by), nil)
-		is(t, "Park", c.Park(t.Context(), acquire(t, c, lease("parked", "a", time.Second)), time.Hour, by), nil)
+		c, by := newCheckedClient(t, newFakeServer(exactTick)), backend.Holder{Label: "report"}
+		wantErrorIs(t, "Describe", c.Describe(t.Context(), mustAcquire(t, c, newLease("held", "a", time.Hour)), by), nil)
+		wantErrorIs(t, "Park", c.Park(t.Context(), mustAcquire(t, c, newLease("parked", "a", time.Second)), time.Hour, by), nil)
 		time.Sleep(backend.DescribedFor + time.Millisecond)
-		all, err := checked(t, c.server).List(t.Context(), "")
-		is(t, "List", err, nil)
+		all, err := newCheckedClient(t, c.server).List(t.Context(), "")
+		wantErrorIs(t, "List", err, nil)
 		if len(all) != 2 || all[0].Holder != nil || all[1].Holder == nil || !all[1].Parked {
 			t.Errorf("got %+v, want a hold without a holder and a park with one", all)
 		}
@@ -256,9 +256,9 @@ func TestDescriptionExpiresUnlessParked(t *testing.T) {
 
 func TestMemoryDoesNotGrowWithKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := connect(t, newServer(exact), false, nil)
+		c := newClient(t, newFakeServer(exactTick), false, nil)
 		for i := range 2500 {
-			acquire(t, c, lease(fmt.Sprint(i), "abandoned", time.Second))
+			mustAcquire(t, c, newLease(fmt.Sprint(i), "abandoned", time.Second))
 			time.Sleep(time.Second)
 		}
 		if n := c.Tracked(); n > 1024 {
@@ -267,8 +267,8 @@ func TestMemoryDoesNotGrowWithKeys(t *testing.T) {
 	})
 }
 
-func TestBadInput(t *testing.T) {
-	c := connect(t, newServer(exact), false, nil)
+func TestBackendRefusesBadInputWithoutARequest(t *testing.T) {
+	c := newClient(t, newFakeServer(exactTick), false, nil)
 	options := func(o cas.Options) error { _, err := cas.New(c.link, &o); return err }
 	_, noStore := cas.New((*link)(nil), nil)
 	for field, err := range map[string]error{
@@ -277,34 +277,34 @@ func TestBadInput(t *testing.T) {
 		"MaxPoll": options(cas.Options{MaxPoll: time.Millisecond}),
 		"Poll":    options(cas.Options{Poll: time.Second}),
 		"Retain":  options(cas.Options{Retain: time.Second}),
-		"Holder":  c.Describe(t.Context(), lease("k", "a", time.Second), backend.Holder{Label: strings.Repeat("x", 9000)}),
+		"Holder":  c.Describe(t.Context(), newLease("k", "a", time.Second), backend.Holder{Label: strings.Repeat("x", 9000)}),
 	} {
 		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != field {
 			t.Errorf("got %v, want an invalid %s", err, field)
 		}
 	}
 	_, err := c.List(t.Context(), "")
-	is(t, "List without a Scanner", err, errors.ErrUnsupported)
+	wantErrorIs(t, "List without a Scanner", err, errors.ErrUnsupported)
 	if c.requests != 0 {
 		t.Errorf("%d requests were sent", c.requests)
 	}
 }
 
-func TestTermOfAClientWithoutTheStoresClock(t *testing.T) {
+func TestTermWrittenWithoutTheStoresClockIsRespected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(0)
-		acquire(t, checked(t, s), lease("k", "holder", time.Minute))
-		s.with(func() { s.tick = exact })
-		refused(t, checked(t, s), "k")
+		s := newFakeServer(0)
+		mustAcquire(t, newCheckedClient(t, s), newLease("k", "holder", time.Minute))
+		s.withLock(func() { s.tick = exactTick })
+		wantRefused(t, newCheckedClient(t, s), "k")
 	})
 }
 
 func TestTermStaysEndedIfTheClockGoesBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		acquire(t, c, lease("k", "holder", time.Minute))
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		mustAcquire(t, c, newLease("k", "holder", time.Minute))
 		for _, offset := range []time.Duration{time.Hour, 0} {
-			c.server.with(func() { c.server.offset = offset })
+			c.server.withLock(func() { c.server.clockOffset = offset })
 			if seen, err := c.Inspect(t.Context(), "k"); err != nil || seen.Held {
 				t.Errorf("with the clock %v ahead: %+v, %v; want a free key", offset, seen, err)
 			}
@@ -312,12 +312,12 @@ func TestTermStaysEndedIfTheClockGoesBack(t *testing.T) {
 	})
 }
 
-func TestNoTokenAfterTheLargest(t *testing.T) {
-	c, want := checked(t, newServer(exact)), lease("k", "a", time.Minute)
+func TestGrantFailsAfterTheLargestToken(t *testing.T) {
+	c, want := newCheckedClient(t, newFakeServer(exactTick)), newLease("k", "a", time.Minute)
 	want.Token = backend.MaxToken
-	is(t, "Release", c.Release(t.Context(), acquire(t, c, want)), nil)
+	wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquire(t, c, want)), nil)
 	for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){c.Acquire, c.Wait} {
-		_, err := verb(t.Context(), lease("k", "b", time.Minute))
+		_, err := verb(t.Context(), newLease("k", "b", time.Minute))
 		if _, invalid := errors.AsType[*backend.InvalidError](err); !invalid {
 			t.Errorf("got %v, want an InvalidError", err)
 		}
@@ -326,15 +326,15 @@ func TestNoTokenAfterTheLargest(t *testing.T) {
 
 func TestRevokeThatLosesARaceFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		holder := checked(t, c.server)
-		held := acquire(t, holder, lease("k", "holder", time.Minute))
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		holder := newCheckedClient(t, c.server)
+		held := mustAcquire(t, holder, newLease("k", "holder", time.Minute))
 		c.intercept("k", "swap", 0, func(ctx context.Context, r request) error {
-			is(t, "Release", holder.Release(ctx, held), nil)
+			wantErrorIs(t, "Release", holder.Release(ctx, held), nil)
 			r.apply()
 			return nil
 		})
 		_, err := c.Revoke(t.Context(), "k", held.Token)
-		is(t, "Revoke", err, backend.ErrLost)
+		wantErrorIs(t, "Revoke", err, backend.ErrLost)
 	})
 }

@@ -21,31 +21,31 @@ import (
 type call struct {
 	*Backend
 	op, key string
-	urgent  bool // see urgentCall
+	urgent  bool // see newUrgentCall
 	sent    bool // a Swap may have taken effect
 
 	// For putting callers in order.
 	checkedQueue bool      // it has read the queue although there was no mark
 	queue        *call     // see queueCall
 	joiner       *joiner   // nil unless a reader asks for the key
-	groupRaces   races     // lost while readers held the key
+	groupRaces   lostRaces // lost while readers held the key
 	barrierDue   time.Time // when to check the barrier again, so that it stays closed
 
 	// The conflicts of its writes.
-	refused  string // the version of the last Swap that ended in a conflict
-	refusals int    // the number of such Swaps with that version
-	copies   copies // of all Swaps that ended in a conflict
+	refusedVersion string          // the version of the last Swap that ended in a conflict
+	refusals       int             // the number of such Swaps with that version
+	duplicates     duplicateStatus // of all Swaps that ended in a conflict
 }
 
-// call begins a call with a copy of key, which the tracker keeps, and a store's request may use after the call.
-func (b *Backend) call(op, key string) *call {
+// newCall begins a call with a copy of key, which the tracker keeps, and a store's request may use after the call.
+func (b *Backend) newCall(op, key string) *call {
 	return &call{Backend: b, op: op, key: strings.Clone(key)}
 }
 
-// urgentCall returns a call that keeps, passes on or frees a held lock. It never pauses after
+// newUrgentCall returns a call that keeps, passes on or frees a held lock. It never pauses after
 // contention, so it gets ahead of the calls that do.
-func (b *Backend) urgentCall(op, key string) *call {
-	c := b.call(op, key)
+func (b *Backend) newUrgentCall(op, key string) *call {
+	c := b.newCall(op, key)
 	c.urgent = true
 	return c
 }
@@ -58,23 +58,23 @@ const eagerRetries = 8
 // to give the same answer for a state that it has already changed.
 func (c *call) update(ctx context.Context, decide func(*state) error) error {
 	if err := c.ensureTrusted(ctx); err != nil {
-		return c.fail(ctx, err)
+		return c.wrapError(ctx, err)
 	}
 	for conflicts := 0; ; conflicts++ {
 		s, err := c.readAtBarrier(ctx)
 		if err != nil {
-			return c.fail(ctx, err)
+			return c.wrapError(ctx, err)
 		}
 		answer := decide(s)
 		// A refusal may need a write too, to cancel a Swap or to advance the turn list.
 		if isInvalid(answer) || !s.dirty {
-			return c.fail(ctx, answer)
+			return c.wrapError(ctx, answer)
 		}
 		if err := c.swap(ctx, s); !errors.Is(err, ErrConflict) {
-			return c.fail(ctx, cmp.Or(err, answer))
+			return c.wrapError(ctx, cmp.Or(err, answer))
 		}
 		if !c.urgent && conflicts >= eagerRetries {
-			sleep.For(ctx, backOff(s.took, 5))
+			sleep.For(ctx, backOff(s.roundTrip, 5))
 		}
 	}
 }
@@ -102,14 +102,14 @@ func (c *call) swap(ctx context.Context, s *state) error {
 	}
 	if !errors.Is(err, ErrConflict) {
 		c.refusals = 0
-		c.groupRaces = races{}
+		c.groupRaces = lostRaces{}
 		return err
 	}
 	if s.wasShared {
-		c.loseToGroup(ctx)
+		c.noteGroupConflict(ctx)
 	}
-	if s.version != c.refused {
-		c.refused = s.version
+	if s.version != c.refusedVersion {
+		c.refusedVersion = s.version
 		c.refusals = 0
 	}
 	c.refusals++
@@ -138,10 +138,10 @@ func (c *call) read(ctx context.Context) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.asked = asked
-	s.took = time.Since(asked)
-	if term, ok := c.seen.unanswered(c.key, s); ok {
-		s.keep(term)
+	s.askedAt = asked
+	s.roundTrip = time.Since(asked)
+	if term, ok := c.tracker.unanswered(c.key, s); ok {
+		s.markUsedFor(term)
 		s.dirty = true
 	}
 	return s, nil
@@ -153,30 +153,30 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &state{draft: draft{reading: clocks, version: e.Version, data: e.Data}}
+	s := &state{draft: draft{clockReading: clocks, version: e.Version, data: e.Data}}
 	onlyForeign := e.Foreign != nil && len(e.Data) == 0
 	if s.exists() && !onlyForeign {
-		s.record, err = parse(e.Data)
+		s.record, err = parseRecord(e.Data)
 		if err != nil {
-			b.seen.forget(key) // or a Release without a read could overwrite it
+			b.tracker.forget(key) // or a Release without a read could overwrite it
 			return nil, err
 		}
 	} else {
 		s.Token = tokenAt(s.now.UnixMicro()) // above the tokens of a record that was removed
 	}
-	s.extras = unpack(&s.record)
+	s.recordExtras = unpackExtras(&s.record)
 	if e.Foreign != nil {
-		s.adopt(*e.Foreign)
+		s.adoptForeign(*e.Foreign)
 	}
-	b.seen.observe(key, s)
-	s.outdated = b.late.outdated(&s.draft)
+	b.tracker.observe(key, s)
+	s.outdated = b.lateCreates.outdated(&s.draft)
 	s.wasShared = s.shared()
 	return s, nil
 }
 
 // write stores s if the record is unchanged.
 func (c *call) write(ctx context.Context, s *state) error {
-	data, err := pack(c.key, s.record, s.extras).encode()
+	data, err := packExtras(c.key, s.record, s.recordExtras).encode()
 	if err != nil {
 		return err
 	}
@@ -194,12 +194,12 @@ func (c *call) write(ctx context.Context, s *state) error {
 		} else {
 			next, err = c.store.Swap(ctx, c.key, s.version, data)
 		}
-		c.copies = max(c.copies, copiesOf(err))
+		c.duplicates = max(c.duplicates, duplicateStatusOf(err))
 		answered := err == nil || errors.Is(err, ErrConflict)
 		if !answered && s.claims {
-			c.seen.noAnswer(c.key, s)
+			c.tracker.noteUnanswered(c.key, s)
 		}
-		late := c.late.note(&s.draft, answered)
+		late := c.lateCreates.note(&s.draft, answered)
 		if late && err == nil {
 			return ErrConflict // the token may be outdated, so make the caller read again
 		}
@@ -208,12 +208,12 @@ func (c *call) write(ctx context.Context, s *state) error {
 	if err != nil {
 		return err
 	}
-	c.writes.note(time.Since(began))
+	c.writeTimes.note(time.Since(began))
 	if c.key != controlKey {
 		c.startSweep()
 	}
-	s.stored(next, data)
-	c.seen.wrote(c.key, s)
+	s.noteStored(next, data)
+	c.tracker.noteWrite(c.key, s)
 	return nil
 }
 
@@ -222,7 +222,7 @@ func (c *call) write(ctx context.Context, s *state) error {
 func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
 	began := time.Now()
 	class := limit.ClassOf(ctx)
-	requests := limit.SettingOf(ctx).Apply(b.requests)
+	requests := limit.SettingOf(ctx).Apply(b.limiter)
 	slot, err := requests.Enter(ctx, class)
 	if err != nil {
 		return err
@@ -259,8 +259,8 @@ func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(con
 	return err
 }
 
-// fail returns err as the error of the verb, or nil.
-func (c *call) fail(ctx context.Context, err error) error {
+// wrapError returns err as the error of the verb, or nil.
+func (c *call) wrapError(ctx context.Context, err error) error {
 	err = backend.WrapError(ctx, c.op, c.key, c.opts.Name, err)
 	if e, ok := err.(*backend.Error); ok && !backend.IsDefinite(err) {
 		e.Unsent = !c.sent

@@ -7,26 +7,26 @@ import (
 	"time"
 )
 
-const writeTimesLast = 30 * time.Second
+const writeTimesMaxAge = 30 * time.Second
 
 // writeTimes has the durations of the last two successful writes. A read says little about them, since a
 // write may wait for a disk or for replicas.
 type writeTimes struct {
-	mu           sync.Mutex
-	last, before time.Duration
-	ended        time.Time // of the last
+	mu             sync.Mutex
+	last, previous time.Duration
+	lastEnded      time.Time // of the last
 }
 
 func (w *writeTimes) note(took time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.before = cmp.Or(w.last, took) // the first write has none before it
+	w.previous = cmp.Or(w.last, took) // the first write has none before it
 	w.last = took
-	w.ended = time.Now()
+	w.lastEnded = time.Now()
 }
 
-// next returns the time that the next write should take, given that of a recent read.
-func (w *writeTimes) next(read time.Duration) time.Duration {
+// estimateNext returns the time that the next write should take, given that of a recent read.
+func (w *writeTimes) estimateNext(read time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return max(read, w.last)
@@ -36,14 +36,14 @@ func (w *writeTimes) next(read time.Duration) time.Duration {
 func (w *writeTimes) usual() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return min(w.last, w.before)
+	return min(w.last, w.previous)
 }
 
 // outdated reports whether the store's speed may have changed since the last write.
 func (w *writeTimes) outdated() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.last > 0 && time.Since(w.ended) > writeTimesLast
+	return w.last > 0 && time.Since(w.lastEnded) > writeTimesMaxAge
 }
 
 // measureWrite brings the write times up to date. It writes an open barrier that belongs to no lock, and so
@@ -51,12 +51,12 @@ func (w *writeTimes) outdated() bool {
 //
 // A refused try writes nothing, so without measureWrite it would never learn that a slow store has recovered.
 func (c *call) measureWrite(ctx context.Context) {
-	via := c.call(c.op, barrierPrefix+digest(controlKey))
+	via := c.newCall(c.op, barrierPrefix+digest(controlKey))
 	s, err := via.readOptional(ctx)
 	if err != nil {
 		return
 	}
 	s.note = barrierNote(barrier{since: s.now, until: s.now})
-	s.keep(minBarrierFor)
+	s.markUsedFor(minBarrierLength)
 	_ = via.writeOptional(ctx, s) // after a failure the old times count, and the next try measures again
 }

@@ -18,11 +18,11 @@ func TestMaxInFlightOfASessionGovernsItsRequests(t *testing.T) {
 	for maxInFlight, want := range map[int]int64{3: 3, 0: keys, 80: 80, -1: keys} {
 		for _, waiting := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				server := newServer(time.Microsecond)
-				c := connect(t, server, false, nil)
-				is(t, "Check", c.Check(t.Context()), nil)
+				server := newFakeServer(time.Microsecond)
+				c := newClient(t, server, false, nil)
+				wantErrorIs(t, "Check", c.Check(t.Context()), nil)
 				s, err := mutex.NewSession(c.Backend, &mutex.Options{MaxInFlight: maxInFlight})
-				is(t, "NewSession", err, nil)
+				wantErrorIs(t, "NewSession", err, nil)
 				var callers sync.WaitGroup
 				lockAll := func() {
 					for i := range keys {
@@ -32,9 +32,9 @@ func TestMaxInFlightOfASessionGovernsItsRequests(t *testing.T) {
 				}
 
 				if waiting {
-					rival := checked(t, server)
+					rival := newCheckedClient(t, server)
 					for i := range keys {
-						acquire(t, rival, lease(strconv.Itoa(i), "rival", time.Minute))
+						mustAcquire(t, rival, newLease(strconv.Itoa(i), "rival", time.Minute))
 					}
 					lockAll()
 					time.Sleep(100 * time.Millisecond)
@@ -55,7 +55,7 @@ func TestMaxInFlightOfASessionGovernsItsRequests(t *testing.T) {
 				}
 
 				c.setRoute(nil)
-				is(t, "Close", s.Close(t.Context()), nil)
+				wantErrorIs(t, "Close", s.Close(t.Context()), nil)
 				callers.Wait()
 			})
 		}

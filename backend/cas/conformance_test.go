@@ -23,14 +23,14 @@ import (
 func TestConformance(t *testing.T) {
 	effort.Full(t, "the suite on package cas")
 	for name, store := range map[string]struct {
-		tick time.Duration
-		full bool
+		tick          time.Duration
+		allInterfaces bool
 	}{
 		"exact clock, all interfaces":   {time.Microsecond, true},
 		"clock in seconds, two methods": {time.Second, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conformance.Run(t, harness(store.tick, store.full))
+			conformance.Run(t, newHarness(store.tick, store.allInterfaces))
 		})
 	}
 }
@@ -48,8 +48,8 @@ func TestConformanceInCombinations(t *testing.T) {
 		"layers over a quorum": func(t testing.TB) backend.Backend { return overLayers(quorumOfRemoteStores(t)) },
 		"move": func(t testing.TB) backend.Backend {
 			b, err := move.New(remoteStore(t), quorumOfRemoteStores(t))
-			is(t, "New", err, nil)
-			t.Cleanup(func() { is(t, "Close", b.Close(context.Background()), nil) })
+			wantErrorIs(t, "New", err, nil)
+			t.Cleanup(func() { wantErrorIs(t, "Close", b.Close(context.Background()), nil) })
 			return b
 		},
 	} {
@@ -61,7 +61,7 @@ func TestConformanceInCombinations(t *testing.T) {
 
 // remoteStore returns the client of a new store whose requests take random times.
 func remoteStore(t testing.TB) backend.Backend {
-	c := connect(t, newServer(time.Microsecond), false, nil)
+	c := newClient(t, newFakeServer(time.Microsecond), false, nil)
 	travel := func() { time.Sleep(100*time.Microsecond + rand.N(300*time.Microsecond)) }
 	c.setRoute(func(ctx context.Context, r request) error {
 		travel()
@@ -74,18 +74,18 @@ func remoteStore(t testing.TB) backend.Backend {
 
 func quorumOfRemoteStores(t testing.TB) backend.Backend {
 	q, err := quorum.New([]backend.Backend{remoteStore(t), remoteStore(t), remoteStore(t)}, nil)
-	is(t, "New", err, nil)
-	t.Cleanup(func() { is(t, "Close", q.Close(context.Background()), nil) })
+	wantErrorIs(t, "New", err, nil)
+	t.Cleanup(func() { wantErrorIs(t, "Close", q.Close(context.Background()), nil) })
 	return q
 }
 
 var errReset = backend.Unavailable(errors.New("connection reset"))
 
-func harness(tick time.Duration, full bool) conformance.Harness {
+func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 	var links sync.Map // of each server
-	open := func(t testing.TB, s *server) backend.Backend {
-		c := connect(t, s, full, nil)
-		is(t, "Check", c.Check(context.Background()), nil)
+	open := func(t testing.TB, s *fakeServer) backend.Backend {
+		c := newClient(t, s, allInterfaces, nil)
+		wantErrorIs(t, "Check", c.Check(context.Background()), nil)
 		links.Store(c.link, s)
 		return c
 	}
@@ -93,12 +93,12 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 	return conformance.Harness{
 		Around: synctest.Test,
 		New: func(t testing.TB) backend.Backend {
-			s := newServer(tick)
-			s.swapsEntries = full
+			s := newFakeServer(tick)
+			s.swapsEntries = allInterfaces
 			return open(t, s)
 		},
 		Peer:  func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).server) },
-		Wakes: full,
+		Wakes: allInterfaces,
 		Late:  2 * tick,
 		Faults: conformance.Faults{
 			LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
@@ -123,8 +123,10 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 			Deny: func(_ testing.TB, b backend.Backend) func() {
 				return of(b).reroute(func(context.Context, request) error { return errors.New("permission denied") })
 			},
-			Delay: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool { return of(b).delay(l.Key, "") },
-			Hold:  func(_ testing.TB, b backend.Backend) func() { return of(b).hold() },
+			Delay: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
+				return of(b).delayRequest(l.Key, "")
+			},
+			Hold: func(_ testing.TB, b backend.Backend) func() { return of(b).holdRequests() },
 			CutOff: func(_ testing.TB, b backend.Backend, answers int) func() bool {
 				return of(b).cutOff(answers)
 			},
@@ -132,7 +134,7 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 				var resume []func()
 				for l, s := range links.Range {
 					if s == of(b).server {
-						resume = append(resume, l.(*link).hold())
+						resume = append(resume, l.(*link).holdRequests())
 					}
 				}
 				return func() {
@@ -143,17 +145,17 @@ func harness(tick time.Duration, full bool) conformance.Harness {
 			},
 			Crash: func(_ testing.TB, b backend.Backend) func() {
 				s := of(b).server
-				s.with(func() { s.down = true })
-				return func() { s.with(func() { s.down = false }) }
+				s.withLock(func() { s.down = true })
+				return func() { s.withLock(func() { s.down = false }) }
 			},
 			Forget: func(_ testing.TB, b backend.Backend) {
 				time.Sleep(time.Millisecond) // a restart takes time, but less than a coarse clock shows
 				s := of(b).server
-				s.with(func() { clear(s.rows) })
+				s.withLock(func() { clear(s.rows) })
 			},
 			MoveClock: func(_ testing.TB, b backend.Backend, by time.Duration) {
 				s := of(b).server
-				s.with(func() { s.offset += by })
+				s.withLock(func() { s.clockOffset += by })
 			},
 			NotApplicable: []string{"Minority"},
 		},
@@ -193,7 +195,7 @@ func (l *link) loseReply(key string, answers int) (lost func() bool) {
 	})
 }
 
-func (l *link) delay(key, op string) (deliver func() bool) { return l.delayAfter(key, op, 0) }
+func (l *link) delayRequest(key, op string) (deliver func() bool) { return l.delayAfter(key, op, 0) }
 
 func (l *link) delayAfter(key, op string, answers int) (deliver func() bool) {
 	kept := make(chan request, 1)
@@ -210,7 +212,7 @@ func (l *link) delayAfter(key, op string, answers int) (deliver func() bool) {
 	})
 }
 
-func (l *link) hold() (deliver func()) {
+func (l *link) holdRequests() (deliver func()) {
 	var mu sync.Mutex
 	var kept []request
 	open := make(chan struct{})

@@ -4,9 +4,9 @@ const ControlKey = controlKey
 
 // Tracked returns how many keys the backend remembers.
 func (b *Backend) Tracked() int {
-	b.seen.mu.Lock()
-	defer b.seen.mu.Unlock()
-	return len(b.seen.keys)
+	b.tracker.mu.Lock()
+	defer b.tracker.mu.Unlock()
+	return len(b.tracker.keys)
 }
 
 func QueueKey(key string) string   { return queuePrefix + digest(key) }

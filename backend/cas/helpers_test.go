@@ -16,56 +16,56 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// server is a store in memory. Clients reach it through a link.
-type server struct {
-	tick time.Duration // of its clock; zero if it has none
-	rate float64       // how much faster its clock runs than the clients'
+// fakeServer is a store in memory. Clients reach it through a link.
+type fakeServer struct {
+	tick       time.Duration // of its clock; zero if it has none
+	clockDrift float64       // how much faster its clock runs than the clients'
 
 	swapsEntries bool // its full links are EntrySwappers
 
-	mu      sync.Mutex
-	began   time.Time
-	offset  time.Duration
-	rows    map[string]cas.Entry
-	writes  int
-	deletes int
-	down    bool
-	changed chan struct{}
-	foreign *cas.Foreign // of the key "k"
+	mu          sync.Mutex
+	began       time.Time
+	clockOffset time.Duration
+	rows        map[string]cas.Entry
+	writes      int
+	deletes     int
+	down        bool
+	changed     chan struct{}
+	foreign     *cas.Foreign // of the key "k"
 
-	// accepts plants a fault: it says whether a write with a wrong version succeeds.
-	accepts func(op, key, version string) bool
+	// acceptsWrongVersion plants a fault: it says whether a write with a wrong version succeeds.
+	acceptsWrongVersion func(op, key, version string) bool
 }
 
-func newServer(tick time.Duration) *server {
-	return &server{tick: tick, began: time.Now(), rows: map[string]cas.Entry{}, changed: make(chan struct{})}
+func newFakeServer(tick time.Duration) *fakeServer {
+	return &fakeServer{tick: tick, began: time.Now(), rows: map[string]cas.Entry{}, changed: make(chan struct{})}
 }
 
 var errDown = backend.Unavailable(errors.New("connection refused"))
 
-func (s *server) with(f func()) {
+func (s *fakeServer) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
 }
 
-func (s *server) entry(key string) cas.Entry {
+func (s *fakeServer) entry(key string) cas.Entry {
 	e := s.rows[key]
 	if key == "k" {
 		e.Foreign = s.foreign
 	}
 	if s.tick > 0 {
-		e.Earliest = time.Now().Add(s.offset + time.Duration(s.rate*float64(time.Since(s.began)))).Truncate(s.tick)
+		e.Earliest = time.Now().Add(s.clockOffset + time.Duration(s.clockDrift*float64(time.Since(s.began)))).Truncate(s.tick)
 		e.Latest = e.Earliest.Add(s.tick)
 	}
 	return e
 }
 
-func (s *server) matches(op, key, version string) bool {
-	return s.rows[key].Version == version || s.accepts != nil && s.accepts(op, key, version)
+func (s *fakeServer) matches(op, key, version string) bool {
+	return s.rows[key].Version == version || s.acceptsWrongVersion != nil && s.acceptsWrongVersion(op, key, version)
 }
 
-func (s *server) put(key string, data []byte) string {
+func (s *fakeServer) put(key string, data []byte) string {
 	s.writes++
 	s.rows[key] = cas.Entry{Data: data, Version: strconv.Itoa(s.writes)}
 	close(s.changed)
@@ -73,8 +73,8 @@ func (s *server) put(key string, data []byte) string {
 	return s.rows[key].Version
 }
 
-func (s *server) data(key string) (data string) {
-	s.with(func() { data = string(s.rows[key].Data) })
+func (s *fakeServer) data(key string) (data string) {
+	s.withLock(func() { data = string(s.rows[key].Data) })
 	return data
 }
 
@@ -86,7 +86,7 @@ type request struct {
 
 // link is a Store with the two required methods. A test sets its route to cause faults.
 type link struct {
-	server *server
+	server *fakeServer
 
 	mu       sync.Mutex
 	requests int
@@ -99,8 +99,8 @@ func (l *link) setRoute(route func(context.Context, request) error) {
 	l.route = route
 }
 
-// count returns how many requests f sends.
-func (l *link) count(f func()) int {
+// countRequests returns how many requests f sends.
+func (l *link) countRequests(f func()) int {
 	sent := func() int {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -111,13 +111,13 @@ func (l *link) count(f func()) int {
 	return sent() - before
 }
 
-// send runs do on the server, and returns the result of the last time that it ran.
-func send[T any](ctx context.Context, l *link, op, key string, do func(*server) (T, error)) (T, error) {
+// sendRequest runs do on the server, and returns the result of the last time that it ran.
+func sendRequest[T any](ctx context.Context, l *link, op, key string, do func(*fakeServer) (T, error)) (T, error) {
 	var result, none T
 	var failure error
 	s := l.server
 	r := request{op, key, func() {
-		s.with(func() {
+		s.withLock(func() {
 			if result, failure = none, errDown; !s.down {
 				result, failure = do(s)
 			}
@@ -138,11 +138,11 @@ func send[T any](ctx context.Context, l *link, op, key string, do func(*server) 
 }
 
 func (l *link) Get(ctx context.Context, key string) (cas.Entry, error) {
-	return send(ctx, l, "get", key, func(s *server) (cas.Entry, error) { return s.entry(key), nil })
+	return sendRequest(ctx, l, "get", key, func(s *fakeServer) (cas.Entry, error) { return s.entry(key), nil })
 }
 
 func (l *link) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	return send(ctx, l, "swap", key, func(s *server) (string, error) {
+	return sendRequest(ctx, l, "swap", key, func(s *fakeServer) (string, error) {
 		if !s.matches("swap", key, version) {
 			return "", cas.ErrConflict
 		}
@@ -154,7 +154,7 @@ func (l *link) Swap(ctx context.Context, key, version string, data []byte) (stri
 type fullLink struct{ *link }
 
 func (l fullLink) Delete(ctx context.Context, key, version string) error {
-	_, err := send(ctx, l.link, "delete", key, func(s *server) (struct{}, error) {
+	_, err := sendRequest(ctx, l.link, "delete", key, func(s *fakeServer) (struct{}, error) {
 		if !s.matches("delete", key, version) {
 			return struct{}{}, cas.ErrConflict
 		}
@@ -168,7 +168,7 @@ func (l fullLink) Delete(ctx context.Context, key, version string) error {
 func (l fullLink) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	found, err := send(ctx, l.link, "scan", prefix, func(s *server) (map[string]cas.Entry, error) {
+	found, err := sendRequest(ctx, l.link, "scan", prefix, func(s *fakeServer) (map[string]cas.Entry, error) {
 		found := map[string]cas.Entry{}
 		for key := range s.rows {
 			if strings.HasPrefix(key, prefix) {
@@ -189,7 +189,7 @@ func (l fullLink) Watch(ctx context.Context, key, version, waiter string) error 
 	for {
 		var e cas.Entry
 		var changed chan struct{}
-		l.server.with(func() { e, changed = l.server.rows[key], l.server.changed })
+		l.server.withLock(func() { e, changed = l.server.rows[key], l.server.changed })
 		if e.Version != version && cas.Turn(e.Data) == waiter {
 			return nil
 		}
@@ -201,11 +201,11 @@ func (l fullLink) Watch(ctx context.Context, key, version, waiter string) error 
 	}
 }
 
-type entryLink struct{ fullLink }
+type entrySwapperLink struct{ fullLink }
 
-func (l entryLink) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
+func (l entrySwapperLink) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
 	local := time.Now().UnixMicro()
-	return send(ctx, l.link, "swap", key, func(s *server) (cas.Entry, error) {
+	return sendRequest(ctx, l.link, "swap", key, func(s *fakeServer) (cas.Entry, error) {
 		e := s.entry(key)
 		now := min(max(local, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
 		if e.Version != old.Version || !bytes.Equal(e.Data, old.Data) || now < old.Earliest.UnixMicro() || e.Latest.After(old.Latest) {
@@ -222,14 +222,14 @@ type client struct {
 	*link
 }
 
-// connect returns a client that has not tested the store yet.
-func connect(t testing.TB, s *server, full bool, o *cas.Options) *client {
+// newClient returns a client that has not tested the store yet.
+func newClient(t testing.TB, s *fakeServer, allInterfaces bool, o *cas.Options) *client {
 	t.Helper()
 	l := &link{server: s}
 	var store cas.Store = l
-	if full && s.swapsEntries {
-		store = entryLink{fullLink{l}}
-	} else if full {
+	if allInterfaces && s.swapsEntries {
+		store = entrySwapperLink{fullLink{l}}
+	} else if allInterfaces {
 		store = fullLink{l}
 	}
 	b, err := cas.New(store, o)
@@ -244,34 +244,34 @@ func connect(t testing.TB, s *server, full bool, o *cas.Options) *client {
 	return &client{b, l}
 }
 
-// checked returns a client of a store with all optional interfaces, after its self-test.
-func checked(t testing.TB, s *server) *client {
+// newCheckedClient returns a client of a store with all optional interfaces, after its self-test.
+func newCheckedClient(t testing.TB, s *fakeServer) *client {
 	t.Helper()
-	c := connect(t, s, true, nil)
-	is(t, "Check", c.Check(context.Background()), nil)
+	c := newClient(t, s, true, nil)
+	wantErrorIs(t, "Check", c.Check(context.Background()), nil)
 	return c
 }
 
-func is(t testing.TB, what string, got, want error) {
+func wantErrorIs(t testing.TB, what string, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("%s: got %v, want %v", what, got, want)
 	}
 }
 
-func lease(key, owner string, ttl time.Duration) backend.Lease {
+func newLease(key, owner string, ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: key, Owner: owner, TTL: ttl, Start: time.Now()}
 }
 
-func acquire(t testing.TB, b backend.Backend, want backend.Lease) backend.Lease {
+func mustAcquire(t testing.TB, b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := b.Acquire(t.Context(), want)
-	is(t, "Acquire", err, nil)
+	wantErrorIs(t, "Acquire", err, nil)
 	return got
 }
 
-func refused(t testing.TB, b backend.Backend, key string) {
+func wantRefused(t testing.TB, b backend.Backend, key string) {
 	t.Helper()
-	_, err := b.Acquire(t.Context(), lease(key, "refused", time.Second))
-	is(t, "Acquire", err, backend.ErrHeld)
+	_, err := b.Acquire(t.Context(), newLease(key, "refused", time.Second))
+	wantErrorIs(t, "Acquire", err, backend.ErrHeld)
 }

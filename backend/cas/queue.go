@@ -16,7 +16,7 @@ const (
 	queuePrefix = "distmutex-line/"
 
 	maxQueueEntries = 128
-	idLength        = 10
+	ticketIDLength  = 10
 )
 
 // ticket identifies a waiter over all its attempts.
@@ -31,16 +31,16 @@ func ticketOf(l backend.Lease) ticket {
 		return t
 	}
 	if l.Reader {
-		return ticket{id: readerSign + digest(l.Owner)[1:idLength]}
+		return ticket{id: readerIDPrefix + digest(l.Owner)[1:ticketIDLength]}
 	}
-	return ticket{id: digest(l.Owner)[:idLength]}
+	return ticket{id: digest(l.Owner)[:ticketIDLength]}
 }
 
 // queueEntry is one waiter in the queue.
 type queueEntry struct {
 	ticket
-	until time.Time     // by reading.now: the waiter gets no turn after this time
-	needs time.Duration // see turnNeeded
+	expires    time.Time     // by reading.now: the waiter gets no turn after this time
+	neededTurn time.Duration // see turnNeeded
 }
 
 // queue is the record of a queue as one call has read it. Its Token is the last number given out.
@@ -78,9 +78,9 @@ func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	return len(q.entries) - 1, true
 }
 
-// around returns the number of a waiter's entry, and the entries before and after it, from
+// splitAround returns the number of a waiter's entry, and the entries before and after it, from
 // the number next on. A waiter without a queue entry has the number zero, and comes last.
-func (q *queue) around(id string, next int64) (ahead []queueEntry, own int64, behind []queueEntry) {
+func (q *queue) splitAround(id string, next int64) (ahead []queueEntry, own int64, behind []queueEntry) {
 	for _, e := range q.entries {
 		switch {
 		case e.number < next: // it was served or passed over
@@ -103,7 +103,7 @@ func (q *queue) remove(id string) {
 // queueCall returns the call through which c reads and writes the queue of its key.
 func (c *call) queueCall() *call {
 	if c.queue == nil {
-		c.queue = c.call(c.op, queuePrefix+digest(c.key))
+		c.queue = c.newCall(c.op, queuePrefix+digest(c.key))
 	}
 	return c.queue
 }
@@ -117,7 +117,7 @@ func (c *call) readQueue(ctx context.Context, lock *state) (*queue, error) {
 	entries := slices.DeleteFunc(s.note.entries(), func(e queueEntry) bool {
 		// The lock's record keeps the next number, so a waiter that was served need not leave the queue.
 		served := e.number < lock.next
-		ended := !e.until.After(s.now)
+		ended := !e.expires.After(s.now)
 		return served || ended
 	})
 	return &queue{state: s, entries: entries}, nil
@@ -125,7 +125,7 @@ func (c *call) readQueue(ctx context.Context, lock *state) (*queue, error) {
 
 func (c *call) writeQueue(ctx context.Context, q *queue) error {
 	q.note = queueNote(q.entries)
-	q.keep(queueEntryLife)
+	q.markUsedFor(queueEntryLife)
 	return c.queueCall().writeOptional(ctx, q.state)
 }
 

@@ -7,10 +7,10 @@ import (
 
 // applicant is the caller of an Acquire or a Wait.
 type applicant struct {
-	me     string // the digest of its owner
-	ttl    time.Duration
-	number int64 // of its queue entry; zero if it has none
-	waits  bool  // the call is a Wait
+	ownerDigest string // the digest of its owner
+	ttl         time.Duration
+	number      int64 // of its queue entry; zero if it has none
+	isWait      bool  // the call is a Wait
 }
 
 // admit reports whether the applicant may have the key now. It may advance the turn list of s, and the
@@ -21,12 +21,12 @@ type applicant struct {
 // because of the queue, so it relies on call.read to cancel such a Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
-	case s.isRetired(a.me):
+	case s.isRetired(a.ownerDigest):
 		return false
 	case s.shared() && c.joiner != nil:
-		return s.reads(a.me) || c.join(ctx, s)
+		return s.hasReader(a.ownerDigest) || c.joinGroup(ctx, s)
 	case s.held():
-		return s.Owner == a.me
+		return s.Owner == a.ownerDigest
 	}
 
 	// Nobody holds the key. Find out whose turn it is.
@@ -40,25 +40,25 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 			c.checkedQueue = true
 			c.callNext(ctx, s)
 		}
-	case !a.waits && s.turnHasJustEnded():
+	case !a.isWait && s.turnHasJustEnded():
 		// Leave the key to the waiters, who are about to begin a short turn. If this caller took the key, its release
 		// would begin a full turn, perhaps for another dead waiter.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
-		s.moveOn()
-		if !a.waits {
+		s.advanceTurn()
+		if !a.isWait {
 			return true // otherwise dead waiters could keep a cron job from running
 		}
 		called, ok := c.callNext(ctx, s)
-		if ok && missed.isSet() && s.callsQueue() {
-			s.beginTurn(turnAfter(missed.length(), called.needs))
+		if ok && missed.isSet() && s.queueHasTurn() {
+			s.beginTurn(turnAfterMissed(missed.length(), called.neededTurn))
 		}
 	case s.newTurn && s.marked(): // a foreign holder has left
 		c.callNext(ctx, s)
 	}
 
 	if s.isFirst(a.number) {
-		s.pop()
+		s.popFirstWaiter()
 		return true
 	}
 	return len(s.TurnList) == 0

@@ -19,23 +19,23 @@ type barrier struct {
 const (
 	barrierPrefix = "distmutex-gate/"
 
-	minBarrierFor = 100 * time.Millisecond
-	maxBarrierFor = 10 * time.Second       // a barrier that is closed for longer was written by a wrong clock
-	stuckAfter    = 250 * time.Millisecond // a caller that loses its races for so long closes the barrier
+	minBarrierLength = 100 * time.Millisecond
+	maxBarrierLength = 10 * time.Second       // a barrier that is closed for longer was written by a wrong clock
+	stuckAfter       = 250 * time.Millisecond // a caller that loses its races for so long closes the barrier
 )
 
 // passBarrier returns how long the barrier stays closed to a caller that arrived at the given time, or zero if
 // the caller may pass. A caller that may pass and is stuck closes the barrier to others, or keeps it closed.
 // A barrier that can't be read counts as open.
 func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (closed time.Duration) {
-	via := c.call(c.op, barrierPrefix+digest(c.key))
+	via := c.newCall(c.op, barrierPrefix+digest(c.key))
 	s, err := via.readOptional(ctx)
 	if err != nil {
 		return 0
 	}
 	b := s.note.barrier()
 	left := b.until.Sub(s.now)
-	if open := left <= 0 || left > maxBarrierFor; open {
+	if open := left <= 0 || left > maxBarrierLength; open {
 		b.since = s.now
 		left = 0
 	}
@@ -44,18 +44,18 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 	}
 
 	// Nobody opens the barrier early, so close it only for as long as a few more races take, by any client's clock.
-	race := s.took + c.writes.next(s.took)
-	length := min(minBarrierFor+8*race+s.skew(), maxBarrierFor/2)
+	race := s.roundTrip + c.writeTimes.estimateNext(s.roundTrip)
+	length := min(minBarrierLength+8*race+s.skew(), maxBarrierLength/2)
 	if stuck && left < length/2 {
 		b.until = s.now.Add(length)
 		s.note = barrierNote(b)
-		s.keep(length)
+		s.markUsedFor(length)
 		err := via.writeOptional(ctx, s)
 		if ignoreConflict(err) == nil { // after a conflict, another caller has closed it
 			left = length
 		}
 	}
-	c.barrierDue = s.asked.Add(left - length/2)
+	c.barrierDue = s.askedAt.Add(left - length/2)
 	return 0
 }
 
@@ -67,17 +67,17 @@ func (c *call) closeBarrier(ctx context.Context) {
 	}
 }
 
-// races counts the attempts to write a record that were lost in a row.
-type races struct {
+// lostRaces counts the attempts to write a record that were lost in a row.
+type lostRaces struct {
 	losses    int
 	firstLoss time.Time
 }
 
-func (r *races) lose() {
+func (r *lostRaces) noteLoss() {
 	if r.losses == 0 {
 		r.firstLoss = time.Now()
 	}
 	r.losses++
 }
 
-func (r *races) stuck() bool { return r.losses > 1 && time.Since(r.firstLoss) > stuckAfter }
+func (r *lostRaces) stuck() bool { return r.losses > 1 && time.Since(r.firstLoss) > stuckAfter }

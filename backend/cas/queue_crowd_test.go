@@ -16,22 +16,22 @@ import (
 
 // crowd is processes that want the key "k" of a healthy store, with default options.
 type crowd struct {
-	t       *testing.T
-	server  *server
-	watch   bool
-	commit  time.Duration // a write takes this much longer than a read
-	ctx     context.Context
-	running sync.WaitGroup
+	t          *testing.T
+	server     *fakeServer
+	watch      bool
+	writeDelay time.Duration // a write takes this much longer than a read
+	ctx        context.Context
+	running    sync.WaitGroup
 
-	holds, requests, inside atomic.Int64
+	holds, requests, currentHolders atomic.Int64
 }
 
-// eachCrowd runs f for a store with Watch, and for one with only two methods.
-func eachCrowd(t *testing.T, name string, f func(*testing.T, *crowd)) {
+// runWithAndWithoutWatch runs f for a store with Watch, and for one with only two methods.
+func runWithAndWithoutWatch(t *testing.T, name string, f func(*testing.T, *crowd)) {
 	for _, watch := range []bool{true, false} {
-		bubble(t, fmt.Sprint(name, ",watch=", watch), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(name, ",watch=", watch), func(t *testing.T) {
 			ctx, cancel := context.WithCancel(t.Context())
-			c := &crowd{t: t, server: newServer(exact), watch: watch, ctx: ctx}
+			c := &crowd{t: t, server: newFakeServer(exactTick), watch: watch, ctx: ctx}
 			defer c.running.Wait()
 			defer cancel()
 			f(t, c)
@@ -39,14 +39,14 @@ func eachCrowd(t *testing.T, name string, f func(*testing.T, *crowd)) {
 	}
 }
 
-// client returns a client whose round trip varies by a fifth.
-func (c *crowd) client(roundTrip time.Duration) *client {
-	cl := connect(c.t, c.server, c.watch, nil)
-	is(c.t, "Check", cl.Check(c.ctx), nil)
+// newClient returns a client whose round trip varies by a fifth.
+func (c *crowd) newClient(roundTrip time.Duration) *client {
+	cl := newClient(c.t, c.server, c.watch, nil)
+	wantErrorIs(c.t, "Check", cl.Check(c.ctx), nil)
 	cl.setRoute(func(ctx context.Context, r request) error {
 		c.requests.Add(1)
 		if r.op == "swap" {
-			time.Sleep(c.commit)
+			time.Sleep(c.writeDelay)
 		}
 		time.Sleep(roundTrip*4/10 + rand.N(roundTrip/5+1))
 		r.apply()
@@ -56,35 +56,35 @@ func (c *crowd) client(roundTrip time.Duration) *client {
 	return cl
 }
 
-func (c *crowd) session(cl *client) *mutex.Session {
+func (c *crowd) newSession(cl *client) *mutex.Session {
 	s, err := mutex.NewSession(cl.Backend, nil)
-	is(c.t, "NewSession", err, nil)
+	wantErrorIs(c.t, "NewSession", err, nil)
 	c.t.Cleanup(func() { s.Close(context.Background()) })
 	return s
 }
 
-// use holds the key for a while.
-func (c *crowd) use(ctx context.Context, s *mutex.Session, work time.Duration) error {
+// holdFor holds the key for a while.
+func (c *crowd) holdFor(ctx context.Context, s *mutex.Session, work time.Duration) error {
 	h, err := s.Mutex("k").Hold(ctx)
 	if err != nil {
 		return err
 	}
-	if c.holds.Add(1); c.inside.Add(1) > 1 {
+	if c.holds.Add(1); c.currentHolders.Add(1) > 1 {
 		c.t.Error("two holders")
 	}
 	time.Sleep(work)
-	c.inside.Add(-1)
+	c.currentHolders.Add(-1)
 	return h.Unlock(c.ctx)
 }
 
-// patience makes the context of one Lock.
-type patience func(context.Context) (context.Context, context.CancelFunc)
+// lockContextFunc makes the context of one Lock.
+type lockContextFunc func(context.Context) (context.Context, context.CancelFunc)
 
-func deadline(d time.Duration) patience {
+func deadlineAfter(d time.Duration) lockContextFunc {
 	return func(ctx context.Context) (context.Context, context.CancelFunc) { return context.WithTimeout(ctx, d) }
 }
 
-func cancelledAfter(d time.Duration) patience {
+func cancelledAfter(d time.Duration) lockContextFunc {
 	return func(ctx context.Context) (context.Context, context.CancelFunc) {
 		ctx, cancel := context.WithCancel(ctx)
 		time.AfterFunc(d, cancel)
@@ -92,35 +92,35 @@ func cancelledAfter(d time.Duration) patience {
 	}
 }
 
-// busy starts n processes that lock the key again and again.
-func (c *crowd) busy(n int, roundTrip, work time.Duration, limit patience) {
+// startBusyProcesses starts n processes that lock the key again and again.
+func (c *crowd) startBusyProcesses(n int, roundTrip, work time.Duration, limit lockContextFunc) {
 	for range n {
-		s := c.session(c.client(roundTrip))
+		s := c.newSession(c.newClient(roundTrip))
 		c.running.Go(func() {
 			time.Sleep(rand.N(time.Duration(n) * roundTrip))
 			for c.ctx.Err() == nil {
 				ctx, cancel := limit(c.ctx)
-				_ = c.use(ctx, s, work)
+				_ = c.holdFor(ctx, s, work)
 				cancel()
 			}
 		})
 	}
 }
 
-// during returns the holds and the requests of the next d.
-func (c *crowd) during(d time.Duration) (holds, requests int64) {
+// countDuring returns the holds and the requests of the next d.
+func (c *crowd) countDuring(d time.Duration) (holds, requests int64) {
 	holds, requests = c.holds.Load(), c.requests.Load()
 	time.Sleep(d)
 	return c.holds.Load() - holds, c.requests.Load() - requests
 }
 
-// serves fails unless one more process gets the key within limit.
-func (c *crowd) serves(roundTrip, limit time.Duration) {
+// wantNewcomerServed fails unless one more process gets the key within limit.
+func (c *crowd) wantNewcomerServed(roundTrip, limit time.Duration) {
 	c.t.Helper()
-	s, began := c.session(c.client(roundTrip)), time.Now()
+	s, began := c.newSession(c.newClient(roundTrip)), time.Now()
 	ctx, cancel := cancelledAfter(limit)(c.ctx)
 	defer cancel()
-	if err := c.use(ctx, s, 0); err != nil {
+	if err := c.holdFor(ctx, s, 0); err != nil {
 		c.t.Errorf("a process with a round trip of %v, after %v: %v", roundTrip, limit, err)
 	}
 	c.t.Logf("served after %v", time.Since(began))
@@ -131,10 +131,10 @@ func (c *crowd) serves(roundTrip, limit time.Duration) {
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
 		for _, far := range []time.Duration{50 * ms, 200 * ms} {
-			eachCrowd(t, fmt.Sprint(near, " near,", far), func(t *testing.T, c *crowd) {
-				c.busy(near, 2*ms, 5*ms, context.WithCancel)
+			runWithAndWithoutWatch(t, fmt.Sprint(near, " near,", far), func(t *testing.T, c *crowd) {
+				c.startBusyProcesses(near, 2*ms, 5*ms, context.WithCancel)
 				time.Sleep(200 * ms)
-				c.serves(far, 2*time.Second+30*far)
+				c.wantNewcomerServed(far, 2*time.Second+30*far)
 			})
 		}
 	}
@@ -143,35 +143,35 @@ func TestFarWaiterIsServed(t *testing.T) {
 // The grants are far apart, but the record never rests for one of the waiter's round trips.
 func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
 	for _, test := range []struct{ work, idle, far time.Duration }{{300 * ms, 250 * ms, 400 * ms}, {520 * ms, 0, 700 * ms}} {
-		eachCrowd(t, fmt.Sprint(test), func(t *testing.T, c *crowd) {
-			near := c.session(c.client(2 * ms))
+		runWithAndWithoutWatch(t, fmt.Sprint(test), func(t *testing.T, c *crowd) {
+			near := c.newSession(c.newClient(2 * ms))
 			c.running.Go(func() {
-				for c.use(c.ctx, near, test.work) == nil {
+				for c.holdFor(c.ctx, near, test.work) == nil {
 					time.Sleep(test.idle)
 				}
 			})
 			time.Sleep(time.Second)
-			c.serves(test.far, 2*time.Second+30*test.far)
+			c.wantNewcomerServed(test.far, 2*time.Second+30*test.far)
 		})
 	}
 }
 
 func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
-	eachCrowd(t, "no clock", func(t *testing.T, c *crowd) {
+	runWithAndWithoutWatch(t, "no clock", func(t *testing.T, c *crowd) {
 		c.server.tick = 0
-		c.busy(1, 2*ms, 5*ms, context.WithCancel)
+		c.startBusyProcesses(1, 2*ms, 5*ms, context.WithCancel)
 		time.Sleep(200 * ms)
-		c.serves(50*ms, 3*time.Second)
+		c.wantNewcomerServed(50*ms, 3*time.Second)
 	})
 }
 
 // Its reads find the key free, and its writes come too late.
 func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
-	eachCrowd(t, "short holds", func(t *testing.T, c *crowd) {
-		near, far := c.client(0), c.client(0)
+	runWithAndWithoutWatch(t, "short holds", func(t *testing.T, c *crowd) {
+		near, far := c.newClient(0), c.newClient(0)
 		far.setRoute(func(ctx context.Context, r request) error {
 			if r.op == "swap" && r.key == "k" {
-				if held, err := near.Acquire(ctx, lease("k", fmt.Sprint(time.Now()), time.Minute)); err == nil {
+				if held, err := near.Acquire(ctx, newLease("k", fmt.Sprint(time.Now()), time.Minute)); err == nil {
 					near.Release(ctx, held)
 				}
 			}
@@ -179,36 +179,36 @@ func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 			r.apply()
 			return nil
 		})
-		served(t, wait(c.ctx, far, "far"), 3*time.Second)
+		wantServed(t, startWait(c.ctx, far, "far"), 3*time.Second)
 	})
 }
 
 // A Lock begins with Acquire, which must not go on racing for a key that it always finds free.
 func TestFarLockIsServedBesideBriefHolds(t *testing.T) {
-	eachCrowd(t, "every 20 ms", func(t *testing.T, c *crowd) {
-		near := c.session(c.client(100 * time.Microsecond))
+	runWithAndWithoutWatch(t, "every 20 ms", func(t *testing.T, c *crowd) {
+		near := c.newSession(c.newClient(100 * time.Microsecond))
 		c.running.Go(func() {
-			for c.use(c.ctx, near, 0) == nil {
+			for c.holdFor(c.ctx, near, 0) == nil {
 				time.Sleep(20 * ms)
 			}
 		})
 		time.Sleep(200 * ms)
-		c.serves(50*ms, 3*time.Second)
+		c.wantNewcomerServed(50*ms, 3*time.Second)
 	})
 }
 
 func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
 	effort.Full(t, "half a minute of 20 impatient processes")
-	for name, limit := range map[string]patience{"deadline": deadline(time.Second), "cancel": cancelledAfter(time.Second)} {
-		eachCrowd(t, name, func(t *testing.T, c *crowd) {
-			c.busy(20, 50*ms, 10*ms, limit)
+	for name, limit := range map[string]lockContextFunc{"deadline": deadlineAfter(time.Second), "cancel": cancelledAfter(time.Second)} {
+		runWithAndWithoutWatch(t, name, func(t *testing.T, c *crowd) {
+			c.startBusyProcesses(20, 50*ms, 10*ms, limit)
 			time.Sleep(3 * time.Second)
-			holds, requests := c.during(20 * time.Second)
+			holds, requests := c.countDuring(20 * time.Second)
 			t.Logf("%d holds a minute, %d requests a second", 3*holds, requests/20)
 			if holds < 30 {
 				t.Errorf("%d holds in 20 s, where there is room for 75", holds)
 			}
-			c.serves(50*ms, 20*time.Second)
+			c.wantNewcomerServed(50*ms, 20*time.Second)
 		})
 	}
 }
@@ -216,10 +216,10 @@ func TestLockIsUsedAmongImpatientWaiters(t *testing.T) {
 func TestHandOversDoNotSlowDownWithManyWaiters(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
 	for _, n := range []int{2, max(30, effort.Rounds(100))} {
-		eachCrowd(t, fmt.Sprint(n), func(t *testing.T, c *crowd) {
-			c.busy(n, 2*ms, 5*ms, context.WithCancel)
+		runWithAndWithoutWatch(t, fmt.Sprint(n), func(t *testing.T, c *crowd) {
+			c.startBusyProcesses(n, 2*ms, 5*ms, context.WithCancel)
 			time.Sleep(2 * time.Second)
-			holds, requests := c.during(3 * time.Second)
+			holds, requests := c.countDuring(3 * time.Second)
 			t.Logf("%d holds a second, %d requests each", holds/3, requests/max(holds, 1))
 			if holds < 3*40 || requests > 30*holds {
 				t.Errorf("%d holds and %d requests in 3 s", holds, requests)
@@ -229,9 +229,9 @@ func TestHandOversDoNotSlowDownWithManyWaiters(t *testing.T) {
 }
 
 func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
-	eachCrowd(t, "a tight loop", func(t *testing.T, c *crowd) {
-		c.busy(1, 2*ms, 5*ms, context.WithCancel)
-		if holds, requests := c.during(3 * time.Second); requests > 3*holds+3+2 {
+	runWithAndWithoutWatch(t, "a tight loop", func(t *testing.T, c *crowd) {
+		c.startBusyProcesses(1, 2*ms, 5*ms, context.WithCancel)
+		if holds, requests := c.countDuring(3 * time.Second); requests > 3*holds+3+2 {
 			t.Errorf("%d holds took %d requests, want three each and a check of the queue in each second", holds, requests)
 		}
 		if c.server.data(cas.QueueKey("k")) != "" {
@@ -242,8 +242,8 @@ func TestLockThatNobodyElseWantsCostsThreeRequests(t *testing.T) {
 
 func TestPollsDoNotDelayAFreeLock(t *testing.T) {
 	effort.Long(t, "600 waiters of one process")
-	eachCrowd(t, "200 requests a second", func(t *testing.T, c *crowd) {
-		holder, process := c.client(0), c.client(0)
+	runWithAndWithoutWatch(t, "200 requests a second", func(t *testing.T, c *crowd) {
+		holder, process := c.newClient(0), c.newClient(0)
 		connections := make(chan struct{}, 4)
 		process.setRoute(func(ctx context.Context, r request) error {
 			connections <- struct{}{}
@@ -254,40 +254,40 @@ func TestPollsDoNotDelayAFreeLock(t *testing.T) {
 		})
 		for i := range 600 {
 			key := fmt.Sprint(i)
-			acquire(t, holder, lease(key, "holder", time.Hour))
-			c.running.Go(func() { process.Wait(c.ctx, lease(key, "waiter", time.Minute)) })
+			mustAcquire(t, holder, newLease(key, "holder", time.Hour))
+			c.running.Go(func() { process.Wait(c.ctx, newLease(key, "waiter", time.Minute)) })
 			time.Sleep(100 * ms)
 		}
 		began := time.Now()
-		acquire(t, process, lease("free", "a", time.Minute))
+		mustAcquire(t, process, newLease("free", "a", time.Minute))
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("a free lock took %v", took)
 		}
 	})
 }
 
-func TestManyWaitersOfOneProcess(t *testing.T) {
+func TestManyWaitersOfOneProcessSendFewRequests(t *testing.T) {
 	effort.Long(t, "300 waiters of one process")
 	const n = 300
 	for _, keys := range []int{1, n} {
-		eachCrowd(t, fmt.Sprint(keys, " keys"), func(t *testing.T, c *crowd) {
-			holder, process := c.client(0), c.client(2*ms)
+		runWithAndWithoutWatch(t, fmt.Sprint(keys, " keys"), func(t *testing.T, c *crowd) {
+			holder, process := c.newClient(0), c.newClient(2*ms)
 			var release []func()
 			for k := range keys {
-				held := acquire(t, holder, lease(fmt.Sprint(k), "holder", time.Hour))
-				release = append(release, func() { is(t, "Release", holder.Release(c.ctx, held), nil) })
+				held := mustAcquire(t, holder, newLease(fmt.Sprint(k), "holder", time.Hour))
+				release = append(release, func() { wantErrorIs(t, "Release", holder.Release(c.ctx, held), nil) })
 			}
 			var waiters sync.WaitGroup
 			for i := range n {
 				waiters.Go(func() {
-					got, err := process.Wait(c.ctx, lease(fmt.Sprint(i%keys), fmt.Sprint(i), time.Minute))
+					got, err := process.Wait(c.ctx, newLease(fmt.Sprint(i%keys), fmt.Sprint(i), time.Minute))
 					if err != nil || process.Release(c.ctx, got) != nil {
 						t.Errorf("Wait: %+v, %v", got, err)
 					}
 				})
 			}
-			_, joining := c.during(4 * time.Second)
-			_, idle := c.during(4 * time.Second)
+			_, joining := c.countDuring(4 * time.Second)
+			_, idle := c.countDuring(4 * time.Second)
 			began, before := time.Now(), c.requests.Load()
 			for _, f := range release {
 				f()
@@ -304,11 +304,11 @@ func TestManyWaitersOfOneProcess(t *testing.T) {
 
 // Clients whose clocks are wrong see time pass only at the ticks of the store's.
 func TestFarWaiterIsServedOnACoarseClock(t *testing.T) {
-	eachCrowd(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
+	runWithAndWithoutWatch(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
 		c.server.tick = time.Second
-		c.server.offset = 5 * time.Second
-		c.busy(3, 2*ms, 5*ms, context.WithCancel)
+		c.server.clockOffset = 5 * time.Second
+		c.startBusyProcesses(3, 2*ms, 5*ms, context.WithCancel)
 		time.Sleep(200 * ms)
-		c.serves(40*ms, 15*time.Second)
+		c.wantNewcomerServed(40*ms, 15*time.Second)
 	})
 }

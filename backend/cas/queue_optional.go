@@ -9,17 +9,17 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// optional has a breaker for each kind of request for queues and barriers. A store may refuse these
+// optionalRecordBreakers has a breaker for each kind of request for queues and barriers. A store may refuse these
 // records for good, by rights or a quota, and then must not be asked for them in every call.
-type optional struct{ reads, creates, updates breaker }
+type optionalRecordBreakers struct{ reads, creates, updates breaker }
 
 var errSuspended = errors.New("requests of this kind have failed of late")
 
 // readOptional reads a queue or a barrier, unless such reads keep failing.
 func (c *call) readOptional(ctx context.Context) (s *state, err error) {
-	err = c.optional.reads.do(ctx, func() error {
+	err = c.breakers.reads.do(ctx, func() error {
 		s, err = c.read(ctx)
-		return c.fail(ctx, err)
+		return c.wrapError(ctx, err)
 	})
 	return s, err
 }
@@ -27,11 +27,11 @@ func (c *call) readOptional(ctx context.Context) (s *state, err error) {
 // writeOptional writes a queue or a barrier, unless such writes keep failing. A quota refuses only new
 // records, so those count apart.
 func (c *call) writeOptional(ctx context.Context, s *state) error {
-	kind := &c.optional.updates
+	kind := &c.breakers.updates
 	if s.version == "" {
-		kind = &c.optional.creates
+		kind = &c.breakers.creates
 	}
-	return kind.do(ctx, func() error { return c.fail(ctx, c.swap(ctx, s)) })
+	return kind.do(ctx, func() error { return c.wrapError(ctx, c.swap(ctx, s)) })
 }
 
 const maxSuspension = time.Minute
@@ -40,9 +40,9 @@ const maxSuspension = time.Minute
 // client's queue entries for all keys. After that, errors of an outage double the suspension from a
 // second to maxSuspension, and any other costs maxSuspension at once.
 type breaker struct {
-	mu         sync.Mutex
-	suspension time.Duration // after the next failure
-	until      time.Time
+	mu             sync.Mutex
+	nextSuspension time.Duration // after the next failure
+	suspendedUntil time.Time
 }
 
 // do sends a request, or returns errSuspended.
@@ -58,7 +58,7 @@ func (b *breaker) do(ctx context.Context, request func() error) error {
 func (b *breaker) suspended() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return time.Now().Before(b.until)
+	return time.Now().Before(b.suspendedUntil)
 }
 
 // note counts the result of a request.
@@ -68,14 +68,14 @@ func (b *breaker) note(ctx context.Context, err error) {
 	now := time.Now()
 	switch {
 	case err == nil:
-		b.suspension = 0
+		b.nextSuspension = 0
 	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these concern one record
 	case ctx.Err() != nil: // the caller gave up
-	case now.Before(b.until): // a concurrent request has counted
-	case b.suspension == 0, errors.Is(err, backend.ErrUnavailable):
-		b.until = now.Add(b.suspension)
-		b.suspension = min(max(2*b.suspension, time.Second), maxSuspension)
+	case now.Before(b.suspendedUntil): // a concurrent request has counted
+	case b.nextSuspension == 0, errors.Is(err, backend.ErrUnavailable):
+		b.suspendedUntil = now.Add(b.nextSuspension)
+		b.nextSuspension = min(max(2*b.nextSuspension, time.Second), maxSuspension)
 	default:
-		b.until = now.Add(maxSuspension)
+		b.suspendedUntil = now.Add(maxSuspension)
 	}
 }

@@ -23,8 +23,8 @@ func pauseInTurn(length time.Duration) time.Duration { return max(length/4, minP
 // may lose the race to begin its turn, and then has to read and write again.
 func turnNeeded(read, write time.Duration) time.Duration { return turnSlack + 4*(read+write) }
 
-// turnAfter returns the length of the turn that follows a missed one.
-func turnAfter(missed, needed time.Duration) time.Duration {
+// turnAfterMissed returns the length of the turn that follows a missed one.
+func turnAfterMissed(missed, needed time.Duration) time.Duration {
 	return min(pauseInTurn(missed)+needed, turnLength)
 }
 
@@ -43,7 +43,7 @@ func (s *state) turnHasJustEnded() bool {
 //
 // Among many waiters that give up, this check keeps a lock in use for 53 % of the time instead of 37 %.
 func (c *call) confirmTurn(ctx context.Context, s state) {
-	for began := time.Now(); s.callsQueue() && time.Since(began) < turnLength; {
+	for began := time.Now(); s.queueHasTurn() && time.Since(began) < turnLength; {
 		called := s.next
 		turn := s.Turn
 		c.callNext(ctx, &s)
@@ -52,7 +52,7 @@ func (c *call) confirmTurn(ctx context.Context, s state) {
 		}
 		err := c.write(ctx, &s)
 		if err == nil {
-			c.guesser.released(c.key, &s)
+			c.guesser.noteRelease(c.key, &s)
 			continue
 		}
 		if !errors.Is(err, ErrConflict) {

@@ -18,12 +18,12 @@ import (
 const MaxRecord = 16 << 10
 
 const (
-	format = 1
+	recordFormat = 1
 
 	// These keep a record below MaxRecord.
-	maxTurnList = 128
-	maxRetired  = 16
-	maxHolder   = 8 << 10 // bytes of JSON
+	maxTurnList    = 128
+	maxRetired     = 16
+	maxHolderBytes = 8 << 10 // bytes of JSON
 )
 
 // record is what is stored for a key. It is a released format: see doc/dev/formats/record.md.
@@ -79,7 +79,7 @@ func Turn(data []byte) string {
 	if !bytes.Contains(data, []byte(`"queue"`)) { // the usual case, without parsing
 		return ""
 	}
-	r, err := parse(data)
+	r, err := parseRecord(data)
 	if err != nil || len(r.TurnList) == 0 {
 		return ""
 	}
@@ -90,39 +90,39 @@ func Turn(data []byte) string {
 	return r.TurnList[0]
 }
 
-// parse decodes a record. Its errors quote nothing of data, which anybody may have written.
-func parse(data []byte) (r record, err error) {
+// parseRecord decodes a record. Its errors quote nothing of data, which anybody may have written.
+func parseRecord(data []byte) (r record, err error) {
 	if len(data) > MaxRecord {
-		return record{}, damaged(fmt.Sprintf("it is larger than %d bytes", MaxRecord))
+		return record{}, damagedRecordError(fmt.Sprintf("it is larger than %d bytes", MaxRecord))
 	}
 	d := json.NewDecoder(bytes.NewReader(data))
 	d.DisallowUnknownFields()
 	err = d.Decode(&r)
 	trailing := bytes.TrimSpace(data[d.InputOffset():])
-	if err != nil || r.Format != format || len(trailing) > 0 {
-		return record{}, wrongFormat(data)
+	if err != nil || r.Format != recordFormat || len(trailing) > 0 {
+		return record{}, wrongFormatError(data)
 	}
 	if flaw := r.flaw(); flaw != "" {
-		return record{}, damaged(flaw)
+		return record{}, damagedRecordError(flaw)
 	}
 	return r, nil
 }
 
-// wrongFormat returns the error for data that are no record of this format.
-func wrongFormat(data []byte) error {
+// wrongFormatError returns the error for data that are no record of this format.
+func wrongFormatError(data []byte) error {
 	var head struct{ Format int }
-	if json.Unmarshal(data, &head) == nil && head.Format > format {
-		return fmt.Errorf("%w: it has format %d, and this version of distmutex knows format %d; upgrade this program", ErrBadRecord, head.Format, format)
+	if json.Unmarshal(data, &head) == nil && head.Format > recordFormat {
+		return fmt.Errorf("%w: it has format %d, and this version of distmutex knows format %d; upgrade this program", ErrBadRecord, head.Format, recordFormat)
 	}
-	return damaged("it is not the JSON of a lock")
+	return damagedRecordError("it is not the JSON of a lock")
 }
 
-func damaged(reason string) error {
+func damagedRecordError(reason string) error {
 	return fmt.Errorf("%w: %s; delete it from the store when nobody uses the lock", ErrBadRecord, reason)
 }
 
-// inRecord names the key in an error of a call that reads other records than its own.
-func inRecord(key string, err error) error { return fmt.Errorf("%q: %w", key, err) }
+// wrapWithKey names the key in an error of a call that reads other records than its own.
+func wrapWithKey(key string, err error) error { return fmt.Errorf("%q: %w", key, err) }
 
 // flaw says which rule of the format r breaks, or returns "".
 func (r *record) flaw() string {
@@ -165,11 +165,11 @@ func (r *record) lastUse() (int64, bool) {
 
 // encode returns the text of r with a new nonce.
 func (r record) encode() ([]byte, error) {
-	r.Format = format
+	r.Format = recordFormat
 	r.Nonce = newStamp()
 	data, err := json.Marshal(r)
 	if err != nil || len(data) > MaxRecord { // only after another program has written the record
-		return nil, damaged("it can't be written again")
+		return nil, damagedRecordError("it can't be written again")
 	}
 	return data, nil
 }
@@ -180,14 +180,14 @@ func validateHolder(by backend.Holder) error {
 	switch {
 	case err != nil:
 		return &backend.InvalidError{Field: "Holder", Reason: "can't be encoded: " + err.Error()}
-	case len(data) > maxHolder:
-		return &backend.InvalidError{Field: "Holder", Reason: fmt.Sprintf("has %d bytes as JSON, more than %d", len(data), maxHolder)}
+	case len(data) > maxHolderBytes:
+		return &backend.InvalidError{Field: "Holder", Reason: fmt.Sprintf("has %d bytes as JSON, more than %d", len(data), maxHolderBytes)}
 	}
 	return nil
 }
 
-// newest returns the last n entries of a list, or all.
-func newest(list []string, n int) []string { return list[max(0, len(list)-n):] }
+// lastN returns the last n entries of a list, or all.
+func lastN(list []string, n int) []string { return list[max(0, len(list)-n):] }
 
 func newStamp() string { return rand.Text()[:16] }
 

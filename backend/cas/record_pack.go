@@ -20,25 +20,25 @@ import (
 // Only this file knows these texts. Anything in them that can't be read counts as absent. In stored
 // names, a queue is "line", a barrier is "gate", and the turn list is "queue".
 
-// extras is the content of a record for which format 1 has no fields.
-type extras struct {
-	readers group // nil unless Owner stands for them
-	next    int64 // the entries of the queue below this number were served or passed over
-	note    note
+// recordExtras is the content of a record for which format 1 has no fields.
+type recordExtras struct {
+	readers readerGroup // nil unless Owner stands for them
+	next    int64       // the entries of the queue below this number were served or passed over
+	note    packedNote
 }
 
-// unpack returns the extras of a record that was just parsed. It takes the note out of Retired, and
+// unpackExtras returns the extras of a record that was just parsed. It takes the note out of Retired, and
 // gives the mark its short name.
-func unpack(r *record) (x extras) {
+func unpackExtras(r *record) (x recordExtras) {
 	if i := slices.IndexFunc(r.Retired, hasTilde); i >= 0 {
-		x.note = note(r.Retired[i])
+		x.note = packedNote(r.Retired[i])
 		r.Retired = slices.Delete(r.Retired, i, i+1)
 	}
 	x.next = x.note.next()
 	if i := slices.IndexFunc(r.TurnList, hasTilde); i >= 0 {
 		_, number, _ := strings.Cut(r.TurnList[i], "~")
 		x.next = max(x.next, fromHex(number))
-		r.TurnList[i] = mark
+		r.TurnList[i] = queueMark
 	}
 	if strings.HasPrefix(r.Owner, groupPrefix) && r.Holder != nil {
 		x.readers = unpackReaders(r.Holder.By.Label)
@@ -46,22 +46,22 @@ func unpack(r *record) (x extras) {
 	return x
 }
 
-// pack returns the record of key as it is stored. state.setReaders has packed the readers already.
-func pack(key string, r record, x extras) record {
+// packExtras returns the record of key as it is stored. state.setReaders has packed the readers already.
+func packExtras(key string, r record, x recordExtras) record {
 	if x.next > 0 {
 		x.note = nextNote(x.next)
 	}
 	if x.note != "" {
-		r.Retired = slices.Concat(newest(r.Retired, maxRetired-1), []string{string(x.note)})
+		r.Retired = slices.Concat(lastN(r.Retired, maxRetired-1), []string{string(x.note)})
 	}
-	if i := slices.Index(r.TurnList, mark); i >= 0 {
+	if i := slices.Index(r.TurnList, queueMark); i >= 0 {
 		r.TurnList = slices.Clone(r.TurnList)
 		r.TurnList[i] = waiterName(key, x.next)
 	}
 	return r
 }
 
-func packReaders(all group) string {
+func packReaders(all readerGroup) string {
 	var text []byte
 	for _, r := range all {
 		text = fmt.Appendf(text, " %s %s %x %x", r.owner, r.term.Stamp, r.term.Length, r.term.Ends)
@@ -70,7 +70,7 @@ func packReaders(all group) string {
 }
 
 // unpackReaders returns all readers or none, since a writer must wait for each of them.
-func unpackReaders(text string) (all group) {
+func unpackReaders(text string) (all readerGroup) {
 	for f := range slices.Chunk(strings.Fields(text), 4) {
 		if len(f) < 4 {
 			return nil
@@ -89,19 +89,19 @@ func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
 
-// note is a tilde, its kind, and fields. A note of another kind reads as the zero value.
-type note string
+// packedNote is a tilde, its kind, and fields. A note of another kind reads as the zero value.
+type packedNote string
 
-func (n note) fields(kind string) []string {
+func (n packedNote) fields(kind string) []string {
 	if text, ok := strings.CutPrefix(string(n), "~"+kind); ok {
 		return strings.Fields(text)
 	}
 	return nil
 }
 
-func nextNote(number int64) note { return note(fmt.Sprintf("~next %x", number)) }
+func nextNote(number int64) packedNote { return packedNote(fmt.Sprintf("~next %x", number)) }
 
-func (n note) next() int64 {
+func (n packedNote) next() int64 {
 	if f := n.fields("next"); len(f) == 1 {
 		return fromHex(f[0])
 	}
@@ -110,18 +110,18 @@ func (n note) next() int64 {
 
 // queueNote appends the turn that a waiter needs to its id, unless that is a full one. Clients that
 // know no short turns state none, and keep the ids of others as they are.
-func queueNote(all []queueEntry) note {
+func queueNote(all []queueEntry) packedNote {
 	text := []byte("~line")
 	for _, e := range all {
-		if e.needs < turnLength {
-			e.id += fmt.Sprintf(":%x", e.needs.Milliseconds())
+		if e.neededTurn < turnLength {
+			e.id += fmt.Sprintf(":%x", e.neededTurn.Milliseconds())
 		}
-		text = fmt.Appendf(text, " %v %x", e.ticket, e.until.UnixMicro())
+		text = fmt.Appendf(text, " %v %x", e.ticket, e.expires.UnixMicro())
 	}
-	return note(text)
+	return packedNote(text)
 }
 
-func (n note) entries() (all []queueEntry) {
+func (n packedNote) entries() (all []queueEntry) {
 	for f := n.fields("line"); len(f) >= 3; f = f[3:] {
 		id, stated, _ := strings.Cut(f[0], ":")
 		needs := turnLength
@@ -129,16 +129,16 @@ func (n note) entries() (all []queueEntry) {
 			needs = time.Duration(ms) * time.Millisecond
 		}
 		t := ticket{id: id, number: fromHex(f[1])}
-		all = append(all, queueEntry{ticket: t, until: time.UnixMicro(fromHex(f[2])), needs: needs})
+		all = append(all, queueEntry{ticket: t, expires: time.UnixMicro(fromHex(f[2])), neededTurn: needs})
 	}
 	return all
 }
 
-func barrierNote(b barrier) note {
-	return note(fmt.Sprintf("~gate %x %x", b.since.UnixMicro(), b.until.UnixMicro()))
+func barrierNote(b barrier) packedNote {
+	return packedNote(fmt.Sprintf("~gate %x %x", b.since.UnixMicro(), b.until.UnixMicro()))
 }
 
-func (n note) barrier() (b barrier) {
+func (n packedNote) barrier() (b barrier) {
 	if f := n.fields("gate"); len(f) == 2 {
 		b.since = time.UnixMicro(fromHex(f[0]))
 		b.until = time.UnixMicro(fromHex(f[1]))
@@ -148,14 +148,14 @@ func (n note) barrier() (b barrier) {
 
 func (t ticket) String() string { return fmt.Sprintf("%s %x", t.id, t.number) }
 
-// readerSign begins the id of a reader's ticket. No digest has it.
-const readerSign = "+"
+// readerIDPrefix begins the id of a reader's ticket. No digest has it.
+const readerIDPrefix = "+"
 
-func (t ticket) isReader() bool { return strings.HasPrefix(t.id, readerSign) }
+func (t ticket) isReader() bool { return strings.HasPrefix(t.id, readerIDPrefix) }
 
 // parseTicket returns the zero ticket for a text that String has not made.
 func parseTicket(text string) (t ticket) {
-	if f := strings.Fields(text); len(f) == 2 && len(f[0]) == idLength {
+	if f := strings.Fields(text); len(f) == 2 && len(f[0]) == ticketIDLength {
 		t = ticket{f[0], fromHex(f[1])}
 	}
 	return t

@@ -7,10 +7,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// reading has the clocks of the client and of the store at one read.
-type reading struct {
-	asked time.Time     // the local time before the read
-	took  time.Duration // its round trip
+// clockReading has the clocks of the client and of the store at one read.
+type clockReading struct {
+	askedAt   time.Time     // the local time before the read
+	roundTrip time.Duration // its round trip
 
 	earliest, latest time.Time     // bound the store's clock, as in Entry
 	now              time.Time     // the local clock, moved into those bounds
@@ -20,11 +20,11 @@ type reading struct {
 var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
 
 // readingOf interprets the clock of an entry that has just arrived. The caller sets asked and took.
-func readingOf(e Entry) (reading, error) {
+func readingOf(e Entry) (clockReading, error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
-		return reading{}, errClock
+		return clockReading{}, errClock
 	}
-	r := reading{earliest: e.Earliest, latest: e.Latest}
+	r := clockReading{earliest: e.Earliest, latest: e.Latest}
 	now := time.Now().UnixMicro()
 	if r.hasClock() {
 		// The local clock only refines a coarse one, so that tokens rise if a record is lost within
@@ -36,23 +36,23 @@ func readingOf(e Entry) (reading, error) {
 	return r, nil
 }
 
-func (r *reading) hasClock() bool { return !r.latest.IsZero() }
+func (r *clockReading) hasClock() bool { return !r.latest.IsZero() }
 
-// tick returns the uncertainty of the store's clock.
-func (r *reading) tick() time.Duration { return r.latest.Sub(r.earliest) }
+// clockUncertainty returns the uncertainty of the store's clock.
+func (r *clockReading) clockUncertainty() time.Duration { return r.latest.Sub(r.earliest) }
 
 // skew returns the difference in now to allow for between two clients. The store's clock bounds it.
-func (r *reading) skew() time.Duration {
+func (r *clockReading) skew() time.Duration {
 	const most = time.Second
 	if !r.hasClock() {
 		return most
 	}
-	return min(r.tick(), most)
+	return min(r.clockUncertainty(), most)
 }
 
 // endOf returns period.Ends for a period that begins at the read. It counts from the upper bound, so
 // the period may end late, but never early.
-func (r *reading) endOf(length time.Duration) int64 {
+func (r *clockReading) endOf(length time.Duration) int64 {
 	if !r.hasClock() {
 		return 0
 	}

@@ -28,34 +28,34 @@ const (
 
 func TestFormat1IsRead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
+		c := newCheckedClient(t, newFakeServer(exactTick))
 		c.server.put("free", []byte(freeRecord))
 		c.server.put("held", []byte(heldRecord))
 		c.server.put("reserved", []byte(reservedRecord))
 
-		if got := acquire(t, c, lease("free", "a", time.Second)); got.Token != 4000000000000001 {
+		if got := mustAcquire(t, c, newLease("free", "a", time.Second)); got.Token != 4000000000000001 {
 			t.Errorf("got token %d", got.Token)
 		}
 		seen, err := c.Inspect(t.Context(), "held")
-		is(t, "Inspect", err, nil)
+		wantErrorIs(t, "Inspect", err, nil)
 		by := backend.Holder{Host: "web1", PID: 7, Process: "billing", Label: "report", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
 		want := backend.Inspection{Held: true, Parked: true, Token: 8, Left: time.Minute, Waiting: 2, Holder: seen.Holder}
 		if seen != want || seen.Holder == nil || *seen.Holder != by {
 			t.Errorf("got %+v by %+v, want %+v by %+v", seen, seen.Holder, want, by)
 		}
-		if got := acquire(t, c, lease("held", "a", time.Second)); got.First != 7 || got.Token != 9 {
+		if got := mustAcquire(t, c, newLease("held", "a", time.Second)); got.First != 7 || got.Token != 9 {
 			t.Errorf("the owner got the tokens %d to %d, want 7 to 9", got.First, got.Token)
 		}
-		refused(t, c, "reserved")
+		wantRefused(t, c, "reserved")
 		if got := cas.Turn([]byte(reservedRecord)); got != "w1" {
 			t.Errorf("Turn = %q, want w1", got)
 		}
 	})
 }
 
-func TestRecordHasNoOwner(t *testing.T) {
-	c := checked(t, newServer(exact))
-	acquire(t, c, lease("k", "the secret", time.Minute))
+func TestRecordDoesNotRevealTheOwner(t *testing.T) {
+	c := newCheckedClient(t, newFakeServer(exactTick))
+	mustAcquire(t, c, newLease("k", "the secret", time.Minute))
 	if data := c.server.data("k"); data == "" || strings.Contains(data, "the secret") {
 		t.Errorf("the record is %q", data)
 	}
@@ -76,26 +76,26 @@ var badRecords = map[string]string{ // with a part of the message
 	`{"format":1,"nonce":"N","token":1,"turn":{"stamp":"S","length_ms":1}}`:             "queue",
 }
 
-// everyVerb returns the error of each verb for the key "k".
-func everyVerb(ctx context.Context, c *client) []error {
-	a := lease("k", "a", time.Second)
+// callEveryVerb returns the error of each verb for the key "k".
+func callEveryVerb(ctx context.Context, c *client) []error {
+	a := newLease("k", "a", time.Second)
 	_, inspect := c.Inspect(ctx, "k")
 	_, list := c.List(ctx, "k")
 	_, acquire := c.Acquire(ctx, a)
 	short, cancel := context.WithTimeout(ctx, 10*time.Millisecond)
 	defer cancel()
-	_, wait := c.Wait(short, lease("k", "w", time.Second))
+	_, wait := c.Wait(short, newLease("k", "w", time.Second))
 	errs := []error{inspect, list, acquire, wait, c.Renew(ctx, a), c.Describe(ctx, a, backend.Holder{}), c.Park(ctx, a, time.Hour, backend.Holder{})}
-	_, transfer := c.Transfer(ctx, a, lease("k", "b", time.Second))
+	_, transfer := c.Transfer(ctx, a, newLease("k", "b", time.Second))
 	_, revoke := c.Revoke(ctx, "k", 8)
 	return append(errs, transfer, revoke, c.Release(ctx, a))
 }
 
 func TestBadRecordIsAnErrorAndIsKept(t *testing.T) {
 	for data, want := range badRecords {
-		c := checked(t, newServer(exact))
+		c := newCheckedClient(t, newFakeServer(exactTick))
 		c.server.put("k", []byte(data))
-		for i, err := range everyVerb(t.Context(), c) {
+		for i, err := range callEveryVerb(t.Context(), c) {
 			if i == 3 && errors.Is(err, context.DeadlineExceeded) {
 				continue // the machine stalled before Wait had read
 			}
@@ -119,10 +119,10 @@ func FuzzRecord(f *testing.F) {
 	f.Add(reservedRecord)
 	f.Fuzz(func(t *testing.T, data string) {
 		synctest.Test(t, func(t *testing.T) {
-			c := checked(t, newServer(exact))
+			c := newCheckedClient(t, newFakeServer(exactTick))
 			c.server.put("k", []byte(data))
 			turn := cas.Turn([]byte(data))
-			unreadable := errors.Is(everyVerb(t.Context(), c)[0], cas.ErrBadRecord)
+			unreadable := errors.Is(callEveryVerb(t.Context(), c)[0], cas.ErrBadRecord)
 			after := c.server.data("k")
 			if unreadable {
 				if after != data || turn != "" {

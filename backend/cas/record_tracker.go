@@ -20,40 +20,40 @@ const (
 // that is over a minute late can block it as a dead holder does.
 type tracker struct {
 	mu      sync.Mutex
-	keys    map[string]*tracked
+	keys    map[string]*trackedKey
 	pruneAt int
 }
 
-// tracked is the tracker's knowledge of one key.
-type tracked struct {
-	used                           time.Time
-	term, park, shown, turn, sweep sighting
-	readers                        map[string]sighting // by stamp
-	written                        *state              // nil unless the last write left a lease
-	claims                         []claim
+// trackedKey is the tracker's knowledge of one key.
+type trackedKey struct {
+	lastUsed                       time.Time
+	term, park, shown, turn, sweep periodSighting
+	readers                        map[string]periodSighting // by stamp
+	written                        *state                    // nil unless the last write left a lease
+	claims                         []unansweredClaim
 }
 
-// claim is a Swap without an answer, which takes the key or a queue entry if it still arrives.
-type claim struct {
-	version string        // its condition
-	term    time.Duration // of the lease that it writes
-	failed  time.Time
+// unansweredClaim is a Swap without an answer, which takes the key or a queue entry if it still arrives.
+type unansweredClaim struct {
+	version  string        // its condition
+	term     time.Duration // of the lease that it writes
+	failedAt time.Time
 }
 
-// sighting is what this client knows of one period.
-type sighting struct {
-	stamp string
-	first time.Time
-	ended bool // it stays ended if the store's clock goes back
+// periodSighting is what this client knows of one period.
+type periodSighting struct {
+	stamp     string
+	firstSeen time.Time
+	ended     bool // it stays ended if the store's clock goes back
 }
 
 // left returns an upper bound for the rest of p. earliest is a lower bound of the store's clock,
 // or zero. elapsed turns a time by the local clock into the part of p that has surely passed.
-func (g *sighting) left(p period, elapsed func(time.Duration) time.Duration, now, earliest time.Time) time.Duration {
+func (g *periodSighting) left(p period, elapsed func(time.Duration) time.Duration, now, earliest time.Time) time.Duration {
 	if g.stamp != p.Stamp {
-		*g = sighting{stamp: p.Stamp, first: now}
+		*g = periodSighting{stamp: p.Stamp, firstSeen: now}
 	}
-	left := p.length() - elapsed(now.Sub(g.first))
+	left := p.length() - elapsed(now.Sub(g.firstSeen))
 	if p.Ends != 0 && !earliest.IsZero() {
 		left = min(left, time.UnixMicro(p.Ends).Sub(earliest))
 	}
@@ -66,10 +66,10 @@ func (g *sighting) left(p period, elapsed func(time.Duration) time.Duration, now
 	return left
 }
 
-func exactly(d time.Duration) time.Duration { return d }
+func ignoreDrift(d time.Duration) time.Duration { return d }
 
-// lessDrift allows for a local clock that runs fast. For a term, the holder does that.
-func lessDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
+// subtractDrift allows for a local clock that runs fast. For a term, the holder does that.
+func subtractDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
 
 // observe sets what is left of the periods of s, which the store has just returned.
 func (t *tracker) observe(key string, s *state) {
@@ -83,50 +83,50 @@ func (t *tracker) observeLocked(key string, s *state) {
 	hasClaims := t.keys[key] != nil && len(t.keys[key].claims) > 0
 	if !hasPeriods && !hasClaims { // a free key takes no memory
 		delete(t.keys, key)
-		s.left = remaining{}
+		s.left = periodsLeft{}
 		return
 	}
 	now := time.Now()
-	k := t.use(key, now)
-	s.left = remaining{
-		term:  k.term.left(s.Term, exactly, now, s.earliest),
-		park:  k.park.left(s.Park, lessDrift, now, s.earliest),
-		turn:  k.turn.left(s.Turn, exactly, now, s.earliest),
-		sweep: k.sweep.left(s.Sweep, exactly, now, s.earliest),
+	k := t.touch(key, now)
+	s.left = periodsLeft{
+		term:  k.term.left(s.Term, ignoreDrift, now, s.earliest),
+		park:  k.park.left(s.Park, subtractDrift, now, s.earliest),
+		turn:  k.turn.left(s.Turn, ignoreDrift, now, s.earliest),
+		sweep: k.sweep.left(s.Sweep, ignoreDrift, now, s.earliest),
 	}
 	if s.Holder != nil {
-		s.left.shown = k.shown.left(s.Holder.Shown, exactly, now, s.earliest)
+		s.left.shown = k.shown.left(s.Holder.Shown, ignoreDrift, now, s.earliest)
 	}
 	k.observeReaders(s, now)
 }
 
 // observeReaders sets the rest of each reader's term, and forgets the terms that are gone. The
 // group's term and the longest of its readers' are both upper bounds, so the shorter counts.
-func (k *tracked) observeReaders(s *state, now time.Time) {
+func (k *trackedKey) observeReaders(s *state, now time.Time) {
 	if len(s.readers) == 0 {
 		k.readers = nil
 		return
 	}
-	sightings := make(map[string]sighting, len(s.readers))
+	sightings := make(map[string]periodSighting, len(s.readers))
 	s.readers = slices.Clone(s.readers) // a copy of s may share them
 	for i, r := range s.readers {
 		g := k.readers[r.term.Stamp]
-		s.readers[i].left = min(g.left(r.term, exactly, now, s.earliest), s.left.term)
+		s.readers[i].left = min(g.left(r.term, ignoreDrift, now, s.earliest), s.left.term)
 		sightings[r.term.Stamp] = g
 	}
 	k.readers = sightings
-	s.left.term, _ = s.readers.cover()
+	s.left.term, _ = s.readers.coveringTerm()
 }
 
-// use returns the entry of a key, which may be new. t.mu is held.
-func (t *tracker) use(key string, now time.Time) *tracked {
+// touch returns the entry of a key, which may be new. t.mu is held.
+func (t *tracker) touch(key string, now time.Time) *trackedKey {
 	k := t.keys[key]
 	if k == nil {
 		t.prune(now)
-		k = new(tracked)
+		k = new(trackedKey)
 		t.keys[key] = k
 	}
-	k.used = now
+	k.lastUsed = now
 	return k
 }
 
@@ -147,20 +147,20 @@ func (t *tracker) prune(now time.Time) {
 	if len(t.keys) < t.pruneAt {
 		return
 	}
-	maps.DeleteFunc(t.keys, func(_ string, k *tracked) bool { return now.Sub(k.used) > trackedFor })
-	keys := make(map[string]*tracked, len(t.keys)) // a map never shrinks
+	maps.DeleteFunc(t.keys, func(_ string, k *trackedKey) bool { return now.Sub(k.lastUsed) > trackedFor })
+	keys := make(map[string]*trackedKey, len(t.keys)) // a map never shrinks
 	maps.Copy(keys, t.keys)
 	t.keys = keys
 	t.pruneAt = max(minTracked, 2*len(keys))
 }
 
-// wrote notes that s is now stored, and updates what is left of its periods.
-func (t *tracker) wrote(key string, s *state) {
+// noteWrite notes that s is now stored, and updates what is left of its periods.
+func (t *tracker) noteWrite(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if k := t.keys[key]; k != nil {
 		// This write has cancelled the Swaps that were sent before its read.
-		k.claims = slices.DeleteFunc(k.claims, func(c claim) bool { return !c.failed.After(s.asked) })
+		k.claims = slices.DeleteFunc(k.claims, func(c unansweredClaim) bool { return !c.failedAt.After(s.askedAt) })
 	}
 	t.observeLocked(key, s)
 	if k := t.keys[key]; k != nil {
@@ -171,16 +171,16 @@ func (t *tracker) wrote(key string, s *state) {
 	}
 }
 
-// noAnswer notes that the Swap of s may still arrive.
-func (t *tracker) noAnswer(key string, s *state) {
+// noteUnanswered notes that the Swap of s may still arrive.
+func (t *tracker) noteUnanswered(key string, s *state) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	now := time.Now()
-	k := t.use(key, now)
-	if i := slices.IndexFunc(k.claims, func(c claim) bool { return c.version == s.version }); i >= 0 {
-		k.claims[i] = claim{s.version, max(k.claims[i].term, s.Term.length()), now}
+	k := t.touch(key, now)
+	if i := slices.IndexFunc(k.claims, func(c unansweredClaim) bool { return c.version == s.version }); i >= 0 {
+		k.claims[i] = unansweredClaim{s.version, max(k.claims[i].term, s.Term.length()), now}
 	} else {
-		k.claims = append(k.claims, claim{s.version, s.Term.length(), now})
+		k.claims = append(k.claims, unansweredClaim{s.version, s.Term.length(), now})
 	}
 }
 
@@ -194,7 +194,7 @@ func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bo
 	if k == nil {
 		return 0, false
 	}
-	var open []claim
+	var open []unansweredClaim
 	for _, c := range k.claims {
 		outlastsSweep := c.version == "" && c.term > minRetain
 		switch {
@@ -202,7 +202,7 @@ func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bo
 			found = true
 			term = max(term, c.term)
 			open = append(open, c)
-		case c.failed.After(s.asked): // s may be the older of the two
+		case c.failedAt.After(s.askedAt): // s may be the older of the two
 			open = append(open, c)
 		}
 	}
@@ -215,7 +215,7 @@ func (t *tracker) lastWritten(key string) (s state, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	k := t.keys[key]
-	if k == nil || k.written == nil || time.Since(k.written.asked) >= k.written.left.term {
+	if k == nil || k.written == nil || time.Since(k.written.askedAt) >= k.written.left.term {
 		return state{}, false
 	}
 	return *k.written, true

@@ -20,7 +20,7 @@ import (
 
 var (
 	firstSeed = flag.Uint64("first", 1, "the first seed of TestSimulation")
-	seeds     = flag.Uint64("seeds", 0, "how many seeds TestSimulation runs")
+	seedCount = flag.Uint64("seeds", 0, "how many seeds TestSimulation runs")
 )
 
 // TestSimulation runs sessions of package mutex under faults, in virtual time. A seed chooses the
@@ -28,17 +28,17 @@ var (
 // failed may need a few runs to fail again.
 func TestSimulation(t *testing.T) {
 	effort.Full(t, "the simulation of package cas")
-	n := *seeds
+	n := *seedCount
 	if n == 0 {
 		n = uint64(effort.Rounds(150))
 	}
-	var total tally
+	var total eventCounts
 	for seed := *firstSeed; seed < *firstSeed+n; seed++ {
 		w := simulate(t, seed, nil)
-		for _, breach := range w.breaches {
+		for _, breach := range w.violations {
 			t.Errorf("seed %d: %s", seed, breach)
 		}
-		total.add(w.tally)
+		total.add(w.eventCounts)
 	}
 	t.Logf("%+v", total)
 	if n >= 12 && min(total.holds, total.lost, total.late, total.repeated, total.swept, total.deleted, total.transfers, total.kills, total.gaveUp, total.shared) == 0 {
@@ -50,20 +50,20 @@ func TestSimulationFindsPlantedFaults(t *testing.T) {
 	effort.Long(t, "that the simulation finds planted faults")
 	for name, test := range map[string]struct {
 		law   string
-		plant func(*server)
+		plant func(*fakeServer)
 	}{
-		"conditions are ignored": {"exclusion", func(s *server) {
-			s.accepts = func(_, key, _ string) bool { return key != cas.ControlKey }
+		"conditions are ignored": {"exclusion", func(s *fakeServer) {
+			s.acceptsWrongVersion = func(_, key, _ string) bool { return key != cas.ControlKey }
 		}},
-		"the clock runs far too fast": {"exclusion", func(s *server) { s.tick, s.rate = exact, 20 }},
-		"late writes bring old counters back": {"tokens", func(s *server) {
-			s.tick, s.accepts = 0, func(_, key, _ string) bool { return key != cas.ControlKey }
+		"the clock runs far too fast": {"exclusion", func(s *fakeServer) { s.tick, s.clockDrift = exactTick, 20 }},
+		"late writes bring old counters back": {"tokens", func(s *fakeServer) {
+			s.tick, s.acceptsWrongVersion = 0, func(_, key, _ string) bool { return key != cas.ControlKey }
 		}},
-		"a record is damaged": {"progress", func(s *server) { s.put("k0", []byte("?")) }},
+		"a record is damaged": {"progress", func(s *fakeServer) { s.put("k0", []byte("?")) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(40) {
-				for _, breach := range simulate(t, seed, test.plant).breaches {
+				for _, breach := range simulate(t, seed, test.plant).violations {
 					if strings.HasPrefix(breach, test.law) {
 						return
 					}
@@ -80,66 +80,66 @@ const (
 	simRetain  = time.Minute
 )
 
-type tally struct{ holds, lost, late, repeated, swept, deleted, transfers, kills, gaveUp, shared int }
+type eventCounts struct{ holds, lost, late, repeated, swept, deleted, transfers, kills, gaveUp, shared int }
 
-func (t *tally) add(o tally) {
-	*t = tally{t.holds + o.holds, t.lost + o.lost, t.late + o.late, t.repeated + o.repeated,
+func (t *eventCounts) add(o eventCounts) {
+	*t = eventCounts{t.holds + o.holds, t.lost + o.lost, t.late + o.late, t.repeated + o.repeated,
 		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills, t.gaveUp + o.gaveUp, t.shared + o.shared}
 }
 
-// world is one run.
-type world struct {
-	t        *testing.T
-	server   *server
-	full     bool
-	faults   int // percent of requests, for each kind of fault
-	inFlight sync.WaitGroup
+// simulation is one run.
+type simulation struct {
+	t             *testing.T
+	server        *fakeServer
+	allInterfaces bool
+	faultPercent  int // percent of requests, for each kind of fault
+	inFlight      sync.WaitGroup
 
-	mu       sync.Mutex
-	rng      *rand.Rand
-	calm     bool // the faults are over
-	holds    []*held
-	breaches []string
-	tally
+	mu         sync.Mutex
+	rng        *rand.Rand
+	faultsOver bool // the faults are over
+	holds      []*observedHold
+	violations []string
+	eventCounts
 }
 
-// held is a hold as its program saw it.
-type held struct {
-	key                  string
-	token                backend.Token // zero for a reader
-	asked, granted, over time.Time     // over is when the program stopped relying on it
+// observedHold is a hold as its program saw it.
+type observedHold struct {
+	key                   string
+	token                 backend.Token // zero for a reader
+	asked, granted, ended time.Time     // over is when the program stopped relying on it
 }
 
-func (w *world) note(f func()) {
+func (w *simulation) withLock(f func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	f()
 }
 
-func (w *world) below(d time.Duration) (r time.Duration) {
-	w.note(func() { r = time.Duration(w.rng.Int64N(int64(d))) })
+func (w *simulation) randomDuration(d time.Duration) (r time.Duration) {
+	w.withLock(func() { r = time.Duration(w.rng.Int64N(int64(d))) })
 	return r
 }
 
-func (w *world) pick(n int) int { return int(w.below(time.Duration(n))) }
+func (w *simulation) randomInt(n int) int { return int(w.randomDuration(time.Duration(n))) }
 
-func (w *world) breach(format string, args ...any) {
-	w.note(func() { w.breaches = append(w.breaches, fmt.Sprintf(format, args...)) })
+func (w *simulation) addViolation(format string, args ...any) {
+	w.withLock(func() { w.violations = append(w.violations, fmt.Sprintf(format, args...)) })
 }
 
-func simulate(t *testing.T, seed uint64, plant func(*server)) (w *world) {
+func simulate(t *testing.T, seed uint64, plant func(*fakeServer)) (w *simulation) {
 	synctest.Test(t, func(t *testing.T) {
-		w = &world{t: t, rng: rand.New(rand.NewPCG(seed, 0)), full: seed%4 != 3}
-		w.server = newServer([]time.Duration{exact, time.Second, 0}[seed%3])
+		w = &simulation{t: t, rng: rand.New(rand.NewPCG(seed, 0)), allInterfaces: seed%4 != 3}
+		w.server = newFakeServer([]time.Duration{exactTick, time.Second, 0}[seed%3])
 		w.server.swapsEntries = seed%5 < 3
-		w.faults = 1 + w.pick(6)
-		w.server.offset = w.below(2000*time.Hour) - 1000*time.Hour
-		w.server.rate = float64(w.pick(19)-9) / 1000 // within the drift that a holder allows for
+		w.faultPercent = 1 + w.randomInt(6)
+		w.server.clockOffset = w.randomDuration(2000*time.Hour) - 1000*time.Hour
+		w.server.clockDrift = float64(w.randomInt(19)-9) / 1000 // within the drift that a holder allows for
 		if plant != nil {
 			plant(w.server)
 		}
 		for round := range 3 {
-			w.round(round, seed%2 == 0)
+			w.runRound(round, seed%2 == 0)
 			time.Sleep(2 * simRetain) // so that the next round sweeps
 		}
 		w.inFlight.Wait()
@@ -151,26 +151,26 @@ func simulate(t *testing.T, seed uint64, plant func(*server)) (w *world) {
 	return w
 }
 
-// round runs the clients for a while. It either deletes records or sets the store's clock back:
+// runRound runs the clients for a while. It either deletes records or sets the store's clock back:
 // tokens are not promised to rise if both happen within simRetain.
-func (w *world) round(round int, deletes bool) {
+func (w *simulation) runRound(round int, deletes bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 15*time.Second)
 	defer cancel()
 	var wg sync.WaitGroup
 	for range simClients {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				w.process(ctx, round)
+				w.runProcess(ctx, round)
 			}
 		})
 	}
 	firstSeen := map[string]time.Time{}
-	for sleep.For(ctx, w.below(time.Second)) {
-		back := w.below(time.Second)
+	for sleep.For(ctx, w.randomDuration(time.Second)) {
+		back := w.randomDuration(time.Second)
 		if deletes {
 			w.deleteFreeRecords(firstSeen)
 		} else {
-			w.server.with(func() { w.server.offset -= back })
+			w.server.withLock(func() { w.server.clockOffset -= back })
 		}
 	}
 	wg.Wait()
@@ -179,9 +179,9 @@ func (w *world) round(round int, deletes bool) {
 // deleteFreeRecords is an operator who deletes records without a lease, once the store's clock has
 // passed their counters. It spares a record for its first term and the margins of a coarse clock:
 // a client that has read its absence could still create it again, with a token from that read.
-func (w *world) deleteFreeRecords(firstSeen map[string]time.Time) {
+func (w *simulation) deleteFreeRecords(firstSeen map[string]time.Time) {
 	s, n := w.server, 0
-	s.with(func() {
+	s.withLock(func() {
 		for key := range s.rows {
 			if firstSeen[key].IsZero() {
 				firstSeen[key] = time.Now()
@@ -200,48 +200,48 @@ func (w *world) deleteFreeRecords(firstSeen map[string]time.Time) {
 			}
 		}
 	})
-	w.note(func() { w.deleted += n })
+	w.withLock(func() { w.deleted += n })
 }
 
 // route loses, delays and repeats requests, and loses replies.
-func (w *world) route(ctx context.Context, r request) error {
+func (w *simulation) route(ctx context.Context, r request) error {
 	var calm bool
-	w.note(func() { calm = w.calm })
+	w.withLock(func() { calm = w.faultsOver })
 	later := func(d time.Duration) {
 		w.inFlight.Go(func() {
 			time.Sleep(d)
 			r.apply()
 		})
 	}
-	fate := w.pick(100) / w.faults
+	fate := w.randomInt(100) / w.faultPercent
 	if calm {
 		fate = -1
 	}
-	time.Sleep(w.below(5 * time.Millisecond))
+	time.Sleep(w.randomDuration(5 * time.Millisecond))
 	switch fate {
 	case 0: // the request is lost
-		w.note(func() { w.lost++ })
+		w.withLock(func() { w.lost++ })
 		return errReset
 	case 1: // the reply is lost
-		w.note(func() { w.lost++ })
+		w.withLock(func() { w.lost++ })
 		r.apply()
 		return errReset
 	case 2: // it arrives after the call has failed, perhaps after a sweep
-		w.note(func() { w.late++ })
-		later(w.below([]time.Duration{simTTL / 10, 2 * simTTL, 4 * simRetain}[w.pick(3)]))
+		w.withLock(func() { w.late++ })
+		later(w.randomDuration([]time.Duration{simTTL / 10, 2 * simTTL, 4 * simRetain}[w.randomInt(3)]))
 		return errReset
 	case 3: // it arrives twice, and the caller gets the second reply
-		w.note(func() { w.repeated++ })
+		w.withLock(func() { w.repeated++ })
 		r.apply()
-		time.Sleep(w.below(20 * time.Millisecond))
+		time.Sleep(w.randomDuration(20 * time.Millisecond))
 	case 4: // a copy arrives much later
-		w.note(func() { w.repeated++ })
-		later(10*time.Millisecond + simTTL + w.below(4*simRetain))
+		w.withLock(func() { w.repeated++ })
+		later(10*time.Millisecond + simTTL + w.randomDuration(4*simRetain))
 	}
 	r.apply()
-	back := w.below(5 * time.Millisecond)
+	back := w.randomDuration(5 * time.Millisecond)
 	if fate == 5 { // the reply is slow
-		back = w.below(simTTL)
+		back = w.randomDuration(simTTL)
 	}
 	if !sleep.For(ctx, back) {
 		return ctx.Err()
@@ -249,10 +249,10 @@ func (w *world) route(ctx context.Context, r request) error {
 	return nil
 }
 
-// start returns a process at a random distance from the store.
-func (w *world) start(o mutex.Options) (*client, *mutex.Session) {
-	oneWay := []time.Duration{0, 0, 10 * ms, 50 * ms}[w.pick(4)]
-	c := connect(w.t, w.server, w.full, &cas.Options{Retain: simRetain, Timeout: 2 * time.Second, Poll: 20 * time.Millisecond})
+// startProcess returns a process at a random distance from the store.
+func (w *simulation) startProcess(o mutex.Options) (*client, *mutex.Session) {
+	oneWay := []time.Duration{0, 0, 10 * ms, 50 * ms}[w.randomInt(4)]
+	c := newClient(w.t, w.server, w.allInterfaces, &cas.Options{Retain: simRetain, Timeout: 2 * time.Second, Poll: 20 * time.Millisecond})
 	c.setRoute(func(ctx context.Context, r request) error {
 		time.Sleep(oneWay)
 		defer time.Sleep(oneWay)
@@ -266,44 +266,44 @@ func (w *world) start(o mutex.Options) (*client, *mutex.Session) {
 	return c, s
 }
 
-func (w *world) stop(c *client, s *mutex.Session) {
+func (w *simulation) stopProcess(c *client, s *mutex.Session) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	_ = s.Close(ctx)
 	_ = c.Close(ctx)
 }
 
-// process is one process from its start until it ends or is killed.
-func (w *world) process(ctx context.Context, round int) {
+// runProcess is one process from its start until it ends or is killed.
+func (w *simulation) runProcess(ctx context.Context, round int) {
 	var o mutex.Options
-	if w.pick(5) == 0 {
+	if w.randomInt(5) == 0 {
 		o.MinHold = time.Second
 	}
-	c, s := w.start(o)
-	defer w.stop(c, s)
-	ctx, cancel := context.WithTimeout(ctx, time.Second+w.below(15*time.Second))
+	c, s := w.startProcess(o)
+	defer w.stopProcess(c, s)
+	ctx, cancel := context.WithTimeout(ctx, time.Second+w.randomDuration(15*time.Second))
 	defer cancel()
-	if w.pick(3) == 0 {
-		defer time.AfterFunc(w.below(10*time.Second), func() {
+	if w.randomInt(3) == 0 {
+		defer time.AfterFunc(w.randomDuration(10*time.Second), func() {
 			c.setRoute(func(context.Context, request) error { return errReset })
-			w.note(func() { w.kills++ })
+			w.withLock(func() { w.kills++ })
 			cancel()
 		}).Stop()
 	}
 	var wg sync.WaitGroup
 	for range 2 {
 		wg.Go(func() {
-			for sleep.For(ctx, w.below(600*time.Millisecond)) {
-				w.work(ctx, s, fmt.Sprint("k", []int{0, 0, 1 + round}[w.pick(3)]))
+			for sleep.For(ctx, w.randomDuration(600*time.Millisecond)) {
+				w.runRandomOperation(ctx, s, fmt.Sprint("k", []int{0, 0, 1 + round}[w.randomInt(3)]))
 			}
 		})
 	}
 	wg.Wait()
 }
 
-func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
+func (w *simulation) runRandomOperation(ctx context.Context, s *mutex.Session, key string) {
 	asked, lock := time.Now(), s.Mutex(key).Hold
-	switch w.pick(17) {
+	switch w.randomInt(17) {
 	case 0:
 		if seen, err := s.Inspect(ctx, key); err == nil && seen.Held {
 			_ = s.Revoke(ctx, key, seen.Token)
@@ -324,9 +324,9 @@ func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 	if err != nil {
 		return
 	}
-	w.use(h, asked)
+	w.useHold(h, asked)
 	var credential mutex.Credential
-	if w.pick(6) == 0 {
+	if w.randomInt(6) == 0 {
 		credential, _, _ = h.Export(ctx, simTTL)
 	}
 	_ = h.Unlock(ctx)
@@ -335,54 +335,54 @@ func (w *world) work(ctx context.Context, s *mutex.Session, key string) {
 	}
 	asked = time.Now()
 	if h, err = s.Import(ctx, credential); err == nil {
-		w.note(func() { w.transfers++ })
-		w.use(h, asked)
+		w.withLock(func() { w.transfers++ })
+		w.useHold(h, asked)
 		_ = h.Unlock(ctx)
 	}
 }
 
 // impatient makes lock give up within two seconds, at a deadline or by a cancellation.
-func (w *world) impatient(lock func(context.Context) (*mutex.Hold, error)) func(context.Context) (*mutex.Hold, error) {
+func (w *simulation) impatient(lock func(context.Context) (*mutex.Hold, error)) func(context.Context) (*mutex.Hold, error) {
 	return func(ctx context.Context) (*mutex.Hold, error) {
-		ctx, cancel := []func(time.Duration) patience{deadline, cancelledAfter}[w.pick(2)](10*ms + w.below(2*time.Second))(ctx)
+		ctx, cancel := []func(time.Duration) lockContextFunc{deadlineAfter, cancelledAfter}[w.randomInt(2)](10*ms + w.randomDuration(2*time.Second))(ctx)
 		defer cancel()
 		h, err := lock(ctx)
 		if err != nil && ctx.Err() != nil {
-			w.note(func() { w.gaveUp++ })
+			w.withLock(func() { w.gaveUp++ })
 		}
 		return h, err
 	}
 }
 
-// use relies on a hold for a while, or until it is lost.
-func (w *world) use(h *mutex.Hold, asked time.Time) {
-	x := &held{key: h.Key(), token: h.Token(), asked: asked, granted: time.Now()}
+// useHold relies on a hold for a while, or until it is lost.
+func (w *simulation) useHold(h *mutex.Hold, asked time.Time) {
+	x := &observedHold{key: h.Key(), token: h.Token(), asked: asked, granted: time.Now()}
 	select {
 	case <-h.Lost():
-	case <-time.After(w.below([]time.Duration{20 * time.Millisecond, 200 * time.Millisecond, simTTL}[w.pick(3)])):
+	case <-time.After(w.randomDuration([]time.Duration{20 * time.Millisecond, 200 * time.Millisecond, simTTL}[w.randomInt(3)])):
 	}
-	x.over = time.Now()
-	w.note(func() { w.holds = append(w.holds, x) })
+	x.ended = time.Now()
+	w.withLock(func() { w.holds = append(w.holds, x) })
 }
 
 // checkProgress checks that all clients get a lock when the faults are over.
-func (w *world) checkProgress() {
-	w.note(func() { w.calm = true })
+func (w *simulation) checkProgress() {
+	w.withLock(func() { w.faultsOver = true })
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var wg sync.WaitGroup
 	for range simClients {
 		wg.Go(func() {
-			c, s := w.start(mutex.Options{})
-			defer w.stop(c, s)
+			c, s := w.startProcess(mutex.Options{})
+			defer w.stopProcess(c, s)
 			asked := time.Now()
 			h, err := s.Mutex("k0").Hold(ctx)
 			if err == nil {
-				w.use(h, asked)
+				w.useHold(h, asked)
 				err = h.Unlock(ctx)
 			}
 			if err != nil {
-				w.breach("progress: %v", err)
+				w.addViolation("progress: %v", err)
 			}
 		})
 	}
@@ -391,15 +391,15 @@ func (w *world) checkProgress() {
 
 // checkFairness checks, without faults, that a patient process gets a key that impatient ones keep
 // busy, and keeps it for two terms.
-func (w *world) checkFairness() {
+func (w *simulation) checkFairness() {
 	ctx, cancel := context.WithTimeout(context.Background(), 40*time.Second)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	for range 2 * simClients {
 		wg.Go(func() {
-			c, s := w.start(mutex.Options{})
-			defer w.stop(c, s)
+			c, s := w.startProcess(mutex.Options{})
+			defer w.stopProcess(c, s)
 			for ctx.Err() == nil {
 				if h, err := w.impatient(s.Mutex("k0").Hold)(ctx); err == nil {
 					_ = h.Unlock(ctx)
@@ -407,8 +407,8 @@ func (w *world) checkFairness() {
 			}
 		})
 	}
-	c, s := w.start(mutex.Options{})
-	defer w.stop(c, s)
+	c, s := w.startProcess(mutex.Options{})
+	defer w.stopProcess(c, s)
 	time.Sleep(time.Second)
 	h, err := s.Mutex("k0").Hold(ctx)
 	if err == nil {
@@ -416,25 +416,25 @@ func (w *world) checkFairness() {
 		err = h.Unlock(ctx)
 	}
 	if err != nil {
-		w.breach("fairness: %v", err)
+		w.addViolation("fairness: %v", err)
 	}
 }
 
-func (w *world) checkHolds() {
-	w.tally.holds = len(w.holds)
+func (w *simulation) checkHolds() {
+	w.eventCounts.holds = len(w.holds)
 	for _, a := range w.holds {
 		for _, b := range w.holds {
 			switch {
 			case a == b || a.key != b.key:
-			case !b.granted.Before(a.granted) && b.granted.Before(a.over):
+			case !b.granted.Before(a.granted) && b.granted.Before(a.ended):
 				if a.token == 0 && b.token == 0 {
 					w.shared++
 				} else {
-					w.breach("exclusion: %+v began during %+v", *b, *a)
+					w.addViolation("exclusion: %+v began during %+v", *b, *a)
 				}
 			case a.token == 0 || b.token == 0:
 			case a.token == b.token, a.granted.Before(b.asked) && a.token > b.token:
-				w.breach("tokens: %+v came after %+v", *b, *a)
+				w.addViolation("tokens: %+v came after %+v", *b, *a)
 			}
 		}
 	}

@@ -7,9 +7,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// mark is the item of the turn list that stands for the whole queue (queue.go). Any other item is a
+// queueMark is the item of the turn list that stands for the whole queue (queue.go). Any other item is a
 // waiter of a client that predates the queue record.
-const mark = "~"
+const queueMark = "~"
 
 // state is the state machine of one lock, on a draft of its record. A key is in one of three states:
 //
@@ -25,7 +25,7 @@ const mark = "~"
 // In all of them, me is the digest of the caller's owner.
 type state struct {
 	draft
-	extras
+	recordExtras
 
 	wasShared bool // readers held the key at the read
 	newTurn   bool // this call has begun the turn
@@ -49,14 +49,14 @@ func (s *state) holdToken() backend.Token {
 // grant makes me the owner or a reader, or starts its term anew. It returns want with its tokens.
 func (s *state) grant(me string, want backend.Lease) (backend.Lease, error) {
 	if want.Reader {
-		return s.share(me, want)
+		return s.grantShared(me, want)
 	}
 	if !s.heldBy(me) || s.outdated {
 		if err := s.take(me); err != nil {
 			return backend.Lease{}, err
 		}
 	}
-	s.Term = s.extend(s.Term, s.left.term, want.TTL)
+	s.Term = s.extendPeriod(s.Term, s.left.term, want.TTL)
 	s.Token = max(s.Token, want.Token)
 	s.claims = true
 
@@ -109,26 +109,26 @@ func (s *state) retire() {
 		all = append(all, r.owner)
 	}
 	all = append(all, s.Owner) // last, so that it is never cut off
-	s.Retired = newest(all, maxRetired)
+	s.Retired = lastN(all, maxRetired)
 	s.dirty = true
 }
 
-// lost returns ErrLost for an owner that does not hold the key, and makes that answer definite. An
+// confirmLost returns ErrLost for an owner that does not hold the key, and makes that answer definite. An
 // earlier Swap of that owner may still be on its way. If another holds the key, the version has
 // changed since, and that Swap will fail. Otherwise only a write makes sure of that. A reader whose
 // term has ended beside others is removed, for the same reason.
-func (s *state) lost(me string, ttl time.Duration) error {
+func (s *state) confirmLost(me string, ttl time.Duration) error {
 	s.dropReader(me)
-	s.keep(ttl)
+	s.markUsedFor(ttl)
 	if !s.held() {
 		s.dirty = true
 	}
 	return backend.ErrLost
 }
 
-// adopt brings the record up to date with a foreign lock. Any verb that writes then stores when
+// adoptForeign brings the record up to date with a foreign lock. Any verb that writes then stores when
 // the foreign term ends, so a process that tries only once gets a dead holder's key at its next run.
-func (s *state) adopt(f Foreign) {
+func (s *state) adoptForeign(f Foreign) {
 	if f.Holder == "" {
 		// One of our holders stays, even if the other protocol has lost it: it may still be working.
 		if s.Owner == foreignOwner {
@@ -141,13 +141,13 @@ func (s *state) adopt(f Foreign) {
 		return
 	}
 	s.replaceOwner(foreignOwner)
-	s.Term = s.begin(f.term())
+	s.Term = s.beginPeriod(f.term())
 	s.Term.Stamp = stamp // the same for all clients that see this renewal
 	s.Holder = &description{By: f.holder(), Shown: s.Term}
 }
 
 func (s *state) describe(token backend.Token, by backend.Holder) {
-	s.Holder = &description{Token: token, By: by.Clone(), Shown: s.begin(backend.DescribedFor)}
+	s.Holder = &description{Token: token, By: by.Clone(), Shown: s.beginPeriod(backend.DescribedFor)}
 }
 
 // inspection counts the whole queue as one waiter.
@@ -162,7 +162,7 @@ func (s *state) inspection() backend.Inspection {
 		Token:   s.holdToken(),
 		Left:    max(s.left.term, s.left.park),
 		Waiting: len(s.TurnList),
-		Readers: len(s.readers.lasting()),
+		Readers: len(s.readers.unexpired()),
 	}
 	shown := seen.Parked || s.left.shown > 0
 	if s.Holder != nil && shown && !seen.Revoked {
@@ -176,18 +176,18 @@ func (s *state) inspection() backend.Inspection {
 // shared reports whether readers hold the key, and are not revoked.
 func (s *state) shared() bool { return len(s.readers) > 0 && s.heldBy(s.Owner) }
 
-// reads reports whether me holds the key as a reader.
-func (s *state) reads(me string) bool { return s.shared() && s.readers.find(me).left > 0 }
+// hasReader reports whether me holds the key as a reader.
+func (s *state) hasReader(me string) bool { return s.shared() && s.readers.find(me).left > 0 }
 
-// share adds me to the group, or starts its term anew. On a free key it founds the group.
-func (s *state) share(me string, want backend.Lease) (backend.Lease, error) {
+// grantShared adds me to the group, or starts its term anew. On a free key it founds the group.
+func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error) {
 	if !s.shared() {
 		if err := s.take(groupPrefix + newStamp()); err != nil {
 			return backend.Lease{}, err
 		}
 	}
 	old := s.readers.find(me)
-	s.setReaders(s.readers.with(me, s.extend(old.term, old.left, want.TTL)))
+	s.setReaders(s.readers.with(me, s.extendPeriod(old.term, old.left, want.TTL)))
 	s.claims = true
 
 	want.Token = s.First
@@ -199,7 +199,7 @@ func (s *state) share(me string, want backend.Lease) (backend.Lease, error) {
 // dropReader removes me from a group that others keep, even if its term has ended. It reports whether
 // me is the last reader instead, whose caller has to free the key or write the record otherwise.
 func (s *state) dropReader(me string) (last bool) {
-	if !s.readers.lists(me) || s.isRetired(s.Owner) { // a revoked group never changes
+	if !s.readers.contains(me) || s.isRetired(s.Owner) { // a revoked group never changes
 		return false
 	}
 	others := s.readers.without(me)
@@ -211,25 +211,25 @@ func (s *state) dropReader(me string) (last bool) {
 }
 
 // setReaders stores the group, with a term that covers theirs.
-func (s *state) setReaders(g group) {
-	left, ends := g.cover()
+func (s *state) setReaders(g readerGroup) {
+	left, ends := g.coveringTerm()
 	s.readers = g
-	s.Term, s.left.term = s.begin(left), left
+	s.Term, s.left.term = s.beginPeriod(left), left
 	s.Term.Ends = ends
 	s.Holder = &description{Token: s.First, By: backend.Holder{Label: packReaders(g)}}
 }
 
 // The turn list.
 
-func (s *state) marked() bool   { return slices.Contains(s.TurnList, mark) }
+func (s *state) marked() bool   { return slices.Contains(s.TurnList, queueMark) }
 func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
 
-// callsQueue reports whether the record has a turn, and that turn belongs to a waiter of the queue.
-func (s *state) callsQueue() bool { return s.Turn.isSet() && s.isFirst(s.next) }
+// queueHasTurn reports whether the record has a turn, and that turn belongs to a waiter of the queue.
+func (s *state) queueHasTurn() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
 // isFirst reports whether the waiter with this number in the queue is the first of all.
 func (s *state) isFirst(number int64) bool {
-	return len(s.TurnList) > 0 && s.TurnList[0] == mark && s.next == number
+	return len(s.TurnList) > 0 && s.TurnList[0] == queueMark && s.next == number
 }
 
 // setMark gives the mark this number. It adds a missing mark if the turn list has room.
@@ -238,7 +238,7 @@ func (s *state) setMark(number int64) {
 		if len(s.TurnList) >= maxTurnList {
 			return
 		}
-		s.TurnList = append(slices.Clip(s.TurnList), mark)
+		s.TurnList = append(slices.Clip(s.TurnList), queueMark)
 	}
 	s.next = number
 	s.dirty = true
@@ -246,33 +246,33 @@ func (s *state) setMark(number int64) {
 
 // unmark removes the mark of a key that is not held.
 func (s *state) unmark() {
-	if i := slices.Index(s.TurnList, mark); i >= 0 {
+	if i := slices.Index(s.TurnList, queueMark); i >= 0 {
 		s.TurnList = slices.Concat(s.TurnList[:i], s.TurnList[i+1:])
 		s.free()
 	}
 }
 
-// pop removes the first waiter. The mark goes to the end with the next number, so the queue takes
+// popFirstWaiter removes the first waiter. The mark goes to the end with the next number, so the queue takes
 // turns with the other items.
-func (s *state) pop() {
+func (s *state) popFirstWaiter() {
 	first := s.TurnList[0]
 	s.TurnList = s.TurnList[1:]
-	if first == mark && s.next > 0 {
+	if first == queueMark && s.next > 0 {
 		s.setMark(s.next + 1)
 	}
 }
 
 // beginTurn reserves a key without an owner for the first waiter.
 func (s *state) beginTurn(length time.Duration) {
-	s.Turn, s.left.turn = s.begin(length), length
+	s.Turn, s.left.turn = s.beginPeriod(length), length
 }
 
-// moveOn starts the turn of the next waiter, after a lease or a turn has run out.
-func (s *state) moveOn() {
+// advanceTurn starts the turn of the next waiter, after a lease or a turn has run out.
+func (s *state) advanceTurn() {
 	turnMissed := s.Turn.isSet()
-	queueMissed := turnMissed && s.TurnList[0] == mark
+	queueMissed := turnMissed && s.TurnList[0] == queueMark
 	if turnMissed {
-		s.pop()
+		s.popFirstWaiter()
 	}
 	s.free()
 	if queueMissed {

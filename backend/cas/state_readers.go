@@ -10,11 +10,11 @@ const (
 	maxReaders  = 48
 )
 
-// group is the readers of a key. It is stored as one ordinary lease, whose owner is a placeholder,
+// readerGroup is the readers of a key. It is stored as one ordinary lease, whose owner is a placeholder,
 // and whose term covers those of all readers. doc/dev/formats/record.md has the proof of exclusion.
 //
 // Its methods never change it.
-type group []reader
+type readerGroup []reader
 
 // reader is one shared lease.
 type reader struct {
@@ -24,7 +24,7 @@ type reader struct {
 }
 
 // find returns the zero reader if the owner is not listed.
-func (g group) find(owner string) reader {
+func (g readerGroup) find(owner string) reader {
 	for _, r := range g {
 		if r.owner == owner {
 			return r
@@ -33,26 +33,26 @@ func (g group) find(owner string) reader {
 	return reader{}
 }
 
-// lists reports whether the owner is in the group, even if its term has ended.
-func (g group) lists(owner string) bool { return g.find(owner).owner == owner }
+// contains reports whether the owner is in the group, even if its term has ended.
+func (g readerGroup) contains(owner string) bool { return g.find(owner).owner == owner }
 
-// lasting returns the readers whose terms have not ended.
-func (g group) lasting() group {
+// unexpired returns the readers whose terms have not ended.
+func (g readerGroup) unexpired() readerGroup {
 	return slices.DeleteFunc(slices.Clone(g), func(r reader) bool { return r.left <= 0 })
 }
 
 // without returns the lasting readers other than the owner.
-func (g group) without(owner string) group {
-	return slices.DeleteFunc(g.lasting(), func(r reader) bool { return r.owner == owner })
+func (g readerGroup) without(owner string) readerGroup {
+	return slices.DeleteFunc(g.unexpired(), func(r reader) bool { return r.owner == owner })
 }
 
 // with returns the lasting readers, and the owner with a term that has just begun.
-func (g group) with(owner string, term period) group {
+func (g readerGroup) with(owner string, term period) readerGroup {
 	return append(g.without(owner), reader{owner, term, term.length()})
 }
 
-// cover returns the length and the end of a period that no reader's term outlasts, by either clock.
-func (g group) cover() (length time.Duration, ends int64) {
+// coveringTerm returns the length and the end of a period that no reader's term outlasts, by either clock.
+func (g readerGroup) coveringTerm() (length time.Duration, ends int64) {
 	for _, r := range g {
 		length = max(length, r.left)
 		ends = max(ends, r.term.Ends)

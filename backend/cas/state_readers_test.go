@@ -14,28 +14,28 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-func reading(owner string, ttl time.Duration) backend.Lease {
-	l := lease("k", owner, ttl)
+func newReaderLease(owner string, ttl time.Duration) backend.Lease {
+	l := newLease("k", owner, ttl)
 	l.Reader = true
 	return l
 }
 
-func read(t *testing.T, c *client, owner string, ttl time.Duration) backend.Lease {
+func mustAcquireShared(t *testing.T, c *client, owner string, ttl time.Duration) backend.Lease {
 	t.Helper()
-	got := acquire(t, c, reading(owner, ttl))
+	got := mustAcquire(t, c, newReaderLease(owner, ttl))
 	if !got.Shared {
 		t.Fatalf("the lease of %s is not shared", owner)
 	}
 	return got
 }
 
-func readerRefused(t *testing.T, c *client) {
+func wantReaderRefused(t *testing.T, c *client) {
 	t.Helper()
-	_, err := c.Acquire(t.Context(), reading("refused", time.Minute))
-	is(t, "Acquire of a reader", err, backend.ErrHeld)
+	_, err := c.Acquire(t.Context(), newReaderLease("refused", time.Minute))
+	wantErrorIs(t, "Acquire of a reader", err, backend.ErrHeld)
 }
 
-func hasReaders(t *testing.T, c *client, want int) backend.Inspection {
+func wantReaders(t *testing.T, c *client, want int) backend.Inspection {
 	t.Helper()
 	seen, err := c.Inspect(t.Context(), "k")
 	if err != nil || seen.Readers != want || seen.Held != (want > 0) || seen.Holder != nil {
@@ -44,36 +44,36 @@ func hasReaders(t *testing.T, c *client, want int) backend.Inspection {
 	return seen
 }
 
-func eachClock(t *testing.T, f func(*testing.T, *server)) {
-	for _, tick := range []time.Duration{exact, time.Second, 0} {
-		bubble(t, fmt.Sprint("tick=", tick), func(t *testing.T) { f(t, newServer(tick)) })
+func forEachClock(t *testing.T, f func(*testing.T, *fakeServer)) {
+	for _, tick := range []time.Duration{exactTick, time.Second, 0} {
+		runInBubble(t, fmt.Sprint("tick=", tick), func(t *testing.T) { f(t, newFakeServer(tick)) })
 	}
 }
 
 func TestEachReaderHasItsOwnTerm(t *testing.T) {
-	eachClock(t, func(t *testing.T, s *server) {
-		c, writer := checked(t, s), checked(t, s)
-		dead, live := read(t, checked(t, s), "dead", 10*time.Second), read(t, c, "live", 3*time.Second)
+	forEachClock(t, func(t *testing.T, s *fakeServer) {
+		c, writer := newCheckedClient(t, s), newCheckedClient(t, s)
+		dead, live := mustAcquireShared(t, newCheckedClient(t, s), "dead", 10*time.Second), mustAcquireShared(t, c, "live", 3*time.Second)
 		for range 12 {
-			refused(t, writer, "k")
-			is(t, "Renew", c.Renew(t.Context(), live), nil)
+			wantRefused(t, writer, "k")
+			wantErrorIs(t, "Renew", c.Renew(t.Context(), live), nil)
 			time.Sleep(time.Second)
 		}
-		hasReaders(t, c, 1)
-		is(t, "Renew of the dead reader", c.Renew(t.Context(), dead), backend.ErrLost)
+		wantReaders(t, c, 1)
+		wantErrorIs(t, "Renew of the dead reader", c.Renew(t.Context(), dead), backend.ErrLost)
 
 		// A short term does not cut a long one, and a long one that has left keeps nobody waiting.
-		long := read(t, c, "long", time.Hour)
-		is(t, "Renew", c.Renew(t.Context(), live), nil)
+		long := mustAcquireShared(t, c, "long", time.Hour)
+		wantErrorIs(t, "Renew", c.Renew(t.Context(), live), nil)
 		if term, err := cas.TermOf([]byte(s.data("k"))); err != nil || term.Length < time.Hour {
 			t.Errorf("other protocols see the term %+v (%v), want an hour", term, err)
 		}
-		is(t, "Release", c.Release(t.Context(), long), nil)
-		refused(t, writer, "k")
+		wantErrorIs(t, "Release", c.Release(t.Context(), long), nil)
+		wantRefused(t, writer, "k")
 		time.Sleep(3*time.Second - ms)
-		refused(t, writer, "k")
+		wantRefused(t, writer, "k")
 		time.Sleep(2 * ms)
-		if got := acquire(t, writer, lease("k", "writer", time.Second)); got.Token <= live.Token {
+		if got := mustAcquire(t, writer, newLease("k", "writer", time.Second)); got.Token <= live.Token {
 			t.Errorf("the writer has the token %d after the readers' %d", got.Token, live.Token)
 		}
 		if data := s.data("k"); strings.Contains(data, "holder") {
@@ -82,13 +82,15 @@ func TestEachReaderHasItsOwnTerm(t *testing.T) {
 	})
 }
 
-func TestRequestsOfReaders(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		cycle := func() { is(t, "Release", c.Release(t.Context(), read(t, c, "a", time.Minute)), nil) }
-		free := c.count(cycle)
-		read(t, c, "b", time.Minute)
-		if shared := c.count(cycle); free != 3 || shared != 6 {
+func TestReadersSendTheExpectedNumberOfRequests(t *testing.T) {
+	runInBubble(t, "", func(t *testing.T) {
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		cycle := func() {
+			wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquireShared(t, c, "a", time.Minute)), nil)
+		}
+		free := c.countRequests(cycle)
+		mustAcquireShared(t, c, "b", time.Minute)
+		if shared := c.countRequests(cycle); free != 3 || shared != 6 {
 			t.Errorf("a cycle takes %d requests on a free key and %d beside a reader, want 3 and 6", free, shared)
 		}
 	})
@@ -99,71 +101,71 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 	renew := func(ctx context.Context, c *client, l backend.Lease) error { return c.Renew(ctx, l) }
 	release := func(ctx context.Context, c *client, l backend.Lease) error { return c.Release(ctx, l) }
 	for name, test := range map[string]struct {
-		reads      bool
-		late, then func(context.Context, *client, backend.Lease) error
-		want       error
+		alreadyReads bool
+		late, then   func(context.Context, *client, backend.Lease) error
+		want         error
 	}{
 		"Acquire, Release": {false, join, release, nil},
 		"Acquire, refusal": {false, join, join, backend.ErrHeld},
 		"Renew, Renew":     {true, renew, renew, backend.ErrLost},
 		"Renew, Release":   {true, renew, release, nil},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			s := newServer(exact)
-			c, l := checked(t, s), reading("late", time.Second)
-			read(t, c, "other", time.Hour)
-			if test.reads {
-				read(t, c, l.Owner, l.TTL)
+		runInBubble(t, name, func(t *testing.T) {
+			s := newFakeServer(exactTick)
+			c, l := newCheckedClient(t, s), newReaderLease("late", time.Second)
+			mustAcquireShared(t, c, "other", time.Hour)
+			if test.alreadyReads {
+				mustAcquireShared(t, c, l.Owner, l.TTL)
 			}
 			// A writer has a queue entry, but has not been able to set the mark.
 			l.TTL = time.Hour
-			deliver := c.delay("k", "swap")
+			deliver := c.delayRequest("k", "swap")
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
-			is(t, "the delayed call", test.late(ctx, c, l), context.DeadlineExceeded)
-			far := checked(t, s)
-			far.delay("k", "swap")
-			die(t, far, "writer")
+			wantErrorIs(t, "the delayed call", test.late(ctx, c, l), context.DeadlineExceeded)
+			far := newCheckedClient(t, s)
+			far.delayRequest("k", "swap")
+			addDeadWaiter(t, far, "writer")
 
-			is(t, "the next call", test.then(t.Context(), c, l), test.want)
+			wantErrorIs(t, "the next call", test.then(t.Context(), c, l), test.want)
 			if !deliver() {
 				t.Fatal("no write was delayed")
 			}
-			hasReaders(t, checked(t, s), 1)
+			wantReaders(t, newCheckedClient(t, s), 1)
 		})
 	}
 }
 
-func TestCapacityForReaders(t *testing.T) {
-	bubble(t, "48, and the next one waits", func(t *testing.T) {
-		s := newServer(exact)
-		c := checked(t, s)
-		first := read(t, c, "first", time.Hour)
+func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
+	runInBubble(t, "48, and the next one waits", func(t *testing.T) {
+		s := newFakeServer(exactTick)
+		c := newCheckedClient(t, s)
+		first := mustAcquireShared(t, c, "first", time.Hour)
 		for i := range 47 {
-			read(t, c, fmt.Sprint(i), time.Hour)
+			mustAcquireShared(t, c, fmt.Sprint(i), time.Hour)
 		}
-		readerRefused(t, c)
-		slow := checked(t, s)
-		slow.setRoute(distant(10 * ms))
-		w := waitFor(t.Context(), slow, reading("waiter", time.Hour))
+		wantReaderRefused(t, c)
+		slow := newCheckedClient(t, s)
+		slow.setRoute(routeWithLatency(10 * ms))
+		w := startWaitFor(t.Context(), slow, newReaderLease("waiter", time.Hour))
 		time.Sleep(time.Second)
-		is(t, "Release", c.Release(t.Context(), first), nil)
-		readerRefused(t, c)
-		served(t, w, 100*ms)
+		wantErrorIs(t, "Release", c.Release(t.Context(), first), nil)
+		wantReaderRefused(t, c)
+		wantServed(t, w, 100*ms)
 
-		seen := hasReaders(t, c, 48)
+		seen := wantReaders(t, c, 48)
 		_, err := c.Revoke(t.Context(), "k", seen.Token)
-		is(t, "Revoke", err, nil)
+		wantErrorIs(t, "Revoke", err, nil)
 		for _, owner := range []string{"0", "waiter"} {
-			is(t, "Renew", c.Renew(t.Context(), reading(owner, time.Hour)), backend.ErrLost)
+			wantErrorIs(t, "Renew", c.Renew(t.Context(), newReaderLease(owner, time.Hour)), backend.ErrLost)
 		}
-		refused(t, c, "k")
+		wantRefused(t, c, "k")
 	})
-	bubble(t, "slow writes make it smaller, and one stall does not", func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		c.setRoute(distant(ms))
+	runInBubble(t, "slow writes make it smaller, and one stall does not", func(t *testing.T) {
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		c.setRoute(routeWithLatency(ms))
 		for i := range 10 {
-			read(t, c, fmt.Sprint(i), time.Hour)
+			mustAcquireShared(t, c, fmt.Sprint(i), time.Hour)
 		}
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "swap" {
@@ -172,37 +174,37 @@ func TestCapacityForReaders(t *testing.T) {
 			r.apply()
 			return nil
 		})
-		read(t, c, "stalls", time.Minute)
-		read(t, c, "stalls too", time.Minute)
-		readerRefused(t, c)
+		mustAcquireShared(t, c, "stalls", time.Minute)
+		mustAcquireShared(t, c, "stalls too", time.Minute)
+		wantReaderRefused(t, c)
 		time.Sleep(31 * time.Second)
-		readerRefused(t, c) // the store is still slow
+		wantReaderRefused(t, c) // the store is still slow
 
-		c.setRoute(distant(ms))
+		c.setRoute(routeWithLatency(ms))
 		time.Sleep(31 * time.Second)
-		read(t, c, "after the store has recovered", time.Minute)
+		mustAcquireShared(t, c, "after the store has recovered", time.Minute)
 	})
 }
 
 // A renewal that loses its races has few tries left, and a visit to the barrier costs half of one.
 func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
+	runInBubble(t, "", func(t *testing.T) {
 		const races = 20
-		s := newServer(exact)
-		far, near := checked(t, s), checked(t, s)
-		stuck, rival := read(t, far, "stuck", time.Hour), read(t, near, "rival", time.Hour)
+		s := newFakeServer(exactTick)
+		far, near := newCheckedClient(t, s), newCheckedClient(t, s)
+		stuck, rival := mustAcquireShared(t, far, "stuck", time.Hour), mustAcquireShared(t, near, "rival", time.Hour)
 		var lost, visits int
 		far.setRoute(func(ctx context.Context, r request) error {
 			switch {
 			case r.key == "k" && r.op == "swap" && lost < races:
 				lost++
-				is(t, "the rival's Renew", near.Renew(ctx, rival), nil)
+				wantErrorIs(t, "the rival's Renew", near.Renew(ctx, rival), nil)
 			case strings.HasPrefix(r.key, "distmutex-gate/") && r.op == "get":
 				visits++
 			}
-			return distant(100*ms)(ctx, r)
+			return routeWithLatency(100*ms)(ctx, r)
 		})
-		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
+		wantErrorIs(t, "Renew", far.Renew(t.Context(), stuck), nil)
 		if visits < 2 || visits > races/3 {
 			t.Errorf("it has read the barrier %d times in %d races, want 2 to %d", visits, lost, races/3)
 		}
@@ -210,45 +212,45 @@ func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 }
 
 func TestBarrierIsClosedAgainAfterAFailedWrite(t *testing.T) {
-	bubble(t, "", func(t *testing.T) {
-		s := newServer(exact)
-		far, near := checked(t, s), checked(t, s)
-		stuck, rival := read(t, far, "stuck", time.Hour), read(t, near, "rival", time.Hour)
+	runInBubble(t, "", func(t *testing.T) {
+		s := newFakeServer(exactTick)
+		far, near := newCheckedClient(t, s), newCheckedClient(t, s)
+		stuck, rival := mustAcquireShared(t, far, "stuck", time.Hour), mustAcquireShared(t, near, "rival", time.Hour)
 		var barrierWrites, lostBetween int
 		far.setRoute(func(ctx context.Context, r request) error {
 			switch {
 			case r.op != "swap" || barrierWrites == 2:
 			case r.key == "k":
 				lostBetween += barrierWrites
-				is(t, "the rival's Renew", near.Renew(ctx, rival), nil)
+				wantErrorIs(t, "the rival's Renew", near.Renew(ctx, rival), nil)
 			default:
 				barrierWrites++
 				return errReset
 			}
-			return distant(100*ms)(ctx, r)
+			return routeWithLatency(100*ms)(ctx, r)
 		})
-		is(t, "Renew", far.Renew(t.Context(), stuck), nil)
+		wantErrorIs(t, "Renew", far.Renew(t.Context(), stuck), nil)
 		if lostBetween != 1 {
 			t.Errorf("it has written the barrier again after %d races, want 1", lostBetween)
 		}
 	})
 }
 
-func TestCapacityForReadersOfASlowStore(t *testing.T) {
+func TestSlowStoreAdmitsFewerReaders(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
 	for name, store := range map[string]struct{ roundTrip, commit time.Duration }{
 		"far":         {100 * ms, 0},
 		"slow writes": {20 * ms, 80 * ms},
 	} {
-		eachCrowd(t, name, func(t *testing.T, c *crowd) {
-			c.commit = store.commit
+		runWithAndWithoutWatch(t, name, func(t *testing.T, c *crowd) {
+			c.writeDelay = store.commit
 			clients := make([]*client, 48)
 			for i := range clients {
-				clients[i] = c.client(store.roundTrip)
-				is(t, "Check", clients[i].Check(c.ctx), nil) // the rig's own self-test took no time
+				clients[i] = c.newClient(store.roundTrip)
+				wantErrorIs(t, "Check", clients[i].Check(c.ctx), nil) // the rig's own self-test took no time
 			}
 			for _, cl := range clients {
-				m := c.session(cl).RWMutex("k")
+				m := c.newSession(cl).RWMutex("k")
 				c.running.Go(func() {
 					h, err := m.RHold(c.ctx)
 					if err != nil {
@@ -272,73 +274,75 @@ func TestCapacityForReadersOfASlowStore(t *testing.T) {
 }
 
 func TestReadersAndWritersTakeTurns(t *testing.T) {
-	inScene(t, "those before the next writer enter together", func(s scene) {
-		reader := func(owner string) <-chan outcome { return waitFor(s.Context(), s.client(), reading(owner, time.Hour)) }
-		run := []<-chan outcome{reader("a"), reader("b"), reader("c")}
-		writer, last := s.waiter("writer"), reader("last")
-		s.release()
+	runWithHeldKey(t, "those before the next writer enter together", func(s heldKeyFixture) {
+		reader := func(owner string) <-chan waitResult {
+			return startWaitFor(s.Context(), s.newClient(), newReaderLease(owner, time.Hour))
+		}
+		run := []<-chan waitResult{reader("a"), reader("b"), reader("c")}
+		writer, last := s.startWaiter("writer"), reader("last")
+		s.releaseHolder()
 		var held []backend.Lease
 		for _, w := range run {
-			held = append(held, served(s.T, w, 10*ms))
+			held = append(held, wantServed(s.T, w, 10*ms))
 		}
-		readerRefused(s.T, s.client())
+		wantReaderRefused(s.T, s.newClient())
 		time.Sleep(time.Minute)
-		hasReaders(s.T, s.client(), 3)
+		wantReaders(s.T, s.newClient(), 3)
 		for _, l := range held {
-			s.unlock(l)
+			s.mustRelease(l)
 		}
-		s.unlock(served(s.T, writer, 10*ms))
-		served(s.T, last, 10*ms)
+		s.mustRelease(wantServed(s.T, writer, 10*ms))
+		wantServed(s.T, last, 10*ms)
 	})
-	inScene(t, "a reader that has left delays nobody", func(s scene) {
-		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
-		second := waitFor(s.Context(), s.client(), reading("second", time.Hour))
+	runWithHeldKey(t, "a reader that has left delays nobody", func(s heldKeyFixture) {
+		first := startWaitFor(s.Context(), s.newClient(), newReaderLease("first", time.Hour))
+		second := startWaitFor(s.Context(), s.newClient(), newReaderLease("second", time.Hour))
 		ctx, giveUp := context.WithCancel(s.Context())
-		gone := waitFor(ctx, s.client(), reading("gone", time.Hour))
-		last := waitFor(s.Context(), s.client(), reading("last", time.Hour))
+		gone := startWaitFor(ctx, s.newClient(), newReaderLease("gone", time.Hour))
+		last := startWaitFor(s.Context(), s.newClient(), newReaderLease("last", time.Hour))
 		giveUp()
 		<-gone
-		s.unlock(reading("gone", time.Hour))
+		s.mustRelease(newReaderLease("gone", time.Hour))
 		time.Sleep(100 * ms)
-		s.release()
-		for _, w := range []<-chan outcome{first, second, last} {
-			served(s.T, w, 10*ms)
+		s.releaseHolder()
+		for _, w := range []<-chan waitResult{first, second, last} {
+			wantServed(s.T, w, 10*ms)
 		}
 	})
-	inScene(t, "a quick reader does not cost a slow one its place", func(s scene) {
-		c := s.client()
-		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
-		slow := waitFor(s.Context(), c, reading("slow", time.Hour))
-		quick := waitFor(s.Context(), connect(s.T, s.server, false, nil), reading("quick", time.Hour))
-		s.waiter("writer")
-		c.setRoute(distant(100 * ms))
-		s.release()
-		for _, w := range []<-chan outcome{first, slow, quick} {
-			served(s.T, w, time.Second)
+	runWithHeldKey(t, "a quick reader does not cost a slow one its place", func(s heldKeyFixture) {
+		c := s.newClient()
+		first := startWaitFor(s.Context(), s.newClient(), newReaderLease("first", time.Hour))
+		slow := startWaitFor(s.Context(), c, newReaderLease("slow", time.Hour))
+		quick := startWaitFor(s.Context(), newClient(s.T, s.fakeServer, false, nil), newReaderLease("quick", time.Hour))
+		s.startWaiter("writer")
+		c.setRoute(routeWithLatency(100 * ms))
+		s.releaseHolder()
+		for _, w := range []<-chan waitResult{first, slow, quick} {
+			wantServed(s.T, w, time.Second)
 		}
 	})
-	inScene(t, "a dead reader delays the next by a turn", func(s scene) {
-		first := waitFor(s.Context(), s.client(), reading("first", time.Hour))
+	runWithHeldKey(t, "a dead reader delays the next by a turn", func(s heldKeyFixture) {
+		first := startWaitFor(s.Context(), s.newClient(), newReaderLease("first", time.Hour))
 		ctx, kill := context.WithCancel(s.Context())
-		dead := waitFor(ctx, s.client(), reading("dead", time.Hour))
+		dead := startWaitFor(ctx, s.newClient(), newReaderLease("dead", time.Hour))
 		kill()
 		<-dead
-		next := waitFor(s.Context(), s.client(), reading("next", time.Hour))
-		s.release()
-		served(s.T, first, 10*ms)
-		served(s.T, next, 4*time.Second)
+		next := startWaitFor(s.Context(), s.newClient(), newReaderLease("next", time.Hour))
+		s.releaseHolder()
+		wantServed(s.T, first, 10*ms)
+		wantServed(s.T, next, 4*time.Second)
 	})
-	bubble(t, "a writer that gives up stops nobody", func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		read(t, c, "a", time.Hour)
-		die(t, c, "writer")
-		readerRefused(t, c)
-		is(t, "Release", c.Release(t.Context(), lease("k", "writer", time.Minute)), nil)
-		read(t, c, "b", time.Hour)
+	runInBubble(t, "a writer that gives up stops nobody", func(t *testing.T) {
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		mustAcquireShared(t, c, "a", time.Hour)
+		addDeadWaiter(t, c, "writer")
+		wantReaderRefused(t, c)
+		wantErrorIs(t, "Release", c.Release(t.Context(), newLease("k", "writer", time.Minute)), nil)
+		mustAcquireShared(t, c, "b", time.Hour)
 	})
-	bubble(t, "without a queue, the mark stops readers", func(t *testing.T) {
-		s := newServer(exact)
-		reader, writer := checked(t, s), checked(t, s)
+	runInBubble(t, "without a queue, the mark stops readers", func(t *testing.T) {
+		s := newFakeServer(exactTick)
+		reader, writer := newCheckedClient(t, s), newCheckedClient(t, s)
 		for _, c := range []*client{reader, writer} {
 			c.setRoute(func(_ context.Context, r request) error {
 				if r.key != "k" {
@@ -348,22 +352,22 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 				return nil
 			})
 		}
-		a, b := read(t, reader, "a", time.Hour), read(t, reader, "b", time.Hour)
-		w := wait(t.Context(), writer, "writer")
+		a, b := mustAcquireShared(t, reader, "a", time.Hour), mustAcquireShared(t, reader, "b", time.Hour)
+		w := startWait(t.Context(), writer, "writer")
 		time.Sleep(time.Second)
-		readerRefused(t, reader)
-		is(t, "Release", reader.Release(t.Context(), a), nil)
-		is(t, "Release", reader.Release(t.Context(), b), nil)
-		served(t, w, time.Second)
+		wantReaderRefused(t, reader)
+		wantErrorIs(t, "Release", reader.Release(t.Context(), a), nil)
+		wantErrorIs(t, "Release", reader.Release(t.Context(), b), nil)
+		wantServed(t, w, time.Second)
 	})
 }
 
 // Near readers change the record many times within each round trip of a far process.
-func TestFarProcessBesideBusyReaders(t *testing.T) {
-	eachCrowd(t, "", func(t *testing.T, c *crowd) {
+func TestFarProcessIsServedBesideBusyReaders(t *testing.T) {
+	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
 		var rw sync.RWMutex // is never contended if the lock works
 		for range 3 {
-			m := c.session(c.client(10 * ms)).RWMutex("k")
+			m := c.newSession(c.newClient(10 * ms)).RWMutex("k")
 			c.running.Go(func() {
 				for c.ctx.Err() == nil {
 					_ = m.RDo(c.ctx, func(context.Context) error {
@@ -380,16 +384,16 @@ func TestFarProcessBesideBusyReaders(t *testing.T) {
 			})
 		}
 		time.Sleep(time.Second)
-		far := c.session(c.client(200 * ms)).RWMutex("k")
+		far := c.newSession(c.newClient(200 * ms)).RWMutex("k")
 		ctx, cancel := context.WithTimeout(c.ctx, time.Minute)
 		defer cancel()
-		is(t, "the far reader", far.RDo(ctx, func(ctx context.Context) error {
-			if holds, _ := c.during(25 * time.Second); holds < 50 {
+		wantErrorIs(t, "the far reader", far.RDo(ctx, func(ctx context.Context) error {
+			if holds, _ := c.countDuring(25 * time.Second); holds < 50 {
 				t.Errorf("the near readers had only %d holds meanwhile", holds)
 			}
 			return context.Cause(ctx)
 		}), nil)
-		is(t, "the far writer", far.Do(ctx, func(context.Context) error {
+		wantErrorIs(t, "the far writer", far.Do(ctx, func(context.Context) error {
 			if !rw.TryLock() {
 				t.Error("the writer has entered beside a reader")
 				return nil
@@ -402,13 +406,13 @@ func TestFarProcessBesideBusyReaders(t *testing.T) {
 }
 
 // The record takes about 200 writes a second, so each of these readers waits for a third of a second.
-func TestReadersThatSaturateTheRecordGetOn(t *testing.T) {
+func TestReadersThatSaturateTheRecordMakeProgress(t *testing.T) {
 	effort.Long(t, "32 busy readers")
-	eachCrowd(t, "", func(t *testing.T, c *crowd) {
-		c.commit = 3 * ms
+	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
+		c.writeDelay = 3 * ms
 		var late atomic.Int64
 		for range 32 {
-			m := c.session(c.client(ms)).RWMutex("k")
+			m := c.newSession(c.newClient(ms)).RWMutex("k")
 			c.running.Go(func() {
 				for c.ctx.Err() == nil {
 					began := time.Now()
@@ -423,7 +427,7 @@ func TestReadersThatSaturateTheRecordGetOn(t *testing.T) {
 				}
 			})
 		}
-		holds, requests := c.during(5 * time.Second)
+		holds, requests := c.countDuring(5 * time.Second)
 		if holds < 400 || late.Load() > holds/50 || requests > 60*holds {
 			t.Errorf("%d holds took %d requests, and %d waited for over a second", holds, requests, late.Load())
 		}
@@ -432,16 +436,16 @@ func TestReadersThatSaturateTheRecordGetOn(t *testing.T) {
 
 func TestUnknownGroupIsAHeldLock(t *testing.T) {
 	for name, edit := range map[string][2]string{"later version": {"readers1.", "readers2."}, "damaged list": {`"label":"`, `"label":"? `}} {
-		bubble(t, name, func(t *testing.T) {
-			s := newServer(exact)
-			read(t, checked(t, s), "a", time.Minute)
+		runInBubble(t, name, func(t *testing.T) {
+			s := newFakeServer(exactTick)
+			mustAcquireShared(t, newCheckedClient(t, s), "a", time.Minute)
 			data := strings.Replace(s.data("k"), edit[0], edit[1], 1)
-			s.with(func() { s.put("k", []byte(data)) })
-			c := checked(t, s)
-			readerRefused(t, c)
-			refused(t, c, "k")
+			s.withLock(func() { s.put("k", []byte(data)) })
+			c := newCheckedClient(t, s)
+			wantReaderRefused(t, c)
+			wantRefused(t, c, "k")
 			time.Sleep(time.Minute + ms)
-			read(t, c, "b", time.Minute)
+			mustAcquireShared(t, c, "b", time.Minute)
 		})
 	}
 }

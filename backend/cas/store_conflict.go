@@ -10,35 +10,35 @@ import "errors"
 // still has the key, and none if it has left.
 func Conflict(sentAgain bool) error {
 	if sentAgain {
-		return conflictError{knownCopy}
+		return conflictError{knownDuplicate}
 	}
-	return conflictError{noCopy}
+	return conflictError{noDuplicate}
 }
 
-// copies says whether a write that ended in a conflict had a copy that may have taken effect. Of two
+// duplicateStatus says whether a write that ended in a conflict had a copy that may have taken effect. Of two
 // writes, the larger value counts.
-type copies uint8
+type duplicateStatus uint8
 
 const (
-	noCopy      copies = iota
-	perhapsCopy        // the store does not say
-	knownCopy
+	noDuplicate       duplicateStatus = iota
+	possibleDuplicate                 // the store does not say
+	knownDuplicate
 )
 
-type conflictError struct{ copies copies }
+type conflictError struct{ duplicates duplicateStatus }
 
 func (conflictError) Error() string { return ErrConflict.Error() }
 func (conflictError) Unwrap() error { return ErrConflict }
 
-// copiesOf interprets the error of a Swap.
-func copiesOf(err error) copies {
+// duplicateStatusOf interprets the error of a Swap.
+func duplicateStatusOf(err error) duplicateStatus {
 	if conflict, ok := errors.AsType[conflictError](err); ok {
-		return conflict.copies
+		return conflict.duplicates
 	}
 	if errors.Is(err, ErrConflict) {
-		return perhapsCopy
+		return possibleDuplicate
 	}
-	return noCopy
+	return noDuplicate
 }
 
 func ignoreConflict(err error) error {

@@ -37,21 +37,21 @@ func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 		{"copy", "none", false, "released"},
 		{"copy", "has left", false, "released"},
 	} {
-		bubble(t, fmt.Sprintf("%+v", c), func(t *testing.T) {
-			s := newServer(time.Microsecond)
-			holder, rival := connect(t, s, false, nil), connect(t, s, false, nil)
-			held := acquire(t, holder, lease("k", "holder", time.Minute))
+		runInBubble(t, fmt.Sprintf("%+v", c), func(t *testing.T) {
+			s := newFakeServer(time.Microsecond)
+			holder, rival := newClient(t, s, false, nil), newClient(t, s, false, nil)
+			held := mustAcquire(t, holder, newLease("k", "holder", time.Minute))
 			holder.setRoute(func(ctx context.Context, swap request) error {
 				holder.setRoute(nil)
 				if c.cause == "copy" {
 					swap.apply()
 				} else {
-					s.with(func() { delete(s.rows, "k") })
+					s.withLock(func() { delete(s.rows, "k") })
 				}
 				if c.rival != "none" {
-					next := acquire(t, rival, lease("k", "rival", time.Minute))
+					next := mustAcquire(t, rival, newLease("k", "rival", time.Minute))
 					if c.rival == "has left" {
-						is(t, "the rival's Release", rival.Release(t.Context(), next), nil)
+						wantErrorIs(t, "the rival's Release", rival.Release(t.Context(), next), nil)
 					}
 				}
 				if c.storeKnows {
@@ -67,7 +67,7 @@ func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 			case repeated:
 				got = "sent again"
 			case err != nil:
-				is(t, "Release", err, backend.ErrLost)
+				wantErrorIs(t, "Release", err, backend.ErrLost)
 				got = "lost"
 			case r.Gone():
 				got = "gone"

@@ -47,7 +47,7 @@ type Term struct {
 
 // TermOf returns the term of a record, which may have ended. Its error is an [ErrBadRecord].
 func TermOf(data []byte) (Term, error) {
-	r, err := parse(data)
+	r, err := parseRecord(data)
 	if err != nil {
 		return Term{}, err
 	}

@@ -6,8 +6,8 @@ import (
 	"errors"
 )
 
-// scans reports whether scan may be called.
-func (b *Backend) scans() bool {
+// canScan reports whether scan may be called.
+func (b *Backend) canScan() bool {
 	_, scans := b.store.(Scanner)
 	_, pages := b.store.(Pager)
 	return scans || pages

@@ -13,13 +13,13 @@ import (
 // ordinary record, so a program that happens to lock this key works too.
 const controlKey = "distmutex-control"
 
-// trust is the result of the self-test.
-type trust struct {
-	passed  atomic.Bool
-	testing chan struct{} // a semaphore: the first calls of a backend share one self-test
+// storeTrust is the result of the self-test.
+type storeTrust struct {
+	passed    atomic.Bool
+	semaphore chan struct{} // a semaphore: the first calls of a backend share one self-test
 }
 
-func newTrust() trust { return trust{testing: make(chan struct{}, 1)} }
+func newStoreTrust() storeTrust { return storeTrust{semaphore: make(chan struct{}, 1)} }
 
 // Check finds a wrong address or missing rights when a program starts. It runs the self-test, which
 // reads and writes one record, and checks that writes with a wrong version are refused. If they are
@@ -31,7 +31,7 @@ func (b *Backend) Check(ctx context.Context) error {
 	if b.opts.Check != nil {
 		return backend.WrapError(ctx, "check", "", b.opts.Name, b.opts.Check(ctx))
 	}
-	return b.call("check", controlKey).fail(ctx, b.selfTest(ctx))
+	return b.newCall("check", controlKey).wrapError(ctx, b.selfTest(ctx))
 }
 
 func (b *Backend) isTrusted() bool { return b.opts.Check != nil || b.trust.passed.Load() }
@@ -42,8 +42,8 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 		return nil
 	}
 	select {
-	case b.trust.testing <- struct{}{}:
-		defer func() { <-b.trust.testing }()
+	case b.trust.semaphore <- struct{}{}:
+		defer func() { <-b.trust.semaphore }()
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -52,7 +52,7 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 	}
 	err := b.selfTest(ctx)
 	if errors.Is(err, ErrBadRecord) { // the caller's error names its own key, which is healthy
-		return inRecord(controlKey, err)
+		return wrapWithKey(controlKey, err)
 	}
 	return err
 }
@@ -69,12 +69,12 @@ func (b *Backend) selfTest(ctx context.Context) error {
 }
 
 func (b *Backend) selfTestOnce(ctx context.Context) error {
-	c := b.call("check", controlKey)
+	c := b.newCall("check", controlKey)
 	s, err := c.readOrCreate(ctx)
 	if err != nil {
 		return err
 	}
-	b.sweeps.delay(control{&s.draft}.untilShift()) // spares the first write a read of this record
+	b.sweeps.delay(controlRecord{&s.draft}.untilShift()) // spares the first write a read of this record
 
 	// Whether this write succeeds or loses against another client's, stale is out of date after it.
 	stale := s.version
@@ -98,7 +98,7 @@ func (c *call) readOrCreate(ctx context.Context) (*state, error) {
 		return s, err
 	}
 	if c.opts.Retain > 0 {
-		control{&s.draft}.skipPass(c.opts.Retain)
+		controlRecord{&s.draft}.skipPass(c.opts.Retain)
 	}
 	err = c.write(ctx, s)
 	if errors.Is(err, ErrConflict) {

@@ -18,15 +18,15 @@ func TestStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 		"create":  func(_, _, version string) bool { return version == "" },
 		"replace": func(_, _, version string) bool { return version != "" },
 	} {
-		bubble(t, name, func(t *testing.T) {
-			s := newServer(exact)
-			s.accepts = accepts
-			c := connect(t, s, true, nil)
+		runInBubble(t, name, func(t *testing.T) {
+			s := newFakeServer(exactTick)
+			s.acceptsWrongVersion = accepts
+			c := newClient(t, s, true, nil)
 			for range 2 {
-				_, err := c.Acquire(t.Context(), lease("k", "a", time.Second))
-				is(t, "Acquire", err, cas.ErrUnsafe)
+				_, err := c.Acquire(t.Context(), newLease("k", "a", time.Second))
+				wantErrorIs(t, "Acquire", err, cas.ErrUnsafe)
 			}
-			is(t, "Check", c.Check(t.Context()), cas.ErrUnsafe)
+			wantErrorIs(t, "Check", c.Check(t.Context()), cas.ErrUnsafe)
 			if data := s.data("k"); data != "" {
 				t.Errorf("the store has %s", data)
 			}
@@ -36,10 +36,10 @@ func TestStoreThatIgnoresAConditionIsRefused(t *testing.T) {
 
 func TestManyClientsRunTheSelfTestAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(exact)
+		s := newFakeServer(exactTick)
 		var wg sync.WaitGroup
 		for i := range 20 {
-			c := connect(t, s, true, nil)
+			c := newClient(t, s, true, nil)
 			c.setRoute(func(_ context.Context, r request) error {
 				time.Sleep(time.Duration(100+i) * time.Microsecond)
 				r.apply()
@@ -57,29 +57,29 @@ func TestManyClientsRunTheSelfTestAtOnce(t *testing.T) {
 
 func TestSelfTestKeepsALockOnItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		held := acquire(t, c, lease(cas.ControlKey, "a", time.Minute))
-		refused(t, checked(t, c.server), cas.ControlKey)
-		is(t, "Release", c.Release(t.Context(), held), nil)
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		held := mustAcquire(t, c, newLease(cas.ControlKey, "a", time.Minute))
+		wantRefused(t, newCheckedClient(t, c.server), cas.ControlKey)
+		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 	})
 }
 
 func TestInspectWritesNothing(t *testing.T) {
-	c := connect(t, newServer(exact), true, nil)
+	c := newClient(t, newFakeServer(exactTick), true, nil)
 	_, err := c.Inspect(t.Context(), "k")
-	is(t, "Inspect", err, nil)
+	wantErrorIs(t, "Inspect", err, nil)
 	_, err = c.List(t.Context(), "")
-	is(t, "List", err, nil)
+	wantErrorIs(t, "List", err, nil)
 	if c.server.writes != 0 {
 		t.Errorf("%d records were written", c.server.writes)
 	}
 }
 
 func TestDamagedControlRecordIsNamed(t *testing.T) {
-	s := newServer(exact)
+	s := newFakeServer(exactTick)
 	s.put(cas.ControlKey, []byte("{"))
-	_, err := connect(t, s, true, nil).Acquire(t.Context(), lease("k", "a", time.Second))
-	is(t, "Acquire", err, cas.ErrBadRecord)
+	_, err := newClient(t, s, true, nil).Acquire(t.Context(), newLease("k", "a", time.Second))
+	wantErrorIs(t, "Acquire", err, cas.ErrBadRecord)
 	if !strings.Contains(err.Error(), cas.ControlKey) {
 		t.Errorf("%q does not name the damaged record", err)
 	}
@@ -89,7 +89,7 @@ func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var checks, reports, forbidden int
 		unreachable := errors.New("wrong address")
-		c := connect(t, newServer(exact), true, &cas.Options{
+		c := newClient(t, newFakeServer(exactTick), true, &cas.Options{
 			Check:  func(context.Context) error { checks++; return unreachable },
 			Report: func(error) { reports++ },
 		})
@@ -102,13 +102,13 @@ func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
 			return nil
 		})
 		for range 24 * 60 {
-			use(t, c, "k")
+			lockAndRelease(t, c, "k")
 			time.Sleep(time.Minute)
 		}
 		if checks != 0 || reports != 1 || forbidden > 10 {
 			t.Errorf("a day had %d checks, %d reports and %d forbidden requests, want 0, 1 and at most 10", checks, reports, forbidden)
 		}
-		if n := c.count(func() { is(t, "Check", c.Check(t.Context()), unreachable) }); n != 0 {
+		if n := c.countRequests(func() { wantErrorIs(t, "Check", c.Check(t.Context()), unreachable) }); n != 0 {
 			t.Errorf("Check sent %d requests of its own", n)
 		}
 	})
@@ -117,7 +117,7 @@ func TestTrustedStoreNeedsOnlyTheRecordOfTheLock(t *testing.T) {
 func TestCheckNamesErrConflictOnlyIfThatIsTheCause(t *testing.T) {
 	duplicate := errors.New("duplicate key")
 	for cause, named := range map[error]bool{duplicate: true, errDown: false} {
-		c := connect(t, newServer(exact), true, nil)
+		c := newClient(t, newFakeServer(exactTick), true, nil)
 		swaps := 0
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "swap" {
@@ -129,7 +129,7 @@ func TestCheckNamesErrConflictOnlyIfThatIsTheCause(t *testing.T) {
 			return nil
 		})
 		err := c.Check(t.Context())
-		is(t, "Check", err, cause)
+		wantErrorIs(t, "Check", err, cause)
 		if strings.Contains(err.Error(), "ErrConflict") != named || errors.Is(err, cas.ErrConflict) {
 			t.Errorf("got %q", err)
 		}

@@ -8,13 +8,13 @@ import (
 
 // This file decides when a client sweeps. doc/dev/parts/sweep.md has the design.
 
-// closingTime is the time for which Close lets a sweep go on.
-const closingTime = time.Second
+// sweepCloseTimeout is the time for which Close lets a sweep go on.
+const sweepCloseTimeout = time.Second
 
 // startSweep removes unused records in the background, if that is due. It is called after each
 // write, since the records of a burst of keys must go even if no new key follows.
 func (b *Backend) startSweep() {
-	if b.opts.Retain < 0 || !b.scans() || !b.deletes() {
+	if b.opts.Retain < 0 || !b.canScan() || !b.canDelete() {
 		return
 	}
 	if r := b.sweeps.begin(b.opts.Retain); r != nil {
@@ -22,7 +22,7 @@ func (b *Backend) startSweep() {
 	}
 }
 
-func (b *Backend) deletes() bool {
+func (b *Backend) canDelete() bool {
 	_, singly := b.store.(Deleter)
 	_, inBatches := b.store.(BatchDeleter)
 	return singly || inBatches
@@ -40,7 +40,7 @@ func (b *Backend) runSweep(r *runningSweep) {
 		err = sh.run(r.ctx, r.closing)
 	}
 	if err != nil && r.ctx.Err() == nil && b.opts.Report != nil {
-		b.opts.Report(b.call("sweep", controlKey).fail(r.ctx, err))
+		b.opts.Report(b.newCall("sweep", controlKey).wrapError(r.ctx, err))
 	}
 }
 
@@ -61,17 +61,17 @@ func (r *runningSweep) ended() bool {
 	}
 }
 
-// schedule lets a client run one sweep at a time, and none before it is due.
-type schedule struct {
-	mu       sync.Mutex
-	closed   bool
-	due      time.Time
-	refusals int           // sweeps in a row that could not read or write the control record
-	last     *runningSweep // nil before the first
+// sweepSchedule lets a client run one sweep at a time, and none before it is due.
+type sweepSchedule struct {
+	mu           sync.Mutex
+	closed       bool
+	due          time.Time
+	failedClaims int           // sweeps in a row that could not read or write the control record
+	last         *runningSweep // nil before the first
 }
 
 // begin returns a sweep that the caller has to run, or nil if none is due.
-func (s *schedule) begin(interval time.Duration) *runningSweep {
+func (s *sweepSchedule) begin(interval time.Duration) *runningSweep {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	running := s.last != nil && !s.last.ended()
@@ -85,7 +85,7 @@ func (s *schedule) begin(interval time.Duration) *runningSweep {
 }
 
 // delay notes that no sweep is due for d.
-func (s *schedule) delay(d time.Duration) {
+func (s *sweepSchedule) delay(d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.due = time.Now().Add(d)
@@ -93,20 +93,20 @@ func (s *schedule) delay(d time.Duration) {
 
 // noteClaim doubles the interval after each failure to claim a shift, since the control record may
 // be forbidden for good. It reports whether err only repeats the last failure.
-func (s *schedule) noteClaim(err error, interval time.Duration) (repeated bool) {
+func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if err == nil {
-		s.refusals = 0
+		s.failedClaims = 0
 		return false
 	}
-	s.due = time.Now().Add(interval << min(s.refusals, 7))
-	s.refusals++
-	return s.refusals > 1
+	s.due = time.Now().Add(interval << min(s.failedClaims, 7))
+	s.failedClaims++
+	return s.failedClaims > 1
 }
 
-// close stops a running sweep within closingTime, and prevents further ones.
-func (s *schedule) close(ctx context.Context) error {
+// close stops a running sweep within sweepCloseTimeout, and prevents further ones.
+func (s *sweepSchedule) close(ctx context.Context) error {
 	s.mu.Lock()
 	r := s.last
 	first := !s.closed
@@ -117,10 +117,10 @@ func (s *schedule) close(ctx context.Context) error {
 	}
 
 	if first {
-		r.closing <- time.Now().Add(closingTime)
+		r.closing <- time.Now().Add(sweepCloseTimeout)
 	}
 	defer r.cancel()
-	timer := time.AfterFunc(closingTime, r.cancel)
+	timer := time.AfterFunc(sweepCloseTimeout, r.cancel)
 	defer timer.Stop()
 	select {
 	case <-r.done:

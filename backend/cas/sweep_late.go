@@ -10,9 +10,9 @@ import (
 // their key had no record. Absence has no version. So in between, others can have held the key with
 // larger tokens, and a sweep can have removed their record.
 type lateCreates struct {
-	mu      sync.Mutex
-	ends    map[string]time.Time // by the term's stamp
-	pruneAt int
+	mu            sync.Mutex
+	expiryByStamp map[string]time.Time // by the term's stamp
+	pruneAt       int
 }
 
 // note is called when a Swap of d has returned. It reports whether that Swap would create a lease
@@ -24,21 +24,21 @@ func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 	}
 	now := time.Now()
 	// Only the wall clock counts a suspension of the machine.
-	underWay := max(now.Sub(d.asked), now.Round(0).Sub(d.asked))
+	underWay := max(now.Sub(d.askedAt), now.Round(0).Sub(d.askedAt))
 	late = underWay > minRetain/2
 	if answered && !late {
 		return false
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.ends == nil {
-		l.ends = make(map[string]time.Time)
+	if l.expiryByStamp == nil {
+		l.expiryByStamp = make(map[string]time.Time)
 	}
-	if len(l.ends) >= l.pruneAt {
-		maps.DeleteFunc(l.ends, func(_ string, end time.Time) bool { return now.After(end) })
-		l.pruneAt = 2*len(l.ends) + 64
+	if len(l.expiryByStamp) >= l.pruneAt {
+		maps.DeleteFunc(l.expiryByStamp, func(_ string, end time.Time) bool { return now.After(end) })
+		l.pruneAt = 2*len(l.expiryByStamp) + 64
 	}
-	l.ends[d.Term.Stamp] = now.Add(d.Term.length() + minRetain)
+	l.expiryByStamp[d.Term.Stamp] = now.Add(d.Term.length() + minRetain)
 	return late
 }
 
@@ -51,6 +51,6 @@ func (l *lateCreates) outdated(d *draft) bool {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	_, noted := l.ends[d.Term.Stamp]
+	_, noted := l.expiryByStamp[d.Term.Stamp]
 	return noted
 }

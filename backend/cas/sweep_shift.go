@@ -12,51 +12,51 @@ import (
 const (
 	// A shift saves its progress after pauses that double, so that a process which exits without
 	// Close loses at most half of it. Others take over if a save is late by saveSlack.
-	firstSave, longestSave = 100 * time.Millisecond, 3200 * time.Millisecond
-	saveSlack              = 2 * time.Second
-	maxSaveTries           = 32
+	firstSaveInterval, maxSaveInterval = 100 * time.Millisecond, 3200 * time.Millisecond
+	saveSlack                          = 2 * time.Second
+	maxSaveTries                       = 32
 
-	// lastSave is the part of closingTime that is kept for saving. A read says little about that
+	// finalSaveTime is the part of sweepCloseTimeout that is kept for saving. A read says little about that
 	// time, since a write may wait for a disk.
-	lastSave = closingTime / 4
+	finalSaveTime = sweepCloseTimeout / 4
 
-	minWidth, maxWidth = 8, 1024
+	minRoundWidth, maxRoundWidth = 8, 1024
 
-	gatherFor = 100 * time.Millisecond // the limit for filling a round of Deletes
-	slowRound = 250 * time.Millisecond // beyond two round trips: the round delays the requests of locks
+	maxGatherTime   = 100 * time.Millisecond // the limit for filling a round of Deletes
+	slowRoundMargin = 250 * time.Millisecond // beyond two round trips: the round delays the requests of locks
 )
 
 var errTakenOver = errors.New("another client has taken over the sweep")
 
-// shift is one client's part of a pass.
-type shift struct {
+// sweepShift is one client's part of a pass.
+type sweepShift struct {
 	*Backend
 	roundTrip time.Duration
 	overdue   bool // the pass began more than Retain before the shift
 
-	stale   string        // a version that the control record no longer has
-	tested  chan struct{} // closed when a Delete of that version has returned
-	testErr error
+	staleVersion string        // a version that the control record no longer has
+	deleteTested chan struct{} // closed when a Delete of that version has returned
+	testErr      error
 
-	progress sync.Mutex // guards pass, which one goroutine advances and another saves
-	pass     pass
+	passMu sync.Mutex // guards pass, which one goroutine advances and another saves
+	pass   sweepPass
 
-	unused    map[string]string // the versions of the records for the next round
-	gathering time.Time         // when the first of them was found
-	resumed   string            // the cursor with which the shift began
-	scanned   string            // the cursor after the last whole page
-	widenAt   time.Time
-	skipped   error // of the first record that could not be read or deleted
+	unused         map[string]string // the versions of the records for the next round
+	gatheringSince time.Time         // when the first of them was found
+	startCursor    string            // the cursor with which the shift began
+	scannedCursor  string            // the cursor after the last whole page
+	widenAt        time.Time
+	firstSkipErr   error // of the first record that could not be read or deleted
 }
 
 // claimShift begins a pass, or takes over an incomplete one. It returns nil if neither is due.
-func (b *Backend) claimShift(ctx context.Context) (*shift, error) {
-	c := b.call("sweep", controlKey)
+func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
+	c := b.newCall("sweep", controlKey)
 	s, err := c.read(ctx)
 	if err != nil || !s.hasClock() {
 		return nil, err
 	}
-	ctl := control{&s.draft}
+	ctl := controlRecord{&s.draft}
 	if left := ctl.untilShift(); left > 0 {
 		b.sweeps.delay(left)
 		return nil, nil
@@ -67,21 +67,21 @@ func (b *Backend) claimShift(ctx context.Context) (*shift, error) {
 	}
 	p, ok := ctl.pass()
 	if ok && !p.complete() {
-		p.width = min(2*p.width, maxWidth) // the last shift was too short for its width
+		p.width = min(2*p.width, maxRoundWidth) // the last shift was too short for its width
 	} else {
-		p = pass{began: s.earliest, width: minWidth}
+		p = sweepPass{began: s.earliest, width: minRoundWidth}
 	}
-	p.shift = newStamp()
-	p.until = s.latest.Add(firstSave + saveSlack)
-	sh := &shift{
-		Backend:   b,
-		roundTrip: time.Since(s.asked),
-		overdue:   ctl.age(p) > b.opts.Retain,
-		stale:     s.version, // after the write below
-		pass:      p,
-		unused:    map[string]string{},
-		resumed:   p.cursor,
-		scanned:   p.cursor,
+	p.shiftID = newStamp()
+	p.reservedUntil = s.latest.Add(firstSaveInterval + saveSlack)
+	sh := &sweepShift{
+		Backend:       b,
+		roundTrip:     time.Since(s.askedAt),
+		overdue:       ctl.age(p) > b.opts.Retain,
+		staleVersion:  s.version, // after the write below
+		pass:          p,
+		unused:        map[string]string{},
+		startCursor:   p.cursor,
+		scannedCursor: p.cursor,
 	}
 	ctl.setPass(p, b.opts.Retain)
 	err = c.write(ctx, s)
@@ -95,20 +95,20 @@ func (b *Backend) claimShift(ctx context.Context) (*shift, error) {
 }
 
 // run works on the pass and saves the progress, until the pass is complete or the backend closes.
-func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
+func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
 	work, stop := context.WithCancel(ctx)
 	defer stop()
 	done := make(chan error, 1)
 	go func() { done <- sh.sweep(work) }()
-	pause := firstSave
+	pause := firstSaveInterval
 	for {
 		select {
 		case end := <-closing:
-			timer := time.AfterFunc(time.Until(end)-lastSave, stop)
+			timer := time.AfterFunc(time.Until(end)-finalSaveTime, stop)
 			defer timer.Stop()
 		case <-time.After(pause):
-			pause = min(2*pause, longestSave)
-			err := sh.save(ctx, func(c control) time.Time { return c.latest.Add(pause + saveSlack) })
+			pause = min(2*pause, maxSaveInterval)
+			err := sh.save(ctx, func(c controlRecord) time.Time { return c.latest.Add(pause + saveSlack) })
 			// After any other error the next save may succeed, and two sweeps at once do no harm.
 			if err == errTakenOver {
 				stop()
@@ -120,21 +120,21 @@ func (sh *shift) run(ctx context.Context, closing <-chan time.Time) error {
 }
 
 // end saves how the shift has ended, and returns the error to report.
-func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
+func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
 	// An error that won't pass completes the pass, so it is met only once in each Retain.
-	until := func(control) time.Time { return time.Time{} }
+	until := func(controlRecord) time.Time { return time.Time{} }
 	switch {
 	case err != nil && stopped && !errors.Is(err, ErrUnsafe):
 		// The shift was cut short, which is no error. Another client may go on at once.
 		err = nil
-		until = func(c control) time.Time { return c.earliest }
+		until = func(c controlRecord) time.Time { return c.earliest }
 	case isUnavailable(ctx, err):
 		sh.pass.width /= 4 // the next shift doubles it
 		// The cursor may be the cause, as after a restore from a backup.
-		if sh.scanned == sh.resumed && sh.overdue {
+		if sh.scannedCursor == sh.startCursor && sh.overdue {
 			sh.pass.cursor = ""
 		}
-		until = func(c control) time.Time {
+		until = func(c controlRecord) time.Time {
 			pause := saveSlack + c.age(sh.pass)/2 // grows for as long as the outage lasts
 			return c.latest.Add(min(pause, sh.opts.Retain))
 		}
@@ -143,26 +143,26 @@ func (sh *shift) end(ctx context.Context, err error, stopped bool) error {
 	if saveErr == errTakenOver {
 		saveErr = nil
 	}
-	return cmp.Or(err, sh.skipped, ignoreConflict(saveErr))
+	return cmp.Or(err, sh.firstSkipErr, ignoreConflict(saveErr))
 }
 
 // save stores the progress, with the time until which no other shift begins.
-func (sh *shift) save(ctx context.Context, until func(control) time.Time) error {
-	c := sh.call("sweep", controlKey)
+func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.Time) error {
+	c := sh.newCall("sweep", controlKey)
 	for range maxSaveTries {
 		s, err := c.read(ctx)
 		if err != nil {
 			return err
 		}
-		sh.progress.Lock()
+		sh.passMu.Lock()
 		p := sh.pass
-		sh.progress.Unlock()
-		ctl := control{&s.draft}
-		if stored, _ := ctl.pass(); stored.shift != p.shift {
+		sh.passMu.Unlock()
+		ctl := controlRecord{&s.draft}
+		if stored, _ := ctl.pass(); stored.shiftID != p.shiftID {
 			sh.sweeps.delay(ctl.untilShift())
 			return errTakenOver
 		}
-		p.until = until(ctl)
+		p.reservedUntil = until(ctl)
 		ctl.setPass(p, sh.opts.Retain)
 		err = c.write(ctx, s)
 		if err == nil {
@@ -176,45 +176,45 @@ func (sh *shift) save(ctx context.Context, until func(control) time.Time) error 
 }
 
 // sweep removes the records from the cursor on that were unused for Options.Retain.
-func (sh *shift) sweep(ctx context.Context) error {
+func (sh *sweepShift) sweep(ctx context.Context) error {
 	// The test runs beside the first read, since a short-lived process has time for only a few round
 	// trips.
-	sh.tested = make(chan struct{})
+	sh.deleteTested = make(chan struct{})
 	go func() {
-		defer close(sh.tested)
+		defer close(sh.deleteTested)
 		sh.testErr = sh.testDelete(ctx)
 	}()
 
 	sh.widenAt = time.Now().Add(sh.opts.Retain / 16)
 	visit := func(key string, e Entry) error {
-		sh.consider(key, e)
+		sh.gatherIfUnused(key, e)
 		return sh.advance(ctx)
 	}
 	betweenPages := func(next string) error {
 		if len(next) <= MaxCursor {
-			sh.scanned = next
+			sh.scannedCursor = next
 		}
 		return sh.advance(ctx)
 	}
-	err := sh.scan(ctx, PageQuery{Cursor: sh.scanned}, visit, betweenPages)
-	return cmp.Or(sh.round(ctx), err) // a Scan may end with the error of one record
+	err := sh.scan(ctx, PageQuery{Cursor: sh.scannedCursor}, visit, betweenPages)
+	return cmp.Or(sh.deleteRound(ctx), err) // a Scan may end with the error of one record
 }
 
 // testDelete checks that the store refuses a Delete with a stale version. One that ignores its
 // condition could free a lock that was just taken.
-func (sh *shift) testDelete(ctx context.Context) error {
-	deleted, err := sh.remove(ctx, map[string]string{controlKey: sh.stale})
+func (sh *sweepShift) testDelete(ctx context.Context) error {
+	deleted, err := sh.deleteRecords(ctx, map[string]string{controlKey: sh.staleVersion})
 	if deleted > 0 {
 		return fmt.Errorf("%w: it deleted a record by a version that was out of date, so no records are removed", ErrUnsafe)
 	}
 	return err
 }
 
-// consider adds a record to the next round if it is unused.
-func (sh *shift) consider(key string, e Entry) {
-	r, err := parse(e.Data)
+// gatherIfUnused adds a record to the next round if it is unused.
+func (sh *sweepShift) gatherIfUnused(key string, e Entry) {
+	r, err := parseRecord(e.Data)
 	if err != nil {
-		sh.skipped = cmp.Or(sh.skipped, inRecord(key, err))
+		sh.firstSkipErr = cmp.Or(sh.firstSkipErr, wrapWithKey(key, err))
 		return
 	}
 	lastUse, known := r.lastUse()
@@ -225,62 +225,62 @@ func (sh *shift) consider(key string, e Entry) {
 		return
 	}
 	if len(sh.unused) == 0 {
-		sh.gathering = time.Now()
+		sh.gatheringSince = time.Now()
 	}
 	sh.unused[key] = e.Version
 }
 
 // advance sends a round if one is ready, and moves the cursor past what is done.
-func (sh *shift) advance(ctx context.Context) error {
+func (sh *sweepShift) advance(ctx context.Context) error {
 	width := sh.pass.width
 	if _, batches := sh.store.(BatchDeleter); batches {
-		width = maxWidth
+		width = maxRoundWidth
 	}
 	full := len(sh.unused) >= width
-	due := len(sh.unused) > 0 && time.Since(sh.gathering) >= gatherFor
+	due := len(sh.unused) > 0 && time.Since(sh.gatheringSince) >= maxGatherTime
 	if full || due {
-		if err := sh.round(ctx); err != nil {
+		if err := sh.deleteRound(ctx); err != nil {
 			return err
 		}
 	}
 	if len(sh.unused) == 0 {
-		sh.progress.Lock()
-		defer sh.progress.Unlock()
-		sh.pass.cursor = sh.scanned
+		sh.passMu.Lock()
+		defer sh.passMu.Unlock()
+		sh.pass.cursor = sh.scannedCursor
 	}
 	return ctx.Err()
 }
 
-// round deletes the gathered records. Rounds widen for as long as the pass lasts, so its length
+// deleteRound deletes the gathered records. Rounds widen for as long as the pass lasts, so its length
 // grows only with the logarithm of the number of records, and narrow when the store is slow.
-func (sh *shift) round(ctx context.Context) error {
-	<-sh.tested
+func (sh *sweepShift) deleteRound(ctx context.Context) error {
+	<-sh.deleteTested
 	if sh.testErr != nil || len(sh.unused) == 0 {
 		return sh.testErr
 	}
 	began := time.Now()
 	unused := sh.unused
 	sh.unused = make(map[string]string, len(unused))
-	_, err := sh.remove(ctx, unused)
+	_, err := sh.deleteRecords(ctx, unused)
 	if err != nil && (ctx.Err() != nil || isUnavailable(ctx, err)) {
 		return err
 	}
 	// The test has shown that the client may delete, so a refusal concerns only some records.
-	sh.skipped = cmp.Or(sh.skipped, err)
-	sh.progress.Lock()
-	defer sh.progress.Unlock()
+	sh.firstSkipErr = cmp.Or(sh.firstSkipErr, err)
+	sh.passMu.Lock()
+	defer sh.passMu.Unlock()
 	switch now := time.Now(); {
-	case now.Sub(began) > 2*sh.roundTrip+slowRound:
-		sh.pass.width = max(sh.pass.width/2, minWidth)
+	case now.Sub(began) > 2*sh.roundTrip+slowRoundMargin:
+		sh.pass.width = max(sh.pass.width/2, minRoundWidth)
 	case len(unused) >= sh.pass.width && now.After(sh.widenAt):
-		sh.pass.width = min(2*sh.pass.width, maxWidth)
+		sh.pass.width = min(2*sh.pass.width, maxRoundWidth)
 		sh.widenAt = now.Add(sh.opts.Retain / 16)
 	}
 	return nil
 }
 
-// remove deletes records by their versions, all at once.
-func (b *Backend) remove(ctx context.Context, versions map[string]string) (deleted int, err error) {
+// deleteRecords deletes records by their versions, all at once.
+func (b *Backend) deleteRecords(ctx context.Context, versions map[string]string) (deleted int, err error) {
 	if batcher, ok := b.store.(BatchDeleter); ok {
 		err = b.request(ctx, func(ctx context.Context) (err error) {
 			deleted, err = batcher.DeleteBatch(ctx, versions)

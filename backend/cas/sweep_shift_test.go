@@ -21,7 +21,7 @@ import (
 type pagedLink struct{ *link }
 
 func (l pagedLink) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
-	return send(ctx, l.link, "scan", q.Cursor, func(s *server) (cas.Page, error) {
+	return sendRequest(ctx, l.link, "scan", q.Cursor, func(s *fakeServer) (cas.Page, error) {
 		page := cas.Page{Entries: map[string]cas.Entry{}}
 		for _, key := range slices.Sorted(maps.Keys(s.rows)) {
 			if len(page.Entries) == 10 {
@@ -37,7 +37,7 @@ func (l pagedLink) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) 
 }
 
 func (l pagedLink) DeleteBatch(ctx context.Context, versions map[string]string) (int, error) {
-	return send(ctx, l.link, "delete", "", func(s *server) (deleted int, _ error) {
+	return sendRequest(ctx, l.link, "delete", "", func(s *fakeServer) (deleted int, _ error) {
 		for key, version := range versions {
 			if s.matches("delete", key, version) {
 				delete(s.rows, key)
@@ -48,26 +48,26 @@ func (l pagedLink) DeleteBatch(ctx context.Context, versions map[string]string) 
 	})
 }
 
-func paged(t *testing.T, s *server, o *cas.Options) *client {
+func newPagedClient(t *testing.T, s *fakeServer, o *cas.Options) *client {
 	l := &link{server: s}
 	b, err := cas.New(pagedLink{l}, o)
-	is(t, "New", err, nil)
-	t.Cleanup(func() { is(t, "Close", b.Close(context.Background()), nil) })
+	wantErrorIs(t, "New", err, nil)
+	t.Cleanup(func() { wantErrorIs(t, "Close", b.Close(context.Background()), nil) })
 	return &client{b, l}
 }
 
-// fill adds n records that were last used at a time.
-func (s *server) fill(prefix string, n int, used time.Time) {
-	s.with(func() {
+// addRecords adds n records that were last used at a time.
+func (s *fakeServer) addRecords(prefix string, n int, used time.Time) {
+	s.withLock(func() {
 		for i := range n {
 			s.put(fmt.Sprintf("%s%05d", prefix, i), fmt.Appendf(nil, `{"format":1,"nonce":"N","token":%d}`, used.UnixMicro()))
 		}
 	})
 }
 
-// having counts the records whose keys have a prefix.
-func (s *server) having(prefix string) (n int) {
-	s.with(func() {
+// countWithPrefix counts the records whose keys have a prefix.
+func (s *fakeServer) countWithPrefix(prefix string) (n int) {
+	s.withLock(func() {
 		for key := range s.rows {
 			if strings.HasPrefix(key, prefix) {
 				n++
@@ -77,8 +77,8 @@ func (s *server) having(prefix string) (n int) {
 	return n
 }
 
-// distant is a route with a round trip.
-func distant(roundTrip time.Duration) func(context.Context, request) error {
+// routeWithLatency is a route with a round trip.
+func routeWithLatency(roundTrip time.Duration) func(context.Context, request) error {
 	return func(ctx context.Context, r request) error {
 		if sleep.For(ctx, roundTrip/2) {
 			r.apply()
@@ -88,25 +88,25 @@ func distant(roundTrip time.Duration) func(context.Context, request) error {
 	}
 }
 
-// due returns a server on which a sweep is due, with n unused records whose keys begin with "old".
-func due(t *testing.T, n int) *server {
-	s := checked(t, newServer(exact)).server
-	s.fill("old", n, time.Now())
+// serverWithSweepDue returns a server on which a sweep is due, with n unused records whose keys begin with "old".
+func serverWithSweepDue(t *testing.T, n int) *fakeServer {
+	s := newCheckedClient(t, newFakeServer(exactTick)).server
+	s.addRecords("old", n, time.Now())
 	time.Sleep(time.Hour)
 	return s
 }
 
 func TestSweepKeepsUpFromFarAway(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(exact)
-		c := connect(t, s, true, &cas.Options{Retain: time.Minute})
-		c.setRoute(distant(time.Second))
+		s := newFakeServer(exactTick)
+		c := newClient(t, s, true, &cas.Options{Retain: time.Minute})
+		c.setRoute(routeWithLatency(time.Second))
 		const perRound = 200 // 40 a second, five times what the first round of a pass deletes
 		for round := range 80 {
 			next := time.After(5 * time.Second)
-			s.fill(fmt.Sprint("name ", round, " "), perRound, time.Now())
-			acquire(t, c, lease("k", "a", time.Minute))
-			if n := s.having("name"); n > 3*12*perRound {
+			s.addRecords(fmt.Sprint("name ", round, " "), perRound, time.Now())
+			mustAcquire(t, c, newLease("k", "a", time.Minute))
+			if n := s.countWithPrefix("name"); n > 3*12*perRound {
 				t.Fatalf("%d records after %d s, more than three times Retain has made", n, 5*round)
 			}
 			<-next
@@ -116,18 +116,18 @@ func TestSweepKeepsUpFromFarAway(t *testing.T) {
 
 func TestSweepDoesNotCrowdOutLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 3000)
-		c := connect(t, s, true, &cas.Options{Retain: time.Minute})
+		s := serverWithSweepDue(t, 3000)
+		c := newClient(t, s, true, &cas.Options{Retain: time.Minute})
 		connection := make(chan struct{}, 1)
 		c.setRoute(func(ctx context.Context, r request) error {
 			connection <- struct{}{}
 			defer func() { <-connection }()
-			return distant(10*time.Millisecond)(ctx, r)
+			return routeWithLatency(10*time.Millisecond)(ctx, r)
 		})
-		held := acquire(t, c, lease("k", "a", time.Minute))
-		for began := time.Now(); s.having("old") > 0; time.Sleep(time.Second) {
+		held := mustAcquire(t, c, newLease("k", "a", time.Minute))
+		for began := time.Now(); s.countWithPrefix("old") > 0; time.Sleep(time.Second) {
 			asked := time.Now()
-			is(t, "Renew", c.Renew(t.Context(), held), nil)
+			wantErrorIs(t, "Renew", c.Renew(t.Context(), held), nil)
 			if took := time.Since(asked); took > time.Second || time.Since(began) > time.Minute {
 				t.Fatalf("a Renew took %v, %v into the sweep", took, time.Since(began))
 			}
@@ -137,13 +137,13 @@ func TestSweepDoesNotCrowdOutLocks(t *testing.T) {
 
 func TestShortJobsShareAPass(t *testing.T) {
 	for _, ending := range []string{"Close", "exit"} {
-		bubble(t, ending, func(t *testing.T) {
-			s := due(t, 200)
-			s.fill("busy", 400, time.Now().Add(time.Hour)) // no job lives long enough to read past these
+		runInBubble(t, ending, func(t *testing.T) {
+			s := serverWithSweepDue(t, 200)
+			s.addRecords("busy", 400, time.Now().Add(time.Hour)) // no job lives long enough to read past these
 			var scans atomic.Int64
 			job := func() {
 				var exited atomic.Bool
-				c := paged(t, s, nil)
+				c := newPagedClient(t, s, nil)
 				c.setRoute(func(ctx context.Context, r request) error {
 					if exited.Load() {
 						return errDown
@@ -151,15 +151,15 @@ func TestShortJobsShareAPass(t *testing.T) {
 					if r.op == "scan" {
 						scans.Add(1)
 					}
-					return distant(50*time.Millisecond)(ctx, r)
+					return routeWithLatency(50*time.Millisecond)(ctx, r)
 				})
-				use(t, c, "k")
+				lockAndRelease(t, c, "k")
 				if ending == "exit" {
 					time.Sleep(500 * time.Millisecond)
 					exited.Store(true)
 				}
 				began := time.Now()
-				is(t, "Close", c.Close(t.Context()), nil)
+				wantErrorIs(t, "Close", c.Close(t.Context()), nil)
 				if took := time.Since(began); took > time.Second {
 					t.Errorf("Close took %v", took)
 				}
@@ -167,7 +167,7 @@ func TestShortJobsShareAPass(t *testing.T) {
 			for range map[string]int{"Close": 8, "exit": 90}[ending] {
 				job()
 			}
-			if n := s.having("old"); n > 0 {
+			if n := s.countWithPrefix("old"); n > 0 {
 				t.Errorf("%d unused records are left", n)
 			}
 			scans.Store(0)
@@ -180,15 +180,15 @@ func TestShortJobsShareAPass(t *testing.T) {
 
 func TestShortJobsWidenTheirRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 1000)
+		s := serverWithSweepDue(t, 1000)
 		for range 8 { // each has time for one round
-			c := connect(t, s, true, nil)
-			c.setRoute(distant(200 * time.Millisecond))
-			use(t, c, "k")
-			is(t, "Close", c.Close(t.Context()), nil)
+			c := newClient(t, s, true, nil)
+			c.setRoute(routeWithLatency(200 * time.Millisecond))
+			lockAndRelease(t, c, "k")
+			wantErrorIs(t, "Close", c.Close(t.Context()), nil)
 			time.Sleep(5 * time.Second)
 		}
-		if n := s.having("old"); n > 0 {
+		if n := s.countWithPrefix("old"); n > 0 {
 			t.Errorf("%d unused records are left", n)
 		}
 	})
@@ -196,21 +196,21 @@ func TestShortJobsWidenTheirRounds(t *testing.T) {
 
 func TestOneClientSweepsAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 300)
+		s := serverWithSweepDue(t, 300)
 		var scanners sync.Map
 		var wg sync.WaitGroup
 		for i := range 3 {
-			c := paged(t, s, nil)
+			c := newPagedClient(t, s, nil)
 			c.setRoute(func(ctx context.Context, r request) error {
 				if r.op == "scan" {
 					scanners.Store(i, true)
 					time.Sleep(time.Second)
 				}
-				return distant(10*time.Millisecond)(ctx, r)
+				return routeWithLatency(10*time.Millisecond)(ctx, r)
 			})
 			wg.Go(func() {
 				for range 40 {
-					is(t, "Release", c.Release(t.Context(), acquire(t, c, lease(fmt.Sprint(i), "a", time.Second))), nil)
+					wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquire(t, c, newLease(fmt.Sprint(i), "a", time.Second))), nil)
 					time.Sleep(time.Second)
 				}
 			})
@@ -220,7 +220,7 @@ func TestOneClientSweepsAtATime(t *testing.T) {
 		for range scanners.Range {
 			n++
 		}
-		if left := s.having("old"); n != 1 || left > 0 {
+		if left := s.countWithPrefix("old"); n != 1 || left > 0 {
 			t.Errorf("%d clients have left %d unused records, want 1 and 0", n, left)
 		}
 	})
@@ -228,10 +228,10 @@ func TestOneClientSweepsAtATime(t *testing.T) {
 
 func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 20)
+		s := serverWithSweepDue(t, 20)
 		s.put(cas.ControlKey, fmt.Appendf(nil, `{"format":1,"nonce":"N","token":1,"sweep":{"stamp":"J4TLQ6YVA2GFXE7B","length_ms":600000,"ends_us":%d}}`,
 			time.Now().Add(10*time.Minute).UnixMicro()))
-		if use(t, checked(t, s), "k"); s.having("old") > 0 {
+		if lockAndRelease(t, newCheckedClient(t, s), "k"); s.countWithPrefix("old") > 0 {
 			t.Error("the unused records are left")
 		}
 	})
@@ -239,19 +239,19 @@ func TestSweepOfAnEarlierVersionDelaysNoPass(t *testing.T) {
 
 func TestShortJobsSweepAfterTheClockWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(exact)
-		s.offset = 365 * 24 * time.Hour
-		checked(t, s)
-		s.offset = 0
-		s.fill("old", 20, time.Now())
+		s := newFakeServer(exactTick)
+		s.clockOffset = 365 * 24 * time.Hour
+		newCheckedClient(t, s)
+		s.clockOffset = 0
+		s.addRecords("old", 20, time.Now())
 		time.Sleep(time.Hour)
-		if use(t, paged(t, s, nil), "k"); s.having("old") > 0 {
+		if lockAndRelease(t, newPagedClient(t, s, nil), "k"); s.countWithPrefix("old") > 0 {
 			t.Error("the unused records are left")
 		}
 	})
 }
 
-func TestSweepAfterAnError(t *testing.T) {
+func TestSweepResumesEarlyOnlyAfterATemporaryError(t *testing.T) {
 	forbidden := errors.New("forbidden")
 	for name, test := range map[string]struct {
 		err     error
@@ -261,9 +261,9 @@ func TestSweepAfterAnError(t *testing.T) {
 		"unavailable": {errDown, 12, true},
 		"lasting":     {forbidden, 1, false},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			s, reports := due(t, 20), 0
-			c := paged(t, s, &cas.Options{Report: func(err error) { reports++; is(t, "Report", err, test.err) }})
+		runInBubble(t, name, func(t *testing.T) {
+			s, reports := serverWithSweepDue(t, 20), 0
+			c := newPagedClient(t, s, &cas.Options{Report: func(err error) { reports++; wantErrorIs(t, "Report", err, test.err) }})
 			restore := c.reroute(func(_ context.Context, r request) error {
 				if r.op == "scan" {
 					return test.err
@@ -273,7 +273,7 @@ func TestSweepAfterAnError(t *testing.T) {
 			})
 			work := func(d time.Duration) {
 				for range d / time.Second {
-					use(t, c, "k")
+					lockAndRelease(t, c, "k")
 					time.Sleep(time.Second)
 				}
 			}
@@ -281,10 +281,10 @@ func TestSweepAfterAnError(t *testing.T) {
 				t.Errorf("%d reports, want 1 to %d", reports, test.reports)
 			}
 			restore()
-			if work(4 * time.Minute); (s.having("old") == 0) != test.resumes {
-				t.Errorf("%d unused records before the next pass", s.having("old"))
+			if work(4 * time.Minute); (s.countWithPrefix("old") == 0) != test.resumes {
+				t.Errorf("%d unused records before the next pass", s.countWithPrefix("old"))
 			}
-			if work(2 * time.Minute); s.having("old") > 0 {
+			if work(2 * time.Minute); s.countWithPrefix("old") > 0 {
 				t.Error("the next pass has left unused records")
 			}
 		})
@@ -293,8 +293,8 @@ func TestSweepAfterAnError(t *testing.T) {
 
 func TestSweepGivesUpACursorThatStaysUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 30)
-		c := paged(t, s, nil)
+		s := serverWithSweepDue(t, 30)
+		c := newPagedClient(t, s, nil)
 		var stale string // the first cursor, until a scan begins anew
 		scans := 0
 		c.setRoute(func(_ context.Context, r request) error {
@@ -312,22 +312,22 @@ func TestSweepGivesUpACursorThatStaysUnavailable(t *testing.T) {
 			r.apply()
 			return nil
 		})
-		s.fill("busy", 10, time.Now().Add(24*time.Hour))
+		s.addRecords("busy", 10, time.Now().Add(24*time.Hour))
 		for range 60 {
-			use(t, c, "k")
+			lockAndRelease(t, c, "k")
 			time.Sleep(time.Minute)
 		}
-		if n := s.having("old"); n > 0 {
+		if n := s.countWithPrefix("old"); n > 0 {
 			t.Errorf("%d unused records are left", n)
 		}
 	})
 }
 
-func TestSweepPassesARecordThatCannotBeDeleted(t *testing.T) {
+func TestSweepSkipsARecordThatCannotBeDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, protected := due(t, 200), errors.New("a policy protects the record")
+		s, protected := serverWithSweepDue(t, 200), errors.New("a policy protects the record")
 		var reported error
-		c := connect(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
+		c := newClient(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
 		c.setRoute(func(_ context.Context, r request) error {
 			if r.op == "delete" && r.key == "old00100" {
 				return protected
@@ -335,20 +335,20 @@ func TestSweepPassesARecordThatCannotBeDeleted(t *testing.T) {
 			r.apply()
 			return nil
 		})
-		use(t, c, "k")
-		if is(t, "Report", reported, protected); s.having("old") != 1 {
-			t.Errorf("%d unused records are left, want 1", s.having("old"))
+		lockAndRelease(t, c, "k")
+		if wantErrorIs(t, "Report", reported, protected); s.countWithPrefix("old") != 1 {
+			t.Errorf("%d unused records are left, want 1", s.countWithPrefix("old"))
 		}
 	})
 }
 
 func TestNoSweepWithAnUnconditionalDeleteBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := due(t, 20)
-		s.accepts = func(op, _, _ string) bool { return op == "delete" }
+		s := serverWithSweepDue(t, 20)
+		s.acceptsWrongVersion = func(op, _, _ string) bool { return op == "delete" }
 		var reported error
-		use(t, paged(t, s, &cas.Options{Report: func(err error) { reported = err }}), "k")
-		if is(t, "Report", reported, cas.ErrUnsafe); s.having("old") != 20 {
+		lockAndRelease(t, newPagedClient(t, s, &cas.Options{Report: func(err error) { reported = err }}), "k")
+		if wantErrorIs(t, "Report", reported, cas.ErrUnsafe); s.countWithPrefix("old") != 20 {
 			t.Error("records were removed")
 		}
 	})
@@ -356,10 +356,10 @@ func TestNoSweepWithAnUnconditionalDeleteBatch(t *testing.T) {
 
 func TestListAsksOnlyForOwnedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := paged(t, newServer(exact), nil)
-		c.server.fill("old", 200, time.Now())
+		c := newPagedClient(t, newFakeServer(exactTick), nil)
+		c.server.addRecords("old", 200, time.Now())
 		for i := range 15 {
-			acquire(t, c, lease(fmt.Sprint("held ", i), "a", time.Minute))
+			mustAcquire(t, c, newLease(fmt.Sprint("held ", i), "a", time.Minute))
 		}
 		pages := 0
 		c.setRoute(func(_ context.Context, r request) error {

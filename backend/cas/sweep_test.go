@@ -13,38 +13,38 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// use locks and releases a key, and waits for the sweep that this may start.
-func use(t *testing.T, c *client, key string) backend.Token {
+// lockAndRelease locks and releases a key, and waits for the sweep that this may start.
+func lockAndRelease(t *testing.T, c *client, key string) backend.Token {
 	t.Helper()
-	held := acquire(t, c, lease(key, "user", time.Second))
-	is(t, "Release", c.Release(t.Context(), held), nil)
+	held := mustAcquire(t, c, newLease(key, "user", time.Second))
+	wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 	synctest.Wait()
 	return held.Token
 }
 
 func TestSweepRemovesOnlyUnusedRecords(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := newServer(exact)
+		s := newFakeServer(exactTick)
 		var reported error
-		c := connect(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
-		before := use(t, c, "released")
-		acquire(t, c, lease("abandoned", "a", time.Second))
-		acquire(t, c, lease("held", "a", time.Hour))
-		acquire(t, c, lease("just ended", "a", 5*time.Minute))
-		is(t, "Park", c.Park(t.Context(), acquire(t, c, lease("parked", "a", time.Second)), time.Hour, backend.Holder{}), nil)
-		ahead := lease("counter ahead", "a", time.Second)
+		c := newClient(t, s, true, &cas.Options{Report: func(err error) { reported = err }})
+		before := lockAndRelease(t, c, "released")
+		mustAcquire(t, c, newLease("abandoned", "a", time.Second))
+		mustAcquire(t, c, newLease("held", "a", time.Hour))
+		mustAcquire(t, c, newLease("just ended", "a", 5*time.Minute))
+		wantErrorIs(t, "Park", c.Park(t.Context(), mustAcquire(t, c, newLease("parked", "a", time.Second)), time.Hour, backend.Holder{}), nil)
+		ahead := newLease("counter ahead", "a", time.Second)
 		ahead.Token = 1 << 52
-		is(t, "Release", c.Release(t.Context(), acquire(t, c, ahead)), nil)
-		s.with(func() { s.put("damaged", []byte("{")) })
+		wantErrorIs(t, "Release", c.Release(t.Context(), mustAcquire(t, c, ahead)), nil)
+		s.withLock(func() { s.put("damaged", []byte("{")) })
 
 		time.Sleep(11 * time.Minute)
-		use(t, c, "new")
+		lockAndRelease(t, c, "new")
 		want := []string{"counter ahead", "damaged", cas.ControlKey, "held", "just ended", "new", "parked"}
 		if got := slices.Sorted(maps.Keys(s.rows)); !slices.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
-		is(t, "Report", reported, cas.ErrBadRecord)
-		if after := use(t, c, "released"); after <= before {
+		wantErrorIs(t, "Report", reported, cas.ErrBadRecord)
+		if after := lockAndRelease(t, c, "released"); after <= before {
 			t.Errorf("token %d after %d", after, before)
 		}
 	})
@@ -52,16 +52,16 @@ func TestSweepRemovesOnlyUnusedRecords(t *testing.T) {
 
 func TestOneClientSweepsInEachPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, scans := newServer(exact), 0
+		s, scans := newFakeServer(exactTick), 0
 		for i := range 35 { // a short-lived process each minute
-			c := connect(t, s, true, nil)
+			c := newClient(t, s, true, nil)
 			c.setRoute(func(_ context.Context, r request) error {
 				if r.apply(); r.op == "scan" {
 					scans++
 				}
 				return nil
 			})
-			use(t, c, string(rune('A'+i)))
+			lockAndRelease(t, c, string(rune('A'+i)))
 			time.Sleep(61 * time.Second)
 		}
 		if scans != 3 || len(s.rows) > 21 {
@@ -72,42 +72,42 @@ func TestOneClientSweepsInEachPeriod(t *testing.T) {
 
 func TestSweepKeepsARecordThatIsLockedMeanwhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		use(t, c, "k")
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		lockAndRelease(t, c, "k")
 		time.Sleep(time.Hour)
-		deliver := c.delay("k", "delete")
-		use(t, c, "new")
-		acquire(t, c, lease("k", "a", time.Minute))
+		deliver := c.delayRequest("k", "delete")
+		lockAndRelease(t, c, "new")
+		mustAcquire(t, c, newLease("k", "a", time.Minute))
 		if !deliver() {
 			t.Fatal("no Delete was delayed")
 		}
-		refused(t, c, "k")
+		wantRefused(t, c, "k")
 		began := time.Now()
-		is(t, "Close", c.Close(t.Context()), nil)
+		wantErrorIs(t, "Close", c.Close(t.Context()), nil)
 		if took := time.Since(began); took != 750*time.Millisecond {
 			t.Errorf("Close waited %v for the sweep, want its second less the time kept for saving", took)
 		}
 	})
 }
 
-func TestNoSweep(t *testing.T) {
+func TestSweepRemovesNothingIfDisabledOrUnsafe(t *testing.T) {
 	for name, test := range map[string]struct {
 		tick, retain time.Duration
 		accepts      func(op, key, version string) bool
 		want         error
 	}{
 		"no clock":             {},
-		"turned off":           {tick: exact, retain: -1},
-		"unconditional Delete": {tick: exact, accepts: func(op, _, _ string) bool { return op == "delete" }, want: cas.ErrUnsafe},
+		"turned off":           {tick: exactTick, retain: -1},
+		"unconditional Delete": {tick: exactTick, accepts: func(op, _, _ string) bool { return op == "delete" }, want: cas.ErrUnsafe},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			s := newServer(test.tick)
-			s.accepts = test.accepts
+		runInBubble(t, name, func(t *testing.T) {
+			s := newFakeServer(test.tick)
+			s.acceptsWrongVersion = test.accepts
 			var reported error
-			c := connect(t, s, true, &cas.Options{Retain: test.retain, Report: func(err error) { reported = err }})
-			use(t, c, "k")
+			c := newClient(t, s, true, &cas.Options{Retain: test.retain, Report: func(err error) { reported = err }})
+			lockAndRelease(t, c, "k")
 			time.Sleep(time.Hour)
-			use(t, c, "new")
+			lockAndRelease(t, c, "new")
 			if s.data("k") == "" || !errors.Is(reported, test.want) {
 				t.Errorf("the record is %q and Report got %v, want it kept and %v", s.data("k"), reported, test.want)
 			}
@@ -117,18 +117,18 @@ func TestNoSweep(t *testing.T) {
 
 func TestTokensRiseAfterALateCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		slow := checked(t, newServer(exact))
-		deliver := slow.delay("k", "swap")
-		_, err := slow.Acquire(t.Context(), lease("k", "slow", time.Second))
-		is(t, "Acquire", err, backend.ErrUnavailable)
-		c := checked(t, slow.server)
-		before := use(t, c, "k")
+		slow := newCheckedClient(t, newFakeServer(exactTick))
+		deliver := slow.delayRequest("k", "swap")
+		_, err := slow.Acquire(t.Context(), newLease("k", "slow", time.Second))
+		wantErrorIs(t, "Acquire", err, backend.ErrUnavailable)
+		c := newCheckedClient(t, slow.server)
+		before := lockAndRelease(t, c, "k")
 		time.Sleep(time.Hour)
-		use(t, c, "new")
+		lockAndRelease(t, c, "new")
 		if c.server.data("k") != "" || !deliver() || c.server.data("k") == "" {
 			t.Fatal("the record was not removed and created again")
 		}
-		if after := use(t, c, "k"); after <= before {
+		if after := lockAndRelease(t, c, "k"); after <= before {
 			t.Errorf("token %d after %d", after, before)
 		}
 	})
@@ -136,19 +136,19 @@ func TestTokensRiseAfterALateCreate(t *testing.T) {
 
 func TestRecordIsRetainedAfterALongHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		held := acquire(t, c, lease("k", "a", time.Minute))
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		held := mustAcquire(t, c, newLease("k", "a", time.Minute))
 		for range 18 {
 			time.Sleep(30 * time.Second)
-			is(t, "Renew", c.Renew(t.Context(), held), nil)
+			wantErrorIs(t, "Renew", c.Renew(t.Context(), held), nil)
 		}
-		is(t, "Release", c.Release(t.Context(), held), nil)
+		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)
 		time.Sleep(9 * time.Minute)
-		if use(t, c, "first"); c.server.data("k") == "" {
+		if lockAndRelease(t, c, "first"); c.server.data("k") == "" {
 			t.Error("the record was removed within Retain of its release")
 		}
 		time.Sleep(11 * time.Minute)
-		if use(t, c, "second"); c.server.data("k") != "" {
+		if lockAndRelease(t, c, "second"); c.server.data("k") != "" {
 			t.Error("the record was not removed")
 		}
 	})
@@ -156,32 +156,32 @@ func TestRecordIsRetainedAfterALongHold(t *testing.T) {
 
 func TestRecordOutlastsTheTermOfALateCreate(t *testing.T) {
 	for _, verb := range []string{"Release", "Renew"} {
-		bubble(t, verb, func(t *testing.T) {
-			c, want := checked(t, newServer(exact)), lease("k", "a", time.Hour)
-			deliver := c.delay("k", "swap")
+		runInBubble(t, verb, func(t *testing.T) {
+			c, want := newCheckedClient(t, newFakeServer(exactTick)), newLease("k", "a", time.Hour)
+			deliver := c.delayRequest("k", "swap")
 			_, err := c.Acquire(t.Context(), want)
-			is(t, "Acquire", err, backend.ErrUnavailable)
+			wantErrorIs(t, "Acquire", err, backend.ErrUnavailable)
 			if verb == "Release" {
-				is(t, verb, c.Release(t.Context(), want), nil)
+				wantErrorIs(t, verb, c.Release(t.Context(), want), nil)
 			} else {
-				is(t, verb, c.Renew(t.Context(), want), backend.ErrLost)
+				wantErrorIs(t, verb, c.Renew(t.Context(), want), backend.ErrLost)
 			}
 			time.Sleep(30 * time.Minute)
-			use(t, c, "new")
+			lockAndRelease(t, c, "new")
 			if !deliver() {
 				t.Fatal("no Swap was delayed")
 			}
-			acquire(t, c, lease("k", "b", time.Second))
+			mustAcquire(t, c, newLease("k", "b", time.Second))
 		})
 	}
 }
 
 func TestSweepNeedsNoNewKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := checked(t, newServer(exact))
-		use(t, c, "once")
+		c := newCheckedClient(t, newFakeServer(exactTick))
+		lockAndRelease(t, c, "once")
 		for range 5 {
-			use(t, c, "steady")
+			lockAndRelease(t, c, "steady")
 			time.Sleep(6 * time.Minute)
 		}
 		if c.server.data("once") != "" {
@@ -190,38 +190,38 @@ func TestSweepNeedsNoNewKey(t *testing.T) {
 	})
 }
 
-func TestTokenRisesWhenASweepPassesACreate(t *testing.T) {
+func TestTokenRisesWhenASweepOvertakesACreate(t *testing.T) {
 	// Each fault lets the sweep pass between the read and the Swap.
 	for name, fault := range map[string]func(pass func(), r request) error{
 		"frozen":                func(pass func(), r request) error { pass(); r.apply(); return nil },
 		"frozen and sent twice": func(pass func(), r request) error { pass(); r.apply(); r.apply(); return nil },
 		"unanswered":            func(pass func(), r request) error { go func() { pass(); r.apply() }(); return errReset },
 	} {
-		bubble(t, name, func(t *testing.T) {
-			slow := checked(t, newServer(exact))
-			other := connect(t, slow.server, true, nil)
+		runInBubble(t, name, func(t *testing.T) {
+			slow := newCheckedClient(t, newFakeServer(exactTick))
+			other := newClient(t, slow.server, true, nil)
 			var before backend.Token
 			slow.intercept("k", "swap", 0, func(_ context.Context, r request) error {
 				return fault(func() {
 					time.Sleep(time.Second)
-					before = use(t, other, "k")
+					before = lockAndRelease(t, other, "k")
 					time.Sleep(30 * time.Minute)
-					if use(t, other, "new"); other.server.data("k") != "" {
+					if lockAndRelease(t, other, "new"); other.server.data("k") != "" {
 						t.Error("the record was not swept")
 					}
 				}, r)
 			})
-			want := lease("k", "slow", time.Hour)
+			want := newLease("k", "slow", time.Hour)
 			got, err := slow.Acquire(t.Context(), want)
 			if err != nil {
 				time.Sleep(31 * time.Minute)
-				got = acquire(t, slow, want)
+				got = mustAcquire(t, slow, want)
 			}
 			if got.First <= before || got.Token < got.First {
 				t.Errorf("tokens %d to %d after %d", got.First, got.Token, before)
 			}
 			time.Sleep(2 * time.Minute)
-			if again := acquire(t, slow, want); again.Token != got.Token {
+			if again := mustAcquire(t, slow, want); again.Token != got.Token {
 				t.Errorf("the repeated Acquire has the token %d, want %d", again.Token, got.Token)
 			}
 		})

@@ -18,17 +18,17 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	}
 	want = want.Started()
 	me := digest(want.Owner)
-	c := b.call("acquire", want.Key)
-	if got, done, err := c.grantUnread(ctx, me, want); done {
+	c := b.newCall("acquire", want.Key)
+	if got, done, err := c.grantWithoutRead(ctx, me, want); done {
 		return got, err
 	}
 
-	a := applicant{me: me, ttl: want.TTL, number: ticketOf(want).number}
+	a := applicant{ownerDigest: me, ttl: want.TTL, number: ticketOf(want).number}
 	c.joiner = joinerOf(ctx, want, a)
 	began := time.Now()
-	overtaken := overtakings{lastToken: backend.MaxToken}
+	overtaken := overtakeCounter{lastToken: backend.MaxToken}
 	err = c.update(ctx, func(s *state) (err error) {
-		b.guesser.saw(want.Key, s)
+		b.guesser.noteRead(want.Key, s)
 		overtaken.note(s, me)
 		// The callers that overtake a reader may be readers too, so it goes on for a while.
 		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
@@ -51,15 +51,15 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 // each read and lose each write. It has to be refused, so that it goes on to Wait and joins the queue.
 const maxOvertaken = 3
 
-// overtakings counts the reads of one Acquire before which another owner has taken the key.
-type overtakings struct {
+// overtakeCounter counts the reads of one Acquire before which another owner has taken the key.
+type overtakeCounter struct {
 	count     int
 	lastToken backend.Token // MaxToken before the first read
 }
 
-func (o *overtakings) note(s *state, me string) {
+func (o *overtakeCounter) note(s *state, me string) {
 	switch {
-	case s.Owner == me || s.reads(me): // a copy of its own write has won, so ErrHeld would be wrong
+	case s.Owner == me || s.hasReader(me): // a copy of its own write has won, so ErrHeld would be wrong
 		o.count = 0
 	case s.exists() && s.Token > o.lastToken:
 		o.count++

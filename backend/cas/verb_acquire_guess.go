@@ -12,10 +12,10 @@ import (
 )
 
 const (
-	guessFor   = 30 * time.Second       // how long a reading of the store's clock is used for guesses
-	guessSlack = 50 * time.Millisecond  // allows for the request's way to the store
-	slowRead   = 200 * time.Millisecond // a slower read says too little about the store's clock
-	maxFreed   = 1024
+	maxReadingAge       = 30 * time.Second       // how long a reading of the store's clock is used for guesses
+	guessSlack          = 50 * time.Millisecond  // allows for the request's way to the store
+	maxReadTimeForGuess = 200 * time.Millisecond // a slower read says too little about the store's clock
+	maxFreedRecords     = 1024
 )
 
 // guesser predicts the read before a grant, for a store that is an EntrySwapper: the record is the
@@ -25,12 +25,12 @@ const (
 type guesser struct {
 	store EntrySwapper
 
-	mu    sync.Mutex
-	freed map[string]Entry // by key, without a clock
-	right bool             // the last guess was right, or would have been
+	mu           sync.Mutex
+	freed        map[string]Entry // by key, without a clock
+	lastWasRight bool             // the last guess was right, or would have been
 
 	earliest, latest time.Time // the bounds of the store's clock at the local time at
-	at               time.Time
+	readAt           time.Time
 }
 
 func newGuesser(s Store) *guesser {
@@ -46,54 +46,54 @@ func (g *guesser) guess(key string) (Entry, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := g.freed[key]
-	age := time.Since(g.at)
+	age := time.Since(g.readAt)
 	drift := age / 1000 // of the local clock against the store's
 	e.Earliest = g.earliest.Add(age - drift)
 	e.Latest = g.latest.Add(age + drift + guessSlack)
-	return e, g.right && age < guessFor
+	return e, g.lastWasRight && age < maxReadingAge
 }
 
-// saw notes the result of a read before a grant.
-func (g *guesser) saw(key string, s *state) {
+// noteRead notes the result of a read before a grant.
+func (g *guesser) noteRead(key string, s *state) {
 	if g == nil {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.right = g.freed[key].Version == s.version && s.hasClock() && s.took < slowRead
+	g.lastWasRight = g.freed[key].Version == s.version && s.hasClock() && s.roundTrip < maxReadTimeForGuess
 	delete(g.freed, key)
 
 	// The store has read its clock at some moment of the round trip.
-	g.at = s.asked.Add(s.took)
+	g.readAt = s.askedAt.Add(s.roundTrip)
 	g.earliest = s.earliest
-	g.latest = s.latest.Add(s.took)
+	g.latest = s.latest.Add(s.roundTrip)
 }
 
-// tried notes the result of a grant that was guessed.
-func (g *guesser) tried(key string, err error) {
+// noteGuessResult notes the result of a grant that was guessed.
+func (g *guesser) noteGuessResult(key string, err error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.right = err == nil
-	if g.right {
+	g.lastWasRight = err == nil
+	if g.lastWasRight {
 		delete(g.freed, key)
 	}
 }
 
-// released notes that this client has freed a key by writing s.
-func (g *guesser) released(key string, s *state) {
+// noteRelease notes that this client has freed a key by writing s.
+func (g *guesser) noteRelease(key string, s *state) {
 	if g == nil || len(s.TurnList) > 0 {
 		return
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.freed) >= maxFreed {
+	if len(g.freed) >= maxFreedRecords {
 		clear(g.freed)
 	}
 	g.freed[key] = Entry{Data: s.data, Version: s.version}
 }
 
-// grantUnread tries to grant a free key with a single request. If it is not done, the caller reads.
-func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (got backend.Lease, done bool, err error) {
+// grantWithoutRead tries to grant a free key with a single request. If it is not done, the caller reads.
+func (c *call) grantWithoutRead(ctx context.Context, me string, want backend.Lease) (got backend.Lease, done bool, err error) {
 	s := c.guessState(me, want)
 	if s == nil {
 		return backend.Lease{}, false, nil
@@ -104,12 +104,12 @@ func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (
 		return backend.Lease{}, false, nil
 	}
 	err = c.write(ctx, s)
-	c.guesser.tried(c.key, err)
+	c.guesser.noteGuessResult(c.key, err)
 	if errors.Is(err, ErrConflict) {
 		return backend.Lease{}, false, nil
 	}
 	if err != nil {
-		return backend.Lease{}, true, c.fail(ctx, err)
+		return backend.Lease{}, true, c.wrapError(ctx, err)
 	}
 	got.Token = s.Token
 	got.First = s.First
@@ -120,7 +120,7 @@ func (c *call) grantUnread(ctx context.Context, me string, want backend.Lease) (
 // the store's clock include only times at which a read would lead straight to a grant.
 func (c *call) guessState(me string, want backend.Lease) *state {
 	// The tracker knows a key that was last seen taken, or for which a write may be under way.
-	if c.guesser == nil || c.seen.knows(c.key) || !c.isTrusted() {
+	if c.guesser == nil || c.tracker.knows(c.key) || !c.isTrusted() {
 		return nil
 	}
 	e, ok := c.guesser.guess(c.key)
@@ -134,7 +134,7 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 		return nil
 	}
 	s.guessed = true
-	s.asked = time.Now()
+	s.askedAt = time.Now()
 
 	// The store fills in its time as the token. That is right only once its time has reached the counter and the floor.
 	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
@@ -168,18 +168,18 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 // order of tokens when a record is lost: a low estimate is below the last token, and a high one is above the next.
 const pendingToken = backend.MaxToken
 
-var pendingText = strconv.AppendInt(nil, int64(pendingToken), 10)
+var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)
 
 // swapGuessed writes data, which encode s, and gives s the token that the store has filled in. It
 // returns the new version and data.
 func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, []byte, error) {
-	parts := bytes.Split(data, pendingText) // a new lease has no text of a user's
+	parts := bytes.Split(data, pendingTokenText) // a new lease has no text of a user's
 	guess := Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}
 	e, err := c.guesser.store.SwapEntry(ctx, c.key, guess, parts)
 	if err != nil {
 		return "", nil, err
 	}
-	written, err := parse(e.Data)
+	written, err := parseRecord(e.Data)
 	if err != nil {
 		return "", nil, err
 	}

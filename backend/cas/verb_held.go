@@ -18,14 +18,14 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	}
 	me := digest(held.Owner)
 	ctx = limit.WithClass(ctx, limit.Renewal)
-	return b.urgentCall("renew", held.Key).update(ctx, func(s *state) error {
+	return b.newUrgentCall("renew", held.Key).update(ctx, func(s *state) error {
 		switch {
-		case s.reads(me):
-			s.setReaders(s.readers.with(me, s.begin(held.TTL)))
+		case s.hasReader(me):
+			s.setReaders(s.readers.with(me, s.beginPeriod(held.TTL)))
 		case s.heldBy(me):
-			s.Term = s.begin(held.TTL)
+			s.Term = s.beginPeriod(held.TTL)
 		default:
-			return s.lost(me, held.TTL)
+			return s.confirmLost(me, held.TTL)
 		}
 		s.Token = max(s.Token, held.Token)
 		return nil
@@ -42,14 +42,14 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 	to = to.Started()
 	giver := digest(from.Owner)
 	taker := digest(to.Owner)
-	err = b.urgentCall("transfer", to.Key).update(ctx, func(s *state) (err error) {
+	err = b.newUrgentCall("transfer", to.Key).update(ctx, func(s *state) (err error) {
 		switch {
 		case s.heldBy(giver) && !s.isRetired(taker):
 			s.Token = max(s.Token, from.Token)
 			s.retire()
 		case s.heldBy(taker): // the call is repeated
 		default:
-			return s.lost(taker, to.TTL)
+			return s.confirmLost(taker, to.TTL)
 		}
 		got, err = s.grant(taker, to)
 		return err
@@ -60,8 +60,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 	return got, nil
 }
 
-// coarseClock is the width of a clock's bounds from which a park ends noticeably late by itself.
-const coarseClock = 100 * time.Millisecond
+// coarseClockThreshold is the width of a clock's bounds from which a park ends noticeably late by itself.
+const coarseClockThreshold = 100 * time.Millisecond
 
 // Park implements [backend.Parker].
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
@@ -71,14 +71,14 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	me := digest(held.Owner)
 	var endsLate bool
 	ctx = limit.WithClass(ctx, limit.Renewal)
-	err := b.urgentCall("park", held.Key).update(ctx, func(s *state) error {
+	err := b.newUrgentCall("park", held.Key).update(ctx, func(s *state) error {
 		if !s.heldBy(me) {
-			return s.lost(me, held.TTL)
+			return s.confirmLost(me, held.TTL)
 		}
 		s.Token = max(s.Token, held.Token)
-		s.Park = s.extend(s.Park, s.left.park, d)
+		s.Park = s.extendPeriod(s.Park, s.left.park, d)
 		s.describe(held.Token, by)
-		endsLate = !s.hasClock() || s.tick() > coarseClock
+		endsLate = !s.hasClock() || s.clockUncertainty() > coarseClockThreshold
 		return nil
 	})
 	if err != nil {
@@ -87,7 +87,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if endsLate {
 		backend.ReleaseAfterPark(ctx)
 	} else {
-		b.seen.forget(held.Key) // a program may park millions of keys
+		b.tracker.forget(held.Key) // a program may park millions of keys
 	}
 	return nil
 }
@@ -98,8 +98,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		return err
 	}
 	me := digest(held.Owner)
-	return b.call("describe", held.Key).update(ctx, func(s *state) error {
-		if s.reads(me) {
+	return b.newCall("describe", held.Key).update(ctx, func(s *state) error {
+		if s.hasReader(me) {
 			return nil
 		}
 		if !s.heldBy(me) {
@@ -116,7 +116,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	var revoked string // the owner that the last round has retired
-	err = b.call("revoke", key).update(ctx, func(s *state) error {
+	err = b.newCall("revoke", key).update(ctx, func(s *state) error {
 		left = 0
 		if revoked != "" && s.isRetired(revoked) && !s.held() {
 			return nil // the store applied this call's Swap, and reported a conflict with a copy of it

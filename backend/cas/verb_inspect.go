@@ -16,14 +16,14 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
 	}
-	c := b.call("inspect", key)
+	c := b.newCall("inspect", key)
 	s, err := c.read(ctx)
 	if err != nil {
-		return backend.Inspection{}, c.fail(ctx, err)
+		return backend.Inspection{}, c.wrapError(ctx, err)
 	}
 	seen, err := c.inspect(ctx, s)
 	if err != nil {
-		return backend.Inspection{}, c.fail(ctx, err)
+		return backend.Inspection{}, c.wrapError(ctx, err)
 	}
 	return seen, nil
 }
@@ -35,29 +35,29 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}
-	c := b.call("list", prefix)
-	if !b.scans() {
+	c := b.newCall("list", prefix)
+	if !b.canScan() {
 		return nil, &backend.Error{Op: c.op, Key: prefix, Node: b.opts.Name, Err: errors.ErrUnsupported}
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, c.fail(ctx, err)
+		return nil, c.wrapError(ctx, err)
 	}
 	var all []backend.Listing
 	collect := func(key string, e Entry) error {
 		s, err := b.stateOf(key, e)
 		if err != nil {
-			return inRecord(key, err)
+			return wrapWithKey(key, err)
 		}
 		if !s.held() {
 			return nil
 		}
-		seen, err := b.call(c.op, key).inspect(ctx, s)
+		seen, err := b.newCall(c.op, key).inspect(ctx, s)
 		all = append(all, backend.Listing{Key: key, Inspection: seen})
 		return err
 	}
 	err := b.scan(ctx, PageQuery{Prefix: prefix, Owned: true}, collect, func(string) error { return nil })
 	if err != nil {
-		return nil, c.fail(ctx, err)
+		return nil, c.wrapError(ctx, err)
 	}
 	// A scan may return a key twice.
 	slices.SortStableFunc(all, func(a, b backend.Listing) int { return strings.Compare(a.Key, b.Key) })

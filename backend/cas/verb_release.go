@@ -15,13 +15,13 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		return err
 	}
 	ctx = limit.WithClass(ctx, limit.Release)
-	r := release{
-		member:  member{call: b.urgentCall("release", held.Key), ticket: ticketOf(held)},
-		held:    held,
-		me:      digest(held.Owner),
-		receipt: backend.BeginRelease(ctx),
+	r := releaseCall{
+		queueMember: queueMember{call: b.newUrgentCall("release", held.Key), ticket: ticketOf(held)},
+		held:        held,
+		ownerDigest: digest(held.Owner),
+		receipt:     backend.BeginRelease(ctx),
 	}
-	if done, err := r.freeUnread(ctx); done {
+	if done, err := r.freeWithoutRead(ctx); done {
 		return err
 	}
 	for {
@@ -34,34 +34,34 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			return err
 		}
 		// The lease was never granted, so its owner may have a queue entry.
-		if again := r.leave(ctx, last); !again {
+		if again := r.leaveQueue(ctx, last); !again {
 			return nil
 		}
 	}
 }
 
-// release is one call of Release.
-type release struct {
-	member
-	held    backend.Lease
-	me      string // the digest of its owner
-	receipt backend.Receipt
+// releaseCall is one call of Release.
+type releaseCall struct {
+	queueMember
+	held        backend.Lease
+	ownerDigest string // the digest of its owner
+	receipt     backend.Receipt
 }
 
-// freeUnread frees the key if its record is still as this client wrote it, which saves a read. If it
+// freeWithoutRead frees the key if its record is still as this client wrote it, which saves a read. If it
 // is not done, the caller reads.
-func (r *release) freeUnread(ctx context.Context) (done bool, err error) {
-	s, known := r.seen.lastWritten(r.key)
-	onlyHolder := s.heldBy(r.me) || len(s.readers) == 1 && s.reads(r.me)
+func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error) {
+	s, known := r.tracker.lastWritten(r.key)
+	onlyHolder := s.heldBy(r.ownerDigest) || len(s.readers) == 1 && s.hasReader(r.ownerDigest)
 	if !known || !onlyHolder {
 		return false, nil
 	}
 	// A release begins no term, so it needs no fresh reading of the store's clock. An estimate
 	// will do for the next waiter's turn and for the sweep, on which exclusion does not depend.
 	if s.hasClock() {
-		s.latest = s.latest.Add(time.Since(s.asked))
+		s.latest = s.latest.Add(time.Since(s.askedAt))
 	}
-	s.keep(r.held.TTL)
+	s.markUsedFor(r.held.TTL)
 	r.passOn(ctx, &s)
 
 	err = r.swap(ctx, &s)
@@ -69,28 +69,28 @@ func (r *release) freeUnread(ctx context.Context) (done bool, err error) {
 		return false, nil
 	}
 	if err == nil {
-		r.guesser.released(r.key, &s)
+		r.guesser.noteRelease(r.key, &s)
 	}
-	return true, r.fail(ctx, err)
+	return true, r.wrapError(ctx, err)
 }
 
 // decide takes the owner out of s, and returns the answer of Release.
-func (r *release) decide(ctx context.Context, s *state) error {
+func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But a write would disturb
 	// a holder, or a waiter whose turn it is. So beside those, write only if call.read knows of such a Swap.
 	if !s.held() && !s.reserved() {
 		s.dirty = true
 	}
-	s.keep(r.held.TTL)
+	s.markUsedFor(r.held.TTL)
 
-	wasHeld := s.heldBy(r.me) || s.reads(r.me)
+	wasHeld := s.heldBy(r.ownerDigest) || s.hasReader(r.ownerDigest)
 	amongReaders := r.held.Reader && s.shared()
 	taken := s.held() && !amongReaders
 	// A copy of this call's write would have left a record, and one without this owner.
-	notFreedHere := r.copies == noCopy || !s.exists() || s.Owner == r.me
+	notFreedHere := r.duplicates == noDuplicate || !s.exists() || s.Owner == r.ownerDigest
 
-	owns := s.Owner == r.me && !s.isRetired(r.me) // even if its term has ended
-	lastReader := s.dropReader(r.me)
+	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // even if its term has ended
+	lastReader := s.dropReader(r.ownerDigest)
 	if owns || lastReader {
 		r.passOn(ctx, s)
 	}
@@ -102,7 +102,7 @@ func (r *release) decide(ctx context.Context, s *state) error {
 	switch {
 	case notFreedHere:
 		r.receipt.NoteGone()
-	case answer != nil && r.copies == knownCopy:
+	case answer != nil && r.duplicates == knownDuplicate:
 		return backend.Repeated(answer)
 	}
 	return answer
@@ -113,10 +113,10 @@ func (r *release) decide(ctx context.Context, s *state) error {
 //
 // The mark has the next waiter's number already, so passOn can usually skip the read of the queue, and confirmTurn
 // reads it afterwards. That costs a second write if the waiter has left. So where writes are slow, passOn reads first.
-func (r *release) passOn(ctx context.Context, s *state) {
+func (r *releaseCall) passOn(ctx context.Context, s *state) {
 	s.free()
-	readIsCheap := r.writes.next(s.took) > 4*s.took
-	unconfirmed := !s.callsQueue() // a client that predates the queue record comes first
+	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip
+	unconfirmed := !s.queueHasTurn() // a client that predates the queue record comes first
 	if s.marked() && (readIsCheap || unconfirmed) {
 		r.callNext(ctx, s)
 	}

@@ -16,16 +16,16 @@ const maxPause = turnLength / 2
 
 // waiter is one call of Wait.
 type waiter struct {
-	member
-	want backend.Lease
-	me   string // the digest of its owner
+	queueMember
+	want        backend.Lease
+	ownerDigest string // the digest of its owner
 
 	contended bool          // another owner was seen
 	last      *state        // the result of the last step
-	since     time.Time     // when it last saw a new hold or turn: see hasMoved
+	movedAt   time.Time     // when it last saw a new hold or turn: see hasMoved
 	lastHold  time.Duration // how long the previous hold was seen to last
 	woken     bool          // the last Watch returned nil
-	keyRaces  races         // the races for the key that it has lost in a row
+	keyRaces  lostRaces     // the races for the key that it has lost in a row
 }
 
 // Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
@@ -39,10 +39,10 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{}, err
 	}
 	w := &waiter{
-		member: member{call: b.call("wait", want.Key), ticket: ticketOf(want), rank: backend.RankOf(want.Ticket)},
-		want:   want,
-		me:     digest(want.Owner),
-		since:  time.Now(),
+		queueMember: queueMember{call: b.newCall("wait", want.Key), ticket: ticketOf(want), formerNumber: backend.RankOf(want.Ticket)},
+		want:        want,
+		ownerDigest: digest(want.Owner),
+		movedAt:     time.Now(),
 	}
 	w.joiner = joinerOf(ctx, want, w.applicant())
 	b.waiters.Add(1)
@@ -62,9 +62,9 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
 	}
 	if w.contended {
-		return backend.Lease{Key: want.Key, Ticket: backend.RankTicket(w.number)}, w.fail(ctx, err)
+		return backend.Lease{Key: want.Key, Ticket: backend.RankTicket(w.number)}, w.wrapError(ctx, err)
 	}
-	return backend.Lease{}, w.fail(ctx, err)
+	return backend.Lease{}, w.wrapError(ctx, err)
 }
 
 // step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
@@ -78,7 +78,7 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	if last == nil && w.number == 0 {
 		w.arrived = s.now
 	}
-	if s.isRetired(w.me) {
+	if s.isRetired(w.ownerDigest) {
 		return &backend.Lease{}, nil // a hint: the Acquire that follows is refused
 	}
 	if w.admit(ctx, s, w.applicant()) {
@@ -88,11 +88,11 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	// A lost race counts as a move too, since that step has returned before this comparison.
 	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
 		if last != nil && last.held() {
-			w.lastHold = max(last.asked.Sub(w.since), 0) // zero if one read saw it
+			w.lastHold = max(last.askedAt.Sub(w.movedAt), 0) // zero if one read saw it
 		}
-		w.since = time.Now()
+		w.movedAt = time.Now()
 	}
-	w.keyRaces = races{}
+	w.keyRaces = lostRaces{}
 	unchanged := last != nil && last.version == s.version
 
 	err = w.announce(ctx, s)
@@ -109,12 +109,12 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 }
 
 func (w *waiter) applicant() applicant {
-	return applicant{me: w.me, ttl: w.want.TTL, number: w.number, waits: true}
+	return applicant{ownerDigest: w.ownerDigest, ttl: w.want.TTL, number: w.number, isWait: true}
 }
 
 // classOfRead keeps the many reads that are unlikely to find anything new from delaying the others.
 func (w *waiter) classOfRead() limit.Class {
-	holdIsOld := w.contended && time.Since(w.since) > maxPause
+	holdIsOld := w.contended && time.Since(w.movedAt) > maxPause
 	if holdIsOld && !w.woken {
 		return limit.Poll
 	}
@@ -130,8 +130,8 @@ func (w *waiter) hasMoved(before, after *state) bool {
 
 // take writes the grant. After a conflict it returns neither a lease nor an error.
 func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
-	w.want.Start = s.asked
-	got, err := s.grant(w.me, w.want)
+	w.want.Start = s.askedAt
+	got, err := s.grant(w.ownerDigest, w.want)
 	if err == nil {
 		err = w.swap(ctx, s)
 	}
@@ -141,12 +141,12 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	if !errors.Is(err, ErrConflict) {
 		return nil, err
 	}
-	w.keyRaces.lose()
+	w.keyRaces.noteLoss()
 	if w.number == 0 && w.needsEntry() {
 		w.keepEntry(ctx, s)
 	}
 	if s.wasShared && w.number == 0 { // renewals and releases don't pause, and so get ahead
-		sleep.For(ctx, backOff(s.took, min(w.keyRaces.losses, 5)))
+		sleep.For(ctx, backOff(s.roundTrip, min(w.keyRaces.losses, 5)))
 	}
 	return nil, nil
 }
@@ -164,13 +164,13 @@ func (w *waiter) needsEntry() bool {
 // Inspect sees it. If that waiter is a writer, its mark also stops new readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
-	queued := w.first > 0 && w.number >= max(s.next, 1)
+	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
 	refused := w.failures > 0 && s.next == 0
 	if s.shared() {
 		refused = w.failures > 0 && !w.want.Reader
 	}
 	if !s.marked() && (queued || refused) {
-		changed.setMark(max(s.next, w.first))
+		changed.setMark(max(s.next, w.firstNumber))
 	}
 	if !changed.dirty {
 		return nil
@@ -198,17 +198,17 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	// Nobody announces that a lease or a turn has run out.
 	rest := max(s.left.term, s.left.park, s.left.turn)
 	// A coarse clock shows the same time left until its next tick, so a short rest must not cause a busy loop.
-	rest = max(rest, min(w.opts.Poll, s.tick()))
+	rest = max(rest, min(w.opts.Poll, s.clockUncertainty()))
 
 	limit := min(rest+time.Millisecond, maxPause)
 	if s.reserved() {
 		limit = min(limit, pauseInTurn(s.Turn.length()))
 	}
 	if joined { // read again soon: the holder may have just found the queue empty, and be removing the mark
-		limit = min(limit, max(w.opts.Poll, 2*s.took))
+		limit = min(limit, max(w.opts.Poll, 2*s.roundTrip))
 	}
-	if w.due.After(s.asked) {
-		limit = min(limit, time.Until(w.due))
+	if w.nextAttempt.After(s.askedAt) {
+		limit = min(limit, time.Until(w.nextAttempt))
 	}
 	return limit
 }
@@ -240,7 +240,7 @@ func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, uncha
 // last longer, and each waiter ahead takes its time.
 func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	// The holds of a key tend to be alike, so the last one counts too. It adds at most one Poll.
-	age := now.Sub(w.since) + min(w.lastHold, 8*w.opts.Poll)
+	age := now.Sub(w.movedAt) + min(w.lastHold, 8*w.opts.Poll)
 	ahead := 0
 	switch {
 	case w.number > 0:

@@ -23,7 +23,7 @@ func (c *readCounter) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return c.Store.Get(ctx, key)
 }
 
-func TestPauseDuringALongHold(t *testing.T) {
+func TestPollPauseGrowsToItsLimitDuringALongHold(t *testing.T) {
 	for name, c := range map[string]struct {
 		options cas.Options
 		waiters int
@@ -35,14 +35,14 @@ func TestPauseDuringALongHold(t *testing.T) {
 		"MaxPoll":          {cas.Options{MaxPoll: 20 * ms}, 1, 20 * ms},
 		"both":             {cas.Options{Poll: ms, MaxPoll: time.Second}, 1, time.Second},
 	} {
-		inScene(t, name, func(s scene) {
-			store := &readCounter{Store: s.client().Store()}
+		runWithHeldKey(t, name, func(s heldKeyFixture) {
+			store := &readCounter{Store: s.newClient().Store()}
 			b, err := cas.New(store, &c.options)
-			is(s.T, "New", err, nil)
+			wantErrorIs(s.T, "New", err, nil)
 			for i := range c.waiters {
 				key := fmt.Sprint(i)
-				acquire(s.T, s.holder, lease(key, "holder", time.Hour))
-				go b.Wait(s.Context(), lease(key, "waiter", time.Minute))
+				mustAcquire(s.T, s.holder, newLease(key, "holder", time.Hour))
+				go b.Wait(s.Context(), newLease(key, "waiter", time.Minute))
 			}
 			// By now the pauses have grown. From 15 s on, a waiter also reads to renew its entry.
 			time.Sleep(8 * time.Second)

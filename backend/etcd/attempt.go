@@ -22,38 +22,38 @@ import (
 // So it is repeated until it is answered, before the owner asks for an entry again.
 type attempt struct {
 	lock
-	lease   lease        // for the owner's term
-	entry   *entry       // as last seen; nil if there was none
-	granted int64        // the revision of creation of the entry whose token the caller was told
-	reading *readerGrant // that grant, if it is a reader's
+	lease           lease        // for the owner's term
+	entry           *entry       // as last seen; nil if there was none
+	grantedRevision int64        // the revision of creation of the entry whose token the caller was told
+	readerGrant     *readerGrant // that grant, if it is a reader's
 
-	// clock is a floor for the next new token: the time before the entry was made, or zero. Revisions
+	// clockFloor is a floor for the next new token: the time before the entry was made, or zero. Revisions
 	// pass more slowly than microseconds, so the offset that it leads to keeps tokens behind the clock.
-	clock backend.Token
+	clockFloor backend.Token
 
 	mustWrite  bool      // a request of the first kind may be in flight
 	mustRevoke []leaseID // the leases of requests of the second kind that may be in flight
 	revoking   leaseID   // one of those, whose revocation may be in flight; zero if there is none
 
-	parks []leaseID // the leases for parks that were made or replaced, and may have no entry
+	parkLeases []leaseID // the leases for parks that were made or replaced, and may have no entry
 
 	forgetAt time.Time
 }
 
-// attempts has the attempts that are between two calls.
-type attempts struct {
+// attemptTable has the attempts that are between two calls.
+type attemptTable struct {
 	mu      sync.Mutex
-	all     map[digest]*attempt
+	byOwner map[ownerDigest]*attempt
 	sweepAt int // the size at which abandoned attempts are removed
 }
 
-// begin returns the attempt of l's owner, for one call.
-func (b *Backend) begin(l backend.Lease) *attempt {
+// beginCall returns the attempt of l's owner, for one call.
+func (b *Backend) beginCall(l backend.Lease) *attempt {
 	owner := digestOf(l)
 	s := &b.attempts
 	s.mu.Lock()
-	a := s.all[owner]
-	delete(s.all, owner)
+	a := s.byOwner[owner]
+	delete(s.byOwner, owner)
 	s.mu.Unlock()
 	if a == nil {
 		a = &attempt{lock: b.lock(l.Key, owner)}
@@ -62,8 +62,8 @@ func (b *Backend) begin(l backend.Lease) *attempt {
 	return a
 }
 
-// end ends a call. An attempt that is never released is forgotten after its leases have expired.
-func (a *attempt) end(l backend.Lease) {
+// endCall ends a call. An attempt that is never released is forgotten after its leases have expired.
+func (a *attempt) endCall(l backend.Lease) {
 	if a.lease.id == 0 && a.entry == nil && len(a.mustRevoke) == 0 {
 		return
 	}
@@ -74,39 +74,39 @@ func (a *attempt) end(l backend.Lease) {
 	s := &a.b.attempts
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.all == nil {
-		s.all = make(map[digest]*attempt)
+	if s.byOwner == nil {
+		s.byOwner = make(map[ownerDigest]*attempt)
 	}
-	if len(s.all) >= s.sweepAt {
-		for owner, old := range s.all {
+	if len(s.byOwner) >= s.sweepAt {
+		for owner, old := range s.byOwner {
 			if now.After(old.forgetAt) {
 				old.stopReading()
-				delete(s.all, owner)
+				delete(s.byOwner, owner)
 			}
 		}
-		s.sweepAt = 2*len(s.all) + 64
+		s.sweepAt = 2*len(s.byOwner) + 64
 	}
-	s.all[a.owner] = a
+	s.byOwner[a.owner] = a
 }
 
 // stopReading keeps later readers from asking for the owner's token.
 func (a *attempt) stopReading() {
-	a.b.readers.remove(a.keys, a.reading)
-	a.reading = nil
+	a.b.readers.remove(a.keys, a.readerGrant)
+	a.readerGrant = nil
 }
 
 // newLease makes an etcd lease for the owner's term. The previous one expires by itself.
 func (a *attempt) newLease(ctx context.Context, ttl seconds) error {
 	began := time.Now()
-	id, err := a.b.cluster.grant(ctx, ttl)
+	id, err := a.b.cluster.grantLease(ctx, ttl)
 	if err == nil {
 		a.lease = lease{id, ttl, began}
 	}
 	return err
 }
 
-// distrustLease notes that a request with a.lease may still give the owner an entry.
-func (a *attempt) distrustLease() {
+// markLeaseForRevocation notes that a request with a.lease may still give the owner an entry.
+func (a *attempt) markLeaseForRevocation() {
 	if !slices.Contains(a.mustRevoke, a.lease.id) {
 		a.mustRevoke = append(a.mustRevoke, a.lease.id)
 	}
@@ -115,11 +115,11 @@ func (a *attempt) distrustLease() {
 // finish cleans up after an owner that has no entry any more, before its caller is told so. holder
 // is the lock's first entry, if that is known.
 func (a *attempt) finish(ctx context.Context, holder *entry) error {
-	left := a.leftovers(holder)
+	left := a.planCleanup(holder)
 	a.entry = nil
 	a.mustWrite = false
 	a.stopReading()
-	if !left.spareTerm {
+	if !left.reuseLease {
 		a.lease = lease{}
 	}
 	if err := a.settleRevocation(ctx); err != nil { // before the loop replaces it
@@ -132,10 +132,10 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 		}
 	}
 	a.discardParks(ctx, 0)
-	if left.spareTerm && !a.b.spare.add(a.lease) {
-		a.b.discard(ctx, a.lease.id)
+	if left.reuseLease && !a.b.spare.add(a.lease) {
+		a.b.discardLease(ctx, a.lease.id)
 	}
-	if left.spareSlot {
+	if left.reuseSlot {
 		a.b.slots.giveBack(a.slot)
 	}
 	a.lease = lease{}
@@ -149,7 +149,7 @@ func (a *attempt) settleRevocation(ctx context.Context) error {
 	if a.revoking == 0 {
 		return nil
 	}
-	err := a.b.cluster.revoke(ctx, a.revoking)
+	err := a.b.cluster.revokeLease(ctx, a.revoking)
 	if err == nil {
 		a.revoking = 0
 	}
@@ -158,17 +158,17 @@ func (a *attempt) settleRevocation(ctx context.Context) error {
 
 // discardParks revokes a.parks, except the stored one. No write of the owner's entry may be pending.
 func (a *attempt) discardParks(ctx context.Context, stored leaseID) {
-	for _, id := range a.parks {
+	for _, id := range a.parkLeases {
 		if id != stored {
-			a.b.discard(ctx, id)
+			a.b.discardLease(ctx, id)
 		}
 	}
-	a.parks = nil
+	a.parkLeases = nil
 }
 
-// discard revokes an etcd lease that has no entry, if id is not zero. If that fails, it expires.
-func (b *Backend) discard(ctx context.Context, id leaseID) {
+// discardLease revokes an etcd lease that has no entry, if id is not zero. If that fails, it expires.
+func (b *Backend) discardLease(ctx context.Context, id leaseID) {
 	if id != 0 {
-		_ = b.cluster.revoke(ctx, id)
+		_ = b.cluster.revokeLease(ctx, id)
 	}
 }

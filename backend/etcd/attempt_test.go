@@ -11,13 +11,13 @@ import (
 )
 
 // Release gives up only after an error that would come again.
-func TestIsLasting(t *testing.T) {
+func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
-	equal(t, "a format", isLasting(t.Context(), ErrFormat), true)
-	equal(t, "no error", isLasting(t.Context(), nil), false)
-	equal(t, "an outage", isLasting(t.Context(), errStaleMember), false)
-	equal(t, "an ended context", isLasting(ended, ended.Err()), false)
+	wantEqual(t, "a format", isPermanentError(t.Context(), ErrFormat), true)
+	wantEqual(t, "no error", isPermanentError(t.Context(), nil), false)
+	wantEqual(t, "an outage", isPermanentError(t.Context(), errStaleMember), false)
+	wantEqual(t, "an ended context", isPermanentError(ended, ended.Err()), false)
 }
 
 // A holder that was forgotten would not know of its unanswered Release, which could then delete the
@@ -28,9 +28,9 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 		call := func() backend.Lease {
 			owners++
 			l := backend.Lease{Key: "key", Owner: strconv.Itoa(owners), TTL: time.Hour}
-			a := b.begin(l)
+			a := b.beginCall(l)
 			a.entry, a.mustWrite = new(entry), true
-			a.end(l)
+			a.endCall(l)
 			return l
 		}
 		isRememberedAfter := func(d time.Duration) bool {
@@ -39,9 +39,9 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 			for range 2*owners + 100 { // enough for a sweep
 				call()
 			}
-			return b.begin(l).mustWrite
+			return b.beginCall(l).mustWrite
 		}
-		equal(t, "a term and a late renewal", isRememberedAfter(2*time.Hour), true)
-		equal(t, "much later", isRememberedAfter(3*time.Hour), false)
+		wantEqual(t, "a term and a late renewal", isRememberedAfter(2*time.Hour), true)
+		wantEqual(t, "much later", isRememberedAfter(3*time.Hour), false)
 	})
 }

@@ -26,11 +26,11 @@ import (
 type cluster struct {
 	client  *clientv3.Client
 	timeout time.Duration
-	links   *links
-	logins  *logins
+	links   *linkSelector
+	logins  *loginCoordinator
 	watcher *watcher
 	running inflight.Counter // the requests, with those whose callers have given up
-	overdue chan struct{}    // It has an element for each request that counts towards maxOverdue.
+	overdue chan struct{}    // It has an element for each request that counts towards maxOverdueRequests.
 
 	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended as it does behind the gRPC proxy
 	stall     leaderStall
@@ -38,42 +38,42 @@ type cluster struct {
 }
 
 func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
-	links := newLinks(client)
+	links := newLinkSelector(client)
 	return &cluster{
 		client:  client,
 		timeout: timeout,
 		links:   links,
-		logins:  newLogins(),
+		logins:  newLoginCoordinator(),
 		watcher: newWatcher(links, timeout),
-		overdue: make(chan struct{}, maxOverdue),
+		overdue: make(chan struct{}, maxOverdueRequests),
 		stall:   leaderStall{timeout: timeout},
 	}
 }
 
-// request sends one request on conn.
-type request func(ctx context.Context, conn grpc.ClientConnInterface) error
+// requestFunc sends one request on conn.
+type requestFunc func(ctx context.Context, conn grpc.ClientConnInterface) error
 
-// answerer says which member has the answer to a request.
-type answerer int
+// answeredBy says which member has the answer to a request.
+type answeredBy int
 
 const (
-	anyMember  answerer = iota
-	onlyLeader          // the others pass the request on
+	anyMember  answeredBy = iota
+	onlyLeader            // the others pass the request on
 )
 
 // ask sends a request.
-func (c *cluster) ask(ctx context.Context, send request) error {
-	return inSlot(ctx, func() error { return c.askMembers(ctx, anyMember, send) })
+func (c *cluster) ask(ctx context.Context, send requestFunc) error {
+	return withLimiterSlot(ctx, func() error { return c.askMembers(ctx, anyMember, send) })
 }
 
 // askLeader is ask for a keep-alive. It returns errNoKeepAlive if the leader is stalled.
-func (c *cluster) askLeader(ctx context.Context, send request) error {
-	return inSlot(ctx, func() error {
+func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
+	return withLimiterSlot(ctx, func() error {
 		if !c.stall.admit() {
 			return errNoKeepAlive
 		}
 		roundTrip := time.Duration(c.roundTrip.Load())
-		stalledAt := time.Now().Add(c.stall.patience(ctx, roundTrip))
+		stalledAt := time.Now().Add(c.stall.silenceLimit(ctx, roundTrip))
 		limited, cancel := context.WithDeadline(ctx, stalledAt)
 		defer cancel()
 		err := c.askMembers(limited, onlyLeader, send)
@@ -88,8 +88,8 @@ func (c *cluster) askLeader(ctx context.Context, send request) error {
 	})
 }
 
-// inSlot calls ask. The requests of Wait wait in their session's limiter, behind its renewals.
-func inSlot(ctx context.Context, ask func() error) error {
+// withLimiterSlot calls ask. The requests of Wait wait in their session's limiter, behind its renewals.
+func withLimiterSlot(ctx context.Context, ask func() error) error {
 	slot, err := limit.EnterPoll(ctx)
 	if err != nil {
 		return err
@@ -104,7 +104,7 @@ func inSlot(ctx context.Context, ask func() error) error {
 
 // askMembers sends a request until a member answers. The client sends each request to its next endpoint,
 // also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
-func (c *cluster) askMembers(ctx context.Context, by answerer, send request) error {
+func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFunc) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
@@ -135,14 +135,14 @@ func (c *cluster) askMembers(ctx context.Context, by answerer, send request) err
 			refusal = fixedTokenError(c.client.Token, err)
 		}
 		if tries == 1 || !time.Now().Before(deadline) {
-			return cmp.Or(refusal, c.adviseAtFirst(err))
+			return cmp.Or(refusal, c.addHandshakeAdvice(err))
 		}
 	}
 }
 
 // try sends a request once, and leaves a link that has failed it. silent reports that the limit or
 // ctx ended first.
-func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, send request) (silent bool, err error) {
+func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, send requestFunc) (silent bool, err error) {
 	l := c.links.take()
 	defer c.links.giveBack(l)
 	began := time.Now()
@@ -150,7 +150,7 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, sen
 	end := began.Add(limit)
 	ctx, cancel := context.WithDeadline(ctx, end)
 	defer cancel()
-	err = classify(send(ctx, c.connOf(l, by, end)))
+	err = classifyError(send(ctx, c.connOf(l, by, end)))
 	deadline, _ := ctx.Deadline()
 	silent = ctx.Err() != nil || !time.Now().Before(deadline) // the server can notice the deadline first
 	switch {
@@ -167,7 +167,7 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answerer, sen
 }
 
 // connOf returns the channel for a request on l that has to end by the deadline.
-func (c *cluster) connOf(l *link, by answerer, deadline time.Time) grpc.ClientConnInterface {
+func (c *cluster) connOf(l *link, by answeredBy, deadline time.Time) grpc.ClientConnInterface {
 	var conn grpc.ClientConnInterface = l.conn
 	if c.client.Username != "" {
 		conn = loginConn{conn, c.logins}
@@ -196,8 +196,8 @@ func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResp
 	return resp, inFlight || cancelled.Load(), err
 }
 
-// grant makes an etcd lease that lasts at least ttl from now.
-func (c *cluster) grant(ctx context.Context, ttl seconds) (id leaseID, err error) {
+// grantLease makes an etcd lease that lasts at least ttl from now.
+func (c *cluster) grantLease(ctx context.Context, ttl seconds) (id leaseID, err error) {
 	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		resp, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: int64(ttl)})
 		id = leaseID(resp.GetID())
@@ -209,8 +209,8 @@ func (c *cluster) grant(ctx context.Context, ttl seconds) (id leaseID, err error
 	return id, err
 }
 
-// revoke ends an etcd lease. That deletes its keys, and makes every later write with it fail.
-func (c *cluster) revoke(ctx context.Context, id leaseID) error {
+// revokeLease ends an etcd lease. That deletes its keys, and makes every later write with it fail.
+func (c *cluster) revokeLease(ctx context.Context, id leaseID) error {
 	err := c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		_, err := pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: int64(id)})
 		return err
@@ -226,8 +226,8 @@ func (c *cluster) revoke(ctx context.Context, id leaseID) error {
 // term is at least raftTerm: that of a transaction which was sent during the same verb. A leader
 // that is elected after that starts the lease anew by itself.
 
-// left returns the rest of an etcd lease, rounded down. It is negative if the lease is gone.
-func (c *cluster) left(ctx context.Context, id leaseID, raftTerm uint64) (left seconds, err error) {
+// timeToLive returns the rest of an etcd lease, rounded down. It is negative if the lease is gone.
+func (c *cluster) timeToLive(ctx context.Context, id leaseID, raftTerm uint64) (left seconds, err error) {
 	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		resp, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id)})
 		if err == nil && resp.GetHeader().GetRaftTerm() < raftTerm {
@@ -249,7 +249,7 @@ func (c *cluster) left(ctx context.Context, id leaseID, raftTerm uint64) (left s
 // The proxy ends such a stream at once, without an answer. An open one would be no better: the proxy
 // would keep the lease alive by itself, and answer up to a third of the term later.
 func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (answered uint64, err error) {
-	if !c.keepsAlive() {
+	if !c.canKeepAlive() {
 		return 0, errNoKeepAlive
 	}
 	err = c.askLeader(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
@@ -293,9 +293,9 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 	return err
 }
 
-// keepsAlive reports whether a keep-alive is worth a try. The client logs each one that fails. But a
+// canKeepAlive reports whether a keep-alive is worth a try. The client logs each one that fails. But a
 // member that shuts down can answer like the proxy, so the finding does not last.
-func (c *cluster) keepsAlive() bool {
+func (c *cluster) canKeepAlive() bool {
 	seen := c.proxySeen.Load()
 	behindProxy := seen != nil && time.Since(*seen) <= time.Minute
 	return !behindProxy && !c.stall.blocks()

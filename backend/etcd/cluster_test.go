@@ -24,10 +24,10 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-const timeout = 10 * time.Second
+const testTimeout = 10 * time.Second
 
-// members is a gRPC server in memory, so that etcd's real client can run in virtual time.
-type members struct {
+// fakeMembers is a gRPC server in memory, so that etcd's real client can run in virtual time.
+type fakeMembers struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedLeaseServer
 	pb.UnimplementedAuthServer
@@ -45,8 +45,8 @@ type members struct {
 	dialled []string
 }
 
-// inTurn returns these errors, and then nil.
-func inTurn(errs ...error) func(context.Context, int) error {
+// answersInOrder returns these errors, and then nil.
+func answersInOrder(errs ...error) func(context.Context, int) error {
 	return func(ctx context.Context, n int) error {
 		if n >= len(errs) {
 			return nil
@@ -61,28 +61,28 @@ func inTurn(errs ...error) func(context.Context, int) error {
 // errSilence stands for no answer.
 var errSilence = status.Error(codes.DeadlineExceeded, "no answer")
 
-func (m *members) next(ctx context.Context) error { return m.answer(ctx, int(m.requests.Add(1)-1)) }
+func (m *fakeMembers) next(ctx context.Context) error { return m.answer(ctx, int(m.requests.Add(1)-1)) }
 
-func (m *members) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
+func (m *fakeMembers) Txn(ctx context.Context, _ *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return &pb.TxnResponse{}, m.next(ctx)
 }
 
-func (m *members) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+func (m *fakeMembers) LeaseGrant(ctx context.Context, _ *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
 	return &pb.LeaseGrantResponse{}, m.next(ctx)
 }
 
-func (m *members) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+func (m *fakeMembers) LeaseTimeToLive(ctx context.Context, _ *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
 	return &pb.LeaseTimeToLiveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl}, m.next(ctx)
 }
 
-func (m *members) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+func (m *fakeMembers) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	if err := m.next(stream.Context()); err != nil {
 		return err
 	}
 	return stream.Send(&pb.LeaseKeepAliveResponse{Header: &pb.ResponseHeader{RaftTerm: m.raftTerm}, TTL: m.ttl})
 }
 
-func (m *members) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
+func (m *fakeMembers) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	m.logins.Add(1)
 	time.Sleep(100 * time.Millisecond)
 	if token := m.token.Load().(string); token != "" {
@@ -92,7 +92,7 @@ func (m *members) Authenticate(context.Context, *pb.AuthenticateRequest) (*pb.Au
 }
 
 // connect returns a cluster whose endpoints all lead to m. It logs in if m has a token.
-func (m *members) connect(t *testing.T, endpoints ...string) *cluster {
+func (m *fakeMembers) connect(t *testing.T, endpoints ...string) *cluster {
 	t.Helper()
 	t.Setenv("ETCD_CLIENT_DEBUG", "error") // the client warns of each request that fails
 	listener, server := bufconn.Listen(1<<16), grpc.NewServer()
@@ -117,14 +117,14 @@ func (m *members) connect(t *testing.T, endpoints ...string) *cluster {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { client.Close() })
-	return newCluster(client, timeout)
+	return newCluster(client, testTimeout)
 }
 
-func bubble(t *testing.T, name string, test func(*testing.T)) {
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
 
-func is(t *testing.T, what string, got, want error) {
+func wantErrorIs(t *testing.T, what string, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Errorf("%s: got %v, want %v", what, got, want)
@@ -134,9 +134,9 @@ func is(t *testing.T, what string, got, want error) {
 // A holder that trusted a deposed leader, or a lease that is gone, would overlap the next one.
 func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 	for name, c := range map[string]struct {
-		raftTerm    uint64
-		ttl         int64
-		alive, left error
+		raftTerm           uint64
+		ttl                int64
+		keepAliveErr, left error
 	}{
 		"the same leader":  {5, 1, nil, nil},
 		"a later leader":   {6, 30, nil, nil},
@@ -144,39 +144,39 @@ func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 		"no time left":     {5, 0, rpctypes.ErrLeaseNotFound, nil},
 		"no lease":         {5, -1, rpctypes.ErrLeaseNotFound, nil},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			cluster := (&members{answer: inTurn(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
+		runInBubble(t, name, func(t *testing.T) {
+			cluster := (&fakeMembers{answer: answersInOrder(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
 			answered, err := cluster.keepAlive(t.Context(), 1, 5)
-			is(t, "keepAlive", err, c.alive)
-			equal(t, "its Raft term", answered, c.raftTerm)
-			left, err := cluster.left(t.Context(), 1, 5)
-			if is(t, "left", err, c.left); err == nil {
-				equal(t, "the rest", left, seconds(c.ttl))
+			wantErrorIs(t, "keepAlive", err, c.keepAliveErr)
+			wantEqual(t, "its Raft term", answered, c.raftTerm)
+			left, err := cluster.timeToLive(t.Context(), 1, 5)
+			if wantErrorIs(t, "left", err, c.left); err == nil {
+				wantEqual(t, "the rest", left, seconds(c.ttl))
 			}
 		})
 	}
-	bubble(t, "an error", func(t *testing.T) {
+	runInBubble(t, "an error", func(t *testing.T) {
 		denied := rpctypes.ErrGRPCPermissionDenied
-		cluster := (&members{answer: inTurn(denied, denied)}).connect(t, "a")
+		cluster := (&fakeMembers{answer: answersInOrder(denied, denied)}).connect(t, "a")
 		_, err := cluster.keepAlive(t.Context(), 1, 5)
-		is(t, "keepAlive", err, rpctypes.ErrPermissionDenied)
-		_, err = cluster.left(t.Context(), 1, 5)
-		is(t, "left", err, rpctypes.ErrPermissionDenied)
+		wantErrorIs(t, "keepAlive", err, rpctypes.ErrPermissionDenied)
+		_, err = cluster.timeToLive(t.Context(), 1, 5)
+		wantErrorIs(t, "left", err, rpctypes.ErrPermissionDenied)
 	})
 }
 
 func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &members{answer: inTurn(status.Error(codes.Canceled, context.Canceled.Error())), ttl: 30}
+		m := &fakeMembers{answer: answersInOrder(status.Error(codes.Canceled, context.Canceled.Error())), ttl: 30}
 		cluster := m.connect(t, "a")
 		for range 2 {
 			_, err := cluster.keepAlive(t.Context(), 1, 0)
-			is(t, "keepAlive", err, errNoKeepAlive)
-			equal(t, "requests", m.requests.Load(), 1)
+			wantErrorIs(t, "keepAlive", err, errNoKeepAlive)
+			wantEqual(t, "requests", m.requests.Load(), 1)
 			time.Sleep(40 * time.Second)
 		}
 		_, err := cluster.keepAlive(t.Context(), 1, 0)
-		is(t, "keepAlive after a minute", err, nil)
+		wantErrorIs(t, "keepAlive after a minute", err, nil)
 	})
 }
 
@@ -195,10 +195,10 @@ func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
 		"cancelled by a proxy":  {[]error{status.Error(codes.Canceled, "cancelled")}, nil, true},
 		"too late for a proxy":  {[]error{status.Error(codes.DeadlineExceeded, "too late")}, nil, true},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			_, inFlight, err := (&members{answer: inTurn(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
-			is(t, "txn", err, c.want)
-			equal(t, "whether it is in flight", inFlight, c.inFlight)
+		runInBubble(t, name, func(t *testing.T) {
+			_, inFlight, err := (&fakeMembers{answer: answersInOrder(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
+			wantErrorIs(t, "txn", err, c.want)
+			wantEqual(t, "whether it is in flight", inFlight, c.inFlight)
 		})
 	}
 }
@@ -212,20 +212,20 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 		requests  int64
 		takes     time.Duration
 	}{
-		"the only member is silent": {[]string{"a"}, always(errSilence), backend.ErrUnavailable, 1, timeout},
-		"one of three is silent":    {[]string{"a", "b", "c"}, []error{errSilence}, nil, 2, timeout / 10},
-		"two of three are silent":   {[]string{"a", "b", "c"}, []error{errSilence, errSilence}, nil, 3, timeout / 4},
-		"all are silent":            {[]string{"a", "b", "c"}, always(errSilence), backend.ErrUnavailable, 5, timeout},
+		"the only member is silent": {[]string{"a"}, always(errSilence), backend.ErrUnavailable, 1, testTimeout},
+		"one of three is silent":    {[]string{"a", "b", "c"}, []error{errSilence}, nil, 2, testTimeout / 10},
+		"two of three are silent":   {[]string{"a", "b", "c"}, []error{errSilence, errSilence}, nil, 3, testTimeout / 4},
+		"all are silent":            {[]string{"a", "b", "c"}, always(errSilence), backend.ErrUnavailable, 5, testTimeout},
 		"none has a leader":         {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoLeader), backend.ErrUnavailable, 6, 0},
 		"the error lasts":           {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoSpace), backend.ErrFull, 1, 0},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			m := &members{answer: inTurn(c.answers...)}
+		runInBubble(t, name, func(t *testing.T) {
+			m := &fakeMembers{answer: answersInOrder(c.answers...)}
 			cluster, began := m.connect(t, c.endpoints...), time.Now()
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
-			is(t, "txn", err, c.want)
-			equal(t, "its time", time.Since(began), c.takes)
-			equal(t, "requests", m.requests.Load(), c.requests)
+			wantErrorIs(t, "txn", err, c.want)
+			wantEqual(t, "its time", time.Since(began), c.takes)
+			wantEqual(t, "requests", m.requests.Load(), c.requests)
 		})
 	}
 }
@@ -237,9 +237,9 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 		"the answer is late":   {2 * patience, 2 * patience},
 		"the member is silent": {time.Hour, finishWithin},
 	} {
-		bubble(t, name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			ended := make(chan time.Time, 1)
-			cluster := (&members{answer: func(ctx context.Context, _ int) error {
+			cluster := (&fakeMembers{answer: func(ctx context.Context, _ int) error {
 				defer func() { ended <- time.Now() }()
 				return sleep(ctx, c.answerAfter)
 			}}).connect(t, "a")
@@ -247,11 +247,11 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
 			_, inFlight, err := cluster.txn(ctx, &pb.TxnRequest{})
-			equal(t, "whether it has failed in flight", err != nil && inFlight, true)
-			equal(t, "the caller's time", time.Since(began), patience)
+			wantEqual(t, "whether it has failed in flight", err != nil && inFlight, true)
+			wantEqual(t, "the caller's time", time.Since(began), patience)
 			cluster.awaitRequests(t.Context())
-			equal(t, "the time until Close returns", time.Since(began), c.endsAfter)
-			equal(t, "the request's time", (<-ended).Sub(began), c.endsAfter)
+			wantEqual(t, "the time until Close returns", time.Since(began), c.endsAfter)
+			wantEqual(t, "the request's time", (<-ended).Sub(began), c.endsAfter)
 		})
 	}
 }
@@ -259,27 +259,27 @@ func TestRequestOutlastsItsCaller(t *testing.T) {
 func TestOnlyAFewRequestsOutlastTheirDeadlines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var pending atomic.Int64
-		cluster := (&members{answer: func(ctx context.Context, _ int) error {
+		cluster := (&fakeMembers{answer: func(ctx context.Context, _ int) error {
 			pending.Add(1)
 			defer pending.Add(-1)
 			return sleep(ctx, time.Hour)
 		}}).connect(t, "a")
 		for range 2 { // The second round needs the room that the first has given back.
-			for range 3 * maxOverdue {
+			for range 3 * maxOverdueRequests {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 				cluster.txn(ctx, &pb.TxnRequest{})
 				cancel()
 			}
 			synctest.Wait()
-			equal(t, "the requests at the member", pending.Load(), maxOverdue)
+			wantEqual(t, "the requests at the member", pending.Load(), maxOverdueRequests)
 			time.Sleep(finishWithin)
 		}
 	})
 }
 
 // withExpiredToken returns a cluster whose requests are refused until it has logged in again.
-func withExpiredToken(t *testing.T) (*members, *cluster) {
-	m := &members{answer: func(ctx context.Context, _ int) error {
+func withExpiredToken(t *testing.T) (*fakeMembers, *cluster) {
+	m := &fakeMembers{answer: func(ctx context.Context, _ int) error {
 		if !slices.Contains(metadata.ValueFromIncomingContext(ctx, rpctypes.TokenFieldNameGRPC), "second") {
 			return rpctypes.ErrGRPCInvalidAuthToken
 		}
@@ -297,18 +297,18 @@ func TestExpiredTokenCostsOneLogin(t *testing.T) {
 		next string
 		want error
 	}{"the password holds": {"second", nil}, "the password has changed": {"", rpctypes.ErrAuthFailed}} {
-		bubble(t, name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			m, cluster := withExpiredToken(t)
 			m.token.Store(c.next)
 			var wg sync.WaitGroup
 			for range 20 {
 				wg.Go(func() {
 					_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
-					is(t, "txn", err, c.want)
+					wantErrorIs(t, "txn", err, c.want)
 				})
 			}
 			wg.Wait()
-			equal(t, "logins", m.logins.Load(), 1)
+			wantEqual(t, "logins", m.logins.Load(), 1)
 		})
 	}
 }
@@ -316,7 +316,7 @@ func TestExpiredTokenCostsOneLogin(t *testing.T) {
 func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := make(chan struct{}, 1)
-		c := (&members{ttl: 10, answer: func(context.Context, int) error {
+		c := (&fakeMembers{ttl: 10, answer: func(context.Context, int) error {
 			server <- struct{}{}
 			time.Sleep(5 * time.Millisecond)
 			<-server
@@ -328,13 +328,13 @@ func TestWaitersDoNotCrowdOutARenewal(t *testing.T) {
 		for range 1000 {
 			waiters.Go(func() {
 				_, err := c.keepAlive(limit.WithPolls(t.Context(), ofSession), 1, 0)
-				is(t, "a waiter", err, nil)
+				wantErrorIs(t, "a waiter", err, nil)
 			})
 		}
 		synctest.Wait()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		_, err := c.keepAlive(ctx, 2, 0)
-		is(t, "the holder", err, nil)
+		wantErrorIs(t, "the holder", err, nil)
 	})
 }

@@ -25,12 +25,14 @@ func clockToken(now time.Time) backend.Token {
 
 // nextToken returns the least token for the grant of the holder's entry.
 func (v *view) nextToken() backend.Token {
-	return max(v.first.token(), backend.Token(v.first.created+v.offset))
+	return max(v.first.token(), backend.Token(v.first.createRevision+v.offset))
 }
 
-// isTold reports whether the owner may know e's token. If so, only the owner's own floor changes it.
+// ownerMayKnowToken reports whether the owner may know e's token. If so, only the owner's own floor changes it.
 // granted is the revision of creation of the entry that the owner was last granted.
-func (e *entry) isTold(granted int64) bool { return e.Token != 0 || e.created == granted }
+func (e *entry) ownerMayKnowToken(granted int64) bool {
+	return e.Token != 0 || e.createRevision == granted
+}
 
 // firstToken returns Lease.First for a grant that has changed the entry before to have token.
 func firstToken(before *entry, told bool, token backend.Token) backend.Token {
@@ -47,7 +49,7 @@ func (v *view) transferToken(from, to backend.Lease) backend.Token {
 
 // offsetFor returns the offset that keeps later tokens above e's, or zero if that of v does.
 func (v *view) offsetFor(e *entry) int64 {
-	if offset := int64(e.token()) - e.created; offset > v.offset {
+	if offset := int64(e.token()) - e.createRevision; offset > v.offset {
 		return offset
 	}
 	return 0
@@ -105,22 +107,22 @@ func (a *attempt) needsWrite(v *view, next *entry) bool {
 	return *next != *v.own || v.offsetFor(next) != 0 || a.mustWrite
 }
 
-// leftovers says what becomes of the things of an owner that has no entry any more.
-type leftovers struct {
-	revoke    []leaseID // a late request could give these an entry
-	spareTerm bool      // the lease of the term may serve another owner
-	spareSlot bool      // so may the slot
+// cleanupPlan says what becomes of the things of an owner that has no entry any more.
+type cleanupPlan struct {
+	revoke     []leaseID // a late request could give these an entry
+	reuseLease bool      // the lease of the term may serve another owner
+	reuseSlot  bool      // so may the slot
 }
 
-// leftovers decides that. holder is the lock's first entry, or nil. After a Revoke or a Transfer it
+// planCleanup decides that. holder is the lock's first entry, or nil. After a Revoke or a Transfer it
 // is the owner's former entry: it still has the slot, and after a Revoke also the lease, which must
 // neither end early nor be kept alive. The owner is marked as spent then, which stops late requests.
-func (a *attempt) leftovers(holder *entry) leftovers {
+func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
-	return leftovers{
-		revoke:    slices.DeleteFunc(slices.Clone(a.mustRevoke), inUse),
-		spareTerm: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.mustRevoke, a.lease.id),
-		spareSlot: a.slot != "" && (holder == nil || holder.key != a.slotKey()),
+	return cleanupPlan{
+		revoke:     slices.DeleteFunc(slices.Clone(a.mustRevoke), inUse),
+		reuseLease: a.lease.id != 0 && !inUse(a.lease.id) && !slices.Contains(a.mustRevoke, a.lease.id),
+		reuseSlot:  a.slot != "" && (holder == nil || holder.key != a.slotKey()),
 	}
 }
 
@@ -141,10 +143,10 @@ func (q queue) unrevoked() queue {
 	return slices.DeleteFunc(slices.Clone(q), func(e *entry) bool { return e.Revoked })
 }
 
-// readersFor returns the readers that hold the lock if Revoke with token is meant for them, and
+// readersToRevoke returns the readers that hold the lock if Revoke with token is meant for them, and
 // otherwise nil. begun says that this call may have revoked some. The reader with the token may then
 // have left, but a revoked one shows that no other hold has come in between.
-func (q queue) readersFor(token backend.Token, begun bool) queue {
+func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	holders := q.holders()
 	isMeant := func(e *entry) bool {
 		if !e.isReader() {
@@ -159,13 +161,13 @@ func (q queue) readersFor(token backend.Token, begun bool) queue {
 	return nil
 }
 
-// keysAhead returns queueView.ahead from the answer to lookAhead. That begins with e itself, unless e is a
+// keysAhead returns queueView.ahead from the answer to listAheadOp. That begins with e itself, unless e is a
 // reader's. The result is nil if it begins with a later entry, and so may be incomplete.
 func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	switch {
-	case len(listed) > 0 && listed[0].CreateRevision == e.created:
+	case len(listed) > 0 && listed[0].CreateRevision == e.createRevision:
 		listed = listed[1:]
-	case !e.isReader(), len(listed) > 0 && listed[0].CreateRevision > e.created:
+	case !e.isReader(), len(listed) > 0 && listed[0].CreateRevision > e.createRevision:
 		return nil
 	}
 	keys := make([]string, len(listed))
@@ -187,14 +189,14 @@ func (qv *queueView) apply(events []*mvccpb.Event) bool {
 		case i < 0:
 		default:
 			e, _ := decodeEntry(event.PrevKv)
-			if e == nil || e.created > qv.own.created {
+			if e == nil || e.createRevision > qv.own.createRevision {
 				return false
 			}
-			qv.oldOffset = qv.oldOffset || qv.offsetFor(e) != 0
+			qv.offsetIsStale = qv.offsetIsStale || qv.offsetFor(e) != 0
 			qv.ahead = slices.Delete(qv.ahead, i, i+1)
 		}
 	}
-	if qv.oldOffset && len(qv.ahead) <= 1 { // not earlier, or the whole front would read after each raise
+	if qv.offsetIsStale && len(qv.ahead) <= 1 { // not earlier, or the whole front would read after each raise
 		return false
 	}
 	if len(qv.ahead) == 0 {

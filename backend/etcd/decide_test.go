@@ -13,74 +13,74 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-func equal[T any](t *testing.T, what string, got, want T) {
+func wantEqual[T any](t *testing.T, what string, got, want T) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%s: got %+v, want %+v", what, got, want)
 	}
 }
 
-const term, park, newer leaseID = 1, 2, 3
+const termLease, parkLease, newerLease leaseID = 1, 2, 3
 
-// bound returns an entry with these leases, which is bound to the first.
-func bound(to, term leaseID, ttl seconds, park leaseID) entry {
+// entryBoundTo returns an entry with these leases, which is bound to the first.
+func entryBoundTo(to, term leaseID, ttl seconds, park leaseID) entry {
 	return entry{lease: to, record: record{Term: term, TTL: ttl, Park: park}}
 }
 
 func TestEntryIsBoundToTheLeaseThatLastsLonger(t *testing.T) {
-	plain, onPark, pastPark := bound(term, term, 10, 0), bound(park, term, 10, park), bound(term, term, 10, park)
+	plain, onPark, pastPark := entryBoundTo(termLease, termLease, 10, 0), entryBoundTo(parkLease, termLease, 10, parkLease), entryBoundTo(termLease, termLease, 10, parkLease)
 
-	equal(t, "a renewal", plain.renewedFor(10, term, 0), plain)
-	equal(t, "a shorter renewal that the term covers", plain.renewedFor(5, term, 0), plain)
-	equal(t, "a renewal with a new lease", plain.renewedFor(20, newer, 0), bound(newer, newer, 20, 0))
-	equal(t, "a renewal within a park", onPark.renewedFor(10, term, 10), onPark)
-	equal(t, "the same with a new lease", onPark.renewedFor(20, newer, 20), bound(park, newer, 20, park))
-	equal(t, "a renewal that outlasts the park", onPark.renewedFor(10, term, 9), pastPark)
-	equal(t, "the same with a new lease", onPark.renewedFor(20, newer, 19), bound(newer, newer, 20, park))
-	equal(t, "a renewal when the park is gone", onPark.renewedFor(10, term, -1), pastPark)
-	equal(t, "a renewal that is not on its park", pastPark.renewedFor(10, newer, 99), bound(newer, newer, 10, park))
+	wantEqual(t, "a renewal", plain.renewedFor(10, termLease, 0), plain)
+	wantEqual(t, "a shorter renewal that the term covers", plain.renewedFor(5, termLease, 0), plain)
+	wantEqual(t, "a renewal with a new lease", plain.renewedFor(20, newerLease, 0), entryBoundTo(newerLease, newerLease, 20, 0))
+	wantEqual(t, "a renewal within a park", onPark.renewedFor(10, termLease, 10), onPark)
+	wantEqual(t, "the same with a new lease", onPark.renewedFor(20, newerLease, 20), entryBoundTo(parkLease, newerLease, 20, parkLease))
+	wantEqual(t, "a renewal that outlasts the park", onPark.renewedFor(10, termLease, 9), pastPark)
+	wantEqual(t, "the same with a new lease", onPark.renewedFor(20, newerLease, 19), entryBoundTo(newerLease, newerLease, 20, parkLease))
+	wantEqual(t, "a renewal when the park is gone", onPark.renewedFor(10, termLease, -1), pastPark)
+	wantEqual(t, "a renewal that is not on its park", pastPark.renewedFor(10, newerLease, 99), entryBoundTo(newerLease, newerLease, 10, parkLease))
 
-	equal(t, "a park that outlasts the term", plain.parkedFor(10, park, 9), onPark)
-	equal(t, "a park within the term", plain.parkedFor(9, park, 9), pastPark)
-	equal(t, "a longer park", onPark.parkedFor(60, newer, 59), bound(newer, term, 10, newer))
+	wantEqual(t, "a park that outlasts the term", plain.parkedFor(10, parkLease, 9), onPark)
+	wantEqual(t, "a park within the term", plain.parkedFor(9, parkLease, 9), pastPark)
+	wantEqual(t, "a longer park", onPark.parkedFor(60, newerLease, 59), entryBoundTo(newerLease, termLease, 10, newerLease))
 
 	want := plain
 	want.Revoked, onPark.Holder = true, &backend.Holder{}
-	equal(t, "a revoked park", onPark.revoked(), want)
+	wantEqual(t, "a revoked park", onPark.revoked(), want)
 }
 
 func TestTermIsCoveredByItsLease(t *testing.T) {
-	e := bound(term, term, 10, 0)
-	equal(t, "a new lease", e.termAt(0, 10*time.Second), 10*time.Second)
-	equal(t, "an older one", e.termAt(1500*time.Microsecond, 10*time.Second), 9998*time.Millisecond)
-	equal(t, "a term that was rounded up", e.termAt(100*time.Millisecond, 9500*time.Millisecond), 9500*time.Millisecond)
+	e := entryBoundTo(termLease, termLease, 10, 0)
+	wantEqual(t, "a new lease", e.termAt(0, 10*time.Second), 10*time.Second)
+	wantEqual(t, "an older one", e.termAt(1500*time.Microsecond, 10*time.Second), 9998*time.Millisecond)
+	wantEqual(t, "a term that was rounded up", e.termAt(100*time.Millisecond, 9500*time.Millisecond), 9500*time.Millisecond)
 }
 
-func TestTokens(t *testing.T) {
-	e, raised := &entry{created: 7, record: record{Offset: 100}}, &entry{created: 7, record: record{Offset: 100, Token: 500}}
-	equal(t, "with the stored offset", (&view{first: e, offset: 100}).nextToken(), 107)
-	equal(t, "after the offset rose", (&view{first: e, offset: 200}).nextToken(), 207)
-	equal(t, "of a raised entry", (&view{first: raised, offset: 200}).nextToken(), 500)
+func TestTokensFollowRevisionsOffsetsAndFloors(t *testing.T) {
+	e, raised := &entry{createRevision: 7, record: record{Offset: 100}}, &entry{createRevision: 7, record: record{Offset: 100, Token: 500}}
+	wantEqual(t, "with the stored offset", (&view{first: e, offset: 100}).nextToken(), 107)
+	wantEqual(t, "after the offset rose", (&view{first: e, offset: 200}).nextToken(), 207)
+	wantEqual(t, "of a raised entry", (&view{first: raised, offset: 200}).nextToken(), 500)
 
-	equal(t, "told: never granted", e.isTold(0), false)
-	equal(t, "told: an earlier entry was granted", e.isTold(6), false)
-	equal(t, "told: granted", e.isTold(7), true)
-	equal(t, "told: raised", raised.isTold(0), true)
+	wantEqual(t, "told: never granted", e.ownerMayKnowToken(0), false)
+	wantEqual(t, "told: an earlier entry was granted", e.ownerMayKnowToken(6), false)
+	wantEqual(t, "told: granted", e.ownerMayKnowToken(7), true)
+	wantEqual(t, "told: raised", raised.ownerMayKnowToken(0), true)
 
-	equal(t, "First of a new grant", firstToken(e, false, 207), 207)
-	equal(t, "First of a repeated one", firstToken(e, true, 107), 107)
-	equal(t, "First of a raise", firstToken(e, true, 207), 108)
+	wantEqual(t, "First of a new grant", firstToken(e, false, 207), 207)
+	wantEqual(t, "First of a repeated one", firstToken(e, true, 107), 107)
+	wantEqual(t, "First of a raise", firstToken(e, true, 207), 108)
 
 	v := &view{first: e, offset: 100}
-	equal(t, "a transfer", v.transferToken(backend.Lease{Token: 107}, backend.Lease{}), 108)
-	equal(t, "a transfer without a token", v.transferToken(backend.Lease{}, backend.Lease{}), 108)
-	equal(t, "a transfer from a larger token", v.transferToken(backend.Lease{Token: 300}, backend.Lease{}), 301)
-	equal(t, "a transfer with a floor", v.transferToken(backend.Lease{Token: 107}, backend.Lease{Token: 400}), 400)
+	wantEqual(t, "a transfer", v.transferToken(backend.Lease{Token: 107}, backend.Lease{}), 108)
+	wantEqual(t, "a transfer without a token", v.transferToken(backend.Lease{}, backend.Lease{}), 108)
+	wantEqual(t, "a transfer from a larger token", v.transferToken(backend.Lease{Token: 300}, backend.Lease{}), 301)
+	wantEqual(t, "a transfer with a floor", v.transferToken(backend.Lease{Token: 107}, backend.Lease{Token: 400}), 400)
 
 	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
-	equal(t, "the clock", clockToken(now), 1893456000_000000)
-	equal(t, "a clock before 1970", clockToken(now.AddDate(-61, 0, 0)), 0)
-	equal(t, "a clock that would use up the tokens", clockToken(now.AddDate(200, 0, 0)), 0)
+	wantEqual(t, "the clock", clockToken(now), 1893456000_000000)
+	wantEqual(t, "a clock before 1970", clockToken(now.AddDate(-61, 0, 0)), 0)
+	wantEqual(t, "a clock that would use up the tokens", clockToken(now.AddDate(200, 0, 0)), 0)
 }
 
 func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
@@ -96,7 +96,7 @@ func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
 		{maxSharedOffset + 8, "p/locks/key/offset", "1:6755399441055745"},
 	} {
 		var key, value string
-		if changes := l.store(&entry{created: 7, record: record{Token: c.token}}, &view{offset: 100}); len(changes) > 1 {
+		if changes := l.storeOps(&entry{createRevision: 7, record: record{Token: c.token}}, &view{offset: 100}); len(changes) > 1 {
 			raise := changes[1].GetRequestTxn().Failure[0].GetRequestPut()
 			key, value = string(raise.Key), string(raise.Value)
 		}
@@ -106,19 +106,19 @@ func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
 	}
 }
 
-func TestLeftovers(t *testing.T) {
+func TestCleanupReusesOnlyWhatIsNoLongerInUse(t *testing.T) {
 	owner := func(mustRevoke ...leaseID) *attempt {
-		return &attempt{lock: lock{keys: "k/", slot: "s"}, lease: lease{id: term}, mustRevoke: mustRevoke}
+		return &attempt{lock: lock{keys: "k/", slot: "s"}, lease: lease{id: termLease}, mustRevoke: mustRevoke}
 	}
-	other, revoked := &entry{key: "k/queue/x", lease: 9}, &entry{key: "k/queue/s", lease: term}
-	equal(t, "a free lock", owner().leftovers(nil), leftovers{nil, true, true})
-	equal(t, "another holder", owner().leftovers(other), leftovers{nil, true, true})
-	equal(t, "a request in flight", owner(term).leftovers(other), leftovers{[]leaseID{term}, false, true})
-	equal(t, "one with an earlier lease", owner(newer).leftovers(nil), leftovers{[]leaseID{newer}, true, true})
-	equal(t, "revoked", owner().leftovers(revoked), leftovers{nil, false, false})
-	equal(t, "revoked, with requests in flight", owner(term, newer).leftovers(revoked), leftovers{[]leaseID{newer}, false, false})
-	equal(t, "transferred", owner().leftovers(&entry{key: "k/queue/s", lease: 9}), leftovers{nil, true, false})
-	equal(t, "nothing", new(attempt).leftovers(nil), leftovers{})
+	other, revoked := &entry{key: "k/queue/x", lease: 9}, &entry{key: "k/queue/s", lease: termLease}
+	wantEqual(t, "a free lock", owner().planCleanup(nil), cleanupPlan{nil, true, true})
+	wantEqual(t, "another holder", owner().planCleanup(other), cleanupPlan{nil, true, true})
+	wantEqual(t, "a request in flight", owner(termLease).planCleanup(other), cleanupPlan{[]leaseID{termLease}, false, true})
+	wantEqual(t, "one with an earlier lease", owner(newerLease).planCleanup(nil), cleanupPlan{[]leaseID{newerLease}, true, true})
+	wantEqual(t, "revoked", owner().planCleanup(revoked), cleanupPlan{nil, false, false})
+	wantEqual(t, "revoked, with requests in flight", owner(termLease, newerLease).planCleanup(revoked), cleanupPlan{[]leaseID{newerLease}, false, false})
+	wantEqual(t, "transferred", owner().planCleanup(&entry{key: "k/queue/s", lease: 9}), cleanupPlan{nil, true, false})
+	wantEqual(t, "nothing", new(attempt).planCleanup(nil), cleanupPlan{})
 }
 
 func TestWaiterFollowsEvents(t *testing.T) {
@@ -146,10 +146,10 @@ func TestWaiterFollowsEvents(t *testing.T) {
 		"it was raised far ahead":     {behind(3), events(deleted("a", 21, 1, 102)), 2},
 		"it was raised, and all left": {two, events(deleted("a", 21, 1, 102), deleted("b", 22, 2, 0)), -1},
 		"the value was compacted":     {two, events(&mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("a"), ModRevision: 21}}), -1},
-		"the last place of the front": {behind(front), events(deleted("a", 21, 1, 0)), front - 1},
-		"behind the front":            {behind(front + 1), events(deleted("a", 21, 1, 0)), -1},
+		"the last place of the front": {behind(frontSize), events(deleted("a", 21, 1, 0)), frontSize - 1},
+		"behind the front":            {behind(frontSize + 1), events(deleted("a", 21, 1, 0)), -1},
 	} {
-		p := queueView{view: &view{revision: 20, offset: 100, own: &entry{key: "own", created: 10}}, ahead: slices.Clone(c.ahead)}
+		p := queueView{view: &view{revision: 20, offset: 100, own: &entry{key: "own", createRevision: 10}}, ahead: slices.Clone(c.ahead)}
 		left := -1
 		if p.apply(c.events) {
 			left = len(p.ahead)
@@ -161,25 +161,25 @@ func TestWaiterFollowsEvents(t *testing.T) {
 }
 
 func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
-	w := waiter{at: queueView{view: &view{own: &entry{key: "own"}}}}
-	for i := range front + 1 {
-		w.at.ahead = append(w.at.ahead, string(rune('a'+i)))
+	w := waiter{position: queueView{view: &view{own: &entry{key: "own"}}}}
+	for i := range frontSize + 1 {
+		w.position.ahead = append(w.position.ahead, string(rune('a'+i)))
 	}
-	watched, _ := w.target()
-	w.at.ahead = w.at.ahead[:slices.Index(w.at.ahead, watched)] // it was released, as were all before it
+	watched, _ := w.watchTarget()
+	w.position.ahead = w.position.ahead[:slices.Index(w.position.ahead, watched)] // it was released, as were all before it
 
 	// It needs three round trips to watch the queue, and each turn takes at least one.
-	if !w.at.atFront() || len(w.at.ahead) < 3 {
-		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.at.ahead), front)
+	if !w.position.atFront() || len(w.position.ahead) < 3 {
+		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.position.ahead), frontSize)
 	}
 }
 
 func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
-	e := entry{created: 7, record: record{Offset: 100}}
+	e := entry{createRevision: 7, record: record{Offset: 100}}
 	a, v := new(attempt), &view{own: &e, offset: 100}
-	equal(t, "nothing has changed", a.needsWrite(v, new(e)), false)
-	equal(t, "a new lease", a.needsWrite(v, new(e.renewedFor(20, newer, 0))), true)
-	equal(t, "the offset is below the token", a.needsWrite(&view{own: &e, offset: 99}, new(e)), true)
+	wantEqual(t, "nothing has changed", a.needsWrite(v, new(e)), false)
+	wantEqual(t, "a new lease", a.needsWrite(v, new(e.renewedFor(20, newerLease, 0))), true)
+	wantEqual(t, "the offset is below the token", a.needsWrite(&view{own: &e, offset: 99}, new(e)), true)
 	for _, step := range []struct {
 		what           string
 		err            error
@@ -191,7 +191,7 @@ func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
 		{"an answer to the second copy", nil, true, false},
 	} {
 		a.noteWrite(step.err, step.inFlight)
-		equal(t, step.what, a.needsWrite(v, new(e)), step.want)
+		wantEqual(t, step.what, a.needsWrite(v, new(e)), step.want)
 	}
 }
 
@@ -207,35 +207,35 @@ func TestAttemptIsRememberedWhileItHasSomethingToUndo(t *testing.T) {
 	l := backend.Lease{Key: "key", Owner: "owner", TTL: time.Second}
 	for what, change := range map[string]func(*attempt){
 		"nothing":             func(*attempt) {},
-		"a lease":             func(a *attempt) { a.lease.id = term },
+		"a lease":             func(a *attempt) { a.lease.id = termLease },
 		"an entry":            func(a *attempt) { a.entry = new(entry) },
-		"a request in flight": func(a *attempt) { a.mustRevoke = []leaseID{term} },
+		"a request in flight": func(a *attempt) { a.mustRevoke = []leaseID{termLease} },
 	} {
 		b := new(Backend)
-		a := b.begin(l)
+		a := b.beginCall(l)
 		change(a)
-		a.end(l)
-		equal(t, what, b.begin(l) == a, what != "nothing")
+		a.endCall(l)
+		wantEqual(t, what, b.beginCall(l) == a, what != "nothing")
 	}
 }
 
 func TestOtherFormatsAreRefused(t *testing.T) {
 	for _, value := range []string{`{"v":2}`, `{}`, `{"v":1,"ttl":"x"}`, `text`} {
 		_, err := decodeEntry(&mvccpb.KeyValue{Value: []byte(value)})
-		equal(t, "the entry "+value, errors.Is(err, ErrFormat), true)
+		wantEqual(t, "the entry "+value, errors.Is(err, ErrFormat), true)
 	}
 	for _, value := range []string{"2:0000000000000007", "1:7", "1:000000000000000x"} {
 		_, err := decodeOffset(&mvccpb.KeyValue{Value: []byte(value)})
-		equal(t, "the offset "+value, errors.Is(err, ErrFormat), true)
+		wantEqual(t, "the offset "+value, errors.Is(err, ErrFormat), true)
 	}
 	offset, err := decodeOffset(&mvccpb.KeyValue{Value: encodeOffset(7)})
-	equal(t, "an offset", offset == 7 && err == nil, true)
+	wantEqual(t, "an offset", offset == 7 && err == nil, true)
 }
 
 func TestSpareLeaseHasTheTermAndIsGivenOutOnce(t *testing.T) {
 	var s spareLeases
-	s.add(lease{term, 60, time.Now()})
-	s.add(lease{park, 30, time.Now()})
-	s.add(lease{newer, 60, time.Now().Add(-time.Minute)})
-	equal(t, "the leases", []leaseID{s.take(60).id, s.take(60).id}, []leaseID{term, 0})
+	s.add(lease{termLease, 60, time.Now()})
+	s.add(lease{parkLease, 30, time.Now()})
+	s.add(lease{newerLease, 60, time.Now().Add(-time.Minute)})
+	wantEqual(t, "the leases", []leaseID{s.take(60).id, s.take(60).id}, []leaseID{termLease, 0})
 }

@@ -22,9 +22,9 @@ var (
 	errClosed      = backend.ClientClosed(errors.New("the etcd client is closed"))
 )
 
-// classify marks the error of a request. etcd's own errors become those of package rpctypes, which
+// classifyError marks the error of a request. etcd's own errors become those of package rpctypes, which
 // is also where they are defined.
-func classify(err error) error {
+func classifyError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -47,25 +47,25 @@ func classify(err error) error {
 	}
 	switch code {
 	case codes.Unavailable:
-		if refusedTLS(s.Message()) {
+		if isTLSFailure(s.Message()) {
 			return err
 		}
 		return backend.Unavailable(known)
 	case codes.DeadlineExceeded, codes.Canceled:
 		return backend.Unavailable(known)
 	case codes.Internal:
-		if brokenStream(s.Message()) {
+		if isBrokenStream(s.Message()) {
 			return backend.Unavailable(known)
 		}
 	}
-	if errors.Is(err, io.EOF) || passing[s.Message()] {
+	if errors.Is(err, io.EOF) || temporaryErrorTexts[s.Message()] {
 		return backend.Unavailable(known)
 	}
 	return known
 }
 
-// passing are the texts of errors that have no code which says that they pass by themselves.
-var passing = map[string]bool{
+// temporaryErrorTexts are the texts of errors that have no code which says that they pass by themselves.
+var temporaryErrorTexts = map[string]bool{
 	rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner): true,
 
 	"raft proposal dropped":          true,
@@ -75,14 +75,14 @@ var passing = map[string]bool{
 	context.DeadlineExceeded.Error(): true,
 }
 
-// refusedTLS recognizes a failed handshake, which gRPC reports only as text.
-func refusedTLS(message string) bool {
+// isTLSFailure recognizes a failed handshake, which gRPC reports only as text.
+func isTLSFailure(message string) bool {
 	return strings.Contains(message, "x509: ") || strings.Contains(message, "tls: ")
 }
 
-// adviseAtFirst adds a likely reason to the error of a connection that has ended in its handshake, unless a member
+// addHandshakeAdvice adds a likely reason to the error of a connection that has ended in its handshake, unless a member
 // has ever answered. A proxy without a member ends connections in the same way, so the error stays an outage.
-func (c *cluster) adviseAtFirst(err error) error {
+func (c *cluster) addHandshakeAdvice(err error) error {
 	switch text := err.Error(); {
 	case c.roundTrip.Load() > 0:
 		return err
@@ -96,9 +96,9 @@ func (c *cluster) adviseAtFirst(err error) error {
 	return err
 }
 
-// brokenStream recognizes a request that was cut short, as by a proxy that has lost its member. gRPC
+// isBrokenStream recognizes a request that was cut short, as by a proxy that has lost its member. gRPC
 // gives it the code of a message that can't be decoded.
-func brokenStream(message string) bool {
+func isBrokenStream(message string) bool {
 	return strings.Contains(message, "RST_STREAM") || strings.Contains(message, "without sending trailers") ||
 		strings.Contains(message, io.ErrUnexpectedEOF.Error())
 }
@@ -113,8 +113,8 @@ func mayStillArrive(err error) bool {
 	return err != nil
 }
 
-// isLasting reports whether a request has failed for a reason that does not pass by itself.
-func isLasting(ctx context.Context, err error) bool {
+// isPermanentError reports whether a request has failed for a reason that does not pass by itself.
+func isPermanentError(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() == nil && !errors.Is(err, backend.ErrUnavailable)
 }
 

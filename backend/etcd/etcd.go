@@ -59,15 +59,15 @@ type Options struct {
 // revoke, transfer and park. It is safe for concurrent use.
 type Backend struct {
 	name     string
-	layout   layout
+	layout   keyLayout
 	cluster  *cluster
 	spare    spareLeases
-	slots    slots
+	slots    slotPool
 	readers  readerGrants
-	attempts attempts
+	attempts attemptTable
 	offset   lastOffset
 
-	wantsClock atomic.Bool // the tokens have yet to be raised to the clock
+	needsClockFloor atomic.Bool // the tokens have yet to be raised to the clock
 }
 
 var (
@@ -83,7 +83,7 @@ var (
 	_ backend.Closer      = (*Backend)(nil)
 )
 
-const maxPrefix = 256
+const maxPrefixBytes = 256
 
 // New returns a backend that keeps its locks in client's cluster. It sends nothing; call
 // [Backend.Check] to test the connection and the rights. Bad arguments are a *backend.InvalidError.
@@ -98,17 +98,17 @@ func New(client *clientv3.Client, o *Options) (*Backend, error) {
 	switch {
 	case client == nil || client.ActiveConnection() == nil:
 		return nil, &backend.InvalidError{Field: "Client", Reason: "is nil or has no connection; make it with clientv3.New"}
-	case len(opts.Prefix) > maxPrefix:
-		return nil, &backend.InvalidError{Field: "Prefix", Reason: fmt.Sprintf("has %d bytes, more than %d", len(opts.Prefix), maxPrefix)}
+	case len(opts.Prefix) > maxPrefixBytes:
+		return nil, &backend.InvalidError{Field: "Prefix", Reason: fmt.Sprintf("has %d bytes, more than %d", len(opts.Prefix), maxPrefixBytes)}
 	case opts.Timeout < 0:
 		return nil, &backend.InvalidError{Field: "Timeout", Reason: "is negative"}
 	}
 	b := &Backend{
 		name:    cmp.Or(strings.Clone(opts.Name), "etcd"),
-		layout:  layout(strings.TrimSuffix(cmp.Or(opts.Prefix, DefaultPrefix), "/") + "/"),
+		layout:  keyLayout(strings.TrimSuffix(cmp.Or(opts.Prefix, DefaultPrefix), "/") + "/"),
 		cluster: newCluster(client, cmp.Or(opts.Timeout, 5*time.Second)),
 	}
-	b.wantsClock.Store(!opts.NoClockTokens)
+	b.needsClockFloor.Store(!opts.NoClockTokens)
 	return b, nil
 }
 
@@ -121,13 +121,13 @@ func (b *Backend) Check(ctx context.Context) error {
 	// etcd checks rights and free space for both branches, and a request without conditions takes the
 	// first.
 	resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{
-		Success: ops(get(b.layout.offset())),
-		Failure: ops(getRange(b.layout.locks("")), put(b.layout.offset(), nil, 0), deleteRange(b.layout.locks(""))),
+		Success: ops(getOp(b.layout.offset())),
+		Failure: ops(getRange(b.layout.locks("")), putOp(b.layout.offset(), nil, 0), deleteRange(b.layout.locks(""))),
 	})
 	if err == nil {
-		_, err = decodeOffset(found(resp, 0))
+		_, err = decodeOffset(firstKV(resp, 0))
 	}
-	return b.fail(ctx, "check", string(b.layout), err)
+	return b.wrapError(ctx, "check", string(b.layout), err)
 }
 
 // Close revokes the etcd leases that the backend kept for later locks, and ends its stream and its
@@ -139,13 +139,13 @@ func (b *Backend) Close(ctx context.Context) error {
 	defer b.cluster.links.close()
 	defer b.cluster.awaitRequests(ctx)
 	for _, l := range b.spare.close() {
-		if b.cluster.revoke(ctx, l.id) != nil {
+		if b.cluster.revokeLease(ctx, l.id) != nil {
 			return ctx.Err()
 		}
 	}
 	return nil
 }
 
-func (b *Backend) fail(ctx context.Context, op, key string, err error) error {
+func (b *Backend) wrapError(ctx context.Context, op, key string, err error) error {
 	return backend.WrapError(ctx, op, key, b.name, err)
 }

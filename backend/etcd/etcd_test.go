@@ -24,8 +24,8 @@ import (
 
 // These tests need no etcd. Those that do are in test/stores/etcd.
 
-// untrusted returns a client of a TLS server whose certificate it does not accept.
-func untrusted(t *testing.T) *clientv3.Client {
+// clientOfUntrustedServer returns a client of a TLS server whose certificate it does not accept.
+func clientOfUntrustedServer(t *testing.T) *clientv3.Client {
 	server := httptest.NewUnstartedServer(nil)
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.EnableHTTP2 = true
@@ -42,7 +42,7 @@ func untrusted(t *testing.T) *clientv3.Client {
 }
 
 func TestBadInputIsRefused(t *testing.T) {
-	client := untrusted(t)
+	client := clientOfUntrustedServer(t)
 	b, err := New(client, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -56,7 +56,7 @@ func TestBadInputIsRefused(t *testing.T) {
 		{"Client", second(New(clientv3.NewCtxClient(t.Context()), nil))},
 		{"Prefix", second(New(client, &Options{Prefix: strings.Repeat("x", 257)}))},
 		{"Timeout", second(New(client, &Options{Timeout: -1}))},
-		{"Holder", b.Describe(t.Context(), held, backend.Holder{Label: strings.Repeat("x", maxHolder)})},
+		{"Holder", b.Describe(t.Context(), held, backend.Holder{Label: strings.Repeat("x", maxHolderBytes)})},
 		{"Holder", b.Park(t.Context(), held, time.Hour, backend.Holder{Since: time.Unix(1<<40, 0)})},
 	} {
 		if invalid, ok := errors.AsType[*backend.InvalidError](c.err); !ok || invalid.Field != c.field {
@@ -66,7 +66,7 @@ func TestBadInputIsRefused(t *testing.T) {
 }
 
 func TestLastingFailuresAreNotUnavailable(t *testing.T) {
-	client := untrusted(t)
+	client := clientOfUntrustedServer(t)
 	b, err := New(client, &Options{Timeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
@@ -80,16 +80,16 @@ func TestLastingFailuresAreNotUnavailable(t *testing.T) {
 }
 
 func TestParkAsksToBeRememberedUntilItsEnd(t *testing.T) {
-	b, err := New(untrusted(t), nil)
+	b, err := New(clientOfUntrustedServer(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var asked repair.Request
 	_ = b.Park(asked.Context(t.Context()), backend.Lease{Key: "key", Owner: "owner", TTL: time.Second}, time.Hour, backend.Holder{})
-	equal(t, "whether a release was asked for", asked.Release(), true)
+	wantEqual(t, "whether a release was asked for", asked.Release(), true)
 }
 
-func TestClassify(t *testing.T) {
+func TestErrorsGetTheirMarkAndKeepTheirCause(t *testing.T) {
 	for mark, errs := range map[error][]error{
 		backend.ErrFull: {rpctypes.ErrGRPCNoSpace},
 		backend.ErrUnavailable: {
@@ -110,7 +110,7 @@ func TestClassify(t *testing.T) {
 		},
 	} {
 		for _, err := range errs {
-			got := classify(err)
+			got := classifyError(err)
 			for _, m := range []error{backend.ErrFull, backend.ErrUnavailable} {
 				if errors.Is(got, m) != (m == mark) || !errors.Is(got, rpctypes.Error(err)) {
 					t.Errorf("got %v, want the mark %v and the cause %v", got, mark, err)
@@ -125,19 +125,19 @@ func TestAbandonedAttemptsAreForgotten(t *testing.T) {
 		b := new(Backend)
 		for i := range 10_000 {
 			l := backend.Lease{Key: "key", Owner: string(rune(i)), TTL: time.Second}
-			a := b.begin(l)
+			a := b.beginCall(l)
 			a.lease.id = 1
-			a.end(l)
+			a.endCall(l)
 			time.Sleep(time.Second)
 		}
-		if n := len(b.attempts.all); n < 60 || n > 200 {
+		if n := len(b.attempts.byOwner); n < 60 || n > 200 {
 			t.Errorf("got %d attempts, want those of the last minutes", n)
 		}
 	})
 }
 
 func TestSlotsAreReusedAndNeverShared(t *testing.T) {
-	var mine, theirs slots
+	var mine, theirs slotPool
 	a, b := mine.take(), mine.take()
 	if other := theirs.take(); a == b || a == other {
 		t.Errorf("got the slots %s and %s, and %s in another backend, want different ones", a, b, other)
@@ -148,12 +148,12 @@ func TestSlotsAreReusedAndNeverShared(t *testing.T) {
 	}
 }
 
-func TestDefaults(t *testing.T) {
-	b, err := New(untrusted(t), nil)
+func TestNewAppliesDefaultOptions(t *testing.T) {
+	b, err := New(clientOfUntrustedServer(t), nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	equal(t, "Name", b.Name(), "etcd")
-	equal(t, "Prefix", string(b.layout), "distmutex/")
-	equal(t, "Timeout", b.cluster.timeout, 5*time.Second)
+	wantEqual(t, "Name", b.Name(), "etcd")
+	wantEqual(t, "Prefix", string(b.layout), "distmutex/")
+	wantEqual(t, "Timeout", b.cluster.timeout, 5*time.Second)
 }

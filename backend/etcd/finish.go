@@ -12,9 +12,9 @@ import (
 // etcd's client logs a warning for each request that is cancelled.
 const finishWithin = time.Second
 
-// maxOverdue limits the requests that go on after their callers' deadlines. A healthy program has a
+// maxOverdueRequests limits the requests that go on after their callers' deadlines. A healthy program has a
 // few. When etcd is behind, every call would leave one, and renewals would queue behind them all.
-const maxOverdue = 8
+const maxOverdueRequests = 8
 
 // finishingConn is a channel whose requests outlast a caller that gives up. To that caller they are
 // requests without an answer, which an attempt undoes as usual.

@@ -20,25 +20,25 @@ import (
 
 // This file is the stored format, which doc/dev/formats/etcd.md describes. Released clients rely on it.
 
-const format = 1
+const formatVersion = 1
 
 // ErrFormat is the error for a value that this release can't read. Either a later release wrote
 // it, or another program uses the prefix.
 var ErrFormat = errors.New("unknown format")
 
-// layout names the keys below a prefix.
-type layout string
+// keyLayout names the keys below a prefix.
+type keyLayout string
 
 // offset is the key of the number that is added to revisions to make tokens.
-func (l layout) offset() string { return string(l) + "offset" }
+func (l keyLayout) offset() string { return string(l) + "offset" }
 
 // locks begins the keys of all locks whose names begin with prefix.
-func (l layout) locks(prefix string) string { return string(l) + "locks/" + url.PathEscape(prefix) }
+func (l keyLayout) locks(prefix string) string { return string(l) + "locks/" + url.PathEscape(prefix) }
 
-func (l layout) lock(key string) lockKeys { return lockKeys(l.locks(key) + "/") }
+func (l keyLayout) lock(key string) lockKeys { return lockKeys(l.locks(key) + "/") }
 
 // lockOf returns the name of the lock if key is that of an entry.
-func (l layout) lockOf(key string) (string, bool) {
+func (l keyLayout) lockOf(key string) (string, bool) {
 	escaped, rest, _ := strings.Cut(strings.TrimPrefix(key, l.locks("")), "/")
 	name, err := url.PathUnescape(escaped)
 	return name, err == nil && strings.HasPrefix(rest, "queue/")
@@ -50,24 +50,24 @@ type lockKeys string
 func (k lockKeys) queue() string       { return string(k) + "queue/" }
 func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 
-// readerSlots begins the slots of readers, and has the version of their rules. It sorts after all
+// readerSlotPrefix begins the slots of readers, and has the version of their rules. It sorts after all
 // other slots, so one range has the entries that a reader has to wait for. Unlike a field of the
 // value, it survives a write by a client that knows no readers.
-const readerSlots = "~read1/"
+const readerSlotPrefix = "~read1/"
 
-// span is the keys from the first up to, and without, the second.
-type span struct{ from, to string }
+// keyRange is the keys from the first up to, and without, the second.
+type keyRange struct{ from, to string }
 
-func withPrefix(prefix string) span { return span{prefix, clientv3.GetPrefixRangeEnd(prefix)} }
+func prefixRange(prefix string) keyRange { return keyRange{prefix, clientv3.GetPrefixRangeEnd(prefix)} }
 
 // exclusive is the part of the queue without the readers.
-func (k lockKeys) exclusive() span { return span{k.queue(), k.queue() + readerSlots} }
+func (k lockKeys) exclusive() keyRange { return keyRange{k.queue(), k.queue() + readerSlotPrefix} }
 
 // barrier is the entry that keeps new readers out for the rest of a revoked reader's term.
-func (k lockKeys) barrier(owner digest) string { return k.entry("revoked-" + slot(owner)) }
+func (k lockKeys) barrier(owner ownerDigest) string { return k.entry("revoked-" + slot(owner)) }
 
 // spent is the mark of an owner that was revoked or has transferred its lease.
-func (k lockKeys) spent(owner digest) string { return string(k) + "spent/" + string(owner) }
+func (k lockKeys) spent(owner ownerDigest) string { return string(k) + "spent/" + string(owner) }
 
 // offset is the lock's own offset, which exists only above maxSharedOffset.
 func (k lockKeys) offset() string { return string(k) + "offset" }
@@ -75,12 +75,12 @@ func (k lockKeys) offset() string { return string(k) + "offset" }
 // maxSharedOffset keeps a floor near MaxToken from using up the tokens of all other locks.
 const maxSharedOffset = 3 << 51
 
-// digest stands for an owner, which is a secret.
-type digest string
+// ownerDigest stands for an owner, which is a secret.
+type ownerDigest string
 
-func digestOf(l backend.Lease) digest {
+func digestOf(l backend.Lease) ownerDigest {
 	sum := sha256.Sum256([]byte(l.Key + "\x00" + l.Owner))
-	return digest(hex.EncodeToString(sum[:16]))
+	return ownerDigest(hex.EncodeToString(sum[:16]))
 }
 
 // leaseID is the ID of an etcd lease. It is stored in hexadecimal, as etcdctl takes it.
@@ -97,17 +97,17 @@ func (id *leaseID) UnmarshalText(text []byte) error {
 // seconds is the length of an etcd lease.
 type seconds int64
 
-func roundUp(d time.Duration) seconds { return seconds((d + time.Second - 1) / time.Second) }
+func roundUpToSeconds(d time.Duration) seconds { return seconds((d + time.Second - 1) / time.Second) }
 
 func (s seconds) duration() time.Duration { return time.Duration(s) * time.Second }
 
 // record is the value of an entry.
 type record struct {
-	Format int     `json:"v"`
-	Owner  digest  `json:"owner"`
-	TTL    seconds `json:"ttl"`           // what Term was granted for
-	Term   leaseID `json:"term"`          // runs out with the owner's term
-	Park   leaseID `json:"park,omitzero"` // runs out with the park
+	Format int         `json:"v"`
+	Owner  ownerDigest `json:"owner"`
+	TTL    seconds     `json:"ttl"`           // what Term was granted for
+	Term   leaseID     `json:"term"`          // runs out with the owner's term
+	Park   leaseID     `json:"park,omitzero"` // runs out with the park
 
 	// The token is Token if that is set, and otherwise the entry's revision of creation plus
 	// Offset. So the usual grant needs no second write.
@@ -123,20 +123,20 @@ type record struct {
 }
 
 func (r record) encode() []byte {
-	r.Format = format
+	r.Format = formatVersion
 	value, _ := json.Marshal(r) // validateHolder has checked the only field that can fail
 	return value
 }
 
-// maxHolder bounds a description, which every waiter reads.
-const maxHolder = 8 << 10
+// maxHolderBytes bounds a description, which every waiter reads.
+const maxHolderBytes = 8 << 10
 
 func validateHolder(by backend.Holder) error {
 	switch text, err := json.Marshal(by); {
 	case err != nil:
 		return &backend.InvalidError{Field: "Holder", Reason: "has a time that JSON can't represent"}
-	case len(text) > maxHolder:
-		return &backend.InvalidError{Field: "Holder", Reason: fmt.Sprintf("has %d bytes as JSON, more than %d", len(text), maxHolder)}
+	case len(text) > maxHolderBytes:
+		return &backend.InvalidError{Field: "Holder", Reason: fmt.Sprintf("has %d bytes as JSON, more than %d", len(text), maxHolderBytes)}
 	}
 	return nil
 }
@@ -144,10 +144,10 @@ func validateHolder(by backend.Holder) error {
 // entry is a holder or a waiter, as it was read.
 type entry struct {
 	record
-	key      string
-	lease    leaseID // what the entry is bound to: Term or Park, whichever lasts longer
-	created  int64   // the revision, which orders the queue
-	modified int64   // the revision, on which every write is conditional
+	key            string
+	lease          leaseID // what the entry is bound to: Term or Park, whichever lasts longer
+	createRevision int64   // the revision, which orders the queue
+	modRevision    int64   // the revision, on which every write is conditional
 }
 
 // decodeEntry returns nil for nil.
@@ -155,28 +155,30 @@ func decodeEntry(kv *mvccpb.KeyValue) (*entry, error) {
 	if kv == nil {
 		return nil, nil
 	}
-	e := &entry{key: string(kv.Key), lease: leaseID(kv.Lease), created: kv.CreateRevision, modified: kv.ModRevision}
-	if err := json.Unmarshal(kv.Value, &e.record); err != nil || e.Format != format {
+	e := &entry{key: string(kv.Key), lease: leaseID(kv.Lease), createRevision: kv.CreateRevision, modRevision: kv.ModRevision}
+	if err := json.Unmarshal(kv.Value, &e.record); err != nil || e.Format != formatVersion {
 		return nil, formatError(e.key, e.Format)
 	}
 	return e, nil
 }
 
-func (e *entry) token() backend.Token { return cmp.Or(e.Token, backend.Token(e.created+e.Offset)) }
+func (e *entry) token() backend.Token {
+	return cmp.Or(e.Token, backend.Token(e.createRevision+e.Offset))
+}
 
 // isReader reports whether e exists and is that of a reader.
 func (e *entry) isReader() bool {
-	return e != nil && strings.HasSuffix(e.key[:strings.LastIndexByte(e.key, '/')+1], "/"+readerSlots)
+	return e != nil && strings.HasSuffix(e.key[:strings.LastIndexByte(e.key, '/')+1], "/"+readerSlotPrefix)
 }
 
 // shownToken returns the token that Inspect reports and Revoke expects.
 func (e *entry) shownToken() backend.Token { return cmp.Or(e.Shown, e.token()) }
 
 // belongsTo reports whether e exists and owner may use it.
-func (e *entry) belongsTo(owner digest) bool { return e != nil && e.Owner == owner && !e.Revoked }
+func (e *entry) belongsTo(owner ownerDigest) bool { return e != nil && e.Owner == owner && !e.Revoked }
 
 // encodeOffset pads the number, so that etcd's comparison of bytes orders offsets.
-func encodeOffset(offset int64) []byte { return fmt.Appendf(nil, "%d:%016d", format, offset) }
+func encodeOffset(offset int64) []byte { return fmt.Appendf(nil, "%d:%016d", formatVersion, offset) }
 
 // decodeOffset returns zero for nil.
 func decodeOffset(kv *mvccpb.KeyValue) (int64, error) {
@@ -186,15 +188,15 @@ func decodeOffset(kv *mvccpb.KeyValue) (int64, error) {
 	before, digits, _ := strings.Cut(string(kv.Value), ":")
 	version, _ := strconv.Atoi(before)
 	offset, err := strconv.ParseUint(digits, 10, 54)
-	if version != format || err != nil || len(digits) != 16 {
+	if version != formatVersion || err != nil || len(digits) != 16 {
 		return 0, formatError(string(kv.Key), version)
 	}
 	return int64(offset), nil
 }
 
 func formatError(key string, version int) error {
-	if version > format {
-		return fmt.Errorf("%w: %q has format %d, and this release knows only format %d; upgrade this program", ErrFormat, key, version, format)
+	if version > formatVersion {
+		return fmt.Errorf("%w: %q has format %d, and this release knows only format %d; upgrade this program", ErrFormat, key, version, formatVersion)
 	}
 	return fmt.Errorf("%w: %q was not written by distmutex; give the locks a prefix of their own", ErrFormat, key)
 }

@@ -19,7 +19,7 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	seen, err := b.lock(key, "").inspect(ctx)
-	return seen, b.fail(ctx, "inspect", key, err)
+	return seen, b.wrapError(ctx, "inspect", key, err)
 }
 
 func (l lock) inspect(ctx context.Context) (backend.Inspection, error) {
@@ -28,7 +28,7 @@ func (l lock) inspect(ctx context.Context) (backend.Inspection, error) {
 	case err != nil || v.first == nil:
 		return backend.Inspection{}, err
 	case !v.first.isReader():
-		return l.b.inspectExclusive(ctx, v.first, v.entries-1, v.raftTerm)
+		return l.b.inspectExclusive(ctx, v.first, v.entryCount-1, v.raftTerm)
 	}
 	q, raftTerm, err := l.readQueue(ctx)
 	if err != nil || len(q) == 0 {
@@ -59,22 +59,22 @@ func (b *Backend) inspectQueue(ctx context.Context, q queue, raftTerm uint64) (b
 func (b *Backend) longestTerm(ctx context.Context, readers queue, raftTerm uint64) (longest time.Duration, _ error) {
 	for _, e := range slices.Backward(readers) {
 		if e.TTL.duration() > longest {
-			left, err := b.cluster.left(ctx, e.lease, raftTerm)
+			left, err := b.cluster.timeToLive(ctx, e.lease, raftTerm)
 			if err != nil {
 				return 0, err
 			}
-			longest = max(longest, atMost(left))
+			longest = max(longest, ttlUpperBound(left))
 		}
 	}
 	return longest, nil
 }
 
 func (b *Backend) inspectExclusive(ctx context.Context, e *entry, waiting int, raftTerm uint64) (backend.Inspection, error) {
-	left, err := b.cluster.left(ctx, e.lease, raftTerm)
+	left, err := b.cluster.timeToLive(ctx, e.lease, raftTerm)
 	parked := e.Park != 0
 	if err == nil && parked && e.Park != e.lease {
 		var rest seconds
-		rest, err = b.cluster.left(ctx, e.Park, raftTerm)
+		rest, err = b.cluster.timeToLive(ctx, e.Park, raftTerm)
 		parked = rest >= 0
 	}
 	if err != nil {
@@ -82,7 +82,7 @@ func (b *Backend) inspectExclusive(ctx context.Context, e *entry, waiting int, r
 	}
 	return backend.Inspection{
 		Held: true, Revoked: e.Revoked, Parked: parked, Endless: e.lease == 0,
-		Token: e.shownToken(), Left: atMost(left), Waiting: waiting, Holder: e.Holder,
+		Token: e.shownToken(), Left: ttlUpperBound(left), Waiting: waiting, Holder: e.Holder,
 	}, nil
 }
 
@@ -92,7 +92,7 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	if err := cmp.Or(held.Validate(), validateHolder(by)); err != nil {
 		return err
 	}
-	return b.fail(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
+	return b.wrapError(ctx, "describe", held.Key, b.lock(held.Key, digestOf(held)).describe(ctx, held, by))
 }
 
 // describe uses no attempt, since it may overlap the owner's other calls. So it does not know a
@@ -115,7 +115,7 @@ func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holde
 		if slices.Equal(next.encode(), v.own.encode()) {
 			return nil
 		}
-		out, err := l.write(ctx, v.own, put(next.key, next.encode(), next.lease))
+		out, err := l.write(ctx, v.own, putOp(next.key, next.encode(), next.lease))
 		if err != nil || out.done {
 			return err
 		}
@@ -132,13 +132,13 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	}
 	read, err := b.scan(ctx, b.layout.locks(prefix))
 	if err != nil {
-		return nil, b.fail(ctx, "list", prefix, err)
+		return nil, b.wrapError(ctx, "list", prefix, err)
 	}
 	var all []backend.Listing
 	for _, key := range slices.Sorted(maps.Keys(read.queues)) {
 		seen, err := b.inspectQueue(ctx, read.queues[key], read.raftTerm)
 		if err != nil {
-			return nil, b.fail(ctx, "list", prefix, err)
+			return nil, b.wrapError(ctx, "list", prefix, err)
 		}
 		all = append(all, backend.Listing{Key: key, Inspection: seen})
 	}
@@ -148,8 +148,8 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 // pageSize keeps an answer below gRPC's limit of 4 MiB, with the longest keys and descriptions.
 const pageSize = 256
 
-// scanned is the result of scan.
-type scanned struct {
+// scanResult is the result of scan.
+type scanResult struct {
 	queues   map[string]queue // by the name of the lock
 	revision int64            // of the first page
 	raftTerm uint64           // likewise
@@ -157,16 +157,16 @@ type scanned struct {
 
 // scan reads the entries whose keys begin with prefix. Each page is read at its own revision, so a
 // compaction does no harm.
-func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
-	all := scanned{queues: make(map[string]queue)}
+func (b *Backend) scan(ctx context.Context, prefix string) (scanResult, error) {
+	all := scanResult{queues: make(map[string]queue)}
 	req := &pb.RangeRequest{Key: []byte(prefix), RangeEnd: rangeEnd(prefix), Limit: pageSize}
 	for {
-		resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{Success: ops(rangeOp(req), get(b.layout.offset()))})
+		resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{Success: ops(rangeOp(req), getOp(b.layout.offset()))})
 		if err != nil {
-			return scanned{}, err
+			return scanResult{}, err
 		}
-		if _, err := decodeOffset(found(resp, 1)); err != nil {
-			return scanned{}, err
+		if _, err := decodeOffset(firstKV(resp, 1)); err != nil {
+			return scanResult{}, err
 		}
 		if all.revision == 0 {
 			all.revision = resp.Header.Revision
@@ -180,7 +180,7 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
 			}
 			e, err := decodeEntry(kv)
 			if err != nil {
-				return scanned{}, err
+				return scanResult{}, err
 			}
 			all.queues[key] = append(all.queues[key], e)
 		}
@@ -190,7 +190,7 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
 		req.Key = append(page.Kvs[len(page.Kvs)-1].Key, 0)
 	}
 	for _, q := range all.queues {
-		slices.SortFunc(q, func(a, b *entry) int { return cmp.Compare(a.created, b.created) })
+		slices.SortFunc(q, func(a, b *entry) int { return cmp.Compare(a.createRevision, b.createRevision) })
 	}
 	return all, nil
 }
@@ -200,7 +200,7 @@ func (b *Backend) scan(ctx context.Context, prefix string) (scanned, error) {
 func (l lock) readQueue(ctx context.Context) (q queue, raftTerm uint64, _ error) {
 	read, err := l.b.scan(ctx, l.keys.queue())
 	for _, only := range read.queues {
-		q = slices.DeleteFunc(only, func(e *entry) bool { return e.created > read.revision })
+		q = slices.DeleteFunc(only, func(e *entry) bool { return e.createRevision > read.revision })
 	}
 	return q, read.raftTerm, err
 }

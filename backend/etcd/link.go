@@ -18,10 +18,10 @@ type link struct {
 	users   int          // guarded by links.mu
 }
 
-// links chooses the link for the next request. That is the client's until it falls silent, as when
+// linkSelector chooses the link for the next request. That is the client's until it falls silent, as when
 // a firewall has dropped its connections. gRPC would use them until TCP gives up, and the client
 // belongs to the program. So the backend then dials one member with the client's settings.
-type links struct {
+type linkSelector struct {
 	client *clientv3.Client
 	shared *link // the client's
 
@@ -31,20 +31,20 @@ type links struct {
 	closed  bool
 }
 
-func newLinks(client *clientv3.Client) *links {
+func newLinkSelector(client *clientv3.Client) *linkSelector {
 	shared := &link{conn: client.ActiveConnection()}
-	return &links{client: client, shared: shared, current: shared}
+	return &linkSelector{client: client, shared: shared, current: shared}
 }
 
 // take returns the current link, which stays open until it is given back.
-func (s *links) take() *link {
+func (s *linkSelector) take() *link {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.current.users++
 	return s.current
 }
 
-func (s *links) giveBack(l *link) {
+func (s *linkSelector) giveBack(l *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l.users--
@@ -52,7 +52,7 @@ func (s *links) giveBack(l *link) {
 }
 
 // redial replaces a silent link by a new connection to the next member.
-func (s *links) redial(silent *link) {
+func (s *linkSelector) redial(silent *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	endpoints := s.client.Endpoints()
@@ -89,7 +89,7 @@ func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 func shallowCopy[T any](p *T) *T { return new(*p) }
 
 // abandon goes back to the client's link, which knows all members and paces its reconnections.
-func (s *links) abandon(failed *link) {
+func (s *linkSelector) abandon(failed *link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.current == failed {
@@ -98,20 +98,20 @@ func (s *links) abandon(failed *link) {
 }
 
 // close goes back to the client's link for good.
-func (s *links) close() {
+func (s *linkSelector) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true
 	s.use(s.shared)
 }
 
-func (s *links) use(next *link) {
+func (s *linkSelector) use(next *link) {
 	previous := s.current
 	s.current = next
 	s.closeIfUnused(previous)
 }
 
-func (s *links) closeIfUnused(l *link) {
+func (s *linkSelector) closeIfUnused(l *link) {
 	if l != s.current && l != s.shared && l.users == 0 {
 		l.close()
 	}

@@ -19,34 +19,34 @@ func TestOnlyASilentLinkIsReplaced(t *testing.T) {
 		defer cancel()
 		_, _, _ = c.txn(ctx, &pb.TxnRequest{}) // the link tells what has happened
 	}
-	bubble(t, "silent, and then failing", func(t *testing.T) {
-		c := (&members{answer: inTurn(errSilence, nil, rpctypes.ErrGRPCNoLeader)}).connect(t, "a")
-		send(t, c, timeout/10)
+	runInBubble(t, "silent, and then failing", func(t *testing.T) {
+		c := (&fakeMembers{answer: answersInOrder(errSilence, nil, rpctypes.ErrGRPCNoLeader)}).connect(t, "a")
+		send(t, c, testTimeout/10)
 		own := c.links.current
-		send(t, c, timeout)
+		send(t, c, testTimeout)
 		if own == c.links.shared || c.links.current != own {
 			t.Fatal("after a silence the backend does not keep to a link of its own")
 		}
-		send(t, c, timeout)
-		equal(t, "whether it is back on the client's link", c.links.current == c.links.shared, true)
-		equal(t, "whether its own is closed", isClosed(own), true)
+		send(t, c, testTimeout)
+		wantEqual(t, "whether it is back on the client's link", c.links.current == c.links.shared, true)
+		wantEqual(t, "whether its own is closed", isClosed(own), true)
 	})
-	bubble(t, "the caller is impatient", func(t *testing.T) {
-		c := (&members{answer: inTurn(errSilence)}).connect(t, "a")
-		send(t, c, timeout/20)
-		equal(t, "dials", c.links.dials, 0)
+	runInBubble(t, "the caller is impatient", func(t *testing.T) {
+		c := (&fakeMembers{answer: answersInOrder(errSilence)}).connect(t, "a")
+		send(t, c, testTimeout/20)
+		wantEqual(t, "dials", c.links.dials, 0)
 	})
-	bubble(t, "another request is answered", func(t *testing.T) {
-		c := (&members{answer: inTurn(errSilence)}).connect(t, "a")
-		time.AfterFunc(time.Second, func() { send(t, c, timeout) })
-		send(t, c, timeout)
-		equal(t, "dials", c.links.dials, 0)
+	runInBubble(t, "another request is answered", func(t *testing.T) {
+		c := (&fakeMembers{answer: answersInOrder(errSilence)}).connect(t, "a")
+		time.AfterFunc(time.Second, func() { send(t, c, testTimeout) })
+		send(t, c, testTimeout)
+		wantEqual(t, "dials", c.links.dials, 0)
 	})
 }
 
 func TestLinksGoThroughTheMembersAndCloseOnceUnused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := new(members)
+		m := new(fakeMembers)
 		s := m.connect(t, "a", "b").links
 		redial := func(silent *link) {
 			s.redial(silent)
@@ -62,26 +62,26 @@ func TestLinksGoThroughTheMembersAndCloseOnceUnused(t *testing.T) {
 		redial(s.shared) // by a second request that was silent on it
 		redial(first)
 		s.abandon(first)
-		equal(t, "whether a link in use is closed", isClosed(first), false)
+		wantEqual(t, "whether a link in use is closed", isClosed(first), false)
 		s.giveBack(first)
-		equal(t, "whether it is closed afterwards", isClosed(first), true)
+		wantEqual(t, "whether it is closed afterwards", isClosed(first), true)
 
 		redial(s.current)
 		last := s.current
 		s.close()
 		redial(s.current)
-		equal(t, "the members that were dialled", m.dialled, []string{"a", "b", "a"})
-		equal(t, "whether the last link is closed", isClosed(last), true)
-		equal(t, "whether the client's is closed", isClosed(s.shared), false)
+		wantEqual(t, "the members that were dialled", m.dialled, []string{"a", "b", "a"})
+		wantEqual(t, "whether the last link is closed", isClosed(last), true)
+		wantEqual(t, "whether the client's is closed", isClosed(s.shared), false)
 	})
 }
 
-func TestOwnLinkLogsInWithoutTheClients(t *testing.T) {
+func TestOwnLinkLogsInWithoutTheClientsConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, c := withExpiredToken(t)
 		c.links.redial(c.links.shared)
 		c.links.shared.conn.Close()
 		_, _, err := c.txn(t.Context(), &pb.TxnRequest{})
-		is(t, "txn", err, nil)
+		wantErrorIs(t, "txn", err, nil)
 	})
 }

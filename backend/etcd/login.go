@@ -11,9 +11,9 @@ import (
 	"google.golang.org/grpc"
 )
 
-// logins lets one request replace an auth token that has expired. Left alone, etcd's client logs in
+// loginCoordinator lets one request replace an auth token that has expired. Left alone, etcd's client logs in
 // for each request that was refused, and hundreds of bcrypt hashes take longer than a term.
-type logins struct{ next atomic.Pointer[login] }
+type loginCoordinator struct{ next atomic.Pointer[login] }
 
 // login is the replacement of one token.
 type login struct {
@@ -22,8 +22,8 @@ type login struct {
 	err   error // of the request that has logged in; set before done is closed
 }
 
-func newLogins() *logins {
-	s := new(logins)
+func newLoginCoordinator() *loginCoordinator {
+	s := new(loginCoordinator)
 	s.next.Store(&login{done: make(chan struct{})})
 	return s
 }
@@ -34,7 +34,7 @@ const maxLogins = 3
 // loginConn is a channel of a client that has a password.
 type loginConn struct {
 	grpc.ClientConnInterface
-	logins *logins
+	logins *loginCoordinator
 }
 
 // Invoke lets the client log in for the first request that a token fails. It cancels the others

@@ -29,16 +29,16 @@ func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
 		"rights change during a request":  {"secret.1", []error{old}, backend.ErrUnavailable},
 		"rights have changed since a JWT": {"a.secret.jwt", []error{old}, rpctypes.ErrAuthOldRevision},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			m := &members{answer: inTurn(slices.Repeat(c.answers, 10)...)}
+		runInBubble(t, name, func(t *testing.T) {
+			m := &fakeMembers{answer: answersInOrder(slices.Repeat(c.answers, 10)...)}
 			cluster := m.connect(t, "a", "b")
 			cluster.client.Token = c.token
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
-			is(t, "txn", err, c.want)
+			wantErrorIs(t, "txn", err, c.want)
 			outage := c.want == backend.ErrUnavailable
-			equal(t, "an outage", errors.Is(err, backend.ErrUnavailable), outage)
-			equal(t, "names the setting", strings.Contains(fmt.Sprint(err), "Config.Token"), c.want != nil && !outage)
-			equal(t, "shows the token", strings.Contains(fmt.Sprint(err), "secret"), false)
+			wantEqual(t, "an outage", errors.Is(err, backend.ErrUnavailable), outage)
+			wantEqual(t, "names the setting", strings.Contains(fmt.Sprint(err), "Config.Token"), c.want != nil && !outage)
+			wantEqual(t, "shows the token", strings.Contains(fmt.Sprint(err), "secret"), false)
 		})
 	}
 }
@@ -51,15 +51,15 @@ func TestFirstErrorsHaveAdvice(t *testing.T) {
 		"turn TLS off":          down("transport: authentication handshake failed: EOF"),
 		"port for clients":      down("error reading server preface: http2: frame too large, note that the frame header looked like an HTTP/1.1 header"),
 	} {
-		bubble(t, advice, func(t *testing.T) {
-			m := &members{answer: inTurn(answer, answer)}
+		runInBubble(t, advice, func(t *testing.T) {
+			m := &fakeMembers{answer: answersInOrder(answer, answer)}
 			cluster := m.connect(t, "a")
 			_, _, err := cluster.txn(t.Context(), &pb.TxnRequest{})
-			equal(t, fmt.Sprintf("%v has the advice", err), strings.Contains(fmt.Sprint(err), advice), true)
+			wantEqual(t, fmt.Sprintf("%v has the advice", err), strings.Contains(fmt.Sprint(err), advice), true)
 
 			cluster.roundTrip.Store(1)
 			_, _, err = cluster.txn(t.Context(), &pb.TxnRequest{})
-			equal(t, fmt.Sprintf("%v, after an answer, has advice on the connection", err), strings.Contains(fmt.Sprint(err), " TLS"), false)
+			wantEqual(t, fmt.Sprintf("%v, after an answer, has advice on the connection", err), strings.Contains(fmt.Sprint(err), " TLS"), false)
 		})
 	}
 }

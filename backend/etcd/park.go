@@ -15,9 +15,9 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	backend.ReleaseAfterPark(ctx) // an election may prolong it
-	a := b.begin(held)
-	defer a.end(held)
-	return b.fail(ctx, "park", held.Key, a.park(ctx, held, roundUp(d), by))
+	a := b.beginCall(held)
+	defer a.endCall(held)
+	return b.wrapError(ctx, "park", held.Key, a.park(ctx, held, roundUpToSeconds(d), by))
 }
 
 func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by backend.Holder) error {
@@ -33,20 +33,20 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 		e.Token = max(e.token(), held.Token)
 		e.Shown = held.Token
 		e.Holder = &by
-		left, err := a.b.cluster.left(ctx, e.lease, raftTerm)
+		left, err := a.b.cluster.timeToLive(ctx, e.lease, raftTerm)
 		parkSuffices := left >= d && e.lease == e.Park
 		if err != nil || parkSuffices {
 			return err
 		}
 		if left >= d && e.Park != 0 { // the term outlasts both parks
-			if rest, err := a.b.cluster.left(ctx, e.Park, raftTerm); err != nil || rest >= d {
+			if rest, err := a.b.cluster.timeToLive(ctx, e.Park, raftTerm); err != nil || rest >= d {
 				return err
 			}
 		}
-		if made, err = a.b.cluster.grant(ctx, d); err != nil {
+		if made, err = a.b.cluster.grantLease(ctx, d); err != nil {
 			return err
 		}
-		a.parks = append(a.parks, e.Park, made)
+		a.parkLeases = append(a.parkLeases, e.Park, made)
 		*e = e.parkedFor(d, made, left)
 		return nil
 	})

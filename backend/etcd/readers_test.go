@@ -11,15 +11,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-const keys lockKeys = "p/locks/k/"
+const testLockKeys lockKeys = "p/locks/k/"
 
 // queueOf makes entries from letters: w is a writer, r a reader, x a revoked reader and b a barrier.
 // Their tokens count from 1.
 func queueOf(letters string) (q queue) {
 	for i, letter := range letters {
-		e := &entry{key: keys.entry("s"), created: int64(i + 1), record: record{Revoked: letter == 'x' || letter == 'b'}}
+		e := &entry{key: testLockKeys.entry("s"), createRevision: int64(i + 1), record: record{Revoked: letter == 'x' || letter == 'b'}}
 		if letter == 'r' || letter == 'x' {
-			e.key = keys.entry(readerSlots + "s")
+			e.key = testLockKeys.entry(readerSlotPrefix + "s")
 		}
 		q = append(q, e)
 	}
@@ -27,19 +27,19 @@ func queueOf(letters string) (q queue) {
 }
 
 func TestOnlyReadersAreOutsideTheExclusiveRange(t *testing.T) {
-	within := func(s span, key string) bool { return s.from <= key && key < s.to }
-	reader, writer := lock{keys: keys, slot: new(slots).take(), reader: true}, lock{keys: keys, slot: new(slots).take()}
-	olderRelease := keys.entry(slot(strings.Repeat("f", 32)))
-	for _, key := range []string{keys.entry(firstSlot), writer.slotKey(), olderRelease, keys.barrier("f"), reader.slotKey()} {
+	within := func(s keyRange, key string) bool { return s.from <= key && key < s.to }
+	reader, writer := lock{keys: testLockKeys, slot: new(slotPool).take(), reader: true}, lock{keys: testLockKeys, slot: new(slotPool).take()}
+	olderRelease := testLockKeys.entry(slot(strings.Repeat("f", 32)))
+	for _, key := range []string{testLockKeys.entry(firstSlot), writer.slotKey(), olderRelease, testLockKeys.barrier("f"), reader.slotKey()} {
 		isReader := key == reader.slotKey()
-		equal(t, key+" is a reader's", (&entry{key: key}).isReader(), isReader)
-		equal(t, key+" stops a reader", within(reader.rivals(), key), !isReader)
-		equal(t, key+" stops a writer", within(writer.rivals(), key), true)
+		wantEqual(t, key+" is a reader's", (&entry{key: key}).isReader(), isReader)
+		wantEqual(t, key+" stops a reader", within(reader.rivalRange(), key), !isReader)
+		wantEqual(t, key+" stops a writer", within(writer.rivalRange(), key), true)
 	}
-	equal(t, "a prefix that looks like a reader's slot", (&entry{key: layout("queue/" + readerSlots).lock("k").entry(firstSlot)}).isReader(), false)
+	wantEqual(t, "a prefix that looks like a reader's slot", (&entry{key: keyLayout("queue/" + readerSlotPrefix).lock("k").entry(firstSlot)}).isReader(), false)
 }
 
-func TestAdmission(t *testing.T) {
+func TestNewEntryGetsTheKeyAndConditionsOfItsKind(t *testing.T) {
 	const whole, writers, unspent = "queue/ to queue0", "queue/ to queue/~read1/", "spent/me"
 	for _, c := range []struct {
 		reader, join bool
@@ -51,7 +51,7 @@ func TestAdmission(t *testing.T) {
 		{true, false, "queue/~read1/s", []string{writers, "queue/~read1/s", unspent}},
 		{true, true, "queue/~read1/s", []string{"queue/~read1/s", unspent}},
 	} {
-		key, conditions := lock{owner: "me", slot: "s", reader: c.reader}.admission(c.join)
+		key, conditions := lock{owner: "me", slot: "s", reader: c.reader}.entryKeyAndConditions(c.join)
 		var absent []string
 		for _, cond := range conditions {
 			if cond.Target == pb.Compare_CREATE && cond.Result == pb.Compare_EQUAL && cond.GetCreateRevision() == 0 {
@@ -64,8 +64,8 @@ func TestAdmission(t *testing.T) {
 	}
 }
 
-// answer returns a response in which each operation has read one key, or none.
-func answer(kvs ...*mvccpb.KeyValue) *pb.TxnResponse {
+// txnResponseOf returns a response in which each operation has read one key, or none.
+func txnResponseOf(kvs ...*mvccpb.KeyValue) *pb.TxnResponse {
 	resp := &pb.TxnResponse{Header: &pb.ResponseHeader{}}
 	for _, kv := range kvs {
 		read := new(pb.RangeResponse)
@@ -79,10 +79,10 @@ func answer(kvs ...*mvccpb.KeyValue) *pb.TxnResponse {
 
 func TestOwnerHoldsIfItsEntryIsTheOldestThatItSees(t *testing.T) {
 	kv := func(s slot, created int64, r record) *mvccpb.KeyValue {
-		return &mvccpb.KeyValue{Key: []byte(keys.entry(s)), CreateRevision: created, Value: r.encode()}
+		return &mvccpb.KeyValue{Key: []byte(testLockKeys.entry(s)), CreateRevision: created, Value: r.encode()}
 	}
 	mine, revoked, other := record{Owner: "me"}, record{Owner: "me", Revoked: true}, record{Owner: "other"}
-	const reading = readerSlots + "s"
+	const reading = readerSlotPrefix + "s"
 	for name, c := range map[string]struct {
 		reader         bool
 		oldest, inSlot *mvccpb.KeyValue
@@ -101,7 +101,7 @@ func TestOwnerHoldsIfItsEntryIsTheOldestThatItSees(t *testing.T) {
 		"a reader that has left":        {true, kv("x", 6, other), nil, 6, 0},
 		"a revoked reader":              {true, kv("revoked-me", 6, revoked), kv(reading, 5, revoked), 5, 0},
 	} {
-		v, err := lock{b: new(Backend), keys: keys, owner: "me", slot: "s", reader: c.reader}.view(answer(nil, nil, c.oldest, c.inSlot))
+		v, err := lock{b: new(Backend), keys: testLockKeys, owner: "me", slot: "s", reader: c.reader}.decodeView(txnResponseOf(nil, nil, c.oldest, c.inSlot))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -109,14 +109,14 @@ func TestOwnerHoldsIfItsEntryIsTheOldestThatItSees(t *testing.T) {
 			if e == nil {
 				return 0
 			}
-			return e.created
+			return e.createRevision
 		}
-		equal(t, name, []int64{created(v.first), created(v.own)}, []int64{c.first, c.own})
-		equal(t, name+" holds", v.holds(), c.own != 0 && c.own == c.first)
+		wantEqual(t, name, []int64{created(v.first), created(v.own)}, []int64{c.first, c.own})
+		wantEqual(t, name+" holds", v.holds(), c.own != 0 && c.own == c.first)
 	}
 }
 
-func TestKeysAhead(t *testing.T) {
+func TestKeysAheadIsNilIfTheListMayBeIncomplete(t *testing.T) {
 	listed := func(created ...int64) (kvs []*mvccpb.KeyValue) {
 		for _, c := range created {
 			kvs = append(kvs, &mvccpb.KeyValue{Key: []byte{'0' + byte(c)}, CreateRevision: c})
@@ -124,14 +124,14 @@ func TestKeysAhead(t *testing.T) {
 		return kvs
 	}
 	writer, reader := queueOf("wwww")[3], queueOf("wwwr")[3]
-	equal(t, "a waiter", writer.keysAhead(listed(4, 3, 1)), []string{"3", "1"})
-	equal(t, "the holder", writer.keysAhead(listed(4)), []string{})
-	equal(t, "a list from a later entry", writer.keysAhead(listed(5, 4)), nil)
-	equal(t, "a list without the writer", writer.keysAhead(listed(3)), nil)
-	equal(t, "an empty list", writer.keysAhead(nil), nil)
-	equal(t, "a reader that waits", reader.keysAhead(listed(3, 1)), []string{"3", "1"})
-	equal(t, "one that holds", reader.keysAhead(nil), []string{})
-	equal(t, "a reader's list from a later entry", reader.keysAhead(listed(5, 3)), nil)
+	wantEqual(t, "a waiter", writer.keysAhead(listed(4, 3, 1)), []string{"3", "1"})
+	wantEqual(t, "the holder", writer.keysAhead(listed(4)), []string{})
+	wantEqual(t, "a list from a later entry", writer.keysAhead(listed(5, 4)), nil)
+	wantEqual(t, "a list without the writer", writer.keysAhead(listed(3)), nil)
+	wantEqual(t, "an empty list", writer.keysAhead(nil), nil)
+	wantEqual(t, "a reader that waits", reader.keysAhead(listed(3, 1)), []string{"3", "1"})
+	wantEqual(t, "one that holds", reader.keysAhead(nil), []string{})
+	wantEqual(t, "a reader's list from a later entry", reader.keysAhead(listed(5, 3)), nil)
 }
 
 // A reader's watch does not report the end of its own entry, so an event alone must not let it in.
@@ -143,9 +143,9 @@ func TestReaderReadsTheQueueAfterEachEvent(t *testing.T) {
 	}
 }
 
-func TestHolders(t *testing.T) {
+func TestHoldersAreTheFirstWriterOrTheLeadingReaders(t *testing.T) {
 	for letters, want := range map[string]int{"": 0, "w": 1, "wr": 1, "ww": 1, "r": 1, "rrr": 3, "rrwr": 2, "xrbr": 2} {
-		equal(t, letters, len(queueOf(letters).holders()), want)
+		wantEqual(t, letters, len(queueOf(letters).holders()), want)
 	}
 }
 
@@ -167,7 +167,7 @@ func TestRevokeEndsOnlyTheReadersThatItIsMeantFor(t *testing.T) {
 		{"rr", 9, true, 0}, // later readers
 		{"", 1, true, 0},
 	} {
-		if got := len(queueOf(c.letters).readersFor(c.token, c.begun)); got != c.want {
+		if got := len(queueOf(c.letters).readersToRevoke(c.token, c.begun)); got != c.want {
 			t.Errorf("%+v: got %d readers", c, got)
 		}
 	}

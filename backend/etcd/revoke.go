@@ -21,7 +21,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	left, err = b.lock(key, "").revoke(ctx, token)
-	return left, b.fail(ctx, "revoke", key, err)
+	return left, b.wrapError(ctx, "revoke", key, err)
 }
 
 func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, error) {
@@ -38,15 +38,15 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 		case e == nil || e.isReader() || e.shownToken() != token:
 			return 0, backend.ErrLost
 		case e.Revoked:
-			left, err := l.b.cluster.left(ctx, e.lease, v.raftTerm)
-			return atMost(left), err
+			left, err := l.b.cluster.timeToLive(ctx, e.lease, v.raftTerm)
+			return ttlUpperBound(left), err
 		}
 		mark, err := l.markSpent(ctx, e)
 		if err != nil {
 			return 0, err
 		}
 		next := e.revoked()
-		out, err := l.write(ctx, e, put(e.key, next.encode(), next.lease), mark)
+		out, err := l.write(ctx, e, putOp(e.key, next.encode(), next.lease), mark)
 		if isLeaseGone(err) { // the term is over, and only a park has kept the entry
 			out, err = l.write(ctx, e, deleteKey(e.key), mark)
 		}
@@ -57,9 +57,9 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 			return 0, err
 		}
 		v = out.view
-		gone := v.first == nil || v.first.created != e.created
+		gone := v.first == nil || v.first.createRevision != e.createRevision
 		if gone || v.first.Revoked {
-			l.b.discard(ctx, e.Park)
+			l.b.discardLease(ctx, e.Park)
 		}
 		if gone && (out.done || out.inFlight) {
 			return 0, nil
@@ -68,8 +68,8 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 	return 0, errUnsettled
 }
 
-// revokeAtOnce is the number of readers in one transaction. etcd allows 128 operations by default.
-const revokeAtOnce = 64
+// revokeBatchSize is the number of readers in one transaction. etcd allows 128 operations by default.
+const revokeBatchSize = 64
 
 // revokeReaders marks the readers that hold the lock. The first transaction keeps new ones out, so
 // the rounds end.
@@ -80,7 +80,7 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 		if err != nil {
 			return 0, err
 		}
-		readers := q.readersFor(token, begun)
+		readers := q.readersToRevoke(token, begun)
 		rest := readers.unrevoked()
 		switch {
 		case readers == nil && !begun:
@@ -100,11 +100,11 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 // markReaders revokes those of the readers that are unchanged, and reports whether there may have been any.
 func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ error) {
 	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
-	spent, err := l.b.cluster.grant(ctx, longest.TTL+spentFor)
+	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentMarkMargin)
 	if err != nil {
 		return false, err
 	}
-	for some := range slices.Chunk(readers, revokeAtOnce) {
+	for some := range slices.Chunk(readers, revokeBatchSize) {
 		resp, inFlight, err := l.b.cluster.txn(ctx, l.readersRevocation(some, spent))
 		if isLeaseGone(err) {
 			err = errUnsettled
@@ -124,30 +124,30 @@ func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ er
 // that mark together with a holder's entry. So while a reader holds the lock, a new one means that a
 // reader beside it was revoked.
 func (l lock) unrevokedSince(revision int64) *pb.Compare {
-	return unwrittenSince(withPrefix(l.keys.spent("")), revision)
+	return unwrittenSince(prefixRange(l.keys.spent("")), revision)
 }
 
 // read is lock.read, but a reader first revokes itself if one beside it was revoked. That completes
 // a Revoke that has failed halfway, or whose client knows no readers and has marked only the oldest.
 func (a *attempt) read(ctx context.Context) (*view, error) {
-	if a.reading == nil {
+	if a.readerGrant == nil {
 		return a.lock.read(ctx)
 	}
 	// etcd stops at the first false condition, so a revoked reader does not load the marks of all others.
-	unrevoked := []*pb.Compare{absent(a.keys.spent(a.owner)), a.unrevokedSince(a.reading.since)}
+	unrevoked := []*pb.Compare{keyAbsent(a.keys.spent(a.owner)), a.unrevokedSince(a.readerGrant.since)}
 	// No entry can come before a granted one. So the reader leaves out its rivals, which after a
 	// Revoke include a barrier for each other reader.
-	look := a.lookAt(get(a.keys.queue()))
+	look := a.viewOpsWith(getOp(a.keys.queue()))
 	for range maxRounds {
 		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
 		if err != nil {
 			return nil, err
 		}
-		v, err := a.view(resp)
+		v, err := a.decodeView(resp)
 		switch {
 		case err != nil:
 			return nil, err
-		case v.first == nil || v.first.created != a.reading.created: // the granted entry is gone
+		case v.first == nil || v.first.createRevision != a.readerGrant.created: // the granted entry is gone
 			return a.lock.read(ctx)
 		case resp.Succeeded || v.own == nil:
 			return v, nil
@@ -166,24 +166,24 @@ func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
 	for _, e := range readers {
 		next := e.revoked()
 		barrier := record{Owner: e.Owner, TTL: e.TTL, Term: e.Term, Revoked: true}
-		all.Success = append(all.Success, nested(&pb.TxnRequest{Compare: unchanged(e), Success: ops(
-			put(e.key, next.encode(), next.lease),
-			put(l.keys.barrier(e.Owner), barrier.encode(), next.lease),
-			put(l.keys.spent(e.Owner), nil, spent),
+		all.Success = append(all.Success, nestedTxn(&pb.TxnRequest{Compare: entryUnchanged(e), Success: ops(
+			putOp(e.key, next.encode(), next.lease),
+			putOp(l.keys.barrier(e.Owner), barrier.encode(), next.lease),
+			putOp(l.keys.spent(e.Owner), nil, spent),
 		)}))
 	}
 	return all
 }
 
-// spentFor is how long the mark of a spent owner outlasts its term. The owner may ask again until
+// spentMarkMargin is how long the mark of a spent owner outlasts its term. The owner may ask again until
 // it learns that it has lost the lock, and that request may arrive late.
-const spentFor seconds = 60
+const spentMarkMargin seconds = 60
 
 // markSpent returns the change that keeps e's owner from creating another entry.
 func (l lock) markSpent(ctx context.Context, e *entry) (*pb.RequestOp, error) {
-	id, err := l.b.cluster.grant(ctx, e.TTL+spentFor)
-	return put(l.keys.spent(e.Owner), nil, id), err
+	id, err := l.b.cluster.grantLease(ctx, e.TTL+spentMarkMargin)
+	return putOp(l.keys.spent(e.Owner), nil, id), err
 }
 
-// atMost returns an upper bound for the result of cluster.left.
-func atMost(left seconds) time.Duration { return (max(left, 0) + 1).duration() }
+// ttlUpperBound returns an upper bound for the result of cluster.left.
+func ttlUpperBound(left seconds) time.Duration { return (max(left, 0) + 1).duration() }

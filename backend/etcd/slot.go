@@ -13,15 +13,15 @@ type slot string
 // firstSlot is for an entry that is made only if the queue is empty.
 const firstSlot slot = "first"
 
-// slots hands out the slots of one backend's waiters and readers. No other backend has the same ones.
-type slots struct {
+// slotPool hands out the slots of one backend's waiters and readers. No other backend has the same ones.
+type slotPool struct {
 	mu     sync.Mutex
 	prefix string
 	made   int
 	free   []slot
 }
 
-func (s *slots) take() slot {
+func (s *slotPool) take() slot {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if last := len(s.free) - 1; last >= 0 {
@@ -37,7 +37,7 @@ func (s *slots) take() slot {
 }
 
 // giveBack takes a slot that has no entry, and can't get one from a late request.
-func (s *slots) giveBack(free slot) {
+func (s *slotPool) giveBack(free slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free = append(s.free, free)

@@ -16,9 +16,9 @@ type leaderStall struct {
 	nextProbe time.Time // zero while keep-alives are answered
 }
 
-// patience returns the silence that counts as a stall. It leaves the caller time for the writes, unless
+// silenceLimit returns the silence that counts as a stall. It leaves the caller time for the writes, unless
 // all answers are slow: writes would only add to the load then.
-func (s *leaderStall) patience(ctx context.Context, roundTrip time.Duration) time.Duration {
+func (s *leaderStall) silenceLimit(ctx context.Context, roundTrip time.Duration) time.Duration {
 	patience := s.timeout / 4 // two tries of askMembers, since one frozen member is no stall
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline)/2)

@@ -16,7 +16,7 @@ func TestStalledLeader(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
 		_, err := c.keepAlive(ctx, 1, 0)
-		is(t, "a keep-alive", err, want)
+		wantErrorIs(t, "a keep-alive", err, want)
 	}
 	keepManyAlive := func(t *testing.T, c *cluster, want error) {
 		var all sync.WaitGroup
@@ -25,46 +25,46 @@ func TestStalledLeader(t *testing.T) {
 		}
 		all.Wait()
 	}
-	bubble(t, "gets only probes until it answers", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence, errSilence), ttl: 10}
+	runInBubble(t, "gets only probes until it answers", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence, errSilence), ttl: 10}
 		c := m.connect(t, "a:1")
-		keepAlive(t, c, timeout/3, errNoKeepAlive)
+		keepAlive(t, c, testTimeout/3, errNoKeepAlive)
 		keepManyAlive(t, c, errNoKeepAlive)
-		time.Sleep(timeout)
+		time.Sleep(testTimeout)
 		keepManyAlive(t, c, errNoKeepAlive)
 		if got := m.requests.Load(); got != 2 {
 			t.Errorf("got %d requests, want the first and one probe", got)
 		}
-		time.Sleep(timeout)
+		time.Sleep(testTimeout)
 		keepAlive(t, c, time.Hour, nil)
 		keepManyAlive(t, c, nil)
 	})
-	bubble(t, "leaves a short term time for its writes", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence)}
-		keepAlive(t, m.connect(t, "a:1"), timeout/5, errNoKeepAlive)
+	runInBubble(t, "leaves a short term time for its writes", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence)}
+		keepAlive(t, m.connect(t, "a:1"), testTimeout/5, errNoKeepAlive)
 	})
-	bubble(t, "costs no link", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence, errSilence, errSilence)}
+	runInBubble(t, "costs no link", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence, errSilence, errSilence)}
 		c := m.connect(t, "a:1", "b:1", "c:1")
 		keepAlive(t, c, time.Hour, errNoKeepAlive)
 		if c.links.dials > 0 {
 			t.Errorf("got %d new connections, want none", c.links.dials)
 		}
 	})
-	bubble(t, "is asked again if the cluster is full", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence, rpctypes.ErrGRPCNoSpace), ttl: 10}
+	runInBubble(t, "is asked again if the cluster is full", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence, rpctypes.ErrGRPCNoSpace), ttl: 10}
 		c := m.connect(t, "a:1")
 		keepAlive(t, c, time.Hour, errNoKeepAlive)
-		_, err := c.grant(t.Context(), 10)
-		is(t, "a new lease", err, rpctypes.ErrNoSpace)
+		_, err := c.grantLease(t.Context(), 10)
+		wantErrorIs(t, "a new lease", err, rpctypes.ErrNoSpace)
 		keepAlive(t, c, time.Hour, nil)
 	})
-	bubble(t, "is not one frozen member", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence), ttl: 10}
+	runInBubble(t, "is not one frozen member", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence), ttl: 10}
 		keepAlive(t, m.connect(t, "a:1", "b:1", "c:1"), time.Hour, nil)
 	})
-	bubble(t, "is not an impatient caller", func(t *testing.T) {
-		m := &members{answer: inTurn(errSilence), ttl: 10}
+	runInBubble(t, "is not an impatient caller", func(t *testing.T) {
+		m := &fakeMembers{answer: answersInOrder(errSilence), ttl: 10}
 		c := m.connect(t, "a:1")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
@@ -73,14 +73,14 @@ func TestStalledLeader(t *testing.T) {
 		}
 		keepAlive(t, c, time.Hour, nil)
 	})
-	bubble(t, "is not a slow cluster", func(t *testing.T) {
-		m := &members{ttl: 10, answer: func(context.Context, int) error {
-			time.Sleep(timeout / 3)
+	runInBubble(t, "is not a slow cluster", func(t *testing.T) {
+		m := &fakeMembers{ttl: 10, answer: func(context.Context, int) error {
+			time.Sleep(testTimeout / 3)
 			return nil
 		}}
 		c := m.connect(t, "a:1")
 		_, _, err := c.txn(t.Context(), &pb.TxnRequest{})
-		is(t, "the read of a renewal", err, nil)
+		wantErrorIs(t, "the read of a renewal", err, nil)
 		keepAlive(t, c, time.Hour, nil)
 	})
 }

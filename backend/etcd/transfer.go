@@ -12,11 +12,11 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	}
 	to = to.Started()
-	a := b.begin(to)
-	defer a.end(to)
+	a := b.beginCall(to)
+	defer a.endCall(to)
 	e, err := a.transfer(ctx, from, to)
 	if err != nil {
-		return backend.Lease{}, b.fail(ctx, "transfer", to.Key, err)
+		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, err)
 	}
 	to.Token = e.token()
 	to.First = e.token()
@@ -41,15 +41,15 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		if err != nil {
 			return nil, err
 		}
-		if err := a.newLease(ctx, roundUp(to.TTL)); err != nil {
+		if err := a.newLease(ctx, roundUpToSeconds(to.TTL)); err != nil {
 			return nil, err
 		}
 		next := *e
 		next.record = record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Token: token}
 		next.lease = a.lease.id
-		out, err := a.write(ctx, e, append(a.store(&next, v), mark)...)
+		out, err := a.write(ctx, e, append(a.storeOps(&next, v), mark)...)
 		if out.inFlight {
-			a.distrustLease()
+			a.markLeaseForRevocation()
 		}
 		if isLeaseGone(err) {
 			err = errUnsettled
@@ -59,7 +59,7 @@ func (a *attempt) transfer(ctx context.Context, from, to backend.Lease) (*entry,
 		}
 		v = out.view
 		if v.holds() {
-			a.b.discard(ctx, e.Park)
+			a.b.discardLease(ctx, e.Park)
 		}
 		if out.done {
 			a.entry = v.own

@@ -13,16 +13,16 @@ func rangeOp(r *pb.RangeRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: r}}
 }
 
-func rangeEnd(prefix string) []byte { return []byte(withPrefix(prefix).to) }
+func rangeEnd(prefix string) []byte { return []byte(prefixRange(prefix).to) }
 
-func get(key string) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: []byte(key)}) }
+func getOp(key string) *pb.RequestOp { return rangeOp(&pb.RangeRequest{Key: []byte(key)}) }
 
 func getRange(prefix string) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: rangeEnd(prefix)})
 }
 
 // getOldest also counts the keys.
-func getOldest(keys span) *pb.RequestOp {
+func getOldest(keys keyRange) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{
 		Key: []byte(keys.from), RangeEnd: []byte(keys.to), Limit: 1,
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_ASCEND,
@@ -30,26 +30,26 @@ func getOldest(keys span) *pb.RequestOp {
 }
 
 // getNewest lists the n newest keys that were created up to a revision. Zero means any revision.
-func getNewest(keys span, n, revision int64) *pb.RequestOp {
+func getNewest(keys keyRange, n, revision int64) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{
 		Key: []byte(keys.from), RangeEnd: []byte(keys.to), Limit: n, MaxCreateRevision: revision, KeysOnly: true,
 		SortTarget: pb.RangeRequest_CREATE, SortOrder: pb.RangeRequest_DESCEND,
 	})
 }
 
-func put(key string, value []byte, lease leaseID) *pb.RequestOp {
+func putOp(key string, value []byte, lease leaseID) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: int64(lease)}}}
 }
 
 // putIfLarger writes a value unless the key has a larger one.
 func putIfLarger(key string, value []byte) *pb.RequestOp {
-	return nested(&pb.TxnRequest{
+	return nestedTxn(&pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: []byte(key), Target: pb.Compare_VALUE, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Value{Value: value}}},
-		Failure: ops(put(key, value, 0)),
+		Failure: ops(putOp(key, value, 0)),
 	})
 }
 
-func nested(txn *pb.TxnRequest) *pb.RequestOp {
+func nestedTxn(txn *pb.TxnRequest) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: txn}}
 }
 
@@ -67,28 +67,28 @@ func createdAt(key string, revision int64) *pb.Compare {
 	return &pb.Compare{Key: []byte(key), Target: pb.Compare_CREATE, TargetUnion: &pb.Compare_CreateRevision{CreateRevision: revision}}
 }
 
-func absent(key string) *pb.Compare { return createdAt(key, 0) }
+func keyAbsent(key string) *pb.Compare { return createdAt(key, 0) }
 
-func empty(keys span) *pb.Compare {
-	c := absent(keys.from)
+func rangeEmpty(keys keyRange) *pb.Compare {
+	c := keyAbsent(keys.from)
 	c.RangeEnd = []byte(keys.to)
 	return c
 }
 
-func unchanged(e *entry) []*pb.Compare {
-	return []*pb.Compare{{Key: []byte(e.key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: e.modified}}}
+func entryUnchanged(e *entry) []*pb.Compare {
+	return []*pb.Compare{{Key: []byte(e.key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: e.modRevision}}}
 }
 
 // unwrittenSince is true if no key that exists was written after the revision.
-func unwrittenSince(keys span, revision int64) *pb.Compare {
+func unwrittenSince(keys keyRange, revision int64) *pb.Compare {
 	return &pb.Compare{
 		Key: []byte(keys.from), RangeEnd: []byte(keys.to),
 		Target: pb.Compare_MOD, Result: pb.Compare_LESS, TargetUnion: &pb.Compare_ModRevision{ModRevision: revision + 1},
 	}
 }
 
-// found returns the first key that the i-th operation has read, or nil.
-func found(resp *pb.TxnResponse, i int) *mvccpb.KeyValue {
+// firstKV returns the first key that the i-th operation has read, or nil.
+func firstKV(resp *pb.TxnResponse, i int) *mvccpb.KeyValue {
 	if kvs := resp.Responses[i].GetResponseRange().GetKvs(); len(kvs) > 0 {
 		return kvs[0]
 	}

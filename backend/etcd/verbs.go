@@ -18,16 +18,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		return backend.Lease{}, err
 	}
 	want = want.Started()
-	a := b.begin(want)
-	defer a.end(want)
+	a := b.beginCall(want)
+	defer a.endCall(want)
 	got, err := a.acquire(ctx, want)
-	return got, b.fail(ctx, "acquire", want.Key, err)
+	return got, b.wrapError(ctx, "acquire", want.Key, err)
 }
 
 func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	began := time.Now()
 	for range maxRounds {
-		v, renewed, err := a.enter(ctx, want, false)
+		v, renewed, err := a.ensureEntry(ctx, want, false)
 		if err != nil {
 			return backend.Lease{}, err
 		}
@@ -42,10 +42,10 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return backend.Lease{}, errUnsettled
 }
 
-// enter gives the owner an entry, unless it has one or is spent. Without join it does so only if
+// ensureEntry gives the owner an entry, unless it has one or is spent. Without join it does so only if
 // the lock is free. renewed is a time before the entry's lease last began, or zero if that is not
 // known.
-func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (qv queueView, renewed time.Time, err error) {
+func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool) (qv queueView, renewed time.Time, err error) {
 	if err := a.settleRevocation(ctx); err != nil {
 		return qv, time.Time{}, err
 	}
@@ -58,10 +58,10 @@ func (a *attempt) enter(ctx context.Context, want backend.Lease, join bool) (qv 
 			return qv, time.Time{}, nil
 		}
 	}
-	if a.b.wantsClock.Load() {
-		a.clock = clockToken(time.Now())
+	if a.b.needsClockFloor.Load() {
+		a.clockFloor = clockToken(time.Now())
 	}
-	ttl := roundUp(want.TTL)
+	ttl := roundUpToSeconds(want.TTL)
 	if a.lease.ttl != ttl {
 		a.lease = a.b.spare.take(ttl)
 	}
@@ -91,7 +91,7 @@ func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, joi
 		qv, err = a.create(ctx, join)
 		return qv, began.Add(-age), err
 	}
-	if !a.b.cluster.keepsAlive() {
+	if !a.b.cluster.canKeepAlive() {
 		return qv, time.Time{}, errNoKeepAlive
 	}
 	var raftTerm uint64
@@ -123,19 +123,19 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 		a.slot = a.b.slots.take()
 	}
 	r := record{Owner: a.owner, TTL: a.lease.ttl, Term: a.lease.id, Offset: a.b.offset.Load()}
-	key, conditions := a.admission(join)
-	write := put(key, r.encode(), a.lease.id)
+	key, conditions := a.entryKeyAndConditions(join)
+	write := putOp(key, r.encode(), a.lease.id)
 	var older *readerGrant
 	if a.reader {
 		older = a.b.readers.oldest(a.keys)
 	}
 	if older != nil {
 		r.Token = older.token
-		write = nested(&pb.TxnRequest{Compare: a.inheritance(older), Success: ops(put(key, r.encode(), a.lease.id)), Failure: ops(write)})
+		write = nestedTxn(&pb.TxnRequest{Compare: a.sharedTokenConditions(older), Success: ops(putOp(key, r.encode(), a.lease.id)), Failure: ops(write)})
 	}
-	look := a.look()
+	look := a.viewOps()
 	if join {
-		look = append(ops(a.lookAhead(0)), look...)
+		look = append(ops(a.listAheadOp(0)), look...)
 	}
 	resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{
 		Compare: conditions,
@@ -143,21 +143,21 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 		Failure: look,
 	})
 	if inFlight {
-		a.distrustLease()
+		a.markLeaseForRevocation()
 	}
 	if err != nil {
 		return queueView{}, err
 	}
-	qv, err := a.queueView(resp, join)
+	qv, err := a.decodeQueueView(resp, join)
 	if err != nil {
 		if resp.Succeeded { // a Release could not read the lock either
-			a.distrustLease()
+			a.markLeaseForRevocation()
 			_ = a.finish(ctx, nil)
 		}
 		return queueView{}, err
 	}
 	if resp.Succeeded && qv.own != nil && qv.own.key != key { // the holder has joined its own queue
-		a.distrustLease()
+		a.markLeaseForRevocation()
 	}
 	if resp.Succeeded && qv.holds() && qv.own.Token == 0 { // no writer is the reason, so that reader is gone or revoked
 		a.b.readers.remove(a.keys, older)
@@ -166,23 +166,23 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	return qv, nil
 }
 
-// admission returns the key for a new entry of the owner, and the conditions for writing it.
-func (l lock) admission(join bool) (key string, conditions []*pb.Compare) {
-	unspent := absent(l.keys.spent(l.owner))
+// entryKeyAndConditions returns the key for a new entry of the owner, and the conditions for writing it.
+func (l lock) entryKeyAndConditions(join bool) (key string, conditions []*pb.Compare) {
+	unspent := keyAbsent(l.keys.spent(l.owner))
 	key = l.slotKey()
 	switch {
 	case join:
-		return key, []*pb.Compare{absent(key), unspent}
+		return key, []*pb.Compare{keyAbsent(key), unspent}
 	case l.reader:
-		return key, []*pb.Compare{empty(l.rivals()), absent(key), unspent}
+		return key, []*pb.Compare{rangeEmpty(l.rivalRange()), keyAbsent(key), unspent}
 	}
-	return l.keys.entry(firstSlot), []*pb.Compare{empty(l.rivals()), unspent}
+	return l.keys.entry(firstSlot), []*pb.Compare{rangeEmpty(l.rivalRange()), unspent}
 }
 
-// inheritance returns the conditions on which a new reader gets the token of older: it holds the lock
+// sharedTokenConditions returns the conditions on which a new reader gets the token of older: it holds the lock
 // at once, and older still does. So no writer comes between two grants with the same token.
-func (l lock) inheritance(older *readerGrant) []*pb.Compare {
-	return []*pb.Compare{empty(l.rivals()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
+func (l lock) sharedTokenConditions(older *readerGrant) []*pb.Compare {
+	return []*pb.Compare{rangeEmpty(l.rivalRange()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
 
 // refuse ends the attempt of an owner that is not the holder.
@@ -200,22 +200,22 @@ func (a *attempt) refuse(ctx context.Context, qv queueView, want backend.Lease) 
 // as in enter; if it is zero, grant starts the term anew.
 func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start, renewed time.Time) (backend.Lease, error) {
 	e := v.own
-	told := e.isTold(a.granted)
+	told := e.ownerMayKnowToken(a.grantedRevision)
 	if !told {
-		want.Token = max(want.Token, v.nextToken(), a.clock)
+		want.Token = max(want.Token, v.nextToken(), a.clockFloor)
 	}
 	after, err := a.extend(ctx, v, want, !renewed.IsZero())
 	if err != nil {
 		return backend.Lease{}, err
 	}
-	if a.reader && a.granted != e.created {
+	if a.reader && a.grantedRevision != e.createRevision {
 		a.stopReading()
-		a.reading = &readerGrant{key: e.key, created: e.created, since: v.revision, token: after.token()}
-		a.b.readers.add(a.keys, a.reading)
+		a.readerGrant = &readerGrant{key: e.key, created: e.createRevision, since: v.revision, token: after.token()}
+		a.b.readers.add(a.keys, a.readerGrant)
 	}
-	a.granted = e.created
-	if a.clock != 0 && after.token() >= a.clock {
-		a.b.wantsClock.Store(false)
+	a.grantedRevision = e.createRevision
+	if a.clockFloor != 0 && after.token() >= a.clockFloor {
+		a.b.needsClockFloor.Store(false)
 	}
 	if !renewed.IsZero() {
 		want.TTL = e.termAt(start.Sub(renewed), want.TTL)
@@ -232,13 +232,13 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	a := b.begin(held)
-	defer a.end(held)
+	a := b.beginCall(held)
+	defer a.endCall(held)
 	v, err := a.read(ctx)
 	if err == nil {
 		_, err = a.extend(ctx, v, held, false)
 	}
-	return b.fail(ctx, "renew", held.Key, err)
+	return b.wrapError(ctx, "renew", held.Key, err)
 }
 
 // extend raises the holder's token to l.Token, and starts its term anew unless it is renewed.
@@ -253,7 +253,7 @@ func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed 
 		case renewed:
 			return nil
 		}
-		return a.restartTerm(ctx, e, roundUp(l.TTL), raftTerm)
+		return a.restartTerm(ctx, e, roundUpToSeconds(l.TTL), raftTerm)
 	})
 }
 
@@ -262,7 +262,7 @@ func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed 
 func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (err error) {
 	var parkLeft seconds
 	if e.isOnPark() {
-		if parkLeft, err = a.b.cluster.left(ctx, e.lease, raftTerm); err != nil {
+		if parkLeft, err = a.b.cluster.timeToLive(ctx, e.lease, raftTerm); err != nil {
 			return err
 		}
 	}
@@ -285,7 +285,7 @@ func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTe
 // only if it has this length.
 func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (lasts bool, _ error) {
 	if e.TTL != ttl {
-		left, err := a.b.cluster.left(ctx, e.Term, raftTerm)
+		left, err := a.b.cluster.timeToLive(ctx, e.Term, raftTerm)
 		return left >= ttl, err
 	}
 	began := time.Now()
@@ -315,7 +315,7 @@ func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftT
 		if !a.needsWrite(v, &next) {
 			return v.own, nil
 		}
-		out, err := a.write(ctx, v.own, a.store(&next, v)...)
+		out, err := a.write(ctx, v.own, a.storeOps(&next, v)...)
 		a.noteWrite(err, out.inFlight)
 		if isLeaseGone(err) {
 			out.view, err = a.read(ctx)
@@ -339,9 +339,9 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
 	}
-	a := b.begin(held)
-	defer a.end(held)
-	return b.fail(ctx, "release", held.Key, a.release(ctx, held))
+	a := b.beginCall(held)
+	defer a.endCall(held)
+	return b.wrapError(ctx, "release", held.Key, a.release(ctx, held))
 }
 
 func (a *attempt) release(ctx context.Context, held backend.Lease) error {
@@ -350,7 +350,7 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	var first *entry
 	if own == nil {
 		v, err := a.read(ctx)
-		if isLasting(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
+		if isPermanentError(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
 			return a.finish(ctx, nil) // as with a wrong password: nothing was written, so don't make the caller try again
 		}
 		if err != nil {
@@ -380,15 +380,15 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-// departure is the result of leave.
-type departure struct {
+// leaveResult is the result of leave.
+type leaveResult struct {
 	deleted        bool // the copy of the request that was answered has deleted the entry
 	perhapsDeleted bool // the entry is gone, and a copy got no answer
 	taken          bool // another owner has the lock, or it is revoked; false if deleted
 }
 
 // leave deletes the owner's entry, if own is not nil, and ends the attempt.
-func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ error) {
+func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, _ error) {
 	var park leaseID
 	var unanswered int64 // the revision of creation of an entry whose deletion got no answer
 	for round := 0; own != nil; round++ {
@@ -397,7 +397,7 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 		}
 		a.entry = own // so that the attempt is remembered after an error
 		park = own.Park
-		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unchanged(own), Success: ops(deleteKey(own.key)), Failure: a.look()})
+		resp, inFlight, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: entryUnchanged(own), Success: ops(deleteKey(own.key)), Failure: a.viewOps()})
 		if err != nil {
 			a.noteWrite(err, inFlight)
 			return d, err
@@ -408,9 +408,9 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 			break
 		}
 		if inFlight {
-			unanswered = own.created
+			unanswered = own.createRevision
 		}
-		v, err := a.view(resp)
+		v, err := a.decodeView(resp)
 		if err != nil {
 			return d, err
 		}
@@ -420,8 +420,8 @@ func (a *attempt) leave(ctx context.Context, own, first *entry) (d departure, _ 
 	if err := a.finish(ctx, first); err != nil {
 		return d, err
 	}
-	a.b.discard(ctx, park)
+	a.b.discardLease(ctx, park)
 	d.taken = first != nil
-	d.perhapsDeleted = unanswered != 0 && (first == nil || first.created != unanswered) // Revoke and Transfer keep the entry
+	d.perhapsDeleted = unanswered != 0 && (first == nil || first.createRevision != unanswered) // Revoke and Transfer keep the entry
 	return d, nil
 }

@@ -20,27 +20,27 @@ import (
 type lock struct {
 	b      *Backend
 	keys   lockKeys
-	owner  digest // empty for an operator
-	slot   slot   // for the owner's entry as a waiter or a reader; empty if it has not asked for one
+	owner  ownerDigest // empty for an operator
+	slot   slot        // for the owner's entry as a waiter or a reader; empty if it has not asked for one
 	reader bool
 }
 
-func (b *Backend) lock(key string, owner digest) lock {
+func (b *Backend) lock(key string, owner ownerDigest) lock {
 	return lock{b: b, keys: b.layout.lock(key), owner: owner}
 }
 
-// rivals returns the part of the queue whose entries the owner has to wait for.
-func (l lock) rivals() span {
+// rivalRange returns the part of the queue whose entries the owner has to wait for.
+func (l lock) rivalRange() keyRange {
 	if l.reader {
 		return l.keys.exclusive()
 	}
-	return withPrefix(l.keys.queue())
+	return prefixRange(l.keys.queue())
 }
 
 // slotKey returns the key of the entry in the owner's slot.
 func (l lock) slotKey() string {
 	if l.reader {
-		return l.keys.entry(readerSlots + l.slot)
+		return l.keys.entry(readerSlotPrefix + l.slot)
 	}
 	return l.keys.entry(l.slot)
 }
@@ -51,50 +51,50 @@ type lastOffset struct{ atomic.Int64 }
 
 // view is the state of a lock at one revision.
 type view struct {
-	revision int64
-	raftTerm uint64
-	offset   int64
-	first    *entry // the oldest entry that the owner sees; nil if there is none
-	own      *entry // the owner's, as the holder or as a waiter; nil if it has none
-	entries  int
+	revision   int64
+	raftTerm   uint64
+	offset     int64
+	first      *entry // the oldest entry that the owner sees; nil if there is none
+	own        *entry // the owner's, as the holder or as a waiter; nil if it has none
+	entryCount int
 }
 
 // holds reports whether the owner is the holder.
 func (v *view) holds() bool { return v.own != nil && v.own == v.first }
 
-// look returns the operations whose answers make a view.
-func (l lock) look() []*pb.RequestOp { return l.lookAt(getOldest(l.rivals())) }
+// viewOps returns the operations whose answers make a view.
+func (l lock) viewOps() []*pb.RequestOp { return l.viewOpsWith(getOldest(l.rivalRange())) }
 
-// lookAt is look with another way to read the holder's entry.
-func (l lock) lookAt(holder *pb.RequestOp) []*pb.RequestOp {
-	return ops(get(l.b.layout.offset()), get(l.keys.offset()), holder, get(l.slotKey()))
+// viewOpsWith is look with another way to read the holder's entry.
+func (l lock) viewOpsWith(holder *pb.RequestOp) []*pb.RequestOp {
+	return ops(getOp(l.b.layout.offset()), getOp(l.keys.offset()), holder, getOp(l.slotKey()))
 }
 
-const lookOps = 4
+const viewOpCount = 4
 
-// view decodes a response that ends with the answers to look.
-func (l lock) view(resp *pb.TxnResponse) (*view, error) {
-	at := len(resp.Responses) - lookOps
-	shared, err1 := decodeOffset(found(resp, at))
-	own, err2 := decodeOffset(found(resp, at+1))
-	first, err3 := decodeEntry(found(resp, at+2))
+// decodeView decodes a response that ends with the answers to look.
+func (l lock) decodeView(resp *pb.TxnResponse) (*view, error) {
+	at := len(resp.Responses) - viewOpCount
+	shared, err1 := decodeOffset(firstKV(resp, at))
+	own, err2 := decodeOffset(firstKV(resp, at+1))
+	first, err3 := decodeEntry(firstKV(resp, at+2))
 	if err := cmp.Or(err1, err2, err3); err != nil {
 		return nil, err
 	}
 	l.b.offset.Store(shared)
 	v := &view{
 		revision: resp.Header.Revision, raftTerm: resp.Header.RaftTerm, offset: max(shared, own),
-		first: first, entries: int(resp.Responses[at+2].GetResponseRange().GetCount()),
+		first: first, entryCount: int(resp.Responses[at+2].GetResponseRange().GetCount()),
 	}
 	if !l.reader && first.belongsTo(l.owner) { // in whatever slot
 		v.own = first
 		return v, nil
 	}
-	inSlot, err := decodeEntry(found(resp, at+3))
+	inSlot, err := decodeEntry(firstKV(resp, at+3))
 	if inSlot.belongsTo(l.owner) {
 		v.own = inSlot
 	}
-	if inSlot.isReader() && (first == nil || inSlot.created < first.created) {
+	if inSlot.isReader() && (first == nil || inSlot.createRevision < first.createRevision) {
 		v.first = inSlot
 	}
 	return v, err
@@ -102,35 +102,35 @@ func (l lock) view(resp *pb.TxnResponse) (*view, error) {
 
 // read is linearizable.
 func (l lock) read(ctx context.Context) (*view, error) {
-	resp, _, err := l.b.cluster.txn(ctx, &pb.TxnRequest{Success: l.look()})
+	resp, _, err := l.b.cluster.txn(ctx, &pb.TxnRequest{Success: l.viewOps()})
 	if err != nil {
 		return nil, err
 	}
-	return l.view(resp)
+	return l.decodeView(resp)
 }
 
-// outcome is the result of a conditional write.
-type outcome struct {
+// writeResult is the result of a conditional write.
+type writeResult struct {
 	*view         // the state afterwards
 	done     bool // the copy that was answered has made the change
 	inFlight bool // as in cluster.txn; set even after an error
 }
 
 // write makes changes if e is unchanged.
-func (l lock) write(ctx context.Context, e *entry, changes ...*pb.RequestOp) (outcome, error) {
+func (l lock) write(ctx context.Context, e *entry, changes ...*pb.RequestOp) (writeResult, error) {
 	resp, inFlight, err := l.b.cluster.txn(ctx, &pb.TxnRequest{
-		Compare: unchanged(e), Success: append(changes, l.look()...), Failure: l.look(),
+		Compare: entryUnchanged(e), Success: append(changes, l.viewOps()...), Failure: l.viewOps(),
 	})
 	if err != nil {
-		return outcome{inFlight: inFlight}, err
+		return writeResult{inFlight: inFlight}, err
 	}
-	v, err := l.view(resp)
-	return outcome{v, resp.Succeeded, inFlight}, err
+	v, err := l.decodeView(resp)
+	return writeResult{v, resp.Succeeded, inFlight}, err
 }
 
-// store returns the changes that write e, and that keep later tokens above its own.
-func (l lock) store(e *entry, v *view) []*pb.RequestOp {
-	changes := ops(put(e.key, e.encode(), e.lease))
+// storeOps returns the changes that write e, and that keep later tokens above its own.
+func (l lock) storeOps(e *entry, v *view) []*pb.RequestOp {
+	changes := ops(putOp(e.key, e.encode(), e.lease))
 	switch offset := v.offsetFor(e); {
 	case offset == 0:
 		return changes

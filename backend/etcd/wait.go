@@ -11,35 +11,35 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// front is how many waiters watch the whole queue. They learn of their turn from its events, so a
+// frontSize is how many waiters watch the whole queue. They learn of their turn from its events, so a
 // hand-over needs no request. Each of the others watches a single entry, and reads the queue when
 // that is deleted. That bounds the events that a release causes.
 //
 // A reader is never at the front, since any number of them may wait for the same entry.
-const front = 8
+const frontSize = 8
 
 // queueView is a view with the entries before the owner's that it has to wait for.
 type queueView struct {
 	*view
 	ahead []string // their keys, the nearest first, and at most front+2; nil if they were not read
 
-	oldOffset bool // an entry that was ahead has raised the offset since the view was read
+	offsetIsStale bool // an entry that was ahead has raised the offset since the view was read
 }
 
-func (qv queueView) atFront() bool { return len(qv.ahead) <= front && !qv.own.isReader() }
+func (qv queueView) atFront() bool { return len(qv.ahead) <= frontSize && !qv.own.isReader() }
 
-// lookAhead lists the entries up to one with that revision of creation, or up to the newest.
-func (a *attempt) lookAhead(created int64) *pb.RequestOp {
-	return getNewest(a.rivals(), front+2, created)
+// listAheadOp lists the entries up to one with that revision of creation, or up to the newest.
+func (a *attempt) listAheadOp(created int64) *pb.RequestOp {
+	return getNewest(a.rivalRange(), frontSize+2, created)
 }
 
-// queueView decodes a response that ends with the answers to look, perhaps after that to lookAhead.
-func (a *attempt) queueView(resp *pb.TxnResponse, lookedAhead bool) (queueView, error) {
-	v, err := a.view(resp)
+// decodeQueueView decodes a response that ends with the answers to look, perhaps after that to listAheadOp.
+func (a *attempt) decodeQueueView(resp *pb.TxnResponse, lookedAhead bool) (queueView, error) {
+	v, err := a.decodeView(resp)
 	if err != nil || !lookedAhead || v.own == nil {
 		return queueView{view: v}, err
 	}
-	listed := resp.Responses[len(resp.Responses)-lookOps-1].GetResponseRange().GetKvs()
+	listed := resp.Responses[len(resp.Responses)-viewOpCount-1].GetResponseRange().GetKvs()
 	return queueView{view: v, ahead: v.own.keysAhead(listed)}, nil
 }
 
@@ -53,25 +53,25 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
-	a := b.begin(want)
-	defer a.end(want)
+	a := b.beginCall(want)
+	defer a.endCall(want)
 	got, err := a.wait(ctx, want)
-	return got, b.fail(ctx, "wait", want.Key, err)
+	return got, b.wrapError(ctx, "wait", want.Key, err)
 }
 
 func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	qv, renewed, err := a.enter(ctx, want, true)
+	qv, renewed, err := a.ensureEntry(ctx, want, true)
 	switch {
 	case err != nil:
 		return backend.Lease{}, err
 	case qv.own == nil:
 		return a.refuse(ctx, qv, want)
 	}
-	w := waiter{attempt: a, at: qv, ttl: want.TTL, renewed: renewed}
+	w := waiter{attempt: a, position: qv, ttl: want.TTL, renewed: renewed}
 	var hint backend.Lease
 	if !qv.holds() {
 		hint.Key = want.Key
-		if err := w.awaitTurn(ctx); err != nil || w.at.own == nil {
+		if err := w.awaitTurn(ctx); err != nil || w.position.own == nil {
 			return hint, err
 		}
 	}
@@ -79,8 +79,8 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	// The term has begun at the last renewal. But the limits of a hold count from Start, so that
 	// is now, and the term is shorter.
 	want.Start = time.Now()
-	v := w.at.view
-	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUp(want.TTL) {
+	v := w.position.view
+	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUpToSeconds(want.TTL) {
 		w.renewed = time.Time{}
 		v, err = a.read(ctx)
 		if err != nil || !v.holds() {
@@ -100,10 +100,10 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 // waiter follows the queue until the owner's entry is the first.
 type waiter struct {
 	*attempt
-	at      queueView
-	ttl     time.Duration
-	renewed time.Time // before the entry's lease was last kept alive
-	watch   *watch    // nil if there is none
+	position queueView
+	ttl      time.Duration
+	renewed  time.Time // before the entry's lease was last kept alive
+	watch    *watch    // nil if there is none
 }
 
 // retryPause is the pause after a request or a watch has failed.
@@ -113,7 +113,7 @@ const retryPause = 100 * time.Millisecond
 func (w *waiter) awaitTurn(ctx context.Context) error {
 	defer w.stopWatch()
 	var failingSince time.Time
-	for w.at.own != nil && !w.at.holds() {
+	for w.position.own != nil && !w.position.holds() {
 		err := w.step(ctx)
 		switch {
 		case err == nil:
@@ -149,10 +149,10 @@ func (w *waiter) step(ctx context.Context) error {
 	if due <= 0 {
 		return w.renew(ctx)
 	}
-	if len(w.at.ahead) == 0 { // a repeated Wait has found the entry, but not those before it
+	if len(w.position.ahead) == 0 { // a repeated Wait has found the entry, but not those before it
 		return w.refresh(ctx)
 	}
-	if key, isPrefix := w.target(); w.watch == nil || w.watch.key != key {
+	if key, isPrefix := w.watchTarget(); w.watch == nil || w.watch.key != key {
 		w.stopWatch()
 		w.watch = w.b.cluster.watcher.add(key, isPrefix)
 	}
@@ -167,9 +167,9 @@ func (w *waiter) step(ctx context.Context) error {
 		switch {
 		case !ok:
 			w.stopWatch()
-		case resp.Created && resp.GetHeader().GetRevision() > w.at.revision: // it may have missed something
+		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision: // it may have missed something
 			return w.refresh(ctx)
-		case !w.at.apply(resp.Events):
+		case !w.position.apply(resp.Events):
 			return w.refresh(ctx)
 		}
 		return nil
@@ -180,21 +180,21 @@ func (w *waiter) step(ctx context.Context) error {
 // unless a renewal takes writes. It also bounds the delay that a silent watch causes.
 func (w *waiter) renewEvery() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
-	if w.at.atFront() && w.b.cluster.keepsAlive() {
+	if w.position.atFront() && w.b.cluster.canKeepAlive() {
 		every = min(w.ttl/10, 3*time.Second)
 	}
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
 }
 
-// target returns the key or the prefix to watch. Any entry ahead will do, since all of them have to go.
-func (w *waiter) target() (key string, isPrefix bool) {
+// watchTarget returns the key or the prefix to watch. Any entry ahead will do, since all of them have to go.
+func (w *waiter) watchTarget() (key string, isPrefix bool) {
 	switch {
-	case w.at.atFront():
+	case w.position.atFront():
 		return w.keys.queue(), true
-	case w.at.own.isReader():
-		return w.at.ahead[0], false
+	case w.position.own.isReader():
+		return w.position.ahead[0], false
 	default: // when this one is released, the waiter moves to the front while others have their turns
-		return w.at.ahead[front-1], false
+		return w.position.ahead[frontSize-1], false
 	}
 }
 
@@ -207,51 +207,51 @@ func (w *waiter) stopWatch() {
 
 // refresh reads the queue again.
 func (w *waiter) refresh(ctx context.Context) error {
-	resp, _, err := w.b.cluster.txn(ctx, &pb.TxnRequest{Success: w.lookAround()})
+	resp, _, err := w.b.cluster.txn(ctx, &pb.TxnRequest{Success: w.refreshOps()})
 	if err != nil {
 		return err
 	}
-	return w.moveTo(resp)
+	return w.updatePosition(resp)
 }
 
-// lookAround leaves out the holder's entry, for which etcd would load the whole queue. So the view
+// refreshOps leaves out the holder's entry, for which etcd would load the whole queue. So the view
 // has a first entry only if that is the owner's. But a reader that saw none would hold the lock.
-func (w *waiter) lookAround() []*pb.RequestOp {
-	look := w.look()
+func (w *waiter) refreshOps() []*pb.RequestOp {
+	look := w.viewOps()
 	if !w.reader {
-		nothing := get(w.keys.queue())
-		look = w.lookAt(nothing)
+		nothing := getOp(w.keys.queue())
+		look = w.viewOpsWith(nothing)
 	}
-	return append(ops(w.lookAhead(w.at.own.created)), look...)
+	return append(ops(w.listAheadOp(w.position.own.createRevision)), look...)
 }
 
-// moveTo takes the view from a response that ends with the answers to lookAround.
-func (w *waiter) moveTo(resp *pb.TxnResponse) error {
-	qv, err := w.queueView(resp, true)
+// updatePosition takes the view from a response that ends with the answers to refreshOps.
+func (w *waiter) updatePosition(resp *pb.TxnResponse) error {
+	qv, err := w.decodeQueueView(resp, true)
 	switch {
 	case err != nil:
 		return err
-	case qv.own != nil && qv.own.created != w.at.own.created: // a late request has made it, after the first had expired
+	case qv.own != nil && qv.own.createRevision != w.position.own.createRevision: // a late request has made it, after the first had expired
 		qv.own = nil
 	case qv.ahead != nil && len(qv.ahead) == 0:
 		qv.first = qv.own
 	}
-	w.at = qv
+	w.position = qv
 	return nil
 }
 
 func (w *waiter) renew(ctx context.Context) error {
 	began := time.Now()
-	before := w.at.ahead
-	if err := w.refresh(ctx); err != nil || w.at.own == nil {
+	before := w.position.ahead
+	if err := w.refresh(ctx); err != nil || w.position.own == nil {
 		return err
 	}
-	if !slices.Equal(before, w.at.ahead) {
+	if !slices.Equal(before, w.position.ahead) {
 		w.stopWatch() // it has not reported that yet, and a new one shows whether the stream is silent
 	}
 	err := errNoKeepAlive // a late rebind would undo a keep-alive
 	if !w.mustWrite {
-		_, err = w.b.cluster.keepAlive(ctx, w.at.own.lease, w.at.raftTerm)
+		_, err = w.b.cluster.keepAlive(ctx, w.position.own.lease, w.position.raftTerm)
 	}
 	if errors.Is(err, errNoKeepAlive) {
 		err = w.rebind(ctx)
@@ -263,7 +263,7 @@ func (w *waiter) renew(ctx context.Context) error {
 		return err
 	}
 	w.renewed = began
-	if w.isOnLease(w.at.own) {
+	if w.isOnLease(w.position.own) {
 		w.lease.renewed = began
 	}
 	return nil
@@ -271,23 +271,23 @@ func (w *waiter) renew(ctx context.Context) error {
 
 // rebind moves the waiter's entry to a new etcd lease. It keeps its place.
 func (w *waiter) rebind(ctx context.Context) error {
-	own := w.at.own
+	own := w.position.own
 	if err := w.newLease(ctx, own.TTL); err != nil {
 		return err
 	}
 	next := own.renewedFor(own.TTL, w.lease.id, 0)
 	resp, inFlight, err := w.b.cluster.txn(ctx, &pb.TxnRequest{
-		Compare: unchanged(own), Success: append(ops(put(own.key, next.encode(), next.lease)), w.lookAround()...), Failure: w.lookAround(),
+		Compare: entryUnchanged(own), Success: append(ops(putOp(own.key, next.encode(), next.lease)), w.refreshOps()...), Failure: w.refreshOps(),
 	})
 	w.noteWrite(err, inFlight)
 	if err != nil {
 		return err
 	}
-	if err := w.moveTo(resp); err != nil || w.at.own == nil {
+	if err := w.updatePosition(resp); err != nil || w.position.own == nil {
 		return err
 	}
-	w.entry = w.at.own
-	if !w.isOnLease(w.at.own) { // an earlier rebind has arrived first
+	w.entry = w.position.own
+	if !w.isOnLease(w.position.own) { // an earlier rebind has arrived first
 		return errUnsettled
 	}
 	return nil

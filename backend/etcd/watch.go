@@ -43,7 +43,7 @@ type watcher struct {
 	closed  bool
 }
 
-func newWatcher(links *links, timeout time.Duration) *watcher {
+func newWatcher(links *linkSelector, timeout time.Duration) *watcher {
 	return &watcher{
 		parent: links.client.Ctx(), timeout: timeout, wake: make(chan struct{}, 1),
 		open: func(ctx context.Context) (pb.Watch_WatchClient, func(), error) {
@@ -56,7 +56,7 @@ func newWatcher(links *links, timeout time.Duration) *watcher {
 
 // add begins a watch, without waiting for the server. The caller has to remove it.
 func (w *watcher) add(key string, isPrefix bool) *watch {
-	x := &watch{key: key, isPrefix: isPrefix, responses: make(chan *pb.WatchResponse, 4*front)}
+	x := &watch{key: key, isPrefix: isPrefix, responses: make(chan *pb.WatchResponse, 4*frontSize)}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.added = append(w.added, x)
@@ -106,14 +106,14 @@ func (w *watcher) run(ctx context.Context) {
 		if time.Since(began) > w.timeout {
 			pause = retryPause
 		}
-		if !w.goesOn(sleep(ctx, pause) == nil) {
+		if !w.keepRunning(sleep(ctx, pause) == nil) {
 			return
 		}
 	}
 }
 
-// goesOn reports whether run has to open another stream, and otherwise notes its end.
-func (w *watcher) goesOn(may bool) bool {
+// keepRunning reports whether run has to open another stream, and otherwise notes its end.
+func (w *watcher) keepRunning(may bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if may && len(w.added) > 0 {
@@ -125,8 +125,8 @@ func (w *watcher) goesOn(may bool) bool {
 	return false
 }
 
-// changes takes the watches that were removed and, if asked to, the next one that was added.
-func (w *watcher) changes(takeNext bool) (next *watch, removed []*watch) {
+// takeChanges takes the watches that were removed and, if asked to, the next one that was added.
+func (w *watcher) takeChanges(takeNext bool) (next *watch, removed []*watch) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if takeNext && len(w.added) > 0 {
@@ -166,7 +166,7 @@ func (w *watcher) serve(ctx context.Context) {
 	s := watchStream{stream: stream, watches: make(map[int64]*watch)}
 	defer s.endAll()
 	for {
-		next, removed := w.changes(s.creating == nil)
+		next, removed := w.takeChanges(s.creating == nil)
 		for _, x := range removed {
 			s.cancel(x)
 		}

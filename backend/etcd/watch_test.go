@@ -35,7 +35,7 @@ func (s *fakeStream) Recv() (*pb.WatchResponse, error) {
 
 func (s *fakeStream) confirm(t *testing.T, key string, id int64) {
 	t.Helper()
-	equal(t, "the key of the next watch", string((<-s.requests).GetCreateRequest().GetKey()), key)
+	wantEqual(t, "the key of the next watch", string((<-s.requests).GetCreateRequest().GetKey()), key)
 	s.responses <- &pb.WatchResponse{Created: true, WatchId: id}
 	synctest.Wait()
 }
@@ -84,7 +84,7 @@ func TestWatchesShareAStream(t *testing.T) {
 		w.remove(early)
 		synctest.Wait()
 		s.confirm(t, "early", 5)
-		equal(t, "the cancelled watch", (<-s.requests).GetCancelRequest().GetWatchId(), 5)
+		wantEqual(t, "the cancelled watch", (<-s.requests).GetCancelRequest().GetWatchId(), 5)
 		s.confirm(t, "a", 0)
 		s.confirm(t, "slow", 7)
 		s.responses <- &pb.WatchResponse{WatchId: 5, Canceled: true}
@@ -96,15 +96,15 @@ func TestWatchesShareAStream(t *testing.T) {
 		wantResponses(t, slow, cap(slow.responses), true)
 		w.remove(slow)
 		w.remove(a)
-		equal(t, "the cancelled watch", (<-s.requests).GetCancelRequest().GetWatchId(), 7)
-		equal(t, "the cancelled watch", (<-s.requests).GetCancelRequest() != nil, true)
+		wantEqual(t, "the cancelled watch", (<-s.requests).GetCancelRequest().GetWatchId(), 7)
+		wantEqual(t, "the cancelled watch", (<-s.requests).GetCancelRequest() != nil, true)
 
 		time.Sleep(time.Hour)
 		w.add("later", false)
 		s.confirm(t, "later", 8)
 		w.close()
 		wantResponses(t, w.add("after the end", false), 0, false)
-		equal(t, "further streams", len(streams), 0)
+		wantEqual(t, "further streams", len(streams), 0)
 	})
 }
 
@@ -142,7 +142,7 @@ func TestStreamThatDoesNotOpenIsReplaced(t *testing.T) {
 		began := time.Now()
 		w.add("key", false)
 		(<-streams).confirm(t, "key", 1)
-		equal(t, "the time until the watch begins", time.Since(began), w.timeout/2+retryPause)
+		wantEqual(t, "the time until the watch begins", time.Since(began), w.timeout/2+retryPause)
 	})
 }
 

@@ -38,7 +38,7 @@ func (s *store) mayLockNamedLease(ctx context.Context) bool {
 	question, _ := json.Marshal(authorizationv1.SelfSubjectRulesReview{Spec: authorizationv1.SelfSubjectRulesReviewSpec{Namespace: s.namespace}})
 	r := s.rest.Post().AbsPath("/apis/authorization.k8s.io/v1/selfsubjectrulesreviews").
 		SetHeader("Content-Type", "application/json").Body(question).MaxRetries(0)
-	review, _, err := send[authorizationv1.SelfSubjectRulesReview](ctx, s.client, "", r)
+	review, _, err := sendRequest[authorizationv1.SelfSubjectRulesReview](ctx, s.client, "", r)
 	return err == nil && allowNamedLease(review.Status.ResourceRules)
 }
 

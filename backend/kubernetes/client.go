@@ -31,9 +31,9 @@ type client struct {
 	conns     *connrotation.ConnectionTracker
 	deadAfter time.Duration // of silence, the connections are replaced
 
-	life    context.Context // ends with Close
-	end     context.CancelFunc
-	running inflight.Counter
+	lifetime    context.Context // ends with Close
+	endLifetime context.CancelFunc
+	running     inflight.Counter
 
 	mu          sync.Mutex
 	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
@@ -80,7 +80,7 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	own.Dial = connrotation.NewDialerWithTracker(func(ctx context.Context, network, address string) (net.Conn, error) {
 		ctx, cancel := context.WithCancel(ctx) // net/http goes on dialling after its request has ended
 		defer cancel()
-		defer context.AfterFunc(c.life, cancel)()
+		defer context.AfterFunc(c.lifetime, cancel)()
 		return dial(ctx, network, address)
 	}, c.conns).DialContext
 
@@ -91,13 +91,13 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	if c.rest, err = rest.RESTClientForConfigAndClient(&own, &http.Client{Transport: headerKeeper{transport}}); err != nil {
 		return nil, err
 	}
-	c.life, c.end = context.WithCancel(context.Background())
+	c.lifetime, c.endLifetime = context.WithCancel(context.Background())
 	return c, nil
 }
 
-// leases begins a request. client-go's retries are off: they would pause a renewal for a second
+// leaseRequest begins a request. client-go's retries are off: they would pause a renewal for a second
 // after a broken connection, and keep a 429 from the other requests.
-func (c *client) leases(method string) *rest.Request {
+func (c *client) leaseRequest(method string) *rest.Request {
 	return c.rest.Verb(method).Namespace(c.namespace).Resource("leases").MaxRetries(0)
 }
 
@@ -121,9 +121,9 @@ func keepHeader(ctx context.Context, header *http.Header) context.Context {
 	return context.WithValue(klog.NewContext(ctx, klog.Logger{}), headerKey{}, header)
 }
 
-// send returns the reply to a request for key, and its Date even with an error. It repeats the
+// sendRequest returns the reply to a request for key, and its Date even with an error. It repeats the
 // request after a 429. The key may be empty.
-func send[T any, P interface {
+func sendRequest[T any, P interface {
 	*T
 	runtime.Object
 }](ctx context.Context, c *client, key string, r *rest.Request) (*T, time.Time, error) {
@@ -132,17 +132,17 @@ func send[T any, P interface {
 			return nil, time.Time{}, err
 		}
 		reply := new(T)
-		header, err := c.exchange(ctx, r, P(reply))
-		if !c.throttle.refused(key, header, err) {
+		header, err := c.sendOnce(ctx, r, P(reply))
+		if !c.throttle.pauseIfThrottled(key, header, err) {
 			date, _ := http.ParseTime(header.Get("Date")) // zero if there is none
 			return reply, date, err
 		}
 	}
 }
 
-// exchange sends a request once. It uses a goroutine, since the request may outlast its caller, and a
+// sendOnce sends a request once. It uses a goroutine, since the request may outlast its caller, and a
 // credential plugin ignores ctx. That goroutine keeps the slot, so requests don't pile up.
-func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
+func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	started := c.start(func() {
 		defer slot.Leave()
 		defer cancel()
-		defer context.AfterFunc(c.life, cancel)()
+		defer context.AfterFunc(c.lifetime, cancel)()
 		err := r.Do(keepHeader(own, &header)).Into(reply)
 		if header != nil {
 			c.noteReply()
@@ -172,7 +172,7 @@ func (c *client) exchange(ctx context.Context, r *rest.Request, reply runtime.Ob
 	}
 	select {
 	case err := <-done:
-		if err != nil && c.life.Err() != nil {
+		if err != nil && c.lifetime.Err() != nil {
 			err = errClosed
 		}
 		return header, err
@@ -236,7 +236,7 @@ func (c *client) start(f func()) bool {
 // Close ends the requests and watches, refuses further ones, and closes the connections.
 func (c *client) Close(ctx context.Context) error {
 	c.running.Close()
-	c.end()
+	c.endLifetime()
 	defer c.conns.CloseAll()
 	if c.running.Wait(ctx) > 0 {
 		return ctx.Err()

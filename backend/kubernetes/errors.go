@@ -27,10 +27,10 @@ func statusOf(err error) metav1.Status {
 	return metav1.Status{}
 }
 
-// aboutLease reports whether the API server itself gave the reply, and means the Lease. The same
+// isAboutLease reports whether the API server itself gave the reply, and means the Lease. The same
 // codes also come from proxies, and for a namespace or a quota. A delete's failed precondition
 // names the kind, and other replies the resource.
-func aboutLease(err error) bool {
+func isAboutLease(err error) bool {
 	details := statusOf(err).Details
 	if details == nil || apierrors.IsUnexpectedServerError(err) {
 		return false
@@ -38,7 +38,7 @@ func aboutLease(err error) bool {
 	return details.Kind == "leases" || details.Kind == "Lease"
 }
 
-func isMissing(err error) bool { return apierrors.IsNotFound(err) && aboutLease(err) }
+func isMissing(err error) bool { return apierrors.IsNotFound(err) && isAboutLease(err) }
 
 // isConflict reports whether a write was refused because the Lease is not in the expected state.
 func isConflict(err error) bool {
@@ -46,7 +46,7 @@ func isConflict(err error) bool {
 	if status.Reason == metav1.StatusReasonInvalid && status.Details != nil { // a patch can't change the UID
 		return slices.ContainsFunc(status.Details.Causes, func(c metav1.StatusCause) bool { return c.Field == "metadata.uid" })
 	}
-	return status.Code == http.StatusConflict && aboutLease(err)
+	return status.Code == http.StatusConflict && isAboutLease(err)
 }
 
 // lacksRight tells a refusal for want of a Role from one by a quota or an admission policy.
@@ -62,10 +62,10 @@ func wantsTLS(status metav1.Status) bool {
 	})
 }
 
-const notAPIServer = "the reply does not come from a Kubernetes API server: check the server's address: %w"
+const notAPIServerFormat = "the reply does not come from a Kubernetes API server: check the server's address: %w"
 
-// mark adds to err what callers of the backend look for, or what to do about it.
-func mark(err error) error {
+// markError adds to err what callers of the backend look for, or what to do about it.
+func markError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -82,7 +82,7 @@ func mark(err error) error {
 			return backend.Unavailable(err)
 		}
 		if strings.HasPrefix(err.Error(), "serializer for text/") { // client-go has no type for a reply that is a web page
-			return fmt.Errorf(notAPIServer, err)
+			return fmt.Errorf(notAPIServerFormat, err)
 		}
 	case http.StatusBadRequest:
 		if wantsTLS(status) {
@@ -90,7 +90,7 @@ func mark(err error) error {
 		}
 	case http.StatusNotFound:
 		if apierrors.IsUnexpectedServerError(err) {
-			return fmt.Errorf(notAPIServer, err)
+			return fmt.Errorf(notAPIServerFormat, err)
 		}
 	case http.StatusUnauthorized:
 		return fmt.Errorf("the API server does not accept the credentials: %w", err)
@@ -111,42 +111,42 @@ func mark(err error) error {
 // the default of mutex.Options.Patience.
 const denialGrace = 30 * time.Second
 
-// denials tells a denial that may pass from one that lasts. A client that is denied from its first
+// denialTracker tells a denial that may pass from one that lasts. A client that is denied from its first
 // read on is most likely set up wrongly, so none of its denials passes.
-type denials struct {
-	mu       sync.Mutex
-	accepted bool      // the server has accepted the credentials once
-	until    time.Time // the end of the grace
-	armed    bool      // the last read was not denied, so a denial begins a grace
+type denialTracker struct {
+	mu                sync.Mutex
+	everAccepted      bool      // the server has accepted the credentials once
+	graceEnds         time.Time // the end of the grace
+	lastReadNotDenied bool      // the last read was not denied, so a denial begins a grace
 }
 
-// mark is the function mark, and also marks credentials that have stopped working as an outage. The
+// markError is the function mark, and also marks credentials that have stopped working as an outage. The
 // reply to an expired token does not differ from that to a wrong one.
-func (d *denials) mark(err error) error {
+func (d *denialTracker) markError(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.accepted = d.accepted || err == nil || isMissing(err)
+	d.everAccepted = d.everAccepted || err == nil || isMissing(err)
 	badCredentials := err != nil && (apierrors.IsUnauthorized(err) || strings.Contains(err.Error(), "getting credentials: "))
-	if d.accepted && badCredentials {
-		return backend.Unavailable(mark(err))
+	if d.everAccepted && badCredentials {
+		return backend.Unavailable(markError(err))
 	}
-	return mark(err)
+	return markError(err)
 }
 
-// mayPass notes the result of a read of key, and reports whether it is a denial by an API server
+// mayBeTemporary notes the result of a read of key, and reports whether it is a denial by an API server
 // that may just have started. That answers 403 until it has read the Roles.
-func (d *denials) mayPass(key string, err error) bool {
+func (d *denialTracker) mayBeTemporary(key string, err error) bool {
 	denied := apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
 	if denied && strings.HasPrefix(key, "distmutex-") {
 		return false // a Role that names its Leases forbids the backend's own records for good
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if denied && d.armed {
-		d.until = time.Now().Add(denialGrace)
+	if denied && d.lastReadNotDenied {
+		d.graceEnds = time.Now().Add(denialGrace)
 	}
-	d.armed = !denied
-	return denied && time.Now().Before(d.until)
+	d.lastReadNotDenied = !denied
+	return denied && time.Now().Before(d.graceEnds)
 }
 
 // isBrokenConnection recognizes the failures that backend.WrapError does not. net/http exports no

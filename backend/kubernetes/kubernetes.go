@@ -62,12 +62,12 @@ type Options struct {
 }
 
 const (
-	maxIdentity = 253
-	maxSkew     = time.Hour
+	maxIdentityBytes = 253
+	maxSkew          = time.Hour
 
-	// poll is the shortest pause of a waiter whose watch has failed. An API server is shared, and
+	// minPollPause is the shortest pause of a waiter whose watch has failed. An API server is shared, and
 	// slower than a database.
-	poll = 50 * time.Millisecond
+	minPollPause = 50 * time.Millisecond
 )
 
 // New returns a backend that keeps its locks in the Leases of a namespace. It sends nothing; call
@@ -89,9 +89,9 @@ func New(config *rest.Config, namespace string, o *Options) (*cas.Backend, error
 	case len(validation.IsDNS1123Label(namespace)) > 0:
 		return nil, &backend.InvalidError{Field: "Namespace", Reason: fmt.Sprintf(
 			"is %.70q, not 1 to 63 of a-z, 0-9 and -, with no - at either end", namespace)}
-	case len(opts.Identity) > maxIdentity || !utf8.ValidString(opts.Identity) ||
+	case len(opts.Identity) > maxIdentityBytes || !utf8.ValidString(opts.Identity) ||
 		strings.ContainsFunc(opts.Identity, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return nil, &backend.InvalidError{Field: "Identity", Reason: fmt.Sprintf("is not printable text of at most %d bytes", maxIdentity)}
+		return nil, &backend.InvalidError{Field: "Identity", Reason: fmt.Sprintf("is not printable text of at most %d bytes", maxIdentityBytes)}
 	case opts.Skew > maxSkew:
 		return nil, &backend.InvalidError{Field: "Skew", Reason: fmt.Sprintf("is %v, more than %v", opts.Skew, maxSkew)}
 	}
@@ -111,6 +111,6 @@ func New(config *rest.Config, namespace string, o *Options) (*cas.Backend, error
 	}
 	s := &store{client: c, opts: opts, watches: make(map[string]*leaseWatch)}
 	return cas.New(s, &cas.Options{
-		Name: opts.Name, Timeout: opts.Timeout, Poll: poll, Retain: opts.Retain, Report: opts.Report, Check: s.check,
+		Name: opts.Name, Timeout: opts.Timeout, Poll: minPollPause, Retain: opts.Retain, Report: opts.Report, Check: s.check,
 	})
 }

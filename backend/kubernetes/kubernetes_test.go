@@ -30,24 +30,24 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// fake is enough of an API server to lock, in memory. It is for timing and for rare replies;
+// fakeAPIServer is enough of an API server to lock, in memory. It is for timing and for rare replies;
 // test/stores/kubernetes checks the rest on a real server.
-type fake struct {
-	mu       sync.Mutex
-	leases   map[string]coordinationv1.Lease
-	writes   int
-	requests []*http.Request
-	refuse   func(*http.Request) (*http.Response, error) // returns nil, nil to let a request pass
+type fakeAPIServer struct {
+	mu        sync.Mutex
+	leases    map[string]coordinationv1.Lease
+	writes    int
+	requests  []*http.Request
+	intercept func(*http.Request) (*http.Response, error) // returns nil, nil to let a request pass
 }
 
-func (f *fake) setRefuse(refuse func(*http.Request) (*http.Response, error)) {
+func (f *fakeAPIServer) setIntercept(refuse func(*http.Request) (*http.Response, error)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.refuse, f.requests = refuse, nil
+	f.intercept, f.requests = refuse, nil
 }
 
-// count returns how many requests since setRefuse have part in their URL.
-func (f *fake) count(part string) (n int) {
+// countRequests returns how many requests since setIntercept have part in their URL.
+func (f *fakeAPIServer) countRequests(part string) (n int) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, r := range f.requests {
@@ -58,24 +58,24 @@ func (f *fake) count(part string) (n int) {
 	return n
 }
 
-func reply(code int, contentType string, body []byte) *http.Response {
+func newResponse(code int, contentType string, body []byte) *http.Response {
 	return &http.Response{StatusCode: code, Body: io.NopCloser(bytes.NewReader(body)), Header: http.Header{
 		"Content-Type": {contentType}, "Date": {time.Now().UTC().Format(http.TimeFormat)},
 	}}
 }
 
-func refusal(e *apierrors.StatusError) *http.Response {
+func errorResponse(e *apierrors.StatusError) *http.Response {
 	e.ErrStatus.APIVersion, e.ErrStatus.Kind = "v1", "Status"
 	body, _ := json.Marshal(e.ErrStatus)
-	return reply(int(e.ErrStatus.Code), "application/json", body)
+	return newResponse(int(e.ErrStatus.Code), "application/json", body)
 }
 
-var leases = coordinationv1.Resource("leases")
+var leasesResource = coordinationv1.Resource("leases")
 
-func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
+func (f *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	f.requests = append(f.requests, r)
-	refuse := f.refuse
+	refuse := f.intercept
 	f.mu.Unlock()
 	if refuse != nil {
 		if response, err := refuse(r); response != nil || err != nil {
@@ -83,7 +83,7 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 	}
 	if r.URL.Query().Has("watch") { // it reports no change
-		response := reply(http.StatusOK, "application/json", nil)
+		response := newResponse(http.StatusOK, "application/json", nil)
 		body, w := io.Pipe()
 		context.AfterFunc(r.Context(), func() { w.Close() })
 		response.Body = body
@@ -91,7 +91,7 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 
 	if r.URL.Query().Has("labelSelector") { // a sweep finds nothing
-		return reply(http.StatusOK, "application/json", []byte(`{"apiVersion": "coordination.k8s.io/v1", "kind": "LeaseList"}`)), nil
+		return newResponse(http.StatusOK, "application/json", []byte(`{"apiVersion": "coordination.k8s.io/v1", "kind": "LeaseList"}`)), nil
 	}
 
 	f.mu.Lock()
@@ -106,10 +106,10 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	l, exists := f.leases[sent.Name]
 	switch {
 	case !exists && r.Method != "POST":
-		return refusal(apierrors.NewNotFound(leases, sent.Name)), nil
+		return errorResponse(apierrors.NewNotFound(leasesResource, sent.Name)), nil
 	case r.Method == "GET":
 	case sent.ResourceVersion != l.ResourceVersion:
-		return refusal(apierrors.NewConflict(leases, sent.Name, errors.New("modified"))), nil
+		return errorResponse(apierrors.NewConflict(leasesResource, sent.Name, errors.New("modified"))), nil
 	default:
 		_ = json.Unmarshal(body, &l) // merges
 		f.writes++
@@ -117,47 +117,51 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		f.leases[l.Name] = l
 	}
 	body, _ = json.Marshal(l)
-	return reply(http.StatusOK, "application/json", body), nil
+	return newResponse(http.StatusOK, "application/json", body), nil
 }
 
-func newFake() *fake { return &fake{leases: make(map[string]coordinationv1.Lease)} }
+func newFakeAPIServer() *fakeAPIServer {
+	return &fakeAPIServer{leases: make(map[string]coordinationv1.Lease)}
+}
 
-func (f *fake) config() *rest.Config { return &rest.Config{Host: "http://127.0.0.1", Transport: f} }
+func (f *fakeAPIServer) config() *rest.Config {
+	return &rest.Config{Host: "http://127.0.0.1", Transport: f}
+}
 
-func open(t *testing.T, config *rest.Config, o *Options) *cas.Backend {
+func mustOpen(t *testing.T, config *rest.Config, o *Options) *cas.Backend {
 	t.Helper()
 	b, err := New(config, "locks", o)
-	is(t, err, nil)
-	t.Cleanup(func() { is(t, b.Close(context.Background()), nil) })
-	is(t, b.Check(t.Context()), nil)
+	wantErrorIs(t, err, nil)
+	t.Cleanup(func() { wantErrorIs(t, b.Close(context.Background()), nil) })
+	wantErrorIs(t, b.Check(t.Context()), nil)
 	return b
 }
 
-func lease(key, owner string) backend.Lease {
+func newLease(key, owner string) backend.Lease {
 	return backend.Lease{Key: key, Owner: owner, TTL: 10 * time.Second}
 }
 
-func acquire(t *testing.T, b backend.Backend, key string) backend.Lease {
+func mustAcquire(t *testing.T, b backend.Backend, key string) backend.Lease {
 	t.Helper()
-	held, err := b.Acquire(t.Context(), lease(key, "holder"))
-	is(t, err, nil)
+	held, err := b.Acquire(t.Context(), newLease(key, "holder"))
+	wantErrorIs(t, err, nil)
 	synctest.Wait() // the write starts a sweep, which must not meet the test's next fault
 	return held
 }
 
-func is(t *testing.T, got, want error) {
+func wantErrorIs(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 }
 
-func bubble(t *testing.T, name string, f func(*testing.T)) {
+func runInBubble(t *testing.T, name string, f func(*testing.T)) {
 	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
 }
 
 func TestNewRefusesBadArguments(t *testing.T) {
-	f := newFake()
+	f := newFakeAPIServer()
 	for _, c := range []struct {
 		field     string
 		config    *rest.Config
@@ -182,21 +186,21 @@ func TestNewRefusesBadArguments(t *testing.T) {
 			t.Errorf("New(%q, %+v): %v, want an invalid %s", c.namespace, c.o, err, c.field)
 		}
 	}
-	if _, err := New(f.config(), "locks", nil); err != nil || f.count("") > 0 {
-		t.Errorf("New: %v after %d requests, want nil and none", err, f.count(""))
+	if _, err := New(f.config(), "locks", nil); err != nil || f.countRequests("") > 0 {
+		t.Errorf("New: %v after %d requests, want nil and none", err, f.countRequests(""))
 	}
 }
 
 func TestLimitsOfTheConfigDoNotApply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, limiter := range []flowcontrol.RateLimiter{nil, flowcontrol.NewTokenBucketRateLimiter(1, 1)} {
-			config := newFake().config()
+			config := newFakeAPIServer().config()
 			config.RateLimiter, config.ContentType = limiter, "application/vnd.kubernetes.protobuf"
 			began := time.Now()
-			b := open(t, config, nil)
-			held := acquire(t, b, "k")
+			b := mustOpen(t, config, nil)
+			held := mustAcquire(t, b, "k")
 			for range 10 {
-				is(t, b.Renew(t.Context(), held), nil)
+				wantErrorIs(t, b.Renew(t.Context(), held), nil)
 			}
 			if took := time.Since(began); took > 0 {
 				t.Errorf("the requests were delayed by %v", took)
@@ -208,107 +212,107 @@ func TestLimitsOfTheConfigDoNotApply(t *testing.T) {
 	})
 }
 
-// tooMany refuses the next n requests that have part in their URL.
-func tooMany(part string, n int64, retryAfter string) func(*http.Request) (*http.Response, error) {
+// refuseWith429 refuses the next n requests that have part in their URL.
+func refuseWith429(part string, n int64, retryAfter string) func(*http.Request) (*http.Response, error) {
 	var refused atomic.Int64
 	return func(r *http.Request) (*http.Response, error) {
 		if !strings.Contains(r.URL.String(), part) || refused.Add(1) > n {
 			return nil, nil
 		}
-		response := reply(http.StatusTooManyRequests, "text/plain", []byte("Too many requests, please try again later."))
+		response := newResponse(http.StatusTooManyRequests, "text/plain", []byte("Too many requests, please try again later."))
 		response.Header.Set("Retry-After", retryAfter)
 		return response, nil
 	}
 }
 
-func TestTooManyRequests(t *testing.T) {
+func TestRequestsPauseAfterA429(t *testing.T) {
 	for header, want := range map[string]time.Duration{"3": 3 * time.Second, "": time.Second, "-5": time.Second, "99999999999": time.Minute} {
-		bubble(t, "Retry-After "+header, func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), &Options{Timeout: time.Hour})
-			f.setRefuse(tooMany("", 1, header))
+		runInBubble(t, "Retry-After "+header, func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), &Options{Timeout: time.Hour})
+			f.setIntercept(refuseWith429("", 1, header))
 			began := time.Now()
-			acquire(t, b, "k")
+			mustAcquire(t, b, "k")
 			if took := time.Since(began); took < want || took > want+want/8 {
 				t.Errorf("the request was repeated after %v, want %v", took, want)
 			}
 		})
 	}
-	bubble(t, "other keys pause, and held ones do not", func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
-		held := acquire(t, b, "held")
-		f.setRefuse(tooMany("", 1, "30"))
+	runInBubble(t, "other keys pause, and held ones do not", func(t *testing.T) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
+		held := mustAcquire(t, b, "held")
+		f.setIntercept(refuseWith429("", 1, "30"))
 		for range 9 { // a call in the last Timeout of the pause would wait for its end
-			_, err := b.Acquire(t.Context(), lease("other", "a"))
-			if is(t, err, backend.ErrUnavailable); !apierrors.IsTooManyRequests(err) {
+			_, err := b.Acquire(t.Context(), newLease("other", "a"))
+			if wantErrorIs(t, err, backend.ErrUnavailable); !apierrors.IsTooManyRequests(err) {
 				t.Errorf("%v does not wrap the server's reply", err)
 			}
-			is(t, b.Renew(t.Context(), held), nil)
+			wantErrorIs(t, b.Renew(t.Context(), held), nil)
 			time.Sleep(3 * time.Second)
 		}
-		if n := f.count("/other"); n != 1 {
+		if n := f.countRequests("/other"); n != 1 {
 			t.Errorf("%d requests for the other key, want only the one that was refused", n)
 		}
 		time.Sleep(7 * time.Second)
-		acquire(t, b, "other")
+		mustAcquire(t, b, "other")
 	})
-	bubble(t, "a refused renewal is repeated within its term", func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
-		held := acquire(t, b, "k")
+	runInBubble(t, "a refused renewal is repeated within its term", func(t *testing.T) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
+		held := mustAcquire(t, b, "k")
 		time.Sleep(4 * time.Second)
-		f.setRefuse(tooMany("", 1, "30"))
+		f.setIntercept(refuseWith429("", 1, "30"))
 		began := time.Now()
-		is(t, b.Renew(t.Context(), held), nil)
+		wantErrorIs(t, b.Renew(t.Context(), held), nil)
 		if took := time.Since(began); took != 3*time.Second {
 			t.Errorf("the renewal paused for %v, want half of the 6s that were left", took)
 		}
 	})
-	bubble(t, "a pause ends with its context", func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
-		f.setRefuse(tooMany("", 1, "3"))
+	runInBubble(t, "a pause ends with its context", func(t *testing.T) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
+		f.setIntercept(refuseWith429("", 1, "3"))
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		began := time.Now()
-		_, err := b.Acquire(ctx, lease("k", "a"))
-		if is(t, err, context.Canceled); time.Since(began) != time.Second {
+		_, err := b.Acquire(ctx, newLease("k", "a"))
+		if wantErrorIs(t, err, context.Canceled); time.Since(began) != time.Second {
 			t.Errorf("returned after %v, want 1s", time.Since(began))
 		}
 	})
 }
 
 func TestErrorsAreClassed(t *testing.T) {
-	proxy := func(code int) *http.Response { return reply(code, "text/html", []byte("from a proxy")) }
+	proxy := func(code int) *http.Response { return newResponse(code, "text/html", []byte("from a proxy")) }
 	for _, c := range []struct {
 		name     string
 		response *http.Response
 		err      error
 		want     error // nil: unmarked
 	}{
-		{"400", refusal(apierrors.NewBadRequest("bad")), nil, nil},
+		{"400", errorResponse(apierrors.NewBadRequest("bad")), nil, nil},
 		{"404 of a proxy is no missing Lease", proxy(404), nil, nil},
 		{"408", proxy(408), nil, backend.ErrUnavailable},
 		{"409 of a proxy is no conflict", proxy(409), nil, backend.ErrUnavailable},
-		{"410", refusal(apierrors.NewResourceExpired("too old")), nil, backend.ErrUnavailable},
-		{"500", refusal(apierrors.NewInternalError(errors.New("etcdserver: leader changed"))), nil, backend.ErrUnavailable},
+		{"410", errorResponse(apierrors.NewResourceExpired("too old")), nil, backend.ErrUnavailable},
+		{"500", errorResponse(apierrors.NewInternalError(errors.New("etcdserver: leader changed"))), nil, backend.ErrUnavailable},
 		{"501", proxy(501), nil, nil},
 		{"502", proxy(502), nil, backend.ErrUnavailable},
-		{"503", refusal(apierrors.NewServiceUnavailable("starting")), nil, backend.ErrUnavailable},
-		{"504", refusal(apierrors.NewTimeoutError("", 1)), nil, backend.ErrUnavailable},
+		{"503", errorResponse(apierrors.NewServiceUnavailable("starting")), nil, backend.ErrUnavailable},
+		{"504", errorResponse(apierrors.NewTimeoutError("", 1)), nil, backend.ErrUnavailable},
 		{"a login page", proxy(200), nil, nil},
 		{"lost connection", nil, errors.New("http2: client connection lost"), backend.ErrUnavailable},
 		{"reset stream", nil, errors.New("stream error: stream ID 7; INTERNAL_ERROR; received from peer"), backend.ErrUnavailable},
 		{"a credential plugin that has worked", nil, errors.New("getting credentials: exec: executable login failed"), backend.ErrUnavailable},
 	} {
-		bubble(t, c.name, func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
-			f.setRefuse(func(*http.Request) (*http.Response, error) { return c.response, c.err })
-			_, err := b.Acquire(t.Context(), lease("k", "a"))
-			if err == nil || backend.IsDefinite(err) || errors.Is(err, backend.ErrUnavailable) != (c.want != nil) || f.count("") != 1 {
-				t.Errorf("%v after %d requests, want one request and the mark %v", err, f.count(""), c.want)
+		runInBubble(t, c.name, func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
+			f.setIntercept(func(*http.Request) (*http.Response, error) { return c.response, c.err })
+			_, err := b.Acquire(t.Context(), newLease("k", "a"))
+			if err == nil || backend.IsDefinite(err) || errors.Is(err, backend.ErrUnavailable) != (c.want != nil) || f.countRequests("") != 1 {
+				t.Errorf("%v after %d requests, want one request and the mark %v", err, f.countRequests(""), c.want)
 			}
 		})
 	}
@@ -318,17 +322,17 @@ func TestErrorsAreClassed(t *testing.T) {
 // plugin's credentials only after a 401.
 func TestWrongKindOfServerIsNamed(t *testing.T) {
 	for want, answer := range map[string]func() *http.Response{
-		"check the server's address: the server could not find": func() *http.Response { return reply(404, "text/plain", []byte("404 page not found")) },
-		"check the server's address: serializer":                func() *http.Response { return reply(200, "text/html", []byte("<html></html>")) },
+		"check the server's address: the server could not find": func() *http.Response { return newResponse(404, "text/plain", []byte("404 page not found")) },
+		"check the server's address: serializer":                func() *http.Response { return newResponse(200, "text/html", []byte("<html></html>")) },
 		"begin its address with https://": func() *http.Response {
-			return reply(400, "", []byte("Client sent an HTTP request to an HTTPS server.\n"))
+			return newResponse(400, "", []byte("Client sent an HTTP request to an HTTPS server.\n"))
 		},
 	} {
-		bubble(t, want, func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
-			f.setRefuse(func(*http.Request) (*http.Response, error) { return answer(), nil })
-			_, err := b.Acquire(t.Context(), lease("k", "a"))
+		runInBubble(t, want, func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
+			f.setIntercept(func(*http.Request) (*http.Response, error) { return answer(), nil })
+			_, err := b.Acquire(t.Context(), newLease("k", "a"))
 			if err == nil || !strings.Contains(err.Error(), want) || errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("got %v, want a lasting error with %q", err, want)
 			}
@@ -336,20 +340,22 @@ func TestWrongKindOfServerIsNamed(t *testing.T) {
 	}
 }
 
-func TestDenialMayPass(t *testing.T) {
+func TestLockWaitsOutOnlyDenialsThatMayBeTemporary(t *testing.T) {
 	for name, denial := range map[string]func() *apierrors.StatusError{
 		"401": func() *apierrors.StatusError { return apierrors.NewUnauthorized("") },
-		"403": func() *apierrors.StatusError { return apierrors.NewForbidden(leases, "k", errors.New("no Role")) },
+		"403": func() *apierrors.StatusError {
+			return apierrors.NewForbidden(leasesResource, "k", errors.New("no Role"))
+		},
 	} {
 		// deny lets the server be unreachable for a time, and then deny a method for another.
-		deny := func(f *fake, method string, down, denied time.Duration) {
+		deny := func(f *fakeAPIServer, method string, down, denied time.Duration) {
 			began := time.Now()
-			f.setRefuse(func(r *http.Request) (*http.Response, error) {
+			f.setIntercept(func(r *http.Request) (*http.Response, error) {
 				switch since := time.Since(began); {
 				case since < down:
 					return nil, io.EOF
 				case since < down+denied && r.Method == method:
-					return refusal(denial()), nil
+					return errorResponse(denial()), nil
 				}
 				return nil, nil
 			})
@@ -358,7 +364,7 @@ func TestDenialMayPass(t *testing.T) {
 		lock := func(t *testing.T, b *cas.Backend, after time.Duration, denied bool) {
 			t.Helper()
 			s, err := mutex.NewSession(b, nil)
-			is(t, err, nil)
+			wantErrorIs(t, err, nil)
 			defer s.Close(t.Context())
 			began := time.Now()
 			err = s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil })
@@ -366,33 +372,33 @@ func TestDenialMayPass(t *testing.T) {
 				t.Errorf("Lock returned after %v, want about %v", took, after)
 			}
 			if !denied {
-				is(t, err, nil)
+				wantErrorIs(t, err, nil)
 			} else if statusOf(err).Code != denial().ErrStatus.Code || errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("got %v, want the denial without a mark", err)
 			}
 		}
-		unused := func(t *testing.T, f *fake) *cas.Backend {
+		unused := func(t *testing.T, f *fakeAPIServer) *cas.Backend {
 			b, err := New(f.config(), "locks", nil)
-			is(t, err, nil)
-			t.Cleanup(func() { is(t, b.Close(context.Background()), nil) })
+			wantErrorIs(t, err, nil)
+			t.Cleanup(func() { wantErrorIs(t, b.Close(context.Background()), nil) })
 			return b
 		}
-		bubble(t, name+" after a success, each time", func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
+		runInBubble(t, name+" after a success, each time", func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
 			for range 3 {
 				deny(f, "GET", 0, 20*time.Second)
 				lock(t, b, 20*time.Second, false)
 			}
 		})
-		bubble(t, name+" after an outage", func(t *testing.T) {
-			f := newFake()
+		runInBubble(t, name+" after an outage", func(t *testing.T) {
+			f := newFakeAPIServer()
 			deny(f, "GET", 10*time.Second, 10*time.Second)
 			lock(t, unused(t, f), 20*time.Second, false)
 		})
-		bubble(t, name+" that lasts", func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
+		runInBubble(t, name+" that lasts", func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
 			deny(f, "GET", 0, 40*time.Second)
 			if name == "401" { // a token may have expired, and be replaced at any time
 				lock(t, b, 40*time.Second, false)
@@ -400,16 +406,16 @@ func TestDenialMayPass(t *testing.T) {
 				lock(t, b, 30*time.Second, true)
 			}
 		})
-		bubble(t, name+" from the beginning", func(t *testing.T) {
-			f := newFake()
+		runInBubble(t, name+" from the beginning", func(t *testing.T) {
+			f := newFakeAPIServer()
 			b := unused(t, f)
 			deny(f, "GET", 0, time.Hour)
 			lock(t, b, 0, true)
 			lock(t, b, 0, true)
 		})
-		bubble(t, name+" of a write", func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
+		runInBubble(t, name+" of a write", func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
 			deny(f, "POST", 0, 20*time.Second)
 			if name == "401" {
 				lock(t, b, 20*time.Second, false)
@@ -421,14 +427,14 @@ func TestDenialMayPass(t *testing.T) {
 }
 
 func TestPluginThatHasNeverWorkedIsNoOutage(t *testing.T) {
-	f := newFake()
-	f.setRefuse(func(*http.Request) (*http.Response, error) {
+	f := newFakeAPIServer()
+	f.setIntercept(func(*http.Request) (*http.Response, error) {
 		return nil, errors.New("getting credentials: exec: executable login not found")
 	})
 	b, err := New(f.config(), "locks", nil)
-	is(t, err, nil)
+	wantErrorIs(t, err, nil)
 	defer b.Close(t.Context())
-	if _, err := b.Acquire(t.Context(), lease("k", "a")); err == nil || errors.Is(err, backend.ErrUnavailable) {
+	if _, err := b.Acquire(t.Context(), newLease("k", "a")); err == nil || errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("got %v, want an error without a mark", err)
 	}
 }
@@ -437,68 +443,68 @@ func TestAbandonedRequestsCountUntilTheyEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var waiting atomic.Int64
 		pluginDone := make(chan struct{})
-		f := newFake()
-		b := open(t, f.config(), nil)
-		f.setRefuse(func(*http.Request) (*http.Response, error) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
+		f.setIntercept(func(*http.Request) (*http.Response, error) {
 			waiting.Add(1)
 			<-pluginDone
 			return nil, nil
 		})
 		for range 2 * maxInFlight {
 			_, err := b.Inspect(t.Context(), "k")
-			is(t, err, backend.ErrUnavailable)
+			wantErrorIs(t, err, backend.ErrUnavailable)
 		}
 		if got := waiting.Load(); got != maxInFlight {
 			t.Errorf("%d requests wait for the plugin, want %d", got, maxInFlight)
 		}
 		close(pluginDone)
-		acquire(t, b, "k")
+		mustAcquire(t, b, "k")
 	})
 }
 
-func TestDateIsTheClock(t *testing.T) {
+func TestDateHeaderIsTheStoresClock(t *testing.T) {
 	for _, skew := range []time.Duration{0, 5 * time.Second, -1} {
-		bubble(t, fmt.Sprint("Skew ", skew), func(t *testing.T) {
-			f := newFake()
+		runInBubble(t, fmt.Sprint("Skew ", skew), func(t *testing.T) {
+			f := newFakeAPIServer()
 			try := func() error { // as a new process
-				_, err := open(t, f.config(), &Options{Skew: skew}).Acquire(t.Context(), lease("k", "next"))
+				_, err := mustOpen(t, f.config(), &Options{Skew: skew}).Acquire(t.Context(), newLease("k", "next"))
 				return err
 			}
 			time.Sleep(999 * time.Millisecond)
-			acquire(t, open(t, f.config(), &Options{Skew: skew}), "k")
+			mustAcquire(t, mustOpen(t, f.config(), &Options{Skew: skew}), "k")
 			time.Sleep(10*time.Second + max(skew, time.Second))
-			is(t, try(), backend.ErrHeld)
+			wantErrorIs(t, try(), backend.ErrHeld)
 			time.Sleep(time.Millisecond)
 			if skew >= 0 {
-				is(t, try(), nil)
+				wantErrorIs(t, try(), nil)
 				return
 			}
 			time.Sleep(time.Hour)
-			is(t, try(), backend.ErrHeld)
+			wantErrorIs(t, try(), backend.ErrHeld)
 		})
 	}
 }
 
-func TestWatch(t *testing.T) {
+func TestWatchesAreSharedAndRetried(t *testing.T) {
 	wait := func(t *testing.T, b *cas.Backend, waiters int, d time.Duration) {
 		ctx, cancel := context.WithTimeout(t.Context(), d)
 		defer cancel()
 		var wg sync.WaitGroup
 		for i := range waiters {
 			wg.Go(func() {
-				if _, err := b.Wait(ctx, lease("k", strconv.Itoa(i))); !errors.Is(err, context.DeadlineExceeded) {
+				if _, err := b.Wait(ctx, newLease("k", strconv.Itoa(i))); !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("Wait: %v, want it to wait until its deadline", err)
 				}
 			})
 		}
 		wg.Wait()
 	}
-	bubble(t, "waiters share one, which ends after them", func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), &Options{Report: func(err error) { t.Errorf("reported: %v", err) }})
-		acquire(t, b, "k")
+	runInBubble(t, "waiters share one, which ends after them", func(t *testing.T) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), &Options{Report: func(err error) { t.Errorf("reported: %v", err) }})
+		mustAcquire(t, b, "k")
 		var stream context.Context
-		f.setRefuse(func(r *http.Request) (*http.Response, error) {
+		f.setIntercept(func(r *http.Request) (*http.Response, error) {
 			if r.URL.Query().Has("watch") {
 				stream = r.Context()
 			}
@@ -506,44 +512,44 @@ func TestWatch(t *testing.T) {
 		})
 		wait(t, b, 3, 9*time.Second)
 		synctest.Wait()
-		if n := f.count("watch=true"); n != 1 || stream.Err() != nil {
+		if n := f.countRequests("watch=true"); n != 1 || stream.Err() != nil {
 			t.Fatalf("%d watches, want one that still runs", n)
 		}
 		time.Sleep(watchLinger + time.Millisecond)
-		is(t, stream.Err(), context.Canceled)
+		wantErrorIs(t, stream.Err(), context.Canceled)
 	})
-	bubble(t, "waiters for many keys share one of all Leases", func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
+	runInBubble(t, "waiters for many keys share one of all Leases", func(t *testing.T) {
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 9*time.Second)
 		defer cancel()
 		var wg sync.WaitGroup
 		for i := range 5 * maxWatches {
-			key := acquire(t, b, strconv.Itoa(i)).Key
-			wg.Go(func() { _, _ = b.Wait(ctx, lease(key, "waiter")) })
+			key := mustAcquire(t, b, strconv.Itoa(i)).Key
+			wg.Go(func() { _, _ = b.Wait(ctx, newLease(key, "waiter")) })
 		}
 		wg.Wait()
-		if n := f.count("watch=true"); n != maxWatches+1 {
+		if n := f.countRequests("watch=true"); n != maxWatches+1 {
 			t.Errorf("%d watches, want %d", n, maxWatches+1)
 		}
 	})
-	bubble(t, "a failure is reported, and tried again after a while", func(t *testing.T) {
-		f := newFake()
+	runInBubble(t, "a failure is reported, and tried again after a while", func(t *testing.T) {
+		f := newFakeAPIServer()
 		var reports atomic.Int64
-		b := open(t, f.config(), &Options{Report: func(err error) {
+		b := mustOpen(t, f.config(), &Options{Report: func(err error) {
 			if apierrors.IsResourceExpired(err) {
 				reports.Add(1)
 			}
 		}})
-		acquire(t, b, "k")
-		f.setRefuse(func(r *http.Request) (*http.Response, error) {
+		mustAcquire(t, b, "k")
+		f.setIntercept(func(r *http.Request) (*http.Response, error) {
 			if !r.URL.Query().Has("watch") {
 				return nil, nil
 			}
-			return reply(200, "application/json", []byte(`{"type":"ERROR","object":{"apiVersion":"v1","kind":"Status","status":"Failure","reason":"Expired","code":410}}`)), nil
+			return newResponse(200, "application/json", []byte(`{"type":"ERROR","object":{"apiVersion":"v1","kind":"Status","status":"Failure","reason":"Expired","code":410}}`)), nil
 		})
 		wait(t, b, 1, 9*time.Second)
-		if n := f.count("watch=true"); n != 2 || reports.Load() != 2 {
+		if n := f.countRequests("watch=true"); n != 2 || reports.Load() != 2 {
 			t.Errorf("%d watches and %d reports in 9s, want 2 of each", n, reports.Load())
 		}
 	})
@@ -551,24 +557,24 @@ func TestWatch(t *testing.T) {
 
 func TestCallEndsWhileTheTransportIgnoresItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
-		f.setRefuse(func(*http.Request) (*http.Response, error) { time.Sleep(time.Minute); return nil, nil })
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
+		f.setIntercept(func(*http.Request) (*http.Response, error) { time.Sleep(time.Minute); return nil, nil })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		began := time.Now()
-		_, err := b.Acquire(ctx, lease("k", "a"))
-		if is(t, err, context.DeadlineExceeded); time.Since(began) != time.Second {
+		_, err := b.Acquire(ctx, newLease("k", "a"))
+		if wantErrorIs(t, err, context.DeadlineExceeded); time.Since(began) != time.Second {
 			t.Errorf("returned after %v, want 1s", time.Since(began))
 		}
-		is(t, b.Close(ctx), context.DeadlineExceeded)
+		wantErrorIs(t, b.Close(ctx), context.DeadlineExceeded)
 		_, err = b.Inspect(t.Context(), "k")
-		is(t, err, errClosed)
+		wantErrorIs(t, err, errClosed)
 	})
 }
 
-// endingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
-func endingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
+// contextEndingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+func contextEndingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
 	if err == context.DeadlineExceeded {
 		return context.WithTimeout(ctx, d)
 	}
@@ -587,20 +593,20 @@ func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 		"the server is silent": {time.Hour, finishWithin, context.Canceled},
 		"the deadline passes":  {2 * patience, patience, context.DeadlineExceeded},
 	} {
-		bubble(t, name, func(t *testing.T) {
-			f := newFake()
-			b := open(t, f.config(), nil)
+		runInBubble(t, name, func(t *testing.T) {
+			f := newFakeAPIServer()
+			b := mustOpen(t, f.config(), nil)
 			ended := make(chan time.Time, 1)
-			f.setRefuse(func(r *http.Request) (*http.Response, error) {
+			f.setIntercept(func(r *http.Request) (*http.Response, error) {
 				sleep.For(r.Context(), c.answerAfter)
 				ended <- time.Now()
 				return nil, r.Context().Err()
 			})
 			began := time.Now()
-			ctx, cancel := endingWith(t.Context(), c.callErr, patience)
+			ctx, cancel := contextEndingWith(t.Context(), c.callErr, patience)
 			defer cancel()
 			_, err := b.Inspect(ctx, "k")
-			is(t, err, c.callErr)
+			wantErrorIs(t, err, c.callErr)
 			if got := time.Since(began); got != patience {
 				t.Errorf("the call returned after %v, want %v", got, patience)
 			}
@@ -611,13 +617,13 @@ func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 	}
 }
 
-// vanishing is a connection whose server can disappear without closing it.
-type vanishing struct {
+// vanishingConn is a connection whose server can disappear without closing it.
+type vanishingConn struct {
 	net.Conn
 	gone *atomic.Bool
 }
 
-func (c vanishing) Write(p []byte) (int, error) {
+func (c vanishingConn) Write(p []byte) (int, error) {
 	if c.gone.Load() {
 		return len(p), nil
 	}
@@ -625,7 +631,7 @@ func (c vanishing) Write(p []byte) (int, error) {
 }
 
 func TestSilentConnectionIsReplaced(t *testing.T) {
-	f := newFake()
+	f := newFakeAPIServer()
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor != 2 {
 			t.Errorf("the request uses %s, want HTTP/2", r.Proto)
@@ -645,23 +651,23 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 		Dial: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
 			if err == nil && dials.Add(1) == 1 {
-				conn = vanishing{conn, &gone}
+				conn = vanishingConn{conn, &gone}
 			}
 			return conn, err
 		}}, "locks", 100*time.Millisecond)
-	is(t, err, nil)
+	wantErrorIs(t, err, nil)
 	defer c.Close(t.Context())
 	get := func(limit time.Duration) error {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
-		if _, _, err := send[metav1.Status](ctx, c, "k", c.leases("GET").Name("k")); !isMissing(err) {
+		if _, _, err := sendRequest[metav1.Status](ctx, c, "k", c.leaseRequest("GET").Name("k")); !isMissing(err) {
 			return err
 		}
 		return nil
 	}
-	is(t, get(time.Minute), nil)
+	wantErrorIs(t, get(time.Minute), nil)
 	gone.Store(true)
-	is(t, get(100*time.Millisecond), context.DeadlineExceeded)
+	wantErrorIs(t, get(100*time.Millisecond), context.DeadlineExceeded)
 	// After a stall, that request may not have been sent. client-go by itself would need 45 s.
 	for began := time.Now(); get(time.Second) != nil; time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > 30*time.Second {
@@ -673,8 +679,8 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 // The connection goes silent between two requests, and the reply to the first arrives last.
 func TestSilenceCountsFromTheLastReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, err := newClient(newFake().config(), "locks", 5*time.Second)
-		is(t, err, nil)
+		c, err := newClient(newFakeAPIServer().config(), "locks", 5*time.Second)
+		wantErrorIs(t, err, nil)
 		defer c.Close(t.Context())
 		conn, server := net.Pipe()
 		c.conns.Track(conn)
@@ -686,6 +692,6 @@ func TestSilenceCountsFromTheLastReply(t *testing.T) {
 		c.noteSilence(sent)
 		_ = server.SetReadDeadline(time.Now().Add(time.Second))
 		_, err = server.Read(make([]byte, 1))
-		is(t, err, io.EOF)
+		wantErrorIs(t, err, io.EOF)
 	})
 }

@@ -20,7 +20,7 @@ import (
 
 // This file has what is stored in a Lease. It is a released format: see doc/dev/formats/objects.md.
 const (
-	format = "1"
+	formatVersion = "1"
 
 	formatLabel      = "distmutex.github.io/format"
 	keyAnnotation    = "distmutex.github.io/key"
@@ -28,12 +28,12 @@ const (
 
 	// Only a Lease that this package has created has this label.
 	creatorLabel = "app.kubernetes.io/managed-by"
-	creator      = "distmutex"
+	creatorName  = "distmutex"
 
 	digestPrefix = "distmutex."
 )
 
-var notInName = regexp.MustCompile(`[^a-z0-9]+`)
+var nonNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 
 // LeaseName returns the name of the Lease that holds the lock of key. That is the key itself, if it
 // is a valid name (at most 253 lower-case letters, digits, dashes and dots, as in DNS) and does not
@@ -43,7 +43,7 @@ func LeaseName(key string) string {
 		return key
 	}
 	// Only ASCII is folded, since Unicode's tables change between versions of Go.
-	readable := notInName.ReplaceAllString(strings.Map(func(r rune) rune {
+	readable := nonNameChars.ReplaceAllString(strings.Map(func(r rune) rune {
 		if 'A' <= r && r <= 'Z' {
 			return r + 'a' - 'A'
 		}
@@ -61,9 +61,9 @@ func keyOf(l *coordinationv1.Lease) (string, bool) {
 	return key, err == nil && l.Annotations[recordAnnotation] != "" && LeaseName(key) == l.Name
 }
 
-// version identifies one state of a Lease, and has what a write needs to know about that state.
+// leaseVersion identifies one state of a Lease, and has what a write needs to know about that state.
 // Package cas passes it from the read to the write as text, so the store needs no cache.
-type version struct {
+type leaseVersion struct {
 	UID             types.UID // a restored cluster can repeat a ResourceVersion
 	ResourceVersion string
 
@@ -73,13 +73,13 @@ type version struct {
 	Shared      bool // another program has an interest in the Lease
 }
 
-func (v version) String() string {
+func (v leaseVersion) String() string {
 	text, _ := json.Marshal(v) // its fields can't fail
 	return string(text)
 }
 
 // parseVersion returns the zero version for the empty text.
-func parseVersion(text string) (v version, err error) {
+func parseVersion(text string) (v leaseVersion, err error) {
 	if text != "" {
 		err = json.Unmarshal([]byte(text), &v)
 	}
@@ -88,13 +88,13 @@ func parseVersion(text string) (v version, err error) {
 
 // entryOf returns a Lease as an entry without a clock.
 func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
-	if f, ok := l.Labels[formatLabel]; ok && f != format {
+	if f, ok := l.Labels[formatLabel]; ok && f != formatVersion {
 		return cas.Entry{}, fmt.Errorf("%w: the Lease %s has format %q, and this version of distmutex knows format %s; upgrade this program",
-			cas.ErrBadRecord, l.Name, f, format)
+			cas.ErrBadRecord, l.Name, f, formatVersion)
 	}
 	e := cas.Entry{Data: []byte(l.Annotations[recordAnnotation]), Foreign: new(cas.Foreign)}
 	term, _ := cas.TermOf(e.Data) // package cas reports a bad record
-	v := version{UID: l.UID, ResourceVersion: l.ResourceVersion, Stamp: term.Stamp, Transitions: valueOf(l.Spec.LeaseTransitions)}
+	v := leaseVersion{UID: l.UID, ResourceVersion: l.ResourceVersion, Stamp: term.Stamp, Transitions: valueOf(l.Spec.LeaseTransitions)}
 	switch holder := valueOf(l.Spec.HolderIdentity); {
 	case holder == "":
 	case term.Owner != "" && !term.Foreign && strings.HasSuffix(holder, "_"+term.Owner):
@@ -109,7 +109,7 @@ func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 		}
 	}
 	const ours = 2 // labels, and annotations
-	v.Shared = e.Foreign.Holder != "" || l.Labels[creatorLabel] != creator ||
+	v.Shared = e.Foreign.Holder != "" || l.Labels[creatorLabel] != creatorName ||
 		len(l.Labels) > ours || len(l.Annotations) > ours || len(l.OwnerReferences) > 0 || len(l.Finalizers) > 0
 	e.Version = v.String()
 	return e, nil
@@ -122,17 +122,17 @@ func valueOf[T any](p *T) (v T) {
 	return v
 }
 
-// change returns the fields that a write sets: the whole Lease if old is zero, and otherwise a JSON
+// fieldsToWrite returns the fields that a write sets: the whole Lease if old is zero, and otherwise a JSON
 // merge patch that applies only to old.
-func change(key string, old version, record []byte, term cas.Term, o *Options) *coordinationv1.Lease {
+func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o *Options) *coordinationv1.Lease {
 	l := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
 		Name: LeaseName(key), UID: old.UID, ResourceVersion: old.ResourceVersion,
-		Labels:      map[string]string{formatLabel: format},
+		Labels:      map[string]string{formatLabel: formatVersion},
 		Annotations: map[string]string{keyAnnotation: url.PathEscape(key), recordAnnotation: string(record)},
 	}}
-	created := old == version{}
+	created := old == leaseVersion{}
 	if created {
-		l.Labels[creatorLabel] = creator
+		l.Labels[creatorLabel] = creatorName
 	}
 	switch {
 	case term.Owner == "":

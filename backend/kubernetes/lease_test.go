@@ -39,7 +39,7 @@ func FuzzLeaseName(f *testing.F) {
 		if backend.ValidateKey(key) != nil {
 			return
 		}
-		l := change(key, version{}, []byte("{}"), cas.Term{}, &Options{})
+		l := fieldsToWrite(key, leaseVersion{}, []byte("{}"), cas.Term{}, &Options{})
 		if problems := validation.IsDNS1123Subdomain(l.Name); len(problems) > 0 {
 			t.Errorf("%q has the name %q: %v", key, l.Name, problems)
 		}
@@ -59,33 +59,33 @@ func TestLeaseOfFormat1IsRead(t *testing.T) {
 			"{\"format\":1,\"nonce\":\"N\",\"token\":5,\"owner\":\"ypeBEsobvcr6wjGzmiPcTQ\",\"first\":5,\"term\":{\"stamp\":\"S\",\"length_ms\":10000}}"}},
 		"spec":{"holderIdentity":"pod-1_ypeBEsobvcr6wjGzmiPcTQ","leaseDurationSeconds":11}}`
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := open(t, f.config(), nil)
+		f := newFakeAPIServer()
+		b := mustOpen(t, f.config(), nil)
 		var l coordinationv1.Lease
-		is(t, json.Unmarshal([]byte(stored), &l), nil)
+		wantErrorIs(t, json.Unmarshal([]byte(stored), &l), nil)
 		f.leases["k"] = l
 		if key, ok := keyOf(&l); key != "k" || !ok {
 			t.Errorf("its key is %q, %v", key, ok)
 		}
-		_, err := b.Acquire(t.Context(), lease("k", "b"))
-		is(t, err, backend.ErrHeld)
-		is(t, b.Renew(t.Context(), lease("k", "a")), nil)
+		_, err := b.Acquire(t.Context(), newLease("k", "b"))
+		wantErrorIs(t, err, backend.ErrHeld)
+		wantErrorIs(t, b.Renew(t.Context(), newLease("k", "a")), nil)
 
 		synctest.Wait() // for the sweep, which writes too
 		f.leases["k"].Labels[formatLabel] = "2"
-		_, err = b.Acquire(t.Context(), lease("k", "b"))
-		is(t, err, cas.ErrBadRecord)
+		_, err = b.Acquire(t.Context(), newLease("k", "b"))
+		wantErrorIs(t, err, cas.ErrBadRecord)
 	})
 }
 
 // Leader election counts leaseDurationSeconds from each change of the spec.
 func TestSpecCoversTheTermAndThePark(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b, other := open(t, f.config(), &Options{Identity: "pod-1"}), open(t, f.config(), &Options{Identity: "pod-2"})
+		f := newFakeAPIServer()
+		b, other := mustOpen(t, f.config(), &Options{Identity: "pod-1"}), mustOpen(t, f.config(), &Options{Identity: "pod-2"})
 		step := func(what string, err error, holder string, seconds, transitions int32, renewed time.Duration) {
 			t.Helper()
-			is(t, err, nil)
+			wantErrorIs(t, err, nil)
 			synctest.Wait() // for the sweep, which writes too
 			spec := f.leases["k"].Spec
 			got, _, _ := strings.Cut(*spec.HolderIdentity, "_")
@@ -94,10 +94,10 @@ func TestSpecCoversTheTermAndThePark(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		held := acquire(t, b, "k")
+		held := mustAcquire(t, b, "k")
 		step("Acquire", nil, "pod-1", 11, 0, 0)
 		step("Describe", b.Describe(t.Context(), held, backend.Holder{}), "pod-1", 11, 0, time.Second)
-		step("a waiter's Release", other.Release(t.Context(), lease("k", "waiter")), "pod-1", 11, 0, 2*time.Second)
+		step("a waiter's Release", other.Release(t.Context(), newLease("k", "waiter")), "pod-1", 11, 0, 2*time.Second)
 		step("Park", b.Park(t.Context(), held, time.Hour, backend.Holder{}), "pod-1", 3603, 0, 0)
 		time.Sleep(599 * time.Second)
 		step("Renew in the park", b.Renew(t.Context(), held), "pod-1", 3003, 0, 0)
@@ -108,7 +108,7 @@ func TestSpecCoversTheTermAndThePark(t *testing.T) {
 		_, err = b.Revoke(t.Context(), "k", next.Token)
 		step("Revoke", err, "pod-2", 4, 1, 0)
 		time.Sleep(2 * time.Second) // the revoked term ends
-		last, err := b.Acquire(t.Context(), lease("k", "last"))
+		last, err := b.Acquire(t.Context(), newLease("k", "last"))
 		step("Acquire", err, "pod-1", 11, 2, 0)
 		step("Release", b.Release(t.Context(), last), "", 11, 2, time.Second)
 	})

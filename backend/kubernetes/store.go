@@ -23,9 +23,9 @@ import (
 // store is the Leases of a namespace as a cas.Store.
 type store struct {
 	*client
-	opts    Options
-	denials denials
-	updates atomic.Bool // the user may update Leases, but not patch them
+	opts      Options
+	denials   denialTracker
+	useUpdate atomic.Bool // the user may update Leases, but not patch them
 
 	mu      sync.Mutex
 	watches map[string]*leaseWatch // by the name of the Lease, or allLeases
@@ -41,8 +41,8 @@ var (
 // pageSize is small, since Options.Timeout limits the transfer and the decoding of a whole page.
 const pageSize = "100"
 
-// dated adds the server's clock to e. The Date header is rounded down to a second.
-func (s *store) dated(e cas.Entry, date time.Time) cas.Entry {
+// withServerClock adds the server's clock to e. The Date header is rounded down to a second.
+func (s *store) withServerClock(e cas.Entry, date time.Time) cas.Entry {
 	if s.opts.Skew >= 0 && !date.IsZero() {
 		e.Earliest = date
 		e.Latest = date.Add(time.Second - time.Microsecond + s.opts.Skew)
@@ -52,24 +52,24 @@ func (s *store) dated(e cas.Entry, date time.Time) cas.Entry {
 
 // Get names no resourceVersion, so the server reads from etcd and not from its cache.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
-	l, date, err := send[coordinationv1.Lease](ctx, s.client, key, s.leases("GET").Name(LeaseName(key)))
-	if s.denials.mayPass(key, err) {
-		return cas.Entry{}, backend.Unavailable(mark(err))
+	l, date, err := sendRequest[coordinationv1.Lease](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
+	if s.denials.mayBeTemporary(key, err) {
+		return cas.Entry{}, backend.Unavailable(markError(err))
 	}
-	err = s.denials.mark(err)
+	err = s.denials.markError(err)
 	if isMissing(err) {
-		return s.dated(cas.Entry{}, date), nil
+		return s.withServerClock(cas.Entry{}, date), nil
 	} else if err != nil {
 		return cas.Entry{}, err
 	}
 	e, err := entryOf(l)
-	return s.dated(e, date), err
+	return s.withServerClock(e, date), err
 }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	old, versionErr := parseVersion(version)
 	term, recordErr := cas.TermOf(data)
-	body, encodeErr := json.Marshal(change(key, old, data, term, &s.opts))
+	body, encodeErr := json.Marshal(fieldsToWrite(key, old, data, term, &s.opts))
 	if err := cmp.Or(versionErr, recordErr, encodeErr); err != nil {
 		return "", err
 	}
@@ -77,7 +77,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	if isConflict(err) || isMissing(err) {
 		return "", cas.Conflict(false) // only a request that the server has refused is sent again
 	}
-	if err = s.denials.mark(err); err != nil {
+	if err = s.denials.markError(err); err != nil {
 		// The server checks a quota before it notices that the Lease exists. Without this, a full
 		// quota would fail Check, and a call that has lost the race for a new Lease.
 		if version == "" && errors.Is(err, backend.ErrFull) {
@@ -89,9 +89,9 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	}
 	switch {
 	case term.Owner == "" || term.Foreign:
-		s.throttle.holds(key, 0)
+		s.throttle.noteTerm(key, 0)
 	case term.Stamp != old.Stamp:
-		s.throttle.holds(key, term.Length)
+		s.throttle.noteTerm(key, term.Length)
 	}
 	e, err := entryOf(l)
 	return e.Version, err
@@ -107,13 +107,13 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 		return cas.ErrConflict
 	}
 	only := &metav1.DeleteOptions{Preconditions: &metav1.Preconditions{UID: &old.UID, ResourceVersion: &old.ResourceVersion}}
-	switch _, _, err := send[metav1.Status](ctx, s.client, "", s.leases("DELETE").Name(LeaseName(key)).Body(only)); {
+	switch _, _, err := sendRequest[metav1.Status](ctx, s.client, "", s.leaseRequest("DELETE").Name(LeaseName(key)).Body(only)); {
 	case isConflict(err):
 		return cas.ErrConflict
 	case isMissing(err):
 		return nil
 	default:
-		return s.denials.mark(err)
+		return s.denials.markError(err)
 	}
 }
 
@@ -129,7 +129,7 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 		date, _ = http.ParseTime(firstDate)
 	}
 	if err != nil {
-		return cas.Page{}, s.denials.mark(err)
+		return cas.Page{}, s.denials.markError(err)
 	}
 	page := cas.Page{Entries: make(map[string]cas.Entry, len(list.Items))}
 	for i := range list.Items {
@@ -140,7 +140,7 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 		if e, err := entryOf(&list.Items[i]); err != nil {
 			page.Unreadable = cmp.Or(page.Unreadable, fmt.Errorf("%q: %w", key, err))
 		} else {
-			page.Entries[key] = s.dated(e, date)
+			page.Entries[key] = s.withServerClock(e, date)
 		}
 	}
 	if list.Continue != "" {
@@ -151,9 +151,9 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 
 // list reads one page. The token is empty for the first.
 func (s *store) list(ctx context.Context, token string) (*coordinationv1.LeaseList, time.Time, error) {
-	r := s.leases("GET").Param("labelSelector", formatLabel).Param("limit", pageSize)
+	r := s.leaseRequest("GET").Param("labelSelector", formatLabel).Param("limit", pageSize)
 	if token != "" {
 		r = r.Param("continue", token)
 	}
-	return send[coordinationv1.LeaseList](ctx, s.client, "", r)
+	return sendRequest[coordinationv1.LeaseList](ctx, s.client, "", r)
 }

@@ -23,7 +23,7 @@ import (
 
 // listAndDelete answers lists, with 10 Leases in 200 ms, and deletes. A token is the time of its list
 // and the next name, and expires after five minutes.
-func (f *fake) listAndDelete(r *http.Request) (*http.Response, error) {
+func (f *fakeAPIServer) listAndDelete(r *http.Request) (*http.Response, error) {
 	query := r.URL.Query()
 	if query.Has("limit") && !sleep.For(r.Context(), 200*time.Millisecond) {
 		return nil, r.Context().Err()
@@ -36,10 +36,10 @@ func (f *fake) listAndDelete(r *http.Request) (*http.Response, error) {
 		_ = json.NewDecoder(r.Body).Decode(&only)
 		name := path.Base(r.URL.Path)
 		if f.leases[name].ResourceVersion != *only.Preconditions.ResourceVersion {
-			return refusal(apierrors.NewConflict(leases, name, nil)), nil
+			return errorResponse(apierrors.NewConflict(leasesResource, name, nil)), nil
 		}
 		delete(f.leases, name)
-		return reply(http.StatusOK, "application/json", []byte(`{"apiVersion": "v1", "kind": "Status", "status": "Success"}`)), nil
+		return newResponse(http.StatusOK, "application/json", []byte(`{"apiVersion": "v1", "kind": "Status", "status": "Success"}`)), nil
 	case !query.Has("limit"):
 		return nil, nil
 	}
@@ -51,7 +51,7 @@ func (f *fake) listAndDelete(r *http.Request) (*http.Response, error) {
 	if time.Since(time.Unix(began, 0)) > 5*time.Minute {
 		expired := apierrors.NewResourceExpired("the token is too old")
 		expired.ErrStatus.Continue = "now " + start
-		return refusal(expired), nil
+		return errorResponse(expired), nil
 	}
 	list := coordinationv1.LeaseList{TypeMeta: metav1.TypeMeta{APIVersion: "coordination.k8s.io/v1", Kind: "LeaseList"}}
 	for _, name := range slices.Sorted(maps.Keys(f.leases)) {
@@ -64,36 +64,36 @@ func (f *fake) listAndDelete(r *http.Request) (*http.Response, error) {
 		}
 	}
 	body, _ := json.Marshal(list)
-	return reply(http.StatusOK, "application/json", body), nil
+	return newResponse(http.StatusOK, "application/json", body), nil
 }
 
-// withLeases returns a server with 100 Leases that are held for a day, before 20 that are unused.
-func withLeases(t *testing.T) *fake {
-	f := newFake()
-	b := open(t, f.config(), nil)
+// serverWithLeases returns a server with 100 Leases that are held for a day, before 20 that are unused.
+func serverWithLeases(t *testing.T) *fakeAPIServer {
+	f := newFakeAPIServer()
+	b := mustOpen(t, f.config(), nil)
 	for i := range 100 {
-		want := lease(fmt.Sprint("busy-", i), "holder")
+		want := newLease(fmt.Sprint("busy-", i), "holder")
 		want.TTL = 24 * time.Hour
 		_, err := b.Acquire(t.Context(), want)
-		is(t, err, nil)
+		wantErrorIs(t, err, nil)
 	}
 	for i := range 20 {
-		is(t, b.Release(t.Context(), acquire(t, b, fmt.Sprint("unused-", i))), nil)
+		wantErrorIs(t, b.Release(t.Context(), mustAcquire(t, b, fmt.Sprint("unused-", i))), nil)
 	}
-	f.setRefuse(f.listAndDelete)
+	f.setIntercept(f.listAndDelete)
 	return f
 }
 
 // No job lives long enough to read past the busy Leases.
 func TestShortJobsShareASweep(t *testing.T) {
 	for _, every := range []time.Duration{time.Second, 6 * time.Minute} {
-		bubble(t, fmt.Sprint("every ", every), func(t *testing.T) {
-			f := withLeases(t)
+		runInBubble(t, fmt.Sprint("every ", every), func(t *testing.T) {
+			f := serverWithLeases(t)
 			time.Sleep(time.Hour)
 			for range 8 {
-				b := open(t, f.config(), nil)
-				is(t, b.Release(t.Context(), acquire(t, b, "job")), nil)
-				is(t, b.Close(t.Context()), nil)
+				b := mustOpen(t, f.config(), nil)
+				wantErrorIs(t, b.Release(t.Context(), mustAcquire(t, b, "job")), nil)
+				wantErrorIs(t, b.Close(t.Context()), nil)
 				time.Sleep(every)
 			}
 			if len(f.leases) != 102 {
@@ -104,13 +104,13 @@ func TestShortJobsShareASweep(t *testing.T) {
 }
 
 // With a later clock, a term that was renewed since the first page would seem to have ended.
-func TestPagesHaveTheClockOfTheirMoment(t *testing.T) {
+func TestPagesHaveTheClockOfTheirSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pager := open(t, withLeases(t).config(), nil).Store().(cas.Pager)
+		pager := mustOpen(t, serverWithLeases(t).config(), nil).Store().(cas.Pager)
 		var q cas.PageQuery
 		next := func() (clock time.Time) {
 			page, err := pager.Page(t.Context(), q)
-			is(t, err, nil)
+			wantErrorIs(t, err, nil)
 			q.Cursor = page.Next
 			return slices.Collect(maps.Values(page.Entries))[0].Earliest
 		}

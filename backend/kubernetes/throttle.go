@@ -43,8 +43,8 @@ type heldKey struct {
 	pause
 }
 
-// holds notes that this client has begun a term of key. A zero term means that the key is free.
-func (t *throttle) holds(key string, term time.Duration) {
+// noteTerm notes that this client has begun a term of key. A zero term means that the key is free.
+func (t *throttle) noteTerm(key string, term time.Duration) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if term == 0 {
@@ -62,8 +62,8 @@ func (t *throttle) holds(key string, term time.Duration) {
 	t.held[key] = &heldKey{ends: now.Add(term)}
 }
 
-// refused reports whether the reply to a request for key is a 429, and then begins a pause.
-func (t *throttle) refused(key string, header http.Header, err error) bool {
+// pauseIfThrottled reports whether the reply to a request for key is a 429, and then begins a pause.
+func (t *throttle) pauseIfThrottled(key string, header http.Header, err error) bool {
 	if !apierrors.IsTooManyRequests(err) {
 		return false
 	}

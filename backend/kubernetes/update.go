@@ -15,16 +15,16 @@ func (s *store) write(ctx context.Context, key string, exists bool, body []byte)
 	if !exists {
 		return s.submit(ctx, key, "POST", runtime.ContentTypeJSON, body)
 	}
-	if s.updates.Load() {
+	if s.useUpdate.Load() {
 		if l, err := s.update(ctx, key, body); !lacksRight(err) {
 			return l, err
 		}
-		s.updates.Store(false)
+		s.useUpdate.Store(false)
 	}
 	l, err := s.submit(ctx, key, "PATCH", string(types.MergePatchType), body)
 	if lacksRight(err) {
 		if l, err := s.update(ctx, key, body); !lacksRight(err) {
-			s.updates.Store(true)
+			s.useUpdate.Store(true)
 			return l, err
 		}
 	}
@@ -35,30 +35,30 @@ func (s *store) write(ctx context.Context, key string, exists bool, body []byte)
 // client-go does not know. The resourceVersion and the UID in the patch make the update conditional,
 // and the UID also keeps it from creating a deleted Lease anew.
 func (s *store) update(ctx context.Context, key string, patch []byte) (*coordinationv1.Lease, error) {
-	present, _, err := send[runtime.Unknown](ctx, s.client, key, s.leases("GET").Name(LeaseName(key)))
+	present, _, err := sendRequest[runtime.Unknown](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
 	if err != nil {
 		return nil, err
 	}
-	return s.submit(ctx, key, "PUT", runtime.ContentTypeJSON, merge(present.Raw, patch))
+	return s.submit(ctx, key, "PUT", runtime.ContentTypeJSON, applyMergePatch(present.Raw, patch))
 }
 
 func (s *store) submit(ctx context.Context, key, method, contentType string, body []byte) (*coordinationv1.Lease, error) {
-	r := s.leases(method).SetHeader("Content-Type", contentType).Param("fieldManager", creator).Body(body)
+	r := s.leaseRequest(method).SetHeader("Content-Type", contentType).Param("fieldManager", creatorName).Body(body)
 	if method != "POST" {
 		r = r.Name(LeaseName(key))
 	}
-	l, _, err := send[coordinationv1.Lease](ctx, s.client, key, r)
+	l, _, err := sendRequest[coordinationv1.Lease](ctx, s.client, key, r)
 	return l, err
 }
 
-// merge applies a JSON merge patch (RFC 7386) that removes no field.
-func merge(target, patch json.RawMessage) json.RawMessage {
+// applyMergePatch applies a JSON merge patch (RFC 7386) that removes no field.
+func applyMergePatch(target, patch json.RawMessage) json.RawMessage {
 	var fields, changes map[string]json.RawMessage
 	if json.Unmarshal(target, &fields) != nil || json.Unmarshal(patch, &changes) != nil || fields == nil {
 		return patch
 	}
 	for name, value := range changes {
-		fields[name] = merge(fields[name], value)
+		fields[name] = applyMergePatch(fields[name], value)
 	}
 	merged, _ := json.Marshal(fields) // all values were decoded
 	return merged

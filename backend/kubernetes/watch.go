@@ -38,7 +38,7 @@ type leaseWatch struct {
 
 // leaseState is what a watch has seen of a Lease.
 type leaseState struct {
-	last    event
+	last    leaseEvent
 	changed chan struct{} // closed and replaced when last changes
 }
 
@@ -49,28 +49,28 @@ func (w *leaseWatch) stateOf(name string) *leaseState {
 	return w.leases[name]
 }
 
-// event is what waiters need to know about a state of the Lease.
-type event struct {
+// leaseEvent is what waiters need to know about a state of the Lease.
+type leaseEvent struct {
 	version string
 	turn    string // the waiter for which the key is reserved
 	vacated bool   // the key has become free by another program, which gives nobody a turn
 }
 
-func eventOf(kind watch.EventType, l *coordinationv1.Lease) event {
+func eventOf(kind watch.EventType, l *coordinationv1.Lease) leaseEvent {
 	e, err := entryOf(l)
 	if err != nil || kind == watch.Deleted {
-		return event{vacated: true}
+		return leaseEvent{vacated: true}
 	}
 	term, _ := cas.TermOf(e.Data) // the waiter's own read reports a bad record
-	return event{version: e.Version, turn: cas.Turn(e.Data), vacated: term.Foreign && e.Foreign.Holder == ""}
+	return leaseEvent{version: e.Version, turn: cas.Turn(e.Data), vacated: term.Foreign && e.Foreign.Holder == ""}
 }
 
 func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
-	w, state, err := s.join(key)
+	w, state, err := s.joinWatch(key)
 	if err != nil {
 		return err
 	}
-	defer s.leave(w)
+	defer s.leaveWatch(w)
 	for {
 		s.mu.Lock()
 		last := state.last
@@ -89,8 +89,8 @@ func (s *store) Watch(ctx context.Context, key, version, waiter string) error {
 	}
 }
 
-// join adds a waiter to a watch that covers key, which it starts if there is none.
-func (s *store) join(key string) (*leaseWatch, *leaseState, error) {
+// joinWatch adds a waiter to a watch that covers key, which it starts if there is none.
+func (s *store) joinWatch(key string) (*leaseWatch, *leaseState, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	name := LeaseName(key)
@@ -100,9 +100,9 @@ func (s *store) join(key string) (*leaseWatch, *leaseState, error) {
 	}
 	w := s.watches[watched]
 	if w == nil {
-		ctx, stop := context.WithCancel(s.life)
+		ctx, stop := context.WithCancel(s.lifetime)
 		w = &leaseWatch{leases: make(map[string]*leaseState), ended: make(chan struct{}), idle: time.AfterFunc(watchLinger, stop)}
-		if !s.start(func() { defer stop(); s.run(ctx, key, watched, w) }) {
+		if !s.start(func() { defer stop(); s.runWatch(ctx, key, watched, w) }) {
 			return nil, nil, errClosed
 		}
 		s.watches[watched] = w
@@ -115,7 +115,7 @@ func (s *store) join(key string) (*leaseWatch, *leaseState, error) {
 	return w, w.stateOf(name), nil
 }
 
-func (s *store) leave(w *leaseWatch) {
+func (s *store) leaveWatch(w *leaseWatch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w.waiters--
@@ -137,16 +137,16 @@ func (s *store) publish(w *leaseWatch, kind watch.EventType, l *coordinationv1.L
 	}
 }
 
-// run is one watch, from its start until another may take its place. It was started for key.
-func (s *store) run(ctx context.Context, key, watched string, w *leaseWatch) {
+// runWatch is one watch, from its start until another may take its place. It was started for key.
+func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch) {
 	began := time.Now()
-	err := s.follow(ctx, watched, w)
+	err := s.followWatch(ctx, watched, w)
 	s.mu.Lock()
 	w.err = err
 	close(w.ended)
 	s.mu.Unlock()
 	if ctx.Err() == nil && err != io.EOF && s.opts.Report != nil {
-		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, mark(err)))
+		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, markError(err)))
 	}
 	// The server ends each watch after a while. One that has lasted can be replaced at once.
 	select {
@@ -159,15 +159,15 @@ func (s *store) run(ctx context.Context, key, watched string, w *leaseWatch) {
 	delete(s.watches, watched)
 }
 
-// follow publishes the states of the watched Leases until the watch ends, and returns why it did. The
+// followWatch publishes the states of the watched Leases until the watch ends, and returns why it did. The
 // ordinary end is io.EOF.
-func (s *store) follow(ctx context.Context, watched string, w *leaseWatch) error {
+func (s *store) followWatch(ctx context.Context, watched string, w *leaseWatch) error {
 	if err := s.throttle.wait(ctx, ""); err != nil {
 		return err
 	}
 	// Version 0 begins with the state in the server's cache, so no change is missed. The version of
 	// the waiter's read would be refused with 410 Gone if the Lease has been unchanged for long.
-	r := s.leases("GET").Param("watch", "true").Param("resourceVersion", "0")
+	r := s.leaseRequest("GET").Param("watch", "true").Param("resourceVersion", "0")
 	if watched == allLeases {
 		r = r.Param("labelSelector", formatLabel)
 	} else {
@@ -176,7 +176,7 @@ func (s *store) follow(ctx context.Context, watched string, w *leaseWatch) error
 	var header http.Header
 	stream, err := r.Watch(keepHeader(ctx, &header))
 	if err != nil {
-		s.throttle.refused("", header, err)
+		s.throttle.pauseIfThrottled("", header, err)
 		return err
 	}
 	defer stream.Stop()

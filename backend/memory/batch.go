@@ -29,12 +29,12 @@ func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, fail("probe", keys[0], err)
+		return nil, callError("probe", keys[0], err)
 	}
 	stamps := make([]backend.Stamp, len(keys))
 	for i, key := range keys {
-		s := b.lock(key)
-		if h, _ := b.at(s, key); h != nil {
+		s := b.lockShard(key)
+		if h, _ := b.currentHold(s, key); h != nil {
 			stamps[i] = backend.Stamp(h.token)
 		}
 		s.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 
 // A million names, with tokens, leave nothing behind, though some
 // are never released.
-func TestAMillionNamesLeaveNothing(t *testing.T) {
+func TestAMillionKeysLeaveNoMemoryBehind(t *testing.T) {
 	b := memory.New(nil)
 	heap := func() uint64 {
 		var m runtime.MemStats

@@ -28,11 +28,11 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	if err := ctx.Err(); err != nil {
-		return backend.Inspection{}, fail("inspect", key, err)
+		return backend.Inspection{}, callError("inspect", key, err)
 	}
-	s := b.lock(key)
+	s := b.lockShard(key)
 	defer s.mu.Unlock()
-	h, now := b.at(s, key)
+	h, now := b.currentHold(s, key)
 	if h == nil {
 		return backend.Inspection{}, nil
 	}
@@ -45,7 +45,7 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 		return nil, err
 	}
 	if err := ctx.Err(); err != nil {
-		return nil, fail("list", prefix, err)
+		return nil, callError("list", prefix, err)
 	}
 	var all []backend.Listing
 	for i := range b.shards {
@@ -55,7 +55,7 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 			if !strings.HasPrefix(key, prefix) {
 				continue
 			}
-			if h, now := b.at(s, key); h != nil {
+			if h, now := b.currentHold(s, key); h != nil {
 				all = append(all, backend.Listing{Key: key, Inspection: h.inspection(now)})
 			}
 		}
@@ -66,38 +66,38 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 }
 
 func (h *hold) inspection(now time.Duration) backend.Inspection {
-	h.dropDead(now)
+	h.dropExpiredReaders(now)
 	seen := backend.Inspection{
-		Held: true, Revoked: h.revoked, Parked: now < h.park,
-		Token: h.known(), Left: h.end() - now, Waiting: h.queue.Len(), Readers: len(h.readers),
+		Held: true, Revoked: h.revoked, Parked: now < h.parkEnd,
+		Token: h.reportedToken(), Left: h.expiry() - now, Waiting: h.queue.Len(), Readers: len(h.readers),
 	}
-	if h.by != nil {
-		holder := h.by.Holder
+	if h.description != nil {
+		holder := h.description.Holder
 		seen.Holder = &holder
 	}
 	return seen
 }
 
-// known returns the token that Inspect reports and Revoke expects.
-func (h *hold) known() backend.Token {
-	if h.by != nil {
-		return h.by.token
+// reportedToken returns the token that Inspect reports and Revoke expects.
+func (h *hold) reportedToken() backend.Token {
+	if h.description != nil {
+		return h.description.token
 	}
 	return h.token
 }
 
 // Describe stores who holds a lease, until the lease ends. It stores nothing for a reader.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if err := check(ctx, "describe", held); err != nil {
+	if err := checkCall(ctx, "describe", held); err != nil {
 		return err
 	}
-	s := b.lock(held.Key)
+	s := b.lockShard(held.Key)
 	defer s.mu.Unlock()
-	switch h, now := b.at(s, held.Key); {
+	switch h, now := b.currentHold(s, held.Key); {
 	case h != nil && h.ownedBy(held.Owner):
-		h.by = &description{held.Token, by.Clone()}
-	case h == nil || !h.reads(held.Owner, now):
-		return fail("describe", held.Key, backend.ErrLost)
+		h.description = &description{held.Token, by.Clone()}
+	case h == nil || !h.hasReader(held.Owner, now):
+		return callError("describe", held.Key, backend.ErrLost)
 	}
 	return nil
 }

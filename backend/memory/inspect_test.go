@@ -14,7 +14,7 @@ import (
 
 func ExampleBackend_Inspect() {
 	ctx, b := context.Background(), memory.New(nil)
-	b.Acquire(ctx, lease("anna"))
+	b.Acquire(ctx, reportLease("anna"))
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
@@ -22,7 +22,7 @@ func ExampleBackend_Inspect() {
 
 func ExampleBackend_Describe() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, lease("anna"))
+	held, _ := b.Acquire(ctx, reportLease("anna"))
 	b.Describe(ctx, held, backend.Holder{Label: "nightly report"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)
@@ -42,27 +42,27 @@ func TestInspectSeesHolderAndQueue(t *testing.T) {
 			}
 		}
 		inspect(backend.Inspection{})
-		a := acquire(t, b, want("k", "a"))
+		a := mustAcquire(t, b, newLease("k", "a"))
 		who := backend.Holder{Host: "a"}
 		if err := b.Describe(t.Context(), a, who); err != nil {
 			t.Fatal(err)
 		}
 		granted := make(chan backend.Lease)
 		go func() {
-			got, err := b.Wait(t.Context(), want("k", "b"))
+			got, err := b.Wait(t.Context(), newLease("k", "b"))
 			if err != nil {
 				t.Error(err)
 			}
 			granted <- got
 		}()
-		time.Sleep(term / 4)
-		inspect(backend.Inspection{Held: true, Token: 1, Left: term * 3 / 4, Waiting: 1, Holder: &who})
+		time.Sleep(testTTL / 4)
+		inspect(backend.Inspection{Held: true, Token: 1, Left: testTTL * 3 / 4, Waiting: 1, Holder: &who})
 
 		if err := b.Release(t.Context(), a); err != nil {
 			t.Fatal(err)
 		}
 		next := <-granted
-		inspect(backend.Inspection{Held: true, Token: 2, Left: term}) // not described by the one before
+		inspect(backend.Inspection{Held: true, Token: 2, Left: testTTL}) // not described by the one before
 		if err := b.Describe(t.Context(), a, who); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Describe by the one before: %v, want ErrLost", err)
 		}

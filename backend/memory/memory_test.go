@@ -13,13 +13,13 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-const term = time.Second
+const testTTL = time.Second
 
-func want(key, owner string) backend.Lease {
-	return backend.Lease{Key: key, Owner: owner, TTL: term, Start: time.Now()}
+func newLease(key, owner string) backend.Lease {
+	return backend.Lease{Key: key, Owner: owner, TTL: testTTL, Start: time.Now()}
 }
 
-func acquire(t *testing.T, b *memory.Backend, w backend.Lease) backend.Lease {
+func mustAcquire(t *testing.T, b *memory.Backend, w backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := b.Acquire(t.Context(), w)
 	if err != nil {
@@ -31,8 +31,8 @@ func acquire(t *testing.T, b *memory.Backend, w backend.Lease) backend.Lease {
 func TestALeaseEndsOnTimeUnobserved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		acquire(t, b, want("k", "a"))
-		time.Sleep(term - time.Nanosecond)
+		mustAcquire(t, b, newLease("k", "a"))
+		time.Sleep(testTTL - time.Nanosecond)
 		synctest.Wait()
 		if got := b.Keys(); got != 1 {
 			t.Errorf("1 ns before the end of the term %d keys are kept, want 1", got)
@@ -48,14 +48,14 @@ func TestALeaseEndsOnTimeUnobserved(t *testing.T) {
 func TestARenewedLeaseEndsOnTimeToo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		held := acquire(t, b, want("k", "a"))
+		held := mustAcquire(t, b, newLease("k", "a"))
 		for range 10 {
-			time.Sleep(term * 9 / 10)
+			time.Sleep(testTTL * 9 / 10)
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Fatalf("Renew: %v", err)
 			}
 		}
-		time.Sleep(term - time.Nanosecond)
+		time.Sleep(testTTL - time.Nanosecond)
 		synctest.Wait()
 		if got := b.Keys(); got != 1 {
 			t.Errorf("1 ns before the end of the term %d keys are kept, want 1", got)
@@ -70,21 +70,21 @@ func TestARenewedLeaseEndsOnTimeToo(t *testing.T) {
 
 // A hold's timer is used again for the next key. Neither a longer nor a shorter
 // term before may show.
-func TestAHoldEndsOnTimeWhateverTheOneBeforeDid(t *testing.T) {
+func TestHoldEndsOnTimeWithAReusedTimer(t *testing.T) {
 	for _, before := range []time.Duration{backend.MinTTL, backend.MaxTTL} {
 		synctest.Test(t, func(t *testing.T) {
 			b := memory.New(nil)
 			for i := range 1000 { // far more keys than shards
-				w := want(fmt.Sprint("before/", i), "a")
+				w := newLease(fmt.Sprint("before/", i), "a")
 				w.TTL = before
-				if err := b.Release(t.Context(), acquire(t, b, w)); err != nil {
+				if err := b.Release(t.Context(), mustAcquire(t, b, w)); err != nil {
 					t.Fatalf("Release: %v", err)
 				}
 			}
 			for i := range 1000 {
-				acquire(t, b, want(fmt.Sprint("after/", i), "a"))
+				mustAcquire(t, b, newLease(fmt.Sprint("after/", i), "a"))
 			}
-			time.Sleep(term - time.Nanosecond)
+			time.Sleep(testTTL - time.Nanosecond)
 			synctest.Wait()
 			if got := b.Keys(); got != 1000 {
 				t.Errorf("after %v: 1 ns before the end %d keys are kept, want 1000", before, got)
@@ -98,10 +98,10 @@ func TestAHoldEndsOnTimeWhateverTheOneBeforeDid(t *testing.T) {
 	}
 }
 
-func TestNoKeyIsLeftAfterManyNames(t *testing.T) {
+func TestReleasedKeysAreForgotten(t *testing.T) {
 	b := memory.New(nil)
 	for i := range 100_000 {
-		held := acquire(t, b, want(fmt.Sprint("k", i), "a"))
+		held := mustAcquire(t, b, newLease(fmt.Sprint("k", i), "a"))
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Fatalf("Release: %v", err)
 		}
@@ -116,9 +116,9 @@ func TestOneCounterOrdersTheTokensOfAllKeys(t *testing.T) {
 	var last backend.Token = 10
 	draw := func(key string, floor backend.Token) {
 		t.Helper()
-		w := want(key, "a")
+		w := newLease(key, "a")
 		w.Token = floor
-		got := acquire(t, b, w).Token
+		got := mustAcquire(t, b, w).Token
 		if wanted := max(last+1, floor); got != wanted {
 			t.Errorf("%s with floor %d: token %d, want %d", key, floor, got, wanted)
 		}
@@ -130,16 +130,16 @@ func TestOneCounterOrdersTheTokensOfAllKeys(t *testing.T) {
 	draw("u", 0)
 }
 
-func TestNoTokenIsHandedOutThatIsNotValid(t *testing.T) {
+func TestAcquireAndWaitFailAfterMaxToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		w := want("k", "last")
+		w := newLease("k", "last")
 		w.Token = backend.MaxToken
-		held := acquire(t, b, w)
+		held := mustAcquire(t, b, w)
 		waited := make(chan error)
 		for i := range 2 {
 			go func() {
-				_, err := b.Wait(t.Context(), want("k", fmt.Sprint("waiter ", i)))
+				_, err := b.Wait(t.Context(), newLease("k", fmt.Sprint("waiter ", i)))
 				waited <- err
 			}()
 		}
@@ -147,7 +147,7 @@ func TestNoTokenIsHandedOutThatIsNotValid(t *testing.T) {
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Fatalf("Release: %v", err)
 		}
-		_, err := b.Acquire(t.Context(), want("k", "next"))
+		_, err := b.Acquire(t.Context(), newLease("k", "next"))
 		for _, err := range []error{<-waited, <-waited, err} {
 			if err == nil || errors.Is(err, backend.ErrHeld) {
 				t.Errorf("after the last token: %v, want an error, and not ErrHeld", err)
@@ -159,13 +159,13 @@ func TestNoTokenIsHandedOutThatIsNotValid(t *testing.T) {
 	})
 }
 
-func TestEveryCallOfManyGoroutinesEnds(t *testing.T) {
+func TestConcurrentCallsReturnAndLeaveNoKeys(t *testing.T) {
 	b := memory.New(nil)
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
 			for n := range 300 {
-				w := want(fmt.Sprint("k", n%3), fmt.Sprint("owner ", i, " ", n))
+				w := newLease(fmt.Sprint("k", n%3), fmt.Sprint("owner ", i, " ", n))
 				ctx, cancel := context.WithTimeout(t.Context(), time.Duration(n%40)*time.Microsecond)
 				if _, err := b.Wait(ctx, w); err == nil {
 					_ = b.Renew(t.Context(), w)
@@ -181,9 +181,9 @@ func TestEveryCallOfManyGoroutinesEnds(t *testing.T) {
 	}
 }
 
-func TestACycleAllocatesNothing(t *testing.T) {
+func TestAcquireAndReleaseAllocateNothing(t *testing.T) {
 	b := memory.New(nil)
-	ctx, w := t.Context(), want("k", "a")
+	ctx, w := t.Context(), newLease("k", "a")
 	got := testing.AllocsPerRun(1000, func() {
 		w.Start = time.Now()
 		held, err := b.Acquire(ctx, w)
@@ -203,7 +203,7 @@ func BenchmarkCycle(b *testing.B) {
 	m, ctx := memory.New(nil), b.Context()
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
-		w := want(fmt.Sprintf("%p", pb), "a")
+		w := newLease(fmt.Sprintf("%p", pb), "a")
 		for pb.Next() {
 			w.Start = time.Now()
 			held, err := m.Acquire(ctx, w)

@@ -16,15 +16,15 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	if err := ctx.Err(); err != nil {
-		return fail("park", held.Key, err)
+		return callError("park", held.Key, err)
 	}
-	s := b.lock(held.Key)
+	s := b.lockShard(held.Key)
 	defer s.mu.Unlock()
-	h, now := b.at(s, held.Key)
+	h, now := b.currentHold(s, held.Key)
 	if h == nil || !h.ownedBy(held.Owner) {
-		return fail("park", held.Key, backend.ErrLost)
+		return callError("park", held.Key, backend.ErrLost)
 	}
-	h.park = max(h.park, now+d)
-	h.by = &description{held.Token, by.Clone()}
+	h.parkEnd = max(h.parkEnd, now+d)
+	h.description = &description{held.Token, by.Clone()}
 	return nil
 }

@@ -13,7 +13,7 @@ import (
 
 func ExampleBackend_Park() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, lease("anna"))
+	held, _ := b.Acquire(ctx, reportLease("anna"))
 	fmt.Println(b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)
@@ -42,27 +42,27 @@ func TestAWaiterGetsAParkedKeyOnTime(t *testing.T) {
 		after func(*memory.Backend, backend.Lease)
 		want  time.Duration
 	}{
-		"left alone": {func(*memory.Backend, backend.Lease) {}, 8 * term},
-		"renewed":    {func(b *memory.Backend, l backend.Lease) { b.Renew(context.Background(), l) }, 8 * term},
+		"left alone": {func(*memory.Backend, backend.Lease) {}, 8 * testTTL},
+		"renewed":    {func(b *memory.Backend, l backend.Lease) { b.Renew(context.Background(), l) }, 8 * testTTL},
 		"revoked":    {func(b *memory.Backend, l backend.Lease) { b.Revoke(context.Background(), l.Key, l.Token) }, 0},
 		"renewed and revoked": {func(b *memory.Backend, l backend.Lease) {
 			b.Renew(context.Background(), l)
 			b.Revoke(context.Background(), l.Key, l.Token)
-		}, term},
-		"transferred": {func(b *memory.Backend, l backend.Lease) { b.Transfer(context.Background(), l, want("k", "c")) }, term},
+		}, testTTL},
+		"transferred": {func(b *memory.Backend, l backend.Lease) { b.Transfer(context.Background(), l, newLease("k", "c")) }, testTTL},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := memory.New(nil)
-			held := acquire(t, b, want("k", "a"))
-			if err := b.Park(t.Context(), held, 10*term, backend.Holder{}); err != nil {
+			held := mustAcquire(t, b, newLease("k", "a"))
+			if err := b.Park(t.Context(), held, 10*testTTL, backend.Holder{}); err != nil {
 				t.Fatal(err)
 			}
 			granted := make(chan time.Time)
 			go func() {
-				b.Wait(t.Context(), want("k", "b"))
+				b.Wait(t.Context(), newLease("k", "b"))
 				granted <- time.Now()
 			}()
-			time.Sleep(2 * term)
+			time.Sleep(2 * testTTL)
 			begin := time.Now()
 			c.after(b, held)
 			if got := (<-granted).Sub(begin); got != c.want {

@@ -9,69 +9,69 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// nobody is the owner of a hold that readers share, so that all other calls find the key held by
+// sharedOwner is the owner of a hold that readers share, so that all other calls find the key held by
 // another. They have the hold's token, and it lasts as long as the last of their terms.
-var nobody = crand.Text()
+var sharedOwner = crand.Text()
 
 // reader is one shared lease.
 type reader struct {
-	until    time.Duration // as in hold
-	repeated bool
+	termEnd       time.Duration // as in hold
+	maybeRepeated bool
 }
 
-// reads reports whether owner is a reader whose term lasts.
-func (h *hold) reads(owner string, now time.Duration) bool {
+// hasReader reports whether owner is a reader whose term lasts.
+func (h *hold) hasReader(owner string, now time.Duration) bool {
 	r, ok := h.readers[owner]
-	return ok && now < r.until && !h.revoked
+	return ok && now < r.termEnd && !h.revoked
 }
 
-// share adds want to the readers of h, or starts its term anew, and returns the grant.
-func (h *hold) share(want backend.Lease, r reader) backend.Lease {
+// grantShared adds want to the readers of h, or starts its term anew, and returns the grant.
+func (h *hold) grantShared(want backend.Lease, r reader) backend.Lease {
 	if h.readers == nil {
 		h.readers = make(map[string]reader)
 	}
 	old := h.readers[want.Owner]
 	owner := strings.Clone(want.Owner) // also for a known reader, since an assignment replaces the map's key
-	h.readers[owner] = reader{max(old.until, r.until), old.repeated || r.repeated}
-	h.setOwner(nobody)
-	h.until = max(h.until, r.until)
+	h.readers[owner] = reader{max(old.termEnd, r.termEnd), old.maybeRepeated || r.maybeRepeated}
+	h.setOwner(sharedOwner)
+	h.termEnd = max(h.termEnd, r.termEnd)
 	want.Token = h.token
 	want.First = h.token
 	want.Shared = true
 	return want
 }
 
-// admit grants h to the readers at the head of its queue, if readers have it.
-func (b *Backend) admit(h *hold) {
-	for head := h.queue.Front(); h.ownedBy(nobody) && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
+// admitReaders grants h to the readers at the head of its queue, if readers have it.
+func (b *Backend) admitReaders(h *hold) {
+	for head := h.queue.Front(); h.ownedBy(sharedOwner) && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
 		w := h.queue.Remove(head).(*waiter)
 		w.want.Start = time.Now()
-		w.granted <- h.share(w.want, reader{b.termEnd(w.want), w.repeated})
+		w.granted <- h.grantShared(w.want, reader{b.termEnd(w.want), w.maybeRepeated})
 	}
 }
 
-// leave ends the lease of a reader, and with the last one the hold.
-func (b *Backend) leave(s *shard, h *hold, held backend.Lease, now time.Duration) {
+// releaseReader ends the lease of a reader, and with the last one the hold.
+func (b *Backend) releaseReader(s *shard, h *hold, held backend.Lease, now time.Duration) {
 	r := h.readers[held.Owner]
-	if r.repeated || gaveUp(held) {
+	if r.maybeRepeated || isAbandonedAttempt(held) {
 		b.rememberRelease(s, held, now)
 	}
 	delete(h.readers, held.Owner)
-	if r.until < h.until {
+	if r.termEnd < h.termEnd {
 		return
 	}
-	h.until = 0
+	h.termEnd = 0
 	for _, r := range h.readers {
-		h.until = max(h.until, r.until)
+		h.termEnd = max(h.termEnd, r.termEnd)
 	}
-	if h.until <= now {
-		b.pass(s, h)
+	if h.termEnd <= now {
+		b.handOverOrFree(s, h)
 		return
 	}
-	b.fireBy(s, h)
+	b.scheduleExpiry(s, h)
 }
 
-// dropDead forgets the readers whose terms have ended.
-func (h *hold) dropDead(now time.Duration) {
-	maps.DeleteFunc(h.readers, func(_ string, r reader) bool { return r.until <= now })
+// dropExpiredReaders forgets the readers whose terms have ended.
+func (h *hold) dropExpiredReaders(now time.Duration) {
+	maps.DeleteFunc(h.readers, func(_ string, r reader) bool { return r.termEnd <= now })
 }

@@ -17,11 +17,11 @@ func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	for name, granted := range map[string]bool{"and nothing was granted": false, "and a repeat was granted": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b, w := memory.New(nil), want("k", "late")
+				b, w := memory.New(nil), newLease("k", "late")
 				time.Sleep(100 * time.Millisecond) // in which the first request had no answer
 				held := w
 				if granted {
-					held = acquire(t, b, w)
+					held = mustAcquire(t, b, w)
 				}
 				if err := b.Release(t.Context(), held); err != nil {
 					t.Fatalf("Release: %v", err)
@@ -35,7 +35,7 @@ func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 						t.Errorf("a late Wait: %v, want ErrHeld", err)
 					}
 				}
-				acquire(t, b, want("k", "next"))
+				mustAcquire(t, b, newLease("k", "next"))
 			})
 		})
 	}
@@ -47,9 +47,9 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := memory.New(nil)
-				w := want("k", "late")
+				w := newLease("k", "late")
 				w.Reader = reader
-				acquire(t, b, w)
+				mustAcquire(t, b, w)
 				time.Sleep(100 * time.Millisecond) // in which the second request had no answer
 				if err := b.Release(t.Context(), w); err != nil {
 					t.Fatalf("Release: %v", err)
@@ -66,9 +66,9 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
 	for name, before := range map[string]func(t *testing.T, b *memory.Backend, held backend.Lease){
 		"the first request": func(*testing.T, *memory.Backend, backend.Lease) {},
-		"a raise":           func(t *testing.T, b *memory.Backend, _ backend.Lease) { acquire(t, b, want("k", "late")) },
+		"a raise":           func(t *testing.T, b *memory.Backend, _ backend.Lease) { mustAcquire(t, b, newLease("k", "late")) },
 		"a raise, and a renewal follows": func(t *testing.T, b *memory.Backend, held backend.Lease) {
-			acquire(t, b, want("k", "late"))
+			mustAcquire(t, b, newLease("k", "late"))
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Fatalf("Renew: %v", err)
 			}
@@ -77,7 +77,7 @@ func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := memory.New(nil)
-				held := want("k", "late")
+				held := newLease("k", "late")
 				held.Token = 1000
 				before(t, b, held)
 				if err := b.Release(t.Context(), held); err != nil {
@@ -94,13 +94,13 @@ func TestRequestThatTheQuorumDidNotNeedIsRefusedAfterTheRelease(t *testing.T) {
 func TestReleaseDoesNotLiftTheRefusalOfATransferredOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		from := acquire(t, b, want("k", "from"))
-		to, err := b.Transfer(t.Context(), from, want("k", "to"))
+		from := mustAcquire(t, b, newLease("k", "from"))
+		to, err := b.Transfer(t.Context(), from, newLease("k", "to"))
 		if err = errors.Join(err, b.Release(t.Context(), to), b.Release(t.Context(), from)); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Millisecond)
-		if _, err := b.Acquire(t.Context(), want("k", "from")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := b.Acquire(t.Context(), newLease("k", "from")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want ErrHeld", err)
 		}
 	})
@@ -111,11 +111,11 @@ func TestReleasedOwnersAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		for i := range 1000 {
-			w := want(fmt.Sprint("k", i), "a")
-			held := acquire(t, b, w)
+			w := newLease(fmt.Sprint("k", i), "a")
+			held := mustAcquire(t, b, w)
 			time.Sleep(time.Millisecond)
 			if i%2 == 0 {
-				held = acquire(t, b, w) // again, as after a lost reply
+				held = mustAcquire(t, b, w) // again, as after a lost reply
 			}
 			if err := b.Release(t.Context(), held); err != nil {
 				t.Fatalf("Release: %v", err)
@@ -124,7 +124,7 @@ func TestReleasedOwnersAreForgotten(t *testing.T) {
 		if got := b.Released(); got != 500 {
 			t.Errorf("%d released owners are remembered, want the 500 that asked twice", got)
 		}
-		time.Sleep(term + time.Second)
+		time.Sleep(testTTL + time.Second)
 		synctest.Wait()
 		if got := b.Released(); got != 0 {
 			t.Errorf("%d released owners are remembered after their terms, want none", got)

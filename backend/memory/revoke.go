@@ -17,31 +17,31 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	if err := ctx.Err(); err != nil {
-		return 0, fail("revoke", key, err)
+		return 0, callError("revoke", key, err)
 	}
-	s := b.lock(key)
+	s := b.lockShard(key)
 	defer s.mu.Unlock()
-	h, now := b.at(s, key)
-	if h == nil || h.known() != token {
-		return 0, fail("revoke", key, backend.ErrLost)
+	h, now := b.currentHold(s, key)
+	if h == nil || h.reportedToken() != token {
+		return 0, callError("revoke", key, backend.ErrLost)
 	}
-	left = max(0, h.until-now)
+	left = max(0, h.termEnd-now)
 	if !h.revoked {
 		// The holder may ask again until it learns of this, and that request may arrive late.
-		forGood := release{at: math.MaxInt64, until: now + left + time.Minute}
-		b.refuse(s, attempt{key, string(h.owner)}, forGood, now)
+		forGood := releaseRecord{releasedAt: math.MaxInt64, keepUntil: now + left + time.Minute}
+		b.refuseAttempt(s, attemptID{key, string(h.owner)}, forGood, now)
 		for owner := range h.readers {
-			b.refuse(s, attempt{key, owner}, forGood, now)
+			b.refuseAttempt(s, attemptID{key, owner}, forGood, now)
 		}
 		h.setOwner(crand.Text())
 		h.token = token
-		h.by = nil
+		h.description = nil
 		h.revoked = true
-		h.park = 0
+		h.parkEnd = 0
 		if left == 0 {
-			b.pass(s, h) // only the park had kept the key
+			b.handOverOrFree(s, h) // only the park had kept the key
 		} else {
-			b.fireBy(s, h)
+			b.scheduleExpiry(s, h)
 		}
 	}
 	return left, nil

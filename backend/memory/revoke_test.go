@@ -14,10 +14,10 @@ import (
 
 func ExampleBackend_Revoke() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, lease("anna"))
+	held, _ := b.Acquire(ctx, reportLease("anna"))
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
-	_, err = b.Acquire(ctx, lease("bert")) // not before half a minute has passed
+	_, err = b.Acquire(ctx, reportLease("bert")) // not before half a minute has passed
 	fmt.Println(err)
 	// Output:
 	// 30s <nil>
@@ -26,14 +26,14 @@ func ExampleBackend_Revoke() {
 
 // The key passes to the waiter when the revoked term is over, and never back to the
 // holder, whenever that asks.
-func TestARevokedKeyIsNobodysUntilItsTermEnds(t *testing.T) {
+func TestRevokedKeyStaysLockedUntilItsTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		held := acquire(t, b, want("k", "a"))
-		time.Sleep(term / 4)
+		held := mustAcquire(t, b, newLease("k", "a"))
+		time.Sleep(testTTL / 4)
 		for i := range 3 {
-			if left, err := b.Revoke(t.Context(), "k", held.Token); err != nil || left != term*3/4 {
-				t.Errorf("Revoke, call %d: %v, %v; want %v", i+1, left, err, term*3/4)
+			if left, err := b.Revoke(t.Context(), "k", held.Token); err != nil || left != testTTL*3/4 {
+				t.Errorf("Revoke, call %d: %v, %v; want %v", i+1, left, err, testTTL*3/4)
 			}
 		}
 		if seen, err := b.Inspect(t.Context(), "k"); err != nil || !seen.Held || !seen.Revoked || seen.Token != held.Token {
@@ -43,9 +43,9 @@ func TestARevokedKeyIsNobodysUntilItsTermEnds(t *testing.T) {
 			t.Errorf("Release by the old holder: %v, want ErrLost", err)
 		}
 		begin := time.Now()
-		next, err := b.Wait(t.Context(), want("k", "b"))
-		if took := time.Since(begin); err != nil || took != term*3/4 || next.Token <= held.Token {
-			t.Errorf("the next one waits for %v, want %v: token %d, %v", took, term*3/4, next.Token, err)
+		next, err := b.Wait(t.Context(), newLease("k", "b"))
+		if took := time.Since(begin); err != nil || took != testTTL*3/4 || next.Token <= held.Token {
+			t.Errorf("the next one waits for %v, want %v: token %d, %v", took, testTTL*3/4, next.Token, err)
 		}
 		if _, err := b.Revoke(t.Context(), "k", held.Token); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Revoke of a hold that is over: %v, want ErrLost", err)
@@ -53,7 +53,7 @@ func TestARevokedKeyIsNobodysUntilItsTermEnds(t *testing.T) {
 		if err := b.Release(t.Context(), next); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := b.Acquire(t.Context(), want("k", "a")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := b.Acquire(t.Context(), newLease("k", "a")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a late Acquire of the old holder: %v, want ErrHeld", err)
 		}
 		time.Sleep(2 * time.Minute)
@@ -65,8 +65,8 @@ func TestARevokedKeyIsNobodysUntilItsTermEnds(t *testing.T) {
 
 func ExampleBackend_Transfer() {
 	ctx, b := context.Background(), memory.New(nil)
-	held, _ := b.Acquire(ctx, lease("anna"))
-	next, err := b.Transfer(ctx, held, lease("bert"))
+	held, _ := b.Acquire(ctx, reportLease("anna"))
+	next, err := b.Transfer(ctx, held, reportLease("bert"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>
 }

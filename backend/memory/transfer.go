@@ -16,26 +16,26 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, err
 	}
 	if err := ctx.Err(); err != nil {
-		return backend.Lease{}, fail("transfer", to.Key, err)
+		return backend.Lease{}, callError("transfer", to.Key, err)
 	}
 	to = to.Started()
-	s := b.lock(to.Key)
+	s := b.lockShard(to.Key)
 	defer s.mu.Unlock()
-	h, now := b.at(s, to.Key)
+	h, now := b.currentHold(s, to.Key)
 	if h == nil {
 		now = b.now()
 	}
-	b.refuse(s, attempt{from.Key, from.Owner}, release{at: math.MaxInt64, until: now + from.TTL + time.Minute}, now)
+	b.refuseAttempt(s, attemptID{from.Key, from.Owner}, releaseRecord{releasedAt: math.MaxInt64, keepUntil: now + from.TTL + time.Minute}, now)
 	switch {
 	case h != nil && h.ownedBy(to.Owner):
 		b.extend(h, to, now)
 		to.Token = h.token
-	case h == nil || !h.ownedBy(from.Owner) || b.isLate(s, to):
-		return backend.Lease{}, fail("transfer", to.Key, backend.ErrLost)
+	case h == nil || !h.ownedBy(from.Owner) || b.beganBeforeRelease(s, to):
+		return backend.Lease{}, callError("transfer", to.Key, backend.ErrLost)
 	default:
-		token, ok := b.next(max(to.Token, from.Token+1))
+		token, ok := b.nextToken(max(to.Token, from.Token+1))
 		if !ok {
-			return backend.Lease{}, fail("transfer", to.Key, errSpent)
+			return backend.Lease{}, callError("transfer", to.Key, errNoTokenLeft)
 		}
 		to.Token = token
 		to = b.grant(s, h, to, true) // the request may be sent again

@@ -12,12 +12,12 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// enqueue starts n waiters for k, one after the other, and tells of their grants.
-func enqueue(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
+// startWaiters starts n waiters for k, one after the other, and tells of their grants.
+func startWaiters(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
 	grants := make(chan backend.Lease, n)
 	for i := range n {
 		go func() {
-			if got, err := b.Wait(t.Context(), want("k", fmt.Sprint("waiter ", i))); err == nil {
+			if got, err := b.Wait(t.Context(), newLease("k", fmt.Sprint("waiter ", i))); err == nil {
 				grants <- got
 			}
 		}()
@@ -29,8 +29,8 @@ func enqueue(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
 func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		held := acquire(t, b, want("k", "first"))
-		grants := enqueue(t, b, 10)
+		held := mustAcquire(t, b, newLease("k", "first"))
+		grants := startWaiters(t, b, 10)
 		for i := range 10 {
 			time.Sleep(10 * time.Millisecond)
 			if err := b.Release(t.Context(), held); err != nil {
@@ -38,14 +38,14 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 			}
 			released, token := time.Now(), held.Token
 			// The key has been handed over: whoever comes now is too late.
-			if _, err := b.Acquire(t.Context(), want("k", "barger")); !errors.Is(err, backend.ErrHeld) {
+			if _, err := b.Acquire(t.Context(), newLease("k", "barger")); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("Acquire of a key with a queue: %v, want ErrHeld", err)
 			}
 			held = <-grants
 			if wanted := fmt.Sprint("waiter ", i); held.Owner != wanted {
 				t.Errorf("grant %d went to %s, want %s", i, held.Owner, wanted)
 			}
-			if !held.Start.Equal(released) || held.TTL != term || held.Token <= token {
+			if !held.Start.Equal(released) || held.TTL != testTTL || held.Token <= token {
 				t.Errorf("granted %+v: want all of the term from %v and a token above %d", held, released, token)
 			}
 		}
@@ -55,12 +55,12 @@ func TestWaitersAreServedInTheOrderInWhichTheyCame(t *testing.T) {
 func TestExpiryHandsTheKeyOnAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		acquire(t, b, want("k", "dead"))
+		mustAcquire(t, b, newLease("k", "dead"))
 		start := time.Now()
-		grants := enqueue(t, b, 2) // the first of which is not heard of again either
+		grants := startWaiters(t, b, 2) // the first of which is not heard of again either
 		for i := range 2 {
 			got := <-grants
-			if passed, wanted := time.Since(start), term*time.Duration(i+1); passed != wanted || got.Start != time.Now() {
+			if passed, wanted := time.Since(start), testTTL*time.Duration(i+1); passed != wanted || got.Start != time.Now() {
 				t.Errorf("grant %d after %v, from %v: want after %v, from %v", i, passed, got.Start, wanted, time.Now())
 			}
 		}
@@ -70,15 +70,15 @@ func TestExpiryHandsTheKeyOnAtOnce(t *testing.T) {
 func TestAWaiterWithAShortTermAfterALongHoldEndsOnTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		long := want("k", "long")
+		long := newLease("k", "long")
 		long.TTL = backend.MaxTTL
-		held := acquire(t, b, long)
-		grants := enqueue(t, b, 1)
+		held := mustAcquire(t, b, long)
+		grants := startWaiters(t, b, 1)
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Fatalf("Release: %v", err)
 		}
 		<-grants
-		time.Sleep(term)
+		time.Sleep(testTTL)
 		synctest.Wait()
 		if got := b.Keys(); got != 0 {
 			t.Errorf("at the end of the waiter's term %d keys are kept, want none", got)
@@ -89,15 +89,15 @@ func TestAWaiterWithAShortTermAfterALongHoldEndsOnTime(t *testing.T) {
 func TestACancelledWaiterLeavesTheQueueAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		held := acquire(t, b, want("k", "first"))
+		held := mustAcquire(t, b, newLease("k", "first"))
 		ctx, cancel := context.WithCancel(t.Context())
 		left := make(chan error)
 		go func() {
-			_, err := b.Wait(ctx, want("k", "leaver"))
+			_, err := b.Wait(ctx, newLease("k", "leaver"))
 			left <- err
 		}()
 		synctest.Wait()
-		grants := enqueue(t, b, 1)
+		grants := startWaiters(t, b, 1)
 
 		start := time.Now()
 		cancel()
@@ -119,8 +119,8 @@ func TestReleaseUndoesAGrantThatRacedWithTheCancel(t *testing.T) {
 	b := memory.New(nil)
 	granted := 0
 	for i := range 2000 {
-		first, second := want("k", fmt.Sprint("first ", i)), want("k", fmt.Sprint("second ", i))
-		acquire(t, b, first)
+		first, second := newLease("k", fmt.Sprint("first ", i)), newLease("k", fmt.Sprint("second ", i))
+		mustAcquire(t, b, first)
 		ctx, cancel := context.WithCancel(t.Context())
 		done := make(chan error)
 		go func() {
@@ -147,8 +147,8 @@ func TestReleaseUndoesAGrantThatRacedWithTheCancel(t *testing.T) {
 func TestAWaitersGrantReachesItsFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		held := acquire(t, b, want("k", "first"))
-		w := want("k", "second")
+		held := mustAcquire(t, b, newLease("k", "first"))
+		w := newLease("k", "second")
 		w.Token = 500
 		go func() { _ = b.Release(t.Context(), held) }()
 		if got, err := b.Wait(t.Context(), w); err != nil || got.Token != 500 {

@@ -10,19 +10,19 @@ import (
 // attemptNotes keeps a note about an attempt for the calls that repeat it. The zero value is empty.
 type attemptNotes[T any] struct {
 	mu    sync.Mutex
-	notes map[attempt]*T
+	notes map[attemptID]*T
 }
 
-type attempt struct{ key, owner string }
+type attemptID struct{ key, owner string }
 
 // add keeps the note for a term. A repeated call keeps its Start, so a later grant has no validity.
 func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.notes == nil {
-		s.notes = make(map[attempt]*T)
+		s.notes = make(map[attemptID]*T)
 	}
-	a := attempt{l.Key, l.Owner}
+	a := attemptID{l.Key, l.Owner}
 	s.notes[a] = &note
 	time.AfterFunc(l.TTL, func() {
 		s.mu.Lock()
@@ -37,11 +37,11 @@ func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 func (s *attemptNotes[T]) find(l backend.Lease) *T {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.notes[attempt{l.Key, l.Owner}]
+	return s.notes[attemptID{l.Key, l.Owner}]
 }
 
 func (s *attemptNotes[T]) remove(l backend.Lease) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	delete(s.notes, attempt{l.Key, l.Owner})
+	delete(s.notes, attemptID{l.Key, l.Owner})
 }

@@ -14,24 +14,24 @@ import (
 // Inspect implements [backend.Inspector]. If the stores have different holders, it names the one that
 // has described itself, or else the old store's.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	seen, errs := b.inspect(ctx, key)
-	if err := worst(errs); err != nil {
+	seen, errs := b.inspectBoth(ctx, key)
+	if err := decisiveError(errs); err != nil {
 		return backend.Inspection{}, err
 	}
-	return merge(seen[0], seen[1]), nil
+	return mergeInspections(seen[0], seen[1]), nil
 }
 
-func (b *Backend) inspect(ctx context.Context, key string) (seen [2]backend.Inspection, errs [2]error) {
-	errs = b.both(func(i int, s side) (err error) {
+func (b *Backend) inspectBoth(ctx context.Context, key string) (seen [2]backend.Inspection, errs [2]error) {
+	errs = b.callBoth(func(i int, s memberStore) (err error) {
 		seen[i], err = s.Inspect(ctx, key)
 		return err
 	})
 	return seen, errs
 }
 
-// merge returns the state of a key from its states in the old and the new store.
-func merge(a, b backend.Inspection) backend.Inspection {
-	if rank(b) > rank(a) {
+// mergeInspections returns the state of a key from its states in the old and the new store.
+func mergeInspections(a, b backend.Inspection) backend.Inspection {
+	if detailScore(b) > detailScore(a) {
 		a, b = b, a
 	}
 	if b.Held && b.Parked == a.Parked && b.Revoked == a.Revoked {
@@ -49,8 +49,8 @@ func merge(a, b backend.Inspection) backend.Inspection {
 	return a
 }
 
-// rank is larger for a state that says more about the holder.
-func rank(s backend.Inspection) (n int) {
+// detailScore is larger for a state that says more about the holder.
+func detailScore(s backend.Inspection) (n int) {
 	for _, has := range []bool{s.Held, !s.Revoked, s.Holder != nil, !s.Parked, s.Leftovers > 0} {
 		n *= 2
 		if has {
@@ -63,7 +63,7 @@ func rank(s backend.Inspection) (n int) {
 // List implements [backend.Lister].
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	var lists [2][]backend.Listing
-	if err := worst(b.both(func(i int, s side) (err error) {
+	if err := decisiveError(b.callBoth(func(i int, s memberStore) (err error) {
 		lists[i], err = s.List(ctx, prefix)
 		return err
 	})); err != nil {
@@ -72,7 +72,7 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	byKey := make(map[string]backend.Listing)
 	for _, l := range slices.Concat(lists[0], lists[1]) {
 		if old, ok := byKey[l.Key]; ok {
-			l.Inspection = merge(old.Inspection, l.Inspection)
+			l.Inspection = mergeInspections(old.Inspection, l.Inspection)
 		}
 		byKey[l.Key] = l
 	}
@@ -81,17 +81,17 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 
 // Describe implements [backend.Describer].
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	return worst(b.both(func(_ int, s side) error { return s.Describe(ctx, s.own(held), by) }))
+	return decisiveError(b.callBoth(func(_ int, s memberStore) error { return s.Describe(ctx, s.withOwnTicket(held), by) }))
 }
 
 // Revoke implements [backend.Revoker]. It takes the key from the hold in each store that has it.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	var left [2]time.Duration
-	errs := b.both(func(i int, s side) (err error) {
+	errs := b.callBoth(func(i int, s memberStore) (err error) {
 		left[i], err = s.Revoke(ctx, key, token)
 		return err
 	})
-	for i, s := range b.sides {
+	for i, s := range b.stores {
 		if errors.Is(errs[i], backend.ErrLost) && errs[1-i] == nil {
 			left[i], errs[i] = s.revokeReaders(ctx, key)
 		}
@@ -99,7 +99,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 			errs[i] = nil
 		}
 	}
-	if err := worst(errs); err != nil {
+	if err := decisiveError(errs); err != nil {
 		return 0, err
 	}
 	return max(left[0], left[1]), nil
@@ -107,7 +107,7 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 
 // revokeReaders follows a Revoke that only the other store has accepted, since the two don't agree on
 // the tokens of readers. It returns ErrLost if it sees none.
-func (s side) revokeReaders(ctx context.Context, key string) (time.Duration, error) {
+func (s memberStore) revokeReaders(ctx context.Context, key string) (time.Duration, error) {
 	seen, err := s.Inspect(ctx, key)
 	if err != nil || seen.Readers == 0 {
 		return 0, backend.ErrLost

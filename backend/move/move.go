@@ -28,17 +28,17 @@ import (
 // An optional call is supported if both stores support it, and there are tokens if both have them.
 // There are no batches.
 type Backend struct {
-	sides   [2]side
+	stores  [2]memberStore
 	wasDown [2]atomic.Bool // in the last survey
 
-	spent    *attemptNotes[failure] // the attempts that had an undo without an answer
-	acquired *attemptNotes[int]     // the store in which a Transfer may have acquired the key
+	pendingUndos       *attemptNotes[partialFailure] // the attempts that had an undo without an answer
+	transferAcquiredIn *attemptNotes[int]            // the store in which a Transfer may have acquired the key
 }
 
-// side is one of the stores.
-type side struct {
+// memberStore is one of the stores.
+type memberStore struct {
 	*backend.Stack
-	mark byte // begins a ticket of this store
+	ticketPrefix byte // begins a ticket of this store
 }
 
 var (
@@ -64,8 +64,8 @@ func New(from, to backend.Backend) (*Backend, error) {
 	case nilcheck.IsNil(to):
 		return nil, &backend.InvalidError{Field: "to", Reason: "is nil"}
 	}
-	sides := [2]side{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
-	return &Backend{sides: sides, spent: new(attemptNotes[failure]), acquired: new(attemptNotes[int])}, nil
+	sides := [2]memberStore{{backend.Resolve(from), 'o'}, {backend.Resolve(to), 'n'}}
+	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), transferAcquiredIn: new(attemptNotes[int])}, nil
 }
 
 // Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or
@@ -76,16 +76,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	}
 	want = want.Clone() // an undo without an answer keeps it
 	want = want.Started()
-	if f := b.spent.find(want); f != nil {
+	if f := b.pendingUndos.find(want); f != nil {
 		return b.undo(ctx, want, *f)
 	}
 	var got [2]backend.Lease
-	first := b.survey(ctx, want.Key).obstacle()
+	first := b.surveyKey(ctx, want.Key).storeToAskFirst()
 	for _, i := range [2]int{first, 1 - first} {
-		s := b.sides[i]
-		other := b.sides[1-i]
+		s := b.stores[i]
+		other := b.stores[1-i]
 		var err error
-		got[i], err = s.Acquire(ctx, s.own(want))
+		got[i], err = s.Acquire(ctx, s.withOwnTicket(want))
 		if err == nil {
 			continue
 		}
@@ -94,9 +94,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		}
 		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
 		otherGranted := i != first || b.lastGranter(want.Ticket) == 1-i
-		return b.undo(ctx, want, failure{seen: got[i], err: err, other: other, granted: otherGranted})
+		return b.undo(ctx, want, partialFailure{seen: got[i], err: err, other: other, otherGranted: otherGranted})
 	}
-	return b.agree(ctx, want, got)
+	return b.agreeOnToken(ctx, want, got)
 }
 
 // validate refuses what one store would refuse after the other has acted on it.
@@ -110,27 +110,27 @@ func (b *Backend) validate(l backend.Lease) error {
 	return nil
 }
 
-// maxRaises bounds the raises of a grant. One is enough unless a store grants more than it is asked for.
-const maxRaises = 4
+// maxTokenRaises bounds the raises of a grant. One is enough unless a store grants more than it is asked for.
+const maxTokenRaises = 4
 
-// agree raises the smaller token of two grants to the larger, so that each store knows it when it is
+// agreeOnToken raises the smaller token of two grants to the larger, so that each store knows it when it is
 // used alone. The token of a shared lease stays as it is. It returns the lease that both have granted.
-func (b *Backend) agree(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
+func (b *Backend) agreeOnToken(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
 	want.Shared = got[0].Shared && got[1].Shared
 	fences := !got[0].Shared && !got[1].Shared
 	for raises := 0; fences && got[0].Token != got[1].Token && min(got[0].Token, got[1].Token) != 0; raises++ {
-		if raises == maxRaises {
+		if raises == maxTokenRaises {
 			return backend.Lease{}, backend.WrapError(ctx, "acquire", want.Key, "", errors.New("the two stores don't agree on a token"))
 		}
 		low := 0
 		if got[1].Token < got[0].Token {
 			low = 1
 		}
-		raise := b.sides[low].own(want)
+		raise := b.stores[low].withOwnTicket(want)
 		raise.Token = got[1-low].Token
 		var err error
-		if got[low], err = b.sides[low].Acquire(ctx, raise); err != nil {
-			return b.undo(ctx, want, failure{seen: got[low], err: err, other: b.sides[1-low], granted: true})
+		if got[low], err = b.stores[low].Acquire(ctx, raise); err != nil {
+			return b.undo(ctx, want, partialFailure{seen: got[low], err: err, other: b.stores[1-low], otherGranted: true})
 		}
 	}
 	want.TTL = min(got[0].TTL, got[1].TTL)
@@ -147,15 +147,15 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := b.validate(held); err != nil {
 		return err
 	}
-	return worst(b.both(func(_ int, s side) error { return s.Renew(ctx, s.own(held)) }))
+	return decisiveError(b.callBoth(func(_ int, s memberStore) error { return s.Renew(ctx, s.withOwnTicket(held)) }))
 }
 
 // Release implements [backend.Backend].
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	found := backend.BeginRelease(ctx)
-	errs := b.both(func(_ int, s side) error {
+	errs := b.callBoth(func(_ int, s memberStore) error {
 		ctx, onSide := backend.WithReceipt(ctx)
-		err := s.Release(ctx, s.own(held))
+		err := s.Release(ctx, s.withOwnTicket(held))
 		if onSide.Gone() { // a process that uses only this store may have had the key
 			found.NoteGone()
 		}
@@ -166,41 +166,41 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 			return backend.Repeated(err)
 		}
 	}
-	return worst(errs)
+	return decisiveError(errs)
 }
 
 // Park implements [backend.Parker]. If only one store finds during the call that it cannot park, the
 // key stays parked in the other until it is released.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
-	if !b.sides[0].CanPark() || !b.sides[1].CanPark() {
+	if !b.stores[0].CanPark() || !b.stores[1].CanPark() {
 		return &backend.Error{Op: "park", Key: held.Key, Err: errors.ErrUnsupported}
 	}
-	return worst(b.both(func(_ int, s side) error { return s.Park(ctx, s.own(held), d, by) }))
+	return decisiveError(b.callBoth(func(_ int, s memberStore) error { return s.Park(ctx, s.withOwnTicket(held), d, by) }))
 }
 
 // MaxTTL implements [backend.TTLLimiter].
 func (b *Backend) MaxTTL() time.Duration {
-	return min(backend.MaxTTLOf(b.sides[0].Stack), backend.MaxTTLOf(b.sides[1].Stack))
+	return min(backend.MaxTTLOf(b.stores[0].Stack), backend.MaxTTLOf(b.stores[1].Stack))
 }
 
 // Close closes both backends.
 func (b *Backend) Close(ctx context.Context) error {
-	errs := b.both(func(_ int, s side) error { return backend.Close(ctx, s.Stack) })
+	errs := b.callBoth(func(_ int, s memberStore) error { return backend.Close(ctx, s.Stack) })
 	return errors.Join(errs[:]...)
 }
 
-// both calls f for the two stores at the same time, so a silent one does not hold up the other.
-func (b *Backend) both(f func(i int, s side) error) (errs [2]error) {
+// callBoth calls f for the two stores at the same time, so a silent one does not hold up the other.
+func (b *Backend) callBoth(f func(i int, s memberStore) error) (errs [2]error) {
 	second := make(chan error, 1)
-	go func() { second <- f(1, b.sides[1]) }()
-	errs[0] = f(0, b.sides[0])
+	go func() { second <- f(1, b.stores[1]) }()
+	errs[0] = f(0, b.stores[0])
 	errs[1] = <-second
 	return errs
 }
 
-// worst returns the error of a call that needs both stores: an answer if there is one, or else an
+// decisiveError returns the error of a call that needs both stores: an answer if there is one, or else an
 // error that waiting won't cure, or else any.
-func worst(errs [2]error) error {
+func decisiveError(errs [2]error) error {
 	for _, err := range errs {
 		if backend.IsDefinite(err) {
 			return err

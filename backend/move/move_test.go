@@ -19,22 +19,22 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func is(t testing.TB, got, want error) {
+func wantErr(t testing.TB, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got the error %v, want %v", got, want)
 	}
 }
 
-func both(t testing.TB, from, to backend.Backend) *move.Backend {
+func mustNewMove(t testing.TB, from, to backend.Backend) *move.Backend {
 	b, err := move.New(from, to)
-	is(t, err, nil)
+	wantErr(t, err, nil)
 	return b
 }
 
 func TestConformance(t *testing.T) {
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, Wakes: true, New: func(t testing.TB) backend.Backend {
-		return both(t, memory.New(nil), memory.New(nil))
+		return mustNewMove(t, memory.New(nil), memory.New(nil))
 	}})
 }
 
@@ -42,9 +42,9 @@ func TestConformanceFromAQuorum(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{Around: synctest.Test, New: func(t testing.TB) backend.Backend {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
-		is(t, err, nil)
-		b := both(t, q, memory.New(nil))
-		t.Cleanup(func() { is(t, b.Close(context.Background()), nil) })
+		wantErr(t, err, nil)
+		b := mustNewMove(t, q, memory.New(nil))
+		t.Cleanup(func() { wantErr(t, b.Close(context.Background()), nil) })
 		return b
 	}})
 }
@@ -57,15 +57,15 @@ func TestNewRefusesAMissingStore(t *testing.T) {
 	}
 }
 
-// fleet is two stores that are a millisecond away. One of them is also used alone.
-type fleet struct {
-	t            *testing.T
-	stores       [2]backend.Backend
-	alone, other backend.Backend
+// testFleet is two stores that are a millisecond away. One of them is also used alone.
+type testFleet struct {
+	t                     *testing.T
+	stores                [2]backend.Backend
+	soloStore, otherStore backend.Backend
 }
 
-// before returns b with a layer that calls f before each verb, and fails the verb if f does.
-func before(b backend.Backend, f func(backend.Op) error) backend.Backend {
+// beforeEachCall returns b with a layer that calls f before each verb, and fails the verb if f does.
+func beforeEachCall(b backend.Backend, f func(backend.Op) error) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if err := f(c.Op); err != nil {
 			return backend.Reply{}, err
@@ -75,50 +75,52 @@ func before(b backend.Backend, f func(backend.Op) error) backend.Backend {
 }
 
 // inBothPhases runs a test beside processes that use only the old store, and only the new one.
-func inBothPhases(t *testing.T, test func(*testing.T, fleet)) {
+func inBothPhases(t *testing.T, test func(*testing.T, testFleet)) {
 	for i, name := range []string{"beside the old store", "beside the new store"} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := fleet{t: t}
+				f := testFleet{t: t}
 				for j := range f.stores {
-					f.stores[j] = before(memory.New(nil), func(backend.Op) error { time.Sleep(time.Millisecond); return nil })
+					f.stores[j] = beforeEachCall(memory.New(nil), func(backend.Op) error { time.Sleep(time.Millisecond); return nil })
 				}
-				f.alone, f.other = f.stores[i], f.stores[1-i]
+				f.soloStore, f.otherStore = f.stores[i], f.stores[1-i]
 				test(t, f)
 			})
 		})
 	}
 }
 
-func (f fleet) session(b backend.Backend) *mutex.Session {
+func (f testFleet) newSession(b backend.Backend) *mutex.Session {
 	s, err := mutex.NewSession(b, &mutex.Options{Label: "test", Report: func(string, error) {}})
-	is(f.t, err, nil)
+	wantErr(f.t, err, nil)
 	f.t.Cleanup(func() { _ = s.Close(context.Background()) })
 	return s
 }
 
-func (f fleet) moving() *mutex.Session { return f.session(both(f.t, f.stores[0], f.stores[1])) }
+func (f testFleet) newMovingSession() *mutex.Session {
+	return f.newSession(mustNewMove(f.t, f.stores[0], f.stores[1]))
+}
 
-func (f fleet) isFree(b backend.Backend) {
+func (f testFleet) wantKeyFree(b backend.Backend) {
 	f.t.Helper()
 	if seen, err := backend.Resolve(b).Inspect(f.t.Context(), "k"); err != nil || seen.Held {
 		f.t.Errorf("got %+v and %v, want a free key", seen, err)
 	}
 }
 
-func TestAllGetTurnsAndTokensRise(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
+func TestEveryProcessGetsTheLockAndTokensRise(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
 		// The store that is not used alone has counted much further.
-		ahead, err := f.other.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "earlier", TTL: time.Second, Token: backend.MaxToken / 2})
-		is(t, err, nil)
-		is(t, f.other.Release(t.Context(), ahead), nil)
+		ahead, err := f.otherStore.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "earlier", TTL: time.Second, Token: backend.MaxToken / 2})
+		wantErr(t, err, nil)
+		wantErr(t, f.otherStore.Release(t.Context(), ahead), nil)
 
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		var inside atomic.Bool
 		var last atomic.Int64
 		var all sync.WaitGroup
-		for i, s := range []*mutex.Session{f.moving(), f.moving(), f.moving(), f.session(f.alone), f.session(f.alone), f.session(f.alone)} {
+		for i, s := range []*mutex.Session{f.newMovingSession(), f.newMovingSession(), f.newMovingSession(), f.newSession(f.soloStore), f.newSession(f.soloStore), f.newSession(f.soloStore)} {
 			all.Go(func() {
 				turns := 0
 				for ; ; turns++ {
@@ -148,11 +150,11 @@ func TestAllGetTurnsAndTokensRise(t *testing.T) {
 }
 
 func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
-		h, err := f.session(f.alone).Mutex("k").Hold(t.Context())
-		is(t, err, nil)
-		s, waited := f.moving(), make(chan error, 1)
-		waiter := f.moving().Mutex("k")
+	inBothPhases(t, func(t *testing.T, f testFleet) {
+		h, err := f.newSession(f.soloStore).Mutex("k").Hold(t.Context())
+		wantErr(t, err, nil)
+		s, waited := f.newMovingSession(), make(chan error, 1)
+		waiter := f.newMovingSession().Mutex("k")
 		go func() { waited <- waiter.Do(t.Context(), func(context.Context) error { return nil }) }()
 		time.Sleep(5 * time.Second)
 		if leader, err := s.Mutex("k").Leader(t.Context()); err != nil || leader.Token != h.Token() || leader.Label != "test" {
@@ -161,10 +163,10 @@ func TestLeaderInEitherStoreIsSeenAndCanBeRevoked(t *testing.T) {
 		if all, err := s.List(t.Context(), ""); err != nil || len(all) != 1 {
 			t.Errorf("List: got %+v and %v, want the one key", all, err)
 		}
-		f.isFree(f.other) // a waiter holds nothing
-		is(t, s.Revoke(t.Context(), "k", h.Token()), nil)
-		is(t, <-waited, nil)
-		is(t, h.Err(), mutex.ErrLost)
+		f.wantKeyFree(f.otherStore) // a waiter holds nothing
+		wantErr(t, s.Revoke(t.Context(), "k", h.Token()), nil)
+		wantErr(t, <-waited, nil)
+		wantErr(t, h.Err(), mutex.ErrLost)
 	})
 }
 
@@ -178,12 +180,12 @@ func TestRevokeInspectsOnlyForReaders(t *testing.T) {
 			return nil
 		}
 		stores := []*memory.Backend{memory.New(nil), memory.New(&memory.Options{After: 1000})}
-		b := both(t, before(stores[0], count), before(stores[1], count))
+		b := mustNewMove(t, beforeEachCall(stores[0], count), beforeEachCall(stores[1], count))
 		got, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "o", TTL: time.Hour, Reader: reader})
-		is(t, err, nil)
+		wantErr(t, err, nil)
 		inspections.Store(0) // those of Acquire
 		_, err = b.Revoke(t.Context(), "k", got.Token)
-		is(t, err, nil)
+		wantErr(t, err, nil)
 		for i, store := range stores {
 			if seen, err := store.Inspect(t.Context(), "k"); !seen.Revoked {
 				t.Errorf("reader: %v; store %d has %+v (%v), want it revoked", reader, i, seen, err)
@@ -196,15 +198,15 @@ func TestRevokeInspectsOnlyForReaders(t *testing.T) {
 }
 
 func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
-		for _, hosts := range [][2]*mutex.Session{{f.session(f.alone), f.moving()}, {f.moving(), f.session(f.alone)}} {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
+		for _, hosts := range [][2]*mutex.Session{{f.newSession(f.soloStore), f.newMovingSession()}, {f.newMovingSession(), f.newSession(f.soloStore)}} {
 			runs := 0
 			for _, s := range hosts {
 				err := s.Mutex("k").With(mutex.LockOptions{MinHold: time.Hour}).TryDo(t.Context(), func(context.Context) error { runs++; return nil })
 				if !errors.Is(err, mutex.ErrHeld) {
-					is(t, err, nil)
+					wantErr(t, err, nil)
 				}
-				is(t, s.Close(t.Context()), nil)
+				wantErr(t, s.Close(t.Context()), nil)
 				time.Sleep(25 * time.Minute)
 			}
 			if runs != 1 {
@@ -215,18 +217,18 @@ func TestParkInEitherStoreKeepsAJobFromRunning(t *testing.T) {
 	})
 }
 
-func TestImport(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
-		for _, exporter := range []*mutex.Session{f.session(f.alone), f.moving()} {
+func TestImportSucceedsForOnlyOneOfTwoRivals(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
+		for _, exporter := range []*mutex.Session{f.newSession(f.soloStore), f.newMovingSession()} {
 			h, err := exporter.Mutex("k").Hold(t.Context())
-			is(t, err, nil)
+			wantErr(t, err, nil)
 			credential, _, err := h.Export(t.Context(), time.Hour)
-			is(t, err, nil)
-			is(t, h.Unlock(t.Context()), nil)
+			wantErr(t, err, nil)
+			wantErr(t, h.Unlock(t.Context()), nil)
 
 			imported := make(chan *mutex.Hold, 2)
 			var rivals sync.WaitGroup
-			for _, s := range []*mutex.Session{f.moving(), f.moving()} {
+			for _, s := range []*mutex.Session{f.newMovingSession(), f.newMovingSession()} {
 				rivals.Go(func() {
 					if h, err := s.Import(t.Context(), credential); err == nil {
 						imported <- h
@@ -242,22 +244,22 @@ func TestImport(t *testing.T) {
 			if next.Token() <= h.Token() {
 				t.Errorf("got the token %d after %d", next.Token(), h.Token())
 			}
-			is(t, f.session(f.other).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
-			is(t, next.Unlock(t.Context()), nil)
-			_, err = f.moving().Import(t.Context(), credential)
-			is(t, err, mutex.ErrLost)
-			f.isFree(f.alone)
-			f.isFree(f.other)
+			wantErr(t, f.newSession(f.otherStore).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+			wantErr(t, next.Unlock(t.Context()), nil)
+			_, err = f.newMovingSession().Import(t.Context(), credential)
+			wantErr(t, err, mutex.ErrLost)
+			f.wantKeyFree(f.soloStore)
+			f.wantKeyFree(f.otherStore)
 		}
 	})
 }
 
-func TestOneStoreIsDown(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
+func TestLockIsLostAndUnavailableWhileOneStoreIsDown(t *testing.T) {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
 		var down atomic.Bool
 		for i, b := range f.stores {
-			if b == f.other {
-				f.stores[i] = before(b, func(op backend.Op) error {
+			if b == f.otherStore {
+				f.stores[i] = beforeEachCall(b, func(op backend.Op) error {
 					if down.Load() {
 						return &backend.Error{Op: string(op), Key: "k", Err: backend.ErrUnavailable, Unsent: true}
 					}
@@ -265,33 +267,33 @@ func TestOneStoreIsDown(t *testing.T) {
 				})
 			}
 		}
-		m := f.moving().Mutex("k")
+		m := f.newMovingSession().Mutex("k")
 		h, err := m.Hold(t.Context())
-		is(t, err, nil)
+		wantErr(t, err, nil)
 		down.Store(true)
 		<-h.Lost() // although one store renews it
-		is(t, h.Unlock(t.Context()), mutex.ErrLost)
+		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		time.Sleep(time.Minute)
 
-		is(t, m.TryLock(t.Context()), backend.ErrUnavailable)
+		wantErr(t, m.TryLock(t.Context()), backend.ErrUnavailable)
 		time.Sleep(time.Second)
-		f.isFree(f.alone)
+		f.wantKeyFree(f.soloStore)
 		time.AfterFunc(5*time.Second, func() { down.Store(false) })
-		is(t, m.Do(t.Context(), func(context.Context) error { return nil }), nil)
+		wantErr(t, m.Do(t.Context(), func(context.Context) error { return nil }), nil)
 	})
 }
 
-func TestAttemptLeavesTheOtherStoreAlone(t *testing.T) {
+func TestFailingAttemptAcquiresNothingInTheOtherStore(t *testing.T) {
 	for name, want := range map[string]error{"held": backend.ErrHeld, "down": backend.ErrUnavailable} {
 		t.Run(name, func(t *testing.T) {
-			inBothPhases(t, func(t *testing.T, f fleet) {
-				obstacle := slices.Index(f.stores[:], f.alone)
+			inBothPhases(t, func(t *testing.T, f testFleet) {
+				obstacle := slices.Index(f.stores[:], f.soloStore)
 				if want == backend.ErrHeld {
-					is(t, f.session(f.alone).Mutex("k").Lock(t.Context()), nil)
+					wantErr(t, f.newSession(f.soloStore).Mutex("k").Lock(t.Context()), nil)
 				} else {
-					f.stores[obstacle] = before(f.alone, func(backend.Op) error { return want })
+					f.stores[obstacle] = beforeEachCall(f.soloStore, func(backend.Op) error { return want })
 				}
-				f.stores[1-obstacle] = before(f.other, func(op backend.Op) error {
+				f.stores[1-obstacle] = beforeEachCall(f.otherStore, func(op backend.Op) error {
 					if op == backend.OpAcquire {
 						t.Error("the key was taken in the other store")
 					}
@@ -299,7 +301,7 @@ func TestAttemptLeavesTheOtherStoreAlone(t *testing.T) {
 				})
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
-				is(t, f.moving().Mutex("k").Lock(ctx), want)
+				wantErr(t, f.newMovingSession().Mutex("k").Lock(ctx), want)
 			})
 		})
 	}
@@ -307,32 +309,32 @@ func TestAttemptLeavesTheOtherStoreAlone(t *testing.T) {
 
 // A call that is repeated may ask the stores in another order than the first time.
 func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
 		want := backend.Lease{Key: "k", Owner: "o", TTL: time.Minute, Start: time.Now()}
-		_, err := f.other.Acquire(t.Context(), want)
-		is(t, err, nil)
-		is(t, f.session(f.alone).Mutex("k").Lock(t.Context()), nil)
-		_, err = both(t, f.stores[0], f.stores[1]).Acquire(t.Context(), want)
-		is(t, err, backend.ErrHeld)
-		f.isFree(f.other)
+		_, err := f.otherStore.Acquire(t.Context(), want)
+		wantErr(t, err, nil)
+		wantErr(t, f.newSession(f.soloStore).Mutex("k").Lock(t.Context()), nil)
+		_, err = mustNewMove(t, f.stores[0], f.stores[1]).Acquire(t.Context(), want)
+		wantErr(t, err, backend.ErrHeld)
+		f.wantKeyFree(f.otherStore)
 	})
 }
 
 // A quorum refuses an owner whose Transfer has failed, so it must not be asked for one in vain.
 func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
-	inBothPhases(t, func(t *testing.T, f fleet) {
+	inBothPhases(t, func(t *testing.T, f testFleet) {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
-		is(t, err, nil)
-		t.Cleanup(func() { is(t, q.Close(context.Background()), nil) })
-		f.stores[slices.Index(f.stores[:], f.other)] = q
+		wantErr(t, err, nil)
+		t.Cleanup(func() { wantErr(t, q.Close(context.Background()), nil) })
+		f.stores[slices.Index(f.stores[:], f.otherStore)] = q
 
-		h, err := f.session(f.alone).Mutex("k").Hold(t.Context())
-		is(t, err, nil)
+		h, err := f.newSession(f.soloStore).Mutex("k").Hold(t.Context())
+		wantErr(t, err, nil)
 		credential, _, err := h.Export(t.Context(), time.Hour)
-		is(t, err, nil)
-		_, err = f.moving().Import(t.Context(), credential)
-		is(t, err, nil)
-		is(t, f.session(q).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+		wantErr(t, err, nil)
+		_, err = f.newMovingSession().Import(t.Context(), credential)
+		wantErr(t, err, nil)
+		wantErr(t, f.newSession(q).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
 	})
 }
 
@@ -347,28 +349,28 @@ func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				from, err := old()
-				is(t, err, nil)
-				t.Cleanup(func() { is(t, backend.Close(context.Background(), from), nil) })
-				f := fleet{t: t, stores: [2]backend.Backend{from, memory.New(nil)}}
-				h, err := f.session(f.stores[1]).Mutex("k").Hold(t.Context())
-				is(t, err, nil)
+				wantErr(t, err, nil)
+				t.Cleanup(func() { wantErr(t, backend.Close(context.Background(), from), nil) })
+				f := testFleet{t: t, stores: [2]backend.Backend{from, memory.New(nil)}}
+				h, err := f.newSession(f.stores[1]).Mutex("k").Hold(t.Context())
+				wantErr(t, err, nil)
 				credential, _, err := h.Export(t.Context(), time.Hour)
-				is(t, err, nil)
+				wantErr(t, err, nil)
 
-				distant := before(f.stores[1], func(op backend.Op) error {
+				distant := beforeEachCall(f.stores[1], func(op backend.Op) error {
 					if op == backend.OpInspect { // or the rival would ask this store first
 						return errors.ErrUnsupported
 					}
 					time.Sleep(200 * time.Millisecond)
 					return nil
 				})
-				rival, tried := f.session(both(t, from, distant)).Mutex("k"), make(chan error, 1)
+				rival, tried := f.newSession(mustNewMove(t, from, distant)).Mutex("k"), make(chan error, 1)
 				go func() { tried <- rival.TryLock(t.Context()) }()
 				time.Sleep(10 * time.Millisecond)
-				_, err = f.moving().Import(t.Context(), credential)
-				is(t, <-tried, mutex.ErrHeld)
-				is(t, err, nil)
-				is(t, f.session(from).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
+				_, err = f.newMovingSession().Import(t.Context(), credential)
+				wantErr(t, <-tried, mutex.ErrHeld)
+				wantErr(t, err, nil)
+				wantErr(t, f.newSession(from).Mutex("k").TryLock(t.Context()), mutex.ErrHeld)
 			})
 		})
 	}

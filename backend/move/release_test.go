@@ -13,14 +13,14 @@ import (
 func TestLeaseIsGoneIfEitherStoreHasLostIt(t *testing.T) {
 	for _, wiped := range [][]int{nil, {0}, {1}, {0, 1}} {
 		stores := []*backendtest.Double{backendtest.New(memory.New(nil)), backendtest.New(memory.New(nil))}
-		b := both(t, stores[0], stores[1])
+		b := mustNewMove(t, stores[0], stores[1])
 		held, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "a", TTL: time.Hour})
-		is(t, err, nil)
+		wantErr(t, err, nil)
 		for _, i := range wiped {
 			stores[i].OnRelease(memory.New(nil).Release)
 		}
 		r := receipt.New(t.Context())
-		is(t, b.Release(r, held), nil)
+		wantErr(t, b.Release(r, held), nil)
 		if want := len(wiped) > 0; r.Gone() != want {
 			t.Errorf("with the stores %v wiped: got gone = %v, want %v", wiped, r.Gone(), want)
 		}

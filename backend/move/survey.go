@@ -18,49 +18,49 @@ const (
 // surveyTimeout is the time after which a silent store counts as down.
 const surveyTimeout = time.Second
 
-// survey is a look at one key in both stores. It decides only which store is asked first, so
+// keySurvey is a look at one key in both stores. It decides only which store is asked first, so
 // exclusion does not depend on it. A store that can't inspect looks free.
-type survey [2]view
+type keySurvey [2]storeView
 
-type view struct {
+type storeView struct {
 	down    bool
 	taken   bool
 	waiting int
 }
 
-func (v view) busy() bool { return v.taken || v.waiting > 0 }
+func (v storeView) busy() bool { return v.taken || v.waiting > 0 }
 
-// survey leaves the other store alone for as long as one is down, since nothing there would change
+// surveyKey leaves the other store alone for as long as one is down, since nothing there would change
 // the result.
-func (b *Backend) survey(ctx context.Context, key string) (s survey) {
-	for i := range b.sides {
-		if b.wasDown[i].Load() && b.look(ctx, i, key).down {
+func (b *Backend) surveyKey(ctx context.Context, key string) (s keySurvey) {
+	for i := range b.stores {
+		if b.wasDown[i].Load() && b.viewStore(ctx, i, key).down {
 			s[i].down = true
 			return s
 		}
 	}
-	b.both(func(i int, _ side) error {
-		s[i] = b.look(ctx, i, key)
+	b.callBoth(func(i int, _ memberStore) error {
+		s[i] = b.viewStore(ctx, i, key)
 		return nil
 	})
 	return s
 }
 
-func (b *Backend) look(ctx context.Context, store int, key string) view {
+func (b *Backend) viewStore(ctx context.Context, store int, key string) storeView {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	seen, err := b.sides[store].Inspect(ctx, key)
+	seen, err := b.stores[store].Inspect(ctx, key)
 	down := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
 	b.wasDown[store].Store(down)
 	waiting := max(seen.Waiting, 0) // not every store can count them
-	return view{down: down, taken: seen.Held, waiting: waiting}
+	return storeView{down: down, taken: seen.Held, waiting: waiting}
 }
 
-// obstacle returns the store that is more likely to keep the caller out. A caller that asked the other
+// storeToAskFirst returns the store that is more likely to keep the caller out. A caller that asked the other
 // one first would hold the key there in vain, and keep out a process that could have worked.
 //
 // For a free key it is the old store, so that two callers can't get one store each.
-func (s survey) obstacle() int {
+func (s keySurvey) storeToAskFirst() int {
 	from := s[oldStore]
 	to := s[newStore]
 	switch {
@@ -75,12 +75,12 @@ func (s survey) obstacle() int {
 	}
 }
 
-// queue returns the store in which to wait. A caller that waits again after a grant was refused by
+// storeToWaitIn returns the store in which to wait. A caller that waits again after a grant was refused by
 // the other store, and queues there. Otherwise waiters could pass the key round in one store for
 // ever, each drawn by the queue of the others.
-func (s survey) queue(lastGranter int) int {
+func (s keySurvey) storeToWaitIn(lastGranter int) int {
 	if lastGranter != noStore && s[1-lastGranter].busy() && !s[lastGranter].down {
 		return 1 - lastGranter
 	}
-	return s.obstacle()
+	return s.storeToAskFirst()
 }

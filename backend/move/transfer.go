@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var errInTheWay = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
+var errHeldInOtherStore = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
 
 // Transfer implements [backend.Transferrer]. It also takes over a lease from a process that uses only
 // one of the stores, after it has acquired the key in the other. While another owner has the key there,
@@ -16,7 +16,7 @@ var errInTheWay = backend.Unavailable(errors.New("one store has the exported loc
 // The reverse leaves something behind: if such a process takes over a lease of both stores, the key
 // stays parked in the store that it does not use, until the Export ends or the key is revoked.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if !b.sides[0].CanTransfer() || !b.sides[1].CanTransfer() {
+	if !b.stores[0].CanTransfer() || !b.stores[1].CanTransfer() {
 		return backend.Lease{}, &backend.Error{Op: "transfer", Key: to.Key, Err: errors.ErrUnsupported}
 	}
 	if err := backend.ValidateTransfer(from, to); err != nil {
@@ -40,10 +40,10 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 }
 
 func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-	if f := b.spent.find(to); f != nil {
+	if f := b.pendingUndos.find(to); f != nil {
 		return b.undo(ctx, to, *f)
 	}
-	lacking, err := b.lackingStore(ctx, from, to)
+	lacking, err := b.storeWithoutLease(ctx, from, to)
 	if err != nil {
 		return backend.Lease{}, err
 	}
@@ -55,7 +55,7 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 			return backend.Lease{}, err
 		}
 	}
-	for i, s := range b.sides { // the first store that is asked decides between two importers
+	for i, s := range b.stores { // the first store that is asked decides between two importers
 		if i == lacking {
 			continue
 		}
@@ -66,28 +66,28 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 		if i == oldStore && lacking == noStore {
 			return backend.Lease{}, err // this call has not touched the other store
 		}
-		return b.undo(ctx, to, failure{err: err, other: b.sides[1-i], granted: true})
+		return b.undo(ctx, to, partialFailure{err: err, other: b.stores[1-i], otherGranted: true})
 	}
-	return b.agree(ctx, to, got)
+	return b.agreeOnToken(ctx, to, got)
 }
 
-// lackingStore returns the store that does not have the exported lease, or noStore if both may have it. A
+// storeWithoutLease returns the store that does not have the exported lease, or noStore if both may have it. A
 // Transfer can't find that out, since its failure spends the new owner.
-func (b *Backend) lackingStore(ctx context.Context, from, to backend.Lease) (int, error) {
+func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease) (int, error) {
 	// A store takes a Transfer to its holder for a repeated one, and agrees. So a repeated call must not send
 	// one to the store in which it has acquired the key, or a lease that has ended could be imported.
-	if store := b.acquired.find(to); store != nil {
+	if store := b.transferAcquiredIn.find(to); store != nil {
 		return *store, nil
 	}
-	seen, errs := b.inspect(ctx, to.Key)
-	switch err := worst(errs); {
+	seen, errs := b.inspectBoth(ctx, to.Key)
+	switch err := decisiveError(errs); {
 	case errors.Is(err, errors.ErrUnsupported):
 		return noStore, nil
 	case err != nil:
 		return noStore, err
 	}
-	inOld := likeness(seen[oldStore], from)
-	inNew := likeness(seen[newStore], from)
+	inOld := matchScore(seen[oldStore], from)
+	inNew := matchScore(seen[newStore], from)
 	switch {
 	case inOld < inNew:
 		return oldStore, nil
@@ -97,9 +97,9 @@ func (b *Backend) lackingStore(ctx context.Context, from, to backend.Lease) (int
 	return noStore, nil
 }
 
-// likeness rates how much a store's holder looks like the exported lease. A lease of both stores looks
+// matchScore rates how much a store's holder looks like the exported lease. A lease of both stores looks
 // the same in both. The token says most, but stores that count their tokens can give it to a rival too.
-func likeness(seen backend.Inspection, exported backend.Lease) int {
+func matchScore(seen backend.Inspection, exported backend.Lease) int {
 	if !seen.Held {
 		return 0
 	}
@@ -117,12 +117,12 @@ func likeness(seen backend.Inspection, exported backend.Lease) int {
 // acquireForTransfer acquires the key in the store that lacks the exported lease. After an error the
 // caller of Transfer repeats the call or releases.
 func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.Lease) (backend.Lease, error) {
-	b.acquired.add(to, store)
-	got, err := b.sides[store].Acquire(ctx, to)
+	b.transferAcquiredIn.add(to, store)
+	got, err := b.stores[store].Acquire(ctx, to)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		b.acquired.remove(to) // the holder may be another importer, so the next call looks again
-		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errInTheWay)
+		b.transferAcquiredIn.remove(to) // the holder may be another importer, so the next call looks again
+		return backend.Lease{}, backend.WrapError(ctx, "transfer", to.Key, "", errHeldInOtherStore)
 	case err != nil:
 		return backend.Lease{}, backend.Repeated(err)
 	}

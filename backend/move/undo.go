@@ -7,12 +7,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// failure is the result of a call that one store has failed, while the other may have granted the key.
-type failure struct {
-	seen    backend.Lease // what the store has said of the holder
-	err     error
-	other   side
-	granted bool // the other store is known to have granted the key
+// partialFailure is the result of a call that one store has failed, while the other may have granted the key.
+type partialFailure struct {
+	seen         backend.Lease // what the store has said of the holder
+	err          error
+	other        memberStore
+	otherGranted bool // the other store is known to have granted the key
 }
 
 // undo returns the result of a call for l that has failed. If the error is definite or ErrUnsupported, the
@@ -22,17 +22,17 @@ type failure struct {
 // spent, and a repeated call only repeats the Release. If a grant is known or ctx has ended, undo returns
 // the Release's error, which makes the caller repeat the call or release. Otherwise it returns the
 // refusal, and a grant that it does not know of ends with its term.
-func (b *Backend) undo(ctx context.Context, l backend.Lease, f failure) (backend.Lease, error) {
+func (b *Backend) undo(ctx context.Context, l backend.Lease, f partialFailure) (backend.Lease, error) {
 	if !backend.IsDefinite(f.err) && !errors.Is(f.err, errors.ErrUnsupported) {
 		return f.seen, backend.Repeated(f.err)
 	}
 	l.Token = 0 // so that the store also refuses a late copy of the request
-	err := f.other.Release(ctx, f.other.own(l))
+	err := f.other.Release(ctx, f.other.withOwnTicket(l))
 	if err == nil || backend.IsDefinite(err) {
 		return f.seen, f.err
 	}
-	b.spent.add(l, f)
-	if f.granted || ctx.Err() != nil {
+	b.pendingUndos.add(l, f)
+	if f.otherGranted || ctx.Err() != nil {
 		return f.seen, backend.Repeated(err)
 	}
 	return f.seen, f.err

@@ -50,12 +50,12 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	if err := q.checkServers(ctx); err != nil {
 		return backend.Lease{}, q.wrap("acquire", want.Key, err)
 	}
-	return q.start(ctx, want, nil).finish()
+	return q.startBallot(ctx, want, nil).finish()
 }
 
-// start asks all nodes for the lease, and returns the ballot that counts their votes. The caller must call the
+// startBallot asks all nodes for the lease, and returns the ballot that counts their votes. The caller must call the
 // ballot's finish or end. shared is the batch that the attempt belongs to, or nil.
-func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) *ballot {
+func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *batch) *ballot {
 	ticket := want.Ticket
 	waited := ticket != ""
 	want.Ticket = parseTicket(ticket).forNodes
@@ -75,10 +75,10 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	b := &ballot{q: q, ctx: ctx, call: c, want: want, ticket: ticket, votes: newVotes[backend.Lease](q, "acquire", want.Key)}
 	b.tally = &b.votes.tally
 	b.proposed = backend.Token(want.Start.UnixMicro())
-	if shared != nil {
+	if inBatch != nil {
 		// Let every vote wake the one goroutine that collects the votes for the whole batch.
-		b.votes.wakeUp = shared.wakeUp
-		b.votes.missing = 0
+		b.votes.wakeUp = inBatch.wakeUp
+		b.votes.quietVotesLeft = 0
 	}
 
 	// If the caller was granted the lease before, aim at the same token again, unless the caller now asks for a
@@ -87,13 +87,13 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 	oldTokenSuffices := before.shared || before.token >= want.Token
 	switch {
 	case b.grantedBefore && oldTokenSuffices:
-		b.choice = fixed
+		b.choice = tokenFixed
 		b.token = before.token
 		b.shared = before.shared
 	case want.Start.Before(before.parkEnds):
 		// Prefer the token of the parked lease, but allow another token if no majority can still reach it. The
 		// nodes may have lost the lease, and nobody relies on it while it is parked.
-		b.choice = chosen
+		b.choice = tokenChosen
 		b.token = max(before.token, want.Token)
 	}
 	if want.Reader {
@@ -103,10 +103,10 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 		b.want.Token = 0
 	}
 
-	c.key.attempt.Lock()
-	defer c.key.attempt.Unlock()
+	c.key.attemptMu.Lock()
+	defer c.key.attemptMu.Unlock()
 	for i := range q.nodes {
-		b.askNode(i, b.want, b.grantedBefore, shared)
+		b.askNode(i, b.want, b.grantedBefore, inBatch)
 	}
 	return b
 }
@@ -114,16 +114,16 @@ func (q *Backend) start(ctx context.Context, want backend.Lease, shared *batch) 
 // askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if the owner was
 // released meanwhile. If holds is set, the owner already has the lock, and its request does not wait for those of
 // other owners. If shared is not nil, the request joins that batch, unless it has to wait for earlier requests.
-func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
+func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
 		b.noteMiss(i, err)
 		b.votes.cast(i, backend.Lease{}, err)
 		return
 	}
-	request := b.call.queue(i, holds)
-	if shared != nil && request.isFirst() {
-		shared.parts[i] = append(shared.parts[i], part{b, nr, request})
+	request := b.call.queue(i, isHolder)
+	if inBatch != nil && request.isFirst() {
+		inBatch.parts[i] = append(inBatch.parts[i], batchPart{b, nr, request})
 		return
 	}
 	// If no request is ahead of this one, commit to sending it now. Only a request that has to wait may be dropped
@@ -132,7 +132,7 @@ func (b *ballot) askNode(i int, l backend.Lease, holds bool, shared *batch) {
 	sent := request.isFirst() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
 		if sent || b.trySend(nr) {
-			b.askAlone(nr, l)
+			b.askUnbatched(nr, l)
 		}
 	})
 }
@@ -148,8 +148,8 @@ func (b *ballot) trySend(nr nodeRequest) bool {
 	return true
 }
 
-// askAlone sends a request for one lease, and casts the node's vote.
-func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
+// askUnbatched sends a request for one lease, and casts the node's vote.
+func (b *ballot) askUnbatched(nr nodeRequest, l backend.Lease) {
 	got, err := nr.acquire(b.ctx, l, b.call)
 	if err != nil {
 		b.noteMiss(nr.index, err)
@@ -159,7 +159,7 @@ func (b *ballot) askAlone(nr nodeRequest, l backend.Lease) {
 }
 
 // sendInOrder runs f in a goroutine, when the node has answered the requests ahead of this one.
-func (q *Backend) sendInOrder(request *queued, f func()) {
+func (q *Backend) sendInOrder(request *queuedRequest, f func()) {
 	q.inFlight.Join()
 	go func() {
 		defer q.inFlight.End()
@@ -175,7 +175,7 @@ func (q *Backend) sendInOrder(request *queued, f func()) {
 
 // acquire verifies which server the node reaches, and then asks it for the lease.
 func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) (got backend.Lease, err error) {
-	if err := nr.verify(ctx); err != nil {
+	if err := nr.verifyIdentity(ctx); err != nil {
 		c.undoSend(nr.index)
 		return got, err
 	}
@@ -183,16 +183,16 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 		got, err = nr.backend.Acquire(ctx, nr.withOwnerSuffix(want))
 		return err
 	})
-	return got, nr.judge(c, want, got, err)
+	return got, nr.judgeGrant(c, want, got, err)
 }
 
-// judge returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. For a grant that
+// judgeGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. For a grant that
 // counts, judge records the node's promise.
-func (nr nodeRequest) judge(c *call, want, got backend.Lease, err error) error {
+func (nr nodeRequest) judgeGrant(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err
 	}
-	quarantine := nr.checkCounts(err) // a refusal updates the node's health too
+	quarantine := nr.updateQuarantine(err) // a refusal updates the node's health too
 	switch {
 	case err != nil:
 		return err

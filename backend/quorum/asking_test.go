@@ -18,13 +18,15 @@ func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		roundTrips := []time.Duration{ms * 3 / 2, ms / 4, ms, ms / 2, ms / 4}
 		c := newCluster(0, 0, 0, 0, 0)
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate { return fate{back: roundTrips[node]} })
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+			return messageFate{replyDelay: roundTrips[node]}
+		})
 		for i := range 10 {
-			want := lease(fmt.Sprint("owner ", i))
+			want := leaseFor(fmt.Sprint("owner ", i))
 			want.Key = fmt.Sprint("key ", i)
 			held, err := q.Acquire(t.Context(), want)
-			if err != nil || c.keys() != len(c) {
-				t.Fatalf("got %v and %d nodes, want all nodes", err, c.keys())
+			if err != nil || c.lockedNodes() != len(c) {
+				t.Fatalf("got %v and %d nodes, want all nodes", err, c.lockedNodes())
 			}
 			err = q.Release(t.Context(), held)
 			if took := time.Since(want.Start); err != nil || took != ms {
@@ -38,11 +40,11 @@ func TestCycleTakesTwoRoundTripsToTheNearestMajority(t *testing.T) {
 func TestIdleNodesSeeTheShortestHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked atomic.Int32
-		q := newCluster(0, 0, 0).client(t, nil, func(_ int, op string, l backend.Lease) fate {
+		q := newCluster(0, 0, 0).newClient(t, nil, func(_ int, op string, l backend.Lease) messageFate {
 			if op == "acquire" && l.Token == 0 {
 				asked.Add(1)
 			}
-			return fate{}
+			return messageFate{}
 		})
 		for i := range 100 {
 			if err := q.Release(t.Context(), mustAcquire(t, q, fmt.Sprint("owner ", i))); err != nil {
@@ -61,33 +63,35 @@ func TestFarNodeDoesNotFallBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		roundTrips := []time.Duration{3 * ms, 3 * ms, 70 * ms}
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate { return fate{there: roundTrips[node]} })
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: roundTrips[node]}
+		})
 		for i := range 100 {
 			if err := q.Release(t.Context(), mustAcquire(t, q, fmt.Sprint("owner ", i))); err != nil {
 				t.Fatal(err)
 			}
 		}
 		time.Sleep(2 * roundTrips[2])
-		if n := q.Remembered(); n != 0 || c.keys() != 0 {
+		if n := q.Remembered(); n != 0 || c.lockedNodes() != 0 {
 			t.Errorf("two round trips after the last hold, %d things are remembered and %q hold the key", n, c.owners())
 		}
 	})
 }
 
 // A repeated call that is refused releases the grants of the first one.
-func TestRepeatGivesBackWhatOtherNodesGranted(t *testing.T) {
+func TestRefusedRepeatReleasesEarlierGrants(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		for _, s := range c[2:] {
 			s.giveTo("other", time.Hour)
 		}
 		var repeat atomic.Bool
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
-			return fate{there: ms / 4, back: ms / 4, lost: repeat.Load() && op == "acquire" && node < 2}
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms / 4, replyDelay: ms / 4, requestLost: repeat.Load() && op == "acquire" && node < 2}
 		})
 		ctx, cancel := context.WithTimeout(t.Context(), ms/10)
 		defer cancel()
-		want := lease("a")
+		want := leaseFor("a")
 		if _, err := q.Acquire(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want the caller's deadline", err)
 		}
@@ -109,19 +113,19 @@ func TestRepeatAfterTheTermIsReleasedEverywhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var far atomic.Bool
 		c := newCluster(0, 0, 0, 0, 0)
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 			switch {
 			case !far.Load():
-				return fate{there: ms / 4, back: ms / 4}
+				return messageFate{requestDelay: ms / 4, replyDelay: ms / 4}
 			case node < 3:
-				return fate{there: 5 * ms}
+				return messageFate{requestDelay: 5 * ms}
 			}
-			return fate{there: 300 * ms}
+			return messageFate{requestDelay: 300 * ms}
 		})
 		far.Store(true)
 		ctx, cancel := context.WithTimeout(t.Context(), 4*ms)
 		defer cancel()
-		want := lease("a")
+		want := leaseFor("a")
 		want.TTL = 100 * ms
 		if _, err := q.Acquire(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want the caller's deadline", err)

@@ -9,18 +9,18 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// ballot is one attempt to acquire a lease. It sends the requests, and acts on what its voteCount decides. Only the
+// ballot is one attempt to acquire a lease. It sends the requests, and acts on what its acquireTally decides. Only the
 // goroutine that collects the votes changes a ballot.
 type ballot struct {
-	q      *Backend
-	ctx    context.Context
-	call   *call
-	want   backend.Lease // with the ticket that the nodes get
-	ticket string        // the caller's ticket, which the grant returns unchanged
-	votes  *votes[backend.Lease]
-	held   backend.Lease // the grant; set before the round is won
-	missed atomic.Bool   // a node has failed or refused; any goroutine may set it
-	voteCount
+	q             *Backend
+	ctx           context.Context
+	call          *call
+	want          backend.Lease // with the ticket that the nodes get
+	ticket        string        // the caller's ticket, which the grant returns unchanged
+	votes         *votes[backend.Lease]
+	held          backend.Lease // the grant; set before the round is won
+	anyNodeMissed atomic.Bool   // a node has failed or refused; any goroutine may set it
+	acquireTally
 }
 
 // finish collects the votes, and returns the result of Acquire.
@@ -34,9 +34,9 @@ func (b *ballot) advance() bool {
 		b.dropSkewed()
 	}
 	if b.count(isOK) >= b.need { // count again, since dropSkewed may have discarded grants
-		b.choose()
+		b.chooseToken()
 		if !b.shared {
-			b.raise()
+			b.raiseTokens()
 		}
 	}
 	// Look for duplicate servers and for nodes that are set aside only after a node has failed or refused. Until
@@ -51,13 +51,13 @@ func (b *ballot) advance() bool {
 	return b.verdict() != undecided
 }
 
-// raise repeats the Acquire on each node that granted less than the chosen token, with that token as the floor.
-func (b *ballot) raise() {
+// raiseTokens repeats the Acquire on each node that granted less than the chosen token, with that token as the floor.
+func (b *ballot) raiseTokens() {
 	raised := b.want
 	raised.Token = b.token
 	for i, r := range b.replies {
 		if r.has(isOK) && !r.has(isOpen) && r.value.Token < b.token {
-			b.replies[i].kind |= isRaising
+			b.replies[i].replyKind |= isRaising
 			b.askNode(i, raised, true, nil)
 		}
 	}
@@ -79,7 +79,7 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	b.held = got
 	b.call.noteGrant(got)
 	b.votes.close(true)
-	if b.missed.Load() {
+	if b.anyNodeMissed.Load() {
 		b.q.repairs.plan(b.ctx, b.call, got)
 	}
 	got.Ticket = b.ticket
@@ -90,7 +90,7 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 func (b *ballot) holderToken() backend.Token {
 	for _, candidate := range b.replies {
 		token := candidate.value.Token
-		names := func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }
+		names := func(r *acquireReply) bool { return r.has(isHeld) && r.value.Token == token }
 		if b.countFunc(names) >= b.need {
 			return token
 		}
@@ -106,7 +106,7 @@ func (b *ballot) fail(v verdict) error {
 	switch v {
 	case refused:
 		failure.Verdict = backend.ErrHeld
-	case split:
+	case splitVote:
 		if err := b.explainSplit(failure); err != nil {
 			return err
 		}
@@ -114,12 +114,14 @@ func (b *ballot) fail(v verdict) error {
 	if failure.Verdict != nil {
 		spent := b.want
 		spent.Ticket = "" // the caller keeps its place in the queue
-		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !leavesNothing(b.replies[n.index].err) })
+		mayHaveGranted := b.q.nodesWhere(func(n *node) bool { return !needsNoRelease(b.replies[n.index].err) })
 		b.q.releaseInBackground(b.ctx, b.call, spent, mayHaveGranted)
 	}
 	return failure
 }
 
-// leavesNothing reports whether a node's answer to an Acquire needs no release. That is true of a refusal, unless
+// needsNoRelease reports whether a node's answer to an Acquire needs no release. That is true of a refusal, unless
 // the request was sent twice: the node may then still grant the other copy.
-func leavesNothing(err error) bool { return errors.Is(err, backend.ErrHeld) && !backend.SentAgain(err) }
+func needsNoRelease(err error) bool {
+	return errors.Is(err, backend.ErrHeld) && !backend.SentAgain(err)
+}

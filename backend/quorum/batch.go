@@ -36,7 +36,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	results := make([]backend.Result, len(wants))
 	shared := &batch{
 		ballots: make([]*ballot, len(wants)),
-		parts:   make([][]part, len(q.nodes)),
+		parts:   make([][]batchPart, len(q.nodes)),
 		round:   newRound(0),
 	}
 	defer shared.close(true)
@@ -47,7 +47,7 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		case err != nil:
 			results[i].Err = q.wrap("acquire", want.Key, err)
 		default:
-			shared.ballots[i] = q.start(ctx, want.Clone().Started(), shared)
+			shared.ballots[i] = q.startBallot(ctx, want.Clone().Started(), shared)
 		}
 	}
 
@@ -63,9 +63,9 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 
 // batch is one call of AcquireBatch. For 100 free keys on three nodes, it sends 3 requests instead of 300 or more.
 type batch struct {
-	ballots []*ballot // by lease; nil once the lease has its result
-	parts   [][]part  // the first requests of the ballots, by node
-	round             // is woken by the votes of all ballots
+	ballots []*ballot     // by lease; nil once the lease has its result
+	parts   [][]batchPart // the first requests of the ballots, by node
+	round                 // is woken by the votes of all ballots
 }
 
 // collect counts the votes until each lease has its result. One goroutine does that for all ballots,
@@ -92,17 +92,17 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	}
 }
 
-// part is the request for one key to one node. It can be sent at once, since it is first in the order of that
+// batchPart is the request for one key to one node. It can be sent at once, since it is first in the order of that
 // key's requests.
-type part struct {
+type batchPart struct {
 	ballot  *ballot
 	to      nodeRequest
-	request *queued
+	request *queuedRequest
 }
 
 // send sends the parts for one node as one request, and casts the node's vote on each.
-func (s *batch) send(ctx context.Context, all []part) {
-	var parts []part
+func (s *batch) send(ctx context.Context, all []batchPart) {
+	var parts []batchPart
 	var wants []backend.Lease
 	for _, x := range all {
 		if !x.ballot.trySend(x.to) {
@@ -118,9 +118,9 @@ func (s *batch) send(ctx context.Context, all []part) {
 	nr := parts[0].to
 	nr.round = &s.round
 	results, err := nr.acquireBatch(ctx, wants)
-	if err == errDeclined {
+	if err == errBatchDeclined {
 		for _, x := range parts {
-			nr.q.sendInOrder(x.request, func() { x.ballot.askAlone(x.to, x.ballot.want) })
+			nr.q.sendInOrder(x.request, func() { x.ballot.askUnbatched(x.to, x.ballot.want) })
 		}
 		return
 	}
@@ -129,9 +129,9 @@ func (s *batch) send(ctx context.Context, all []part) {
 		r := results[i]
 		x.to.noteOutcome(x.ballot.call, sent, r.Err)
 		if sent {
-			r.Err = x.to.judge(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
+			r.Err = x.to.judgeGrant(x.ballot.call, x.ballot.want, r.Lease, x.to.wrap(r.Err))
 		} else {
-			r.Err = forKey(wants[i].Key, err)
+			r.Err = errorForKey(wants[i].Key, err)
 		}
 		if r.Err != nil {
 			x.ballot.noteMiss(nr.index, r.Err)
@@ -143,8 +143,8 @@ func (s *batch) send(ctx context.Context, all []part) {
 	s.wake() // once for all these votes
 }
 
-// errDeclined says that a node has not accepted a batch, and has changed nothing.
-var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
+// errBatchDeclined says that a node has not accepted a batch, and has changed nothing.
+var errBatchDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
 
 // acquireBatch verifies which server the node reaches, and then asks it for several leases. It returns an error
 // only if nothing was sent, and the results are then empty. For the node's health the batch is one request, which
@@ -152,16 +152,16 @@ var errDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported
 func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results := make([]backend.Result, len(wants))
 	sent := false
-	if err := nr.verify(ctx); err != nil {
+	if err := nr.verifyIdentity(ctx); err != nil {
 		return results, err
 	}
 	err := nr.run(ctx, func(ctx context.Context) error {
 		got, err := nr.stack.AcquireBatch(ctx, wants)
 		if errors.Is(err, errors.ErrUnsupported) {
-			return errDeclined
+			return errBatchDeclined
 		}
 		if err == nil && len(got) != len(wants) {
-			err = countError(len(got), len(wants))
+			err = resultCountError(len(got), len(wants))
 		}
 		sent = true
 		answered := false
@@ -192,12 +192,12 @@ func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) (
 	return results, err
 }
 
-func countError(results, keys int) error {
+func resultCountError(results, keys int) error {
 	return fmt.Errorf("the number of its results is wrong: %d for %d keys", results, keys)
 }
 
-// forKey returns the error of a request for many keys, changed to name the given key.
-func forKey(key string, err error) error {
+// errorForKey returns the error of a request for many keys, changed to name the given key.
+func errorForKey(key string, err error) error {
 	e, ok := errors.AsType[*backend.Error](err)
 	if !ok {
 		return err

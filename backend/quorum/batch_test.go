@@ -16,59 +16,59 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// batching is a remote that offers batches, and counts its requests.
-type batching struct {
-	*remote
+// batchNode is a remote that offers batches, and counts its requests.
+type batchNode struct {
+	*remoteNode
 	batches, singles atomic.Int32
 
-	declines bool
-	ahead    time.Duration           // of its clock
-	edit     func(r *backend.Result) // changes the results of a batch; may be nil
+	declines   bool
+	clockAhead time.Duration           // of its clock
+	editResult func(r *backend.Result) // changes the results of a batch; may be nil
 }
 
-func newBatching(n int) (all []*batching) {
+func newBatchNodes(n int) (all []*batchNode) {
 	for _, r := range newRemotes(n) {
 		r.delay = ms / 2
-		all = append(all, &batching{remote: r})
+		all = append(all, &batchNode{remoteNode: r})
 	}
 	return all
 }
 
-func (n *batching) Batches(self backend.Backend) bool { return self == n }
+func (n *batchNode) Batches(self backend.Backend) bool { return self == n }
 
-func (n *batching) Clock() (ahead, within time.Duration, ok bool) { return n.ahead, ms, true }
+func (n *batchNode) Clock() (ahead, within time.Duration, ok bool) { return n.clockAhead, ms, true }
 
-func (n *batching) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (n *batchNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	n.singles.Add(1)
-	return n.remote.Acquire(ctx, want)
+	return n.remoteNode.Acquire(ctx, want)
 }
 
-func (n *batching) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (n *batchNode) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if n.declines {
 		return nil, errors.ErrUnsupported
 	}
 	n.batches.Add(1)
-	results, err := carry(ctx, n.remote, func(ctx context.Context, m *memory.Backend) ([]backend.Result, error) {
+	results, err := callRemote(ctx, n.remoteNode, func(ctx context.Context, m *memory.Backend) ([]backend.Result, error) {
 		return m.AcquireBatch(ctx, wants)
 	})
 	if err != nil {
 		results = slices.Repeat([]backend.Result{{Err: err}}, len(wants))
 	}
-	for i := 0; n.edit != nil && i < len(results); i++ {
-		n.edit(&results[i])
+	for i := 0; n.editResult != nil && i < len(results); i++ {
+		n.editResult(&results[i])
 	}
 	return results, nil
 }
 
-func (n *batching) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (n *batchNode) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if n.declines {
 		return nil, errors.ErrUnsupported
 	}
-	return carry(ctx, n.remote, func(ctx context.Context, m *memory.Backend) ([]backend.Stamp, error) { return m.Probe(ctx, keys) })
+	return callRemote(ctx, n.remoteNode, func(ctx context.Context, m *memory.Backend) ([]backend.Stamp, error) { return m.Probe(ctx, keys) })
 }
 
-// give makes another owner the holder of a key on some nodes, with at least this token.
-func give(t *testing.T, key string, token backend.Token, nodes ...*batching) backend.Lease {
+// giveKeyToRival makes another owner the holder of a key on some nodes, with at least this token.
+func giveKeyToRival(t *testing.T, key string, token backend.Token, nodes ...*batchNode) backend.Lease {
 	t.Helper()
 	l := backend.Lease{Key: key, Owner: "another's " + key, TTL: time.Minute, Token: token}
 	for _, n := range nodes {
@@ -117,17 +117,17 @@ func mustAcquireBatch(t *testing.T, q *quorum.Backend, wants []backend.Lease) (h
 // A batch takes one round trip and one request to each node, whatever a minority does, and however
 // few requests may be in flight.
 func TestBatchIsOneRequestToEachNode(t *testing.T) {
-	for name, fault := range map[string]func(*remote){
-		"healthy": func(*remote) {},
-		"down":    func(r *remote) { r.setDown(true) },
-		"frozen":  (*remote).freeze,
-		"slow":    func(r *remote) { r.setDelay(100 * ms) },
+	for name, fault := range map[string]func(*remoteNode){
+		"healthy": func(*remoteNode) {},
+		"down":    func(r *remoteNode) { r.setDown(true) },
+		"frozen":  (*remoteNode).freeze,
+		"slow":    func(r *remoteNode) { r.setDelay(100 * ms) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newBatching(5)
-				fault(nodes[0].remote)
-				fault(nodes[3].remote)
+				nodes := newBatchNodes(5)
+				fault(nodes[0].remoteNode)
+				fault(nodes[3].remoteNode)
 				var members []backend.Backend
 				for _, n := range nodes {
 					members = append(members, n)
@@ -154,21 +154,21 @@ func TestBatchIsOneRequestToEachNode(t *testing.T) {
 
 func TestEachKeyOfABatchNeedsItsOwnMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(5)
+		nodes := newBatchNodes(5)
 		q := quorumOf(t, nodes...)
-		give(t, "minority", 0, nodes[:2]...)
-		give(t, "majority", 7, nodes[2:]...)
-		give(t, "split", 7, nodes[0], nodes[1])
-		give(t, "split", 9, nodes[2])
+		giveKeyToRival(t, "minority", 0, nodes[:2]...)
+		giveKeyToRival(t, "majority", 7, nodes[2:]...)
+		giveKeyToRival(t, "split", 7, nodes[0], nodes[1])
+		giveKeyToRival(t, "split", 9, nodes[2])
 		got := acquireBatch(t, q, leasesOf("my ", "free", "minority", "", "majority", "split"))
 		_, invalid := errors.AsType[*backend.InvalidError](got[2].Err)
 		if got[0].Err != nil || got[1].Err != nil || !invalid || !errors.Is(got[3].Err, backend.ErrHeld) || !errors.Is(got[4].Err, backend.ErrSplit) {
 			t.Fatalf("got %v, want two grants, an invalid key, ErrHeld and ErrSplit", got)
 		}
 		time.Sleep(10 * ms)
-		for key, granted := range map[string][]*batching{"majority": nodes[:2], "split": nodes[3:]} {
+		for key, granted := range map[string][]*batchNode{"majority": nodes[:2], "split": nodes[3:]} {
 			for _, n := range granted {
-				if n.sees(key).Held {
+				if n.stateOf(key).Held {
 					t.Errorf("%s keeps its grant of %q, which was refused", n.id, key)
 				}
 			}
@@ -178,9 +178,9 @@ func TestEachKeyOfABatchNeedsItsOwnMajority(t *testing.T) {
 
 func TestTokensOfABatchAreRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		q := quorumOf(t, nodes...)
-		if err := nodes[0].store.Release(t.Context(), give(t, "b", 100, nodes[0])); err != nil {
+		if err := nodes[0].store.Release(t.Context(), giveKeyToRival(t, "b", 100, nodes[0])); err != nil {
 			t.Fatal(err)
 		}
 		nodes[2].setDown(true)
@@ -189,7 +189,7 @@ func TestTokensOfABatchAreRaised(t *testing.T) {
 				t.Errorf("got token %d, want one above 100", held.Token)
 			}
 			for _, n := range nodes[:2] {
-				if seen := n.sees(held.Key); seen.Token != held.Token {
+				if seen := n.stateOf(held.Key); seen.Token != held.Token {
 					t.Errorf("%s has token %d for %q, want %d", n.id, seen.Token, held.Key, held.Token)
 				}
 			}
@@ -198,15 +198,15 @@ func TestTokensOfABatchAreRaised(t *testing.T) {
 }
 
 func TestQuarantinedNodeDoesNotCountInABatch(t *testing.T) {
-	for name, quarantine := range map[string]func(*batching){
-		quorum.ClockAhead: func(n *batching) { n.ahead = time.Hour },
-		quorum.Recovering: func(n *batching) {
-			n.edit = func(r *backend.Result) { r.Err = &quorum.UncountedError{Reason: quorum.Recovering} }
+	for name, quarantine := range map[string]func(*batchNode){
+		quorum.ClockAhead: func(n *batchNode) { n.clockAhead = time.Hour },
+		quorum.Recovering: func(n *batchNode) {
+			n.editResult = func(r *backend.Result) { r.Err = &quorum.UncountedError{Reason: quorum.Recovering} }
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newBatching(3)
+				nodes := newBatchNodes(3)
 				quarantine(nodes[0])
 				nodes[1].setDown(true)
 				for _, r := range acquireBatch(t, quorumOf(t, nodes...), leasesOf("", "a", "b")) {
@@ -222,7 +222,7 @@ func TestQuarantinedNodeDoesNotCountInABatch(t *testing.T) {
 // A frozen node grants a batch when it wakes, and then gets the releases that it has missed.
 func TestLateBatchIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[0].freeze()
 		all := mustAcquireBatch(t, q, leasesOf("", "a", "b", "c"))
@@ -236,7 +236,7 @@ func TestLateBatchIsReleased(t *testing.T) {
 		nodes[0].thaw()
 		time.Sleep(2 * time.Second)
 		for _, held := range all {
-			wantFree(t, []*remote{nodes[0].remote}, held.Key)
+			wantFree(t, []*remoteNode{nodes[0].remoteNode}, held.Key)
 		}
 		if n := q.Remembered(); n != 0 {
 			t.Errorf("%d things are remembered", n)
@@ -247,7 +247,7 @@ func TestLateBatchIsReleased(t *testing.T) {
 // A lease that has to wait for an earlier request of its key does not hold up the batch.
 func TestBatchKeepsTheOrderOfEachKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		q := quorumOf(t, nodes...)
 		earlier := mustAcquireBatch(t, q, leasesOf("earlier ", "b"))[0]
 		synctest.Wait()
@@ -263,7 +263,7 @@ func TestBatchKeepsTheOrderOfEachKey(t *testing.T) {
 			done <- results
 		}()
 		time.Sleep(ms)
-		if !nodes[0].sees("a").Held || !nodes[0].sees("c").Held {
+		if !nodes[0].stateOf("a").Held || !nodes[0].stateOf("c").Held {
 			t.Error("the other keys wait for the release")
 		}
 		if got := <-done; got[1].Err != nil {
@@ -273,9 +273,9 @@ func TestBatchKeepsTheOrderOfEachKey(t *testing.T) {
 }
 
 // A node's time-out is not the caller's deadline, and each error names its own key.
-func TestErrorsOfABatch(t *testing.T) {
+func TestBatchErrorsNameTheirOwnKeyAndCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[0].freeze()
 		nodes[1].freeze()
@@ -306,10 +306,10 @@ func TestErrorsOfABatch(t *testing.T) {
 
 // A batch that fails is one failure of its node, which is set aside after three. A batch that the
 // node declines is no sign of life.
-func TestBatchAndTheHealthOfANode(t *testing.T) {
+func TestFailedBatchCountsAsOneNodeFailure(t *testing.T) {
 	for _, declines := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newBatching(3)
+			nodes := newBatchNodes(3)
 			q := quorumOf(t, nodes...)
 			nodes[0].declines = declines
 			nodes[0].setDown(true)
@@ -330,7 +330,7 @@ func TestBatchAndTheHealthOfANode(t *testing.T) {
 
 func TestNodeThatDeclinesABatchGetsSingleCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[0].declines = true
 		nodes[1].setDown(true)
@@ -342,12 +342,12 @@ func TestNodeThatDeclinesABatchGetsSingleCalls(t *testing.T) {
 }
 
 func TestBatchesNeedAllNodes(t *testing.T) {
-	nodes := newBatching(3)
+	nodes := newBatchNodes(3)
 	q := quorumOf(t, nodes...)
 	if !backend.Resolve(q).CanBatch() || backend.Resolve(struct{ *quorum.Backend }{q}).CanBatch() {
 		t.Error("want batches of the quorum itself, and not of a type that embeds it")
 	}
-	if backend.Resolve(quorumOf[backend.Backend](t, nodes[0], nodes[1], nodes[2].remote)).CanBatch() {
+	if backend.Resolve(quorumOf[backend.Backend](t, nodes[0], nodes[1], nodes[2].remoteNode)).CanBatch() {
 		t.Error("a quorum offers batches although a node does not")
 	}
 }
@@ -356,12 +356,12 @@ func TestBatchesNeedAllNodes(t *testing.T) {
 func TestProbeCountsAMajority(t *testing.T) {
 	for slow := range 5 {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := newBatching(5)
+			nodes := newBatchNodes(5)
 			q := quorumOf(t, nodes...)
-			give(t, "minority", 5, nodes[:2]...)
-			give(t, "majority", 7, nodes[2:]...)
-			give(t, "uneven", 8, nodes[0])
-			give(t, "uneven", 9, nodes[1:]...)
+			giveKeyToRival(t, "minority", 5, nodes[:2]...)
+			giveKeyToRival(t, "majority", 7, nodes[2:]...)
+			giveKeyToRival(t, "uneven", 8, nodes[0])
+			giveKeyToRival(t, "uneven", 9, nodes[1:]...)
 			nodes[slow].setDelay(10 * ms)
 			nodes[(slow+1)%5].setDelay(20 * ms)
 			got, err := q.Probe(t.Context(), []string{"free", "minority", "majority", "uneven"})
@@ -377,10 +377,10 @@ func TestProbeDoesNotDependOnTheOrderOfReplies(t *testing.T) {
 	for odd := range 3 {
 		for slow := range 3 {
 			synctest.Test(t, func(t *testing.T) {
-				nodes := newBatching(3)
+				nodes := newBatchNodes(3)
 				q := quorumOf(t, nodes...)
-				give(t, "k", 8, nodes[odd])
-				give(t, "k", 7, nodes[(odd+1)%3], nodes[(odd+2)%3])
+				giveKeyToRival(t, "k", 8, nodes[odd])
+				giveKeyToRival(t, "k", 7, nodes[(odd+1)%3], nodes[(odd+2)%3])
 				nodes[slow].setDelay(10 * ms)
 				if got, err := q.Probe(t.Context(), []string{"k"}); err != nil || got[0] != 7 {
 					t.Errorf("node %d differs, and node %d is slow: got %v, %v, want 7", odd, slow, got, err)
@@ -391,12 +391,12 @@ func TestProbeDoesNotDependOnTheOrderOfReplies(t *testing.T) {
 }
 
 // A silent minority costs no time unless a key depends on it, and then only once.
-func TestProbeWithSilentNodes(t *testing.T) {
+func TestProbeWaitsForSilentNodesAtMostOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newBatching(5)
+		nodes := newBatchNodes(5)
 		q := quorumOf(t, nodes...)
-		give(t, "held", 7, nodes...)
-		give(t, "undecided", 8, nodes[4])
+		giveKeyToRival(t, "held", 7, nodes...)
+		giveKeyToRival(t, "undecided", 8, nodes[4])
 		nodes[0].freeze()
 		nodes[1].freeze()
 		for _, c := range []struct {

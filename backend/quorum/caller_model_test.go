@@ -9,53 +9,53 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// life is what one owner does, and knows.
-type life struct {
-	*sequences
-	q      *quorum.Backend
-	call   backend.Lease // the last Acquire
-	unsure bool          // whose outcome is unknown: it is repeated, or released
-	lease  backend.Lease
-	until  time.Time // the end of validity
-	hold   *hold     // nil: none
+// modelOwner is what one owner does, and knows.
+type modelOwner struct {
+	*sequenceRun
+	q              *quorum.Backend
+	lastAcquire    backend.Lease // the last Acquire
+	outcomeUnknown bool          // whose outcome is unknown: it is repeated, or released
+	lease          backend.Lease
+	validUntil     time.Time     // the end of validity
+	hold           *observedHold // nil: none
 }
 
-func (s *sequences) live(q *quorum.Backend, owner string) {
+func (s *sequenceRun) runOwner(q *quorum.Backend, owner string) {
 	want := backend.Lease{Key: "k", Owner: owner, TTL: s.ttl, Start: time.Now()}
-	l := &life{sequences: s, q: q, call: want, lease: want}
-	if s.n(4) == 0 {
+	l := &modelOwner{sequenceRun: s, q: q, lastAcquire: want, lease: want}
+	if s.randInt(4) == 0 {
 		l.wait()
 	}
-	for range s.n(12) {
-		if !time.Now().Before(l.until) {
-			l.end()
+	for range s.randInt(12) {
+		if !time.Now().Before(l.validUntil) {
+			l.endHold()
 		}
-		switch n := s.n(20); {
+		switch n := s.randInt(20); {
 		case n < 10:
 			l.acquire()
-		case n < 14 && l.hold != nil && !l.unsure:
+		case n < 14 && l.hold != nil && !l.outcomeUnknown:
 			l.renew()
 		case n == 14:
 			time.Sleep(s.ttl)
-		case n == 15 && s.n(4) == 0:
-			l.end()
-			s.left.Store(owner, true) // it dies
+		case n == 15 && s.randInt(4) == 0:
+			l.endHold()
+			s.abandoned.Store(owner, true) // it dies
 			return
 		default:
-			time.Sleep(s.within(20 * ms))
+			time.Sleep(s.randDuration(20 * ms))
 		}
 	}
-	l.end()
-	for range 1 + s.n(3) {
-		_ = l.timely("release", func(ctx context.Context) error { return q.Release(ctx, l.lease) })
-		time.Sleep(s.within(10 * ms))
+	l.endHold()
+	for range 1 + s.randInt(3) {
+		_ = l.callWithDeadline("release", func(ctx context.Context) error { return q.Release(ctx, l.lease) })
+		time.Sleep(s.randDuration(10 * ms))
 	}
 }
 
-// timely calls f with a context that may end meanwhile: f returns then.
-func (l *life) timely(verb string, f func(ctx context.Context) error) error {
-	longest := []time.Duration{3 * ms, 30 * ms, 300 * ms, 3 * time.Second}[l.n(4)]
-	ctx, cancel := context.WithTimeout(context.Background(), l.within(longest))
+// callWithDeadline calls f with a context that may end meanwhile: f returns then.
+func (l *modelOwner) callWithDeadline(verb string, f func(ctx context.Context) error) error {
+	longest := []time.Duration{3 * ms, 30 * ms, 300 * ms, 3 * time.Second}[l.randInt(4)]
+	ctx, cancel := context.WithTimeout(context.Background(), l.randDuration(longest))
 	defer cancel()
 	end, _ := ctx.Deadline()
 	err := f(ctx)
@@ -65,72 +65,72 @@ func (l *life) timely(verb string, f func(ctx context.Context) error) error {
 	return err
 }
 
-func (l *life) wait() {
-	_ = l.timely("wait", func(ctx context.Context) error {
-		hint, err := l.q.Wait(ctx, l.call)
-		l.call.Ticket = hint.Ticket
+func (l *modelOwner) wait() {
+	_ = l.callWithDeadline("wait", func(ctx context.Context) error {
+		hint, err := l.q.Wait(ctx, l.lastAcquire)
+		l.lastAcquire.Ticket = hint.Ticket
 		return err
 	})
-	l.call.Start = time.Now()
-	l.lease = l.call
+	l.lastAcquire.Start = time.Now()
+	l.lease = l.lastAcquire
 }
 
 // acquire makes the last call again, or one for the lease as it is now, or raises it.
-func (l *life) acquire() {
-	if l.hold != nil && !l.unsure && l.n(3) > 0 {
-		l.call = l.lease
-		l.call.Token += backend.Token(16 * l.n(2))
+func (l *modelOwner) acquire() {
+	if l.hold != nil && !l.outcomeUnknown && l.randInt(3) > 0 {
+		l.lastAcquire = l.lease
+		l.lastAcquire.Token += backend.Token(16 * l.randInt(2))
 	}
 	begun, got := time.Now(), backend.Lease{}
-	err := l.timely("acquire", func(ctx context.Context) (err error) {
-		got, err = l.q.Acquire(ctx, l.call)
+	err := l.callWithDeadline("acquire", func(ctx context.Context) (err error) {
+		got, err = l.q.Acquire(ctx, l.lastAcquire)
 		return err
 	})
 	now := time.Now()
-	valid := l.hold != nil && now.Before(l.until)
-	l.unsure = err != nil
+	valid := l.hold != nil && now.Before(l.validUntil)
+	l.outcomeUnknown = err != nil
 	switch {
 	case errors.Is(err, backend.ErrHeld):
-		if valid && !l.forgot {
-			l.t.Errorf("seed %d: %s was refused while its hold is valid: %v", l.seed, l.call.Owner, err)
+		if valid && !l.serverLostData {
+			l.t.Errorf("seed %d: %s was refused while its hold is valid: %v", l.seed, l.lastAcquire.Owner, err)
 		}
-		l.end()
-		time.Sleep(l.within(100 * ms))
+		l.endHold()
+		time.Sleep(l.randDuration(100 * ms))
 	case err == nil:
-		if valid && l.call.Token <= l.hold.token && got.Token != l.hold.token {
-			l.t.Errorf("seed %d: %s has token %d, then %d", l.seed, l.call.Owner, l.hold.token, got.Token)
+		if valid && l.lastAcquire.Token <= l.hold.token && got.Token != l.hold.token {
+			l.t.Errorf("seed %d: %s has token %d, then %d", l.seed, l.lastAcquire.Owner, l.hold.token, got.Token)
 		}
 		if !valid || got.Token != l.hold.token {
-			l.end()
-			l.hold = &hold{asked: begun, told: now, token: got.Token, owner: got.Owner}
+			l.endHold()
+			l.hold = &observedHold{askedAt: begun, grantedAt: now, token: got.Token, owner: got.Owner}
 		}
 		l.lease = got
-		if got.Until().After(l.until) {
-			l.until = got.Until()
+		if got.Until().After(l.validUntil) {
+			l.validUntil = got.Until()
 		}
 	}
 }
 
-func (l *life) renew() {
+func (l *modelOwner) renew() {
 	next := l.lease
 	next.TTL, next.Start = l.ttl, time.Now()
-	err := l.timely("renew", func(ctx context.Context) error { return l.q.Renew(ctx, next) })
+	err := l.callWithDeadline("renew", func(ctx context.Context) error { return l.q.Renew(ctx, next) })
 	switch {
-	case !time.Now().Before(l.until):
+	case !time.Now().Before(l.validUntil):
 	case err == nil:
-		l.lease, l.until = next, next.Until()
-	case errors.Is(err, backend.ErrLost) && !l.forgot:
+		l.lease, l.validUntil = next, next.Until()
+	case errors.Is(err, backend.ErrLost) && !l.serverLostData:
 		l.t.Errorf("seed %d: %s was lost while its hold is valid: %v", l.seed, next.Owner, err)
 	}
 }
 
-// end notes the hold, which ended now if not before.
-func (l *life) end() {
+// endHold notes the hold, which ended now if not before.
+func (l *modelOwner) endHold() {
 	if l.hold == nil {
 		return
 	}
-	l.hold.ended = earlier(time.Now(), l.until)
-	if l.hold.told.Before(l.hold.ended) {
+	l.hold.endedAt = earlierOf(time.Now(), l.validUntil)
+	if l.hold.grantedAt.Before(l.hold.endedAt) {
 		l.mu.Lock()
 		l.holds = append(l.holds, *l.hold)
 		l.mu.Unlock()

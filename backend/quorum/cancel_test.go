@@ -13,8 +13,8 @@ import (
 
 // A Release whose context has ended returns the context's error, even if the nodes answer first. It
 // is carried out anyway.
-func TestReleaseWithADeadContextSaysSoHoweverQuickTheNodesAre(t *testing.T) {
-	q, ctx := ofMemory(t), t.Context()
+func TestReleaseWithEndedContextReturnsContextError(t *testing.T) {
+	q, ctx := newMemoryQuorum(t), t.Context()
 	held, err := q.Acquire(ctx, backend.Lease{Key: "k", Owner: "holder", TTL: time.Minute, Start: time.Now()})
 	if err != nil {
 		t.Fatal(err)
@@ -45,20 +45,22 @@ func TestReleaseWithADeadContextSaysSoHoweverQuickTheNodesAre(t *testing.T) {
 
 // A caller that cancels an Acquire may have left. A later grant is not reported, and the following
 // Release undoes it.
-func TestAnswersAfterTheEndOfTheContextAreNoGrant(t *testing.T) {
+func TestAcquireIgnoresGrantsAfterContextEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(int, string, backend.Lease) fate { return fate{there: ms / 4, back: ms / 4} })
+		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate {
+			return messageFate{requestDelay: ms / 4, replyDelay: ms / 4}
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), ms/4)
 		defer cancel()
-		if _, err := q.Acquire(ctx, lease("a")); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := q.Acquire(ctx, leaseFor("a")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("acquire: got %v, want the caller's deadline", err)
 		}
-		if err := q.Release(t.Context(), lease("a")); err != nil {
+		if err := q.Release(t.Context(), leaseFor("a")); err != nil {
 			t.Error(err)
 		}
 		time.Sleep(10 * ms)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key", n)
 		}
 	})

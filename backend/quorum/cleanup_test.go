@@ -26,9 +26,9 @@ func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var sick atomic.Bool
 		sick.Store(true)
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			out := node == 2 && sick.Load()
-			return fate{there: ms, lost: out && op != "acquire", mute: out}
+			return messageFate{requestDelay: ms, requestLost: out && op != "acquire", replyLost: out}
 		})
 		held := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
@@ -41,28 +41,28 @@ func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 1 {
+		if n := c.lockedNodes(); n != 1 {
 			t.Fatalf("%d nodes hold a key, want that which does not answer", n)
 		}
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
 }
 
-// silenced is a node that can be made to answer nothing but Wait.
-type silenced struct {
+// silenceableNode is a node that can be made to answer nothing but Wait.
+type silenceableNode struct {
 	*backendtest.Double // in front, so the node's tickets are only those that it heard
-	*queueing
-	deaf atomic.Bool
+	*queueNode
+	silent atomic.Bool
 }
 
-func newSilenced(node *queueing) *silenced {
-	n := &silenced{Double: backendtest.New(node.start()), queueing: node}
+func newSilenceableNode(node *queueNode) *silenceableNode {
+	n := &silenceableNode{Double: backendtest.New(node.start()), queueNode: node}
 	n.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
-		if !n.deaf.Load() {
+		if !n.silent.Load() {
 			return nil
 		}
 		<-ctx.Done()
@@ -73,11 +73,11 @@ func newSilenced(node *queueing) *silenced {
 
 // A waiter that gives up leaves the queue of a silent node as soon as that node answers, even if it
 // has answered nothing since the waiter joined.
-func TestPlaceIsGivenUpInTheEnd(t *testing.T) {
+func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var nodes []backend.Backend
 		for range 3 {
-			nodes = append(nodes, newSilenced(&queueing{}))
+			nodes = append(nodes, newSilenceableNode(&queueNode{}))
 		}
 		q, err := quorum.New(nodes, nil)
 		if err != nil {
@@ -85,17 +85,17 @@ func TestPlaceIsGivenUpInTheEnd(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
 		defer cancel()
-		want := lease("a")
+		want := leaseFor("a")
 		if _, err := q.Wait(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatal(err)
 		}
-		n := nodes[2].(*silenced)
-		n.deaf.Store(true)
+		n := nodes[2].(*silenceableNode)
+		n.silent.Store(true)
 		if err := q.Release(t.Context(), want); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		n.deaf.Store(false)
+		n.silent.Store(false)
 		time.Sleep(2 * time.Second)
 		if got := n.tickets("release"); !slices.Equal(got, n.tickets("wait")) {
 			t.Errorf("the node was told to release %q, want %q", got, n.tickets("wait"))
@@ -108,13 +108,13 @@ func TestPlaceIsGivenUpInTheEnd(t *testing.T) {
 
 // The same holds if the release of a failed attempt is just being sent to the node. That release
 // keeps the place, and must not replace the one that gives it up.
-func TestPlaceIsGivenUpThoughAnAttemptIsOwed(t *testing.T) {
+func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		sick := newSilenced(&queueing{hints: ms})
+		sick := newSilenceableNode(&queueNode{hintAfter: ms})
 		nodes := []backend.Backend{sick}
 		for range 2 {
-			other := (&queueing{hints: ms}).start()
-			if _, err := other.Acquire(t.Context(), lease("another")); err != nil {
+			other := (&queueNode{hintAfter: ms}).start()
+			if _, err := other.Acquire(t.Context(), leaseFor("another")); err != nil {
 				t.Fatal(err)
 			}
 			nodes = append(nodes, other)
@@ -123,23 +123,23 @@ func TestPlaceIsGivenUpThoughAnAttemptIsOwed(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := lease("a")
+		want := leaseFor("a")
 		hint, err := q.Wait(t.Context(), want)
 		if err != nil {
 			t.Fatal(err)
 		}
 		want.Ticket = hint.Ticket
-		sick.deaf.Store(true)
+		sick.silent.Store(true)
 		if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatal(err)
 		}
 		time.Sleep(2500 * ms) // what was given back is owed, and the node is told again
-		probe := lease("b")
+		probe := leaseFor("b")
 		probe.Key = "other"
 		_, _ = q.Acquire(t.Context(), probe)
 		_ = q.Release(t.Context(), want)
 		time.Sleep(2 * time.Second)
-		sick.deaf.Store(false)
+		sick.silent.Store(false)
 		time.Sleep(2 * time.Second)
 		if got, place := sick.tickets("release"), sick.tickets("wait")[0]; !slices.Contains(got, place) {
 			t.Errorf("the node was told to release %q, want %q too", got, place)
@@ -147,37 +147,37 @@ func TestPlaceIsGivenUpThoughAnAttemptIsOwed(t *testing.T) {
 	})
 }
 
-// TestNothingStaysBehind has some goroutines of two processes contend, repeat calls,
+// TestContentionLeavesNoKeyLocked has some goroutines of two processes contend, repeat calls,
 // give up, renew and raise, while a minority of the nodes is out of reach, mute or slow
 // every now and then. When all nodes answer again nobody holds the key on any of them,
 // though its term is long.
-func TestNothingStaysBehind(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*schedules) && !t.Failed(); seed++ {
-		synctest.Test(t, func(t *testing.T) { contend(t, seed) })
+func TestContentionLeavesNoKeyLocked(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount) && !t.Failed(); seed++ {
+		synctest.Test(t, func(t *testing.T) { runContention(t, seed) })
 	}
 }
 
-func contend(t *testing.T, seed int64) {
-	r := &run{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 2))}
-	size := 1 + r.n(5)
+func runContention(t *testing.T, seed int64) {
+	r := &seededRun{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 2))}
+	size := 1 + r.randInt(5)
 	r.nodes = newCluster(make([]backend.Token, size)...)
 	var healed atomic.Bool
-	sick, ill, far := r.n((size+1)/2), r.n(3), []time.Duration{ms / 2, 3 * ms}[r.n(2)]
+	sick, ill, far := r.randInt((size+1)/2), r.randInt(3), []time.Duration{ms / 2, 3 * ms}[r.randInt(2)]
 	begun := time.Now()
 	var all sync.WaitGroup
 	for process := range 2 {
-		q := r.nodes.client(t, &quorum.Options{NodeTimeout: 200 * ms}, func(node int, _ string, _ backend.Lease) fate {
-			f := fate{there: r.within(far), back: r.within(far)}
+		q := r.nodes.newClient(t, &quorum.Options{NodeTimeout: 200 * ms}, func(node int, _ string, _ backend.Lease) messageFate {
+			f := messageFate{requestDelay: r.randDuration(far), replyDelay: r.randDuration(far)}
 			if node < sick && !healed.Load() && (time.Since(begun)/(100*ms)+time.Duration(node))%2 == 0 {
-				f.lost, f.mute = ill == 0, ill == 1
-				f.there += time.Duration(ill/2) * 20 * ms
+				f.requestLost, f.replyLost = ill == 0, ill == 1
+				f.requestDelay += time.Duration(ill/2) * 20 * ms
 			}
 			return f
 		})
-		for id := range 1 + r.n(3) {
+		for id := range 1 + r.randInt(3) {
 			all.Go(func() {
 				for i := range 12 {
-					r.visit(q, fmt.Sprint(process, "/", id, "-", i))
+					r.useLockOnce(q, fmt.Sprint(process, "/", id, "-", i))
 				}
 			})
 		}
@@ -185,24 +185,24 @@ func contend(t *testing.T, seed int64) {
 	all.Wait()
 	healed.Store(true)
 	time.Sleep(2 * time.Second)
-	r.check()
-	if r.nodes.keys() != 0 {
+	r.checkHolds()
+	if r.nodes.lockedNodes() != 0 {
 		t.Errorf("seed %d: the key is still held: %q", seed, r.nodes.owners())
 	}
 }
 
-// visit asks for the lock, and does something with it.
-func (r *run) visit(q *quorum.Backend, owner string) {
-	defer func() { time.Sleep(r.within(10 * ms)) }()
+// useLockOnce asks for the lock, and does something with it.
+func (r *seededRun) useLockOnce(q *quorum.Backend, owner string) {
+	defer func() { time.Sleep(r.randDuration(10 * ms)) }()
 	l := backend.Lease{Key: "k", Owner: owner, TTL: time.Minute, Start: time.Now()}
-	if r.n(3) == 0 {
+	if r.randInt(3) == 0 {
 	}
 	acquire := func(l backend.Lease) (got backend.Lease, err error) {
-		r.briefly(func(ctx context.Context) { got, err = q.Acquire(ctx, l) })
+		r.withShortDeadline(func(ctx context.Context) { got, err = q.Acquire(ctx, l) })
 		return got, err
 	}
 	got, err := acquire(l)
-	for range r.n(3) {
+	for range r.randInt(3) {
 		if err != nil && !errors.Is(err, backend.ErrHeld) {
 			got, err = acquire(l)
 		}
@@ -211,11 +211,11 @@ func (r *run) visit(q *quorum.Backend, owner string) {
 		return
 	}
 	if err == nil {
-		h := hold{asked: l.Start, told: time.Now(), token: got.Token, owner: owner}
-		for l = got; r.n(3) > 0; time.Sleep(r.within(5 * ms)) {
-			if r.n(2) == 0 {
+		h := observedHold{askedAt: l.Start, grantedAt: time.Now(), token: got.Token, owner: owner}
+		for l = got; r.randInt(3) > 0; time.Sleep(r.randDuration(5 * ms)) {
+			if r.randInt(2) == 0 {
 				l.Start = time.Now()
-				r.briefly(func(ctx context.Context) { _ = q.Renew(ctx, l) })
+				r.withShortDeadline(func(ctx context.Context) { _ = q.Renew(ctx, l) })
 				continue
 			}
 			more := l
@@ -224,17 +224,17 @@ func (r *run) visit(q *quorum.Backend, owner string) {
 				l, h.token = raised, raised.Token
 			}
 		}
-		h.ended = time.Now()
+		h.endedAt = time.Now()
 		r.mu.Lock()
 		r.holds = append(r.holds, h)
 		r.mu.Unlock()
 	}
-	r.briefly(func(ctx context.Context) { _ = q.Release(ctx, l) })
+	r.withShortDeadline(func(ctx context.Context) { _ = q.Release(ctx, l) })
 }
 
-// briefly calls f with a context that may end before the nodes can answer.
-func (r *run) briefly(f func(ctx context.Context)) {
-	ctx, cancel := context.WithTimeout(context.Background(), r.within([]time.Duration{3 * ms, 100 * ms}[r.n(2)]))
+// withShortDeadline calls f with a context that may end before the nodes can answer.
+func (r *seededRun) withShortDeadline(f func(ctx context.Context)) {
+	ctx, cancel := context.WithTimeout(context.Background(), r.randDuration([]time.Duration{3 * ms, 100 * ms}[r.randInt(2)]))
 	defer cancel()
 	f(ctx)
 }
@@ -251,19 +251,19 @@ func TestLateRefusalIsNotReleased(t *testing.T) {
 				}
 			}
 			var releases atomic.Int32
-			q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+			q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 				if strings.EqualFold(op, "release") {
 					releases.Add(1)
 				}
-				return fate{there: time.Millisecond, back: time.Duration(node) * 10 * time.Millisecond}
+				return messageFate{requestDelay: time.Millisecond, replyDelay: time.Duration(node) * 10 * time.Millisecond}
 			})
-			want := lease("waiter")
+			want := leaseFor("waiter")
 			want.Ticket = "1" // it has waited
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}
 			time.Sleep(time.Second)
-			if n := releases.Load(); lastIsHeld && n != 0 || !lastIsHeld && (n != 1 || c[2].held() != "") {
+			if n := releases.Load(); lastIsHeld && n != 0 || !lastIsHeld && (n != 1 || c[2].holder() != "") {
 				t.Errorf("the last node has refused: %v; %d releases were sent, and the nodes have %q", lastIsHeld, n, c.owners())
 			}
 		})

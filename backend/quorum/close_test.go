@@ -27,13 +27,13 @@ func (c endsWhenWatched) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// tardy is a node that takes a while to say who it is.
-type tardy struct {
+// slowIdentityNode is a node that takes a while to say who it is.
+type slowIdentityNode struct {
 	backend.Backend
 	asked atomic.Int32
 }
 
-func (n *tardy) Identity(context.Context) (string, error) {
+func (n *slowIdentityNode) Identity(context.Context) (string, error) {
 	time.Sleep(ms)
 	n.asked.Add(1)
 	return "", nil
@@ -41,16 +41,16 @@ func (n *tardy) Identity(context.Context) (string, error) {
 
 // Close waits for the check of the nodes' identities, even if the call that started it has
 // returned.
-func TestCloseWaitsForTheComparisonOfTheNodes(t *testing.T) {
+func TestCloseWaitsForIdentityCheck(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	for range 20 {
-		node := &tardy{Backend: &server{}}
+		node := &slowIdentityNode{Backend: &modelServer{}}
 		q, err := quorum.New([]backend.Backend{node}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
-		_, _ = q.Acquire(endsWhenWatched{ctx, cancel}, lease("a"))
+		_, _ = q.Acquire(endsWhenWatched{ctx, cancel}, leaseFor("a"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +61,7 @@ func TestCloseWaitsForTheComparisonOfTheNodes(t *testing.T) {
 }
 
 // Close waits for a call that has no request in flight at the moment.
-func TestCloseWaitsForAVerbThatIsAboutToAsk(t *testing.T) {
+func TestCloseWaitsForCallWithNoRequestInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var q *quorum.Backend
 		var closing, closed atomic.Bool
@@ -75,11 +75,11 @@ func TestCloseWaitsForAVerbThatIsAboutToAsk(t *testing.T) {
 			}()
 			time.Sleep(ms)
 		}
-		q = newCluster(0, 0, 0).client(t, &quorum.Options{OnNode: aside}, func(node int, op string, l backend.Lease) fate {
+		q = newCluster(0, 0, 0).newClient(t, &quorum.Options{OnNode: aside}, func(node int, op string, l backend.Lease) messageFate {
 			if closed.Load() {
 				t.Errorf("node %d was asked to %s after Close", node, op)
 			}
-			return only(1, 2)(node, op, l)
+			return reachOnly(1, 2)(node, op, l)
 		})
 		for held := mustAcquire(t, q, "a"); !closing.Load(); time.Sleep(2 * time.Second) {
 			held.Start = time.Now()
@@ -93,11 +93,11 @@ func TestCloseWaitsForAVerbThatIsAboutToAsk(t *testing.T) {
 // Close does not wait for waiters. Only closing the nodes can end those, which comes next.
 func TestCloseDoesNotWaitForAWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queueOf(t, &queueing{})
+		q := newQueueQuorum(t, &queueNode{})
 		done := make(chan struct{})
 		go func() {
 			defer close(done)
-			_, _ = q.Wait(t.Context(), lease("a"))
+			_, _ = q.Wait(t.Context(), leaseFor("a"))
 		}()
 		synctest.Wait()
 		begin := time.Now()
@@ -124,7 +124,7 @@ func TestReleasesMayBeginAtAnyMomentOfAClose(t *testing.T) {
 		for i := range 8 {
 			all.Go(func() {
 				for range 1000 {
-					if errors.Is(q.Release(t.Context(), lease(fmt.Sprint(i))), quorum.ErrClosed) {
+					if errors.Is(q.Release(t.Context(), leaseFor(fmt.Sprint(i))), quorum.ErrClosed) {
 						return
 					}
 				}
@@ -146,33 +146,33 @@ func TestReleasesMayBeginAtAnyMomentOfAClose(t *testing.T) {
 func TestClosingQuorumTakesReleasesOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(int, string, backend.Lease) fate { return fate{there: 50 * ms} })
+		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate { return messageFate{requestDelay: 50 * ms} })
 		ctx, cancel := context.WithTimeout(t.Context(), 10*ms)
 		defer cancel()
-		if _, err := q.Acquire(ctx, lease("a")); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := q.Acquire(ctx, leaseFor("a")); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want the deadline", err)
 		}
 		closed := make(chan error)
 		go func() { closed <- q.Close(t.Context()) }()
 		synctest.Wait()
-		if _, err := q.Acquire(t.Context(), lease("b")); !errors.Is(err, quorum.ErrClosed) {
+		if _, err := q.Acquire(t.Context(), leaseFor("b")); !errors.Is(err, quorum.ErrClosed) {
 			t.Errorf("acquire while it closes: got %v, want ErrClosed", err)
 		}
-		if err := q.Release(t.Context(), lease("a")); err != nil {
+		if err := q.Release(t.Context(), leaseFor("a")); err != nil {
 			t.Errorf("release while it closes: %v", err)
 		}
 		if err := <-closed; err != nil {
 			t.Error(err)
 		}
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
-		for op, verb := range verbs(t, q, lease("a")) {
+		for op, verb := range callsByVerb(t, q, leaseFor("a")) {
 			if err := verb(); !errors.Is(err, quorum.ErrClosed) {
 				t.Errorf("%s after Close: got %v, want ErrClosed", op, err)
 			}
 		}
-		if _, err := q.Wait(t.Context(), lease("a")); !errors.Is(err, quorum.ErrClosed) {
+		if _, err := q.Wait(t.Context(), leaseFor("a")); !errors.Is(err, quorum.ErrClosed) {
 			t.Errorf("wait after Close: got %v, want ErrClosed", err)
 		}
 	})

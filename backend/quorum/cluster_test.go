@@ -14,48 +14,48 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
-// server is a node with the model of one Redis lock, whatever the key, and a clock of its own.
-type server struct {
-	mu      sync.Mutex
-	lock    redismodel.Lock[string]
-	clocked bool          // the lease's Start is proposed as the token
-	tells   bool          // beside ErrHeld it tells the holder's token
-	ahead   time.Duration // of this server's clock
+// modelServer is a node with the model of one Redis lock, whatever the key, and a clock of its own.
+type modelServer struct {
+	mu                 sync.Mutex
+	lock               redismodel.Lock[string]
+	timeBasedTokens    bool          // the lease's Start is proposed as the token
+	reportsHolderToken bool          // beside ErrHeld it tells the holder's token
+	clockAhead         time.Duration // of this server's clock
 }
 
-// always is longer than any test lasts. As a reading of the clock, it is after the end of any test.
-const always = 100 * 365 * 24 * time.Hour
+// farFuture is longer than any test lasts. As a reading of the clock, it is after the end of any test.
+const farFuture = 100 * 365 * 24 * time.Hour
 
 // newServer returns a server whose last token is counter.
-func newServer(counter backend.Token) *server {
-	return &server{lock: redismodel.Lock[string]{Counter: counter, CounterEnds: always}}
+func newServer(counter backend.Token) *modelServer {
+	return &modelServer{lock: redismodel.Lock[string]{Counter: counter, CounterEnds: farFuture}}
 }
 
-func (s *server) now() time.Duration { return time.Duration(time.Now().UnixNano()) + s.ahead }
+func (s *modelServer) now() time.Duration { return time.Duration(time.Now().UnixNano()) + s.clockAhead }
 
-func (s *server) term(l backend.Lease) redismodel.Term {
-	return redismodel.Term{Now: s.now(), TTL: l.TTL, CounterLife: always}
+func (s *modelServer) term(l backend.Lease) redismodel.Term {
+	return redismodel.Term{Now: s.now(), TTL: l.TTL, CounterLife: farFuture}
 }
 
-func (s *server) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
+func (s *modelServer) Acquire(_ context.Context, want backend.Lease) (backend.Lease, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lock.At(s.now()).Refuses(want.Owner, s.now()) {
 		var seen backend.Lease
-		if s.tells {
+		if s.reportsHolderToken {
 			seen.Token = s.lock.Counter
 		}
 		return seen, &backend.Error{Op: "acquire", Key: want.Key, Err: backend.ErrHeld}
 	}
 	var proposed backend.Token
-	if s.clocked {
+	if s.timeBasedTokens {
 		proposed = backend.Token(want.Start.UnixMicro())
 	}
 	want.Token, _ = s.lock.Grant(want.Owner, s.term(want), want.Token, proposed)
 	return want, nil
 }
 
-func (s *server) Renew(_ context.Context, held backend.Lease) error {
+func (s *modelServer) Renew(_ context.Context, held backend.Lease) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.lock.At(s.now()).Renew(held.Owner, s.term(held), held.Token) != redismodel.Done {
@@ -64,12 +64,12 @@ func (s *server) Renew(_ context.Context, held backend.Lease) error {
 	return nil
 }
 
-func (s *server) Release(_ context.Context, held backend.Lease) error {
+func (s *modelServer) Release(_ context.Context, held backend.Lease) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch outcome := s.lock.At(s.now()).Release(held.Owner); {
 	case held.Token == 0:
-		s.lock.AddTombstone(held.Owner, always)
+		s.lock.AddTombstone(held.Owner, farFuture)
 	case outcome == redismodel.Taken, outcome == redismodel.Free && held.Ended(time.Now()):
 		return &backend.Error{Op: "release", Key: held.Key, Err: backend.ErrLost}
 	}
@@ -77,29 +77,29 @@ func (s *server) Release(_ context.Context, held backend.Lease) error {
 }
 
 // wipe is a restart without the data.
-func (s *server) wipe() {
+func (s *modelServer) wipe() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lock = redismodel.Lock[string]{}
 }
 
 // giveTo makes an owner the holder for a time, without a token.
-func (s *server) giveTo(owner string, d time.Duration) {
+func (s *modelServer) giveTo(owner string, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lock.Holder, s.lock.Ends = owner, s.now()+d
 }
 
-func (s *server) held() string {
+func (s *modelServer) holder() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.lock.At(s.now()).Holder
 }
 
-type fate struct {
-	there, back time.Duration
-	lost        bool // the request never arrives
-	mute        bool // the reply never does
+type messageFate struct {
+	requestDelay, replyDelay time.Duration
+	requestLost              bool // the request never arrives
+	replyLost                bool // the reply never does
 }
 
 var errCut = errors.New("connection cut")
@@ -107,24 +107,24 @@ var errCut = errors.New("connection cut")
 // newLink is one client's way to one server. It delivers each message late or not at all,
 // and a request goes on when ctx has ended, as it does on a real network. It ends with the
 // test, when all that it carries has arrived: what Close sends may be late too.
-func newLink(t testing.TB, to backend.Backend, befall func(op string, l backend.Lease) fate) backend.Backend {
+func newLink(t testing.TB, to backend.Backend, fateOf func(op string, l backend.Lease) messageFate) backend.Backend {
 	var underway sync.WaitGroup // messages whose callers may have gone
 	t.Cleanup(underway.Wait)
 	return backendtest.Through(to, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
-		f := befall(c.Verb, c.Lease)
+		f := fateOf(c.Verb, c.Lease)
 		type answer struct {
 			lease backend.Lease
 			err   error
 		}
 		answers := make(chan answer, 1)
 		underway.Go(func() {
-			time.Sleep(f.there)
-			if f.lost {
+			time.Sleep(f.requestDelay)
+			if f.requestLost {
 				return
 			}
 			got, err := next(ctx, c.Lease)
-			time.Sleep(f.back)
-			if !f.mute {
+			time.Sleep(f.replyDelay)
+			if !f.replyLost {
 				answers <- answer{got, err}
 			}
 		})
@@ -138,7 +138,7 @@ func newLink(t testing.TB, to backend.Backend, befall func(op string, l backend.
 }
 
 // cluster is some servers with a quorum for each client that wants one.
-type cluster []*server
+type cluster []*modelServer
 
 func newCluster(counters ...backend.Token) cluster {
 	var c cluster
@@ -148,14 +148,14 @@ func newCluster(counters ...backend.Token) cluster {
 	return c
 }
 
-// client is a process of its own; route says what befalls its messages.
-func (c cluster) client(t testing.TB, o *quorum.Options, route func(node int, op string, l backend.Lease) fate) *quorum.Backend {
+// newClient is a process of its own; route says what befalls its messages.
+func (c cluster) newClient(t testing.TB, o *quorum.Options, route func(node int, op string, l backend.Lease) messageFate) *quorum.Backend {
 	t.Helper()
 	var nodes []backend.Backend
 	for i, s := range c {
-		nodes = append(nodes, newLink(t, s, func(op string, l backend.Lease) fate {
+		nodes = append(nodes, newLink(t, s, func(op string, l backend.Lease) messageFate {
 			if route == nil {
-				return fate{}
+				return messageFate{}
 			}
 			return route(i, op, l)
 		}))
@@ -172,36 +172,36 @@ func (c cluster) client(t testing.TB, o *quorum.Options, route func(node int, op
 	return q
 }
 
-func (c cluster) keys() int {
+func (c cluster) lockedNodes() int {
 	n := 0
 	for _, s := range c {
-		if s.held() != "" {
+		if s.holder() != "" {
 			n++
 		}
 	}
 	return n
 }
 
-// only is a route on which all nodes but these are unreachable.
-func only(nodes ...int) func(int, string, backend.Lease) fate {
-	return func(node int, _ string, _ backend.Lease) fate {
+// reachOnly is a route on which all nodes but these are unreachable.
+func reachOnly(nodes ...int) func(int, string, backend.Lease) messageFate {
+	return func(node int, _ string, _ backend.Lease) messageFate {
 		for _, n := range nodes {
 			if n == node {
-				return fate{there: time.Millisecond}
+				return messageFate{requestDelay: time.Millisecond}
 			}
 		}
-		return fate{lost: true}
+		return messageFate{requestLost: true}
 	}
 }
 
-func lease(owner string) backend.Lease {
+func leaseFor(owner string) backend.Lease {
 	return backend.Lease{Key: "k", Owner: owner, TTL: 8 * time.Second, Start: time.Now()}
 }
 
 func (c cluster) owners() []string {
 	var all []string
 	for _, s := range c {
-		all = append(all, s.held())
+		all = append(all, s.holder())
 	}
 	return all
 }

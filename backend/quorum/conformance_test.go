@@ -22,58 +22,58 @@ func TestConformance(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			effort.Long(t, "the suite on a quorum of memory backends") // test/stores/endtoend and backend/redis run it on other quorums
-			conformance.Run(t, conformance.Harness{New: ofMemory, Peer: peer, Around: around, Wakes: true, Faults: conformance.Faults{
+			conformance.Run(t, conformance.Harness{New: newMemoryQuorum, Peer: newPeerQuorum, Around: around, Wakes: true, Faults: conformance.Faults{
 				LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 					var lost []func() bool
-					for _, link := range b.(*shared).links {
+					for _, link := range b.(*linkedQuorum).links {
 						lost = append(lost, link.LoseReply(l.Owner))
 					}
-					return func() bool { return some(lost) }
+					return func() bool { return anyReturnsTrue(lost) }
 				},
 				Delay: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 					var all []func() bool
-					for _, link := range b.(*shared).links {
+					for _, link := range b.(*linkedQuorum).links {
 						all = append(all, link.Delay(l.Owner))
 					}
-					return func() bool { return some(all) }
+					return func() bool { return anyReturnsTrue(all) }
 				},
 				CutOff: func(_ testing.TB, b backend.Backend, answers int) func() bool {
 					var all []func() bool
-					for _, link := range b.(*shared).links {
+					for _, link := range b.(*linkedQuorum).links {
 						all = append(all, link.CutOff(answers))
 					}
-					return func() bool { return some(all) }
+					return func() bool { return anyReturnsTrue(all) }
 				},
 				LoseReplyAfter: func(_ testing.TB, b backend.Backend, answers int) func() bool {
-					all := onEach(b, func(l faultlink.Waiting) func() bool { return l.LoseReplyAfter(answers) })
-					return func() bool { return some(all) }
+					all := onEachLink(b, func(l faultlink.Waiting) func() bool { return l.LoseReplyAfter(answers) })
+					return func() bool { return anyReturnsTrue(all) }
 				},
 				DelayAfter: func(_ testing.TB, b backend.Backend, answers int) func() bool {
-					all := onEach(b, func(l faultlink.Waiting) func() bool { return l.DelayAfter(answers) })
-					return func() bool { return some(all) }
+					all := onEachLink(b, func(l faultlink.Waiting) func() bool { return l.DelayAfter(answers) })
+					return func() bool { return anyReturnsTrue(all) }
 				},
 				Slow: func(_ testing.TB, b backend.Backend, by time.Duration) func() {
-					return together(onEach(b, func(l faultlink.Waiting) func() { return l.Slow(by) }))
+					return combineFuncs(onEachLink(b, func(l faultlink.Waiting) func() { return l.Slow(by) }))
 				},
 				Disconnect: func(_ testing.TB, b backend.Backend) func() {
-					return together(onEach(b, func(l faultlink.Waiting) func() { return l.Disconnect() }))
+					return combineFuncs(onEachLink(b, func(l faultlink.Waiting) func() { return l.Disconnect() }))
 				},
-				Hold:     func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*shared).links) },
-				Minority: func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*shared).nodes[:2]) },
+				Hold:     func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*linkedQuorum).links) },
+				Minority: func(_ testing.TB, b backend.Backend) func() { return holdBack(b.(*linkedQuorum).nodes[:2]) },
 			}})
 		})
 	}
 }
 
-// onEach causes a fault on each link of a client, and returns the functions that end them.
-func onEach[F any](b backend.Backend, fault func(faultlink.Waiting) F) (all []F) {
-	for _, link := range b.(*shared).links {
+// onEachLink causes a fault on each link of a client, and returns the functions that end them.
+func onEachLink[F any](b backend.Backend, fault func(faultlink.Waiting) F) (all []F) {
+	for _, link := range b.(*linkedQuorum).links {
 		all = append(all, fault(link))
 	}
 	return all
 }
 
-func together(all []func()) func() {
+func combineFuncs(all []func()) func() {
 	return func() {
 		for _, f := range all {
 			f()
@@ -81,23 +81,23 @@ func together(all []func()) func() {
 	}
 }
 
-// some calls all, and reports whether one returned true.
-func some(all []func() bool) (yes bool) {
+// anyReturnsTrue calls all, and reports whether one returned true.
+func anyReturnsTrue(all []func() bool) (yes bool) {
 	for _, one := range all {
 		yes = one() || yes
 	}
 	return yes
 }
 
-// shared is a quorum whose nodes another client can reach too, by links of its
+// linkedQuorum is a quorum whose nodes another client can reach too, by links of its
 // own.
-type shared struct {
+type linkedQuorum struct {
 	*quorum.Backend
 	nodes []faultlink.Waiting // sick for all
 	links []faultlink.Waiting // for this client alone
 }
 
-func (s *shared) Batches(self backend.Backend) bool { return self == s }
+func (s *linkedQuorum) Batches(self backend.Backend) bool { return self == s }
 
 // batchLink offers batches over a link. Each lease travels alone, so a fault hits a part of a batch.
 type batchLink struct {
@@ -128,19 +128,21 @@ func (l batchLink) Probe(ctx context.Context, keys []string) ([]backend.Stamp, e
 	return backend.Resolve(l.node.Inner).Probe(ctx, keys)
 }
 
-func ofMemory(t testing.TB) backend.Backend {
+func newMemoryQuorum(t testing.TB) backend.Backend {
 	var nodes []faultlink.Waiting
 	for range 5 {
 		nodes = append(nodes, faultlink.Waiting{Link: faultlink.New(memory.New(nil))})
 	}
-	return open(t, nodes)
+	return openLinkedQuorum(t, nodes)
 }
 
-func peer(t testing.TB, b backend.Backend) backend.Backend { return open(t, b.(*shared).nodes) }
+func newPeerQuorum(t testing.TB, b backend.Backend) backend.Backend {
+	return openLinkedQuorum(t, b.(*linkedQuorum).nodes)
+}
 
-func open(t testing.TB, nodes []faultlink.Waiting) *shared {
+func openLinkedQuorum(t testing.TB, nodes []faultlink.Waiting) *linkedQuorum {
 	t.Helper()
-	s := &shared{nodes: nodes}
+	s := &linkedQuorum{nodes: nodes}
 	var ways []backend.Backend
 	for _, n := range nodes {
 		link := faultlink.Waiting{Link: faultlink.New(n)}
@@ -164,7 +166,7 @@ func holdBack(links []faultlink.Waiting) (deliver func()) {
 	for _, l := range links {
 		all = append(all, l.Hold())
 	}
-	return together(all)
+	return combineFuncs(all)
 }
 
 // The links of TestConformance carry only the required verbs, so the optional ones run here.

@@ -46,10 +46,10 @@ func (n *node) describe(ctx context.Context, c *call, d *description) error {
 	return err
 }
 
-// catchUp sends the holder's description, in the background, to a node that has the lease without it. The node
+// resendDescription sends the holder's description, in the background, to a node that has the lease without it. The node
 // may have granted another token, so without the description Inspect might find neither the holder nor its
 // token on a majority.
-func (n *node) catchUp(ctx context.Context, c *call) {
+func (n *node) resendDescription(ctx context.Context, c *call) {
 	if d := c.missingDescription(n.index); d != nil {
 		n.q.spawn(func() {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.q.opts.NodeTimeout)

@@ -14,17 +14,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// address is a node that leads to one server now and to another later.
-type address struct {
+// redirectableNode is a node that leads to one server now and to another later.
+type redirectableNode struct {
 	*backendtest.Double
 	mu     sync.Mutex
-	server *server // nil: nobody answers
+	server *modelServer // nil: nobody answers
 	name   string
 	delay  time.Duration
 }
 
-func newAddress(name string) *address {
-	a := &address{server: &server{}, name: name}
+func newRedirectableNode(name string) *redirectableNode {
+	a := &redirectableNode{server: &modelServer{}, name: name}
 	a.Double = backendtest.Through(nil, func(ctx context.Context, c backendtest.Call, _ backendtest.Grant) (backend.Lease, error) {
 		s, _, err := a.dial()
 		if err != nil {
@@ -35,13 +35,13 @@ func newAddress(name string) *address {
 	return a
 }
 
-func (a *address) lead(to *server, name string) {
+func (a *redirectableNode) redirectTo(to *modelServer, name string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.server, a.name = to, name
 }
 
-func (a *address) dial() (*server, string, error) {
+func (a *redirectableNode) dial() (*modelServer, string, error) {
 	time.Sleep(a.delay)
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -51,18 +51,18 @@ func (a *address) dial() (*server, string, error) {
 	return a.server, a.name, nil
 }
 
-func (a *address) Identity(context.Context) (string, error) {
+func (a *redirectableNode) Identity(context.Context) (string, error) {
 	_, name, err := a.dial()
 	return name, err
 }
 
-// addresses is a quorum of the servers x, y and z. The first address takes longer than the
+// newRedirectableQuorum is a quorum of the servers x, y and z. The first address takes longer than the
 // second, if late is set, or the other way round.
-func addresses(t *testing.T, late bool) (*quorum.Backend, [3]*address) {
+func newRedirectableQuorum(t *testing.T, firstIsSlower bool) (*quorum.Backend, [3]*redirectableNode) {
 	t.Helper()
-	nodes := [3]*address{newAddress("x"), newAddress("y"), newAddress("z")}
+	nodes := [3]*redirectableNode{newRedirectableNode("x"), newRedirectableNode("y"), newRedirectableNode("z")}
 	nodes[0].delay, nodes[1].delay = ms/4, ms/2
-	if late {
+	if firstIsSlower {
 		nodes[0].delay, nodes[1].delay = ms/2, ms/4
 	}
 	q, err := quorum.New([]backend.Backend{nodes[0], nodes[1], nodes[2]}, nil)
@@ -77,12 +77,12 @@ func addresses(t *testing.T, late bool) (*quorum.Backend, [3]*address) {
 	return q, nodes
 }
 
-// alone checks that nobody is granted a key by one server of three. That is no refusal:
+// wantNoMajorityReachable checks that nobody is granted a key by one server of three. That is no refusal:
 // the key is free, and the others can't be reached.
-func alone(t *testing.T, q *quorum.Backend) {
+func wantNoMajorityReachable(t *testing.T, q *quorum.Backend) {
 	t.Helper()
 	for range 5 {
-		l := lease(rand.Text())
+		l := leaseFor(rand.Text())
 		if _, err := q.Acquire(t.Context(), l); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want that the others can't be reached", err)
 		}
@@ -95,26 +95,26 @@ func TestOneServerHasOneVote(t *testing.T) {
 	for name, late := range map[string]bool{"the second answers last": false, "the first answers last": true} {
 		t.Run("an address is down, then leads to another node's server/"+name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := addresses(t, late)
+				q, nodes := newRedirectableQuorum(t, late)
 				if err := q.Release(t.Context(), mustAcquire(t, q, "a")); err != nil {
 					t.Fatal(err)
 				}
-				nodes[0].lead(nil, "")
-				nodes[2].lead(nil, "")
-				alone(t, q)
-				nodes[0].lead(nodes[1].server, "y")
-				alone(t, q)
+				nodes[0].redirectTo(nil, "")
+				nodes[2].redirectTo(nil, "")
+				wantNoMajorityReachable(t, q)
+				nodes[0].redirectTo(nodes[1].server, "y")
+				wantNoMajorityReachable(t, q)
 			})
 		})
 		t.Run("an address leads to another node's server at once/"+name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := addresses(t, late)
+				q, nodes := newRedirectableQuorum(t, late)
 				if err := q.Release(t.Context(), mustAcquire(t, q, "a")); err != nil {
 					t.Fatal(err)
 				}
-				nodes[2].lead(nil, "")
-				nodes[0].lead(nodes[1].server, "y")
-				l := lease("b")
+				nodes[2].redirectTo(nil, "")
+				nodes[0].redirectTo(nodes[1].server, "y")
+				l := leaseFor("b")
 				if _, err := q.Acquire(t.Context(), l); err == nil {
 					t.Error("granted by one server of three")
 				}
@@ -122,12 +122,12 @@ func TestOneServerHasOneVote(t *testing.T) {
 		})
 		t.Run("two addresses of one server, of which one is silent at first/"+name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := addresses(t, late)
-				nodes[0].lead(nil, "")
-				nodes[2].lead(nil, "")
-				alone(t, q)
-				nodes[0].lead(nodes[1].server, "y")
-				alone(t, q)
+				q, nodes := newRedirectableQuorum(t, late)
+				nodes[0].redirectTo(nil, "")
+				nodes[2].redirectTo(nil, "")
+				wantNoMajorityReachable(t, q)
+				nodes[0].redirectTo(nodes[1].server, "y")
+				wantNoMajorityReachable(t, q)
 			})
 		})
 	}
@@ -136,10 +136,10 @@ func TestOneServerHasOneVote(t *testing.T) {
 // A lease that two servers granted is not renewed by one of them, though it has both addresses.
 func TestOneServerRenewsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := addresses(t, false)
-		nodes[2].lead(nil, "")
+		q, nodes := newRedirectableQuorum(t, false)
+		nodes[2].redirectTo(nil, "")
 		held := mustAcquire(t, q, "a")
-		nodes[0].lead(nodes[1].server, "y")
+		nodes[0].redirectTo(nodes[1].server, "y")
 		held.Start = time.Now()
 		if err := q.Renew(t.Context(), held); err == nil {
 			t.Error("renewed by one server of three")
@@ -150,15 +150,15 @@ func TestOneServerRenewsOnce(t *testing.T) {
 // An address whose server has moved counts again, under whichever address it is found.
 func TestServerThatMovedToAnotherAddressCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := addresses(t, false)
+		q, nodes := newRedirectableQuorum(t, false)
 		if err := q.Release(t.Context(), mustAcquire(t, q, "a")); err != nil {
 			t.Fatal(err)
 		}
 		x := nodes[0].server
-		nodes[0].lead(nil, "")
-		nodes[1].lead(nil, "")
-		alone(t, q)
-		nodes[1].lead(x, "x")
+		nodes[0].redirectTo(nil, "")
+		nodes[1].redirectTo(nil, "")
+		wantNoMajorityReachable(t, q)
+		nodes[1].redirectTo(x, "x")
 		time.Sleep(time.Second)
 		mustAcquire(t, q, "g")
 	})

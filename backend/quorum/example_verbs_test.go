@@ -22,8 +22,8 @@ func ExampleNew() {
 	// invalid nodes: it has one node twice, at 0 and 2
 }
 
-// three is a quorum of three nodes.
-func three() *quorum.Backend {
+// newThreeNodeQuorum is a quorum of three nodes.
+func newThreeNodeQuorum() *quorum.Backend {
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 	if err != nil {
 		panic(err)
@@ -31,17 +31,17 @@ func three() *quorum.Backend {
 	return q
 }
 
-// report asks for the key "report" for ten seconds.
-func report(owner string) backend.Lease {
+// reportLease asks for the key "report" for ten seconds.
+func reportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
 
 func ExampleBackend_Acquire() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, err := q.Acquire(ctx, report("a"))
+	held, err := q.Acquire(ctx, reportLease("a"))
 	fmt.Println(held.Token, err)
-	_, err = q.Acquire(ctx, report("b"))
+	_, err = q.Acquire(ctx, reportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld))
 	// Output:
 	// 1 <nil>
@@ -49,21 +49,21 @@ func ExampleBackend_Acquire() {
 }
 
 func ExampleBackend_Renew() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	held.Start = time.Now() // of this renewal
 	fmt.Println(q.Renew(ctx, held))
-	fmt.Println(errors.Is(q.Renew(ctx, report("b")), backend.ErrLost))
+	fmt.Println(errors.Is(q.Renew(ctx, reportLease("b")), backend.ErrLost))
 	// Output:
 	// <nil>
 	// true
 }
 
 func ExampleBackend_Release() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	fmt.Println(q.Release(ctx, held))
 	fmt.Println(q.Release(ctx, held)) // the reply was lost, say
 	// Output:
@@ -74,14 +74,14 @@ func ExampleBackend_Release() {
 // Wait returns a hint. The caller still has to acquire, with the same owner and the ticket of the
 // hint.
 func ExampleBackend_Wait() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	go q.Release(ctx, held)
 
 	ticket := ""
 	for i := 1; ; i++ {
-		want := report(fmt.Sprint("a new one for each attempt: ", i))
+		want := reportLease(fmt.Sprint("a new one for each attempt: ", i))
 		want.Ticket = ticket
 		hint, err := q.Wait(ctx, want)
 		if err != nil {
@@ -100,8 +100,8 @@ func ExampleBackend_Wait() {
 
 // Close waits for the requests to nodes that no call waited for.
 func ExampleBackend_Close() {
-	ctx, q := context.Background(), three()
-	held, _ := q.Acquire(ctx, report("a"))
+	ctx, q := context.Background(), newThreeNodeQuorum()
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	q.Release(ctx, held)
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
@@ -127,25 +127,25 @@ func ExampleIsRepair() {
 		}
 		return backend.Lease{}, &quorum.UncountedError{Reason: quorum.Recovering}
 	}
-	_, err := acquire(ctx, report("a"))
+	_, err := acquire(ctx, reportLease("a"))
 	seen, _ := store.Inspect(ctx, "report")
 	fmt.Println(seen.Held, err)
 	// Output: false quarantined: it may have forgotten locks
 }
 
 func ExampleBackend_Inspect() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, report("a"))
+	q.Acquire(ctx, reportLease("a"))
 	seen, err := q.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token, err)
 	// Output: true 1 <nil>
 }
 
 func ExampleBackend_Describe() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	q.Describe(ctx, held, backend.Holder{Label: "nightly"})
 	seen, _ := q.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)
@@ -153,9 +153,9 @@ func ExampleBackend_Describe() {
 }
 
 func ExampleBackend_Revoke() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	left, err := q.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
 	fmt.Println(errors.Is(q.Renew(ctx, held), backend.ErrLost))
@@ -165,18 +165,18 @@ func ExampleBackend_Revoke() {
 }
 
 func ExampleBackend_Transfer() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
-	next, err := q.Transfer(ctx, held, report("b"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
+	next, err := q.Transfer(ctx, held, reportLease("b"))
 	fmt.Println(next.Token, err)
 	// Output: 2 <nil>
 }
 
 func ExampleBackend_Park() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	fmt.Println(q.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"}))
 	seen, _ := q.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), seen.Holder.Label)
@@ -186,9 +186,9 @@ func ExampleBackend_Park() {
 }
 
 func ExampleBackend_List() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, report("a"))
+	q.Acquire(ctx, reportLease("a"))
 	all, err := q.List(ctx, "rep")
 	for _, l := range all {
 		fmt.Println(l.Key, l.Held)
@@ -200,10 +200,10 @@ func ExampleBackend_List() {
 }
 
 func ExampleBackend_AcquireBatch() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, report("a"))
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{report("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
+	q.Acquire(ctx, reportLease("a"))
+	results, _ := q.AcquireBatch(ctx, []backend.Lease{reportLease("b"), {Key: "invoice", Owner: "c", TTL: 10 * time.Second}})
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld))
 	fmt.Println(results[1].Lease.Key, results[1].Err)
 	// Output:
@@ -212,9 +212,9 @@ func ExampleBackend_AcquireBatch() {
 }
 
 func ExampleBackend_Probe() {
-	ctx, q := context.Background(), three()
+	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
-	q.Acquire(ctx, report("a"))
+	q.Acquire(ctx, reportLease("a"))
 	stamps, err := q.Probe(ctx, []string{"report", "invoice"})
 	fmt.Println(stamps[0] == 0, stamps[1] == 0, err)
 	// Output: false true <nil>

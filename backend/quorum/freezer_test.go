@@ -15,10 +15,10 @@ import (
 // freezer is a route on which some nodes are frozen: requests reach them when
 // they thaw.
 type freezer struct {
-	mu     sync.Mutex
-	nodes  map[int]bool
-	queued []func()     // messages to frozen nodes, in order
-	asked  atomic.Int64 // how many there were
+	mu          sync.Mutex
+	nodes       map[int]bool
+	queued      []func()     // messages to frozen nodes, in order
+	queuedTotal atomic.Int64 // how many there were
 }
 
 // wrap puts the freezer before a node. A call blocks while the node is frozen. The message
@@ -32,7 +32,7 @@ func (f *freezer) wrap(node int, b backend.Backend) backend.Backend {
 		f.mu.Lock()
 		frozen := f.nodes[node]
 		if frozen {
-			f.asked.Add(1)
+			f.queuedTotal.Add(1)
 			f.queued = append(f.queued, func() { got, err = next(ctx, c.Lease); close(done) })
 		}
 		f.mu.Unlock()
@@ -67,7 +67,7 @@ func (f *freezer) thaw() {
 	f.queued = nil
 }
 
-func frozenQuorum(t *testing.T, c cluster) (*quorum.Backend, *freezer) {
+func newFreezableQuorum(t *testing.T, c cluster) (*quorum.Backend, *freezer) {
 	f := &freezer{}
 	var nodes []backend.Backend
 	for i, s := range c {

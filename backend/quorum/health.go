@@ -12,9 +12,9 @@ import (
 // maxFailures is the number of failures in a row after which a node is set aside.
 const maxFailures = 3
 
-// longestPingPause is the time between the pings of a node that has been failing for long. Each ping may cost a dial,
+// maxPingInterval is the time between the pings of a node that has been failing for long. Each ping may cost a dial,
 // and a line in the log of a client library.
-const longestPingPause = time.Second
+const maxPingInterval = time.Second
 
 // health tracks whether a node answers, and whether it is quarantined.
 //
@@ -22,29 +22,29 @@ const longestPingPause = time.Second
 // other requests fail without being sent. So a frozen node costs no time, goroutines or
 // connections.
 type health struct {
-	name     string
-	interval time.Duration // the least silence after which the node is set aside, and the least time between pings
-	timeout  time.Duration // the longest silence that even a far node is allowed
-	onNode   func(backend.NodeState)
-	guarded  bool // the node is a Guard
+	name       string
+	minSilence time.Duration // the least silence after which the node is set aside, and the least time between pings
+	maxSilence time.Duration // the longest silence that even a far node is allowed
+	onNode     func(backend.NodeState)
+	isGuard    bool // the node is a Guard
 
-	mu          sync.Mutex
-	inFlight    int
-	failures    int           // the number of failures since the last answer
-	failedAt    time.Time     // when the first of those failures came
-	silentSince time.Time     // the start of the current wait for any answer; zero if no request waits
-	answeredAt  time.Time     // when the last answer came
-	latency     time.Duration // what that answer took, or half of the previous value if that is more
-	pinging     bool          // a ping is running
-	pingedAt    time.Time     // when the last ping was sent
-	lastErr     error         // the last failure
+	mu           sync.Mutex
+	inFlight     int
+	failures     int           // the number of failures since the last answer
+	failingSince time.Time     // when the first of those failures came
+	silentSince  time.Time     // the start of the current wait for any answer; zero if no request waits
+	answeredAt   time.Time     // when the last answer came
+	latency      time.Duration // what that answer took, or half of the previous value if that is more
+	pinging      bool          // a ping is running
+	pingedAt     time.Time     // when the last ping was sent
+	lastErr      error         // the last failure
 
 	reportedAside      bool // OnNode was last told that the node is not used
 	reportedQuarantine bool // OnNode was told of a quarantine since the node was last in use
 
 	quarantine     error     // why the node is quarantined; nil if it is not
 	quarantineEnds time.Time // the end of that quarantine; in the past if it is unknown
-	unchecked      bool      // the node is a Guard and has failed since setQuarantine, so it may have restarted
+	needsRecheck   bool      // the node is a Guard and has failed since setQuarantine, so it may have restarted
 	checkedAt      time.Time // when the last recheck began
 
 	identityFailures int   // failures of Identity in a row
@@ -52,33 +52,35 @@ type health struct {
 }
 
 func (h *health) asideLocked(now time.Time) bool {
-	return h.failures >= maxFailures || h.patienceLocked(now) < 0
+	return h.failures >= maxFailures || h.silenceLeftLocked(now) < 0
 }
 
-// patienceLocked returns how much longer the node may stay silent before it is set aside. The result is negative
+// silenceLeftLocked returns how much longer the node may stay silent before it is set aside. The result is negative
 // once that time is over. A far node gets the time of four of its answers, since a request may first have to open a
 // connection and load a script.
-func (h *health) patienceLocked(now time.Time) time.Duration {
-	limit := min(max(h.interval, 4*h.latency), h.timeout)
+func (h *health) silenceLeftLocked(now time.Time) time.Duration {
+	limit := min(max(h.minSilence, 4*h.latency), h.maxSilence)
 	if h.silentSince.IsZero() {
 		return limit
 	}
 	return limit - now.Sub(h.silentSince)
 }
 
-// countsLocked reports whether the node's answers to Acquire count.
-func (h *health) countsLocked() bool { return h.quarantine == nil && h.identityFailures < maxFailures }
+// votesCountLocked reports whether the node's answers to Acquire count.
+func (h *health) votesCountLocked() bool {
+	return h.quarantine == nil && h.identityFailures < maxFailures
+}
 
-func (h *health) usableLocked(now time.Time) bool { return h.countsLocked() && !h.asideLocked(now) }
+func (h *health) usableLocked(now time.Time) bool { return h.votesCountLocked() && !h.asideLocked(now) }
 
 // healthState is a snapshot of a node's health.
 type healthState struct {
-	aside      bool
-	patience   time.Duration // how much longer the node may stay silent
-	usable     bool          // the node is not set aside, and its answers count
-	answering  bool          // the node is not set aside, and its last request did not fail
-	answeredAt time.Time     // when the last answer came
-	lastErr    error         // the last failure since then
+	aside       bool
+	silenceLeft time.Duration // how much longer the node may stay silent
+	usable      bool          // the node is not set aside, and its answers count
+	answering   bool          // the node is not set aside, and its last request did not fail
+	answeredAt  time.Time     // when the last answer came
+	lastErr     error         // the last failure since then
 }
 
 func (h *health) at(now time.Time) healthState {
@@ -86,12 +88,12 @@ func (h *health) at(now time.Time) healthState {
 	defer h.mu.Unlock()
 	aside := h.asideLocked(now)
 	return healthState{
-		aside:      aside,
-		patience:   h.patienceLocked(now),
-		usable:     !aside && h.countsLocked(),
-		answering:  !aside && h.failures == 0,
-		answeredAt: h.answeredAt,
-		lastErr:    h.lastErr,
+		aside:       aside,
+		silenceLeft: h.silenceLeftLocked(now),
+		usable:      !aside && h.votesCountLocked(),
+		answering:   !aside && h.failures == 0,
+		answeredAt:  h.answeredAt,
+		lastErr:     h.lastErr,
 	}
 }
 
@@ -99,7 +101,7 @@ func (h *health) at(now time.Time) healthState {
 // or has come back. out says whether the node is out of use now. A node is not reported as back while it may be
 // quarantined, since an operator would then restart the next node too early.
 func (h *health) unlockAndReport(out bool) {
-	if h.reportedAside && h.unchecked {
+	if h.reportedAside && h.needsRecheck {
 		out = true
 	}
 	state := backend.NodeState{Name: h.name, Aside: out, Err: h.lastErr}
@@ -150,10 +152,10 @@ func (h *health) startPing(now time.Time) bool {
 // untilPingLocked returns how long it is until the next ping is due. The pause is a quarter of the time for which
 // the node had been failing at the last ping. So a restart is noticed quickly, and a long outage costs little.
 func (h *health) untilPingLocked(now time.Time) time.Duration {
-	pause := h.interval
+	pause := h.minSilence
 	if h.failures > 0 {
-		failing := h.pingedAt.Sub(h.failedAt)
-		pause = max(pause, min(failing/4, longestPingPause))
+		failing := h.pingedAt.Sub(h.failingSince)
+		pause = max(pause, min(failing/4, maxPingInterval))
 	}
 	return h.pingedAt.Add(pause).Sub(now)
 }
@@ -212,7 +214,7 @@ func (h *health) noteAnswer(begun time.Time) {
 	took := now.Sub(begun)
 	h.latency = max(took, h.latency/2) // decay slowly, so that one quick answer does not make a far node look near
 	h.endSilenceLocked(now)
-	h.unlockAndReport(h.reportedAside && !h.countsLocked())
+	h.unlockAndReport(h.reportedAside && !h.votesCountLocked())
 }
 
 // noteFailure records that a request failed. After a time-out the node is still silent, so the next
@@ -222,11 +224,11 @@ func (h *health) noteFailure(err error, timedOut bool) {
 	defer h.mu.Unlock()
 	h.inFlight--
 	if h.failures == 0 {
-		h.failedAt = time.Now()
+		h.failingSince = time.Now()
 	}
 	h.failures++
 	h.lastErr = err
-	h.unchecked = h.guarded
+	h.needsRecheck = h.isGuard
 	if !timedOut {
 		h.endSilenceLocked(time.Now())
 	}
@@ -244,7 +246,7 @@ func (h *health) endSilenceLocked(now time.Time) {
 func (h *health) setQuarantine(why error) {
 	h.mu.Lock()
 	h.quarantine = why
-	h.unchecked = false
+	h.needsRecheck = false
 	h.quarantineEnds = time.Time{}
 	if u, ok := errors.AsType[*UncountedError](why); ok {
 		h.quarantineEnds = time.Now().Add(u.Left)
@@ -263,8 +265,8 @@ func (h *health) lastQuarantine() (ends time.Time, why error) {
 func (h *health) startRecheck() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	mayBeQuarantined := h.reportedAside && (h.unchecked || h.quarantine != nil)
-	if !mayBeQuarantined || time.Since(h.checkedAt) < h.timeout {
+	mayBeQuarantined := h.reportedAside && (h.needsRecheck || h.quarantine != nil)
+	if !mayBeQuarantined || time.Since(h.checkedAt) < h.maxSilence {
 		return false
 	}
 	h.checkedAt = time.Now()

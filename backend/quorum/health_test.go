@@ -21,7 +21,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 		t.Run(fmt.Sprint(frozen), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
-				q, f := frozenQuorum(t, c)
+				q, f := newFreezableQuorum(t, c)
 				before := runtime.NumGoroutine()
 				f.freeze([]int{1, 3}[:frozen]...)
 				cycles := 5000
@@ -39,7 +39,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 				if took := time.Since(begun) - 2*time.Duration(cycles)*ms; took > 4*ms {
 					t.Errorf("%d cycles took %v longer than with healthy nodes", cycles, took)
 				}
-				if n := f.asked.Load(); n > 400 {
+				if n := f.queuedTotal.Load(); n > 400 {
 					t.Errorf("%d messages to frozen nodes in %d cycles", n, cycles)
 				}
 				if n := runtime.NumGoroutine() - before; n > 400 {
@@ -47,7 +47,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 				}
 				f.thaw()
 				time.Sleep(3 * time.Second)
-				if n := c.keys(); n != 0 {
+				if n := c.lockedNodes(); n != 0 {
 					t.Errorf("%d nodes hold a key after the thaw, want none: %v", n, c.owners())
 				}
 				if err := q.Close(t.Context()); err != nil {
@@ -60,10 +60,10 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 
 // A hold that a node took before it froze is released there when it thaws, not
 // a whole term later.
-func TestReleaseIsOwedToAFrozenNode(t *testing.T) {
+func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q, f := frozenQuorum(t, c)
+		q, f := newFreezableQuorum(t, c)
 		got := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
 		f.freeze(2)
@@ -76,12 +76,12 @@ func TestReleaseIsOwedToAFrozenNode(t *testing.T) {
 		if err := q.Release(t.Context(), got); err != nil {
 			t.Fatal(err)
 		}
-		if c.keys() != 1 {
-			t.Fatalf("%d keys while the node is frozen, want its own", c.keys())
+		if c.lockedNodes() != 1 {
+			t.Fatalf("%d keys while the node is frozen, want its own", c.lockedNodes())
 		}
 		f.thaw()
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key 2 s after the thaw, want none", n)
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -91,15 +91,15 @@ func TestReleaseIsOwedToAFrozenNode(t *testing.T) {
 }
 
 // The same holds if others tried meanwhile, and released attempts that the node never got.
-func TestReleaseIsOwedThoughOthersTried(t *testing.T) {
+func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q, f := frozenQuorum(t, c)
+		q, f := newFreezableQuorum(t, c)
 		got := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
 		f.freeze(2)
 		for i := range 5 { // until it is set aside, and longer
-			other := lease(fmt.Sprint(i))
+			other := leaseFor(fmt.Sprint(i))
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}
@@ -110,7 +110,7 @@ func TestReleaseIsOwedThoughOthersTried(t *testing.T) {
 		}
 		f.thaw()
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key 2 s after the thaw, want none: %v", n, c.owners())
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -120,7 +120,7 @@ func TestReleaseIsOwedThoughOthersTried(t *testing.T) {
 }
 
 // OnNode is told once when a node is set aside and once when it is back.
-func TestNodeStateIsTold(t *testing.T) {
+func TestOnNodeReportsEachChangeOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &freezer{}
 		var nodes []backend.Backend
@@ -161,12 +161,12 @@ func TestNodeStateIsTold(t *testing.T) {
 }
 
 // After a split vote on the other nodes, an attempt does not wait for the probe of a frozen one.
-func TestSplitVoteDoesNotWaitForAProbe(t *testing.T) {
+func TestSplitVoteDoesNotWaitForAPing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q, f := frozenQuorum(t, c)
+		q, f := newFreezableQuorum(t, c)
 		f.freeze(2)
-		first := lease("first")
+		first := leaseFor("first")
 		first.Key = "another"
 		if _, err := q.Acquire(t.Context(), first); err != nil {
 			t.Fatal(err)
@@ -174,16 +174,16 @@ func TestSplitVoteDoesNotWaitForAProbe(t *testing.T) {
 		time.Sleep(200 * ms) // until it is set aside
 		c[0].wipe()
 		c[1].wipe()
-		if _, err := c[0].Acquire(t.Context(), lease("other")); err != nil {
+		if _, err := c[0].Acquire(t.Context(), leaseFor("other")); err != nil {
 			t.Fatal(err)
 		}
-		asked, begun := f.asked.Load(), time.Now()
-		_, err := q.Acquire(t.Context(), lease("a"))
+		asked, begun := f.queuedTotal.Load(), time.Now()
+		_, err := q.Acquire(t.Context(), leaseFor("a"))
 		if took := time.Since(begun); !errors.Is(err, backend.ErrSplit) || took > 10*ms {
 			t.Errorf("got %v after %v, want ErrSplit at once", err, took)
 		}
 		time.Sleep(ms)
-		if f.asked.Load() == asked {
+		if f.queuedTotal.Load() == asked {
 			t.Error("the frozen node was not probed")
 		}
 		f.thaw()
@@ -195,13 +195,13 @@ func TestSplitVoteDoesNotWaitForAProbe(t *testing.T) {
 
 // When a majority is frozen, everything fails, within a bound and as unknown;
 // after the thaw all goes on.
-func TestFrozenMajority(t *testing.T) {
+func TestFrozenMajorityFailsCallsUntilItThaws(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q, f := frozenQuorum(t, c)
+		q, f := newFreezableQuorum(t, c)
 		f.freeze(0, 1)
 		for i := range 5 {
-			want := lease(fmt.Sprint("a", i))
+			want := leaseFor(fmt.Sprint("a", i))
 			begun := time.Now()
 			_, err := q.Acquire(t.Context(), want)
 			var failed *backend.QuorumError
@@ -230,11 +230,11 @@ func TestSplitVotesEnd(t *testing.T) {
 		begun := time.Now()
 		var all sync.WaitGroup
 		for id := range contenders {
-			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+			q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 				d := time.Duration((node*7+id*3)%5+1) * 200 * time.Microsecond
-				return fate{there: d, back: d}
+				return messageFate{requestDelay: d, replyDelay: d}
 			})
-			all.Go(func() { queueUp(t, q, id) })
+			all.Go(func() { lockAndReleaseOnce(t, q, id) })
 		}
 		all.Wait()
 		t.Logf("%d contenders took %v", contenders, time.Since(begun))
@@ -244,10 +244,10 @@ func TestSplitVotesEnd(t *testing.T) {
 	})
 }
 
-func queueUp(t *testing.T, q *quorum.Backend, id int) {
+func lockAndReleaseOnce(t *testing.T, q *quorum.Backend, id int) {
 	ticket := ""
 	for n := 0; ; n++ {
-		want := lease(fmt.Sprint(id, "-", n))
+		want := leaseFor(fmt.Sprint(id, "-", n))
 		want.Ticket = ticket
 		got, err := q.Acquire(t.Context(), want)
 		if err == nil {
@@ -260,7 +260,7 @@ func queueUp(t *testing.T, q *quorum.Backend, id int) {
 			t.Error(err)
 			return
 		}
-		want = lease(fmt.Sprint(id, "+", n))
+		want = leaseFor(fmt.Sprint(id, "+", n))
 		want.Ticket = ticket
 		hint, err := q.Wait(t.Context(), want)
 		if err != nil {

@@ -22,17 +22,17 @@ import (
 
 // Renewals spread a hold from a bare majority to all nodes. Any minority may then forget it, and a
 // second client still gets no majority.
-func TestHoldOfABareMajorityIsFilledUp(t *testing.T) {
+func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 	for _, away := range [][]int{{3, 4}, {0, 1}, {1, 3}} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0, 0, 0)
 			var back atomic.Bool
-			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
-				return fate{there: ms, lost: slices.Contains(away, node) && !back.Load()}
+			q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+				return messageFate{requestDelay: ms, requestLost: slices.Contains(away, node) && !back.Load()}
 			})
 			held := mustAcquire(t, q, "a")
 			time.Sleep(2 * time.Second)
-			if n := c.keys(); n != 3 {
+			if n := c.lockedNodes(); n != 3 {
 				t.Fatalf("%d nodes hold the key, want 3", n)
 			}
 			back.Store(true)
@@ -43,12 +43,12 @@ func TestHoldOfABareMajorityIsFilledUp(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			if n := c.keys(); n != 5 {
+			if n := c.lockedNodes(); n != 5 {
 				t.Errorf("%v were away: %d nodes hold the key after two renewals, want 5", away, n)
 			}
 			c[0].wipe()
 			c[2].wipe()
-			if _, err := c.client(t, nil, nil).Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+			if _, err := c.newClient(t, nil, nil).Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 				t.Errorf("%v were away, two others forgot: got %v for a second client, want ErrHeld", away, err)
 			}
 		})
@@ -61,11 +61,11 @@ func TestFailedRenewalReleasesNothing(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var down atomic.Bool
 		var releases atomic.Int32
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			if op == "release" {
 				releases.Add(1)
 			}
-			return fate{there: ms, lost: down.Load() && node > 0}
+			return messageFate{requestDelay: ms, requestLost: down.Load() && node > 0}
 		})
 		held := mustAcquire(t, q, "a")
 		down.Store(true)
@@ -75,7 +75,7 @@ func TestFailedRenewalReleasesNothing(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Second)
-		if n := c.keys(); n != 3 || releases.Load() != 0 {
+		if n := c.lockedNodes(); n != 3 || releases.Load() != 0 {
 			t.Errorf("%d nodes hold the key after %d releases, want 3 and none", n, releases.Load())
 		}
 		down.Store(false)
@@ -93,13 +93,13 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 		asked := map[string]int{}
 		var nodes []backend.Backend
 		for i := range 5 {
-			nodes = append(nodes, newLink(t, memory.New(nil), func(op string, l backend.Lease) fate {
+			nodes = append(nodes, newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				mu.Lock()
 				defer mu.Unlock()
 				if op == "acquire" && l.Token == 0 { // else a raise
 					asked[fmt.Sprint(l.Owner, " of node ", i)]++
 				}
-				return fate{there: time.Duration(rand.N(5)) * ms}
+				return messageFate{requestDelay: time.Duration(rand.N(5)) * ms}
 			}))
 		}
 		q, err := quorum.New(nodes, nil)
@@ -109,7 +109,7 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 		var all sync.WaitGroup
 		for i := range 50 {
 			all.Go(func() {
-				want := lease(fmt.Sprint("attempt ", i))
+				want := leaseFor(fmt.Sprint("attempt ", i))
 				want.Key = fmt.Sprint("k", i)
 				if _, err := q.Acquire(t.Context(), want); err != nil {
 					t.Error(err)
@@ -134,7 +134,7 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 
 // A quorum remembers nothing about keys that nobody holds, whether they were released or have
 // expired.
-func TestNothingIsRememberedOfManyNames(t *testing.T) {
+func TestQuorumForgetsKeysThatNobodyHolds(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
@@ -168,12 +168,12 @@ func TestNothingIsRememberedOfManyNames(t *testing.T) {
 
 // A node that died unnoticed and missed a release gets it when it is back, and does not keep the
 // key for a whole term.
-func TestReleaseThatANodeMissedIsMadeUpFor(t *testing.T) {
+func TestMissedReleaseIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var dead atomic.Bool
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
-			return fate{there: ms, lost: node == 2 && dead.Load()}
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms, requestLost: node == 2 && dead.Load()}
 		})
 		held := mustAcquire(t, q, "a")
 		time.Sleep(time.Second)
@@ -182,12 +182,12 @@ func TestReleaseThatANodeMissedIsMadeUpFor(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 1 {
+		if n := c.lockedNodes(); n != 1 {
 			t.Fatalf("%d nodes hold the key, want the dead one", n)
 		}
 		dead.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold the key 2 s after the node is back, want none", n)
 		}
 	})
@@ -204,7 +204,7 @@ func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 		var q *quorum.Backend
 		var both sync.WaitGroup
 		renew := func(owner string) {
-			l := lease(owner)
+			l := leaseFor(owner)
 			l.Token = 1
 			begun := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -219,15 +219,15 @@ func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 				time.Sleep(10 * ms)
 			}
 		}
-		q = c.client(t, &quorum.Options{OnNode: told}, func(node int, op string, _ backend.Lease) fate {
-			f := fate{there: ms, lost: node == 2}
+		q = c.newClient(t, &quorum.Options{OnNode: told}, func(node int, op string, _ backend.Lease) messageFate {
+			f := messageFate{requestDelay: ms, requestLost: node == 2}
 			if op == "acquire" {
-				f.there = 200 * ms
+				f.requestDelay = 200 * ms
 			}
 			return f
 		})
 		both.Go(func() {
-			other := lease("z")
+			other := leaseFor("z")
 			other.Key = "other"
 			_, _ = q.Acquire(t.Context(), other)
 		})
@@ -239,11 +239,11 @@ func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 
 // A hold may last long, so it must not keep the context of its Acquire alive.
 func TestHoldKeepsNoContext(t *testing.T) {
-	q := newCluster(0, 0, 0, 0, 0).client(t, nil, nil)
+	q := newCluster(0, 0, 0, 0, 0).newClient(t, nil, nil)
 	kept := func() weak.Pointer[[]byte] {
 		request := make([]byte, 1<<10)
 		ctx := context.WithValue(t.Context(), t, &request)
-		if _, err := q.Acquire(ctx, lease("a")); err != nil {
+		if _, err := q.Acquire(ctx, leaseFor("a")); err != nil {
 			t.Fatal(err)
 		}
 		return weak.Make(&request)

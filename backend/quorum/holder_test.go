@@ -14,16 +14,16 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// held is a lease of "a" on the nodes 0 to 2 of five, of a client whose messages
+// holdOnFirstThree is a lease of "a" on the nodes 0 to 2 of five, of a client whose messages
 // go by route from then on.
-func held(t *testing.T, c cluster, route func(node int) fate) (q backend.Backend, got backend.Lease) {
+func holdOnFirstThree(t *testing.T, c cluster, route func(node int) messageFate) (q backend.Backend, got backend.Lease) {
 	t.Helper()
 	var told atomic.Bool
-	q = c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+	q = c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 		if told.Load() {
 			return route(node)
 		}
-		return only(0, 1, 2)(node, op, l)
+		return reachOnly(0, 1, 2)(node, op, l)
 	})
 	got = mustAcquire(t, q, "a")
 	time.Sleep(time.Second) // what was lost is given up
@@ -31,8 +31,8 @@ func held(t *testing.T, c cluster, route func(node int) fate) (q backend.Backend
 	return q, got
 }
 
-// others makes the key another's on these nodes.
-func others(c cluster) {
+// lockForRival makes the key another's on these nodes.
+func lockForRival(c cluster) {
 	for _, s := range c {
 		s.giveTo("other", time.Minute)
 	}
@@ -45,8 +45,8 @@ func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
-				q, got := held(t, c, func(node int) fate { return fate{there: ms, mute: node == 2} })
-				others(c[3:])
+				q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2} })
+				lockForRival(c[3:])
 				again := got
 				again.Token = floor
 				if _, err := q.Acquire(t.Context(), again); err == nil || errors.Is(err, backend.ErrHeld) {
@@ -54,7 +54,7 @@ func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 				for i, s := range c[:3] {
-					if s.held() != got.Owner {
+					if s.holder() != got.Owner {
 						t.Errorf("the key was taken from the holder on node %d", i)
 					}
 				}
@@ -69,8 +69,8 @@ func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 func TestHolderIsRefusedByAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
-		q, got := held(t, c, func(int) fate { return fate{there: ms} })
-		others(c[2:])
+		q, got := holdOnFirstThree(t, c, func(int) messageFate { return messageFate{requestDelay: ms} })
+		lockForRival(c[2:])
 		if _, err := q.Acquire(t.Context(), got); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want ErrHeld", err)
 		}
@@ -79,33 +79,33 @@ func TestHolderIsRefusedByAMajority(t *testing.T) {
 
 // Nodes that grant late are above the holder's token. Even if no majority is possible without them,
 // the holder's token does not change.
-func TestToldTokenDoesNotMove(t *testing.T) {
+func TestGrantedTokenNeverChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
-		q, got := held(t, c, func(node int) fate { return fate{there: ms, mute: node < 2} })
+		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node < 2} })
 		if again, err := q.Acquire(t.Context(), got); err == nil && again.Token != got.Token {
 			t.Errorf("token %d, then %d", got.Token, again.Token)
 		}
 		time.Sleep(time.Second)
-		c2 := c.client(t, nil, nil)
-		if _, err := c2.Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+		c2 := c.newClient(t, nil, nil)
+		if _, err := c2.Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v for another, want ErrHeld", err)
 		}
 	})
 }
 
 // An owner that was refused is refused again while what a node granted it is given back.
-func TestSpentOwnerIsRefused(t *testing.T) {
+func TestRefusedOwnerStaysRefusedDuringRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		others(c[1:])
-		q := c.client(t, nil, func(_ int, op string, _ backend.Lease) fate {
+		lockForRival(c[1:])
+		q := c.newClient(t, nil, func(_ int, op string, _ backend.Lease) messageFate {
 			if op == "release" {
-				return fate{there: 100 * ms}
+				return messageFate{requestDelay: 100 * ms}
 			}
-			return fate{there: ms}
+			return messageFate{requestDelay: ms}
 		})
-		want := lease("a")
+		want := leaseFor("a")
 		for range 3 {
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 				t.Errorf("got %v, want ErrHeld", err)
@@ -117,8 +117,8 @@ func TestSpentOwnerIsRefused(t *testing.T) {
 	})
 }
 
-// echo answers with the lease that it was asked for, but for its term and token.
-func echo() backend.Backend {
+// newEchoNode answers with the lease that it was asked for, but for its term and token.
+func newEchoNode() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		got, err := d.Inner.Acquire(ctx, want)
@@ -130,12 +130,12 @@ func echo() backend.Backend {
 
 func TestRaiseClaimsNoTokenThatAnotherHad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, err := quorum.New([]backend.Backend{echo(), echo(), echo()}, nil)
+		q, err := quorum.New([]backend.Backend{newEchoNode(), newEchoNode(), newEchoNode()}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		held := mustAcquire(t, q, "a")
-		if err := q.Release(t.Context(), lease("a")); err != nil {
+		if err := q.Release(t.Context(), leaseFor("a")); err != nil {
 			t.Fatal(err)
 		}
 		other := mustAcquire(t, q, "b")
@@ -156,11 +156,11 @@ func TestRaiseClaimsNoTokenThatAnotherHad(t *testing.T) {
 // with another token.
 func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, err := quorum.New([]backend.Backend{shorter(&server{}, time.Second), shorter(&server{}, time.Second), shorter(&server{}, time.Second)}, nil)
+		q, err := quorum.New([]backend.Backend{withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second)}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		want := lease("a")
+		want := leaseFor("a")
 		first, err := q.Acquire(t.Context(), want)
 		if err != nil || first.TTL != time.Second {
 			t.Fatalf("got %v for %v", err, first.TTL)
@@ -176,13 +176,13 @@ func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
 func TestHolderWhoRenewedLateIsRefusedByAMajorityOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		others(c[2:])
+		lockForRival(c[2:])
 		var renewed atomic.Bool
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			if op == "acquire" && !renewed.Load() {
-				return fate{there: 100 * ms}
+				return messageFate{requestDelay: 100 * ms}
 			}
-			return fate{there: ms, lost: node == 1 && renewed.Load()}
+			return messageFate{requestDelay: ms, requestLost: node == 1 && renewed.Load()}
 		})
 		got := mustAcquire(t, q, "a")
 		time.Sleep(time.Until(got.Start.Add(got.TTL)))
@@ -199,7 +199,7 @@ func TestHolderWhoRenewedLateIsRefusedByAMajorityOnly(t *testing.T) {
 		if _, err := q.Acquire(t.Context(), got); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want an unknown outcome", err)
 		}
-		if c[0].held() != got.Owner {
+		if c[0].holder() != got.Owner {
 			t.Error("the key was taken from the holder")
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// identity records which server a node reaches.
-type identity struct {
+// serverIdentity records which server a node reaches.
+type serverIdentity struct {
 	identifier Identifier // nil if the node can't say
 
 	mu       sync.Mutex
@@ -18,13 +18,13 @@ type identity struct {
 }
 
 // last returns the server that the node last reported, and whether that is still trusted.
-func (i *identity) last() (server string, verified bool) {
+func (i *serverIdentity) last() (server string, verified bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.server, i.verified
 }
 
-func (i *identity) set(server string, verified bool) {
+func (i *serverIdentity) set(server string, verified bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.server = server
@@ -33,20 +33,20 @@ func (i *identity) set(server string, verified bool) {
 
 // invalidate makes the quorum ask the node for its identity again. After a failure, the node's address may lead
 // to another server.
-func (i *identity) invalidate() {
+func (i *serverIdentity) invalidate() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	i.verified = false
 }
 
 // isAt reports whether the node leads to the given server, as far as is known.
-func (i *identity) isAt(server string) bool {
+func (i *serverIdentity) isAt(server string) bool {
 	last, verified := i.last()
 	return verified && server != "" && last == server
 }
 
-// verify asks the node for its server's identity, at first and after every failure.
-func (nr nodeRequest) verify(ctx context.Context) error {
+// verifyIdentity asks the node for its server's identity, at first and after every failure.
+func (nr nodeRequest) verifyIdentity(ctx context.Context) error {
 	if _, verified := nr.server.last(); verified || nr.server.identifier == nil {
 		return nil
 	}
@@ -115,12 +115,12 @@ func (b *ballot) dropDuplicates() {
 // checkServers refuses a quorum in which two nodes reach one server, before anything else is sent. The first call
 // waits for all nodes. A node that does not answer then is verified later.
 func (q *Backend) checkServers(ctx context.Context) error {
-	if q.checked.Load() {
+	if q.serversChecked.Load() {
 		return nil
 	}
 	result := make(chan error, 1)
 	q.spawn(func() { // the check can outlast ctx
-		_, err, _ := q.check.Do("", func() (any, error) { return nil, q.verifyAll(context.WithoutCancel(ctx)) })
+		_, err, _ := q.serverCheck.Do("", func() (any, error) { return nil, q.verifyAll(context.WithoutCancel(ctx)) })
 		result <- err
 	})
 	select {
@@ -135,7 +135,7 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 	var all sync.WaitGroup
 	for _, n := range q.nodes {
 		all.Go(func() {
-			_ = n.force("check", "").verify(ctx) // a node that does not answer now is verified later
+			_ = n.forceAdmit("check", "").verifyIdentity(ctx) // a node that does not answer now is verified later
 		})
 	}
 	all.Wait()
@@ -144,6 +144,6 @@ func (q *Backend) verifyAll(ctx context.Context) error {
 			return err
 		}
 	}
-	q.checked.Store(true)
+	q.serversChecked.Store(true)
 	return nil
 }

@@ -16,40 +16,40 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// named is a node that says which server it reaches.
-type named struct {
+// identityDouble is a node that says which server it reaches.
+type identityDouble struct {
 	*backendtest.Double
 	mu   sync.Mutex
 	name string
 	err  error
 }
 
-func newNamed(name string, b backend.Backend) *named {
-	return &named{Double: backendtest.New(b), name: name}
+func newIdentityDouble(name string, b backend.Backend) *identityDouble {
+	return &identityDouble{Double: backendtest.New(b), name: name}
 }
 
-func (n *named) Identity(context.Context) (string, error) {
+func (n *identityDouble) Identity(context.Context) (string, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.name, n.err
 }
 
-func (n *named) sent() int { return len(n.Calls(backendtest.Acquire)) }
+func (n *identityDouble) acquireCount() int { return len(n.Calls(backendtest.Acquire)) }
 
 func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		one := memory.New(nil)
-		a, b, c := newNamed("x", one), newNamed("y", memory.New(nil)), newNamed("x", one)
+		a, b, c := newIdentityDouble("x", one), newIdentityDouble("y", memory.New(nil)), newIdentityDouble("x", one)
 		q, err := quorum.New([]backend.Backend{a, b, c}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, err = q.Acquire(t.Context(), lease("a"))
+		_, err = q.Acquire(t.Context(), leaseFor("a"))
 		var invalid *backend.InvalidError
 		if !errors.As(err, &invalid) || !strings.Contains(err.Error(), "node 0 and node 2") {
 			t.Errorf("got %v, want an *InvalidError that names both", err)
 		}
-		if a.sent()+b.sent()+c.sent() != 0 {
+		if a.acquireCount()+b.acquireCount()+c.acquireCount() != 0 {
 			t.Error("an acquire was sent to a quorum that is none")
 		}
 		c.mu.Lock()
@@ -61,10 +61,10 @@ func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 
 // A node that was down at first and turns out to be another's server later does
 // not count, and the others go on.
-func TestTwinThatShowsLaterDoesNotCount(t *testing.T) {
+func TestDuplicateServerDetectedLateDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b := newNamed("x", memory.New(nil)), newNamed("y", memory.New(nil))
-		c := newNamed("x", a.Inner)
+		a, b := newIdentityDouble("x", memory.New(nil)), newIdentityDouble("y", memory.New(nil))
+		c := newIdentityDouble("x", a.Inner)
 		c.err = errors.New("connection refused")
 		q, err := quorum.New([]backend.Backend{a, b, c}, nil)
 		if err != nil {
@@ -87,17 +87,17 @@ func TestTwinThatShowsLaterDoesNotCount(t *testing.T) {
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if c.sent() != 0 {
-			t.Errorf("the twin was asked %d times", c.sent())
+		if c.acquireCount() != 0 {
+			t.Errorf("the twin was asked %d times", c.acquireCount())
 		}
 	})
 }
 
 // OnNode reports a node whose Identity fails, with the reason, even if the node answers releases. A
 // replica does that when it has nothing to release.
-func TestNodeThatDoesNotSayWhoItIsIsTold(t *testing.T) {
+func TestOnNodeReportsIdentityFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		a, b, c := newNamed("x", memory.New(nil)), newNamed("y", memory.New(nil)), newNamed("z", memory.New(nil))
+		a, b, c := newIdentityDouble("x", memory.New(nil)), newIdentityDouble("y", memory.New(nil)), newIdentityDouble("z", memory.New(nil))
 		c.err = errors.New("it is a replica")
 		var told []backend.NodeState
 		q, err := quorum.New([]backend.Backend{a, b, c}, &quorum.Options{OnNode: func(s backend.NodeState) { told = append(told, s) }})
@@ -123,8 +123,8 @@ func TestNodeThatDoesNotSayWhoItIsIsTold(t *testing.T) {
 		c.err = nil
 		c.mu.Unlock()
 		cycles()
-		if len(told) != 2 || told[1].Aside || c.sent() == 0 {
-			t.Errorf("told %v, and asked %d times, want that it is back", told, c.sent())
+		if len(told) != 2 || told[1].Aside || c.acquireCount() == 0 {
+			t.Errorf("told %v, and asked %d times, want that it is back", told, c.acquireCount())
 		}
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)

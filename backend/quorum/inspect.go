@@ -56,7 +56,7 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 		return known
 	})
 	if err == nil && !viewOf(s).isUnanimous() {
-		s.collectRest(ctx, q.silenceLimit(), never)
+		s.collectRest(ctx, q.silenceLimit(), neverEnough)
 	}
 	return s, err
 }
@@ -65,21 +65,21 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := n.stack.Inspect(ctx, key)
 	if err == nil && !seen.Held {
-		err = n.vouch(ctx)
+		err = n.checkNoLeaseLost(ctx)
 	}
 	return seen, err
 }
 
-// view has the nodes' replies about one key.
-type view struct {
+// keyView has the nodes' replies about one key.
+type keyView struct {
 	need   int
 	nodes  []backend.Inspection // the replies of the nodes that have answered
 	open   int                  // how many nodes may still answer
 	failed int                  // how many nodes have failed
 }
 
-func viewOf(s *votes[backend.Inspection]) view {
-	v := view{need: s.need, open: s.count(isOpen), failed: s.count(isFailed)}
+func viewOf(s *votes[backend.Inspection]) keyView {
+	v := keyView{need: s.need, open: s.count(isOpen), failed: s.count(isFailed)}
 	for _, r := range s.replies {
 		if r.has(isOK) {
 			v.nodes = append(v.nodes, r.value)
@@ -101,7 +101,7 @@ func isSameHold(a, b backend.Inspection) bool {
 }
 
 // isUnanimous reports whether a majority has the key locked for one hold and in one state.
-func (v view) isUnanimous() bool {
+func (v keyView) isUnanimous() bool {
 	return slices.ContainsFunc(v.nodes, func(a backend.Inspection) bool {
 		agrees := func(b backend.Inspection) bool {
 			return isSameHold(a, b) && b.Parked == a.Parked && b.Revoked == a.Revoked
@@ -110,12 +110,12 @@ func (v view) isUnanimous() bool {
 	})
 }
 
-func (v view) where(is func(backend.Inspection) bool) []backend.Inspection {
+func (v keyView) where(is func(backend.Inspection) bool) []backend.Inspection {
 	return slices.DeleteFunc(slices.Clone(v.nodes), func(n backend.Inspection) bool { return !is(n) })
 }
 
 // decide returns the state of the key on a majority, if the answers so far determine it.
-func (v view) decide() (seen backend.Inspection, known bool) {
+func (v keyView) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
 	unanswered := v.open + v.failed
 	undecided := 0 // parks that the nodes without an answer could make a majority
@@ -124,7 +124,7 @@ func (v view) decide() (seen backend.Inspection, known bool) {
 		switch {
 		case !n.Held:
 		case n.Token > 0 && len(same) >= v.need:
-			return v.hold(n.Token, same), true
+			return v.describeHold(n.Token, same), true
 		case !n.Parked || n.Token == 0:
 			held = append(held, n)
 		case len(same)+unanswered < v.need: // no majority can have this park
@@ -135,15 +135,15 @@ func (v view) decide() (seen backend.Inspection, known bool) {
 	}
 	switch {
 	case len(held)+undecided+unanswered < v.need: // the key is free, whatever the other nodes say
-		return v.free(leftovers), true
+		return v.describeFree(leftovers), true
 	case v.open == 0 && len(held) >= v.need: // locked, but not with one token
-		return v.hold(0, held), true
+		return v.describeHold(0, held), true
 	}
 	return backend.Inspection{}, false
 }
 
-// waiting returns the length of the longest queue, or -1 if no node knows it.
-func (v view) waiting() int {
+// longestQueue returns the length of the longest queue, or -1 if no node knows it.
+func (v keyView) longestQueue() int {
 	most := -1
 	for _, n := range v.nodes {
 		most = max(most, n.Waiting)
@@ -151,9 +151,9 @@ func (v view) waiting() int {
 	return most
 }
 
-// free describes a key that no majority has.
-func (v view) free(leftovers []backend.Inspection) backend.Inspection {
-	seen := backend.Inspection{Waiting: v.waiting(), Leftovers: len(leftovers)}
+// describeFree describes a key that no majority has.
+func (v keyView) describeFree(leftovers []backend.Inspection) backend.Inspection {
+	seen := backend.Inspection{Waiting: v.longestQueue(), Leftovers: len(leftovers)}
 	for _, n := range leftovers {
 		if n.Token >= seen.Token {
 			seen.Token = n.Token
@@ -164,10 +164,10 @@ func (v view) free(leftovers []backend.Inspection) backend.Inspection {
 	return seen
 }
 
-// hold describes a hold that these nodes have. The hold lasts until fewer than a majority of the nodes have it.
-func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Inspection {
+// describeHold describes a hold that these nodes have. The hold lasts until fewer than a majority of the nodes have it.
+func (v keyView) describeHold(token backend.Token, nodes []backend.Inspection) backend.Inspection {
 	const endless = time.Duration(math.MaxInt64) // sorts after every term
-	seen := backend.Inspection{Held: true, Token: token, Waiting: v.waiting()}
+	seen := backend.Inspection{Held: true, Token: token, Waiting: v.longestQueue()}
 	left := make([]time.Duration, 0, len(nodes))
 	parked, revoked := 0, 0
 	for _, n := range nodes {
@@ -190,7 +190,7 @@ func (v view) hold(token backend.Token, nodes []backend.Inspection) backend.Insp
 		}
 	}
 
-	seen.Left = onMajority(left, v.need)
+	seen.Left = reachedByMajority(left, v.need)
 	if seen.Left == endless {
 		seen.Left = 0
 		seen.Endless = true

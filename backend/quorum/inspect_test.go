@@ -12,16 +12,16 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// witness is a node whose answer to Inspect is set by the test.
-type witness struct {
+// inspectStub is a node whose answer to Inspect is set by the test.
+type inspectStub struct {
 	*memory.Backend
-	seen     backend.Inspection
-	err      error
-	silent   bool
-	describe error // in place of what memory does
+	seen        backend.Inspection
+	err         error
+	silent      bool
+	describeErr error // in place of what memory does
 }
 
-func (w *witness) Inspect(ctx context.Context, _ string) (backend.Inspection, error) {
+func (w *inspectStub) Inspect(ctx context.Context, _ string) (backend.Inspection, error) {
 	if w.silent {
 		<-ctx.Done()
 		return backend.Inspection{}, ctx.Err()
@@ -29,9 +29,9 @@ func (w *witness) Inspect(ctx context.Context, _ string) (backend.Inspection, er
 	return w.seen, w.err
 }
 
-func (w *witness) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	if w.describe != nil {
-		return w.describe
+func (w *inspectStub) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+	if w.describeErr != nil {
+		return w.describeErr
 	}
 	return w.Backend.Describe(ctx, held, by)
 }
@@ -55,26 +55,28 @@ func quorumOf[T backend.Backend](t *testing.T, nodes ...T) *quorum.Backend {
 }
 
 func TestInspectNeedsAMajorityThatAgrees(t *testing.T) {
-	held := func(token backend.Token, left time.Duration) *witness {
-		return &witness{seen: backend.Inspection{Held: true, Token: token, Left: left, Waiting: int(left / time.Second)}}
+	held := func(token backend.Token, left time.Duration) *inspectStub {
+		return &inspectStub{seen: backend.Inspection{Held: true, Token: token, Left: left, Waiting: int(left / time.Second)}}
 	}
-	endless := func() *witness { return &witness{seen: backend.Inspection{Held: true, Endless: true, Waiting: -1}} }
-	free := func() *witness { return &witness{} }
-	down, frozen := &witness{err: errors.New("connection refused")}, &witness{silent: true}
+	endless := func() *inspectStub {
+		return &inspectStub{seen: backend.Inspection{Held: true, Endless: true, Waiting: -1}}
+	}
+	free := func() *inspectStub { return &inspectStub{} }
+	down, frozen := &inspectStub{err: errors.New("connection refused")}, &inspectStub{silent: true}
 	for name, c := range map[string]struct {
-		nodes   [3]*witness
+		nodes   [3]*inspectStub
 		want    backend.Inspection
 		unknown bool
 	}{
-		"free":                           {[3]*witness{free(), free(), free()}, backend.Inspection{}, false},
-		"free but for a leftover":        {[3]*witness{free(), held(7, time.Second/2), free()}, backend.Inspection{}, false},
-		"held":                           {[3]*witness{held(7, 3*time.Second), held(7, 2*time.Second), frozen}, backend.Inspection{Held: true, Token: 7, Left: 2 * time.Second, Waiting: 3}, false},
-		"held, and one node has lost it": {[3]*witness{held(7, time.Second), free(), held(7, time.Second)}, backend.Inspection{Held: true, Token: 7, Left: time.Second, Waiting: 1}, false},
-		"by one without tokens":          {[3]*witness{held(7, time.Second), held(8, 2*time.Second), held(9, 3*time.Second)}, backend.Inspection{Held: true, Left: 2 * time.Second, Waiting: 3}, false},
-		"without an expiry":              {[3]*witness{endless(), endless(), held(0, time.Second)}, backend.Inspection{Held: true, Endless: true, Waiting: 1}, false},
-		"one is held, one free":          {[3]*witness{held(7, time.Second), free(), down}, backend.Inspection{}, true},
-		"one is held, two are down":      {[3]*witness{held(7, time.Second), down, frozen}, backend.Inspection{}, true},
-		"one is free, two are down":      {[3]*witness{free(), down, frozen}, backend.Inspection{}, true},
+		"free":                           {[3]*inspectStub{free(), free(), free()}, backend.Inspection{}, false},
+		"free but for a leftover":        {[3]*inspectStub{free(), held(7, time.Second/2), free()}, backend.Inspection{}, false},
+		"held":                           {[3]*inspectStub{held(7, 3*time.Second), held(7, 2*time.Second), frozen}, backend.Inspection{Held: true, Token: 7, Left: 2 * time.Second, Waiting: 3}, false},
+		"held, and one node has lost it": {[3]*inspectStub{held(7, time.Second), free(), held(7, time.Second)}, backend.Inspection{Held: true, Token: 7, Left: time.Second, Waiting: 1}, false},
+		"by one without tokens":          {[3]*inspectStub{held(7, time.Second), held(8, 2*time.Second), held(9, 3*time.Second)}, backend.Inspection{Held: true, Left: 2 * time.Second, Waiting: 3}, false},
+		"without an expiry":              {[3]*inspectStub{endless(), endless(), held(0, time.Second)}, backend.Inspection{Held: true, Endless: true, Waiting: 1}, false},
+		"one is held, one free":          {[3]*inspectStub{held(7, time.Second), free(), down}, backend.Inspection{}, true},
+		"one is held, two are down":      {[3]*inspectStub{held(7, time.Second), down, frozen}, backend.Inspection{}, true},
+		"one is free, two are down":      {[3]*inspectStub{free(), down, frozen}, backend.Inspection{}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -91,11 +93,11 @@ func TestInspectNeedsAMajorityThatAgrees(t *testing.T) {
 }
 
 // A node on which Describe fails remains in use for all other calls.
-func TestDescribeChangesNothingForTheNodes(t *testing.T) {
+func TestFailedDescribeDoesNotSetNodesAside(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := []*witness{{Backend: memory.New(nil)}, {Backend: memory.New(nil)}, {Backend: memory.New(nil)}}
+		nodes := []*inspectStub{{Backend: memory.New(nil)}, {Backend: memory.New(nil)}, {Backend: memory.New(nil)}}
 		q := quorumOf(t, nodes...)
-		held, err := q.Acquire(t.Context(), lease("a"))
+		held, err := q.Acquire(t.Context(), leaseFor("a"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -110,7 +112,7 @@ func TestDescribeChangesNothingForTheNodes(t *testing.T) {
 		}
 		synctest.Wait()
 		for _, n := range nodes {
-			n.describe = errors.New("OOM command not allowed")
+			n.describeErr = errors.New("OOM command not allowed")
 		}
 		for range 10 {
 			if err := q.Describe(t.Context(), held, by); err == nil {
@@ -126,13 +128,13 @@ func TestDescribeChangesNothingForTheNodes(t *testing.T) {
 	})
 }
 
-func TestAQuorumOfNodesThatTellNothingIsUnsupported(t *testing.T) {
-	q := quorumOf(t, &server{}, &server{}, &server{})
+func TestInspectAndDescribeNeedNodeSupport(t *testing.T) {
+	q := quorumOf(t, &modelServer{}, &modelServer{}, &modelServer{})
 	_, err := q.Inspect(t.Context(), "k")
 	if !errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("Inspect: %v, want errors.ErrUnsupported", err)
 	}
-	if err := q.Describe(t.Context(), lease("a"), backend.Holder{}); !errors.Is(err, errors.ErrUnsupported) {
+	if err := q.Describe(t.Context(), leaseFor("a"), backend.Holder{}); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("Describe: %v, want errors.ErrUnsupported", err)
 	}
 }
@@ -141,7 +143,7 @@ func TestAQuorumOfNodesThatTellNothingIsUnsupported(t *testing.T) {
 func TestInspectTellsTheHolderOfAQuorum(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := quorumOf(t, memory.New(nil), memory.New(&memory.Options{After: 4}), memory.New(nil))
-		held, err := q.Acquire(t.Context(), lease("a"))
+		held, err := q.Acquire(t.Context(), leaseFor("a"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,31 +12,31 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// renaming changes the keys of the required verbs. The Park that it inherits gets the wrong key.
-type renaming struct{ *memory.Backend }
+// keyPrefixNode changes the keys of the required verbs. The Park that it inherits gets the wrong key.
+type keyPrefixNode struct{ *memory.Backend }
 
-func renamed(l backend.Lease) backend.Lease {
+func withKeyPrefix(l backend.Lease) backend.Lease {
 	l.Key = "tenant/" + l.Key
 	return l
 }
 
-func (r renaming) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-	got, err := r.Backend.Acquire(ctx, renamed(l))
+func (r keyPrefixNode) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+	got, err := r.Backend.Acquire(ctx, withKeyPrefix(l))
 	got.Key = l.Key
 	return got, err
 }
 
-func (r renaming) Renew(ctx context.Context, l backend.Lease) error {
-	return r.Backend.Renew(ctx, renamed(l))
+func (r keyPrefixNode) Renew(ctx context.Context, l backend.Lease) error {
+	return r.Backend.Renew(ctx, withKeyPrefix(l))
 }
 
-func (r renaming) Release(ctx context.Context, l backend.Lease) error {
-	return r.Backend.Release(ctx, renamed(l))
+func (r keyPrefixNode) Release(ctx context.Context, l backend.Lease) error {
+	return r.Backend.Release(ctx, withKeyPrefix(l))
 }
 
 func TestParkThatBypassesTheNodesLayersLosesNoLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, err := quorum.New([]backend.Backend{renaming{memory.New(nil)}, renaming{memory.New(nil)}, renaming{memory.New(nil)}}, nil)
+		q, err := quorum.New([]backend.Backend{keyPrefixNode{memory.New(nil)}, keyPrefixNode{memory.New(nil)}, keyPrefixNode{memory.New(nil)}}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}

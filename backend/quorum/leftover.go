@@ -33,12 +33,12 @@ func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnav
 // ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
-	answers := b.count(isOK|isHeld) - b.countFunc(b.isSuspect) // the answers of nodes that have no leftover
+	answers := b.count(isOK|isHeld) - b.countFunc(b.isLongRefusal) // the answers of nodes that have no leftover
 	if answers >= b.need {
 		return nil
 	}
 
-	s := b.inspectDoubtful()
+	s := b.inspectForLeftovers()
 	hasNoPark := func(r *reply[backend.Inspection]) bool { return r.has(isOK) && !r.value.Parked }
 	isSplit := func() bool { return answers+s.countFunc(hasNoPark) >= b.need }
 	hasHolder := func() bool { return viewOf(s).isUnanimous() } // a holder can exist although the refusals had different tokens
@@ -50,30 +50,32 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 		failure.Verdict = backend.ErrHeld
 	case !isSplit():
 		failure.Verdict = nil
-		b.blameDoubtful(failure, s.replies)
+		b.reportLeftovers(failure, s.replies)
 	}
 	return nil
 }
 
-// isSuspect reports whether the node has refused for so long that a park may be the reason.
-func (b *ballot) isSuspect(r *grant) bool { return r.has(isHeld) && r.value.TTL > b.want.TTL }
+// isLongRefusal reports whether the node has refused for so long that a park may be the reason.
+func (b *ballot) isLongRefusal(r *acquireReply) bool {
+	return r.has(isHeld) && r.value.TTL > b.want.TTL
+}
 
-// isDoubtful reports whether the node's vote leaves open if it has a leftover.
-func (b *ballot) isDoubtful(r *grant) bool { return b.isSuspect(r) || mayYetGrant(r) }
+// mayHaveLeftover reports whether the node's vote leaves open if it has a leftover.
+func (b *ballot) mayHaveLeftover(r *acquireReply) bool { return b.isLongRefusal(r) || mayYetGrant(r) }
 
-// inspectDoubtful asks the doubtful nodes for the state of the key.
-func (b *ballot) inspectDoubtful() *votes[backend.Inspection] {
+// inspectForLeftovers asks the doubtful nodes for the state of the key.
+func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
 	for i, n := range b.q.nodes {
 		switch r := &b.replies[i]; {
-		case !b.isDoubtful(r):
+		case !b.mayHaveLeftover(r):
 			s.skip(n, backend.ErrHeld) // any error keeps the node out of the counts
 		case r.has(isOpen) && n.health.at(time.Now()).aside:
 			s.skip(n, &asideError{})
 		default:
 			s.ask(context.WithoutCancel(b.ctx), n, b.q.opts.NodeTimeout, func(ctx context.Context, n *node) (backend.Inspection, error) {
 				seen, err := n.stack.Inspect(ctx, b.want.Key)
-				if b.isSuspect(r) && err != nil {
+				if b.isLongRefusal(r) && err != nil {
 					return backend.Inspection{}, nil // report no park, so the node's refusal counts
 				}
 				return seen, err
@@ -83,8 +85,8 @@ func (b *ballot) inspectDoubtful() *votes[backend.Inspection] {
 	return s
 }
 
-// blameDoubtful puts the leftovers and the failures that inspectDoubtful has found into the error.
-func (b *ballot) blameDoubtful(failure *backend.QuorumError, inspections []reply[backend.Inspection]) {
+// reportLeftovers puts the leftovers and the failures that inspectForLeftovers has found into the error.
+func (b *ballot) reportLeftovers(failure *backend.QuorumError, inspections []reply[backend.Inspection]) {
 	for i, r := range inspections {
 		why := r.err
 		if r.has(isOK) && r.value.Parked {
@@ -96,7 +98,7 @@ func (b *ballot) blameDoubtful(failure *backend.QuorumError, inspections []reply
 				For:  r.value.Left,
 			}
 		}
-		if why != nil && b.isDoubtful(&b.replies[i]) {
+		if why != nil && b.mayHaveLeftover(&b.replies[i]) {
 			failure.Nodes[i] = why
 		}
 	}

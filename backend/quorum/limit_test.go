@@ -10,15 +10,15 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// limited takes terms up to a limit of its own.
-type limited struct {
+// maxTTLNode takes terms up to a limit of its own.
+type maxTTLNode struct {
 	*memory.Backend
 	limit time.Duration
 }
 
-func (b limited) MaxTTL() time.Duration { return b.limit }
+func (b maxTTLNode) MaxTTL() time.Duration { return b.limit }
 
-func TestLargestTermIsWhatAMajorityTakes(t *testing.T) {
+func TestMaxTTLIsWhatAMajorityAccepts(t *testing.T) {
 	for _, tc := range []struct {
 		limits []time.Duration // in seconds
 		want   time.Duration
@@ -29,7 +29,7 @@ func TestLargestTermIsWhatAMajorityTakes(t *testing.T) {
 	} {
 		var nodes []backend.Backend
 		for _, s := range tc.limits {
-			nodes = append(nodes, limited{memory.New(nil), s * time.Second})
+			nodes = append(nodes, maxTTLNode{memory.New(nil), s * time.Second})
 		}
 		q, err := quorum.New(nodes, nil)
 		if err != nil {

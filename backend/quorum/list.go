@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	listTimeouts   = 60 // a node may have to scan all of its keys, so it gets this many NodeTimeouts
-	maxInspections = 32 // the most keys that one List inspects at the same time
+	listTimeoutFactor = 60 // a node may have to scan all of its keys, so it gets this many NodeTimeouts
+	maxInspections    = 32 // the most keys that one List inspects at the same time
 )
 
 // List merges the lists of the nodes, of which a majority has to answer without being quarantined. It includes free
@@ -52,7 +52,7 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 }
 
 // listNodes returns the nodes' listings, by key.
-func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view, error) {
+func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyView, error) {
 	if err := q.begin(ctx, "list", prefix, backend.ValidatePrefix(prefix)); err != nil {
 		return nil, err
 	}
@@ -63,12 +63,12 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	defer cancel()
 	begun := time.Now()
 	s := newSurvey[[]backend.Listing](q, "list", prefix)
-	s.askInUse(scans, listTimeouts*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
+	s.askInUse(scans, listTimeoutFactor*q.opts.NodeTimeout, func(ctx context.Context, n *node) ([]backend.Listing, error) {
 		all, err := n.stack.List(ctx, prefix)
 		if err != nil {
 			return nil, err
 		}
-		return all, n.vouch(ctx) // a quarantined node may have lost keys that belong in the list
+		return all, n.checkNoLeaseLost(ctx) // a quarantined node may have lost keys that belong in the list
 	})
 	if err := s.collect(ctx, s.agreed); err != nil {
 		return nil, err
@@ -76,12 +76,12 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]view
 	if !s.agreed() {
 		return nil, s.failure()
 	}
-	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), never) // the remaining nodes may have leftovers
-	views := make(map[string]view)
+	s.collectRest(ctx, q.silenceLimit()+time.Since(begun), neverEnough) // the remaining nodes may have leftovers
+	views := make(map[string]keyView)
 	for _, r := range s.replies {
 		for _, l := range r.value {
 			nodes := append(views[l.Key].nodes, l.Inspection)
-			views[l.Key] = view{need: q.majority, nodes: nodes}
+			views[l.Key] = keyView{need: q.majority, nodes: nodes}
 		}
 	}
 	return views, nil

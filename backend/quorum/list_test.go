@@ -12,11 +12,11 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-func leaseOf(key string) backend.Lease {
+func leaseOnKey(key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: "owner of " + key, TTL: 10 * time.Minute, Start: time.Now()}
 }
 
-func states(all []backend.Listing) (texts []string) {
+func formatListings(all []backend.Listing) (texts []string) {
 	for _, l := range all {
 		state := "held"
 		switch {
@@ -32,37 +32,37 @@ func states(all []backend.Listing) (texts []string) {
 	return texts
 }
 
-// undescribed is a node that lists nothing, as one may that has missed the descriptions.
-type undescribed struct{ *remote }
+// emptyListNode is a node that lists nothing, as one may that has missed the descriptions.
+type emptyListNode struct{ *remoteNode }
 
-func (undescribed) List(context.Context, string) ([]backend.Listing, error) { return nil, nil }
+func (emptyListNode) List(context.Context, string) ([]backend.Listing, error) { return nil, nil }
 
 func TestListMergesTheNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		leaveLeftover(t, nodes, 2, leaseOf("job/d"))
-		mustPark(t, q, leaseOf("job/c"))
-		holdOnAll(t, q, leaseOf("job/a"))
-		holdOnAll(t, q, leaseOf("other"))
-		if _, err := q.Revoke(t.Context(), "job/b", holdOnAll(t, q, leaseOf("job/b")).Token); err != nil {
+		leaveLeftover(t, nodes, 2, leaseOnKey("job/d"))
+		mustPark(t, q, leaseOnKey("job/c"))
+		holdOnAll(t, q, leaseOnKey("job/a"))
+		holdOnAll(t, q, leaseOnKey("other"))
+		if _, err := q.Revoke(t.Context(), "job/b", holdOnAll(t, q, leaseOnKey("job/b")).Token); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := nodes[1].Acquire(t.Context(), leaseOf("job/minority")); err != nil {
+		if _, err := nodes[1].Acquire(t.Context(), leaseOnKey("job/minority")); err != nil {
 			t.Fatal(err)
 		}
 		check := func(when string, b backend.Lister, want ...string) {
 			t.Helper()
 			begun := time.Now()
 			got, err := b.List(t.Context(), "job/")
-			if err != nil || !slices.Equal(states(got), want) || time.Since(begun) > 2*time.Second {
-				t.Errorf("%s: got %q, %v after %v; want %q", when, states(got), err, time.Since(begun), want)
+			if err != nil || !slices.Equal(formatListings(got), want) || time.Since(begun) > 2*time.Second {
+				t.Errorf("%s: got %q, %v after %v; want %q", when, formatListings(got), err, time.Since(begun), want)
 			}
 		}
 		nodes[2].setDelay(20 * ms)
 		all := []string{"job/a: held", "job/b: revoked", "job/c: parked", "job/d: 1 leftover"}
 		check("healthy", q, all...)
-		check("two nodes list nothing", quorumOf[backend.Backend](t, undescribed{nodes[0]}, undescribed{nodes[1]}, nodes[2]), all...)
+		check("two nodes list nothing", quorumOf[backend.Backend](t, emptyListNode{nodes[0]}, emptyListNode{nodes[1]}, nodes[2]), all...)
 
 		nodes[2].freeze()
 		check("one node is frozen", q, append(all[:3:3], "job/minority: held")...) // the frozen node may have it too
@@ -78,7 +78,7 @@ func TestListOutlastsNodeTimeoutAndEndsWithItsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		holdOnAll(t, q, leaseOf("a"))
+		holdOnAll(t, q, leaseOnKey("a"))
 		for _, n := range nodes {
 			n.freeze()
 			time.AfterFunc(10*time.Second, n.thaw)
@@ -94,8 +94,8 @@ func TestListOutlastsNodeTimeoutAndEndsWithItsContext(t *testing.T) {
 	})
 }
 
-func TestListOnNodesThatCannotIsUnsupported(t *testing.T) {
-	if _, err := quorumOf(t, &server{}, &server{}, &server{}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
+func TestListNeedsNodeSupport(t *testing.T) {
+	if _, err := quorumOf(t, &modelServer{}, &modelServer{}, &modelServer{}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("got %v, want ErrUnsupported", err)
 	}
 }

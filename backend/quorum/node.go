@@ -27,7 +27,7 @@ type node struct {
 
 	slots   chan struct{} // has an element for each request in flight
 	health  health
-	server  identity
+	server  serverIdentity
 	pending pendingReleases
 
 	straggles atomic.Bool // collectRest timed out on the node, and no survey got a prompt reply since
@@ -54,11 +54,11 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	n.waiter = n.stack.Waiter()
 
 	n.health = health{
-		name:     n.name,
-		interval: q.silenceLimit(),
-		timeout:  q.opts.NodeTimeout,
-		onNode:   q.opts.OnNode,
-		guarded:  n.guard != nil,
+		name:       n.name,
+		minSilence: q.silenceLimit(),
+		maxSilence: q.opts.NodeTimeout,
+		onNode:     q.opts.OnNode,
+		isGuard:    n.guard != nil,
 	}
 	return n
 }
@@ -108,8 +108,8 @@ func (n *node) admit(op, key string, r *round) (nodeRequest, error) {
 	return nr, nil
 }
 
-// force admits a request even if the node is set aside.
-func (n *node) force(op, key string) nodeRequest {
+// forceAdmit admits a request even if the node is set aside.
+func (n *node) forceAdmit(op, key string) nodeRequest {
 	return nodeRequest{node: n, op: op, key: key, forced: true}
 }
 
@@ -140,7 +140,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	bound := lazy.WithDeadline(context.WithoutCancel(ctx), begun.Add(nr.q.opts.NodeTimeout))
 	defer bound.Cancel(nil)
 	err := verb(bound)
-	if err == errDeclined {
+	if err == errBatchDeclined {
 		nr.health.cancel(begun)
 		return err
 	}
@@ -150,7 +150,7 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 		// it is quarantined, if that check is due.
 		nr.pending.sendSoon()
 		if nr.guard != nil && nr.health.startRecheck() {
-			nr.q.spawn(nr.recheck)
+			nr.q.spawn(nr.recheckQuarantine)
 		}
 		return nr.wrap(err)
 	}

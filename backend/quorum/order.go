@@ -2,14 +2,14 @@ package quorum
 
 import "sync"
 
-// order makes the requests for one key reach each node in the order in which they were made. A
+// requestOrder makes the requests for one key reach each node in the order in which they were made. A
 // release must not overtake its acquire, and the next acquire of this process must not be refused
 // because of its own last lease.
 //
 // All nodes see attempts and releases in nearly the same order, so contending clients seldom split
 // the vote. A holder's requests do not wait for those of other owners: there may be many on a slow
 // node, and a renewal would come too late.
-type order struct {
+type requestOrder struct {
 	nodes   int
 	mu      sync.Mutex
 	keys    map[string]*keyOrder   // the keys for which calls are running
@@ -19,10 +19,10 @@ type order struct {
 
 // keyOrder is the order of the requests for one key.
 type keyOrder struct {
-	key     string
-	attempt sync.Mutex // held while an attempt queues its requests, so that all nodes see one order
-	refs    int        // calls, their requests and pending releases that are not done
-	last    []lastRequests
+	key       string
+	attemptMu sync.Mutex // held while an attempt queues its requests, so that all nodes see one order
+	refs      int        // calls, their requests and pending releases that are not done
+	last      []lastRequests
 }
 
 // lastRequests has the channels that are closed when the last requests to a node are done: one for
@@ -32,13 +32,13 @@ type lastRequests struct{ other, holder chan struct{} }
 // call is one call of a verb, for one key and one owner. Its methods about the owner are in
 // owner.go.
 type call struct {
-	order *order
+	order *requestOrder
 	key   *keyOrder
 	owner *ownerState
 }
 
 // begin starts a call. The caller must call its end method.
-func (o *order) begin(key, owner string) *call {
+func (o *requestOrder) begin(key, owner string) *call {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	k := o.keys[key]
@@ -71,39 +71,39 @@ func (c *call) unref() {
 	}
 }
 
-// queued is a request's place in the order of the requests to one node.
-type queued struct {
-	call  *call
-	node  int
-	ahead [3]chan struct{} // closed when the earlier requests are done; nil where there is none
-	mine  chan struct{}    // closed when this request is done
+// queuedRequest is a request's place in the order of the requests to one node.
+type queuedRequest struct {
+	call     *call
+	node     int
+	ahead    [3]chan struct{} // closed when the earlier requests are done; nil where there is none
+	finished chan struct{}    // closed when this request is done
 }
 
 // queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock and keeps it,
 // and the request waits only for that owner's earlier requests. The caller must call done on the result.
-func (c *call) queue(node int, holds bool) *queued {
+func (c *call) queue(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	own := &c.owner.nodes[node].last
+	own := &c.owner.nodes[node].lastRequestDone
 	all := &c.key.last[node]
-	r := &queued{call: c, node: node, mine: make(chan struct{})}
-	if holds {
+	r := &queuedRequest{call: c, node: node, finished: make(chan struct{})}
+	if isHolder {
 		r.ahead[0] = *own
-		all.holder = r.mine
+		all.holder = r.finished
 	} else {
 		r.ahead = [3]chan struct{}{*own, all.other, all.holder}
-		all.other = r.mine
+		all.other = r.finished
 	}
-	*own = r.mine
+	*own = r.finished
 	c.ref()
 	return r
 }
 
 // isFirst reports whether no earlier request was running when this one was queued.
-func (r *queued) isFirst() bool { return r.ahead == [3]chan struct{}{} }
+func (r *queuedRequest) isFirst() bool { return r.ahead == [3]chan struct{}{} }
 
 // wait returns when the earlier requests are done. The node's time-out limits each of them.
-func (r *queued) wait() {
+func (r *queuedRequest) wait() {
 	for _, before := range r.ahead {
 		if before != nil {
 			<-before
@@ -112,16 +112,16 @@ func (r *queued) wait() {
 }
 
 // done lets the requests behind this one go ahead.
-func (r *queued) done() {
-	close(r.mine)
+func (r *queuedRequest) done() {
+	close(r.finished)
 	c := r.call
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 
 	// Clear each record that names this request as the last, so that the next request has nothing to wait for.
 	all := &c.key.last[r.node]
-	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].last, &all.other, &all.holder} {
-		if *last == r.mine {
+	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].lastRequestDone, &all.other, &all.holder} {
+		if *last == r.finished {
 			*last = nil
 		}
 	}

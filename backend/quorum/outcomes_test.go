@@ -16,65 +16,65 @@ import (
 
 // What can befall an attempt on one node.
 const (
-	grants   = iota
-	refuses                       // another holds the key
-	deaf                          // the request never arrives
-	mute                          // it is carried out, and the reply never arrives
-	fates                         // how many there are
-	hurried  = ms                 // one round trip
-	deadline = time.Second + 4*ms // a node's time-out, and the ways
+	nodeGrants       = iota
+	nodeRefuses                           // another holds the key
+	nodeLosesRequest                      // the request never arrives
+	nodeLosesReply                        // it is carried out, and the reply never arrives
+	numNodeOutcomes                       // how many there are
+	oneRoundTrip     = ms                 // one round trip
+	attemptTimeLimit = time.Second + 4*ms // a node's time-out, and the ways
 )
 
 // This tries each combination of outcomes on three and on five nodes. The attempt returns what the
 // nodes' answers allow, as soon as they do. Afterwards no node keeps the key: the quorum releases
 // it after ErrHeld, and Release does otherwise.
-func TestAttemptLeavesNothingWhateverBefallsItsNodes(t *testing.T) {
-	t.Run("three", func(t *testing.T) { everyAttempt(t, 3) })
+func TestAcquireLeavesNoKeyForAnyNodeOutcomes(t *testing.T) {
+	t.Run("three", func(t *testing.T) { checkAllOutcomes(t, 3) })
 	t.Run("five", func(t *testing.T) {
 		effort.Full(t, "each outcome of an attempt on five nodes")
-		everyAttempt(t, 5)
+		checkAllOutcomes(t, 5)
 	})
 }
 
-func everyAttempt(t *testing.T, nodes int) {
+func checkAllOutcomes(t *testing.T, nodes int) {
 	combinations := 1
 	for range nodes {
-		combinations *= fates
+		combinations *= numNodeOutcomes
 	}
 	for i := range combinations {
-		var befall []int
+		var outcomes []int
 		for range nodes {
-			befall = append(befall, i%fates)
-			i /= fates
+			outcomes = append(outcomes, i%numNodeOutcomes)
+			i /= numNodeOutcomes
 		}
-		synctest.Test(t, func(t *testing.T) { attempt(t, befall) })
+		synctest.Test(t, func(t *testing.T) { checkAttempt(t, outcomes) })
 	}
 }
 
-func attempt(t *testing.T, befall []int) {
-	c := newCluster(make([]backend.Token, len(befall))...)
-	var count [fates]int
-	for i, f := range befall {
+func checkAttempt(t *testing.T, outcomes []int) {
+	c := newCluster(make([]backend.Token, len(outcomes))...)
+	var count [numNodeOutcomes]int
+	for i, f := range outcomes {
 		count[f]++
-		if f == refuses {
+		if f == nodeRefuses {
 			c[i].giveTo("other", time.Hour)
 		}
 	}
-	q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+	q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 		if op != "acquire" {
-			return fate{there: ms}
+			return messageFate{requestDelay: ms}
 		}
-		return fate{there: ms, lost: befall[node] == deaf, mute: befall[node] == mute}
+		return messageFate{requestDelay: ms, requestLost: outcomes[node] == nodeLosesRequest, replyLost: outcomes[node] == nodeLosesReply}
 	})
-	want, begun, need := lease("a"), time.Now(), len(befall)/2+1
+	want, begun, need := leaseFor("a"), time.Now(), len(outcomes)/2+1
 	got, err := q.Acquire(t.Context(), want)
 	took := time.Since(begun)
-	switch answers := count[grants] + count[refuses]; {
-	case (err == nil) != (count[grants] >= need), errors.Is(err, backend.ErrHeld) != (count[grants] < need && answers >= need),
+	switch answers := count[nodeGrants] + count[nodeRefuses]; {
+	case (err == nil) != (count[nodeGrants] >= need), errors.Is(err, backend.ErrHeld) != (count[nodeGrants] < need && answers >= need),
 		errors.Is(err, context.DeadlineExceeded):
-		t.Errorf("fates %v: got %v", befall, err)
-	case (err == nil || count[refuses] >= need) && took > hurried, took > deadline:
-		t.Errorf("fates %v: %v after %v", befall, err, took)
+		t.Errorf("fates %v: got %v", outcomes, err)
+	case (err == nil || count[nodeRefuses] >= need) && took > oneRoundTrip, took > attemptTimeLimit:
+		t.Errorf("fates %v: %v after %v", outcomes, err, took)
 	}
 	if err == nil {
 		want = got
@@ -84,7 +84,7 @@ func attempt(t *testing.T, befall []int) {
 	}
 	time.Sleep(time.Until(begun.Add(3 * time.Second))) // the term is 8 s
 	if owners := strings.Join(c.owners(), ","); strings.Contains(owners, "a") {
-		t.Errorf("fates %v: after %v, %q hold the key", befall, err, owners)
+		t.Errorf("fates %v: after %v, %q hold the key", outcomes, err, owners)
 	}
 }
 
@@ -101,9 +101,9 @@ func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 				c[i].giveTo("other", time.Hour)
 			}
 			begun := time.Now()
-			_, err := c.client(t, nil, only(up...)).Acquire(t.Context(), lease("a"))
+			_, err := c.newClient(t, nil, reachOnly(up...)).Acquire(t.Context(), leaseFor("a"))
 			took, odd := time.Since(begun), n%2 == 1
-			if err == nil || errors.Is(err, backend.ErrHeld) != odd || odd && took > hurried || took > deadline {
+			if err == nil || errors.Is(err, backend.ErrHeld) != odd || odd && took > oneRoundTrip || took > attemptTimeLimit {
 				t.Errorf("%d refusals of %d: %v after %v", len(up), n, err, took)
 			}
 		})
@@ -112,19 +112,19 @@ func TestRefusalsThatRuleOutAMajorityAreEnough(t *testing.T) {
 
 // A silent node delays a call by at most NodeTimeout, which is not reported as the caller's
 // deadline. The error names the node. A call waits for no more nodes than it needs.
-func TestSilentNodesBoundTheVerbsAndAreNamed(t *testing.T) {
+func TestSilentNodesTimeOutAndAreNamedInError(t *testing.T) {
 	for silent := 1; silent <= 2; silent++ {
 		synctest.Test(t, func(t *testing.T) {
 			c, hush := newCluster(0, 0, 0), new(atomic.Int32)
-			q := c.client(t, &quorum.Options{NodeTimeout: 300 * ms}, func(node int, _ string, _ backend.Lease) fate {
-				return fate{there: ms, lost: node >= 3-int(hush.Load())}
+			q := c.newClient(t, &quorum.Options{NodeTimeout: 300 * ms}, func(node int, _ string, _ backend.Lease) messageFate {
+				return messageFate{requestDelay: ms, requestLost: node >= 3-int(hush.Load())}
 			})
 			held := mustAcquire(t, q, "a")
 			time.Sleep(5 * ms) // then it is on all nodes
 			hush.Store(int32(silent))
 			for _, verb := range []string{"renew", "acquire", "release"} {
 				begun := time.Now()
-				err := verbs(t, q, held)[verb]()
+				err := callsByVerb(t, q, held)[verb]()
 				took := time.Since(begun)
 				if silent == 1 {
 					if err != nil || took != ms {
@@ -144,7 +144,7 @@ func TestSilentNodesBoundTheVerbsAndAreNamed(t *testing.T) {
 	}
 }
 
-func verbs(t *testing.T, q *quorum.Backend, l backend.Lease) map[string]func() error {
+func callsByVerb(t *testing.T, q *quorum.Backend, l backend.Lease) map[string]func() error {
 	return map[string]func() error{
 		"renew":   func() error { return q.Renew(t.Context(), l) },
 		"acquire": func() error { _, err := q.Acquire(t.Context(), l); return err },

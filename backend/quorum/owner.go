@@ -8,10 +8,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxDelay is the longest time that an unanswered request is expected to travel. A frozen server runs
+// maxRequestDelay is the longest time that an unanswered request is expected to travel. A frozen server runs
 // the request when it wakes, and a term counts from then, so the end of the caller's term proves
 // nothing about that server.
-const maxDelay = 24 * time.Hour
+const maxRequestDelay = 24 * time.Hour
 
 // ownerState is everything that is known about one owner. It exists while a call for the owner is
 // running, and while a node may store anything for it. The order's mutex guards it.
@@ -37,27 +37,27 @@ type ownerState struct {
 	repair           *repair // nil if none is planned or running
 	repairsCancelled bool    // only the caller's renewals repair nodes from now on
 
-	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
-	complete bool      // the state began with the owner's first call, so nodes covers all requests
-	nodes    []ownerOnNode
+	forgetAt       time.Time // when the state can be dropped; if zero, as soon as refs is 0
+	hasFullHistory bool      // the state began with the owner's first call, so nodes covers all requests
+	nodes          []ownerOnNode
 }
 
 // ownerOnNode is the state of an owner on one node. Unless ownerState.complete is set, the node may have granted
 // the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
-	requests    int           // how many requests, other than releases, may have reached the node
-	unanswered  int           // how many of those were sent since the node's last answer
-	holds       bool          // the node's last answer was that the owner has the lease
-	refusedIn   *call         // the call whose Acquire was the last request, if the node has refused it
-	released    bool          // the owner was released on this node, while the hold goes on elsewhere
-	promise     promise       // the node's promise that ends last
-	described   *description  // the last description that the node stored; nil after it lost the lease
-	repairTries int           // early renewals for this node since its last promise
-	last        chan struct{} // closed when the last request is done; nil if none is in progress
+	requests        int           // how many requests, other than releases, may have reached the node
+	unanswered      int           // how many of those were sent since the node's last answer
+	holds           bool          // the node's last answer was that the owner has the lease
+	refusedIn       *call         // the call whose Acquire was the last request, if the node has refused it
+	released        bool          // the owner was released on this node, while the hold goes on elsewhere
+	promise         promise       // the node's promise that ends last
+	described       *description  // the last description that the node stored; nil after it lost the lease
+	repairTries     int           // early renewals for this node since its last promise
+	lastRequestDone chan struct{} // closed when the last request is done; nil if none is in progress
 }
 
 // owner returns the state of an owner, and creates it if there is none.
-func (o *order) owner(owner string) *ownerState {
+func (o *requestOrder) owner(owner string) *ownerState {
 	s := o.owners[owner]
 	if s != nil {
 		return s
@@ -72,13 +72,13 @@ func (o *order) owner(owner string) *ownerState {
 }
 
 // dropExpired forgets the owners that were never released, and whose leases have ended.
-func (o *order) dropExpired(now time.Time) {
+func (o *requestOrder) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
 		forgetAt := s.forgetAt
 		unanswered := slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 })
 		// Keep the owner longer if an Acquire may be unanswered, since a node may grant it much later.
 		if unanswered && !s.askedAt.IsZero() {
-			forgetAt = forgetAt.Add(maxDelay)
+			forgetAt = forgetAt.Add(maxRequestDelay)
 		}
 		if s.refs == 0 && !now.Before(forgetAt) {
 			delete(o.owners, owner)
@@ -88,7 +88,7 @@ func (o *order) dropExpired(now time.Time) {
 
 // unref drops one reference to an owner. It forgets the owner if no reference is left, and no node can have a lease
 // or a queue entry for it.
-func (o *order) unref(s *ownerState) {
+func (o *requestOrder) unref(s *ownerState) {
 	s.refs--
 	mayHaveLease := !s.released && !s.forgetAt.IsZero()
 	mayBeQueued := s.ticket != ""
@@ -104,32 +104,34 @@ func latest(a, b time.Time) time.Time {
 	return b
 }
 
-// keep makes the state last at least until the given time, unless the owner is released.
-func (s *ownerState) keep(until time.Time) { s.forgetAt = latest(until, s.forgetAt) }
+// keepUntil makes the state last at least until the given time, unless the owner is released.
+func (s *ownerState) keepUntil(until time.Time) { s.forgetAt = latest(until, s.forgetAt) }
 
 func (s *ownerState) keepParked(until time.Time) {
 	s.parkEnds = latest(until, s.parkEnds)
-	s.keep(until)
+	s.keepUntil(until)
 }
 
 // extend moves the end of the lease, but never back: a call that is repeated after a renewal has an
 // earlier Start.
 func (s *ownerState) extend(ends time.Time) {
 	s.ends = latest(ends, s.ends)
-	s.keep(ends)
+	s.keepUntil(ends)
 }
 
 // isReleased reports whether nothing but a release is to be sent to the node.
 func (s *ownerState) isReleased(node int) bool { return s.released || s.nodes[node].released }
 
-func (n *ownerOnNode) sent() {
+func (n *ownerOnNode) countRequest() {
 	n.requests++
 	n.unanswered++
 	n.refusedIn = nil // this request may be granted
 }
 
 // isUntouched reports whether the node is known to have nothing for this owner.
-func (s *ownerState) isUntouched(node int) bool { return s.complete && s.nodes[node].requests == 0 }
+func (s *ownerState) isUntouched(node int) bool {
+	return s.hasFullHistory && s.nodes[node].requests == 0
+}
 
 // noteAcquire records that the lease is requested. It returns the earlier state, and whether the
 // owner may hold the lease already. isNew means that the call shows no sign of an earlier one.
@@ -145,13 +147,13 @@ func (c *call) noteAcquire(want backend.Lease, isNew bool) (before ownerState, a
 
 	firstSeen := s.refs == 1 && s.forgetAt.IsZero()
 	if isNew && firstSeen {
-		s.complete = true
+		s.hasFullHistory = true
 	}
 	s.askedAt = cmp.Or(s.askedAt, want.Start)
 	ends := want.Start.Add(want.TTL)
 	s.granted = again && s.granted
 	if s.granted {
-		s.keep(ends) // the caller's grant ends as before, unless this call succeeds
+		s.keepUntil(ends) // the caller's grant ends as before, unless this call succeeds
 	} else {
 		s.extend(ends)
 	}
@@ -204,7 +206,7 @@ func (c *call) noteTransfer(to backend.Lease) backend.Token {
 	defer c.order.mu.Unlock()
 	s := c.owner
 	s.askedAt = cmp.Or(s.askedAt, to.Start)
-	s.keep(to.Start.Add(to.TTL))
+	s.keepUntil(to.Start.Add(to.TTL))
 	if s.granted && time.Now().Before(s.ends) {
 		return s.token
 	}
@@ -284,8 +286,8 @@ type ownerView struct {
 	granted             bool // the caller was told of a grant
 }
 
-// on returns the owner's state on a node.
-func (c *call) on(node int) ownerView {
+// ownerOn returns the owner's state on a node.
+func (c *call) ownerOn(node int) ownerView {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	s := c.owner
@@ -304,14 +306,14 @@ func (c *call) on(node int) ownerView {
 
 // isParked reports whether any node may have the key parked for the owner.
 func (c *call) isParked() bool {
-	return time.Now().Before(c.on(0).parkEnds) // parkEnds is the same for all nodes
+	return time.Now().Before(c.ownerOn(0).parkEnds) // parkEnds is the same for all nodes
 }
 
 // mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term that it can
-// have granted so far. If a request is unanswered, the node may still run it up to maxDelay later.
+// have granted so far. If a request is unanswered, the node may still run it up to maxRequestDelay later.
 func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	if v.unanswered > 0 {
-		return latest(v.parkEnds, termEnds).Add(maxDelay)
+		return latest(v.parkEnds, termEnds).Add(maxRequestDelay)
 	}
 	return latest(v.parkEnds, termEnds)
 }
@@ -324,7 +326,7 @@ func (c *call) trySend(node int) bool {
 	if c.owner.isReleased(node) {
 		return false
 	}
-	c.owner.nodes[node].sent()
+	c.owner.nodes[node].countRequest()
 	return true
 }
 
@@ -361,7 +363,7 @@ func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 func (c *call) noteRepairTry(nodes []int) (least int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	least = repairTries
+	least = maxRepairTries
 	for _, i := range nodes {
 		n := &c.owner.nodes[i]
 		n.repairTries++
@@ -380,7 +382,7 @@ func (c *call) endRepair(r *repair) {
 }
 
 // cancelRepairs stops the owner's repair, and prevents further ones. The caller's renewals still repair.
-func (o *order) cancelRepairs(owner string) {
+func (o *requestOrder) cancelRepairs(owner string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if s := o.owners[owner]; s != nil {
@@ -415,7 +417,7 @@ func (c *call) undoSend(node int) {
 func (c *call) noteSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
-	c.owner.nodes[node].sent()
+	c.owner.nodes[node].countRequest()
 }
 
 // noteAnswer records that the node has answered. Earlier requests have then taken effect, or never
@@ -463,7 +465,7 @@ func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 	c.owner.ticket = ticket
-	c.owner.keep(time.Now().Add(time.Minute)) // a caller that makes no call for a minute is gone
+	c.owner.keepUntil(time.Now().Add(time.Minute)) // a caller that makes no call for a minute is gone
 }
 
 // takeTicket returns the ticket, and forgets it.

@@ -36,15 +36,15 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	// Have the session repeat the Park, which repairs nodes that have lost it. If a majority needs every node, one
 	// such node ends the park, and no repair is possible.
 	if len(q.nodes) > q.majority {
-		backend.RepeatPark(ctx, q.repairEvery())
+		backend.RepeatPark(ctx, q.parkRepeatInterval())
 	}
 	repeated := c.notePark(held, d)
 
 	parkEnds := held.Start.Add(d - backend.Drift(d))
 	ask := func(nr nodeRequest) error { return nr.park(ctx, c, held, d, by) }
 	restore := func(nr nodeRequest) {
-		if nr.refill(ctx, held, parkEnds, c, nr.round) {
-			_ = nr.force("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
+		if nr.reacquire(ctx, held, parkEnds, c, nr.round) {
+			_ = nr.forceAdmit("park", held.Key).park(ctx, c, held, d, by) // the next Park tries again
 		}
 	}
 	err := q.extend(ctx, "park", c, ask, restore)
@@ -72,9 +72,9 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	})
 }
 
-// repairEvery is the time after which a session should repeat a Park. A node that has restarted is
+// parkRepeatInterval is the time after which a session should repeat a Park. A node that has restarted is
 // quarantined for longer than the largest term, so it gets a few chances before it counts again.
-func (q *Backend) repairEvery() time.Duration {
+func (q *Backend) parkRepeatInterval() time.Duration {
 	longest := q.MaxTTL()
 	return (longest - backend.Drift(longest)) / 3
 }
@@ -106,15 +106,15 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 // that misses a Park or its Release would otherwise be wrong for as long as the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 	for i, n := range q.nodes {
-		for last := c.on(i).last; last != nil; {
+		for last := c.ownerOn(i).lastRequestDone; last != nil; {
 			state := n.health.at(time.Now())
-			if state.aside || state.patience == 0 {
+			if state.aside || state.silenceLeft == 0 {
 				break
 			}
 			select {
 			case <-last:
 				last = nil
-			case <-time.After(state.patience): // look again: an answer to another request gives the node more time
+			case <-time.After(state.silenceLeft): // look again: an answer to another request gives the node more time
 			case <-ctx.Done():
 				return
 			}

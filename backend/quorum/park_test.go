@@ -14,11 +14,11 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-var nightly = backend.Holder{Label: "nightly"}
+var nightlyHolder = backend.Holder{Label: "nightly"}
 
-func park(q *quorum.Backend, held backend.Lease, d time.Duration) error {
+func parkFor(q *quorum.Backend, held backend.Lease, d time.Duration) error {
 	held.Start = time.Now()
-	return q.Park(context.Background(), held, d, nightly)
+	return q.Park(context.Background(), held, d, nightlyHolder)
 }
 
 // mustPark acquires a key and parks it for a day.
@@ -26,7 +26,7 @@ func mustPark(t *testing.T, q *quorum.Backend, want backend.Lease) backend.Lease
 	t.Helper()
 	held, err := q.Acquire(t.Context(), want)
 	if err == nil {
-		err = park(q, held, 24*time.Hour)
+		err = parkFor(q, held, 24*time.Hour)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -34,17 +34,17 @@ func mustPark(t *testing.T, q *quorum.Backend, want backend.Lease) backend.Lease
 	return held
 }
 
-func wantParked(t *testing.T, nodes []*remote, held backend.Lease) {
+func wantParked(t *testing.T, nodes []*remoteNode, held backend.Lease) {
 	t.Helper()
 	for i, n := range nodes {
-		if seen := n.sees(held.Key); !seen.Parked || seen.Token != held.Token {
+		if seen := n.stateOf(held.Key); !seen.Parked || seen.Token != held.Token {
 			t.Fatalf("node %d: got %+v, want it parked with token %d", i, seen, held.Token)
 		}
 	}
 }
 
 // leaveLeftover parks a key and releases it while one node is down. The process then exits.
-func leaveLeftover(t *testing.T, nodes []*remote, missed int, want backend.Lease) backend.Lease {
+func leaveLeftover(t *testing.T, nodes []*remoteNode, missed int, want backend.Lease) backend.Lease {
 	t.Helper()
 	q := quorumOf(t, nodes...)
 	held := mustPark(t, q, want)
@@ -57,8 +57,8 @@ func leaveLeftover(t *testing.T, nodes []*remote, missed int, want backend.Lease
 	return held
 }
 
-// setAside has the quorum set a node aside, which then comes back unnoticed.
-func setAside(t *testing.T, q *quorum.Backend, node *remote, held backend.Lease) {
+// forceSetAside has the quorum set a node aside, which then comes back unnoticed.
+func forceSetAside(t *testing.T, q *quorum.Backend, node *remoteNode, held backend.Lease) {
 	t.Helper()
 	node.setDown(true)
 	for range 5 {
@@ -78,18 +78,18 @@ func TestParkHasReachedAllNodesWhenItReturns(t *testing.T) {
 			nodes := newRemotes(5)
 			nodes[slow].setDelay(30 * ms)
 			q := quorumOf(t, nodes...)
-			held := mustPark(t, q, lease("a"))
+			held := mustPark(t, q, leaseFor("a"))
 			wantParked(t, nodes, held)
 
 			time.Sleep(time.Hour)
 			nodes[0].restartEmpty()
 			nodes[1].setDown(true)
 			other := quorumOf(t, nodes...)
-			if _, err := other.Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+			if _, err := other.Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 				t.Errorf("Acquire: got %v, want ErrHeld", err)
 			}
 			seen, err := other.Inspect(t.Context(), "k")
-			if err != nil || !seen.Parked || seen.Token != held.Token || seen.Left.Round(time.Hour) != 23*time.Hour || seen.Holder == nil || *seen.Holder != nightly {
+			if err != nil || !seen.Parked || seen.Token != held.Token || seen.Left.Round(time.Hour) != 23*time.Hour || seen.Holder == nil || *seen.Holder != nightlyHolder {
 				t.Errorf("Inspect: got %+v, %v", seen, err)
 			}
 		})
@@ -102,7 +102,7 @@ func TestParkWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 		nodes[1].freeze()
 		q, begun := quorumOf(t, nodes...), time.Now()
 		for i := range 10 {
-			want := lease(fmt.Sprint(i))
+			want := leaseFor(fmt.Sprint(i))
 			want.Key = want.Owner
 			mustPark(t, q, want)
 			time.Sleep(ms)
@@ -117,10 +117,10 @@ func TestParkNeedsAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		nodes[0].setDown(true)
 		nodes[1].restartEmpty()
-		if err := park(q, held, time.Hour); !errors.Is(err, backend.ErrUnavailable) {
+		if err := parkFor(q, held, time.Hour); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("got %v, want ErrUnavailable", err)
 		}
 		synctest.Wait()
@@ -132,11 +132,11 @@ func TestRepeatedParkOutlastsARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		held := mustPark(t, q, lease("a"))
+		held := mustPark(t, q, leaseFor("a"))
 		for _, n := range nodes {
 			time.Sleep(time.Hour)
 			n.restartEmpty()
-			if err := park(q, held, 2*time.Hour); err != nil {
+			if err := parkFor(q, held, 2*time.Hour); err != nil {
 				t.Fatal(err)
 			}
 			wantParked(t, nodes, held)
@@ -153,19 +153,19 @@ func TestLostParkLeavesNoLeftover(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newRemotes(3)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, lease("a"))
+			held := holdOnAll(t, q, leaseFor("a"))
 			if repeated {
-				if err := park(q, held, time.Hour); err != nil {
+				if err := parkFor(q, held, time.Hour); err != nil {
 					t.Fatal(err)
 				}
 			}
 			nodes[0].restartEmpty()
 			nodes[1].restartEmpty()
-			if err := park(q, held, time.Hour); !errors.Is(err, backend.ErrLost) {
+			if err := parkFor(q, held, time.Hour); !errors.Is(err, backend.ErrLost) {
 				t.Errorf("got %v, want ErrLost", err)
 			}
 			time.Sleep(10 * ms)
-			if kept := nodes[2].sees("k").Held; kept != repeated {
+			if kept := nodes[2].stateOf("k").Held; kept != repeated {
 				t.Errorf("repeated: %v, and the last node is kept for an importer: %v", repeated, kept)
 			}
 			time.Sleep(time.Second)
@@ -179,19 +179,19 @@ func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		held := mustPark(t, q, lease("a"))
+		held := mustPark(t, q, leaseFor("a"))
 		nodes[0].restartEmpty()
 		nodes[1].restartEmpty()
-		if err := park(q, held, time.Hour); !errors.Is(err, backend.ErrLost) {
+		if err := parkFor(q, held, time.Hour); !errors.Is(err, backend.ErrLost) {
 			t.Fatalf("Park: got %v, want ErrLost", err)
 		}
-		again, err := q.Acquire(t.Context(), lease("a"))
+		again, err := q.Acquire(t.Context(), leaseFor("a"))
 		if err != nil {
 			t.Fatal(err)
 		}
 
 		time.Sleep(time.Until(again.Until()) - ms)
-		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a rival's Acquire: got %v, want ErrHeld", err)
 		}
 		if err := q.Release(t.Context(), again); err != nil {
@@ -210,7 +210,7 @@ func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
 			return err
 		},
 		"Transfer": func(t *testing.T, q *quorum.Backend, held backend.Lease) error {
-			_, err := q.Transfer(t.Context(), held, lease("importer"))
+			_, err := q.Transfer(t.Context(), held, leaseFor("importer"))
 			return errors.Join(err, q.Close(t.Context()))
 		},
 	} {
@@ -218,14 +218,14 @@ func TestEndOfAParkReachesSlowNodesAndThoseSetAside(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newRemotes(5)
 				q := quorumOf(t, nodes...)
-				held := mustPark(t, q, lease("a"))
-				setAside(t, q, nodes[0], held)
+				held := mustPark(t, q, leaseFor("a"))
+				forceSetAside(t, q, nodes[0], held)
 				nodes[1].setDelay(30 * ms)
 				if err := end(t, q, held); err != nil {
 					t.Fatal(err)
 				}
 				for i, n := range nodes {
-					if n.sees("k").Parked {
+					if n.stateOf("k").Parked {
 						t.Errorf("node %d has a leftover", i)
 					}
 				}
@@ -238,7 +238,7 @@ func TestReleaseOfAParkIsRememberedUntilItsEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		held := mustPark(t, q, lease("a"))
+		held := mustPark(t, q, leaseFor("a"))
 		time.Sleep(time.Hour)
 		q.Remembered() // drops what has expired
 		nodes[2].setDown(true)
@@ -255,18 +255,18 @@ func TestReleaseOfAParkIsRememberedUntilItsEnd(t *testing.T) {
 func TestLeftoverIsSeenAndRemoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		held := leaveLeftover(t, nodes, 2, lease("a"))
+		held := leaveLeftover(t, nodes, 2, leaseFor("a"))
 		nodes[2].setDelay(40 * ms)
 		q := quorumOf(t, nodes...)
 		seen, err := q.Inspect(t.Context(), "k")
-		if err != nil || seen.Held || seen.Parked || seen.Leftovers != 1 || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != nightly {
+		if err != nil || seen.Held || seen.Parked || seen.Leftovers != 1 || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != nightlyHolder {
 			t.Fatalf("got %+v, %v; want one leftover of token %d", seen, err, held.Token)
 		}
 		next := mustAcquire(t, q, "b")
 		if _, err := q.Revoke(t.Context(), "k", seen.Token); err != nil {
 			t.Errorf("Revoke: %v", err)
 		}
-		if nodes[2].sees("k").Parked {
+		if nodes[2].stateOf("k").Parked {
 			t.Error("the leftover is still there")
 		}
 		if err := q.Renew(t.Context(), next); err != nil {
@@ -281,7 +281,7 @@ func TestLeftoverIsSeenAndRemoved(t *testing.T) {
 func TestInspectWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		leaveLeftover(t, nodes, 2, lease("a"))
+		leaveLeftover(t, nodes, 2, leaseFor("a"))
 		nodes[2].freeze()
 		q, begun := quorumOf(t, nodes...), time.Now()
 		for range 10 {
@@ -302,21 +302,21 @@ func TestInspectWaitsForAFrozenNodeOnlyOnce(t *testing.T) {
 }
 
 func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
-	for name, harm := range map[string]func(*remote){"down": func(r *remote) { r.setDown(true) }, "frozen": (*remote).freeze} {
+	for name, harm := range map[string]func(*remoteNode){"down": func(r *remoteNode) { r.setDown(true) }, "frozen": (*remoteNode).freeze} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newRemotes(3)
-				held := leaveLeftover(t, nodes, 0, lease("a"))
+				held := leaveLeftover(t, nodes, 0, leaseFor("a"))
 				harm(nodes[2])
-				q, want := quorumOf(t, nodes...), lease("b")
+				q, want := quorumOf(t, nodes...), leaseFor("b")
 				names := fmt.Sprintf("with token %d", held.Token)
-				for _, want := range []backend.Lease{want, want, lease("rival")} {
+				for _, want := range []backend.Lease{want, want, leaseFor("rival")} {
 					_, err := q.Acquire(t.Context(), want)
 					if errors.Is(err, backend.ErrHeld) || !errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), names) {
 						t.Fatalf("%s: got %v, want ErrUnavailable %s", want.Owner, err, names)
 					}
 				}
-				if err := q.Release(t.Context(), lease("rival")); err != nil {
+				if err := q.Release(t.Context(), leaseFor("rival")); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := q.Inspect(t.Context(), "k"); err == nil || !strings.Contains(err.Error(), names) {
@@ -325,7 +325,7 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 				nodes[2].setDown(false)
 				nodes[2].thaw()
 				time.Sleep(2 * time.Second)
-				holdOnAll(t, q, leaseOf("other")) // its probe shows that the node is back
+				holdOnAll(t, q, leaseOnKey("other")) // its probe shows that the node is back
 				if _, err := q.Acquire(t.Context(), want); err != nil {
 					t.Errorf("the same call when the node is back: %v", err)
 				}
@@ -339,7 +339,7 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		held := leaveLeftover(t, nodes, 0, lease("a"))
+		held := leaveLeftover(t, nodes, 0, leaseFor("a"))
 		nodes[2].setDown(true)
 		q := quorumOf(t, nodes...)
 		if _, err := q.Revoke(t.Context(), "k", held.Token); err == nil || backend.IsDefinite(err) {
@@ -351,30 +351,30 @@ func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 }
 
 // A long term on a minority is no leftover: its holder may have the node that is down.
-func TestLongTermAndAnUnavailableNodeAreHeld(t *testing.T) {
+func TestLongTermOnMinorityIsNotALeftover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		long := lease("a")
+		long := leaseFor("a")
 		long.TTL = time.Hour
 		holdOnAll(t, quorumOf(t, nodes...), long)
 		nodes[1].restartEmpty()
 		nodes[2].setDown(true)
-		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want ErrHeld", err)
 		}
 	})
 }
 
 // Leftovers of two parks block the key although all nodes are healthy.
-func TestLeftoversOfTwoParks(t *testing.T) {
+func TestLeftoversOfTwoParksBlockTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		leaveLeftover(t, nodes, 0, lease("a"))
+		leaveLeftover(t, nodes, 0, leaseFor("a"))
 		q := quorumOf(t, nodes...)
-		mustPark(t, q, lease("b"))
+		mustPark(t, q, leaseFor("b"))
 		nodes[1].restartEmpty()
 		time.Sleep(time.Minute)
-		want := lease("c")
+		want := leaseFor("c")
 		_, err := q.Acquire(t.Context(), want)
 		if errors.Is(err, backend.ErrHeld) || backend.UnavailableFor(err) < 23*time.Hour {
 			t.Fatalf("got %v, want an outage of nearly a day", err)
@@ -396,32 +396,32 @@ func TestLeftoversOfTwoParks(t *testing.T) {
 	})
 }
 
-// noParking is a node that finds out only when it is asked that it can't park.
-type noParking struct{ *remote }
+// parkUnsupportedNode is a node that finds out only when it is asked that it can't park.
+type parkUnsupportedNode struct{ *remoteNode }
 
-func (noParking) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
+func (parkUnsupportedNode) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
 	return errors.ErrUnsupported
 }
 
-func TestParkOnNodesThatCannotIsUnsupported(t *testing.T) {
+func TestParkNeedsNodeSupport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(2)
 		q := quorumOf[backend.Backend](t, nodes[0], nodes[1], newServer(0))
-		if err := park(q, holdOnAll(t, q, lease("a")), time.Hour); !errors.Is(err, errors.ErrUnsupported) || nodes[0].sees("k").Parked {
+		if err := parkFor(q, holdOnAll(t, q, leaseFor("a")), time.Hour); !errors.Is(err, errors.ErrUnsupported) || nodes[0].stateOf("k").Parked {
 			t.Errorf("one node is no Parker: got %v, want ErrUnsupported and no change", err)
 		}
 
 		nodes = newRemotes(3)
-		q, err := quorum.New([]backend.Backend{noParking{nodes[0]}, noParking{nodes[1]}, noParking{nodes[2]}}, &quorum.Options{
+		q, err := quorum.New([]backend.Backend{parkUnsupportedNode{nodes[0]}, parkUnsupportedNode{nodes[1]}, parkUnsupportedNode{nodes[2]}}, &quorum.Options{
 			OnNode: func(s backend.NodeState) { t.Errorf("a healthy node was reported: %+v", s) },
 		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer q.Close(t.Context())
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		for range 5 {
-			if err := park(q, held, time.Hour); !errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrUnavailable) {
+			if err := parkFor(q, held, time.Hour); !errors.Is(err, errors.ErrUnsupported) || errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("got %v, want ErrUnsupported", err)
 			}
 			synctest.Wait()
@@ -429,17 +429,17 @@ func TestParkOnNodesThatCannotIsUnsupported(t *testing.T) {
 	})
 }
 
-// restarted is a quarantined node that, like a Redis server, grants a key although that does not count.
-type restarted struct{ *memory.Backend }
+// quarantinedNode is a quarantined node that, like a Redis server, grants a key although that does not count.
+type quarantinedNode struct{ *memory.Backend }
 
-func (r *restarted) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (r *quarantinedNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	_, _ = r.Backend.Acquire(ctx, want)
-	return backend.Lease{}, recovering
+	return backend.Lease{}, errRecovering
 }
 
 func TestParkReachesAQuarantinedNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		late := &restarted{memory.New(nil)}
+		late := &quarantinedNode{memory.New(nil)}
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), late}, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -449,7 +449,7 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 		time.Sleep(10 * ms)
 		synctest.Wait()
 		late.Backend = memory.New(nil) // it restarts without its data
-		if err := park(q, held, time.Hour); err != nil {
+		if err := parkFor(q, held, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -463,7 +463,7 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 func TestParkedLeaseKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		ahead := lease("a")
+		ahead := leaseFor("a")
 		ahead.Token = backend.MaxToken / 2
 		earlier, err := nodes[0].Acquire(t.Context(), ahead)
 		if err := errors.Join(err, nodes[0].Release(t.Context(), earlier)); err != nil {
@@ -471,7 +471,7 @@ func TestParkedLeaseKeepsItsToken(t *testing.T) {
 		}
 		nodes[0].setDelay(10 * ms)
 		q := quorumOf(t, nodes...)
-		held := mustPark(t, q, lease("b"))
+		held := mustPark(t, q, leaseFor("b"))
 
 		time.Sleep(time.Hour)
 		nodes[0].setDelay(0)
@@ -486,12 +486,12 @@ func TestParkedLeaseKeepsItsToken(t *testing.T) {
 func TestOwnerOfARevokedParkGetsANewToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := quorumOf(t, newRemotes(3)...)
-		held := mustPark(t, q, lease("a"))
+		held := mustPark(t, q, leaseFor("a"))
 		if _, err := q.Revoke(t.Context(), held.Key, held.Token); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Hour)
-		if got, err := q.Acquire(t.Context(), lease("a")); err != nil || got.Token <= held.Token {
+		if got, err := q.Acquire(t.Context(), leaseFor("a")); err != nil || got.Token <= held.Token {
 			t.Errorf("Acquire by the owner: token %d, %v; want more than %d", got.Token, err, held.Token)
 		}
 	})

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	maxPending   = 100_000 // releases that are remembered for one node
-	maxRedeliver = 64      // the most that are sent at the same time
+	maxPending     = 100_000 // releases that are remembered for one node
+	maxResendBatch = 64      // the most that are sent at the same time
 )
 
 // resendDelay is the time from a node's answer until its pending releases are sent.
@@ -85,7 +85,7 @@ func (q *releaseQueue) Pop() any {
 func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 	// Read the owner's state before the node's health, so that an answer that arrives between the two
 	// reads is not missed.
-	owner := c.on(p.node.index)
+	owner := c.ownerOn(p.node.index)
 	answeredAt := p.node.health.at(time.Now()).answeredAt
 	if owner.unanswered == 0 && owner.askedAt.After(answeredAt) {
 		return
@@ -110,7 +110,7 @@ func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
 		old.call.end()
 	}
 	p.pushLocked(r)
-	p.armLocked(p.node.health.interval)
+	p.armLocked(p.node.health.minSilence)
 }
 
 func (p *pendingReleases) pushLocked(r *pendingRelease) {
@@ -174,7 +174,7 @@ func (p *pendingReleases) startLocked() {
 // unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
 	defer p.node.q.inFlight.End()
-	for size := 1; ; size = min(2*size, maxRedeliver) {
+	for size := 1; ; size = min(2*size, maxResendBatch) {
 		batch := p.take(size)
 		if len(batch) == 0 {
 			return
@@ -208,7 +208,7 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	for p.queue.Len() > 0 && len(batch) < n {
 		r := p.queue[0]
 		p.removeLocked(r)
-		owner := r.call.on(p.node.index)
+		owner := r.call.ownerOn(p.node.index)
 		if now.Before(owner.mayHoldUntil(r.ends)) {
 			batch = append(batch, r)
 		} else {
@@ -225,7 +225,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	l := p.node.withOwnerSuffix(r.lease)
 	// Count the term from now. The node may have granted the lease just now, however old the request was.
 	l.Start = time.Now()
-	err := p.node.force("release", l.Key).run(ctx, func(ctx context.Context) error {
+	err := p.node.forceAdmit("release", l.Key).run(ctx, func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
 	})
 	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
@@ -250,7 +250,7 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 func (p *pendingReleases) pause(batch []*pendingRelease) {
 	after := p.node.q.opts.NodeTimeout
 	if slices.ContainsFunc(batch, func(r *pendingRelease) bool { return time.Now().Before(r.ends) }) {
-		after = p.node.health.interval
+		after = p.node.health.minSilence
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

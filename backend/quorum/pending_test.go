@@ -23,7 +23,7 @@ func TestGrantOfANodeThatWakesAfterTheTermIsReleased(t *testing.T) {
 				nodes := newRemotes(3)
 				q := quorumOf(t, nodes...)
 				nodes[2].freeze()
-				held := holdOnAll(t, q, lease("a"))
+				held := holdOnAll(t, q, leaseFor("a"))
 				nodes[2].setDown(true) // no release gets into its backlog
 				time.Sleep(releaseAfter)
 				q.Remembered()                   // drops what has expired
@@ -31,7 +31,7 @@ func TestGrantOfANodeThatWakesAfterTheTermIsReleased(t *testing.T) {
 				time.Sleep(10 * time.Minute)
 
 				nodes[2].thaw()
-				if !nodes[2].sees("k").Held {
+				if !nodes[2].stateOf("k").Held {
 					t.Fatal("the node did not grant the old Acquire")
 				}
 				nodes[2].setDown(false)
@@ -50,7 +50,7 @@ func TestReleaseIsForgottenIfTheNodeNeverGotTheAcquire(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
 		nodes[2].setDown(true)
-		if err := q.Release(t.Context(), holdOnAll(t, q, lease("a"))); err != nil {
+		if err := q.Release(t.Context(), holdOnAll(t, q, leaseFor("a"))); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
@@ -64,14 +64,14 @@ func TestCloseSendsPendingReleasesToANodeThatAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		nodes[2].setDown(true)
 		if err := q.Release(t.Context(), held); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
 		nodes[2].setDown(false)
-		other := lease("b")
+		other := leaseFor("b")
 		other.Key, other.Token = "other", 5 // with a floor, all nodes are asked at once
 		if _, err := q.Acquire(t.Context(), other); err != nil {
 			t.Fatal(err)
@@ -89,7 +89,7 @@ func TestCloseSendsPendingReleasesBehindALostOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
 		q := quorumOf(t, nodes...)
-		first, second := holdOnAll(t, q, leaseOf("a")), holdOnAll(t, q, leaseOf("b"))
+		first, second := holdOnAll(t, q, leaseOnKey("a")), holdOnAll(t, q, leaseOnKey("b"))
 		nodes[2].setDown(true)
 		for _, held := range []backend.Lease{first, second} {
 			if err := q.Release(t.Context(), held); err != nil {
@@ -100,8 +100,8 @@ func TestCloseSendsPendingReleasesBehindALostOne(t *testing.T) {
 		nodes[2].setDown(false)
 		nodes[2].freeze()
 		time.Sleep(130 * ms)
-		nodes[2].locked(func() { nodes[2].frozen, nodes[2].backlog = false, nil })
-		holdOnAll(t, q, leaseOf("c"))
+		nodes[2].withLock(func() { nodes[2].frozen, nodes[2].backlog = false, nil })
+		holdOnAll(t, q, leaseOnKey("c"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func TestCloseSendsPendingReleasesBehindALostOne(t *testing.T) {
 
 // A burst of calls succeeds, no node gets more than MaxInFlight at once, and a slow node gets every
 // release, however far it falls behind.
-func TestBurstOfReleases(t *testing.T) {
+func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 	const keys, limit = 150, 4
 	for name, c := range map[string]struct {
 		callers    int
@@ -155,8 +155,8 @@ func TestBurstOfReleases(t *testing.T) {
 					wantFree(t, nodes, fmt.Sprint(i))
 				}
 				for i, n := range nodes {
-					if n.peak > limit {
-						t.Errorf("node %d had %d requests at once, want at most %d", i, n.peak, limit)
+					if n.peakInFlight > limit {
+						t.Errorf("node %d had %d requests at once, want at most %d", i, n.peakInFlight, limit)
 					}
 				}
 			})
@@ -173,7 +173,7 @@ func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 		watched := backendtest.Through(nodes[2], func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 			got, err := next(ctx, c.Lease)
 			if c.Verb == backendtest.Release && err == nil {
-				nodes[2].locked(func() { sent = append(sent, c.Lease.Key) })
+				nodes[2].withLock(func() { sent = append(sent, c.Lease.Key) })
 			}
 			return got, err
 		})
@@ -182,7 +182,7 @@ func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer q.Close(context.Background())
-		older, newer := holdOnAll(t, q, leaseOf("b")), holdOnAll(t, q, leaseOf("a"))
+		older, newer := holdOnAll(t, q, leaseOnKey("b")), holdOnAll(t, q, leaseOnKey("a"))
 		nodes[2].freeze()
 		if err := q.Renew(t.Context(), older); err != nil {
 			t.Fatal(err)
@@ -199,7 +199,7 @@ func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 		nodes[2].thaw()
 		nodes[2].setDown(false)
 		time.Sleep(2 * time.Second)
-		nodes[2].locked(func() {
+		nodes[2].withLock(func() {
 			if want := []string{"b", "a"}; !slices.Equal(sent, want) {
 				t.Errorf("the node got the releases of %q, want %q", sent, want)
 			}

@@ -75,9 +75,9 @@ func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error
 	case err != nil:
 		return nil, err
 	case len(stamps) != len(keys):
-		return nil, countError(len(stamps), len(keys))
+		return nil, resultCountError(len(stamps), len(keys))
 	case slices.Contains(stamps, 0):
-		return stamps, n.vouch(ctx)
+		return stamps, n.checkNoLeaseLost(ctx)
 	}
 	return stamps, nil
 }

@@ -25,16 +25,16 @@ func promiseOf(want, got backend.Lease) promise {
 	return promise{got.Start, got.Until()}
 }
 
-// lasts reports whether the promise still holds. It includes the time for which this machine was suspended, since
+// isValidAt reports whether the promise still holds. It includes the time for which this machine was suspended, since
 // the node's clock runs on meanwhile.
-func (p promise) lasts(now time.Time) bool {
+func (p promise) isValidAt(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
 
 // judgeRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise why
 // not. It counts if it continues a promise, or if the node is not quarantined.
 func (nr nodeRequest) judgeRenewal(ctx context.Context, c *call, held backend.Lease) error {
-	if !c.on(nr.index).promise.lasts(time.Now()) {
+	if !c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
 		if err := nr.checkQuarantine(ctx); err != nil {
 			return err
 		}
@@ -51,9 +51,9 @@ func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
 		return nr.wrap(why)
 	}
 	if nr.guard == nil {
-		return nr.wrap(nr.vouch(ctx)) // without a Guard, vouch only compares clocks
+		return nr.wrap(nr.checkNoLeaseLost(ctx)) // without a Guard, vouch only compares clocks
 	}
-	err := nr.run(ctx, nr.vouch)
+	err := nr.run(ctx, nr.checkNoLeaseLost)
 	if isQuarantined(err) {
 		nr.setQuarantine(err)
 	}

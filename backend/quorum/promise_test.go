@@ -13,24 +13,24 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// way is one client's connection to a node. It hides that the node is a Guard.
-type way struct {
-	to      *wary
-	delay   time.Duration // of an Acquire
-	cut     atomic.Bool
-	lagging atomic.Bool // a Renew takes a millisecond
+// nodeConn is one client's connection to a node. It hides that the node is a Guard.
+type nodeConn struct {
+	to           *guardedNode
+	acquireDelay time.Duration // of an Acquire
+	cut          atomic.Bool
+	slowRenew    atomic.Bool // a Renew takes a millisecond
 }
 
-func (w *way) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	time.Sleep(w.delay)
+func (w *nodeConn) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	time.Sleep(w.acquireDelay)
 	if w.cut.Load() {
 		return backend.Lease{}, backend.ErrUnavailable
 	}
 	return w.to.Acquire(ctx, want)
 }
 
-func (w *way) Renew(ctx context.Context, held backend.Lease) error {
-	if w.lagging.Load() {
+func (w *nodeConn) Renew(ctx context.Context, held backend.Lease) error {
+	if w.slowRenew.Load() {
 		time.Sleep(ms)
 	}
 	if w.cut.Load() {
@@ -39,18 +39,20 @@ func (w *way) Renew(ctx context.Context, held backend.Lease) error {
 	return w.to.Renew(ctx, held)
 }
 
-func (w *way) Release(ctx context.Context, held backend.Lease) error { return w.to.Release(ctx, held) }
+func (w *nodeConn) Release(ctx context.Context, held backend.Lease) error {
+	return w.to.Release(ctx, held)
+}
 
-// connect returns a quorum with its own ways to the nodes.
-func connect(t *testing.T, nodes []*wary, guards bool) (*quorum.Backend, []*way) {
+// connectQuorum returns a quorum with its own ways to the nodes.
+func connectQuorum(t *testing.T, nodes []*guardedNode, guards bool) (*quorum.Backend, []*nodeConn) {
 	type guardedWay struct {
-		*way
+		*nodeConn
 		quorum.Guard
 	}
-	var ways []*way
+	var ways []*nodeConn
 	var all []backend.Backend
 	for _, n := range nodes {
-		w := &way{to: n}
+		w := &nodeConn{to: n}
 		ways = append(ways, w)
 		if guards {
 			all = append(all, guardedWay{w, n})
@@ -98,10 +100,10 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withAndWithoutGuards(t, func(t *testing.T, guards bool) {
-				nodes := newWary(3)
-				a, fromA := connect(t, nodes, guards)
-				b, fromB := connect(t, nodes, guards)
-				fromB[0].delay = 900 * ms
+				nodes := newGuardedNodes(3)
+				a, fromA := connectQuorum(t, nodes, guards)
+				b, fromB := connectQuorum(t, nodes, guards)
+				fromB[0].acquireDelay = 900 * ms
 				fromA[1].cut.Store(!tc.hadNode)
 				held := holdOnAll(t, a, backend.Lease{Key: "k", Owner: "a", TTL: 600 * ms, Reader: tc.reader})
 				fromA[1].cut.Store(true)
@@ -118,7 +120,7 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 				nodes[1].restart()
 				fromA[1].cut.Store(false)
 				mustRenewAfter(t, 150*ms, a, &held)
-				if !nodes[1].sees("k").Held {
+				if !nodes[1].stateOf("k").Held {
 					t.Fatal("A has not repaired node 1")
 				}
 				fromA[0].cut.Store(true)
@@ -140,8 +142,8 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 // Each node misses a renewal, and is back for the last one within its term. Nobody waits for a quarantine.
 func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
-		nodes := newWary(3)
-		q, _ := connect(t, nodes, guards)
+		nodes := newGuardedNodes(3)
+		q, _ := connectQuorum(t, nodes, guards)
 		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
 		for _, n := range nodes {
 			n.setDown(true)
@@ -155,8 +157,8 @@ func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
 
 func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
-		nodes := newWary(3)
-		q, _ := connect(t, nodes, guards)
+		nodes := newGuardedNodes(3)
+		q, _ := connectQuorum(t, nodes, guards)
 		held := holdOnAll(t, q, backend.Lease{Key: "k", Owner: "a", TTL: 3 * time.Second})
 		for _, n := range nodes {
 			n.setDown(true)
@@ -173,12 +175,12 @@ func TestHoldOutlivesSlowRestartsThatWaitForTheQuarantine(t *testing.T) {
 // The node has run a repair whose reply was lost, so no Acquire has told of its quarantine.
 func TestRenewalWithoutAPromiseAsksTheGuard(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
-		q, ways := connect(t, nodes, true)
+		nodes := newGuardedNodes(3)
+		q, ways := connectQuorum(t, nodes, true)
 		ways[1].cut.Store(true)
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		nodes[1].restart()
-		if _, err := nodes[1].remote.Acquire(t.Context(), held); err != nil {
+		if _, err := nodes[1].remoteNode.Acquire(t.Context(), held); err != nil {
 			t.Fatal(err)
 		}
 		ways[1].cut.Store(false)
@@ -189,14 +191,14 @@ func TestRenewalWithoutAPromiseAsksTheGuard(t *testing.T) {
 	})
 }
 
-func TestFloorIsNoRepair(t *testing.T) {
+func TestAcquireWithFloorIsNotARepair(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
+		nodes := newGuardedNodes(3)
 		nodes[1].restart()
-		want := lease("a")
+		want := leaseFor("a")
 		want.Token = 1
 		holdOnAll(t, quorumOf(t, nodes...), want)
-		if nodes[1].sees("k").Held {
+		if nodes[1].stateOf("k").Held {
 			t.Error("a quarantined node has granted a new lease")
 		}
 	})
@@ -204,11 +206,11 @@ func TestFloorIsNoRepair(t *testing.T) {
 
 func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes, _ := doubt(t, 3)
-		held := holdOnAll(t, q, lease("a"))
-		nodes[1].set(nil, time.Hour)
+		q, nodes, _ := newQuarantineQuorum(t, 3)
+		held := holdOnAll(t, q, leaseFor("a"))
+		nodes[1].setErrAndClock(nil, time.Hour)
 		holdOnAll(t, q, held) // the call is repeated
-		nodes[0].away.Store(true)
+		nodes[0].unreachable.Store(true)
 		err := renewAfter(t, time.Second, q, &held)
 		if why, ok := errors.AsType[*quorum.UncountedError](err); !ok || why.Reason != quorum.ClockAhead {
 			t.Errorf("got %v, want an error that names the clock", err)
@@ -219,8 +221,8 @@ func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
 // The missed renewals set the node aside, and only one of the next can be its ping.
 func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
-		q, ways := connect(t, nodes, true)
+		nodes := newGuardedNodes(3)
+		q, ways := connectQuorum(t, nodes, true)
 		var holds []backend.Lease
 		for _, key := range []string{"a", "b", "c", "d"} {
 			holds = append(holds, holdOnAll(t, q, backend.Lease{Key: key, Owner: key, TTL: 3 * time.Second}))
@@ -236,9 +238,9 @@ func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 			n.setDown(true)
 			renewAllAfter(time.Second)
 			n.restart()
-			ways[i].lagging.Store(true)
+			ways[i].slowRenew.Store(true)
 			renewAllAfter(time.Second)
-			ways[i].lagging.Store(false)
+			ways[i].slowRenew.Store(false)
 			renewAllAfter(time.Second)
 		}
 	})

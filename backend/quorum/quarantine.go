@@ -66,9 +66,9 @@ type repairKey struct{}
 // it has lost, and a call that is repeated after the quarantine would win with such a token.
 func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }
 
-// vouch returns nil if the node can't have lost a lease that is still valid. Call it after an answer that such a
+// checkNoLeaseLost returns nil if the node can't have lost a lease that is still valid. Call it after an answer that such a
 // loss would make wrong, such as that a key is free.
-func (n *node) vouch(ctx context.Context) error {
+func (n *node) checkNoLeaseLost(ctx context.Context) error {
 	if n.guard != nil {
 		if err := n.guard.Quarantined(ctx); err != nil {
 			return err
@@ -80,19 +80,19 @@ func (n *node) vouch(ctx context.Context) error {
 	return nil
 }
 
-// recheck finds out whether a node that was out of use counts again. Without recheck only an Acquire would show
+// recheckQuarantine finds out whether a node that was out of use counts again. Without recheck only an Acquire would show
 // that, and a process that only renews sends no Acquire.
-func (n *node) recheck() {
+func (n *node) recheckQuarantine() {
 	if n.q.beforeRequest != nil {
 		n.q.beforeRequest("")
 	}
 	ctx := context.Background()
-	nr := n.force("check", "")
-	if nr.verify(ctx) != nil {
+	nr := n.forceAdmit("check", "")
+	if nr.verifyIdentity(ctx) != nil {
 		return
 	}
 	if err := nr.run(ctx, n.guard.Quarantined); isAnswer(err) {
-		_ = n.checkCounts(err) // called only to record the result
+		_ = n.updateQuarantine(err) // called only to record the result
 	}
 }
 
@@ -144,9 +144,9 @@ func (q *Backend) checkSkew(n *node) error {
 	return &UncountedError{Reason: ClockAhead}
 }
 
-// checkCounts decides from the node's answer to an Acquire whether it is quarantined, records that,
+// updateQuarantine decides from the node's answer to an Acquire whether it is quarantined, records that,
 // and returns the reason.
-func (n *node) checkCounts(answer error) error {
+func (n *node) updateQuarantine(answer error) error {
 	var why error
 	switch {
 	case isQuarantined(answer):

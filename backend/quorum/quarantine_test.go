@@ -16,28 +16,28 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// doubtful is a node that may say that it does not count, and what its clock is.
-type doubtful struct {
+// quarantineDouble is a node that may say that it does not count, and what its clock is.
+type quarantineDouble struct {
 	*backendtest.Double
-	away  atomic.Bool // out of reach
-	mu    sync.Mutex
-	err   error
-	clock time.Duration
-	known bool
-	asked int // who it is
-	last  backend.Lease
+	unreachable   atomic.Bool // out of reach
+	mu            sync.Mutex
+	err           error
+	clockAhead    time.Duration
+	clockKnown    bool
+	identityCalls int // who it is
+	last          backend.Lease
 }
 
-var errAway = errors.New("out of reach")
+var errUnreachable = errors.New("out of reach")
 
-func (d *doubtful) reach(context.Context, backendtest.Call) error {
-	if d.away.Load() {
-		return errAway
+func (d *quarantineDouble) failIfUnreachable(context.Context, backendtest.Call) error {
+	if d.unreachable.Load() {
+		return errUnreachable
 	}
 	return nil
 }
 
-func (d *doubtful) grant(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (d *quarantineDouble) grant(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := d.Inner.Acquire(ctx, want)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -50,44 +50,44 @@ func (d *doubtful) grant(ctx context.Context, want backend.Lease) (backend.Lease
 	return got, err
 }
 
-func (d *doubtful) Clock() (ahead, within time.Duration, ok bool) {
+func (d *quarantineDouble) Clock() (ahead, within time.Duration, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.clock, 10 * time.Millisecond, d.known
+	return d.clockAhead, 10 * time.Millisecond, d.clockKnown
 }
 
-func (d *doubtful) Identity(context.Context) (string, error) {
+func (d *quarantineDouble) Identity(context.Context) (string, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.asked++
-	if d.away.Load() {
-		return "", errAway
+	d.identityCalls++
+	if d.unreachable.Load() {
+		return "", errUnreachable
 	}
-	d.known = true
+	d.clockKnown = true
 	return "", nil
 }
 
-// granted is the last lease that the node granted, as it knows it.
-func (d *doubtful) granted() backend.Lease {
+// lastGrant is the last lease that the node granted, as it knows it.
+func (d *quarantineDouble) lastGrant() backend.Lease {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.last
 }
 
-func (d *doubtful) set(err error, clock time.Duration) {
+func (d *quarantineDouble) setErrAndClock(err error, clock time.Duration) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.err, d.clock = err, clock
+	d.err, d.clockAhead = err, clock
 }
 
-// doubt is a quorum of n such nodes, and what OnNode was told.
-func doubt(t *testing.T, n int) (*quorum.Backend, []*doubtful, func() string) {
+// newQuarantineQuorum is a quorum of n such nodes, and what OnNode was told.
+func newQuarantineQuorum(t *testing.T, n int) (*quorum.Backend, []*quarantineDouble, func() string) {
 	t.Helper()
-	var nodes []*doubtful
+	var nodes []*quarantineDouble
 	var members []backend.Backend
 	for range n {
-		d := &doubtful{Double: backendtest.New(memory.New(nil))}
-		d.OnRequest(d.reach)
+		d := &quarantineDouble{Double: backendtest.New(memory.New(nil))}
+		d.OnRequest(d.failIfUnreachable)
 		d.OnAcquire(d.grant)
 		nodes, members = append(nodes, d), append(members, d)
 	}
@@ -114,13 +114,13 @@ func doubt(t *testing.T, n int) (*quorum.Backend, []*doubtful, func() string) {
 	}
 }
 
-var recovering = &quorum.UncountedError{Reason: quorum.Recovering, Left: 3 * time.Second}
+var errRecovering = &quorum.UncountedError{Reason: quorum.Recovering, Left: 3 * time.Second}
 
 // One of three nodes is quarantined. Only OnNode notices, once.
-func TestMinorityThatDoesNotCountChangesNothing(t *testing.T) {
+func TestQuarantinedMinorityFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes, told := doubt(t, 3)
-		nodes[1].set(recovering, 0)
+		q, nodes, told := newQuarantineQuorum(t, 3)
+		nodes[1].setErrAndClock(errRecovering, 0)
 		for i := range 5 {
 			held := mustAcquire(t, q, fmt.Sprint(i))
 			synctest.Wait() // a release would keep the last node from being asked
@@ -132,10 +132,10 @@ func TestMinorityThatDoesNotCountChangesNothing(t *testing.T) {
 		if got, want := told(), "[node 1 aside: acquire \"k\" on node 1: quarantined for another 3s: it may have forgotten locks]"; got != want {
 			t.Errorf("told %s, want %s", got, want)
 		}
-		if nodes[1].asked < 5 {
-			t.Errorf("it was asked %d times who it is: it may be another server by now", nodes[1].asked)
+		if nodes[1].identityCalls < 5 {
+			t.Errorf("it was asked %d times who it is: it may be another server by now", nodes[1].identityCalls)
 		}
-		nodes[1].set(nil, 0)
+		nodes[1].setErrAndClock(nil, 0)
 		held := mustAcquire(t, q, "again")
 		synctest.Wait()
 		if got, want := told(), "[node 1 in use]"; got != want {
@@ -148,12 +148,12 @@ func TestMinorityThatDoesNotCountChangesNothing(t *testing.T) {
 }
 
 // Two of three nodes are quarantined. Neither their grants nor their refusals count.
-func TestMajorityThatDoesNotCount(t *testing.T) {
+func TestQuarantinedMajorityIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes, _ := doubt(t, 3)
-		nodes[0].set(recovering, 0)
-		nodes[1].set(recovering, 0)
-		_, err := q.Acquire(t.Context(), lease("a"))
+		q, nodes, _ := newQuarantineQuorum(t, 3)
+		nodes[0].setErrAndClock(errRecovering, 0)
+		nodes[1].setErrAndClock(errRecovering, 0)
+		_, err := q.Acquire(t.Context(), leaseFor("a"))
 		var e *quorum.UncountedError
 		if !errors.Is(err, backend.ErrUnavailable) || backend.UnavailableFor(err) != 3*time.Second {
 			t.Errorf("got %v for %v, want that it is unavailable for 3 s", err, backend.UnavailableFor(err))
@@ -161,18 +161,18 @@ func TestMajorityThatDoesNotCount(t *testing.T) {
 		if !errors.As(err, &e) || e.Left != 3*time.Second || e.ErrorType() != "recovering" || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want an unknown outcome that says how long", err)
 		}
-		if err := q.Release(t.Context(), lease("a")); err != nil {
+		if err := q.Release(t.Context(), leaseFor("a")); err != nil {
 			t.Error(err)
 		}
 		synctest.Wait()
 		// The third is held by another: still not definite.
-		if _, err := nodes[2].Inner.Acquire(t.Context(), lease("other")); err != nil {
+		if _, err := nodes[2].Inner.Acquire(t.Context(), leaseFor("other")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := q.Acquire(t.Context(), lease("b")); err == nil || errors.Is(err, backend.ErrHeld) {
+		if _, err := q.Acquire(t.Context(), leaseFor("b")); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v, want an unknown outcome", err)
 		}
-		q.Release(t.Context(), lease("b"))
+		q.Release(t.Context(), leaseFor("b"))
 	})
 }
 
@@ -180,14 +180,14 @@ func TestMajorityThatDoesNotCount(t *testing.T) {
 // again, and its renewals count since they continue its term.
 func TestHoldOutlivesNodesThatForget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes, _ := doubt(t, 3)
+		q, nodes, _ := newQuarantineQuorum(t, 3)
 		held := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms) // until all nodes have granted it
 		for _, n := range nodes {
-			if err := n.Inner.Release(t.Context(), n.granted()); err != nil {
+			if err := n.Inner.Release(t.Context(), n.lastGrant()); err != nil {
 				t.Fatal(err)
 			}
-			n.set(recovering, 0)
+			n.setErrAndClock(errRecovering, 0)
 			for range 2 {
 				time.Sleep(ms) // the node refuses a lease that began before its release
 				held.Start = time.Now()
@@ -205,7 +205,7 @@ func TestHoldOutlivesNodesThatForget(t *testing.T) {
 
 // A node whose clock is ahead of the others' does not count, one that is behind
 // does, and two that differ are judged by our own.
-func TestClocksThatDiffer(t *testing.T) {
+func TestOnlyNodesWithClockAheadAreQuarantined(t *testing.T) {
 	const hour = time.Hour
 	for name, tc := range map[string]struct {
 		clocks []time.Duration
@@ -225,14 +225,14 @@ func TestClocksThatDiffer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes, _ := doubt(t, len(tc.clocks))
+				q, nodes, _ := newQuarantineQuorum(t, len(tc.clocks))
 				for i, c := range tc.clocks {
-					nodes[i].set(nil, c)
+					nodes[i].setErrAndClock(nil, c)
 				}
 				for _, i := range tc.away {
-					nodes[i].away.Store(true)
+					nodes[i].unreachable.Store(true)
 				}
-				held, err := q.Acquire(t.Context(), lease("a"))
+				held, err := q.Acquire(t.Context(), leaseFor("a"))
 				if (err == nil) != tc.ok {
 					t.Fatalf("got %v, want success: %v", err, tc.ok)
 				}

@@ -78,8 +78,8 @@ type Backend struct {
 	createdAt time.Time
 	opts      Options
 
-	order    order
-	repairs  repairs
+	order    requestOrder
+	repairs  repairScheduler
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
@@ -88,9 +88,9 @@ type Backend struct {
 	// in the same instant.
 	beforeRequest func(key string)
 
-	identityMu sync.Mutex  // held while the nodes' servers are compared
-	checked    atomic.Bool // the nodes were seen to reach different servers
-	check      singleflight.Group
+	identityMu     sync.Mutex  // held while the nodes' servers are compared
+	serversChecked atomic.Bool // the nodes were seen to reach different servers
+	serverCheck    singleflight.Group
 }
 
 var _ interface {
@@ -124,7 +124,7 @@ func New(nodes []backend.Backend, o *Options) (*Backend, error) {
 		return nil, err
 	}
 	q := &Backend{majority: len(nodes)/2 + 1, createdAt: time.Now(), opts: opts}
-	q.order = order{nodes: len(nodes), keys: make(map[string]*keyOrder), owners: make(map[string]*ownerState)}
+	q.order = requestOrder{nodes: len(nodes), keys: make(map[string]*keyOrder), owners: make(map[string]*ownerState)}
 	q.repairs.q = q
 	for i, b := range nodes {
 		q.nodes = append(q.nodes, newNode(q, i, b))
@@ -204,7 +204,7 @@ func (q *Backend) largestTermOfMajority() time.Duration {
 	for i, n := range q.nodes {
 		all[i] = backend.MaxTTLOf(n.backend)
 	}
-	return onMajority(all, q.majority)
+	return reachedByMajority(all, q.majority)
 }
 
 // validate refuses a lease that no majority would grant. If the nodes refused the lease instead, their errors would

@@ -49,21 +49,21 @@ func TestMajorityIsOfAllConfiguredNodes(t *testing.T) {
 					up = append(up, i)
 				}
 				c := newCluster(make([]backend.Token, n)...)
-				_, err := c.client(t, nil, only(up[1:]...)).Acquire(t.Context(), lease("a"))
+				_, err := c.newClient(t, nil, reachOnly(up[1:]...)).Acquire(t.Context(), leaseFor("a"))
 				var q *backend.QuorumError
 				if !errors.As(err, &q) || q.Verdict != nil || errors.Is(err, backend.ErrHeld) {
 					t.Errorf("with %d nodes: got %v, want an unknown outcome", need-1, err)
 				}
 				time.Sleep(10 * time.Second)
-				mustAcquire(t, c.client(t, nil, only(up...)), "b")
+				mustAcquire(t, c.newClient(t, nil, reachOnly(up...)), "b")
 			})
 		})
 	}
 }
 
 // ErrHeld needs the answers of a majority.
-func TestHeldIsDefinite(t *testing.T) {
-	dead := func(nodes ...int) func(int, string, backend.Lease) fate { return only(nodes...) }
+func TestErrHeldNeedsAnswersFromAMajority(t *testing.T) {
+	reachable := func(nodes ...int) func(int, string, backend.Lease) messageFate { return reachOnly(nodes...) }
 	for name, tc := range map[string]struct {
 		held []int // by another
 		up   []int
@@ -81,8 +81,8 @@ func TestHeldIsDefinite(t *testing.T) {
 				for _, i := range tc.held {
 					c[i].giveTo("other", time.Hour)
 				}
-				q := c.client(t, nil, dead(tc.up...))
-				_, err := q.Acquire(t.Context(), lease("a"))
+				q := c.newClient(t, nil, reachable(tc.up...))
+				_, err := q.Acquire(t.Context(), leaseFor("a"))
 				if err == nil || errors.Is(err, backend.ErrHeld) != (tc.want != nil) {
 					t.Fatalf("got %v, want ErrHeld to be %v", err, tc.want != nil)
 				}
@@ -90,10 +90,10 @@ func TestHeldIsDefinite(t *testing.T) {
 					t.Errorf("a node's time-out passes for the caller's deadline: %v", err)
 				}
 				if tc.want == nil {
-					q.Release(t.Context(), lease("a"))
+					q.Release(t.Context(), leaseFor("a"))
 				}
 				time.Sleep(5 * time.Second)
-				if n := c.keys(); n != len(tc.held) {
+				if n := c.lockedNodes(); n != len(tc.held) {
 					t.Errorf("%d nodes hold a key, want only the %d of another", n, len(tc.held))
 				}
 			})
@@ -105,10 +105,12 @@ func TestHeldIsDefinite(t *testing.T) {
 func TestCancelIsPromptAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
-		q := c.client(t, nil, func(int, string, backend.Lease) fate { return fate{there: 125 * ms, back: 125 * ms} })
+		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate {
+			return messageFate{requestDelay: 125 * ms, replyDelay: 125 * ms}
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), 100*ms)
 		defer cancel()
-		begun, want := time.Now(), lease("a")
+		begun, want := time.Now(), leaseFor("a")
 		_, err := q.Acquire(ctx, want)
 		if took := time.Since(begun); took != 100*ms || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v after %v, want the deadline after 100ms", err, took)
@@ -117,17 +119,17 @@ func TestCancelIsPromptAndLeavesNothing(t *testing.T) {
 			t.Errorf("release under a dead context: got %v", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
 	})
 }
 
 // One dead node does not make a release or a renewal fail.
-func TestMinorityDeadChangesNothing(t *testing.T) {
+func TestDeadMinorityFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
-		q := c.client(t, nil, only(0, 1, 2))
+		q := c.newClient(t, nil, reachOnly(0, 1, 2))
 		got := mustAcquire(t, q, "a")
 		if err := q.Renew(t.Context(), got); err != nil {
 			t.Error(err)
@@ -139,17 +141,17 @@ func TestMinorityDeadChangesNothing(t *testing.T) {
 }
 
 // A lease is lost if so many nodes lost it that no majority can hold it.
-func TestLostIsDefinite(t *testing.T) {
+func TestRenewReturnsErrLostWhenNoMajorityIsLeft(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, nil)
+		q := c.newClient(t, nil, nil)
 		got := mustAcquire(t, q, "a")
 		c[0].wipe()
 		if err := q.Renew(t.Context(), got); err != nil {
 			t.Errorf("one node of three forgot: %v", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.keys(); n != 3 {
+		if n := c.lockedNodes(); n != 3 {
 			t.Errorf("%d nodes hold the key after a renewal, want 3: the one that forgot is refilled", n)
 		}
 		c[0].wipe()
@@ -158,7 +160,7 @@ func TestLostIsDefinite(t *testing.T) {
 			t.Errorf("two nodes of three forgot: got %v, want ErrLost", err)
 		}
 		time.Sleep(time.Second)
-		if n := c.keys(); n != 1 {
+		if n := c.lockedNodes(); n != 1 {
 			t.Errorf("%d nodes hold the key, want 1: a hold that is lost is not refilled", n)
 		}
 	})
@@ -166,15 +168,15 @@ func TestLostIsDefinite(t *testing.T) {
 
 // A refill that comes after the release is not sent, and one that was sent
 // before is released behind it.
-func TestRefillDoesNotOutliveTheRelease(t *testing.T) {
+func TestRepairDoesNotOutliveTheRelease(t *testing.T) {
 	for _, late := range []time.Duration{0, 50 * ms} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0)
-			q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+			q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 				if node == 0 && op != "release" {
-					return fate{there: 20 * ms, back: 20 * ms}
+					return messageFate{requestDelay: 20 * ms, replyDelay: 20 * ms}
 				}
-				return fate{}
+				return messageFate{}
 			})
 			got := mustAcquire(t, q, "a")
 			time.Sleep(time.Second)
@@ -187,7 +189,7 @@ func TestRefillDoesNotOutliveTheRelease(t *testing.T) {
 				t.Fatal(err)
 			}
 			time.Sleep(time.Second)
-			if n := c.keys(); n != 0 {
+			if n := c.lockedNodes(); n != 0 {
 				t.Errorf("released %v after the renewal: %d nodes hold a key, want none", late, n)
 			}
 		})
@@ -200,7 +202,7 @@ func TestTermIsThatOfTheMajority(t *testing.T) {
 		var nodes []backend.Backend
 		terms := []time.Duration{5, 1, 3, 2, 4}
 		for _, ttl := range terms {
-			nodes = append(nodes, shorter(memory.New(nil), ttl*time.Second))
+			nodes = append(nodes, withTermLimit(memory.New(nil), ttl*time.Second))
 		}
 		q, err := quorum.New(nodes, nil)
 		if err != nil {
@@ -227,8 +229,8 @@ func TestTermIsThatOfTheMajority(t *testing.T) {
 	})
 }
 
-// shorter grants less than is asked for.
-func shorter(b backend.Backend, ttl time.Duration) backend.Backend {
+// withTermLimit grants less than is asked for.
+func withTermLimit(b backend.Backend, ttl time.Duration) backend.Backend {
 	d := backendtest.New(b)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		want.TTL = min(want.TTL, ttl)
@@ -241,35 +243,35 @@ func shorter(b backend.Backend, ttl time.Duration) backend.Backend {
 func TestReleasedOwnerAcquiresNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(int, string, backend.Lease) fate { return fate{there: 100 * ms} })
-		go q.Release(t.Context(), lease("a"))
+		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate { return messageFate{requestDelay: 100 * ms} })
+		go q.Release(t.Context(), leaseFor("a"))
 		time.Sleep(ms)
-		if got, err := q.Acquire(t.Context(), lease("a")); err == nil {
+		if got, err := q.Acquire(t.Context(), leaseFor("a")); err == nil {
 			t.Errorf("granted token %d to a released owner", got.Token)
 		}
 		time.Sleep(time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none", n)
 		}
 	})
 }
 
-// unfenced gives no tokens.
-func unfenced() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
+// newTokenlessNode gives no tokens.
+func newTokenlessNode() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
 func TestNodeWithoutTokensDoesNotCountAmongOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, err := quorum.New([]backend.Backend{memory.New(nil), unfenced(), unfenced()}, nil)
+		q, err := quorum.New([]backend.Backend{memory.New(nil), newTokenlessNode(), newTokenlessNode()}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
 		// Whichever two answer first: two without tokens agree on none, and one
 		// of each never agree.
-		got, err := q.Acquire(t.Context(), lease("a"))
+		got, err := q.Acquire(t.Context(), leaseFor("a"))
 		if err == nil && got.Token != 0 {
 			t.Errorf("token %d stands on one node only", got.Token)
 		}
-		q.Release(t.Context(), lease("a"))
+		q.Release(t.Context(), leaseFor("a"))
 		if err := q.Close(t.Context()); err != nil {
 			t.Error(err)
 		}

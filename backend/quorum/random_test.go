@@ -16,8 +16,8 @@ import (
 )
 
 var (
-	firstSeed = flag.Int64("seed", 1, "first seed of TestRandomSchedules")
-	schedules = flag.Int64("schedules", effort.Rounds[int64](200), "how many seeds TestRandomSchedules runs")
+	firstSeed     = flag.Int64("seed", 1, "first seed of TestRandomSchedules")
+	scheduleCount = flag.Int64("schedules", effort.Rounds[int64](200), "how many seeds TestRandomSchedules runs")
 )
 
 // TestRandomSchedules runs clients against nodes whose messages are late, lost,
@@ -26,106 +26,108 @@ var (
 // a lock.
 func TestRandomSchedules(t *testing.T) {
 	holds := 0
-	for seed := *firstSeed; seed < *firstSeed+*schedules && !t.Failed(); seed++ {
-		synctest.Test(t, func(t *testing.T) { holds += schedule(t, seed) })
+	for seed := *firstSeed; seed < *firstSeed+*scheduleCount && !t.Failed(); seed++ {
+		synctest.Test(t, func(t *testing.T) { holds += runSchedule(t, seed) })
 	}
-	t.Logf("%d holds in %d schedules from seed %d", holds, *schedules, *firstSeed)
+	t.Logf("%d holds in %d schedules from seed %d", holds, *scheduleCount, *firstSeed)
 	if holds == 0 {
 		t.Error("no lock was ever held: the schedules show nothing")
 	}
 }
 
-// hold is one hold as its holder saw it.
-type hold struct {
-	asked, told, ended time.Time
-	token              backend.Token
-	owner              string
+// observedHold is one hold as its holder saw it.
+type observedHold struct {
+	askedAt, grantedAt, endedAt time.Time
+	token                       backend.Token
+	owner                       string
 }
 
-type run struct {
+type seededRun struct {
 	t     *testing.T
 	seed  int64
 	nodes cluster
 	mu    sync.Mutex
 	rng   *rand.Rand
-	holds []hold
+	holds []observedHold
 }
 
-func (r *run) n(n int) int {
+func (r *seededRun) randInt(n int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.rng.IntN(n)
 }
 
-// within draws a time below d.
-func (r *run) within(d time.Duration) time.Duration { return time.Duration(r.n(int(d))) }
+// randDuration draws a time below d.
+func (r *seededRun) randDuration(d time.Duration) time.Duration {
+	return time.Duration(r.randInt(int(d)))
+}
 
-const term = 200 * ms
+const scheduleTTL = 200 * ms
 
-func schedule(t *testing.T, seed int64) int {
-	r := &run{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 1))}
-	size := []int{3, 5}[r.n(2)]
+func runSchedule(t *testing.T, seed int64) int {
+	r := &seededRun{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 1))}
+	size := []int{3, 5}[r.randInt(2)]
 	r.nodes = newCluster(make([]backend.Token, size)...)
 	for _, s := range r.nodes {
-		s.clocked = r.n(4) > 0
-		s.lock.Counter = backend.Token(r.n(3))
-		s.ahead = r.within(2 * ms)
+		s.timeBasedTokens = r.randInt(4) > 0
+		s.lock.Counter = backend.Token(r.randInt(3))
+		s.clockAhead = r.randDuration(2 * ms)
 	}
-	sick := r.n(size/2 + 1)
-	far := []time.Duration{8 * ms, ms}[r.n(2)] // or so near that a majority is enough
+	sick := r.randInt(size/2 + 1)
+	far := []time.Duration{8 * ms, ms}[r.randInt(2)] // or so near that a majority is enough
 	var clients sync.WaitGroup
 	for c := range 3 {
-		loss := r.n(6)
-		q := r.nodes.client(t, &quorum.Options{NodeTimeout: 60 * ms}, func(node int, op string, _ backend.Lease) fate {
-			f := fate{there: r.within(far), back: r.within(far)}
-			if r.n(20) == 0 {
-				f.there += r.within(2 * term)
+		loss := r.randInt(6)
+		q := r.nodes.newClient(t, &quorum.Options{NodeTimeout: 60 * ms}, func(node int, op string, _ backend.Lease) messageFate {
+			f := messageFate{requestDelay: r.randDuration(far), replyDelay: r.randDuration(far)}
+			if r.randInt(20) == 0 {
+				f.requestDelay += r.randDuration(2 * scheduleTTL)
 			}
-			f.lost = node < sick && r.n(2) == 0 || r.n(100) < loss
-			f.mute = r.n(100) < loss
+			f.requestLost = node < sick && r.randInt(2) == 0 || r.randInt(100) < loss
+			f.replyLost = r.randInt(100) < loss
 			return f
 		})
-		clients.Go(func() { r.client(q, c) })
+		clients.Go(func() { r.runClient(q, c) })
 	}
 	clients.Wait()
-	time.Sleep(3 * term) // for what is still on its way
-	r.check()
+	time.Sleep(3 * scheduleTTL) // for what is still on its way
+	r.checkHolds()
 	return len(r.holds)
 }
 
-// client takes the lock some times, renews some holds, and lets some lapse.
-func (r *run) client(q *quorum.Backend, id int) {
+// runClient takes the lock some times, renews some holds, and lets some lapse.
+func (r *seededRun) runClient(q *quorum.Backend, id int) {
 	for i := range 12 {
-		want := backend.Lease{Key: "k", Owner: fmt.Sprint(id, "-", i), TTL: term, Start: time.Now()}
-		ctx, cancel := context.WithTimeout(context.Background(), 40*ms+r.within(120*ms))
+		want := backend.Lease{Key: "k", Owner: fmt.Sprint(id, "-", i), TTL: scheduleTTL, Start: time.Now()}
+		ctx, cancel := context.WithTimeout(context.Background(), 40*ms+r.randDuration(120*ms))
 		got, err := q.Acquire(ctx, want)
 		cancel()
 		if err != nil {
 			q.Release(ctx, want)
-			time.Sleep(r.within(30 * ms))
+			time.Sleep(r.randDuration(30 * ms))
 			continue
 		}
-		h := hold{asked: want.Start, told: time.Now(), token: got.Token, owner: got.Owner}
-		if h.told.Before(got.Until()) {
-			got = r.use(q, got)
-			h.ended = earlier(time.Now(), got.Until())
+		h := observedHold{askedAt: want.Start, grantedAt: time.Now(), token: got.Token, owner: got.Owner}
+		if h.grantedAt.Before(got.Until()) {
+			got = r.holdAndRenew(q, got)
+			h.endedAt = earlierOf(time.Now(), got.Until())
 			r.mu.Lock()
 			r.holds = append(r.holds, h)
 			r.mu.Unlock()
 		}
-		ctx, cancel = context.WithTimeout(context.Background(), r.within(100*ms))
+		ctx, cancel = context.WithTimeout(context.Background(), r.randDuration(100*ms))
 		q.Release(ctx, got)
 		cancel()
-		time.Sleep(r.within(30 * ms))
+		time.Sleep(r.randDuration(30 * ms))
 	}
 }
 
-// use holds the lease for a while, renewing it, and returns what it became.
-func (r *run) use(q *quorum.Backend, got backend.Lease) backend.Lease {
-	for range r.n(4) {
-		time.Sleep(r.within(term / 2))
+// holdAndRenew holds the lease for a while, renewing it, and returns what it became.
+func (r *seededRun) holdAndRenew(q *quorum.Backend, got backend.Lease) backend.Lease {
+	for range r.randInt(4) {
+		time.Sleep(r.randDuration(scheduleTTL / 2))
 		next := got
-		next.TTL, next.Start = term, time.Now()
+		next.TTL, next.Start = scheduleTTL, time.Now()
 		if !next.Start.Before(got.Until()) {
 			return got
 		}
@@ -136,34 +138,34 @@ func (r *run) use(q *quorum.Backend, got backend.Lease) backend.Lease {
 			got = next
 		}
 	}
-	time.Sleep(r.within(term / 3))
+	time.Sleep(r.randDuration(scheduleTTL / 3))
 	return got
 }
 
-// check is the law: holds do not overlap, and tokens follow real time.
-func (r *run) check() {
+// checkHolds is the law: holds do not overlap, and tokens follow real time.
+func (r *seededRun) checkHolds() {
 	for i, a := range r.holds {
 		for _, b := range r.holds[:i] {
 			switch {
-			case a.told.Before(b.ended) && b.told.Before(a.ended):
+			case a.grantedAt.Before(b.endedAt) && b.grantedAt.Before(a.endedAt):
 				r.t.Errorf("seed %d: two holds overlap: %v and %v", r.seed, a, b)
 			case a.token == b.token:
 				r.t.Errorf("seed %d: two holds share token %d: %v and %v", r.seed, a.token, a, b)
-			case a.told.Before(b.asked) && a.token > b.token, b.told.Before(a.asked) && b.token > a.token:
+			case a.grantedAt.Before(b.askedAt) && a.token > b.token, b.grantedAt.Before(a.askedAt) && b.token > a.token:
 				r.t.Errorf("seed %d: a token went back: %v and %v", r.seed, a, b)
 			}
 		}
 	}
 }
 
-func earlier(a, b time.Time) time.Time {
+func earlierOf(a, b time.Time) time.Time {
 	if a.Before(b) {
 		return a
 	}
 	return b
 }
 
-func (h hold) String() string {
+func (h observedHold) String() string {
 	return fmt.Sprintf("[%s token %d asked %s told %s ended %s]", h.owner, h.token,
-		h.asked.Format("05.000000"), h.told.Format("05.000000"), h.ended.Format("05.000000"))
+		h.askedAt.Format("05.000000"), h.grantedAt.Format("05.000000"), h.endedAt.Format("05.000000"))
 }

@@ -12,17 +12,17 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-func reader(owner string) backend.Lease {
-	l := lease(owner)
+func readerLease(owner string) backend.Lease {
+	l := leaseFor(owner)
 	l.Reader = true
 	return l
 }
 
 // readOnAll lets a reader in on three nodes that give it the tokens 30, 20 and 10 above base.
-func readOnAll(t *testing.T) (nodes []*remote, q *quorum.Backend, held backend.Lease, base backend.Token) {
+func readOnAll(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backend.Lease, base backend.Token) {
 	nodes, base = newRemotes(3), 1<<52
 	for i, n := range nodes {
-		earlier := lease("earlier")
+		earlier := leaseFor("earlier")
 		earlier.Token = base + backend.Token(29-10*i)
 		got, err := n.Acquire(t.Context(), earlier)
 		if err = errors.Join(err, n.Release(t.Context(), got)); err != nil {
@@ -32,28 +32,28 @@ func readOnAll(t *testing.T) (nodes []*remote, q *quorum.Backend, held backend.L
 	nodes[1].setDelay(5 * ms) // so that the largest and the smallest token decide
 	defer nodes[1].setDelay(0)
 	q = quorumOf(t, nodes...)
-	if held = holdOnAll(t, q, reader("a")); !held.Shared {
+	if held = holdOnAll(t, q, readerLease("a")); !held.Shared {
 		t.Fatalf("the lease is not shared: %+v", held)
 	}
 	return nodes, q, held, base
 }
 
-func TestWriterIsAboveAReaderWhoseNodesDisagree(t *testing.T) {
+func TestWriterTokenExceedsReaderTokenWhenNodesDisagree(t *testing.T) {
 	for down := range 3 {
 		synctest.Test(t, func(t *testing.T) {
 			nodes, q, held, base := readOnAll(t)
-			if got := nodes[2].sees("k").Token; got != base+10 {
+			if got := nodes[2].stateOf("k").Token; got != base+10 {
 				t.Errorf("a node was raised to %d", got-base)
 			}
-			if again, err := q.Acquire(t.Context(), reader("a")); err != nil || again.Token != held.Token || !again.Shared {
+			if again, err := q.Acquire(t.Context(), readerLease("a")); err != nil || again.Token != held.Token || !again.Shared {
 				t.Errorf("repeated: got %+v, %v; want token %d", again, err, held.Token)
 			}
-			if _, err := q.Acquire(t.Context(), lease("early")); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
+			if _, err := q.Acquire(t.Context(), leaseFor("early")); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
 				t.Errorf("a writer beside the reader: got %v, want ErrHeld and no split vote", err)
 			}
 			time.Sleep(held.TTL + time.Second) // no release or renewal tells the nodes the token
 			nodes[down].setDown(true)
-			if got, err := q.Acquire(t.Context(), lease("w")); err != nil || got.Token <= held.Token {
+			if got, err := q.Acquire(t.Context(), leaseFor("w")); err != nil || got.Token <= held.Token {
 				t.Errorf("without node %d: the writer has %d, %v, after the reader's %d", down, got.Token-base, err, held.Token-base)
 			}
 		})
@@ -63,7 +63,7 @@ func TestWriterIsAboveAReaderWhoseNodesDisagree(t *testing.T) {
 func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, q, a, base := readOnAll(t)
-		b := holdOnAll(t, q, reader("b"))
+		b := holdOnAll(t, q, readerLease("b"))
 		seen, err := q.Inspect(t.Context(), "k")
 		if err != nil || !seen.Held || seen.Readers != 2 || seen.Token == 0 {
 			t.Fatalf("Inspect: got %+v, %v; want two readers and a token", seen, err)
@@ -89,12 +89,12 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 	})
 }
 
-// missAWriter returns nodes of which the first has missed a hold, so its next token is that hold's.
-func missAWriter(t *testing.T) (nodes []*remote, last backend.Token) {
+// nodesAfterMissedWriter returns nodes of which the first has missed a hold, so its next token is that hold's.
+func nodesAfterMissedWriter(t *testing.T) (nodes []*remoteNode, last backend.Token) {
 	nodes = newRemotes(3)
 	nodes[0].setDown(true)
 	q := quorumOf(t, nodes...)
-	writer := holdOnAll(t, q, lease("w"))
+	writer := holdOnAll(t, q, leaseFor("w"))
 	if err := q.Release(t.Context(), writer); err != nil {
 		t.Fatal(err)
 	}
@@ -106,12 +106,12 @@ func missAWriter(t *testing.T) (nodes []*remote, last backend.Token) {
 func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
 	for _, oneIsDown := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes, last := missAWriter(t)
+			nodes, last := nodesAfterMissedWriter(t)
 			nodes[2].setDelay(ms) // so that the first node is part of each majority
 			nodes[2].setDown(oneIsDown)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, reader("a"))
-			if got := nodes[0].sees("k").Token; got != last {
+			held := holdOnAll(t, q, readerLease("a"))
+			if got := nodes[0].stateOf("k").Token; got != last {
 				t.Fatalf("the first node's readers have token %d, want the writer's %d", got, last)
 			}
 
@@ -119,7 +119,7 @@ func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
 				t.Errorf("a node is down: %v; got %v, want ErrLost, or with that an unknown outcome", oneIsDown, err)
 			}
 			for i, n := range nodes {
-				if n.sees("k").Revoked {
+				if n.stateOf("k").Revoked {
 					t.Errorf("node %d has revoked the reader", i)
 				}
 			}
@@ -140,12 +140,12 @@ func TestRevokeOfTheLastWriterSparesLaterReaders(t *testing.T) {
 
 func TestRevokeSparesAReaderThatArrivesAfterItsInspection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes, last := missAWriter(t)
+		nodes, last := nodesAfterMissedWriter(t)
 		q := quorumOf(t, nodes...)
 		nodes[0].setDelay(2 * ms)
 		go func() {
 			time.Sleep(ms)
-			if _, err := q.Acquire(t.Context(), reader("a")); err != nil {
+			if _, err := q.Acquire(t.Context(), readerLease("a")); err != nil {
 				t.Error(err)
 			}
 		}()
@@ -153,7 +153,7 @@ func TestRevokeSparesAReaderThatArrivesAfterItsInspection(t *testing.T) {
 			t.Errorf("got %v, want ErrLost", err)
 		}
 		time.Sleep(10 * ms)
-		if seen := nodes[0].sees("k"); seen.Token != last || seen.Revoked {
+		if seen := nodes[0].stateOf("k"); seen.Token != last || seen.Revoked {
 			t.Errorf("the first node has %+v, want a live reader with token %d", seen, last)
 		}
 	})
@@ -162,47 +162,47 @@ func TestRevokeSparesAReaderThatArrivesAfterItsInspection(t *testing.T) {
 func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		for i, l := range []backend.Lease{lease("w"), lease("w"), reader("other")} {
+		for i, l := range []backend.Lease{leaseFor("w"), leaseFor("w"), readerLease("other")} {
 			if _, err := nodes[i].Acquire(t.Context(), l); err != nil {
 				t.Fatal(err)
 			}
 			nodes[i].setDelay(time.Duration(2-i) * 5 * ms) // so that the last node grants it first
 		}
-		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), reader("a")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := quorumOf(t, nodes...).Acquire(t.Context(), readerLease("a")); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
 		time.Sleep(100 * ms)
-		if got := nodes[2].sees("k").Readers; got != 1 {
+		if got := nodes[2].stateOf("k").Readers; got != 1 {
 			t.Errorf("the last node has %d readers, want only the other one", got)
 		}
 	})
 }
 
-// unsharing is a node that knows no readers, and notes the floors that it gets.
-type unsharing struct {
-	*remote
+// exclusiveOnlyNode is a node that knows no readers, and notes the floors that it gets.
+type exclusiveOnlyNode struct {
+	*remoteNode
 	floors []backend.Token
 }
 
-func (u *unsharing) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	u.locked(func() { u.floors = append(u.floors, want.Token) })
+func (u *exclusiveOnlyNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	u.withLock(func() { u.floors = append(u.floors, want.Token) })
 	want.Reader = false
-	return u.remote.Acquire(ctx, want)
+	return u.remoteNode.Acquire(ctx, want)
 }
 
-func TestReaderOnNodesThatDoNotShare(t *testing.T) {
+func TestReaderIsSharedOnlyIfANodeShares(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
-		first := &unsharing{remote: nodes[0]}
+		first := &exclusiveOnlyNode{remoteNode: nodes[0]}
 		mixed := quorumOf[backend.Backend](t, first, nodes[1], nodes[2])
 		for _, owner := range []string{"a", "b"} {
-			if held := holdOnAll(t, mixed, reader(owner)); !held.Shared {
+			if held := holdOnAll(t, mixed, readerLease(owner)); !held.Shared {
 				t.Errorf("reader %s of a mixed quorum is not told that it shares", owner)
 			}
 		}
 
-		first = &unsharing{remote: newRemotes(1)[0]}
-		want := reader("c")
+		first = &exclusiveOnlyNode{remoteNode: newRemotes(1)[0]}
+		want := readerLease("c")
 		want.Token = 1 << 52
 		if held := holdOnAll(t, quorumOf(t, first), want); held.Shared || held.Token != want.Token {
 			t.Errorf("got %+v, want an exclusive lease at the floor", held)
@@ -213,7 +213,7 @@ func TestReaderOnNodesThatDoNotShare(t *testing.T) {
 	})
 }
 
-func TestTwins(t *testing.T) {
+func TestTwinsReturnsReaderOwnersOnOtherNodes(t *testing.T) {
 	for owner, want := range map[string][]string{
 		"x/reader/1/3":            {"x/reader/0/3", "x/reader/2/3"},
 		"x/reader/0/1/reader/0/2": {"x/reader/0/1/reader/1/2"},

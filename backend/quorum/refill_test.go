@@ -17,22 +17,22 @@ import (
 
 // A refill that comes too late is released, and nothing acquires with its owner on
 // that node again: the release may still be on its way.
-func TestNodeIsNotRefilledAfterItsRelease(t *testing.T) {
+func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		var sent []string // to node 2
 		c := newCluster(0, 0, 0)
-		q := c.client(t, &quorum.Options{NodeTimeout: 20 * time.Second}, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, &quorum.Options{NodeTimeout: 20 * time.Second}, func(node int, op string, _ backend.Lease) messageFate {
 			mu.Lock()
 			defer mu.Unlock()
 			if node != 2 {
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			}
 			sent = append(sent, op)
 			if op == "acquire" && len(sent) > 1 {
-				return fate{there: 9 * time.Second} // beyond the term of the renewal that it belongs to
+				return messageFate{requestDelay: 9 * time.Second} // beyond the term of the renewal that it belongs to
 			}
-			return fate{there: ms}
+			return messageFate{requestDelay: ms}
 		})
 		held := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
@@ -64,22 +64,22 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 		var mu sync.Mutex
 		sent := make(map[string]int)
 		c := newCluster(0, 0, 0)
-		q := c.client(t, &quorum.Options{NodeTimeout: 2 * time.Second}, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, &quorum.Options{NodeTimeout: 2 * time.Second}, func(node int, op string, _ backend.Lease) messageFate {
 			mu.Lock()
 			defer mu.Unlock()
 			if node != 2 {
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			}
 			sent[op]++
 			switch {
 			case op == "release":
-				return fate{lost: true}
+				return messageFate{requestLost: true}
 			case sent["release"] > 0 || sent["renew"] == 0:
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			case op == "renew" && sent["renew"] == 64:
 				c[2].wipe()
 			}
-			return fate{there: slow}
+			return messageFate{requestDelay: slow}
 		})
 		held := mustAcquire(t, q, "a")
 		renew := func() error {
@@ -95,8 +95,8 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 		mu.Lock()
 		asked := maps.Clone(sent)
 		mu.Unlock()
-		if c[2].held() != "a" || asked["release"] == 0 {
-			t.Fatalf("node 2 was asked %v and is held by %q: want a refill that came too late", asked, c[2].held())
+		if c[2].holder() != "a" || asked["release"] == 0 {
+			t.Fatalf("node 2 was asked %v and is held by %q: want a refill that came too late", asked, c[2].holder())
 		}
 		c[1].wipe()
 		for range 30 {
@@ -109,23 +109,23 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 
 // If one node is quarantined, a node that was set aside is asked before its probe is due. Otherwise
 // fewer than a majority would be asked.
-func TestNodeSetAsideIsAskedWhereAnotherDoesNotCount(t *testing.T) {
+func TestNodeSetAsideIsAskedIfAnotherIsQuarantined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes, _ := doubt(t, 3)
-		nodes[0].away.Store(true)
-		nodes[2].set(&quorum.UncountedError{Reason: quorum.Recovering}, 0)
+		q, nodes, _ := newQuarantineQuorum(t, 3)
+		nodes[0].unreachable.Store(true)
+		nodes[2].setErrAndClock(&quorum.UncountedError{Reason: quorum.Recovering}, 0)
 		for i := range 5 {
-			if _, err := q.Acquire(t.Context(), lease(string(rune('a'+i)))); err == nil {
+			if _, err := q.Acquire(t.Context(), leaseFor(string(rune('a'+i)))); err == nil {
 				t.Fatal("one node of three granted a lease")
 			}
 			time.Sleep(200 * ms)
 		}
-		_, _ = q.Acquire(t.Context(), lease("probe"))
-		nodes[0].away.Store(false)
+		_, _ = q.Acquire(t.Context(), leaseFor("probe"))
+		nodes[0].unreachable.Store(false)
 		for _, owner := range []string{"a", "b", "c", "d", "e", "probe"} {
-			_ = q.Release(t.Context(), lease(owner))
+			_ = q.Release(t.Context(), leaseFor(owner))
 		}
-		if _, err := q.Acquire(t.Context(), lease("z")); err != nil {
+		if _, err := q.Acquire(t.Context(), leaseFor("z")); err != nil {
 			t.Errorf("two of three nodes are well: %v", err)
 		}
 	})
@@ -133,7 +133,7 @@ func TestNodeSetAsideIsAskedWhereAnotherDoesNotCount(t *testing.T) {
 
 // A release that comes at the same moment as a refill either prevents it or comes behind
 // it. This is about instants that a bubble does not have, so it takes many tries.
-func TestRefillBesideAReleaseLeavesNothing(t *testing.T) {
+func TestRepairRacingWithReleaseLeavesNoKey(t *testing.T) {
 	var nodes []backend.Backend
 	for range 9 {
 		nodes = append(nodes, memory.New(nil))

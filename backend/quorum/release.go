@@ -32,7 +32,7 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	defer c.end()
 	held.Ticket = cmp.Or(c.takeTicket(), parseTicket(held.Ticket).forNodes)
 	found := backend.BeginRelease(ctx)
-	v := newVotes[finding](q, "release", held.Key)
+	v := newVotes[releaseResult](q, "release", held.Key)
 	v.untouched = c.noteRelease(held)
 	q.sendRelease(ctx, c, held, q.allNodes(), v)
 	err := v.settle(ctx)
@@ -54,17 +54,17 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-// finding is what a node has found at a release.
-type finding struct {
+// releaseResult is what a node has found at a release.
+type releaseResult struct {
 	gone bool // the node had confirmed the lease, but no longer had it
 }
 
 // wasGone reports whether so many nodes had lost the lease that the rest is no majority. It waits
 // only while the missing votes can make that true, so a sick minority never delays it.
-func wasGone(ctx context.Context, v *votes[finding]) bool {
+func wasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
-	gone := func() int { return v.countFunc(func(r *reply[finding]) bool { return r.value.gone }) }
-	mayBeGone := func(r *reply[finding]) bool {
+	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
+	mayBeGone := func(r *reply[releaseResult]) bool {
 		return r.value.gone || r.has(isOpen) && !slices.Contains(v.untouched, r.node)
 	}
 	decided := func() bool { return gone() > spare || v.countFunc(mayBeGone) <= spare }
@@ -73,19 +73,19 @@ func wasGone(ctx context.Context, v *votes[finding]) bool {
 }
 
 // wasRepeated reports whether a node's ErrLost is the answer to a request that was sent again.
-func wasRepeated(r *reply[finding]) bool { return r.has(isLost) && backend.SentAgain(r.err) }
+func wasRepeated(r *reply[releaseResult]) bool { return r.has(isLost) && backend.SentAgain(r.err) }
 
 // releaseInBackground undoes a call that has failed, on those of the nodes that were asked for the lease.
 func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Lease, nodes []int) {
 	untouched := c.noteRelease(l)
 	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
-	v := newVotes[finding](q, "release", l.Key)
+	v := newVotes[releaseResult](q, "release", l.Key)
 	v.close(false) // nobody waits for these votes
 	q.sendRelease(ctx, c, l, asked, v)
 }
 
 // sendRelease queues the release on each of the nodes, and casts each node's vote in v.
-func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[finding]) {
+func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nodes []int, v *votes[releaseResult]) {
 	for _, i := range nodes {
 		nr, err := q.nodes[i].admit("release", l.Key, &v.round)
 		switch {
@@ -95,13 +95,13 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			// this process exited before a later attempt.
 			nr.forced = true
 		default:
-			v.cast(i, finding{}, nr.missedRelease(ctx, l, c, err))
+			v.cast(i, releaseResult{}, nr.missedRelease(ctx, l, c, err))
 			continue
 		}
 		q.sendInOrder(c.queue(i, false), func() {
 			var err error
-			var found finding
-			switch before := c.on(i); {
+			var found releaseResult
+			switch before := c.ownerOn(i); {
 			case before.refusedIn == c:
 				// Send nothing to a node that has refused this attempt, even if the refusal came after the verdict.
 				// The attempt left nothing there, and the node would take a release for the end of the caller's
@@ -137,7 +137,7 @@ func (nr nodeRequest) release(ctx context.Context, l backend.Lease, c *call) err
 // missedRelease returns the vote of a node that a release did not reach, and remembers the release
 // if the node needs it.
 func (n *node) missedRelease(ctx context.Context, l backend.Lease, c *call, err error) error {
-	state := c.on(n.index)
+	state := c.ownerOn(n.index)
 	switch {
 	case l.Ticket != "" || !state.isUntouched:
 		n.pending.add(ctx, l, c)

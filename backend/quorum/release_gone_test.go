@@ -25,14 +25,14 @@ func TestReleaseFindsALeaseGoneOnlyOnAMajority(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var nodes []backend.Backend
 				for i, fate := range fates {
-					nodes = append(nodes, nodeAtRelease(fate, time.Duration(i+1)*time.Millisecond))
+					nodes = append(nodes, newNodeWithReleaseOutcome(fate, time.Duration(i+1)*time.Millisecond))
 				}
 				q, err := quorum.New(nodes, nil)
 				if err != nil {
 					t.Fatal(err)
 				}
 				defer q.Close(t.Context())
-				held, err := q.Acquire(t.Context(), lease("a"))
+				held, err := q.Acquire(t.Context(), leaseFor("a"))
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -51,7 +51,7 @@ func TestReleaseFindsALeaseGoneOnlyOnAMajority(t *testing.T) {
 	}
 }
 
-func nodeAtRelease(fate rune, delay time.Duration) backend.Backend {
+func newNodeWithReleaseOutcome(fate rune, delay time.Duration) backend.Backend {
 	node := backendtest.New(memory.New(nil))
 	if fate == 'r' {
 		node.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, backend.ErrHeld })

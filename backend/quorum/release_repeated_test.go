@@ -9,20 +9,20 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// loser is a node that answers each Release with an error.
-type loser struct {
-	*remote
+// releaseErrorNode is a node that answers each Release with an error.
+type releaseErrorNode struct {
+	*remoteNode
 	err error
 }
 
-func (l *loser) Release(context.Context, backend.Lease) error { return l.err }
+func (l *releaseErrorNode) Release(context.Context, backend.Lease) error { return l.err }
 
 func TestReleaseSaysIfItsLossRestsOnRepeatedRequests(t *testing.T) {
 	for want, second := range map[bool]error{true: backend.Repeated(backend.ErrLost), false: backend.ErrLost} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newRemotes(3)
-			q := quorumOf(t, &loser{nodes[0], backend.ErrLost}, &loser{nodes[1], second}, &loser{nodes[2], nil})
-			err := q.Release(t.Context(), holdOnAll(t, q, lease("a")))
+			q := quorumOf(t, &releaseErrorNode{nodes[0], backend.ErrLost}, &releaseErrorNode{nodes[1], second}, &releaseErrorNode{nodes[2], nil})
+			err := q.Release(t.Context(), holdOnAll(t, q, leaseFor("a")))
 			if got := backend.SentAgain(err); !errors.Is(err, backend.ErrLost) || got != want {
 				t.Errorf("got %v, repeated: %v; want ErrLost, %v", err, got, want)
 			}

@@ -10,17 +10,17 @@ import (
 
 // A node that was never asked for the lease may still have another owner's key, so it does not count
 // as free before it answers. Its answer decides the release if another node is silent.
-func TestReleaseCountsNothingThatNobodyLookedAt(t *testing.T) {
+func TestReleaseCountsUnaskedNodeOnlyAfterItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			switch {
 			case node == 2 && op == "release" && l.Owner == "one":
-				return fate{there: 30 * ms} // the next Acquire waits behind it, and is never sent
+				return messageFate{requestDelay: 30 * ms} // the next Acquire waits behind it, and is never sent
 			case node == 2 && op == "acquire" && l.Owner == "two":
 				t.Error("the slow node was asked for the second lease")
 			}
-			return fate{there: ms, lost: node == 1 && op == "release" && l.Owner == "two"}
+			return messageFate{requestDelay: ms, requestLost: node == 1 && op == "release" && l.Owner == "two"}
 		})
 		begun := time.Now()
 		for _, owner := range []string{"one", "two"} {
@@ -28,7 +28,7 @@ func TestReleaseCountsNothingThatNobodyLookedAt(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if took := time.Since(begun); took != 32*ms || c.keys() != 1 {
+		if took := time.Since(begun); took != 32*ms || c.lockedNodes() != 1 {
 			t.Errorf("after %v, %q hold the key; want 32 ms, and only the silent node", took, c.owners())
 		}
 	})

@@ -43,24 +43,24 @@ func (nr nodeRequest) renew(ctx context.Context, c *call, held backend.Lease) er
 	if err != nil {
 		return err
 	}
-	nr.catchUp(ctx, c)
+	nr.resendDescription(ctx, c)
 	return nr.judgeRenewal(ctx, c, held)
 }
 
 // restore gives a node the lease and its description again.
 func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) {
 	c.noteDescribed(nr.index, nil)
-	if !nr.refill(ctx, held, held.Until(), c, nr.round) {
+	if !nr.reacquire(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
 	// If the node is quarantined but its promise still lasts, renew the lease there at once. A quarantined node's
 	// grant does not extend the promise, and the caller's next renewal may come after the promise has ended.
 	_, quarantine := nr.health.lastQuarantine()
-	if quarantine != nil && c.on(nr.index).promise.lasts(time.Now()) {
+	if quarantine != nil && c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
 		_ = nr.renew(ctx, c, held) // the next renewal tries again
 		return
 	}
-	nr.catchUp(ctx, c)
+	nr.resendDescription(ctx, c)
 }
 
 // extend runs the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for each node that
@@ -97,18 +97,18 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 		return nr, err
 	}
 	now := time.Now()
-	silent := n.health.at(now).patience < 0
-	if silent || !c.on(n.index).promise.lasts(now) {
+	silent := n.health.at(now).silenceLeft < 0
+	if silent || !c.ownerOn(n.index).promise.isValidAt(now) {
 		return nr, err
 	}
 	nr.forced = true
 	return nr, nil
 }
 
-// refill sends an Acquire to a node that lacks the key, and reports whether the node may have the key now. It sends
+// reacquire sends an Acquire to a node that lacks the key, and reports whether the node may have the key now. It sends
 // the Acquire only after a majority has confirmed the lease, before until, and if the owner is not released. It
 // runs as a part of a queued request, so that a release queues behind it.
-func (n *node) refill(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
+func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
 	case <-r.closed:
 	case <-time.After(n.q.opts.NodeTimeout):

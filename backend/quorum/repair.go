@@ -26,13 +26,13 @@ const (
 	// race time to release, and lets short holds end without a repair.
 	repairDelay = 100 * time.Millisecond
 
-	// repairTries limits the early renewals of one lease for one node. Several tries allow for a rival that
+	// maxRepairTries limits the early renewals of one lease for one node. Several tries allow for a rival that
 	// releases slowly, or has tried again. After the last try, only the caller's renewals repair, so a node that
 	// keeps failing does not multiply the load on the others.
-	repairTries = 3
+	maxRepairTries = 3
 
-	// maxRepairs limits the early renewals in flight, so that other calls don't queue behind them.
-	maxRepairs = 32
+	// maxRepairWorkers limits the early renewals in flight, so that other calls don't queue behind them.
+	maxRepairWorkers = 32
 )
 
 // repair is the task of giving one lease to the nodes that lack it. An owner has at most one.
@@ -47,8 +47,8 @@ type repair struct {
 	timer  *time.Timer // guarded by the order's mutex
 }
 
-// repairs has the repairs of a quorum whose delay is over.
-type repairs struct {
+// repairScheduler has the repairs of a quorum whose delay is over.
+type repairScheduler struct {
 	q *Backend
 
 	mu      sync.Mutex
@@ -61,24 +61,24 @@ type repairs struct {
 
 // noteMiss records that a node has not granted the lease. If the ballot was won already, it plans a repair.
 func (b *ballot) noteMiss(node int, err error) {
-	if leavesNothing(err) {
+	if needsNoRelease(err) {
 		b.call.noteRefusal(node)
 	}
-	b.missed.Store(true)
+	b.anyNodeMissed.Store(true)
 	if b.votes.won.Load() {
 		b.q.repairs.plan(b.ctx, b.call, b.held)
 	}
 }
 
 // plan starts a repair if a node lacks the lease. Call it only after a majority has confirmed the lease.
-func (rs *repairs) plan(ctx context.Context, c *call, held backend.Lease) {
+func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease) {
 	if !slices.ContainsFunc(rs.q.nodes, func(n *node) bool { return n.needsRepair(c, held) }) {
 		return
 	}
 	r := &repair{call: c, held: held}
 	r.ctx, r.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	if c.adoptRepair(r) {
-		rs.placeAfter(r, repairDelay)
+		rs.dispatchAfter(r, repairDelay)
 	}
 }
 
@@ -86,9 +86,9 @@ func (rs *repairs) plan(ctx context.Context, c *call, held backend.Lease) {
 // missed one renewal keeps the lease until the next renewal, so a node lacks the lease only if its promise ends
 // more than half a term before the lease does. A quarantined node gets no repair, since its grant would not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
-	owner := c.on(n.index)
+	owner := c.ownerOn(n.index)
 	halfway := owner.ends.Add(-held.TTL / 2)
-	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= repairTries {
+	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= maxRepairTries {
 		return false
 	}
 	// Don't repair in the second half of the term. If the node's grant came after the end of the term, refill would
@@ -99,26 +99,28 @@ func (n *node) needsRepair(c *call, held backend.Lease) bool {
 }
 
 // isReadyFor reports whether the node needs the repair and is likely to take it at once.
-func (n *node) isReadyFor(r *repair) bool { return n.awaits(r) && n.health.at(time.Now()).answering }
-
-// awaits reports whether the node needs the repair, and has no request of that owner in progress.
-func (n *node) awaits(r *repair) bool {
-	return n.q.wants(r) && n.needsRepair(r.call, r.held) && r.call.on(n.index).last == nil
+func (n *node) isReadyFor(r *repair) bool {
+	return n.awaitsRepair(r) && n.health.at(time.Now()).answering
 }
 
-// wants reports whether the repair was not cancelled, and the quorum is open.
-func (q *Backend) wants(r *repair) bool { return r.ctx.Err() == nil && !q.inFlight.Closed() }
-
-func (rs *repairs) placeAfter(r *repair, d time.Duration) {
-	r.call.setRepairTimer(r, d, func() { rs.place(r) })
+// awaitsRepair reports whether the node needs the repair, and has no request of that owner in progress.
+func (n *node) awaitsRepair(r *repair) bool {
+	return n.q.wantsRepair(r) && n.needsRepair(r.call, r.held) && r.call.ownerOn(n.index).lastRequestDone == nil
 }
 
-// place ends a repair that is no longer needed. Otherwise it passes the repair to the workers if a node is ready
+// wantsRepair reports whether the repair was not cancelled, and the quorum is open.
+func (q *Backend) wantsRepair(r *repair) bool { return r.ctx.Err() == nil && !q.inFlight.Closed() }
+
+func (rs *repairScheduler) dispatchAfter(r *repair, d time.Duration) {
+	r.call.setRepairTimer(r, d, func() { rs.dispatch(r) })
+}
+
+// dispatch ends a repair that is no longer needed. Otherwise it passes the repair to the workers if a node is ready
 // for it, or puts it on the waiting list.
-func (rs *repairs) place(r *repair) {
+func (rs *repairScheduler) dispatch(r *repair) {
 	q := rs.q
 	isNeeded := func(n *node) bool { return n.needsRepair(r.call, r.held) }
-	if !q.wants(r) || !slices.ContainsFunc(q.nodes, isNeeded) {
+	if !q.wantsRepair(r) || !slices.ContainsFunc(q.nodes, isNeeded) {
 		r.call.endRepair(r)
 		return
 	}
@@ -129,20 +131,20 @@ func (rs *repairs) place(r *repair) {
 	if !isReady {
 		rs.waiting = append(rs.waiting, r)
 		if rs.timer == nil {
-			rs.timer = time.AfterFunc(q.silenceLimit(), rs.check)
+			rs.timer = time.AfterFunc(q.silenceLimit(), rs.checkWaiting)
 		}
 		return
 	}
 	rs.ready = append(rs.ready, r)
-	if rs.workers < maxRepairs && q.inFlight.Begin() {
+	if rs.workers < maxRepairWorkers && q.inFlight.Begin() {
 		rs.workers++
 		go rs.work()
 	}
 }
 
-// check pings each node that does not answer and that a repair waits for, and then places the waiting repairs
+// checkWaiting pings each node that does not answer and that a repair waits for, and then places the waiting repairs
 // again. A process that only holds its locks may send nothing else that would show that the node is back.
-func (rs *repairs) check() {
+func (rs *repairScheduler) checkWaiting() {
 	rs.mu.Lock()
 	waiting := rs.waiting
 	rs.waiting = nil
@@ -156,14 +158,14 @@ func (rs *repairs) check() {
 			continue
 		}
 		for i := range waiting {
-			if r := waiting[(first+i)%len(waiting)]; n.awaits(r) {
+			if r := waiting[(first+i)%len(waiting)]; n.awaitsRepair(r) {
 				n.pingFor(r)
 				break
 			}
 		}
 	}
 	for _, r := range waiting {
-		rs.place(r)
+		rs.dispatch(r)
 	}
 }
 
@@ -193,7 +195,7 @@ func (n *node) pingFor(r *repair) {
 
 // checkSoon brings the next check forward, after a node has answered a ping. The short delay lets the ping's
 // request end first, and the node's pending releases go ahead, which may free the key for the repair.
-func (rs *repairs) checkSoon() {
+func (rs *repairScheduler) checkSoon() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if rs.timer != nil && rs.timer.Stop() {
@@ -202,24 +204,24 @@ func (rs *repairs) checkSoon() {
 }
 
 // work makes early renewals until none is ready.
-func (rs *repairs) work() {
+func (rs *repairScheduler) work() {
 	defer rs.q.inFlight.End()
 	for r := rs.takeReady(); r != nil; r = rs.takeReady() {
 		// Check the nodes again, since a node may have failed while the repair was in the queue.
 		nodes := rs.q.nodesWhere(func(n *node) bool { return n.isReadyFor(r) })
 		if len(nodes) == 0 {
-			rs.place(r)
+			rs.dispatch(r)
 			continue
 		}
 		tries := r.call.noteRepairTry(nodes)
 		rs.q.renewEarly(r, nodes)
-		rs.placeAfter(r, repairDelay<<tries)
+		rs.dispatchAfter(r, repairDelay<<tries)
 	}
 }
 
 // takeReady returns the next repair. If there is none, it returns nil and stops counting the worker,
 // which then has to end.
-func (rs *repairs) takeReady() *repair {
+func (rs *repairScheduler) takeReady() *repair {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
 	if len(rs.ready) == 0 {
@@ -247,7 +249,7 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 		q.order.cancelRepairs(r.held.Owner) // the caller's next renewal reports the loss
 	}
 	for _, i := range nodes {
-		if last := c.on(i).last; last != nil {
+		if last := c.ownerOn(i).lastRequestDone; last != nil {
 			<-last
 		}
 	}
@@ -265,7 +267,7 @@ func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 // restOfTerm returns the lease with a term from now to the latest end that its caller has asked for. So a
 // repair keeps no key locked for longer, whatever limits the caller has set to its hold.
 func (q *Backend) restOfTerm(r *repair) backend.Lease {
-	owner := r.call.on(0) // these fields are the same for all nodes
+	owner := r.call.ownerOn(0) // these fields are the same for all nodes
 	rest := r.held
 	rest.Token = owner.token
 	rest.Ticket = ""

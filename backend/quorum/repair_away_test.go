@@ -15,29 +15,29 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// absence is the way in which a node is away.
-type absence int32
+// nodeFault is the way in which a node is away.
+type nodeFault int32
 
 const (
-	present absence = iota
-	refusing
-	dropping   // requests are lost, so only their time-out ends them
-	outOfSpace // it renews, and grants nothing
+	noFault nodeFault = iota
+	refusesConnections
+	dropsRequests // requests are lost, so only their time-out ends them
+	outOfSpace    // it renews, and grants nothing
 )
 
-// awayNode is a memory backend that is a millisecond away, and counts its requests.
-type awayNode struct {
+// faultyNode is a memory backend that is a millisecond away, and counts its requests.
+type faultyNode struct {
 	store    *memory.Backend
-	absence  atomic.Int32
+	fault    atomic.Int32
 	requests atomic.Int64
 
 	mu             sync.Mutex
 	inFlight, peak int
 }
 
-func (n *awayNode) set(a absence) { n.absence.Store(int32(a)) }
+func (n *faultyNode) setFault(a nodeFault) { n.fault.Store(int32(a)) }
 
-func (n *awayNode) addInFlight(d int) {
+func (n *faultyNode) addInFlight(d int) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.inFlight += d
@@ -45,7 +45,7 @@ func (n *awayNode) addInFlight(d int) {
 }
 
 // takePeak returns the most requests that were in flight since the last call.
-func (n *awayNode) takePeak() int {
+func (n *faultyNode) takePeak() int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	peak := n.peak
@@ -53,40 +53,40 @@ func (n *awayNode) takePeak() int {
 	return peak
 }
 
-func (n *awayNode) around(ctx context.Context, c backend.Call) (backend.Reply, error) {
+func (n *faultyNode) around(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	n.requests.Add(1)
 	n.addInFlight(1)
 	defer n.addInFlight(-1)
 	time.Sleep(ms)
-	switch a := absence(n.absence.Load()); {
-	case a == dropping:
+	switch a := nodeFault(n.fault.Load()); {
+	case a == dropsRequests:
 		<-ctx.Done()
 		return backend.Reply{}, ctx.Err()
-	case a == refusing, a == outOfSpace && c.Op == backend.OpAcquire:
+	case a == refusesConnections, a == outOfSpace && c.Op == backend.OpAcquire:
 		return backend.Reply{}, backend.ErrUnavailable
 	}
 	return c.Next(ctx)
 }
 
-func (n *awayNode) backend() backend.Backend {
+func (n *faultyNode) backend() backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: n.around})(n.store)
 }
 
-func (n *awayNode) sees(t *testing.T, key string) backend.Inspection {
+func (n *faultyNode) stateOf(t *testing.T, key string) backend.Inspection {
 	seen, err := n.store.Inspect(t.Context(), key)
-	wantOutcome(t, err, nil)
+	wantErrorIs(t, err, nil)
 	return seen
 }
 
-func newAwayQuorum(t *testing.T) (*quorum.Backend, [3]*awayNode) {
-	var nodes [3]*awayNode
+func newFaultyQuorum(t *testing.T) (*quorum.Backend, [3]*faultyNode) {
+	var nodes [3]*faultyNode
 	var members []backend.Backend
 	for i := range nodes {
-		nodes[i] = &awayNode{store: memory.New(nil)}
+		nodes[i] = &faultyNode{store: memory.New(nil)}
 		members = append(members, nodes[i].backend())
 	}
 	q, err := quorum.New(members, nil)
-	wantOutcome(t, err, nil)
+	wantErrorIs(t, err, nil)
 	t.Cleanup(func() { _ = q.Close(context.Background()) })
 	return q, nodes
 }
@@ -94,10 +94,10 @@ func newAwayQuorum(t *testing.T) (*quorum.Backend, [3]*awayNode) {
 // acquireMany takes the keys "0", "1" and so on, one after another.
 func acquireMany(t *testing.T, q *quorum.Backend, n int) (all []backend.Lease) {
 	for i := range n {
-		want := lease(fmt.Sprint("owner ", i))
+		want := leaseFor(fmt.Sprint("owner ", i))
 		want.Key = fmt.Sprint(i)
 		held, err := q.Acquire(t.Context(), want)
-		wantOutcome(t, err, nil)
+		wantErrorIs(t, err, nil)
 		all = append(all, held)
 	}
 	return all
@@ -105,33 +105,33 @@ func acquireMany(t *testing.T, q *quorum.Backend, n int) (all []backend.Lease) {
 
 func TestHoldsOutliveOneSickNodeAfterAnother(t *testing.T) {
 	for name, c := range map[string]struct {
-		absence absence
+		absence nodeFault
 		gap     time.Duration // between the return of one node and the death of the next
 	}{
-		"connections are refused": {refusing, 300 * ms},
-		"requests are lost":       {dropping, 1200 * ms},
+		"connections are refused": {refusesConnections, 300 * ms},
+		"requests are lost":       {dropsRequests, 1200 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := newAwayQuorum(t)
+				q, nodes := newFaultyQuorum(t)
 				s, err := mutex.NewSession(q, nil)
-				wantOutcome(t, err, nil)
+				wantErrorIs(t, err, nil)
 				defer s.Close(t.Context())
 
-				nodes[2].set(c.absence)
+				nodes[2].setFault(c.absence)
 				var holds []*mutex.Hold
 				for i := range 30 {
 					h, err := s.Mutex(fmt.Sprint(i)).Hold(t.Context())
-					wantOutcome(t, err, nil)
+					wantErrorIs(t, err, nil)
 					holds = append(holds, h)
 					time.Sleep(15 * ms)
 				}
-				nodes[2].set(present)
+				nodes[2].setFault(noFault)
 				time.Sleep(c.gap)
-				nodes[0].set(refusing)
+				nodes[0].setFault(refusesConnections)
 				time.Sleep(30 * time.Second)
 				for _, h := range holds {
-					wantOutcome(t, h.Unlock(t.Context()), nil)
+					wantErrorIs(t, h.Unlock(t.Context()), nil)
 				}
 			})
 		})
@@ -141,20 +141,20 @@ func TestHoldsOutliveOneSickNodeAfterAnother(t *testing.T) {
 func TestNodeThatMissedRenewalsIsRepairedOnlyIfItsTermRunsOut(t *testing.T) {
 	for missed, wantEarly := range map[int]int64{1: 0, 2: 1, 4: 1} {
 		synctest.Test(t, func(t *testing.T) {
-			q, nodes := newAwayQuorum(t)
+			q, nodes := newFaultyQuorum(t)
 			held := mustAcquire(t, q, "a")
 			for range missed {
 				time.Sleep(held.TTL / 3)
-				nodes[2].set(refusing)
+				nodes[2].setFault(refusesConnections)
 				held.Start = time.Now()
-				wantOutcome(t, q.Renew(t.Context(), held), nil)
+				wantErrorIs(t, q.Renew(t.Context(), held), nil)
 			}
 			time.Sleep(time.Second)
 			before := nodes[0].requests.Load()
-			nodes[2].set(present)
+			nodes[2].setFault(noFault)
 			time.Sleep(1150 * ms) // until the next ping has found the node
 
-			if left := nodes[2].sees(t, "k").Left; left < held.TTL/3 {
+			if left := nodes[2].stateOf(t, "k").Left; left < held.TTL/3 {
 				t.Errorf("%d missed renewals: the node has the lease for %v, which is not until the next one", missed, left)
 			}
 			if got := nodes[0].requests.Load() - before; got > wantEarly {
@@ -169,22 +169,22 @@ func TestRepairDoesNotHideALoss(t *testing.T) {
 	for _, why := range []string{"the third node was away", "a loser had the third node"} {
 		t.Run(why, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := newAwayQuorum(t)
+				q, nodes := newFaultyQuorum(t)
 				if why == "the third node was away" {
-					nodes[2].set(refusing)
+					nodes[2].setFault(refusesConnections)
 				} else {
 					_, err := nodes[2].store.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "loser", TTL: 10 * ms})
-					wantOutcome(t, err, nil)
+					wantErrorIs(t, err, nil)
 				}
 				held := mustAcquire(t, q, "a")
 				time.Sleep(20 * ms)
-				wantOutcome(t, nodes[0].store.Release(t.Context(), held), nil)
-				nodes[2].set(present)
-				wantOutcome(t, q.Release(t.Context(), mustAcquire(t, q, "rival")), nil)
+				wantErrorIs(t, nodes[0].store.Release(t.Context(), held), nil)
+				nodes[2].setFault(noFault)
+				wantErrorIs(t, q.Release(t.Context(), mustAcquire(t, q, "rival")), nil)
 
 				time.Sleep(2 * time.Second)
 				held.Start = time.Now()
-				wantOutcome(t, q.Renew(t.Context(), held), backend.ErrLost)
+				wantErrorIs(t, q.Renew(t.Context(), held), backend.ErrLost)
 			})
 		})
 	}
@@ -192,15 +192,15 @@ func TestRepairDoesNotHideALoss(t *testing.T) {
 
 func TestEarlyRenewalDoesNotProlongTheTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := newAwayQuorum(t)
-		nodes[2].set(refusing)
+		q, nodes := newFaultyQuorum(t)
+		nodes[2].setFault(refusesConnections)
 		held := mustAcquire(t, q, "a")
 		time.Sleep(3 * time.Second)
-		nodes[2].set(present)
+		nodes[2].setFault(noFault)
 		time.Sleep(time.Second)
 		want := held.TTL - time.Since(held.Start)
 		for i, n := range nodes {
-			if got := n.sees(t, "k").Left; got < want || got > want+3*ms {
+			if got := n.stateOf(t, "k").Left; got < want || got > want+3*ms {
 				t.Errorf("node %d has the lease for %v, want %v", i, got, want)
 			}
 		}
@@ -213,24 +213,24 @@ func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
 	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms { // of the pings
 		synctest.Test(t, func(t *testing.T) {
 			var ends []time.Time // that the renewals on node 0 ask for
-			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) fate {
+			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				if op != "renew" {
-					return fate{}
+					return messageFate{}
 				}
 				ends = append(ends, l.Start.Add(l.TTL))
-				return fate{there: 100 * ms}
+				return messageFate{requestDelay: 100 * ms}
 			})
-			last := &awayNode{store: memory.New(nil)}
+			last := &faultyNode{store: memory.New(nil)}
 			q, err := quorum.New([]backend.Backend{slow, memory.New(nil), last.backend()}, nil)
-			wantOutcome(t, err, nil)
-			last.set(refusing)
+			wantErrorIs(t, err, nil)
+			last.setFault(refusesConnections)
 			held := mustAcquire(t, q, "a")
 			time.Sleep(time.Second + phase)
-			time.AfterFunc(5*ms, func() { last.set(present) })
+			time.AfterFunc(5*ms, func() { last.setFault(noFault) })
 			held.Start = time.Now()
-			wantOutcome(t, q.Renew(t.Context(), held), nil)
+			wantErrorIs(t, q.Renew(t.Context(), held), nil)
 			time.Sleep(time.Second)
-			wantOutcome(t, q.Close(t.Context()), nil)
+			wantErrorIs(t, q.Close(t.Context()), nil)
 
 			if len(ends) != 2 || ends[1].Before(ends[0]) {
 				t.Errorf("the terms end at %v, want the caller's and one that is no shorter", ends)
@@ -242,8 +242,8 @@ func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
 func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 	const leases = 500
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := newAwayQuorum(t)
-		nodes[2].set(refusing)
+		q, nodes := newFaultyQuorum(t)
+		nodes[2].setFault(refusesConnections)
 		all := acquireMany(t, q, leases)
 		pings := nodes[2].requests.Load()
 		time.Sleep(2 * time.Second)
@@ -253,13 +253,13 @@ func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 		}
 
 		nodes[0].takePeak()
-		nodes[2].set(present)
+		nodes[2].setFault(noFault)
 		time.Sleep(time.Second)
 		if early, peak := nodes[0].requests.Load()-leases, nodes[0].takePeak(); early != leases || peak > 32 {
 			t.Errorf("got %d early renewals, %d at a time; want %d, and at most 32", early, peak, leases)
 		}
 		for _, held := range all {
-			if !nodes[2].sees(t, held.Key).Held {
+			if !nodes[2].stateOf(t, held.Key).Held {
 				t.Fatalf("the node lacks the key %s", held.Key)
 			}
 		}
@@ -269,13 +269,13 @@ func TestEarlyRenewalsWaitForTheNodeAndAreFewAtATime(t *testing.T) {
 func TestNodeThatGrantsNothingCostsThreeEarlyRenewalsInAll(t *testing.T) {
 	const renewals = 10
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := newAwayQuorum(t)
-		nodes[2].set(outOfSpace)
+		q, nodes := newFaultyQuorum(t)
+		nodes[2].setFault(outOfSpace)
 		held := mustAcquire(t, q, "a")
 		for range renewals {
 			time.Sleep(held.TTL / 3)
 			held.Start = time.Now()
-			wantOutcome(t, q.Renew(t.Context(), held), nil)
+			wantErrorIs(t, q.Renew(t.Context(), held), nil)
 		}
 		if early := nodes[0].requests.Load() - 1 - renewals; early != 3 {
 			t.Errorf("got %d early renewals, want 3", early)
@@ -285,16 +285,16 @@ func TestNodeThatGrantsNothingCostsThreeEarlyRenewalsInAll(t *testing.T) {
 
 func TestRepairsThatWaitEndWithTheirLeases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, nodes := newAwayQuorum(t)
-		nodes[2].set(refusing)
+		q, nodes := newFaultyQuorum(t)
+		nodes[2].setFault(refusesConnections)
 		all := acquireMany(t, q, 10)
 		time.Sleep(time.Second)
 		for _, held := range all[:5] { // the others expire
-			wantOutcome(t, q.Release(t.Context(), held), nil)
+			wantErrorIs(t, q.Release(t.Context(), held), nil)
 		}
 		time.Sleep(10 * time.Second)
 		before := nodes[0].requests.Load()
-		nodes[2].set(present)
+		nodes[2].setFault(noFault)
 		time.Sleep(25 * time.Hour) // an owner with an unanswered request is remembered for a day
 		if sent, kept := nodes[0].requests.Load()-before, q.Remembered(); sent != 0 || kept != 0 {
 			t.Errorf("got %d requests and %d things remembered, want none", sent, kept)
@@ -307,21 +307,21 @@ func TestNodeThatStaysDownIsAskedOnceASecond(t *testing.T) {
 	for _, busy := range []bool{false, true} {
 		t.Run(fmt.Sprint("busy ", busy), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := newAwayQuorum(t)
+				q, nodes := newFaultyQuorum(t)
 				s, err := mutex.NewSession(q, nil)
-				wantOutcome(t, err, nil)
+				wantErrorIs(t, err, nil)
 				defer s.Close(t.Context())
 				spend := func(d time.Duration) {
 					for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * ms) {
 						if busy {
-							wantOutcome(t, s.Mutex("other").Do(t.Context(), func(context.Context) error { return nil }), nil)
+							wantErrorIs(t, s.Mutex("other").Do(t.Context(), func(context.Context) error { return nil }), nil)
 						}
 					}
 				}
-				wantOutcome(t, s.Mutex("k").Lock(t.Context()), nil)
+				wantErrorIs(t, s.Mutex("k").Lock(t.Context()), nil)
 				time.Sleep(10 * ms)
 
-				nodes[2].set(refusing)
+				nodes[2].setFault(refusesConnections)
 				spend(20 * time.Second)
 				before := nodes[2].requests.Load()
 				spend(30 * time.Second)
@@ -341,16 +341,16 @@ func TestRepairComesSoonerAfterAShortAbsence(t *testing.T) {
 	} {
 		for phase := time.Duration(0); phase < away/4 && phase < 4*time.Second; phase += 70 * ms {
 			synctest.Test(t, func(t *testing.T) {
-				q, nodes := newAwayQuorum(t)
+				q, nodes := newFaultyQuorum(t)
 				s, err := mutex.NewSession(q, nil)
-				wantOutcome(t, err, nil)
+				wantErrorIs(t, err, nil)
 				defer s.Close(t.Context())
-				nodes[2].set(refusing)
-				wantOutcome(t, s.Mutex("k").Lock(t.Context()), nil)
+				nodes[2].setFault(refusesConnections)
+				wantErrorIs(t, s.Mutex("k").Lock(t.Context()), nil)
 				time.Sleep(away - phase)
-				nodes[2].set(present)
+				nodes[2].setFault(noFault)
 				time.Sleep(within)
-				if !nodes[2].sees(t, "k").Held {
+				if !nodes[2].stateOf(t, "k").Held {
 					t.Errorf("after an absence of %v, the node still lacks the key %v later", away-phase, within)
 				}
 			})

@@ -33,7 +33,7 @@ func newRacedQuorum(t *testing.T, loserStays, latency time.Duration) *racedQuoru
 		node := memory.New(nil)
 		if i == 2 && loserStays > 0 {
 			_, err := node.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "loser", TTL: loserStays})
-			wantOutcome(t, err, nil)
+			wantErrorIs(t, err, nil)
 		}
 		around := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if quorum.IsRepair(ctx) {
@@ -49,12 +49,12 @@ func newRacedQuorum(t *testing.T, loserStays, latency time.Duration) *racedQuoru
 	}
 	var err error
 	r.Backend, err = quorum.New(nodes, nil)
-	wantOutcome(t, err, nil)
+	wantErrorIs(t, err, nil)
 	t.Cleanup(func() { _ = r.Close(context.Background()) })
 	return r
 }
 
-func wantOutcome(t *testing.T, got, want error) {
+func wantErrorIs(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
@@ -85,23 +85,23 @@ func TestRacedGrantOutlivesANode(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				q := newRacedQuorum(t, c.loserStays, c.latency)
-				want := lease("winner")
+				want := leaseFor("winner")
 				want.Reader = c.reader
 				ctx, cancel := context.WithCancel(t.Context())
 				var got backend.Result
 				if c.batch {
 					results, err := q.AcquireBatch(ctx, []backend.Lease{want})
-					wantOutcome(t, err, nil)
+					wantErrorIs(t, err, nil)
 					got = results[0]
 				} else {
 					got.Lease, got.Err = q.Acquire(ctx, want)
 				}
 				cancel()
-				wantOutcome(t, got.Err, nil)
+				wantErrorIs(t, got.Err, nil)
 
 				time.Sleep(c.diesAfter)
 				q.firstIsDead.Store(true)
-				wantOutcome(t, q.Renew(t.Context(), got.Lease), nil)
+				wantErrorIs(t, q.Renew(t.Context(), got.Lease), nil)
 				q.wantRepairs(t, c.repairs)
 			})
 		})
@@ -113,7 +113,7 @@ func TestRepairsOfARacedGrantAreFewAndEarly(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			q := newRacedQuorum(t, time.Hour, 0)
 			_, err := q.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "winner", TTL: ttl})
-			wantOutcome(t, err, nil)
+			wantErrorIs(t, err, nil)
 			time.Sleep(time.Minute)
 			q.wantRepairs(t, want)
 		})
@@ -131,12 +131,12 @@ func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 			return q.Park(t.Context(), held, time.Hour, backend.Holder{})
 		}},
 		"Transfer": {repairs: 1, end: func(t *testing.T, q *racedQuorum, held backend.Lease) error {
-			_, err := q.Transfer(t.Context(), held, lease("next"))
+			_, err := q.Transfer(t.Context(), held, leaseFor("next"))
 			return err
 		}},
 		"loss": {end: func(t *testing.T, q *racedQuorum, held backend.Lease) error {
 			_, err := q.Revoke(t.Context(), held.Key, held.Token)
-			wantOutcome(t, q.Renew(t.Context(), held), backend.ErrLost)
+			wantErrorIs(t, q.Renew(t.Context(), held), backend.ErrLost)
 			return err
 		}},
 	} {
@@ -144,7 +144,7 @@ func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 			t.Run(fmt.Sprint(name, "/", latency), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					q := newRacedQuorum(t, 90*ms, latency)
-					wantOutcome(t, c.end(t, q, mustAcquire(t, q.Backend, "winner")), nil)
+					wantErrorIs(t, c.end(t, q, mustAcquire(t, q.Backend, "winner")), nil)
 					time.Sleep(time.Minute)
 					q.wantRepairs(t, c.repairs)
 				})
@@ -159,18 +159,18 @@ func TestJobsThatStartTogetherOutliveANode(t *testing.T) {
 		var firstIsDead atomic.Bool
 		var nodes []backend.Backend
 		for i := range 3 {
-			nodes = append(nodes, newLink(t, memory.New(nil), func(string, backend.Lease) fate {
-				return fate{there: rand.N(2 * ms), back: ms, lost: i == 0 && firstIsDead.Load()}
+			nodes = append(nodes, newLink(t, memory.New(nil), func(string, backend.Lease) messageFate {
+				return messageFate{requestDelay: rand.N(2 * ms), replyDelay: ms, requestLost: i == 0 && firstIsDead.Load()}
 			}))
 		}
 		var ran atomic.Int64
 		var all sync.WaitGroup
 		for range hosts {
 			q, err := quorum.New(nodes, nil)
-			wantOutcome(t, err, nil)
+			wantErrorIs(t, err, nil)
 			defer q.Close(t.Context())
 			s, err := mutex.NewSession(q, nil)
-			wantOutcome(t, err, nil)
+			wantErrorIs(t, err, nil)
 			defer s.Close(t.Context())
 			for job := range jobs {
 				all.Go(func() {

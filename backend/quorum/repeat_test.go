@@ -20,11 +20,11 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var sick atomic.Bool
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			out := node == 2 && sick.Load()
-			return fate{there: ms, lost: out && op == "release", mute: out}
+			return messageFate{requestDelay: ms, requestLost: out && op == "release", replyLost: out}
 		})
-		want := lease("a")
+		want := leaseFor("a")
 		time.Sleep(want.TTL)
 		sick.Store(true)
 		if _, err := q.Acquire(t.Context(), want); err != nil {
@@ -36,7 +36,7 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 		time.Sleep(3 * time.Second)
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -46,24 +46,24 @@ func TestGrantAfterTheTermIsReleasedInTheEnd(t *testing.T) {
 // else.
 func TestGrantOfAWaitIsReleasedInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var s server
+		var s modelServer
 		var sick atomic.Bool
-		node := newLink(t, &s, func(string, backend.Lease) fate {
-			return fate{there: ms, lost: sick.Load()}
+		node := newLink(t, &s, func(string, backend.Lease) messageFate {
+			return messageFate{requestDelay: ms, requestLost: sick.Load()}
 		})
 		q, err := quorum.New([]backend.Backend{backendtest.WithWait(node, node.Acquire)}, nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		hint, err := q.Wait(t.Context(), lease("a"))
-		if err != nil || s.held() != "a" {
-			t.Fatalf("got %v, %v; the node is held by %q", hint, err, s.held())
+		hint, err := q.Wait(t.Context(), leaseFor("a"))
+		if err != nil || s.holder() != "a" {
+			t.Fatalf("got %v, %v; the node is held by %q", hint, err, s.holder())
 		}
 		sick.Store(true)
-		_ = q.Release(t.Context(), lease("a"))
+		_ = q.Release(t.Context(), leaseFor("a"))
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if s.held() != "" {
+		if s.holder() != "" {
 			t.Error("the key was not released")
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -73,12 +73,12 @@ func TestGrantOfAWaitIsReleasedInTheEnd(t *testing.T) {
 }
 
 // A call that is repeated after renewals has an old Start, which must not shorten the hold.
-func TestRepeatAfterARenewalTakesNothingAway(t *testing.T) {
+func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		var sick atomic.Bool
-		q, got := held(t, c, func(node int) fate { return fate{there: ms, mute: node == 2 && sick.Load()} })
-		others(c[3:])
+		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: ms, replyLost: node == 2 && sick.Load()} })
+		lockForRival(c[3:])
 		time.Sleep(3 * time.Second)
 		renewed := got
 		renewed.Start = time.Now()
@@ -100,7 +100,7 @@ func TestRepeatAfterARenewalTakesNothingAway(t *testing.T) {
 func TestRaiseCanBeRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
-		q, got := held(t, c, func(node int) fate { return fate{there: time.Duration(5-node) * ms} })
+		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: time.Duration(5-node) * ms} })
 		if _, err := q.Acquire(t.Context(), got); err != nil { // the others have it too, and stand above
 			t.Fatal(err)
 		}
@@ -124,8 +124,8 @@ func TestLostHoldIsReleasedInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		var sick atomic.Bool
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
-			return fate{there: ms, lost: node == 4 && sick.Load()}
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms, requestLost: node == 4 && sick.Load()}
 		})
 		held := mustAcquire(t, q, "a")
 		time.Sleep(time.Second)
@@ -137,30 +137,30 @@ func TestLostHoldIsReleasedInTheEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		others(c[:4])
+		lockForRival(c[:4])
 		if _, err := q.Acquire(t.Context(), held); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
 		sick.Store(false)
 		time.Sleep(2500 * ms)
-		if c[4].held() != "" {
+		if c[4].holder() != "" {
 			t.Error("node 4 still holds the key")
 		}
 	})
 }
 
 // Release gives up a place in the queue even if the caller never got its ticket.
-func TestPlaceThatWasNotToldIsGivenUp(t *testing.T) {
+func TestReleaseLeavesQueueWithoutCallersTicket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := &queueing{hints: time.Second}
-		q := queueOf(t, node)
+		node := &queueNode{hintAfter: time.Second}
+		q := newQueueQuorum(t, node)
 		ctx, cancel := context.WithTimeout(t.Context(), ms)
 		defer cancel()
-		if _, err := q.Wait(ctx, lease("a")); err == nil {
+		if _, err := q.Wait(ctx, leaseFor("a")); err == nil {
 			t.Fatal("there was a hint")
 		}
-		_, _ = q.Acquire(t.Context(), lease("a"))
-		_ = q.Release(t.Context(), lease("a"))
+		_, _ = q.Acquire(t.Context(), leaseFor("a"))
+		_ = q.Release(t.Context(), leaseFor("a"))
 		waited, gave := node.tickets("wait"), node.tickets("release")
 		if !slices.Contains(gave, waited[0]) {
 			t.Errorf("Wait showed %q, Release %q", waited, gave)

@@ -13,39 +13,39 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// wary is a remote that is quarantined for ten seconds after a restart.
-type wary struct {
-	*remote
-	until time.Time
+// guardedNode is a remote that is quarantined for ten seconds after a restart.
+type guardedNode struct {
+	*remoteNode
+	quarantineEnds time.Time
 }
 
-func newWary(n int) (all []*wary) {
+func newGuardedNodes(n int) (all []*guardedNode) {
 	for _, r := range newRemotes(n) {
-		all = append(all, &wary{remote: r})
+		all = append(all, &guardedNode{remoteNode: r})
 	}
 	return all
 }
 
-func (w *wary) restart() {
+func (w *guardedNode) restart() {
 	w.restartEmpty()
-	w.locked(func() { w.down, w.until = false, time.Now().Add(10*time.Second) })
+	w.withLock(func() { w.down, w.quarantineEnds = false, time.Now().Add(10*time.Second) })
 }
 
-func (w *wary) Quarantined(context.Context) (err error) {
-	w.locked(func() {
-		if left := time.Until(w.until); left > 0 {
+func (w *guardedNode) Quarantined(context.Context) (err error) {
+	w.withLock(func() {
+		if left := time.Until(w.quarantineEnds); left > 0 {
 			err = &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
 		}
 	})
 	return err
 }
 
-func (w *wary) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (w *guardedNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	why := w.Quarantined(ctx)
 	if why != nil && !quorum.IsRepair(ctx) {
 		return backend.Lease{}, why
 	}
-	got, err := w.remote.Acquire(ctx, want)
+	got, err := w.remoteNode.Acquire(ctx, want)
 	if err != nil {
 		return got, err
 	}
@@ -65,10 +65,10 @@ func renewFor(t *testing.T, q *quorum.Backend, held backend.Lease, d time.Durati
 
 func TestHolderIsKnownThroughARollingRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
+		nodes := newGuardedNodes(3)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, lease("a"))
-		if err := q.Describe(t.Context(), held, nightly); err != nil {
+		held := holdOnAll(t, q, leaseFor("a"))
+		if err := q.Describe(t.Context(), held, nightlyHolder); err != nil {
 			t.Fatal(err)
 		}
 		for i, n := range nodes {
@@ -85,16 +85,16 @@ func TestHolderIsKnownThroughARollingRestart(t *testing.T) {
 
 func TestQuarantinedNodeIsEvidenceOnlyOfAHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
+		nodes := newGuardedNodes(3)
 		q := quorumOf(t, nodes...)
 		nodes[2].setDown(true)
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		nodes[2].setDown(false)
 		nodes[0].restart()
 		if seen, err := q.Inspect(t.Context(), "k"); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("Inspect of a valid hold that one node has: got %+v, %v; want ErrUnavailable", seen, err)
 		}
-		if _, err := nodes[0].remote.Acquire(t.Context(), held); err != nil {
+		if _, err := nodes[0].remoteNode.Acquire(t.Context(), held); err != nil {
 			t.Fatal(err)
 		}
 		if seen, err := q.Inspect(t.Context(), "k"); err != nil || !seen.Held {
@@ -113,7 +113,7 @@ func TestQuarantinedNodeIsEvidenceOnlyOfAHold(t *testing.T) {
 // The process only renews, so no Acquire tells it when the quarantine is over.
 func TestNodeIsBackOnlyAfterItsQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := newWary(3)
+		nodes := newGuardedNodes(3)
 		var mu sync.Mutex
 		var told []string
 		q, err := quorum.New([]backend.Backend{nodes[0], nodes[1], nodes[2]}, &quorum.Options{OnNode: func(s backend.NodeState) {
@@ -126,7 +126,7 @@ func TestNodeIsBackOnlyAfterItsQuarantine(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer q.Close(context.Background())
-		held := holdOnAll(t, q, lease("a"))
+		held := holdOnAll(t, q, leaseFor("a"))
 		expect := func(d time.Duration, want ...string) {
 			t.Helper()
 			renewFor(t, q, held, d)
@@ -151,7 +151,7 @@ func TestParkWaitsForAFarNode(t *testing.T) {
 		q := quorumOf(t, nodes...)
 		holdOnAll(t, q, backend.Lease{Key: "other", Owner: "other", TTL: time.Minute})
 		time.Sleep(time.Second) // it has answered, as a Redis node has before its first lock
-		wantParked(t, nodes, mustPark(t, q, lease("a")))
+		wantParked(t, nodes, mustPark(t, q, leaseFor("a")))
 
 		nodes[2].freeze()
 		begun := time.Now()

@@ -36,17 +36,17 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 
 	// Inspect the key on each node first. One node's answer can't show whether the token names its readers, so the
 	// request to a node with readers waits until the inspections have been compared.
-	looks := newSurvey[backend.Inspection](q, "revoke", key)
+	inspections := newSurvey[backend.Inspection](q, "revoke", key)
 	compared := make(chan struct{}) // closed when mismatch is set
 	var mismatch error
 	q.spawn(func() {
 		defer close(compared)
-		mismatch = checkReadersToken(context.WithoutCancel(ctx), looks, token)
+		mismatch = checkReadersToken(context.WithoutCancel(ctx), inspections, token)
 	})
 	for _, n := range q.nodes {
 		s.ask(context.WithoutCancel(ctx), n, q.opts.NodeTimeout, func(ctx context.Context, n *node) (revocation, error) {
 			before, err := n.inspect(ctx, key)
-			looks.cast(n.index, before, err)
+			inspections.cast(n.index, before, err)
 			own := token
 			switch {
 			case err != nil: // a writer or a leftover can be revoked without the inspection
@@ -68,7 +68,7 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	if err := s.collect(ctx, s.definite); err != nil {
 		return 0, err
 	}
-	s.collectRest(ctx, q.silenceLimit(), never) // wait briefly for the other nodes, since the process may exit next
+	s.collectRest(ctx, q.silenceLimit(), neverEnough) // wait briefly for the other nodes, since the process may exit next
 
 	parked := false
 	for _, r := range s.replies {
@@ -94,17 +94,17 @@ var errOtherReaders = errors.New("too few nodes answer to tell whether the token
 // One node with the token is not enough. A node that has missed a writer may give that writer's token to later
 // readers, while the writer's own majority gives those readers token+1. Other differences between the nodes' tokens
 // are normal, for example because their clocks differ.
-func checkReadersToken(ctx context.Context, looks *votes[backend.Inspection], token backend.Token) error {
+func checkReadersToken(ctx context.Context, inspections *votes[backend.Inspection], token backend.Token) error {
 	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
 	isNotNext := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token != token+1 }
 	namedWith := func(more int) bool {
-		return looks.countFunc(isAt)+more > 0 && looks.countFunc(isNotNext)+more >= looks.need
+		return inspections.countFunc(isAt)+more > 0 && inspections.countFunc(isNotNext)+more >= inspections.need
 	}
 	named := func() bool { return namedWith(0) }
-	ruledOut := func() bool { return !namedWith(looks.count(isOpen | isFailed)) }
+	ruledOut := func() bool { return !namedWith(inspections.count(isOpen | isFailed)) }
 
 	// Wait for at most half of NodeTimeout, to leave the other half for the revocation.
-	looks.collectFor(ctx, looks.q.opts.NodeTimeout/2, func() bool { return named() || ruledOut() })
+	inspections.collectFor(ctx, inspections.q.opts.NodeTimeout/2, func() bool { return named() || ruledOut() })
 	switch {
 	case named():
 		return nil

@@ -11,14 +11,14 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// cut is a node that operators can't reach.
-type cut struct {
+// revokeFailingNode is a node that operators can't reach.
+type revokeFailingNode struct {
 	*memory.Backend
-	off bool
+	failing bool
 }
 
-func (c *cut) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-	if c.off {
+func (c *revokeFailingNode) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+	if c.failing {
 		return 0, errors.New("connection refused")
 	}
 	return c.Backend.Revoke(ctx, key, token)
@@ -29,9 +29,9 @@ func TestRevokeNeedsAMajority(t *testing.T) {
 		revoked, unknown bool
 	}{{true, false}, {true, false}, {false, true}, {false, true}} {
 		synctest.Test(t, func(t *testing.T) {
-			nodes := []*cut{{memory.New(nil), off > 0}, {memory.New(nil), off > 1}, {memory.New(nil), off > 2}}
+			nodes := []*revokeFailingNode{{memory.New(nil), off > 0}, {memory.New(nil), off > 1}, {memory.New(nil), off > 2}}
 			q := quorumOf(t, nodes...)
-			want := lease("a")
+			want := leaseFor("a")
 			held, err := q.Acquire(t.Context(), want)
 			if err != nil {
 				t.Fatal(err)
@@ -48,18 +48,18 @@ func TestRevokeNeedsAMajority(t *testing.T) {
 			}
 			if !c.revoked {
 				for _, n := range nodes {
-					n.off = false
+					n.failing = false
 				}
 				if left, err = q.Revoke(t.Context(), held.Key, held.Token); err != nil { // makes up for it
 					t.Fatal(err)
 				}
 			}
 			time.Sleep(left - time.Millisecond)
-			if _, err := q.Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+			if _, err := q.Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 				t.Errorf("another has the key before the revoked term is over: %v", err)
 			}
 			time.Sleep(time.Millisecond)
-			next, err := q.Acquire(t.Context(), lease("c"))
+			next, err := q.Acquire(t.Context(), leaseFor("c"))
 			if err != nil {
 				t.Fatalf("nobody gets the key after the revoked term: %v", err)
 			}
@@ -75,23 +75,23 @@ func TestRevokeNeedsAMajority(t *testing.T) {
 
 // A node that did not have the key gets it from the holder while that is revoked on the
 // others. That makes no majority, then or later.
-func TestARefillDoesNotUndoARevoke(t *testing.T) {
+func TestRepairDoesNotUndoARevoke(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
-		late := func(op string, _ backend.Lease) (f fate) {
+		late := func(op string, _ backend.Lease) (f messageFate) {
 			if op == "acquire" {
-				f.there = 300 * time.Millisecond
+				f.requestDelay = 300 * time.Millisecond
 			}
 			return f
 		}
 		holder := quorumOf[backend.Backend](t, nodes[0], nodes[1], newLink(t, nodes[2], late))
 		operator := quorumOf(t, nodes...)
-		dead := lease("dead client")
+		dead := leaseFor("dead client")
 		dead.TTL = 400 * time.Millisecond
 		if _, err := nodes[2].Acquire(t.Context(), dead); err != nil {
 			t.Fatal(err)
 		}
-		held, err := holder.Acquire(t.Context(), lease("a"))
+		held, err := holder.Acquire(t.Context(), leaseFor("a"))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -116,7 +116,7 @@ func TestARefillDoesNotUndoARevoke(t *testing.T) {
 		if _, err := holder.Acquire(t.Context(), held); err == nil {
 			t.Error("the old holder has the key again")
 		}
-		if _, err := operator.Acquire(t.Context(), lease("b")); err != nil {
+		if _, err := operator.Acquire(t.Context(), leaseFor("b")); err != nil {
 			t.Errorf("nobody gets the key after the revoked term: %v", err)
 		}
 	})
@@ -129,7 +129,7 @@ func TestRevokeReturnsTheLongestTerm(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newRemotes(3)
 				q := quorumOf(t, nodes...)
-				held := holdOnAll(t, q, lease("a"))
+				held := holdOnAll(t, q, leaseFor("a"))
 				held.TTL = time.Minute
 				if err := nodes[longest].Renew(t.Context(), held); err != nil {
 					t.Fatal(err)
@@ -151,7 +151,7 @@ func TestInspectShowsARevokedKey(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newRemotes(3)
 			q := quorumOf(t, nodes...)
-			held := holdOnAll(t, q, lease("a"))
+			held := holdOnAll(t, q, leaseFor("a"))
 			if err := q.Describe(t.Context(), held, backend.Holder{Host: "web-3"}); err != nil {
 				t.Fatal(err)
 			}

@@ -15,7 +15,7 @@ const ms = time.Millisecond
 
 func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	t.Helper()
-	got, err := q.Acquire(t.Context(), lease(owner))
+	got, err := q.Acquire(t.Context(), leaseFor(owner))
 	if err != nil {
 		t.Fatalf("%s: %v", owner, err)
 	}
@@ -26,7 +26,7 @@ func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 func TestTokenIsRaisedOnAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 0, 0)
-		a, b := c.client(t, nil, only(0, 1)), c.client(t, nil, only(1, 2))
+		a, b := c.newClient(t, nil, reachOnly(0, 1)), c.newClient(t, nil, reachOnly(1, 2))
 		first := mustAcquire(t, a, "a")
 		if err := a.Release(t.Context(), first); err != nil {
 			t.Fatal(err)
@@ -42,18 +42,18 @@ func TestTokenIsRaisedOnAMajority(t *testing.T) {
 func TestRaiseGoesOnlyToNodesThatGranted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 0)
-		a := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
-			return fate{there: 5 * ms, lost: node == 1 && l.Token == 0}
+		a := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
+			return messageFate{requestDelay: 5 * ms, requestLost: node == 1 && l.Token == 0}
 		})
-		b := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+		b := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			if node == 2 && op == "acquire" && l.Token == 0 {
-				return fate{there: 40 * ms}
+				return messageFate{requestDelay: 40 * ms}
 			}
-			return fate{there: ms, lost: node == 0}
+			return messageFate{requestDelay: ms, requestLost: node == 0}
 		})
 		granted := make(chan backend.Lease)
 		go func() {
-			got, err := b.Acquire(t.Context(), lease("b"))
+			got, err := b.Acquire(t.Context(), leaseFor("b"))
 			if err != nil {
 				t.Error(err)
 			}
@@ -74,19 +74,19 @@ func TestRaiseGoesOnlyToNodesThatGranted(t *testing.T) {
 func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 0)
-		a := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+		a := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			switch {
 			case node == 1:
-				return fate{there: 50 * ms} // after b's key there has died
+				return messageFate{requestDelay: 50 * ms} // after b's key there has died
 			case l.Token != 0 && op == "acquire" && node == 2:
-				return fate{there: 100 * ms} // the raise of node 2
+				return messageFate{requestDelay: 100 * ms} // the raise of node 2
 			}
-			return fate{}
+			return messageFate{}
 		})
-		b := c.client(t, nil, only(1))
+		b := c.newClient(t, nil, reachOnly(1))
 		go func() {
 			time.Sleep(ms)
-			b.Acquire(t.Context(), lease("b"))
+			b.Acquire(t.Context(), leaseFor("b"))
 		}()
 		go func() {
 			time.Sleep(10 * ms)
@@ -116,9 +116,9 @@ func TestTokensIncreaseOverANodeThatForgot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 1)
 		for _, s := range c {
-			s.clocked = true
+			s.timeBasedTokens = true
 		}
-		a, b := c.client(t, nil, only(0, 1)), c.client(t, nil, only(0, 2))
+		a, b := c.newClient(t, nil, reachOnly(0, 1)), c.newClient(t, nil, reachOnly(0, 2))
 		first := mustAcquire(t, a, "a")
 		if err := a.Release(t.Context(), first); err != nil {
 			t.Fatal(err)
@@ -135,9 +135,9 @@ func TestTokensIncreaseOverANodeThatForgot(t *testing.T) {
 func TestTokensIncreaseOverAClockJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5, 5, 5, 0, 0)
-		a, b := c.client(t, nil, only(0, 1, 2)), c.client(t, nil, only(2, 3, 4))
+		a, b := c.newClient(t, nil, reachOnly(0, 1, 2)), c.newClient(t, nil, reachOnly(2, 3, 4))
 		first := mustAcquire(t, a, "a")
-		c[2].ahead = time.Hour
+		c[2].clockAhead = time.Hour
 		if second := mustAcquire(t, b, "b"); second.Token <= first.Token {
 			t.Errorf("token %d after %d", second.Token, first.Token)
 		}
@@ -150,19 +150,19 @@ func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		c[1].giveTo("other", 20*ms)
 		c[2].giveTo("other", 20*ms)
-		a := c.client(t, nil, func(_ int, op string, l backend.Lease) fate {
+		a := c.newClient(t, nil, func(_ int, op string, l backend.Lease) messageFate {
 			if op == "release" && l.Owner == "a1" {
-				return fate{there: 200 * ms}
+				return messageFate{requestDelay: 200 * ms}
 			}
-			return fate{there: ms}
+			return messageFate{requestDelay: ms}
 		})
-		if _, err := a.Acquire(t.Context(), lease("a1")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := a.Acquire(t.Context(), leaseFor("a1")); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
 		time.Sleep(50 * ms)
 		mustAcquire(t, a, "a2")
 		time.Sleep(500 * ms)
-		if _, err := c.client(t, nil, nil).Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := c.newClient(t, nil, nil).Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("got %v for a second client, want ErrHeld", err)
 		}
 	})
@@ -172,7 +172,7 @@ func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 func TestTokenNeedsAMajorityOfTheConfiguredNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(9, 9, 6, 0, 0)
-		a, b := c.client(t, nil, only(0, 1, 2)), c.client(t, nil, only(2, 3, 4))
+		a, b := c.newClient(t, nil, reachOnly(0, 1, 2)), c.newClient(t, nil, reachOnly(2, 3, 4))
 		first := mustAcquire(t, a, "a")
 		if err := a.Release(t.Context(), first); err != nil {
 			t.Fatal(err)
@@ -188,18 +188,18 @@ func TestTokenNeedsAMajorityOfTheConfiguredNodes(t *testing.T) {
 func TestReleaseComesBehindItsAcquire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		a := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		a := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			if node == 2 && op == "acquire" {
-				return fate{there: 300 * ms}
+				return messageFate{requestDelay: 300 * ms}
 			}
-			return fate{}
+			return messageFate{}
 		})
 		got := mustAcquire(t, a, "a")
 		if err := a.Release(t.Context(), got); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(600 * ms)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key after the release, want none", n)
 		}
 	})
@@ -210,8 +210,10 @@ func TestReleaseComesBehindItsAcquire(t *testing.T) {
 func TestTermCountsFromTheFirstMessageThoughItIsRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5, 0, 7) // no two of them grant the same
-		q := c.client(t, nil, func(int, string, backend.Lease) fate { return fate{there: 300 * ms, back: 300 * ms} })
-		want, begun := lease("a"), time.Now()
+		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate {
+			return messageFate{requestDelay: 300 * ms, replyDelay: 300 * ms}
+		})
+		want, begun := leaseFor("a"), time.Now()
 		got, err := q.Acquire(t.Context(), want)
 		if err != nil {
 			t.Fatal(err)
@@ -231,11 +233,11 @@ func TestRepeatHasTheFirstToken(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0, 0, 0)
 			c[late].lock.Counter = 1000
-			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+			q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 				if node == late && c[late].lock.Counter == 1000 {
-					return fate{there: 20 * ms}
+					return messageFate{requestDelay: 20 * ms}
 				}
-				return fate{there: time.Duration(node) * ms}
+				return messageFate{requestDelay: time.Duration(node) * ms}
 			})
 			first := mustAcquire(t, q, "a")
 			time.Sleep(100 * ms)

@@ -27,12 +27,12 @@ func TestSlowMinorityCostsNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0, 0, 0)
 				var asked atomic.Int64
-				q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+				q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 					if slices.Contains(slow, node) {
 						asked.Add(1)
-						return fate{there: 30 * ms, back: 30 * ms}
+						return messageFate{requestDelay: 30 * ms, replyDelay: 30 * ms}
 					}
-					return fate{there: ms / 2, back: ms / 2}
+					return messageFate{requestDelay: ms / 2, replyDelay: ms / 2}
 				})
 				before := runtime.NumGoroutine()
 				const cycles = 3000
@@ -60,7 +60,7 @@ func TestSlowMinorityCostsNothing(t *testing.T) {
 				if took := time.Since(begun); took > 3*time.Second {
 					t.Errorf("Close took %v", took)
 				}
-				if n := c.keys(); n != 0 {
+				if n := c.lockedNodes(); n != 0 {
 					t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 				}
 			})
@@ -71,12 +71,14 @@ func TestSlowMinorityCostsNothing(t *testing.T) {
 // A holder does not wait for the attempts of others, however many there are.
 func TestHolderDoesNotWaitForOthersAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newCluster(0, 0, 0).client(t, nil, func(int, string, backend.Lease) fate { return fate{there: 30 * ms, back: 30 * ms} })
+		q := newCluster(0, 0, 0).newClient(t, nil, func(int, string, backend.Lease) messageFate {
+			return messageFate{requestDelay: 30 * ms, replyDelay: 30 * ms}
+		})
 		held := mustAcquire(t, q, "holder")
 		var others sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		for i := range 200 {
-			others.Go(func() { _, _ = q.Acquire(ctx, lease(fmt.Sprint(i))) })
+			others.Go(func() { _, _ = q.Acquire(ctx, leaseFor(fmt.Sprint(i))) })
 		}
 		synctest.Wait()
 		held.Start = time.Now()
@@ -101,11 +103,11 @@ func TestHolderDoesNotWaitForOthersAttempts(t *testing.T) {
 // would split the vote, and the slow node would decide each time.
 func TestSlowNodeDoesNotDecideWhoIsNext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := newCluster(0, 0, 0, 0, 0).client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+		q := newCluster(0, 0, 0, 0, 0).newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 			if node == 0 {
-				return fate{there: 30 * ms, back: 30 * ms}
+				return messageFate{requestDelay: 30 * ms, replyDelay: 30 * ms}
 			}
-			return fate{there: ms/4 + rand.N(ms/2), back: ms / 2}
+			return messageFate{requestDelay: ms/4 + rand.N(ms/2), replyDelay: ms / 2}
 		})
 		var holds atomic.Int64
 		var all sync.WaitGroup
@@ -113,7 +115,7 @@ func TestSlowNodeDoesNotDecideWhoIsNext(t *testing.T) {
 		for id := range 3 {
 			all.Go(func() {
 				for i := 0; time.Since(begun) < 5*time.Second; i++ {
-					if got, err := q.Acquire(t.Context(), lease(fmt.Sprint(id, "/", i))); err == nil {
+					if got, err := q.Acquire(t.Context(), leaseFor(fmt.Sprint(id, "/", i))); err == nil {
 						holds.Add(1)
 						time.Sleep(5 * ms)
 						_ = q.Release(t.Context(), got)
@@ -131,13 +133,13 @@ func TestSlowNodeDoesNotDecideWhoIsNext(t *testing.T) {
 
 // An owner that a node was never asked for may get it there by a refill, and is
 // released there then.
-func TestRefillOfANodeThatWasNotAskedIsReleased(t *testing.T) {
+func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		var sick atomic.Bool
 		sick.Store(true)
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
-			return fate{there: ms, lost: node == 0 && sick.Load()}
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms, requestLost: node == 0 && sick.Load()}
 		})
 		var got backend.Lease
 		for i := range 100 {
@@ -150,7 +152,7 @@ func TestRefillOfANodeThatWasNotAskedIsReleased(t *testing.T) {
 		time.Sleep(got.TTL / 2) // after that there is no early renewal
 		sick.Store(false)
 		time.Sleep(2 * time.Second)
-		if c[0].held() != "" {
+		if c[0].holder() != "" {
 			t.Fatal("the node was asked")
 		}
 		got.Start = time.Now()
@@ -158,14 +160,14 @@ func TestRefillOfANodeThatWasNotAskedIsReleased(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(100 * ms)
-		if c[0].held() != got.Owner {
+		if c[0].holder() != got.Owner {
 			t.Fatal("the node was not given the key by the renewal")
 		}
 		if err := q.Release(t.Context(), got); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(100 * ms)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -173,19 +175,19 @@ func TestRefillOfANodeThatWasNotAskedIsReleased(t *testing.T) {
 
 // A slow node that has much to do is asked for more tokens of a lease that it granted, and
 // told of its release.
-func TestSlowNodeIsToldOfTheReleaseOfWhatItGranted(t *testing.T) {
+func TestSlowNodeGetsReleaseAfterTokenRaise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 			if node == 0 {
-				return fate{there: 100 * ms}
+				return messageFate{requestDelay: 100 * ms}
 			}
-			return fate{there: ms}
+			return messageFate{requestDelay: ms}
 		})
 		held := mustAcquire(t, q, "a")
 		time.Sleep(200 * ms)
 		for i := range 20 {
-			other := lease(fmt.Sprint(i))
+			other := leaseFor(fmt.Sprint(i))
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}
@@ -200,7 +202,7 @@ func TestSlowNodeIsToldOfTheReleaseOfWhatItGranted(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(5 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -210,14 +212,14 @@ func TestSlowNodeIsToldOfTheReleaseOfWhatItGranted(t *testing.T) {
 func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sent := newCluster(0, 0, 0), make(chan struct{}, 1)
-		q := c.client(t, nil, func(node int, op string, l backend.Lease) fate {
+		q := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			if node > 0 {
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			}
 			if op == "acquire" && l.Owner == "last" {
 				sent <- struct{}{}
 			}
-			return fate{there: 30 * ms}
+			return messageFate{requestDelay: 30 * ms}
 		})
 		for i := range 100 {
 			got := mustAcquire(t, q, fmt.Sprint(i))
@@ -236,7 +238,7 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if n := c.keys(); n != 0 {
+		if n := c.lockedNodes(); n != 0 {
 			t.Errorf("%d nodes hold a key, want none: %v", n, c.owners())
 		}
 	})
@@ -247,13 +249,13 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 func TestReleaseIsNotShortenedByANodeThatWasNotAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		route := func(node int, op string, _ backend.Lease) fate {
+		route := func(node int, op string, _ backend.Lease) messageFate {
 			if node == 2 && op == "release" {
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			}
-			return fate{there: []time.Duration{30 * ms, ms / 4, ms / 4}[node]}
+			return messageFate{requestDelay: []time.Duration{30 * ms, ms / 4, ms / 4}[node]}
 		}
-		q, next := c.client(t, nil, route), c.client(t, nil, route)
+		q, next := c.newClient(t, nil, route), c.newClient(t, nil, route)
 		for i := range 100 {
 			got := mustAcquire(t, q, fmt.Sprint(i))
 			time.Sleep(3 * ms) // so all nodes are asked

@@ -12,17 +12,17 @@ import (
 
 // An owner that was refused is spent for as long as its release is pending on a node: else that
 // would end a later hold of the same owner.
-func TestRefusedOwnerIsSpentWhileItsReleaseIsOwed(t *testing.T) {
+func TestRefusedOwnerStaysRefusedWhileReleaseIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
 		for _, s := range c[:2] {
 			s.giveTo("other", 100*ms)
 		}
 		var healed atomic.Bool
-		q := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
-			return fate{there: ms, lost: !healed.Load() && op == "release", mute: !healed.Load() && node > 2}
+		q := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms, requestLost: !healed.Load() && op == "release", replyLost: !healed.Load() && node > 2}
 		})
-		want := lease("a")
+		want := leaseFor("a")
 		want.TTL = time.Minute
 		if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
@@ -32,7 +32,7 @@ func TestRefusedOwnerIsSpentWhileItsReleaseIsOwed(t *testing.T) {
 		_, err := q.Acquire(t.Context(), want)
 		time.Sleep(2 * time.Second)
 		if !errors.Is(err, backend.ErrHeld) {
-			_, other := c.client(t, nil, nil).Acquire(t.Context(), lease("b"))
+			_, other := c.newClient(t, nil, nil).Acquire(t.Context(), leaseFor("b"))
 			t.Errorf("got %v, want ErrHeld; then another got %v", err, other)
 		}
 	})

@@ -22,8 +22,8 @@ func TestBareMajorityIsAHolder(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(make([]backend.Token, nodes)...)
 				majority := []int{0, 1, 2}[:nodes/2+1]
-				mustAcquire(t, c.client(t, nil, only(majority...)), "a")
-				_, err := c.client(t, nil, only(majority...)).Acquire(t.Context(), lease("b"))
+				mustAcquire(t, c.newClient(t, nil, reachOnly(majority...)), "a")
+				_, err := c.newClient(t, nil, reachOnly(majority...)).Acquire(t.Context(), leaseFor("b"))
 				if !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
 					t.Errorf("got %v, want that another holds it", err)
 				}
@@ -35,19 +35,19 @@ func TestBareMajorityIsAHolder(t *testing.T) {
 // Two nodes of five may not have heard yet of a release that has succeeded. A client that has
 // set a third aside finds no majority free then, and is told so: asking again, as TryLock does,
 // gets the lock.
-func TestLockJustReleasedIsNotTakenForHeld(t *testing.T) {
+func TestJustReleasedLockIsASplitVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
-		holder := c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+		holder := c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 			if op == "release" && node >= 3 {
-				return fate{there: 10 * ms}
+				return messageFate{requestDelay: 10 * ms}
 			}
-			return fate{there: ms / 2, back: ms / 2}
+			return messageFate{requestDelay: ms / 2, replyDelay: ms / 2}
 		})
-		q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
-			return fate{there: ms / 2, back: ms / 2, lost: node == 0}
+		q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
+			return messageFate{requestDelay: ms / 2, replyDelay: ms / 2, requestLost: node == 0}
 		})
-		other := lease("other")
+		other := leaseFor("other")
 		other.Key = "another"
 		if _, err := q.Acquire(t.Context(), other); err != nil {
 			t.Fatal(err)
@@ -58,7 +58,7 @@ func TestLockJustReleasedIsNotTakenForHeld(t *testing.T) {
 		}
 
 		held := func() {
-			l := lease(fmt.Sprint("holder ", time.Now().UnixNano()))
+			l := leaseFor(fmt.Sprint("holder ", time.Now().UnixNano()))
 			l.Ticket = "1"
 			got, err := holder.Acquire(t.Context(), l)
 			if err == nil {
@@ -70,7 +70,7 @@ func TestLockJustReleasedIsNotTakenForHeld(t *testing.T) {
 			}
 		}
 		held()
-		if _, err := q.Acquire(t.Context(), lease("a")); !errors.Is(err, backend.ErrSplit) {
+		if _, err := q.Acquire(t.Context(), leaseFor("a")); !errors.Is(err, backend.ErrSplit) {
 			t.Errorf("got %v, want ErrSplit", err)
 		}
 		time.Sleep(100 * ms)
@@ -90,22 +90,22 @@ func TestLockJustReleasedIsNotTakenForHeld(t *testing.T) {
 
 // Clients that split the nodes get ErrSplit even if all nodes granted the same token, as nodes do
 // that count from one, or if the nodes don't report tokens.
-func TestEqualTokensOfSeveralAreASplitVote(t *testing.T) {
+func TestRivalsWithEqualTokensGetErrSplit(t *testing.T) {
 	for _, tell := range []bool{true, false} {
 		t.Run(fmt.Sprint("nodes tell tokens: ", tell), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(0, 0, 0)
 				var clients sync.WaitGroup
 				for i := range c {
-					c[i].tells = tell
-					q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+					c[i].reportsHolderToken = tell
+					q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 						if node == i {
-							return fate{there: ms / 4}
+							return messageFate{requestDelay: ms / 4}
 						}
-						return fate{there: ms / 2}
+						return messageFate{requestDelay: ms / 2}
 					})
 					clients.Go(func() {
-						l := lease(fmt.Sprint(i))
+						l := leaseFor(fmt.Sprint(i))
 						if _, err := q.Acquire(t.Context(), l); !errors.Is(err, backend.ErrSplit) {
 							t.Errorf("client %d: got %v, want ErrSplit", i, err)
 						}
@@ -123,20 +123,20 @@ func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
 		for _, s := range c {
-			s.tells = true
-			s.clocked = true
+			s.reportsHolderToken = true
+			s.timeBasedTokens = true
 		}
 		var clients sync.WaitGroup
 		for i := range c {
-			q := c.client(t, nil, func(node int, _ string, _ backend.Lease) fate {
+			q := c.newClient(t, nil, func(node int, _ string, _ backend.Lease) messageFate {
 				if node == i {
-					return fate{there: ms / 4, back: 50 * ms}
+					return messageFate{requestDelay: ms / 4, replyDelay: 50 * ms}
 				}
-				return fate{there: ms}
+				return messageFate{requestDelay: ms}
 			})
 			clients.Go(func() {
 				began := time.Now()
-				_, err := q.Acquire(t.Context(), lease(fmt.Sprint(i)))
+				_, err := q.Acquire(t.Context(), leaseFor(fmt.Sprint(i)))
 				if took := time.Since(began); !errors.Is(err, backend.ErrSplit) || took > ms {
 					t.Errorf("client %d: got %v after %v, want ErrSplit without a wait for the slow node", i, err, took)
 				}
@@ -147,7 +147,7 @@ func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 }
 
 // Of many that try at the same moment one gets the lock.
-func TestOneOfThoseWhoTryGetsIt(t *testing.T) {
+func TestOneOfManyConcurrentTryLocksSucceeds(t *testing.T) {
 	for round := range 30 {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(0, 0, 0, 0, 0)
@@ -155,9 +155,9 @@ func TestOneOfThoseWhoTryGetsIt(t *testing.T) {
 			var locked atomic.Int32
 			tried := make(chan struct{})
 			for i := range 20 {
-				m, err := mutex.New(c.client(t, nil, func(node int, op string, _ backend.Lease) fate {
+				m, err := mutex.New(c.newClient(t, nil, func(node int, op string, _ backend.Lease) messageFate {
 					drawn := crc32.ChecksumIEEE(fmt.Append(nil, round, i, node, op))
-					return fate{there: ms + time.Duration(drawn)%ms, back: ms}
+					return messageFate{requestDelay: ms + time.Duration(drawn)%ms, replyDelay: ms}
 				}), "k", nil)
 				if err != nil {
 					t.Fatal(err)

@@ -10,7 +10,7 @@ import (
 // need fewer wake-ups: Inspect, Describe, Revoke, Transfer, List and Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
-	v.missing = 0 // any reply may decide
+	v.quietVotesLeft = 0 // any reply may decide
 	return v
 }
 
@@ -78,5 +78,5 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 	}
 }
 
-// never is the condition for collecting all votes.
-func never() bool { return false }
+// neverEnough is the condition for collecting all votes.
+func neverEnough() bool { return false }

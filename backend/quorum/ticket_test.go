@@ -16,48 +16,48 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// queueing is a node with a clock, whose Wait returns a hint after a while. It records the tickets
+// queueNode is a node with a clock, whose Wait returns a hint after a while. It records the tickets
 // that it gets.
-type queueing struct {
+type queueNode struct {
 	backendtest.Waiting
-	ahead   time.Duration
-	unknown bool
-	hints   time.Duration // zero: never; negative: Wait fails
-	wakes   bool          // all, and does not queue
-	free    bool          // its hint says that the caller did not have to wait
+	clockAhead   time.Duration
+	clockUnknown bool
+	hintAfter    time.Duration // zero: never; negative: Wait fails
+	wakesAll     bool          // all, and does not queue
+	keyWasFree   bool          // its hint says that the caller did not have to wait
 }
 
 // start gives the node a server of its own.
-func (n *queueing) start() *queueing {
+func (n *queueNode) start() *queueNode {
 	n.Waiting = backendtest.WithWait(memory.New(nil), n.hint)
 	return n
 }
 
-func (n *queueing) Clock() (ahead, within time.Duration, ok bool) {
-	return n.ahead, 10 * time.Millisecond, !n.unknown
+func (n *queueNode) Clock() (ahead, within time.Duration, ok bool) {
+	return n.clockAhead, 10 * time.Millisecond, !n.clockUnknown
 }
 
-func (n *queueing) Queues() bool { return !n.wakes }
+func (n *queueNode) Queues() bool { return !n.wakesAll }
 
 // tickets are those that a verb was shown.
-func (n *queueing) tickets(verb string) (all []string) {
+func (n *queueNode) tickets(verb string) (all []string) {
 	for _, c := range n.Calls(verb) {
 		all = append(all, c.Lease.Ticket)
 	}
 	return all
 }
 
-func (n *queueing) hint(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	if n.hints < 0 {
-		return backend.Lease{}, errAway
+func (n *queueNode) hint(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	if n.hintAfter < 0 {
+		return backend.Lease{}, errUnreachable
 	}
-	if n.hints == 0 {
+	if n.hintAfter == 0 {
 		<-ctx.Done()
 		return backend.Lease{}, ctx.Err()
 	}
 	select {
-	case <-time.After(n.hints):
-		if n.free {
+	case <-time.After(n.hintAfter):
+		if n.keyWasFree {
 			return backend.Lease{}, nil
 		}
 		return backend.Lease{Key: want.Key}, nil
@@ -66,8 +66,8 @@ func (n *queueing) hint(ctx context.Context, want backend.Lease) (backend.Lease,
 	}
 }
 
-// queueOf is a quorum of these nodes.
-func queueOf(t *testing.T, nodes ...*queueing) *quorum.Backend {
+// newQueueQuorum is a quorum of these nodes.
+func newQueueQuorum(t *testing.T, nodes ...*queueNode) *quorum.Backend {
 	t.Helper()
 	var all []backend.Backend
 	for _, n := range nodes {
@@ -80,29 +80,29 @@ func queueOf(t *testing.T, nodes ...*queueing) *quorum.Backend {
 	return q
 }
 
-func hour(n int) time.Duration { return time.Duration(n) * time.Hour }
+func hours(n int) time.Duration { return time.Duration(n) * time.Hour }
 
 // A ticket is by the median of the clocks of the nodes.
-func TestTicketIsByTheMedianOfTheClocks(t *testing.T) {
+func TestTicketUsesMedianOfNodeClocks(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		nodes []*queueing
+		nodes []*queueNode
 		ahead time.Duration
 		none  bool
 	}{
-		{"all known", []*queueing{{ahead: hour(-9)}, {ahead: hour(2)}, {ahead: hour(1)}, {ahead: hour(8)}, {ahead: hour(-1)}}, hour(1), false},
-		{"a majority", []*queueing{{ahead: hour(-9)}, {ahead: hour(2)}, {ahead: hour(1)}, {unknown: true}, {unknown: true}}, hour(1), false},
-		{"too few queues", []*queueing{{ahead: hour(-9)}, {ahead: hour(2)}, {wakes: true}, {wakes: true}, {wakes: true}}, 0, true},
-		{"too few clocks", []*queueing{{ahead: hour(-9)}, {ahead: hour(2)}, {unknown: true}, {unknown: true}, {unknown: true}}, 0, true},
+		{"all known", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockAhead: hours(8)}, {clockAhead: hours(-1)}}, hours(1), false},
+		{"a majority", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockUnknown: true}, {clockUnknown: true}}, hours(1), false},
+		{"too few queues", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {wakesAll: true}, {wakesAll: true}, {wakesAll: true}}, 0, true},
+		{"too few clocks", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockUnknown: true}, {clockUnknown: true}, {clockUnknown: true}}, 0, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				q := queueOf(t, c.nodes...)
+				q := newQueueQuorum(t, c.nodes...)
 				time.Sleep(time.Minute)
 				now := time.Now()
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
-				if _, err := q.Wait(ctx, lease("one")); !errors.Is(err, context.DeadlineExceeded) {
+				if _, err := q.Wait(ctx, leaseFor("one")); !errors.Is(err, context.DeadlineExceeded) {
 					t.Fatal(err)
 				}
 				for i, n := range c.nodes {
@@ -122,16 +122,16 @@ func TestTicketIsByTheMedianOfTheClocks(t *testing.T) {
 // A caller keeps one ticket through all of its attempts, and no two callers share one. A failed
 // attempt is released without the ticket, so the place remains. Release passes the ticket, whether
 // or not the caller got it.
-func TestTicketIsKept(t *testing.T) {
+func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := []*queueing{{hints: ms}, {hints: ms}, {hints: ms}}
-		q := queueOf(t, nodes...)
+		nodes := []*queueNode{{hintAfter: ms}, {hintAfter: ms}, {hintAfter: ms}}
+		q := newQueueQuorum(t, nodes...)
 		for _, n := range nodes[:2] { // another's, so an attempt is refused
-			if _, err := n.Inner.Acquire(t.Context(), lease("another")); err != nil {
+			if _, err := n.Inner.Acquire(t.Context(), leaseFor("another")); err != nil {
 				t.Fatal(err)
 			}
 		}
-		first := lease("first")
+		first := leaseFor("first")
 		hint, err := q.Wait(t.Context(), first)
 		if err != nil {
 			t.Fatal(err)
@@ -140,7 +140,7 @@ func TestTicketIsKept(t *testing.T) {
 		if _, err := q.Acquire(t.Context(), first); !errors.Is(err, backend.ErrHeld) {
 			t.Fatal(err)
 		}
-		second := lease("second")
+		second := leaseFor("second")
 		second.Ticket = hint.Ticket
 		if hint, err = q.Wait(t.Context(), second); err != nil {
 			t.Fatal(err)
@@ -148,7 +148,7 @@ func TestTicketIsKept(t *testing.T) {
 		if err := q.Release(t.Context(), second); err != nil { // with a ticket that is older
 			t.Fatal(err)
 		}
-		third := lease("third")
+		third := leaseFor("third")
 		if _, err := q.Wait(t.Context(), third); err != nil {
 			t.Fatal(err)
 		}
@@ -176,10 +176,10 @@ func TestTicketIsKept(t *testing.T) {
 }
 
 // A place that is never released is forgotten some time.
-func TestPlaceIsForgotten(t *testing.T) {
+func TestAbandonedQueuePlaceIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queueOf(t, &queueing{hints: ms})
-		if _, err := q.Wait(t.Context(), lease("one")); err != nil {
+		q := newQueueQuorum(t, &queueNode{hintAfter: ms})
+		if _, err := q.Wait(t.Context(), leaseFor("one")); err != nil {
 			t.Fatal(err)
 		}
 		if q.Remembered() != 1 {
@@ -196,19 +196,19 @@ func TestPlaceIsForgotten(t *testing.T) {
 func TestHintHasTheKeyAfterAWaitInAQueue(t *testing.T) {
 	for _, c := range []struct {
 		name string
-		node queueing
+		node queueNode
 		want string
 	}{
-		{"queued", queueing{hints: ms}, "k"},
-		{"free", queueing{hints: ms, free: true}, ""},
-		{"all are woken", queueing{hints: ms, wakes: true}, ""},
+		{"queued", queueNode{hintAfter: ms}, "k"},
+		{"free", queueNode{hintAfter: ms, keyWasFree: true}, ""},
+		{"all are woken", queueNode{hintAfter: ms, wakesAll: true}, ""},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var nodes []*queueing
+			var nodes []*queueNode
 			for range 5 {
 				nodes = append(nodes, new(c.node))
 			}
-			if got, err := queueOf(t, nodes...).Wait(t.Context(), lease("one")); err != nil || got.Key != c.want {
+			if got, err := newQueueQuorum(t, nodes...).Wait(t.Context(), leaseFor("one")); err != nil || got.Key != c.want {
 				t.Errorf("%s: got %q (%v), want %q", c.name, got.Key, err, c.want)
 			}
 		})
@@ -217,7 +217,7 @@ func TestHintHasTheKeyAfterAWaitInAQueue(t *testing.T) {
 
 // A majority of the nodes has to agree that it is the caller's turn. After a moment, one node is
 // enough.
-func TestMajoritySaysWhoseTurnItIs(t *testing.T) {
+func TestWaitPrefersHintsFromAMajority(t *testing.T) {
 	for _, c := range []struct {
 		name        string
 		hints       [5]time.Duration
@@ -232,13 +232,13 @@ func TestMajoritySaysWhoseTurnItIs(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var nodes []*queueing
+				var nodes []*queueNode
 				for _, d := range c.hints {
-					nodes = append(nodes, &queueing{hints: d})
+					nodes = append(nodes, &queueNode{hintAfter: d})
 				}
-				q := queueOf(t, nodes...)
+				q := newQueueQuorum(t, nodes...)
 				began := time.Now()
-				if _, err := q.Wait(t.Context(), lease("one")); err != nil {
+				if _, err := q.Wait(t.Context(), leaseFor("one")); err != nil {
 					t.Fatal(err)
 				}
 				if took := time.Since(began); took < c.least || took > c.most {
@@ -251,10 +251,10 @@ func TestMajoritySaysWhoseTurnItIs(t *testing.T) {
 
 // The key may be free on a minority while a holder has the other nodes. So a refused caller waits
 // longer for the majority each time, and does not spin.
-func TestMinorityIsBelievedLessEachTime(t *testing.T) {
+func TestWaitBacksOffAfterHintsFromAMinority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := queueOf(t, &queueing{hints: ms}, &queueing{}, &queueing{}, &queueing{}, &queueing{})
-		want, waits := lease("one"), 0
+		q := newQueueQuorum(t, &queueNode{hintAfter: ms}, &queueNode{}, &queueNode{}, &queueNode{}, &queueNode{})
+		want, waits := leaseFor("one"), 0
 		for began := time.Now(); time.Since(began) < 10*time.Second; waits++ {
 			hint, err := q.Wait(t.Context(), want)
 			if err != nil {

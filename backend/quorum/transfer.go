@@ -65,7 +65,7 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if granted > 0 {
 		to.Token = granted
 	}
-	got, err := q.start(ctx, to, nil).finish()
+	got, err := q.startBallot(ctx, to, nil).finish()
 	if failure, ok := errors.AsType[*backend.QuorumError](err); ok && failure.Verdict != nil {
 		failure.Op = "transfer"
 		failure.Verdict = backend.ErrLost // the key was revoked or has expired meanwhile
@@ -82,7 +82,7 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 		// Queue the request as the new owner's, so that a Release by that owner runs after the transfer
 		// and frees the node.
 		q.sendInOrder(c.queue(n.index, true), func() {
-			token, err := n.force("transfer", to.Key).transfer(ctx, c, from, to)
+			token, err := n.forceAdmit("transfer", to.Key).transfer(ctx, c, from, to)
 			s.cast(n.index, token, err)
 		})
 	}
@@ -118,7 +118,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	begun := time.Now()
 	s := newSurvey[bool](q, "transfer", from.Key)
 	s.askInUse(context.WithoutCancel(ctx), q.opts.NodeTimeout, func(ctx context.Context, n *node) (bool, error) {
-		if err := n.force("transfer", from.Key).verify(ctx); err != nil {
+		if err := n.forceAdmit("transfer", from.Key).verifyIdentity(ctx); err != nil {
 			return false, err
 		}
 		seen, err := n.stack.Inspect(ctx, from.Key)
@@ -134,7 +134,7 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	}
 	// Wait a moment for the nodes that are a little slower, so that all callers choose among the same nodes.
 	const leastWait = 2 * time.Millisecond
-	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), never)
+	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), neverEnough)
 
 	var first *node
 	var firstServer string

@@ -15,27 +15,27 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// known is a node that can say who it is, so it sees an owner of its own.
-type known struct {
+// identifiedMemory is a node that can say who it is, so it sees an owner of its own.
+type identifiedMemory struct {
 	*memory.Backend
 	id string
 }
 
-func (k known) Identity(context.Context) (string, error) { return k.id, nil }
+func (k identifiedMemory) Identity(context.Context) (string, error) { return k.id, nil }
 
-// missed is a node that Transfer can't reach.
-type missed struct{ known }
+// transferFailingNode is a node that Transfer can't reach.
+type transferFailingNode struct{ identifiedMemory }
 
-func (m missed) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (m transferFailingNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if to.Key != "" {
 		return backend.Lease{}, errors.New("connection refused")
 	}
-	return m.known.Transfer(ctx, from, to)
+	return m.identifiedMemory.Transfer(ctx, from, to)
 }
 
 func TestAQuorumCanTransferIfAllNodesCan(t *testing.T) {
 	m := memory.New(nil)
-	if q := quorumOf[backend.Backend](t, m, memory.New(nil), &server{}); backend.Resolve(q).CanTransfer() {
+	if q := quorumOf[backend.Backend](t, m, memory.New(nil), &modelServer{}); backend.Resolve(q).CanTransfer() {
 		t.Error("one node can't, and the quorum can")
 	}
 	if q := quorumOf(t, m, memory.New(nil)); !backend.Resolve(q).CanTransfer() {
@@ -44,18 +44,18 @@ func TestAQuorumCanTransferIfAllNodesCan(t *testing.T) {
 }
 
 // The other process may list the nodes in another order, and miss one of them.
-func TestTransferToAnotherProcess(t *testing.T) {
+func TestTransferWorksWithNodesInAnotherOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		nodes := []known{{memory.New(nil), "a"}, {memory.New(&memory.Options{After: 40}), "b"}, {memory.New(nil), "c"}}
+		nodes := []identifiedMemory{{memory.New(nil), "a"}, {memory.New(&memory.Options{After: 40}), "b"}, {memory.New(nil), "c"}}
 		giver := quorumOf(t, nodes...)
-		held, err := giver.Acquire(t.Context(), lease("giver"))
+		held, err := giver.Acquire(t.Context(), leaseFor("giver"))
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 		slices.Reverse(nodes)
-		importer := quorumOf[backend.Backend](t, nodes[0], nodes[1], missed{nodes[2]})
-		got, err := importer.Transfer(t.Context(), held, lease("importer"))
+		importer := quorumOf[backend.Backend](t, nodes[0], nodes[1], transferFailingNode{nodes[2]})
+		got, err := importer.Transfer(t.Context(), held, leaseFor("importer"))
 		if err != nil || got.Token <= held.Token {
 			t.Fatalf("token %d after %d, %v", got.Token, held.Token, err)
 		}
@@ -65,7 +65,7 @@ func TestTransferToAnotherProcess(t *testing.T) {
 		if err := errors.Join(importer.Renew(t.Context(), got), importer.Release(t.Context(), got)); err != nil {
 			t.Error(err)
 		}
-		next, err := giver.Acquire(t.Context(), lease("next"))
+		next, err := giver.Acquire(t.Context(), leaseFor("next"))
 		if err != nil || next.Token <= got.Token {
 			t.Errorf("the next has token %d after %d, %v", next.Token, got.Token, err)
 		}
@@ -74,12 +74,12 @@ func TestTransferToAnotherProcess(t *testing.T) {
 
 // The giver's quorum has a request under way that gives the key to a node which did not have
 // it, and releases it there again, as its answer comes late. That must not hit the new holder.
-func TestALateRefillDoesNotFreeATransferredKey(t *testing.T) {
+func TestLateRepairDoesNotFreeATransferredKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
 		begun, ttl := time.Now(), 400*time.Millisecond
 		want := func(owner string) backend.Lease {
-			l := lease(owner)
+			l := leaseFor(owner)
 			l.TTL = ttl
 			return l
 		}
@@ -88,9 +88,9 @@ func TestALateRefillDoesNotFreeATransferredKey(t *testing.T) {
 		if _, err := nodes[2].Acquire(t.Context(), dead); err != nil {
 			t.Fatal(err)
 		}
-		slow := newLink(t, nodes[2], func(op string, _ backend.Lease) (f fate) {
+		slow := newLink(t, nodes[2], func(op string, _ backend.Lease) (f messageFate) {
 			if op == "acquire" && time.Since(begun) > dead.TTL {
-				f.back = 600 * time.Millisecond
+				f.replyDelay = 600 * time.Millisecond
 			}
 			return f
 		})
@@ -135,7 +135,7 @@ func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
 			giver := quorumOf(t, nodes...)
-			held, err := giver.Acquire(t.Context(), lease("giver"))
+			held, err := giver.Acquire(t.Context(), leaseFor("giver"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -145,13 +145,13 @@ func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 			holders := make(chan backend.Lease, 2)
 			for _, owner := range []string{"one", "two"} {
 				all.Go(func() {
-					var mine []delayed
+					var mine []slowTransferNode
 					for _, n := range nodes {
 						mu.Lock()
-						mine = append(mine, delayed{n, time.Duration(random.Int64N(int64(5 * time.Millisecond)))})
+						mine = append(mine, slowTransferNode{n, time.Duration(random.Int64N(int64(5 * time.Millisecond)))})
 						mu.Unlock()
 					}
-					q, to := quorumOf(t, mine...), lease(owner)
+					q, to := quorumOf(t, mine...), leaseFor(owner)
 					got, err := q.Transfer(t.Context(), held, to)
 					if err == nil {
 						holders <- got
@@ -166,7 +166,7 @@ func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 				t.Errorf("seed %d: both have the key", seed)
 			}
 			time.Sleep(100 * time.Millisecond)
-			_, err = giver.Acquire(t.Context(), lease("next"))
+			_, err = giver.Acquire(t.Context(), leaseFor("next"))
 			if free := err == nil; free == (len(holders) > 0) {
 				t.Errorf("seed %d: %d have the key, and for another it is free: %v", seed, len(holders), free)
 			}
@@ -177,15 +177,15 @@ func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 	}
 }
 
-// delayed is a node that is further away.
-type delayed struct {
+// slowTransferNode is a node that is further away.
+type slowTransferNode struct {
 	*memory.Backend
-	by time.Duration
+	delay time.Duration
 }
 
-func (d delayed) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (d slowTransferNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if to.Key != "" {
-		time.Sleep(d.by)
+		time.Sleep(d.delay)
 	}
 	return d.Backend.Transfer(ctx, from, to)
 }
@@ -194,17 +194,17 @@ func TestTransferNeedsAMajorityThatHadTheOldOwner(t *testing.T) {
 	for _, n := range []int{3, 5} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := newRemotes(n)
-			held := holdOnAll(t, quorumOf(t, nodes...), lease("giver"))
+			held := holdOnAll(t, quorumOf(t, nodes...), leaseFor("giver"))
 			for _, node := range nodes[n/2:] {
 				node.restartEmpty() // the others are one less than a majority, and these would grant an Acquire
 			}
 			q := quorumOf(t, nodes...)
 			nodes[n-1].setDown(true)
-			if _, err := q.Transfer(t.Context(), held, lease("importer")); !errors.Is(err, backend.ErrUnavailable) {
+			if _, err := q.Transfer(t.Context(), held, leaseFor("importer")); !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("%d nodes, one is down: got %v, want ErrUnavailable", n, err)
 			}
 			nodes[n-1].setDown(false)
-			if _, err := q.Transfer(t.Context(), held, lease("importer")); !errors.Is(err, backend.ErrLost) {
+			if _, err := q.Transfer(t.Context(), held, leaseFor("importer")); !errors.Is(err, backend.ErrLost) {
 				t.Errorf("%d nodes: got %v, want ErrLost", n, err)
 			}
 			time.Sleep(10 * ms)
@@ -213,33 +213,33 @@ func TestTransferNeedsAMajorityThatHadTheOldOwner(t *testing.T) {
 	}
 }
 
-// identified is a node that says which server it is.
-type identified struct{ *remote }
+// identifiedRemote is a node that says which server it is.
+type identifiedRemote struct{ *remoteNode }
 
-func (n identified) Identity(ctx context.Context) (string, error) {
-	return carry(ctx, n.remote, func(context.Context, *memory.Backend) (string, error) { return n.id, nil })
+func (n identifiedRemote) Identity(ctx context.Context) (string, error) {
+	return callRemote(ctx, n.remoteNode, func(context.Context, *memory.Backend) (string, error) { return n.id, nil })
 }
 
-func identify(nodes []*remote) (all []identified) {
+func withIdentities(nodes []*remoteNode) (all []identifiedRemote) {
 	for _, n := range nodes {
-		all = append(all, identified{n})
+		all = append(all, identifiedRemote{n})
 	}
 	return all
 }
 
 func TestTransferDoesNotWaitForASickNode(t *testing.T) {
-	for name, harm := range map[string]func(*remote){
-		"frozen": (*remote).freeze,
-		"slow":   func(r *remote) { r.setDelay(400 * ms) },
-		"empty":  (*remote).restartEmpty,
+	for name, harm := range map[string]func(*remoteNode){
+		"frozen": (*remoteNode).freeze,
+		"slow":   func(r *remoteNode) { r.setDelay(400 * ms) },
+		"empty":  (*remoteNode).restartEmpty,
 	} {
 		for sick := range 3 {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := newRemotes(3)
-				held := holdOnAll(t, quorumOf(t, identify(nodes)...), lease("giver"))
+				held := holdOnAll(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
 				harm(nodes[sick])
-				q, begun := quorumOf(t, identify(nodes)...), time.Now()
-				got, err := q.Transfer(t.Context(), held, lease("importer"))
+				q, begun := quorumOf(t, withIdentities(nodes)...), time.Now()
+				got, err := q.Transfer(t.Context(), held, leaseFor("importer"))
 				if took := time.Since(begun); err != nil || took > 5*ms {
 					t.Fatalf("node %d is %s: got %v after %v", sick, name, err, took)
 				}
@@ -256,24 +256,24 @@ func TestTransferDoesNotWaitForASickNode(t *testing.T) {
 	}
 }
 
-// far is a node as one process reaches it.
-type far struct {
-	identified
-	by time.Duration
+// distantNode is a node as one process reaches it.
+type distantNode struct {
+	identifiedRemote
+	oneWayDelay time.Duration
 }
 
-func (f far) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	time.Sleep(f.by)
-	defer time.Sleep(f.by)
-	return f.identified.Inspect(ctx, key)
+func (f distantNode) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+	time.Sleep(f.oneWayDelay)
+	defer time.Sleep(f.oneWayDelay)
+	return f.identifiedRemote.Inspect(ctx, key)
 }
 
-func (f far) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (f distantNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if to.Key != "" {
-		time.Sleep(f.by)
-		defer time.Sleep(f.by)
+		time.Sleep(f.oneWayDelay)
+		defer time.Sleep(f.oneWayDelay)
 	}
-	return f.identified.Transfer(ctx, from, to)
+	return f.identifiedRemote.Transfer(ctx, from, to)
 }
 
 // A bare majority is left, and two importers list the nodes in different orders and are at different
@@ -283,7 +283,7 @@ func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			nodes := newRemotes(3 + 2*int(seed%2))
-			held := holdOnAll(t, quorumOf(t, identify(nodes)...), lease("giver"))
+			held := holdOnAll(t, quorumOf(t, withIdentities(nodes)...), leaseFor("giver"))
 			random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 			for _, n := range nodes[:len(nodes)/2] {
 				n.setDown(true)
@@ -291,13 +291,13 @@ func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 			var won atomic.Int32
 			var all sync.WaitGroup
 			for _, owner := range []string{"one", "two"} {
-				var mine []far
+				var mine []distantNode
 				for _, i := range random.Perm(len(nodes)) {
-					mine = append(mine, far{identified{nodes[i]}, time.Duration(random.Int64N(int64(10 * ms)))})
+					mine = append(mine, distantNode{identifiedRemote{nodes[i]}, time.Duration(random.Int64N(int64(10 * ms)))})
 				}
 				q := quorumOf(t, mine...)
 				all.Go(func() {
-					got, err := q.Transfer(t.Context(), held, lease(owner))
+					got, err := q.Transfer(t.Context(), held, leaseFor(owner))
 					if err == nil {
 						won.Add(1)
 						time.Sleep(time.Second)
@@ -324,8 +324,8 @@ func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
 		nodes[0].store = memory.New(&memory.Options{After: 1000})
 		nodes[0].setDelay(5 * ms)
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, lease("giver"))
-		to := lease("importer")
+		held := holdOnAll(t, q, leaseFor("giver"))
+		to := leaseFor("importer")
 		first, err := q.Transfer(t.Context(), held, to)
 		if err != nil {
 			t.Fatal(err)
@@ -342,12 +342,12 @@ func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
 func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early = 1000
-		nodes := newBatching(3)
+		nodes := newBatchNodes(3)
 		nodes[0].store = memory.New(&memory.Options{After: early})
-		nodes[0].ahead = time.Hour
+		nodes[0].clockAhead = time.Hour
 		q := quorumOf(t, nodes...)
-		held := holdOnAll(t, q, lease("giver"))
-		got, err := q.Transfer(t.Context(), held, lease("importer"))
+		held := holdOnAll(t, q, leaseFor("giver"))
+		got, err := q.Transfer(t.Context(), held, leaseFor("importer"))
 		if err != nil || got.Token <= held.Token || got.Token >= early {
 			t.Errorf("got token %d, %v; want one between %d and %d", got.Token, err, held.Token, early)
 		}

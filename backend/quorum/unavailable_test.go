@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// ailing is a node that answers each call with one error, or never if that is errCut.
-func ailing(err error) backend.Backend {
+// newFailingNode is a node that answers each call with one error, or never if that is errCut.
+func newFailingNode(err error) backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
 		if err == errCut {
@@ -29,24 +29,24 @@ func ailing(err error) backend.Backend {
 
 // An error is ErrUnavailable while a majority may come back. Permanent errors on too many nodes end
 // an attempt at once, even if others are still silent.
-func TestUnavailableIsWhatMayPass(t *testing.T) {
-	never, refused := errors.New("wrong password"), fmt.Errorf("%w: connection refused", backend.ErrUnavailable)
+func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
+	permanent, refused := errors.New("wrong password"), fmt.Errorf("%w: connection refused", backend.ErrUnavailable)
 	for name, c := range map[string]struct {
-		nodes  []error
-		passes bool
-		within time.Duration
+		nodes     []error
+		transient bool
+		within    time.Duration
 	}{
 		"two refuse connections":        {[]error{refused, refused, nil}, true, 5 * ms},
 		"two are silent":                {[]error{errCut, errCut, nil}, true, 2 * time.Second},
-		"one is silent, one will never": {[]error{errCut, never, nil}, true, 2 * time.Second},
-		"two never will":                {[]error{never, never, nil}, false, 5 * ms},
-		"two never will, one is silent": {[]error{never, never, errCut}, false, 5 * ms},
+		"one is silent, one will never": {[]error{errCut, permanent, nil}, true, 2 * time.Second},
+		"two never will":                {[]error{permanent, permanent, nil}, false, 5 * ms},
+		"two never will, one is silent": {[]error{permanent, permanent, errCut}, false, 5 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var nodes []backend.Backend
 				for _, err := range c.nodes {
-					nodes = append(nodes, ailing(err))
+					nodes = append(nodes, newFailingNode(err))
 				}
 				q, err := quorum.New(nodes, nil)
 				if err != nil {
@@ -54,11 +54,11 @@ func TestUnavailableIsWhatMayPass(t *testing.T) {
 				}
 				for i := range 5 { // some nodes are set aside after the first
 					begun := time.Now()
-					_, err := q.Acquire(t.Context(), lease(fmt.Sprint(i)))
-					if took := time.Since(begun); errors.Is(err, backend.ErrUnavailable) != c.passes || err == nil || took > c.within {
-						t.Errorf("attempt %d: %v after %v, want within %v that it passes: %v", i, err, took, c.within, c.passes)
+					_, err := q.Acquire(t.Context(), leaseFor(fmt.Sprint(i)))
+					if took := time.Since(begun); errors.Is(err, backend.ErrUnavailable) != c.transient || err == nil || took > c.within {
+						t.Errorf("attempt %d: %v after %v, want within %v that it passes: %v", i, err, took, c.within, c.transient)
 					}
-					_ = q.Release(t.Context(), lease(fmt.Sprint(i)))
+					_ = q.Release(t.Context(), leaseFor(fmt.Sprint(i)))
 					time.Sleep(100 * ms)
 				}
 				if err := q.Close(t.Context()); err != nil {
@@ -86,7 +86,7 @@ func TestReleaseNeedsNoNodeThatNeverGotTheAttempt(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want := lease("a")
+			want := leaseFor("a")
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrUnavailable) {
 				t.Fatalf("got %v, want ErrUnavailable", err)
 			}

@@ -13,28 +13,28 @@ import (
 
 // reply is one node's latest answer to a call.
 type reply[T any] struct {
-	kind
+	replyKind
 	node  int
 	value T
 	err   error
 }
 
-// kind is a set of flags that classifies a reply, so that counting does not unwrap errors again.
-type kind uint8
+// replyKind is a set of flags that classifies a reply, so that counting does not unwrap errors again.
+type replyKind uint8
 
 const (
-	isAwaited kind = 1 << iota // there is no reply yet
-	isRaising                  // the node was asked for a larger token, and will reply again
-	isOK                       // the node has succeeded
-	isFailed                   // the node has returned an error
-	isHeld                     // that error is ErrHeld
-	isLost                     // that error is ErrLost
+	isAwaited replyKind = 1 << iota // there is no reply yet
+	isRaising                       // the node was asked for a larger token, and will reply again
+	isOK                            // the node has succeeded
+	isFailed                        // the node has returned an error
+	isHeld                          // that error is ErrHeld
+	isLost                          // that error is ErrLost
 	isOpen    = isAwaited | isRaising
 )
 
-func (k kind) has(anyOf kind) bool { return k&anyOf != 0 }
+func (k replyKind) has(anyOf replyKind) bool { return k&anyOf != 0 }
 
-func kindOf(err error) kind {
+func kindOf(err error) replyKind {
 	switch {
 	case err == nil:
 		return isOK
@@ -49,8 +49,8 @@ func kindOf(err error) kind {
 // discard turns a reply into a failure. If the node was asked for a larger token, its next reply still
 // replaces this one.
 func (r *reply[T]) discard(why error) {
-	r.kind &= isRaising
-	r.kind |= isFailed
+	r.replyKind &= isRaising
+	r.replyKind |= isFailed
 	r.err = why
 }
 
@@ -60,9 +60,9 @@ type verdict uint8
 const (
 	undecided verdict = iota
 	agreed
-	refused // the call has definitely failed: with ErrHeld for an Acquire, and otherwise with ErrLost
-	split   // an Acquire is refused, but no other client was seen to have a majority
-	unknown // too many nodes have failed for any other verdict
+	refused        // the call has definitely failed: with ErrHeld for an Acquire, and otherwise with ErrLost
+	splitVote      // an Acquire is refused, but no other client was seen to have a majority
+	outcomeUnknown // too many nodes have failed for any other verdict
 )
 
 // tally has the replies that were counted so far.
@@ -76,7 +76,7 @@ type tally[T any] struct {
 	untouched []int
 }
 
-func (t *tally[T]) count(anyOf kind) (n int) {
+func (t *tally[T]) count(anyOf replyKind) (n int) {
 	for i := range t.replies {
 		if t.replies[i].has(anyOf) {
 			n++
@@ -107,7 +107,7 @@ func (t *tally[T]) verdict() verdict {
 	case no > spare:
 		return refused
 	case yes+more < t.need && no+more <= spare: // the missing replies can't lead to agreed or refused
-		return unknown
+		return outcomeUnknown
 	}
 	return undecided
 }
@@ -115,37 +115,37 @@ func (t *tally[T]) verdict() verdict {
 func (t *tally[T]) agreed() bool   { return t.verdict() == agreed }
 func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused }
 
-// grant is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL the time
+// acquireReply is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL the time
 // for which the key stays locked.
-type grant = reply[backend.Lease]
+type acquireReply = reply[backend.Lease]
 
 // mayYetGrant reports whether the node has not granted the lease, but a reply is still to come.
-func mayYetGrant(r *grant) bool { return r.has(isOpen) && !r.has(isOK) }
+func mayYetGrant(r *acquireReply) bool { return r.has(isOpen) && !r.has(isOK) }
 
-func isSharedGrant(r *grant) bool      { return r.has(isOK) && r.value.Shared }
-func isRefusalByReaders(r *grant) bool { return r.has(isHeld) && r.value.Shared }
+func isSharedGrant(r *acquireReply) bool      { return r.has(isOK) && r.value.Shared }
+func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.Shared }
 
-// voteCount is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
+// acquireTally is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
 // same token. A node is at the token that it last granted or confirmed to this owner. For a shared
 // lease, any majority will do.
-type voteCount struct {
+type acquireTally struct {
 	*tally[backend.Lease]
 	aside         []int // the nodes that are set aside
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
-	choice        choice
+	choice        tokenChoice
 	token         backend.Token // the token that a majority must reach
 	proposed      backend.Token // the token that nodes which follow the time draw from the attempt's Start
 	floor         backend.Token // a reader's floor, which the nodes get only from ballot.raise
 	shared        bool          // the lease is a shared one
 }
 
-// choice says how far the token of an attempt is settled.
-type choice uint8
+// tokenChoice says how far the token of an attempt is settled.
+type tokenChoice uint8
 
 const (
-	notChosen choice = iota
-	chosen
-	fixed // the caller was told the token before, so it can't change
+	tokenNotChosen tokenChoice = iota
+	tokenChosen
+	tokenFixed // the caller was told the token before, so it can't change
 )
 
 // verdict decides an Acquire. It reports a failure only when it is clear whether a majority answers, since that
@@ -153,7 +153,7 @@ const (
 //
 // A caller that was granted the lease before is refused only by a majority, since the nodes that did
 // not answer may still hold the key for it.
-func (s *voteCount) verdict() verdict {
+func (s *acquireTally) verdict() verdict {
 	if s.hasMajority() {
 		return agreed
 	}
@@ -164,36 +164,38 @@ func (s *voteCount) verdict() verdict {
 	enoughMayAnswer := answers+s.countFunc(mayYetGrant) >= s.need
 	mayStillHold := s.grantedBefore && refusals < s.need
 	switch {
-	case tooFewAnswers && enoughMayAnswer, s.stillPossible() >= s.need:
+	case tooFewAnswers && enoughMayAnswer, s.possibleVotes() >= s.need:
 		return undecided
 	case tooFewAnswers, mayStillHold:
-		return unknown
+		return outcomeUnknown
 	case s.seesHolder():
 		return refused
 	}
-	return split
+	return splitVote
 }
 
 // hasMajority reports whether the attempt has succeeded.
-func (s *voteCount) hasMajority() bool {
+func (s *acquireTally) hasMajority() bool {
 	if s.shared {
 		return s.count(isOK) >= s.need
 	}
-	return s.choice != notChosen && s.countFunc(s.isAtToken) >= s.need
+	return s.choice != tokenNotChosen && s.countFunc(s.isAtToken) >= s.need
 }
 
-func (s *voteCount) isAtToken(r *grant) bool { return r.has(isOK) && r.value.Token == s.token }
+func (s *acquireTally) isAtToken(r *acquireReply) bool {
+	return r.has(isOK) && r.value.Token == s.token
+}
 
-// stillPossible returns how many nodes may still reach the token, once a majority has answered. It
+// possibleVotes returns how many nodes may still reach the token, once a majority has answered. It
 // leaves out nodes that are set aside, even during a ping. Otherwise clients that split the other
 // nodes among them would all wait for the time-out.
-func (s *voteCount) stillPossible() (n int) {
+func (s *acquireTally) possibleVotes() (n int) {
 	for i, r := range s.replies {
 		var possible bool
 		switch {
 		case r.has(isOK):
 			// A node above a fixed token can't reach it, since a node's token can only be raised.
-			tooHigh := !s.shared && s.choice == fixed && r.value.Token > s.token
+			tooHigh := !s.shared && s.choice == tokenFixed && r.value.Token > s.token
 			possible = r.has(isOpen) || !tooHigh
 		case r.has(isOpen):
 			possible = s.grantedBefore || !slices.Contains(s.aside, i)
@@ -212,14 +214,14 @@ func (s *voteCount) stillPossible() (n int) {
 // granted the key.
 //
 // Readers have no common token, so a majority that has readers counts as a holder too.
-func (s *voteCount) seesHolder() bool {
+func (s *acquireTally) seesHolder() bool {
 	if s.countFunc(isRefusalByReaders) >= s.need {
 		return true
 	}
-	return slices.ContainsFunc(s.replies, func(a grant) bool {
+	return slices.ContainsFunc(s.replies, func(a acquireReply) bool {
 		token := a.value.Token
-		supports := func(r *grant) bool { return r.has(isHeld) && r.value.Token == token }
-		contradicts := func(r *grant) bool {
+		supports := func(r *acquireReply) bool { return r.has(isHeld) && r.value.Token == token }
+		contradicts := func(r *acquireReply) bool {
 			if mayYetGrant(r) {
 				return token != 0 && token == s.proposed
 			}
@@ -229,11 +231,11 @@ func (s *voteCount) seesHolder() bool {
 	})
 }
 
-// choose decides, once a majority has granted, whether the lease is shared, and what its token is. A shared lease
+// chooseToken decides, once a majority has granted, whether the lease is shared, and what its token is. A shared lease
 // gets the largest token that a majority of the nodes has reached. Any later writer asks one of those nodes, and so
 // gets a larger token.
-func (s *voteCount) choose() {
-	if s.choice == fixed {
+func (s *acquireTally) chooseToken() {
+	if s.choice == tokenFixed {
 		return
 	}
 	s.shared = s.countFunc(isSharedGrant) > 0
@@ -244,11 +246,11 @@ func (s *voteCount) choose() {
 				tokens = append(tokens, r.value.Token)
 			}
 		}
-		s.token = onMajority(tokens, s.need)
+		s.token = reachedByMajority(tokens, s.need)
 	} else {
 		s.token = s.nextToken()
 	}
-	s.choice = chosen
+	s.choice = tokenChosen
 }
 
 // nextToken returns the token that an exclusive lease aims at. It keeps the previous choice while a majority can
@@ -257,12 +259,12 @@ func (s *voteCount) choose() {
 //
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
-func (s *voteCount) nextToken() (top backend.Token) {
-	mayAgree := s.countFunc(func(r *grant) bool {
+func (s *acquireTally) nextToken() (top backend.Token) {
+	mayAgree := s.countFunc(func(r *acquireReply) bool {
 		notAbove := r.has(isOK) && r.value.Token <= s.token
 		return notAbove || mayYetGrant(r)
 	})
-	if s.choice == chosen && mayAgree >= s.need {
+	if s.choice == tokenChosen && mayAgree >= s.need {
 		return s.token
 	}
 	for _, r := range s.replies {
@@ -276,7 +278,7 @@ func (s *voteCount) nextToken() (top backend.Token) {
 // lease returns the grant of want. The grant ends when fewer than a majority of the nodes that are at the token
 // still hold the key. Its First is the largest First of those nodes. Any earlier hold had its token on a majority,
 // and so on one of those nodes, where that token is smaller than the node's First.
-func (s *voteCount) lease(want backend.Lease) backend.Lease {
+func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 	terms := make([]time.Duration, 0, 8) // counted from want.Start
 	for _, r := range s.replies {
 		counts := s.isAtToken(&r) || s.shared && r.has(isOK)
@@ -291,7 +293,7 @@ func (s *voteCount) lease(want backend.Lease) backend.Lease {
 		want.First = max(want.First, cmp.Or(got.First, got.Token))
 	}
 	want.Token = s.token
-	want.TTL = onMajority(terms, s.need)
+	want.TTL = reachedByMajority(terms, s.need)
 	want.Shared = s.shared
 	if s.shared {
 		want.First = 0 // a reader owns no tokens
@@ -299,8 +301,8 @@ func (s *voteCount) lease(want backend.Lease) backend.Lease {
 	return want
 }
 
-// onMajority returns the largest value that at least need of the values reach. It sorts values in place.
-func onMajority[T cmp.Ordered](values []T, need int) T {
+// reachedByMajority returns the largest value that at least need of the values reach. It sorts values in place.
+func reachedByMajority[T cmp.Ordered](values []T, need int) T {
 	slices.Sort(values)
 	return values[len(values)-need]
 }

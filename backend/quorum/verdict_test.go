@@ -17,15 +17,15 @@ func tallyOf(nodes string) *tally[backend.Lease] {
 	words := strings.Fields(nodes)
 	t := &tally[backend.Lease]{need: len(words)/2 + 1}
 	for i, word := range words {
-		r := grant{node: i}
+		r := acquireReply{node: i}
 		switch word[0] {
 		case '?':
-			r.kind = isAwaited
+			r.replyKind = isAwaited
 		case '^':
-			r.kind = isOK | isRaising
+			r.replyKind = isOK | isRaising
 		default:
 			r.err = map[byte]error{'!': errors.New("link down"), 'h': backend.ErrHeld, 'l': backend.ErrLost}[word[0]]
-			r.kind = kindOf(r.err)
+			r.replyKind = kindOf(r.err)
 		}
 		if len(word) > 1 {
 			r.value.Token = backend.Token(word[1] - '0')
@@ -49,10 +49,10 @@ func TestVerdictOnAHeldLease(t *testing.T) {
 		{"! l ?", nil, undecided}, // it can't succeed, but may still be lost
 		{"l l ?", nil, refused},
 		{"l l ? ?", nil, refused},
-		{"+ + ! !", nil, unknown},
-		{"! ! ?", nil, unknown},
-		{"+ l !", nil, unknown},
-		{"+ l l", []int{2}, unknown},
+		{"+ + ! !", nil, outcomeUnknown},
+		{"! ! ?", nil, outcomeUnknown},
+		{"+ l !", nil, outcomeUnknown},
+		{"+ l l", []int{2}, outcomeUnknown},
 		{"l l +", []int{2}, refused},
 		{"+ ! +", []int{2}, agreed},
 	} {
@@ -65,34 +65,34 @@ func TestVerdictOnAHeldLease(t *testing.T) {
 }
 
 func TestVerdictOnAnAcquire(t *testing.T) {
-	at5 := voteCount{choice: chosen, token: 5}
-	repeated := voteCount{choice: fixed, token: 5, grantedBefore: true}
+	at5 := acquireTally{choice: tokenChosen, token: 5}
+	repeated := acquireTally{choice: tokenFixed, token: 5, grantedBefore: true}
 	for name, c := range map[string]struct {
 		nodes string
-		voteCount
+		acquireTally
 		want verdict
 	}{
 		"a majority at the token":           {"+5 +5 ?", at5, agreed},
-		"no token was chosen":               {"+0 +0 ?", voteCount{}, undecided},
+		"no token was chosen":               {"+0 +0 ?", acquireTally{}, undecided},
 		"a raise is under way":              {"+5 ^4 h", at5, undecided},
 		"a grant above the token":           {"+5 +6 ?", at5, undecided},
-		"the last node decides":             {"+5 h4 ?", voteCount{}, undecided},
-		"it may still turn out held":        {"! h4 ?", voteCount{}, undecided},
-		"too few can answer":                {"! ! ?", voteCount{}, unknown},
-		"one refusal is no answer":          {"! ! h4", voteCount{}, unknown},
-		"a holder":                          {"h4 h4 ?", voteCount{}, refused},
-		"a holder on a bare majority":       {"h4 h4 +7", voteCount{}, refused},
-		"a holder without tokens":           {"h h !", voteCount{}, refused},
-		"no tokens, and a grant":            {"h h +7", voteCount{}, split},
-		"equal counters":                    {"h4 h4 +4", voteCount{}, split},
-		"rivals of the same microsecond":    {"h4 h4 ?", voteCount{proposed: 4}, split},
-		"a holder of the same microsecond":  {"h4 h4 h4", voteCount{proposed: 4}, refused},
-		"two other clients":                 {"h4 h5 !", voteCount{}, split},
-		"the last node is set aside":        {"+5 h4 ?", voteCount{aside: []int{2}}, split},
-		"a repeat waits for that node":      {"+5 h4 ?", voteCount{aside: []int{2}, grantedBefore: true}, undecided},
-		"a repeat with one refusal":         {"+5 h4 !", repeated, unknown},
+		"the last node decides":             {"+5 h4 ?", acquireTally{}, undecided},
+		"it may still turn out held":        {"! h4 ?", acquireTally{}, undecided},
+		"too few can answer":                {"! ! ?", acquireTally{}, outcomeUnknown},
+		"one refusal is no answer":          {"! ! h4", acquireTally{}, outcomeUnknown},
+		"a holder":                          {"h4 h4 ?", acquireTally{}, refused},
+		"a holder on a bare majority":       {"h4 h4 +7", acquireTally{}, refused},
+		"a holder without tokens":           {"h h !", acquireTally{}, refused},
+		"no tokens, and a grant":            {"h h +7", acquireTally{}, splitVote},
+		"equal counters":                    {"h4 h4 +4", acquireTally{}, splitVote},
+		"rivals of the same microsecond":    {"h4 h4 ?", acquireTally{proposed: 4}, splitVote},
+		"a holder of the same microsecond":  {"h4 h4 h4", acquireTally{proposed: 4}, refused},
+		"two other clients":                 {"h4 h5 !", acquireTally{}, splitVote},
+		"the last node is set aside":        {"+5 h4 ?", acquireTally{aside: []int{2}}, splitVote},
+		"a repeat waits for that node":      {"+5 h4 ?", acquireTally{aside: []int{2}, grantedBefore: true}, undecided},
+		"a repeat with one refusal":         {"+5 h4 !", repeated, outcomeUnknown},
 		"a repeat that a majority refuses":  {"h6 h6 !", repeated, refused},
-		"a repeat whose token is overtaken": {"+5 +6 +6", repeated, unknown},
+		"a repeat whose token is overtaken": {"+5 +6 +6", repeated, outcomeUnknown},
 	} {
 		c.tally = tallyOf(c.nodes)
 		if got := c.verdict(); got != c.want {
@@ -101,20 +101,20 @@ func TestVerdictOnAnAcquire(t *testing.T) {
 	}
 }
 
-func TestNextToken(t *testing.T) {
+func TestChosenTokenStaysWhileAMajorityCanReachIt(t *testing.T) {
 	for _, c := range []struct {
 		nodes  string
-		choice choice
+		choice tokenChoice
 		want   backend.Token
 	}{
-		{"+7 +3 h9", notChosen, 7},
-		{"+5 ^3 +7", chosen, 5},
-		{"+5 ? +7", chosen, 5},
-		{"+5 ! +7", chosen, 7},
-		{"+5 ! +7", fixed, 5},
+		{"+7 +3 h9", tokenNotChosen, 7},
+		{"+5 ^3 +7", tokenChosen, 5},
+		{"+5 ? +7", tokenChosen, 5},
+		{"+5 ! +7", tokenChosen, 7},
+		{"+5 ! +7", tokenFixed, 5},
 	} {
-		s := voteCount{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
-		if s.choose(); s.token != c.want {
+		s := acquireTally{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
+		if s.chooseToken(); s.token != c.want {
 			t.Errorf("%q, choice %d: token %d, want %d", c.nodes, c.choice, s.token, c.want)
 		}
 	}
@@ -122,7 +122,7 @@ func TestNextToken(t *testing.T) {
 
 func TestLeaseLastsWhileAMajorityAtTheTokenHasIt(t *testing.T) {
 	start := time.Now()
-	s := voteCount{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}
+	s := acquireTally{tally: tallyOf("+5 +5 +5 +5 +6"), token: 5}
 	for i, l := range []backend.Lease{
 		{TTL: time.Second, First: 2},
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s

@@ -23,21 +23,21 @@ type votes[T any] struct {
 // requests whether the call has ended. It wakes that goroutine only for a vote that can decide something. While all
 // nodes agree, that is the vote which completes a majority.
 type round struct {
-	mu      sync.Mutex
-	missing int // how many more successful votes may arrive without a wake-up
-	wakeUp  chan struct{}
+	mu             sync.Mutex
+	quietVotesLeft int // how many more successful votes may arrive without a wake-up
+	wakeUp         chan struct{}
 
 	closed chan struct{} // closed when the call has ended
 	won    atomic.Bool   // the call has succeeded; set before the channel is closed
 }
 
 func newRound(need int) round {
-	return round{missing: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
+	return round{quietVotesLeft: need - 1, wakeUp: make(chan struct{}, 1), closed: make(chan struct{})}
 }
 
 func newVotes[T any](q *Backend, op, key string) *votes[T] {
 	n := len(q.nodes)
-	both := slices.Repeat([]reply[T]{{kind: isAwaited}}, 2*n) // one allocation for replies and unread
+	both := slices.Repeat([]reply[T]{{replyKind: isAwaited}}, 2*n) // one allocation for replies and unread
 	return &votes[T]{
 		round:  newRound(q.majority),
 		tally:  tally[T]{need: q.majority, replies: both[:n]},
@@ -61,11 +61,11 @@ func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.unread = append(v.unread, reply[T]{kindOf(err), node, value, err})
-	v.missing--
+	v.quietVotesLeft--
 	if err != nil {
-		v.missing = -1 // the nodes don't all agree, so any vote may decide
+		v.quietVotesLeft = -1 // the nodes don't all agree, so any vote may decide
 	}
-	return v.missing < 0
+	return v.quietVotesLeft < 0
 }
 
 // collect counts votes until enough reports true or no node is left to answer. It fails if ctx ends.

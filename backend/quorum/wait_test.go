@@ -17,14 +17,14 @@ import (
 
 // If nodes grant keys to waiters, as memory does, each waiter could keep one node from the others
 // for ever. So a waiter that has one node stays in the other nodes' queues for a majority.
-func TestWaitersDoNotShareOutTheNodes(t *testing.T) {
-	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*schedules) && !t.Failed(); seed++ {
+func TestWaitersDoNotDeadlockOnSeparateNodes(t *testing.T) {
+	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) { takeTurns(t, seed) })
 	}
 }
 
 func takeTurns(t *testing.T, seed int64) {
-	r := &run{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 3))}
+	r := &seededRun{t: t, seed: seed, rng: rand.New(rand.NewPCG(uint64(seed), 3))}
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -35,7 +35,7 @@ func takeTurns(t *testing.T, seed int64) {
 		all.Go(func() {
 			for n := range 3 {
 				for try, ticket := 0, ""; ; try++ {
-					want := lease(fmt.Sprint(id, "-", n, "-", try))
+					want := leaseFor(fmt.Sprint(id, "-", n, "-", try))
 					want.Ticket = ticket
 					hint, err := q.Wait(t.Context(), want)
 					if err != nil {
@@ -48,7 +48,7 @@ func takeTurns(t *testing.T, seed int64) {
 						_ = q.Release(t.Context(), got)
 						break
 					}
-					time.Sleep(ms + r.within(4*ms))
+					time.Sleep(ms + r.randDuration(4*ms))
 				}
 			}
 		})
@@ -87,11 +87,11 @@ func TestWaiterForALongHoldSeldomTries(t *testing.T) {
 	} {
 		for _, wakesAll := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				var nodes []*queueing
+				var nodes []*queueNode
 				for _, d := range c.hints {
-					nodes = append(nodes, &queueing{hints: d, wakes: wakesAll})
+					nodes = append(nodes, &queueNode{hintAfter: d, wakesAll: wakesAll})
 				}
-				q, want := queueOf(t, nodes...), lease("one")
+				q, want := newQueueQuorum(t, nodes...), leaseFor("one")
 				for range 11 {
 					waitAgain(t, q, &want)
 				}
@@ -108,7 +108,7 @@ func TestWaiterForALongHoldSeldomTries(t *testing.T) {
 // Without queues the fastest waiter wins, and that must not always be the one that came last.
 func TestOldWaiterIsAtTimesAsFastAsANewOne(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q, want := queueOf(t, &queueing{hints: ms, wakes: true}), lease("one")
+		q, want := newQueueQuorum(t, &queueNode{hintAfter: ms, wakesAll: true}), leaseFor("one")
 		first := waitAgain(t, q, &want)
 		asFast := 0
 		for range 30 {
@@ -127,7 +127,7 @@ func TestWaiterThatWasGrantedAMinorityTriesSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
 		for i, n := range nodes[1:] {
-			if _, err := n.Acquire(t.Context(), lease(fmt.Sprint("rival ", i))); err != nil {
+			if _, err := n.Acquire(t.Context(), leaseFor(fmt.Sprint("rival ", i))); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -135,7 +135,7 @@ func TestWaiterThatWasGrantedAMinorityTriesSoon(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if took := waitAgain(t, q, new(lease("one"))); took > 2*ms {
+		if took := waitAgain(t, q, new(leaseFor("one"))); took > 2*ms {
 			t.Errorf("it waited for %v", took)
 		}
 	})

@@ -15,13 +15,13 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// wakingAll is a node without a queue: all its waiters get a hint when the key is free.
-type wakingAll struct{ *remote }
+// wakeAllNode is a node without a queue: all its waiters get a hint when the key is free.
+type wakeAllNode struct{ *remoteNode }
 
-func (n wakingAll) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (n wakeAllNode) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	const look = 70 * time.Microsecond // between the requests, so that the scheduler breaks no tie
 	for sleep.For(ctx, look) {
-		if !n.sees(want.Key).Held {
+		if !n.stateOf(want.Key).Held {
 			break
 		}
 	}
@@ -29,7 +29,7 @@ func (n wakingAll) Wait(ctx context.Context, want backend.Lease) (backend.Lease,
 }
 
 // brokenQueue is a node with a queue that nobody can join, as when a right is missing.
-type brokenQueue struct{ *remote }
+type brokenQueue struct{ *remoteNode }
 
 func (brokenQueue) Queues() bool                                { return true }
 func (brokenQueue) Clock() (ahead, _ time.Duration, known bool) { return 0, 0, true }
@@ -40,10 +40,10 @@ func (brokenQueue) Wait(context.Context, backend.Lease) (backend.Lease, error) {
 
 // Each of three waiters is nearest to another node, so they split every vote that they begin together.
 func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
-	for name, kind := range map[string]func(*remote) backend.Backend{
-		"nodes wake all":    func(r *remote) backend.Backend { return wakingAll{r} },
-		"nodes can't wait":  func(r *remote) backend.Backend { return r },
-		"their queues fail": func(r *remote) backend.Backend { return brokenQueue{r} },
+	for name, kind := range map[string]func(*remoteNode) backend.Backend{
+		"nodes wake all":    func(r *remoteNode) backend.Backend { return wakeAllNode{r} },
+		"nodes can't wait":  func(r *remoteNode) backend.Backend { return r },
+		"their queues fail": func(r *remoteNode) backend.Backend { return brokenQueue{r} },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
 				for zone := range stores {
 					var nodes []backend.Backend
 					for i, store := range stores {
-						way := &remote{store: store, delay: 3 * ms}
+						way := &remoteNode{store: store, delay: 3 * ms}
 						if i == zone {
 							way.delay = ms
 						}
@@ -76,7 +76,7 @@ func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
 func takeOneTurn(ctx context.Context, q *quorum.Backend, waiter int) error {
 	ticket := ""
 	for attempt := 0; ; attempt++ {
-		want := lease(fmt.Sprint(waiter, "-", attempt))
+		want := leaseFor(fmt.Sprint(waiter, "-", attempt))
 		want.Ticket = ticket
 		hint, err := q.Wait(ctx, want)
 		if err != nil {

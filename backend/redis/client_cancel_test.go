@@ -16,11 +16,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// bounded is how long a call may go on after its context ended. It is generous,
+// cancelLimit is how long a call may go on after its context ended. It is generous,
 // since the machine may be busy; a client's own time-out is far longer.
-const bounded = 2 * time.Second
+const cancelLimit = 2 * time.Second
 
-func verbs(b *redis.Backend, l backend.Lease) map[string]func(context.Context) error {
+func callsByVerb(b *redis.Backend, l backend.Lease) map[string]func(context.Context) error {
 	return map[string]func(context.Context) error{
 		"acquire": func(ctx context.Context) error { _, err := b.Acquire(ctx, l); return err },
 		"renew":   func(ctx context.Context) error { return b.Renew(ctx, l) },
@@ -29,19 +29,19 @@ func verbs(b *redis.Backend, l backend.Lease) map[string]func(context.Context) e
 	}
 }
 
-// byURL returns a backend of Open that waits for an answer for longer than any test.
-func byURL(t *testing.T, addr string) *redis.Backend {
+// openWithLongTimeout returns a backend of Open that waits for an answer for longer than any test.
+func openWithLongTimeout(t *testing.T, addr string) *redis.Backend {
 	t.Helper()
-	b, err := open(t, nil, "redis://"+addr+"?read_timeout=5m")
+	b, err := openPatiently(t, nil, "redis://"+addr+"?read_timeout=5m")
 	if err != nil {
 		t.Fatal(err)
 	}
 	return b.(*redis.Backend)
 }
 
-// eitherWay runs a test with a client that has go-redis's defaults, and with a client of
+// withNewAndOpen runs a test with a client that has go-redis's defaults, and with a client of
 // Open. Neither gives up a read while a test runs.
-func eitherWay(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
+func withNewAndOpen(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
 	t.Parallel()
 	t.Run("New", func(t *testing.T) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -49,18 +49,18 @@ func eitherWay(t *testing.T, test func(t *testing.T, s *redistest.Server, b *red
 		})
 	})
 	t.Run("Open", func(t *testing.T) {
-		onRealServer(t, func(t *testing.T, s *redistest.Server) { test(t, s, byURL(t, s.Addr)) })
+		onRealServer(t, func(t *testing.T, s *redistest.Server) { test(t, s, openWithLongTimeout(t, s.Addr)) })
 	})
 }
 
 // go-redis does not end a read when its context is cancelled.
 func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 	test := func(t *testing.T, s *redistest.Server, b *redis.Backend) {
-		warm(t, b)
+		warmUp(t, b)
 		s.Freeze()
 		defer s.Thaw()
 		for _, kind := range []string{"cancel", "deadline"} {
-			for op, call := range verbs(b, lease("k", 30*time.Second)) {
+			for op, call := range callsByVerb(b, newLease("k", 30*time.Second)) {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				want := context.DeadlineExceeded
 				if kind == "cancel" {
@@ -72,8 +72,8 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 				go func() { answer <- call(ctx) }()
 				<-ctx.Done()
 				cancel()
-				if !arrives(bounded, answer) {
-					t.Fatalf("%s went on for %v after the end of its context", op, bounded)
+				if !arrivesWithin(cancelLimit, answer) {
+					t.Fatalf("%s went on for %v after the end of its context", op, cancelLimit)
 				}
 				err := <-answer
 				var e *backend.Error
@@ -83,10 +83,10 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 			}
 		}
 	}
-	eitherWay(t, test)
+	withNewAndOpen(t, test)
 	t.Run("shared scripts", func(t *testing.T) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
-			b := byURL(t, s.Addr)
+			b := openWithLongTimeout(t, s.Addr)
 			b.AlwaysShare()
 			test(t, s, b)
 		})
@@ -94,25 +94,25 @@ func TestEndOfContextEndsACallToASilentServer(t *testing.T) {
 }
 
 func TestContextThatHasEndedSendsNothingButAReleaseIsCarriedOut(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, c)
 		ended, cancel := context.WithCancel(t.Context())
 		cancel()
-		l := lease("k", 10*time.Second)
-		for op, call := range verbs(b, l) {
+		l := newLease("k", 10*time.Second)
+		for op, call := range callsByVerb(b, l) {
 			if err := call(ended); !errors.Is(err, context.Canceled) {
 				t.Errorf("%s: got %v, want context.Canceled", op, err)
 			}
 		}
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		_ = b.Release(ended, held)
-		eventually(t, "the key is released", func() bool { return len(locks(t, c)) == 0 })
+		eventually(t, "the key is released", func() bool { return len(lockKeys(t, c)) == 0 })
 		time.Sleep(20 * time.Millisecond)
-		if n := subscribers(t, c); n != 0 {
+		if n := subscriberCount(t, c); n != 0 {
 			t.Error("a Wait that had ended subscribed")
 		}
 	})
@@ -121,11 +121,11 @@ func TestContextThatHasEndedSendsNothingButAReleaseIsCarriedOut(t *testing.T) {
 // After the server is back, nothing is left of what was
 // cancelled, long before its term ends.
 func TestCancelledAcquireLeavesNothing(t *testing.T) {
-	eitherWay(t, func(t *testing.T, s *redistest.Server, b *redis.Backend) {
+	withNewAndOpen(t, func(t *testing.T, s *redistest.Server, b *redis.Backend) {
 		c := s.Client()
-		warm(t, b)
+		warmUp(t, b)
 		s.Freeze()
-		l := lease("k", 30*time.Second)
+		l := newLease("k", 30*time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		if _, err := b.Acquire(ctx, l); !errors.Is(err, context.DeadlineExceeded) {
@@ -136,7 +136,7 @@ func TestCancelledAcquireLeavesNothing(t *testing.T) {
 		}
 		s.Thaw()
 		eventually(t, "nothing is left on its way", func() bool { return b.OwnerStates() == 0 })
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 	})
@@ -156,13 +156,13 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 			onRealServer(t, func(t *testing.T, s *redistest.Server) {
 				c := s.Client()
 				timeouts := new(timeoutSwitch)
-				b := newBackend(t, defaultClient(t, s.Addr, edit, timeouts.control))
+				b := newBackend(t, defaultClient(t, s.Addr, edit, timeouts.install))
 				for range 30 {
-					overtake(t, s, b, timeouts)
+					abandonAcquireAndRelease(t, s, b, timeouts)
 				}
 				// What the server read last may be carried out last: let it come.
 				for range 20 {
-					if got := locks(t, c); len(got) != 0 {
+					if got := lockKeys(t, c); len(got) != 0 {
 						t.Fatalf("a released owner acquired %q", got)
 					}
 					time.Sleep(5 * time.Millisecond)
@@ -172,15 +172,15 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	}
 }
 
-func overtake(t *testing.T, s *redistest.Server, b *redis.Backend, timeouts *timeoutSwitch) {
+func abandonAcquireAndRelease(t *testing.T, s *redistest.Server, b *redis.Backend, timeouts *timeoutSwitch) {
 	t.Helper()
-	warm(t, b)
+	warmUp(t, b)
 	s.Freeze()
 	timeouts.on.Store(true)
-	l := lease("k", 30*time.Second)
+	l := newLease("k", 30*time.Second)
 	for _, verb := range []string{"acquire", "release"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-		_ = verbs(b, l)[verb](ctx) // the server says nothing
+		_ = callsByVerb(b, l)[verb](ctx) // the server says nothing
 		cancel()
 	}
 	timeouts.on.Store(false)
@@ -200,11 +200,11 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 				timeouts := new(timeoutSwitch)
-				b := newBackend(t, defaultClient(t, p.Addr, edit, timeouts.control))
-				warm(t, b)
+				b := newBackend(t, defaultClient(t, p.Addr, edit, timeouts.install))
+				warmUp(t, b)
 				p.Delay(500*time.Millisecond, 0)
 				timeouts.on.Store(true)
-				l := lease("k", 30*time.Second)
+				l := newLease("k", 30*time.Second)
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 				defer cancel()
 				if _, err := b.Acquire(ctx, l); err == nil {
@@ -214,7 +214,7 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 				p.Delay(0, 0)
 				eventually(t, "the release is carried out", func() bool { return b.Release(t.Context(), l) == nil })
 				time.Sleep(600 * time.Millisecond) // the acquire has arrived
-				if got := locks(t, direct); len(got) != 0 {
+				if got := lockKeys(t, direct); len(got) != 0 {
 					t.Errorf("a released owner acquired %q", got)
 				}
 			})
@@ -222,15 +222,15 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 	}
 }
 
-func TestCloseWaitsForWhatIsOnItsWay(t *testing.T) {
+func TestCloseWaitsForRequestsInFlight(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, err := redis.New(defaultClient(t, s.Addr), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		warm(t, b)
+		warmUp(t, b)
 		s.Freeze()
-		l := lease("k", 30*time.Second)
+		l := newLease("k", 30*time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, _ = b.Acquire(ctx, l)
@@ -240,10 +240,10 @@ func TestCloseWaitsForWhatIsOnItsWay(t *testing.T) {
 		if err := b.Close(t.Context()); err != nil {
 			t.Errorf("close: %v", err)
 		}
-		if got := locks(t, s.Client()); len(got) != 0 {
+		if got := lockKeys(t, s.Client()); len(got) != 0 {
 			t.Errorf("Close did not wait for the release: there are %q", got)
 		}
-		for op, call := range verbs(b, l) {
+		for op, call := range callsByVerb(b, l) {
 			if err := call(t.Context()); !errors.Is(err, goredis.ErrClosed) {
 				t.Errorf("%s after Close: got %v, want goredis.ErrClosed", op, err)
 			}
@@ -255,12 +255,12 @@ func TestCloseWaitsForWhatIsOnItsWay(t *testing.T) {
 }
 
 // A release that Close waits for leaves a tombstone where one is needed.
-func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
+func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr))
-		warm(t, b)
+		warmUp(t, b)
 		twice := p.LoseReply(1, "eval")
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		<-twice
 		_ = b.Renew(t.Context(), held) // there is a connection again
 		p.Delay(300*time.Millisecond, 0)
@@ -271,8 +271,8 @@ func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
 		if err := b.Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if n := direct.ZCard(t.Context(), redis.TombsKey("k")).Val(); n != 1 || len(locks(t, direct)) != 0 {
-			t.Errorf("%d tombstones and %q are there, want one and no lock", n, locks(t, direct))
+		if n := direct.ZCard(t.Context(), redis.TombsKey("k")).Val(); n != 1 || len(lockKeys(t, direct)) != 0 {
+			t.Errorf("%d tombstones and %q are there, want one and no lock", n, lockKeys(t, direct))
 		}
 	})
 }
@@ -280,33 +280,33 @@ func TestCloseForgetsNothingThatIsOnItsWay(t *testing.T) {
 // A wait on a quorum ends while its poll of one node is on its way. The poll arrives only after the caller has had
 // the lock and released it.
 func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := redistest.NewProxy(t, s[0].Addr)
-		b, err := open(t, nil, "redis://"+p.Addr, "redis://"+s[1].Addr, "redis://"+s[2].Addr)
+		b, err := openPatiently(t, nil, "redis://"+p.Addr, "redis://"+s[1].Addr, "redis://"+s[2].Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		q := b.(*redis.Quorum)
-		declare(t, q)
-		warm(t, q)
+		mustDeclareNew(t, q)
+		warmUp(t, q)
 		late, direct := q.FirstNode(), s[0].Client()
 
 		latePolls := 0
 		eventually(t, "five polls were late", func() bool {
 			// Let the node test its inbox first, or that request would be the late one.
-			if _, err := late.Wait(t.Context(), lease("k", 20*time.Second)); err != nil {
+			if _, err := late.Wait(t.Context(), newLease("k", 20*time.Second)); err != nil {
 				t.Fatal(err)
 			}
 			begun, closed := time.Now(), late.ClosedConns()
 			p.Hold(true, false)
-			want := lease("k", 20*time.Second)
+			want := newLease("k", 20*time.Second)
 			hint, err := q.Wait(t.Context(), want)
 			if err != nil {
 				t.Fatal(err)
 			}
 			polled := late.OwnerStates() > 0 // otherwise the wait has ended before its poll was sent
 			want.Ticket = hint.Ticket
-			mustRelease(t, q, mustInsist(t, q, want))
+			mustRelease(t, q, mustAcquireRetrying(t, q, want))
 			p.Hold(false, false)
 			eventually(t, "nothing is left on its way", func() bool { return late.OwnerStates() == 0 })
 			if !polled {
@@ -332,8 +332,8 @@ func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 // time-out that always counted would let no call through on a busy machine.
 type timeoutSwitch struct{ on atomic.Bool }
 
-// control is an edit for defaultClient, which puts the client's connections under s.
-func (s *timeoutSwitch) control(o *goredis.Options) {
+// install is an edit for defaultClient, which puts the client's connections under s.
+func (s *timeoutSwitch) install(o *goredis.Options) {
 	o.WriteTimeout = redistest.Patience
 	dial := goredis.NewDialer(o)
 	o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -358,11 +358,11 @@ func (c switchedConn) SetReadDeadline(deadline time.Time) error {
 }
 
 // One caller's contexts end at any moment of a call, and the other callers don't notice.
-func TestContextThatEndsCostsNobodyElseACall(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestCancellationDoesNotFailOtherCallers(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
-		b := byURL(t, p.Addr)
-		warm(t, b)
+		b := openWithLongTimeout(t, p.Addr)
+		warmUp(t, b)
 		p.Delay(2*time.Millisecond, 0)
 		var all sync.WaitGroup
 		for i := range 3 {
@@ -372,7 +372,7 @@ func TestContextThatEndsCostsNobodyElseACall(t *testing.T) {
 					if i == 0 {
 						time.AfterFunc(time.Duration(n)*20*time.Microsecond, cancel)
 					}
-					want := lease(string(rune('a'+i)), 20*time.Second)
+					want := newLease(string(rune('a'+i)), 20*time.Second)
 					if _, err := b.Acquire(ctx, want); err != nil && (i > 0 || !errors.Is(err, context.Canceled)) {
 						t.Errorf("caller %d: acquire: %v", i, err)
 					}
@@ -389,33 +389,33 @@ func TestContextThatEndsCostsNobodyElseACall(t *testing.T) {
 
 // Whoever cancels may have left: a lock that it got after that would be nobody's.
 func TestAnswerAfterTheEndOfTheContextIsNoGrant(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
-		b := byURL(t, p.Addr)
-		warm(t, b)
+		b := openWithLongTimeout(t, p.Addr)
+		warmUp(t, b)
 		p.BlackHole(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Millisecond, func() {
 			cancel()
 			p.BlackHole(false)
 		})
-		if _, err := b.Acquire(ctx, lease("k", 20*time.Second)); !errors.Is(err, context.Canceled) {
+		if _, err := b.Acquire(ctx, newLease("k", 20*time.Second)); !errors.Is(err, context.Canceled) {
 			t.Errorf("acquire: got %v, want context.Canceled", err)
 		}
 	})
 }
 
 func TestURLWithRetriesRepeatsAFailedDial(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
-		b, err := open(t, nil, "redis://"+p.Addr+"?max_retries=3&min_retry_backoff=200ms&max_retry_backoff=200ms")
+		b, err := openPatiently(t, nil, "redis://"+p.Addr+"?max_retries=3&min_retry_backoff=200ms&max_retry_backoff=200ms")
 		if err != nil {
 			t.Fatal(err)
 		}
-		warm(t, b)
+		warmUp(t, b)
 		p.Refuse(true)
 		p.Cut()
 		time.AfterFunc(100*time.Millisecond, func() { p.Refuse(false) })
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 	})
 }

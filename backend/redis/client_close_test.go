@@ -20,12 +20,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// retiring is a hook that fails each command as go-redis does if it has just retired the command's node.
-type retiring struct{ atomic.Bool }
+// retiredNodeHook is a hook that fails each command as go-redis does if it has just retired the command's node.
+type retiredNodeHook struct{ atomic.Bool }
 
-func (r *retiring) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (r *retiredNodeHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
-func (r *retiring) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (r *retiredNodeHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		if !r.Load() || ctx.Err() != nil {
 			return next(ctx, cmd)
@@ -35,7 +35,7 @@ func (r *retiring) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-func (r *retiring) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (r *retiredNodeHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if !r.Load() {
 			return next(ctx, cmds)
@@ -55,7 +55,7 @@ func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := b.Acquire(t.Context(), lease("busy", time.Hour)); err != nil {
+	if _, err := b.Acquire(t.Context(), newLease("busy", time.Hour)); err != nil {
 		t.Fatal(err)
 	}
 	waited := make(chan error, 1)
@@ -79,17 +79,17 @@ func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := goredis.NewClient(patientOptions(s.Addr))
-		wantPromptClose(t, silent(t, c, redis.Options{MaxTTL: time.Hour}), func() { c.Close() })
+		wantPromptClose(t, newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour}), func() { c.Close() })
 	})
 }
 
 func TestSessionClosesPromptlyAfterItsBackend(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, err := open(t, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr)
+		b, err := openPatiently(t, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		wantPromptClose(t, b, func() { closeWithin(t, b) })
+		wantPromptClose(t, b, func() { mustClose(t, b) })
 	})
 }
 
@@ -108,8 +108,8 @@ func TestSessionClosesPromptlyAfterTheClientsOfAQuorum(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closeWithin(t, q)
-		declare(t, q)
+		defer mustClose(t, q)
+		mustDeclareNew(t, q)
 		wantPromptClose(t, q, func() {
 			for _, c := range clients {
 				c.Close()
@@ -122,7 +122,7 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 	effort.Full(t, "a cluster and sentinels")
 	for name, connect := range map[string]func(*testing.T, redistest.Flavour) goredis.UniversalClient{
 		"cluster": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
-			return goredis.NewClusterClient(patientCluster(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
+			return goredis.NewClusterClient(patientClusterOptions(redistest.StartCluster(t, f, 1, 0).Masters[0].Addr))
 		},
 		"Ring": func(t *testing.T, f redistest.Flavour) goredis.UniversalClient {
 			addrs := map[string]string{"one": redistest.Start(t, f, 1)[0].Addr}
@@ -139,11 +139,11 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 				redistest.NeedsControl(t, f)
 				c := connect(t, f)
 				defer c.Close()
-				var retired retiring
+				var retired retiredNodeHook
 				c.AddHook(&retired)
-				b := silent(t, c, redis.Options{MaxTTL: time.Hour})
+				b := newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour})
 
-				held := mustAcquire(t, b, lease("k", time.Hour))
+				held := mustAcquire(t, b, newLease("k", time.Hour))
 				retired.Store(true)
 				if err := b.Release(t.Context(), held); !errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrClientClosed) {
 					t.Errorf("Release = %v; want an outage", err)
@@ -157,23 +157,23 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 	}
 }
 
-// muteHook keeps each command until it is closed.
-type muteHook chan struct{}
+// blockingHook keeps each command until it is closed.
+type blockingHook chan struct{}
 
-func (muteHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (blockingHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
-func (s muteHook) ProcessHook(goredis.ProcessHook) goredis.ProcessHook {
+func (s blockingHook) ProcessHook(goredis.ProcessHook) goredis.ProcessHook {
 	return func(context.Context, goredis.Cmder) error { <-s; return errors.New("silent") }
 }
 
-func (s muteHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (s blockingHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(context.Context, []goredis.Cmder) error { <-s; return errors.New("silent") }
 }
 
 // Each Close is bound by its own context, also while another one waits for longer.
 func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client, server := goredis.NewClient(new(goredis.Options)), make(muteHook)
+		client, server := goredis.NewClient(new(goredis.Options)), make(blockingHook)
 		client.AddHook(server)
 		b, err := redis.New(client, nil)
 		if err != nil {
@@ -181,7 +181,7 @@ func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 		}
 		call, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		_ = b.Release(call, lease("k", time.Second))
+		_ = b.Release(call, newLease("k", time.Second))
 		first := make(chan error)
 		go func() { first <- b.Close(context.Background()) }()
 		synctest.Wait()
@@ -199,8 +199,8 @@ func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 	})
 }
 
-// hangUp has the server close all connections but that of c.
-func hangUp(t *testing.T, c goredis.UniversalClient) {
+// killOtherConns has the server close all connections but that of c.
+func killOtherConns(t *testing.T, c goredis.UniversalClient) {
 	t.Helper()
 	if err := c.Do(t.Context(), "client", "kill", "type", "normal").Err(); err != nil {
 		t.Fatal(err)
@@ -212,15 +212,15 @@ func hangUp(t *testing.T, c goredis.UniversalClient) {
 // between two calls of a busy client.
 func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b := byURL(t, s.Addr)
-		warm(t, b)
+		b := openWithLongTimeout(t, s.Addr)
+		warmUp(t, b)
 		for _, callers := range []int{1, 20} {
 			for range 10 {
 				var all sync.WaitGroup
 				for i := range callers {
 					all.Go(func() {
 						for range 5 {
-							want := lease(string(rune('a'+i)), 20*time.Second)
+							want := newLease(string(rune('a'+i)), 20*time.Second)
 							if _, err := b.Acquire(t.Context(), want); err != nil {
 								t.Errorf("%d callers: acquire: %v", callers, err)
 							}
@@ -231,7 +231,7 @@ func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
 					})
 				}
 				all.Wait()
-				hangUp(t, s.Client())
+				killOtherConns(t, s.Client())
 			}
 		}
 	})

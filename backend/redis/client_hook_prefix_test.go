@@ -20,8 +20,8 @@ const (
 	loadingReply  = "LOADING for a moment"
 )
 
-// withPrefix adds a prefix and a refusingHook to c.
-func withPrefix(c goredis.UniversalClient) *refusingHook {
+// addPrefixAndRefuser adds a prefix and a refusingHook to c.
+func addPrefixAndRefuser(c goredis.UniversalClient) *refusingHook {
 	refuser := new(refusingHook)
 	c.AddHook(prefixHook("app:"))
 	c.AddHook(refuser)
@@ -30,31 +30,31 @@ func withPrefix(c goredis.UniversalClient) *refusingHook {
 
 func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
 	t.Helper()
-	held, err := b.Acquire(t.Context(), lease(key, time.Minute))
+	held, err := b.Acquire(t.Context(), newLease(key, time.Minute))
 	if err != nil {
 		t.Fatal(err)
 	}
 	return held
 }
 
-// staysHeld checks an attempt at a held key, whose first request gets reply.
-func staysHeld(t *testing.T, b *redis.Backend, key string, refuser *refusingHook, command, reply string) {
+// wantHeldAfterRetry checks an attempt at a held key, whose first request gets reply.
+func wantHeldAfterRetry(t *testing.T, b *redis.Backend, key string, refuser *refusingHook, command, reply string) {
 	t.Helper()
 	refuser.refuseNext(command, reply)
-	if _, err := b.Acquire(t.Context(), lease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) || !refuser.done() {
+	if _, err := b.Acquire(t.Context(), newLease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) || !refuser.done() {
 		t.Errorf("%s after %q: got %v, want ErrHeld at the second request", command, reply, err)
 	}
 }
 
-func TestOnePrefixAfterAReplicaHasRefused(t *testing.T) {
+func TestHookPrefixIsAddedOnceAfterAReplicaRefuses(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := defaultClient(t, s.Addr)
-		refuser := withPrefix(c)
-		scripted := silent(t, c, redis.Options{MaxTTL: time.Minute})
+		refuser := addPrefixAndRefuser(c)
+		scripted := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute})
 		holdForAMinute(t, scripted, "scripted")
-		staysHeld(t, scripted, "scripted", refuser, "evalsha", readOnlyReply)
+		wantHeldAfterRetry(t, scripted, "scripted", refuser, "evalsha", readOnlyReply)
 
-		plain := silent(t, c, redis.Options{MaxTTL: time.Minute, Plain: true})
+		plain := newQuietBackend(t, c, redis.Options{MaxTTL: time.Minute, Plain: true})
 		held := holdForAMinute(t, plain, "plain")
 		refuser.refuseNext("pttl", readOnlyReply)
 		if seen, err := plain.Inspect(t.Context(), "plain"); err != nil || !seen.Held || !refuser.done() {
@@ -64,11 +64,11 @@ func TestOnePrefixAfterAReplicaHasRefused(t *testing.T) {
 		if err := plain.Renew(t.Context(), held); err != nil || !refuser.done() {
 			t.Errorf("Renew: got %v, want success in the second transaction", err)
 		}
-		staysHeld(t, plain, "plain", refuser, "set", readOnlyReply)
+		wantHeldAfterRetry(t, plain, "plain", refuser, "set", readOnlyReply)
 	})
 }
 
-func TestOnePrefixAfterARetryOfARing(t *testing.T) {
+func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		refuser := new(refusingHook)
 		type hooks = []goredis.Hook
@@ -78,28 +78,28 @@ func TestOnePrefixAfterARetryOfARing(t *testing.T) {
 			prefix       string
 		}{
 			"in place":                   {nil, hooks{a, refuser}, "a:"},
-			"tidy":                       {nil, hooks{tidyHook{a}, refuser}, "a:"},
+			"tidy":                       {nil, hooks{restoringHook{a}, refuser}, "a:"},
 			"copying":                    {nil, hooks{copyingHook{a}, refuser}, "a:"},
 			"skipped at first":           {nil, hooks{refuser, a}, "a:"},
 			"two, one skipped at first":  {nil, hooks{a, refuser, b}, "b:a:"},
-			"in place and tidy":          {nil, hooks{a, tidyHook{b}, refuser}, "b:a:"},
+			"in place and tidy":          {nil, hooks{a, restoringHook{b}, refuser}, "b:a:"},
 			"whole, in place":            {hooks{a}, hooks{refuser}, "a:"},
-			"whole, tidy":                {hooks{tidyHook{a}}, hooks{refuser}, "a:"},
+			"whole, tidy":                {hooks{restoringHook{a}}, hooks{refuser}, "a:"},
 			"whole, copying":             {hooks{copyingHook{a}}, hooks{refuser}, "a:"},
 			"whole and in place":         {hooks{a}, hooks{b, refuser}, "b:a:"},
-			"whole and tidy":             {hooks{a}, hooks{tidyHook{b}, refuser}, "b:a:"},
+			"whole and tidy":             {hooks{a}, hooks{restoringHook{b}, refuser}, "b:a:"},
 			"whole and skipped at first": {hooks{a}, hooks{refuser, b}, "b:a:"},
 			"equal prefixes, in place":   {hooks{a}, hooks{a, refuser}, "a:a:"},
-			"equal prefixes, tidy":       {hooks{a}, hooks{tidyHook{a}, refuser}, "a:a:"},
+			"equal prefixes, tidy":       {hooks{a}, hooks{restoringHook{a}, refuser}, "a:a:"},
 		} {
 			t.Run(name, func(t *testing.T) {
 				ring := hookedRing(t, s, c.shard...)
 				for _, hook := range c.whole {
 					ring.AddHook(hook)
 				}
-				locks := silent(t, wrapped{ring}, redis.Options{MaxTTL: time.Minute}) // its requests go alone, so the Ring retries them
+				locks := newQuietBackend(t, wrappedClient{ring}, redis.Options{MaxTTL: time.Minute}) // its requests go alone, so the Ring retries them
 				holdForAMinute(t, locks, name)
-				staysHeld(t, locks, name, refuser, "evalsha", loadingReply)
+				wantHeldAfterRetry(t, locks, name, refuser, "evalsha", loadingReply)
 				if s.Look().Exists(t.Context(), c.prefix+name).Val() != 1 {
 					t.Errorf("the lock lacks the prefix %q", c.prefix)
 				}
@@ -126,26 +126,26 @@ func TestTokensGetOnePrefixAfterARetryOfARing(t *testing.T) {
 	})
 }
 
-// onePrefixOnACluster has a hook on the whole client, which sees our repetitions, and one on each node,
+// checkPrefixOnceOnCluster has a hook on the whole client, which sees our repetitions, and one on each node,
 // which sees the redirections of go-redis too.
-func onePrefixOnACluster(t *testing.T, c *redistest.Cluster) {
+func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	const key = "{prefixed}job"
-	whole := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr))
-	refuser := withPrefix(whole)
-	b := overWith(t, whole, &redis.Options{MaxTTL: time.Minute})
+	whole := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
+	refuser := addPrefixAndRefuser(whole)
+	b := backendOwningWith(t, whole, &redis.Options{MaxTTL: time.Minute})
 	holdForAMinute(t, b, key)
-	staysHeld(t, b, key, refuser, "evalsha", "TRYAGAIN Multiple keys request during rehashing of slot")
+	wantHeldAfterRetry(t, b, key, refuser, "evalsha", "TRYAGAIN Multiple keys request during rehashing of slot")
 
 	var stale []*redis.Backend
-	for i, hook := range []goredis.Hook{prefixHook("app:"), tidyHook{"app:"}} {
+	for i, hook := range []goredis.Hook{prefixHook("app:"), restoringHook{"app:"}} {
 		for j, wrap := range []bool{false, true} { // a wrapper's requests go alone, and the others in pipelines
-			byNode := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr))
+			byNode := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
 			byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
 			var client goredis.UniversalClient = byNode
 			if wrap {
-				client = wrapped{byNode}
+				client = wrappedClient{byNode}
 			}
-			b := overWith(t, client, &redis.Options{MaxTTL: time.Minute})
+			b := backendOwningWith(t, client, &redis.Options{MaxTTL: time.Minute})
 			holdForAMinute(t, b, fmt.Sprint(key, "-before", i, j)) // the client learns the slots
 			stale = append(stale, b)
 		}
@@ -155,7 +155,7 @@ func onePrefixOnACluster(t *testing.T, c *redistest.Cluster) {
 	move.End()
 	holdForAMinute(t, b, key+"-after") // the other node learns the script
 	for i, b := range stale {
-		if _, err := b.Acquire(t.Context(), lease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := b.Acquire(t.Context(), newLease(key, time.Minute)); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("client %d after MOVED: got %v, want ErrHeld", i, err)
 		}
 	}
@@ -172,13 +172,13 @@ func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 		}
 		hooked := connect()
 		hooked.AddHook(prefixHook("app:"))
-		b := overWith(t, hooked, nil)
-		_, err := b.Acquire(t.Context(), lease("k", 20*time.Second))
+		b := backendOwningWith(t, hooked, nil)
+		_, err := b.Acquire(t.Context(), newLease("k", 20*time.Second))
 		for _, text := range []string{"backend.Prefix", "hash tag", "CROSSSLOT"} {
 			wantCause(t, "acquire", err, text)
 		}
-		mustAcquire(t, b, lease("{job}", 20*time.Second))
-		if _, err := backend.Prefix("app:")(overWith(t, connect(), nil)).Acquire(t.Context(), lease("k", 20*time.Second)); err != nil {
+		mustAcquire(t, b, newLease("{job}", 20*time.Second))
+		if _, err := backend.Prefix("app:")(backendOwningWith(t, connect(), nil)).Acquire(t.Context(), newLease("k", 20*time.Second)); err != nil {
 			t.Error(err)
 		}
 	})

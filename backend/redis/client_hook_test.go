@@ -49,17 +49,17 @@ func (p prefixHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredi
 	}
 }
 
-// tidyHook is a prefixHook that puts the arguments back afterwards.
-type tidyHook struct{ prefixHook }
+// restoringHook is a prefixHook that puts the arguments back afterwards.
+type restoringHook struct{ prefixHook }
 
-func (h tidyHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (h restoringHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		defer copy(cmd.Args(), slices.Clone(cmd.Args()))
 		return h.prefixHook.ProcessHook(next)(ctx, cmd)
 	}
 }
 
-func (h tidyHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (h restoringHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		for _, cmd := range cmds {
 			defer copy(cmd.Args(), slices.Clone(cmd.Args()))
@@ -148,25 +148,25 @@ func hookedRing(t *testing.T, s *redistest.Server, hooks ...goredis.Hook) *gored
 	return ring
 }
 
-// limit is a hook that gives each command a time of its own.
-type limit struct{}
+// timeoutHook is a hook that gives each command a time of its own.
+type timeoutHook struct{}
 
-func (limit) DialHook(next goredis.DialHook) goredis.DialHook { return next }
-func (limit) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (timeoutHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (timeoutHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		return next(ctx, cmd)
 	}
 }
-func (limit) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (timeoutHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return next
 }
 
-// leaver is one that leaves a command when the context ends.
-type leaver struct{ limit }
+// abandoningHook is one that leaves a command when the context ends.
+type abandoningHook struct{ timeoutHook }
 
-func (leaver) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (abandoningHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		done := make(chan error, 1)
 		go func() { done <- next(ctx, cmd) }()
@@ -195,13 +195,13 @@ func TestHookMayDeriveItsContext(t *testing.T) {
 			}
 		})
 		b := newBackend(t, c)
-		warm(t, b)
-		c.AddHook(limit{})
+		warmUp(t, b)
+		c.AddHook(timeoutHook{})
 		hold.Store(true)
-		hangUp(t, s.Client())
+		killOtherConns(t, s.Client())
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		if _, err := b.Acquire(ctx, lease("k", 20*time.Second)); !errors.Is(err, context.DeadlineExceeded) {
+		if _, err := b.Acquire(ctx, newLease("k", 20*time.Second)); !errors.Is(err, context.DeadlineExceeded) {
 			t.Error(err)
 		}
 		closing, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -222,9 +222,9 @@ func TestHookMayWatchTheContext(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := defaultClient(t, s.Addr)
 		b := newBackend(t, c)
-		c.AddHook(leaver{})
+		c.AddHook(abandoningHook{})
 		for range 20 {
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		}
 	})
 }

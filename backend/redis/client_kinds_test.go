@@ -21,13 +21,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// wrapped is a program's own type of client.
-type wrapped struct{ goredis.UniversalClient }
+// wrappedClient is a program's own type of client.
+type wrappedClient struct{ goredis.UniversalClient }
 
-// quorumOver returns a quorum of one node, and its log.
-func quorumOver(t *testing.T, c goredis.UniversalClient) (*redis.Quorum, *logs) {
+// newOneNodeQuorum returns a quorum of one node, and its log.
+func newOneNodeQuorum(t *testing.T, c goredis.UniversalClient) (*redis.Quorum, *logBuffer) {
 	t.Helper()
-	log := new(logs)
+	log := new(logBuffer)
 	o := &redis.Options{Logger: slog.New(slog.NewTextHandler(log, nil)), MaxTTL: time.Hour}
 	o.Quorum.NodeTimeout = longTimeout
 	q, err := redis.NewQuorum([]goredis.UniversalClient{c}, o)
@@ -35,13 +35,13 @@ func quorumOver(t *testing.T, c goredis.UniversalClient) (*redis.Quorum, *logs) 
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		closeWithin(t, q)
+		mustClose(t, q)
 		c.Close()
 	})
 	return q, log
 }
 
-func TestQuarantineWhateverTheClient(t *testing.T) {
+func TestQuorumQuarantinesThroughEachKindOfClient(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 1)
@@ -53,19 +53,19 @@ func TestQuarantineWhateverTheClient(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closeWithin(t, opened)
+		defer mustClose(t, opened)
 		all := map[string]*redis.Quorum{"a sentinel URL": opened}
-		all["AutoPipeline"], _ = quorumOver(t, auto)
-		all["a wrapper"], _ = quorumOver(t, wrapped{defaultClient(t, s.Primary.Addr)})
-		declare(t, opened)
+		all["AutoPipeline"], _ = newOneNodeQuorum(t, auto)
+		all["a wrapper"], _ = newOneNodeQuorum(t, wrappedClient{defaultClient(t, s.Primary.Addr)})
+		mustDeclareNew(t, opened)
 		for name, q := range all {
-			mustAcquire(t, q, lease(name, 30*time.Second))
+			mustAcquire(t, q, newLease(name, 30*time.Second))
 		}
 		s.Primary.Kill()
 		s.Primary.Restart()
 		for name, q := range all {
 			eventually(t, name+" quarantines the server", func() bool {
-				_, err := q.Acquire(t.Context(), lease(name, 30*time.Second))
+				_, err := q.Acquire(t.Context(), newLease(name, 30*time.Second))
 				if err == nil {
 					t.Fatalf("%s: a second holder", name)
 				}
@@ -76,11 +76,11 @@ func TestQuarantineWhateverTheClient(t *testing.T) {
 	})
 }
 
-func runsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
+func wantRunsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
 	t.Helper()
-	q, log := quorumOver(t, wrapped{c})
-	declare(t, q)
-	mustRelease(t, q, mustAcquire(t, q, lease("unguarded", 30*time.Second)))
+	q, log := newOneNodeQuorum(t, wrappedClient{c})
+	mustDeclareNew(t, q)
+	mustRelease(t, q, mustAcquire(t, q, newLease("unguarded", 30*time.Second)))
 	if text := log.String(); !strings.Contains(text, "can't be guarded") || !strings.Contains(text, reason) {
 		t.Errorf("got the log %q, want a warning with %q", text, reason)
 	}
@@ -89,26 +89,28 @@ func runsUnguarded(t *testing.T, c goredis.UniversalClient, reason string) {
 func TestWrappedClientRunsWhereNoGuardIsAllowed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		servers := []*redistest.Server{s}
-		runsUnguarded(t, ringOf(servers, time.Minute), "several servers")
+		wantRunsUnguarded(t, ringOf(servers, time.Minute), "several servers")
 		for _, rights := range [][]string{{"~*"}, {"~*", "+info"}, {"~*unguarded*", "+info", "+script"}} {
-			as := user(t, servers, slices.Concat(scriptRights, rights)...)
-			runsUnguarded(t, defaultClient(t, s.Addr, as), "NOPERM")
+			as := createUser(t, servers, slices.Concat(scriptRights, rights)...)
+			wantRunsUnguarded(t, defaultClient(t, s.Addr, as), "NOPERM")
 		}
 	})
 }
 
-// withoutWatch is a client whose Watch is a stub.
-type withoutWatch struct {
+// stubWatchClient is a client whose Watch is a stub.
+type stubWatchClient struct {
 	goredis.UniversalClient
 	err error
 }
 
-func (c withoutWatch) Watch(context.Context, func(*goredis.Tx) error, ...string) error { return c.err }
+func (c stubWatchClient) Watch(context.Context, func(*goredis.Tx) error, ...string) error {
+	return c.err
+}
 
 func TestWrappedClientRunsWithoutWatch(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, err := range []error{errors.ErrUnsupported, nil} {
-			runsUnguarded(t, withoutWatch{defaultClient(t, s.Addr), err}, "Watch")
+			wantRunsUnguarded(t, stubWatchClient{defaultClient(t, s.Addr), err}, "Watch")
 		}
 	})
 }
@@ -116,14 +118,14 @@ func TestWrappedClientRunsWithoutWatch(t *testing.T) {
 func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Look().Set(t.Context(), "used", "before", 0)
-		q, log := quorumOver(t, wrapped{defaultClient(t, s.Addr)})
+		q, log := newOneNodeQuorum(t, wrappedClient{defaultClient(t, s.Addr)})
 		if err := q.DeclareNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		if text := log.String(); !strings.Contains(text, "not declared new") {
 			t.Errorf("got the log %q, want a warning", text)
 		}
-		_, err := q.Acquire(t.Context(), lease("k", 30*time.Second))
+		_, err := q.Acquire(t.Context(), newLease("k", 30*time.Second))
 		if _, quarantined := errors.AsType[*quorum.UncountedError](err); !quarantined {
 			t.Errorf("got %v, want a quarantine", err)
 		}
@@ -133,9 +135,9 @@ func TestWrappedClientMayDeclareAtEachStart(t *testing.T) {
 func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Look().Set(t.Context(), "k", "owner", time.Hour)
-		as := user(t, []*redistest.Server{s}, "~*", "+@read", "+eval", "+evalsha", "+time")
+		as := createUser(t, []*redistest.Server{s}, "~*", "+@read", "+eval", "+evalsha", "+time")
 		for _, plain := range []bool{false, true} {
-			b := overWith(t, defaultClient(t, s.Addr, as), &redis.Options{Plain: plain})
+			b := backendOwningWith(t, defaultClient(t, s.Addr, as), &redis.Options{Plain: plain})
 			if seen, err := b.Inspect(t.Context(), "k"); err != nil || !seen.Held {
 				t.Errorf("Plain %v: got %+v and %v, want a held lock", plain, seen, err)
 			}
@@ -150,7 +152,7 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
 	b := newBackend(t, defaultClient(t, primary.Addr))
-	held := mustAcquire(t, b, lease("{"+keyOn(t, c, primary)+"}handoff", 30*time.Second))
+	held := mustAcquire(t, b, newLease("{"+keyOn(t, c, primary)+"}handoff", 30*time.Second))
 	elsewhere := c.Masters[1].Client().Subscribe(ctx, "inbox")
 	defer elsewhere.Close()
 	if _, err := elsewhere.Receive(ctx); err != nil {
@@ -175,9 +177,9 @@ func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 // An earlier version sends grants that it takes back.
 func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0].Look(), t.Context()
-	b := byURL(t, c.Masters[0].Addr)
-	held := mustAcquire(t, b, lease("{"+keyOn(t, c, c.Masters[0])+"}checked", 30*time.Second))
-	want := lease(held.Key, held.TTL)
+	b := openWithLongTimeout(t, c.Masters[0].Addr)
+	held := mustAcquire(t, b, newLease("{"+keyOn(t, c, c.Masters[0])+"}checked", 30*time.Second))
+	want := newLease(held.Key, held.TTL)
 	got := queueWaiter(t, b, primary, want)
 	entry := strings.Fields(primary.ZRange(ctx, redis.HandoffKey(held.Key), 0, 0).Val()[0])
 	primary.Del(ctx, redis.HandoffKey(held.Key))
@@ -187,7 +189,7 @@ func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
 		t.Fatal("a second holder")
 	}
 	mustRelease(t, b, held)
-	mustRelease(t, b, (<-got).of(t, want))
+	mustRelease(t, b, (<-got).mustGrant(t, want))
 }
 
 func freeCyclesPublishNothing(t *testing.T, c *redistest.Cluster) {
@@ -195,10 +197,10 @@ func freeCyclesPublishNothing(t *testing.T, c *redistest.Cluster) {
 	for name, o := range map[string]redis.Options{
 		"default": {}, "by scripts": {CounterLife: time.Hour}, "unordered": {Unordered: true, CounterLife: time.Hour}, "plain": {Plain: true},
 	} {
-		b := overWith(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), &o)
-		before := stats(t, primary)["publish"]
+		b := backendOwningWith(t, goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), &o)
+		before := commandCounts(t, primary)["publish"]
 		for i := range 4 {
-			want := lease("free", 30*time.Second)
+			want := newLease("free", 30*time.Second)
 			want.Reader = i == 0
 			held, err := b.Acquire(t.Context(), want)
 			if err != nil {
@@ -206,19 +208,19 @@ func freeCyclesPublishNothing(t *testing.T, c *redistest.Cluster) {
 			}
 			mustRelease(t, b, held)
 		}
-		if n := stats(t, primary)["publish"] - before; n > 0 {
+		if n := commandCounts(t, primary)["publish"] - before; n > 0 {
 			t.Errorf("%s: %d messages", name, n)
 		}
 	}
 }
 
-// sharedPipelines is a hook that notes a pipeline with several scripts.
-type sharedPipelines struct{ seen atomic.Bool }
+// sharedPipelineHook is a hook that notes a pipeline with several scripts.
+type sharedPipelineHook struct{ seen atomic.Bool }
 
-func (*sharedPipelines) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
-func (*sharedPipelines) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+func (*sharedPipelineHook) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
+func (*sharedPipelineHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
 
-func (h *sharedPipelines) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (h *sharedPipelineHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if len(cmds) > 1 && cmds[0].Name() == "evalsha" && cmds[1].Name() == "evalsha" {
 			h.seen.Store(true)
@@ -229,9 +231,9 @@ func (h *sharedPipelines) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 
 // Goroutines share pipelines, which pass the program's hooks, and don't wait for another shard.
 func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
-	client, hook := goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), new(sharedPipelines)
+	client, hook := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), new(sharedPipelineHook)
 	client.AddHook(hook)
-	b := over(t, client)
+	b := backendOwning(t, client)
 	well, silent := keyOn(t, c, c.Masters[0]), keyOn(t, c, c.Masters[1])
 	inspect := func(key string) *sync.WaitGroup {
 		all := new(sync.WaitGroup)
@@ -255,22 +257,22 @@ func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
 }
 
 // Locks have moved, and their other keys have not.
-func holdsOutlastAnOpenSlot(t *testing.T, c *redistest.Cluster) {
-	o, ctx := patientCluster(c.Masters[0].Addr), t.Context()
+func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
+	o, ctx := patientClusterOptions(c.Masters[0].Addr), t.Context()
 	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
-	b := overWith(t, goredis.NewClusterClient(o), &redis.Options{MaxTTL: time.Hour})
-	writer := mustAcquire(t, b, lease("{open}written", time.Minute))
-	reader := mustAcquire(t, b, readerFor("{open}read", time.Minute))
-	revoked := mustAcquire(t, b, readerFor("{open}revoked", time.Minute))
+	b := backendOwningWith(t, goredis.NewClusterClient(o), &redis.Options{MaxTTL: time.Hour})
+	writer := mustAcquire(t, b, newLease("{open}written", time.Minute))
+	reader := mustAcquire(t, b, newReaderLease("{open}read", time.Minute))
+	revoked := mustAcquire(t, b, newReaderLease("{open}revoked", time.Minute))
 	if _, err := b.Revoke(ctx, revoked.Key, revoked.Token); err != nil {
 		t.Fatal(err)
 	}
-	released := mustAcquire(t, b, lease("{open}released", time.Minute))
+	released := mustAcquire(t, b, newLease("{open}released", time.Minute))
 	m := c.Migrate("{open}")
 	m.From.Look().Set(ctx, released.Key, released.Owner, released.TTL) // without the mark, it takes a script
 	m.Keys(func(key string) bool { return strings.HasPrefix(key, "{open}") })
 
-	if _, err := b.Acquire(ctx, lease("{open}new", time.Minute)); !errors.Is(err, backend.ErrUnavailable) {
+	if _, err := b.Acquire(ctx, newLease("{open}new", time.Minute)); !errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("Acquire: got %v, want ErrUnavailable", err)
 	}
 	for _, held := range []backend.Lease{writer, reader} {
@@ -294,28 +296,28 @@ func holdsOutlastAnOpenSlot(t *testing.T, c *redistest.Cluster) {
 	m.Keys(nil)
 	m.End()
 
-	mustRelease(t, b, mustAcquire(t, b, readerFor(reader.Key, time.Minute))) // which sets the expiry from the set
+	mustRelease(t, b, mustAcquire(t, b, newReaderLease(reader.Key, time.Minute))) // which sets the expiry from the set
 	for _, key := range []string{writer.Key, reader.Key} {
 		if left := m.To.Look().PTTL(ctx, key).Val(); left <= time.Minute {
 			t.Errorf("%s lasts for %v, want about an hour", key, left)
 		}
 	}
-	if next := mustAcquire(t, b, lease(released.Key, time.Minute)); next.Token <= released.Token {
+	if next := mustAcquire(t, b, newLease(released.Key, time.Minute)); next.Token <= released.Token {
 		t.Errorf("got the token %d after a renewal with %d", next.Token, released.Token)
 	}
 }
 
-func TestReconnectsBesideASilentSentinel(t *testing.T) {
+func TestClientReconnectsDespiteASilentSentinel(t *testing.T) {
 	effort.Full(t, "a sentinel that is silent for several time-outs")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 2)
 		s.Sentinels[1].Freeze() // so the client chooses the other
-		b, err := open(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
+		b, err := openPatiently(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
 		if err != nil {
 			t.Fatal(err)
 		}
-		held := mustInsist(t, b, lease("k", time.Hour))
+		held := mustAcquireRetrying(t, b, newLease("k", time.Hour))
 		s.Sentinels[1].Thaw()
 		s.Sentinels[0].Freeze()
 		defer s.Sentinels[0].Thaw()

@@ -18,20 +18,20 @@ import (
 
 // behindProxy is a server, a client of it that is not disturbed, and a proxy.
 func behindProxy(t *testing.T, test func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy)) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		test(t, s, s.Client(), redistest.NewProxy(t, s.Addr))
 	})
 }
 
-// warm loads the scripts, so that the next command of each verb is the one that
+// warmUp loads the scripts, so that the next command of each verb is the one that
 // runs. It repeats what a client did not: go-redis does not greet a server again
 // that took longer than a time-out. Where the machine stalls the lease may be over by
 // the time that a call is answered.
-func warm(t *testing.T, b backend.Backend) {
+func warmUp(t *testing.T, b backend.Backend) {
 	t.Helper()
-	held := mustInsist(t, b, lease("warm", 20*time.Second))
+	held := mustAcquireRetrying(t, b, newLease("warm", 20*time.Second))
 	for _, call := range []func(context.Context, backend.Lease) error{b.Renew, b.Release} {
-		if err := insist(t, func() error { return call(t.Context(), held) }); err != nil && !errors.Is(err, backend.ErrLost) {
+		if err := retryWhileUnknown(t, func() error { return call(t.Context(), held) }); err != nil && !errors.Is(err, backend.ErrLost) {
 			t.Fatal(err)
 		}
 	}
@@ -42,11 +42,11 @@ func warm(t *testing.T, b backend.Backend) {
 func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, ctx := newBackend(t, defaultClient(t, p.Addr)), t.Context()
-		warm(t, b)
-		before := mustAcquire(t, b, lease("k", 20*time.Second))
+		warmUp(t, b)
+		before := mustAcquire(t, b, newLease("k", 20*time.Second))
 		mustRelease(t, b, before)
 
-		want := lease("k", 10*time.Second)
+		want := newLease("k", 10*time.Second)
 		want.Token = before.Token + 1e9
 		lost := p.LoseReply(1, "eval")
 		held := mustAcquire(t, b, want)
@@ -64,10 +64,10 @@ func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 			t.Errorf("release: %v", err)
 		}
 		<-lost
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
-		if next := mustAcquire(t, b, lease("k", time.Second)); next.Token != held.Token+1 {
+		if next := mustAcquire(t, b, newLease("k", time.Second)); next.Token != held.Token+1 {
 			t.Errorf("got token %d, want %d", next.Token, held.Token+1)
 		}
 	})
@@ -78,26 +78,26 @@ func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 func TestClientThatSendsAgainAfterATimeoutChangesNoAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
-		warm(t, b)
+		warmUp(t, b)
 		kept := p.KeepReply(1, "eval")
-		held := mustInsist(t, b, lease("k", 20*time.Second))
+		held := mustAcquireRetrying(t, b, newLease("k", 20*time.Second))
 		<-kept
 		if b.OwnerStates() != 1 {
 			t.Error("nothing is known of the request that is on its way")
 		}
-		if err := insist(t, func() error { return b.Release(t.Context(), held) }); err != nil {
+		if err := retryWhileUnknown(t, func() error { return b.Release(t.Context(), held) }); err != nil {
 			t.Errorf("release: %v", err)
 		}
 		if b.OwnerStates() != 0 {
 			t.Error("the owner's state outlives its release")
 		}
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 		if _, err := newBackend(t, direct).Acquire(t.Context(), held); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a request that came late got %v, want ErrHeld", err)
 		}
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("a request that came late left %q", got)
 		}
 	})
@@ -106,7 +106,7 @@ func TestClientThatSendsAgainAfterATimeoutChangesNoAnswer(t *testing.T) {
 func TestLostReplyIsAnUnknownOutcome(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, redistest.NewClient(t, p.Addr))
-		warm(t, b)
+		warmUp(t, b)
 		ctx := t.Context()
 		unknown := func(op string, err error) {
 			t.Helper()
@@ -116,7 +116,7 @@ func TestLostReplyIsAnUnknownOutcome(t *testing.T) {
 				t.Errorf("%s: got %v, want an unknown outcome that names key and server", op, err)
 			}
 		}
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		lost := p.LoseReply(1, "eval")
 		_, err := b.Acquire(ctx, want)
 		unknown("acquire", err)
@@ -130,16 +130,16 @@ func TestLostReplyIsAnUnknownOutcome(t *testing.T) {
 		<-lost
 		mustRelease(t, b, held)
 
-		want = lease("k", 20*time.Second)
+		want = newLease("k", 20*time.Second)
 		lost = p.LoseReply(1, "eval")
 		_, err = b.Acquire(ctx, want)
 		unknown("acquire", err)
 		<-lost
-		if got := locks(t, direct); len(got) != 1 {
+		if got := lockKeys(t, direct); len(got) != 1 {
 			t.Fatalf("there are %q, want the grant that nobody was told of", got)
 		}
 		mustRelease(t, b, want) // the caller gives up
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 		if got := b.OwnerStates(); got != 1 {
@@ -151,14 +151,14 @@ func TestLostReplyIsAnUnknownOutcome(t *testing.T) {
 func TestLateReleaseLeavesTheNextHoldAlone(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, redistest.NewClient(t, p.Addr))
-		warm(t, b)
-		old := mustAcquire(t, b, lease("k", 10*time.Second))
+		warmUp(t, b)
+		old := mustAcquire(t, b, newLease("k", 10*time.Second))
 		lost := p.LoseReply(1, old.Owner)
 		if err := b.Release(t.Context(), old); err == nil {
 			t.Fatal("the reply was not lost")
 		}
 		<-lost
-		next := mustAcquire(t, b, lease("k", 10*time.Second))
+		next := mustAcquire(t, b, newLease("k", 10*time.Second))
 		if err := b.Release(t.Context(), old); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("got %v, want ErrLost", err)
 		}
@@ -170,12 +170,12 @@ func TestLateReleaseLeavesTheNextHoldAlone(t *testing.T) {
 
 // A refusal that was sent twice: the first request may still be on its way, and
 // nobody releases an attempt that was refused.
-func TestRefusalIsCleanedUpByItself(t *testing.T) {
+func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr))
-		warm(t, b)
+		warmUp(t, b)
 		direct.Set(t.Context(), "k", "another", 10*time.Second)
-		want := lease("k", 10*time.Second)
+		want := newLease("k", 10*time.Second)
 		lost := p.LoseReply(1, "eval")
 		if _, err := b.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
@@ -186,7 +186,7 @@ func TestRefusalIsCleanedUpByItself(t *testing.T) {
 		if _, err := newBackend(t, direct).Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a request that came late got %v, want ErrHeld", err)
 		}
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("a request that came late left %q", got)
 		}
 	})
@@ -194,7 +194,7 @@ func TestRefusalIsCleanedUpByItself(t *testing.T) {
 
 // A refusal whose clean-up got lost as well: it takes the key whenever it arrives,
 // so what an earlier request of the owner may bring in between is not to be had.
-func TestOwnerIsSpentWhileItsCleanUpMayComeLate(t *testing.T) {
+func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		var down atomic.Pointer[<-chan struct{}] // once it is closed, the backend can't repeat the clean-up
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) {
@@ -210,8 +210,8 @@ func TestOwnerIsSpentWhileItsCleanUpMayComeLate(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
 		}))
-		warm(t, b)
-		want := lease("k", 20*time.Second)
+		warmUp(t, b)
+		want := newLease("k", 20*time.Second)
 		late := p.LoseRequest(1, "eval")
 		if _, err := b.Acquire(t.Context(), want); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want an unknown outcome", err)
@@ -233,7 +233,7 @@ func TestOwnerIsSpentWhileItsCleanUpMayComeLate(t *testing.T) {
 			t.Errorf("acquired: %v, and the clean-up is still to come", err)
 		}
 		down.Store(nil)
-		eventually(t, "the clean-up is sent again", func() bool { return len(locks(t, direct)) == 0 && b.OwnerStates() == 0 })
+		eventually(t, "the clean-up is sent again", func() bool { return len(lockKeys(t, direct)) == 0 && b.OwnerStates() == 0 })
 	})
 }
 
@@ -246,9 +246,9 @@ func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeWithin(t, b)
+	defer mustClose(t, b)
 	lost := p.LoseReply(1, "eval")
-	if _, err := b.Acquire(t.Context(), lease("k", 20*time.Millisecond)); err == nil {
+	if _, err := b.Acquire(t.Context(), newLease("k", 20*time.Millisecond)); err == nil {
 		t.Fatal("the reply was not lost")
 	}
 	<-lost
@@ -257,14 +257,14 @@ func TestOwnerStateIsDroppedInTime(t *testing.T) {
 
 // A release passes the lock to a waiter, and its reply is lost. The client's own retry then finds
 // another holder, which is no loss.
-func TestReleaseThatTheClientRepeatsSaysSo(t *testing.T) {
+func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, other, ctx := newBackend(t, defaultClient(t, p.Addr)), newBackend(t, direct), t.Context()
-		warm(t, b)
-		held, granted := mustAcquire(t, b, lease("k", queueTerm)), make(chan error, 1)
+		warmUp(t, b)
+		held, granted := mustAcquire(t, b, newLease("k", queueTerm)), make(chan error, 1)
 		held.Start = time.Now() // as after a renewal, so the script is the only request
-		_ = b.Release(ctx, lease("loads the script", queueTerm))
-		next := lease("k", queueTerm)
+		_ = b.Release(ctx, newLease("loads the script", queueTerm))
+		next := newLease("k", queueTerm)
 		go func() {
 			_, err := other.Wait(ctx, next)
 			granted <- err

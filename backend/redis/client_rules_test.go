@@ -25,8 +25,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// endlessReads is the part of a URL that keeps a client from giving up while a test runs.
-const endlessReads = "?read_timeout=1h&dial_timeout=1h"
+// longTimeoutQuery is the part of a URL that keeps a client from giving up while a test runs.
+const longTimeoutQuery = "?read_timeout=1h&dial_timeout=1h"
 
 // clientKind is one way in which a program reaches its servers. It has either url or client.
 type clientKind struct {
@@ -44,9 +44,9 @@ type ruleServers struct {
 
 var clientKinds = []clientKind{
 	{name: "Open", start: startOneServer, url: "redis://%s"},
-	{name: "own client", start: startOneServer, client: endlessClient},
+	{name: "own client", start: startOneServer, client: longTimeoutClient},
 	{name: "wrapped client", start: startOneServer, client: func(addr string) goredis.UniversalClient {
-		return wrapped{endlessClient(addr)}
+		return wrappedClient{longTimeoutClient(addr)}
 	}},
 	{name: "Open of sentinels", start: startOneSentinel, url: "redis+sentinel://%s/" + redistest.Watched},
 	{name: "own client of sentinels", start: startOneSentinel, client: func(addr string) goredis.UniversalClient {
@@ -59,10 +59,10 @@ var clientKinds = []clientKind{
 		return goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{addr}, DialTimeout: time.Hour, ReadTimeout: time.Hour})
 	}},
 	{name: "Open of a quorum", start: startNewQuorum, url: "redis://%s"},
-	{name: "own clients of a quorum", start: startNewQuorum, client: endlessClient},
+	{name: "own clients of a quorum", start: startNewQuorum, client: longTimeoutClient},
 }
 
-func endlessClient(addr string) goredis.UniversalClient {
+func longTimeoutClient(addr string) goredis.UniversalClient {
 	return goredis.NewClient(&goredis.Options{Addr: addr, DialTimeout: time.Hour, ReadTimeout: time.Hour})
 }
 
@@ -89,8 +89,8 @@ func startNewQuorum(t *testing.T, f redistest.Flavour) ruleServers {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeWithin(t, q)
-	declare(t, q)
+	defer mustClose(t, q)
+	mustDeclareNew(t, q)
 	return ruleServers{primaries: s}
 }
 
@@ -127,7 +127,7 @@ func (k clientKind) newTrial(t *testing.T, servers ruleServers, o *redis.Options
 		t.Fatal(err)
 	}
 	r.stack = r.store
-	t.Cleanup(func() { closeWithin(t, r.store) })
+	t.Cleanup(func() { mustClose(t, r.store) })
 	r.mustCycle()
 	return r
 }
@@ -136,7 +136,7 @@ func (k clientKind) connect(t *testing.T, addrs []string, o *redis.Options) (red
 	if k.client == nil {
 		var urls []string
 		for _, addr := range addrs {
-			urls = append(urls, fmt.Sprintf(k.url, addr)+endlessReads)
+			urls = append(urls, fmt.Sprintf(k.url, addr)+longTimeoutQuery)
 		}
 		return redis.Open(t.Context(), o, urls...)
 	}
@@ -192,7 +192,7 @@ func (r *ruleTrial) checkLateReply() {
 	r.link.Hold(false, true)
 	ctx := lazy.WithDeadline(r.Context(), time.Now().Add(50*time.Millisecond))
 	defer ctx.Cancel(nil)
-	want := lease(r.key, time.Hour)
+	want := newLease(r.key, time.Hour)
 	if _, err := r.stack.Acquire(ctx, want); err == nil {
 		r.Fatal("the reply was not late")
 	}
@@ -206,27 +206,27 @@ func (r *ruleTrial) checkLateReply() {
 }
 
 func (r *ruleTrial) checkResetConnections() {
-	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	held := mustAcquireRetrying(r.T, r.stack, newLease(r.key, time.Hour))
 	r.resetConnections()
 	r.mustRenewAndRelease(held)
 }
 
 func (r *ruleTrial) checkSilentConnection() {
 	for _, reader := range []bool{false, true} {
-		want := lease(rand.Text(), time.Hour)
+		want := newLease(rand.Text(), time.Hour)
 		want.Reader = reader
-		held := mustInsist(r.T, r.stack, want)
+		held := mustAcquireRetrying(r.T, r.stack, want)
 		_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, held.Key)), held)
 		r.mustCycle()
 		r.mustRenewAndRelease(held)
 	}
-	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	held := mustAcquireRetrying(r.T, r.stack, newLease(r.key, time.Hour))
 	_ = r.store.(backend.Parker).Park(r.contextUntil(r.link.KeepReply(1, r.key)), held, time.Hour, backend.Holder{})
 	r.mustRenewAndRelease(held)
 }
 
 func (r *ruleTrial) checkSlowDial() {
-	held := mustInsist(r.T, r.stack, lease(r.key, time.Hour))
+	held := mustAcquireRetrying(r.T, r.stack, newLease(r.key, time.Hour))
 	r.resetConnections()
 	_ = r.stack.Renew(r.contextUntil(r.link.KeepReply(1, "hello")), held)
 	r.mustRenewAndRelease(held)
@@ -282,7 +282,7 @@ func TestUnsentRequestStoresNothingWhenItsConnectionIsReady(t *testing.T) {
 				if c.sharedScript {
 					b.AlwaysShare()
 				}
-				want := lease(r.key, time.Hour)
+				want := newLease(r.key, time.Hour)
 				want.Reader = c.reader
 				r.wantWithdrawn(func(ctx context.Context) error {
 					_, err := b.Acquire(ctx, want)
@@ -300,7 +300,7 @@ func TestUnsentWaitTakesNoLock(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
 		r.wantWithdrawn(func(ctx context.Context) error {
-			_, err := r.store.(*redis.Backend).Wait(ctx, lease(r.key, time.Hour))
+			_, err := r.store.(*redis.Backend).Wait(ctx, newLease(r.key, time.Hour))
 			return err
 		})
 		if !r.keyIsFree() {
@@ -312,9 +312,9 @@ func TestUnsentWaitTakesNoLock(t *testing.T) {
 func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		r := clientKinds[0].newTrial(t, ruleServers{primaries: []*redistest.Server{s}}, ruleOptions())
-		held := mustAcquire(t, r.store, lease(r.key, time.Hour))
+		held := mustAcquire(t, r.store, newLease(r.key, time.Hour))
 		r.wantWithdrawn(func(ctx context.Context) error {
-			_, err := r.store.(*redis.Backend).Transfer(ctx, held, lease(r.key, time.Hour))
+			_, err := r.store.(*redis.Backend).Transfer(ctx, held, newLease(r.key, time.Hour))
 			return err
 		})
 		r.mustRenewAndRelease(held)
@@ -362,7 +362,7 @@ func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
 						callers.Go(func() (err error) {
 							for i := 0; i < 20 && err == nil; i++ {
 								time.Sleep(time.Duration(mathrand.N(5)) * time.Millisecond)
-								_, err = r.store.Acquire(t.Context(), lease(rand.Text(), time.Hour))
+								_, err = r.store.Acquire(t.Context(), newLease(rand.Text(), time.Hour))
 							}
 							return err
 						})
@@ -376,12 +376,12 @@ func TestOverlappingCallsShareAConnectionIfThereIsNoOther(t *testing.T) {
 
 func TestPoolOfOneSurvivesASilentConnection(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
-		b, err := open(t, ruleOptions(), "redis://"+p.Addr+endlessReads+"&pool_size=1&max_active_conns=1")
+		b, err := openPatiently(t, ruleOptions(), "redis://"+p.Addr+longTimeoutQuery+"&pool_size=1&max_active_conns=1")
 		if err != nil {
 			t.Fatal(err)
 		}
 		r := &ruleTrial{T: t, stack: b}
-		held := mustAcquire(t, b, lease("silenced", time.Hour))
+		held := mustAcquire(t, b, newLease("silenced", time.Hour))
 		_ = b.Renew(r.contextUntil(p.KeepReply(1, held.Key)), held)
 		r.mustRenewAndRelease(held)
 	})
@@ -389,7 +389,7 @@ func TestPoolOfOneSurvivesASilentConnection(t *testing.T) {
 
 func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Hour})
+		b := newQuietBackend(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Hour})
 		delayRenewal := func(held backend.Lease) (deliver func() bool) {
 			if err := b.Renew(t.Context(), held); err != nil { // loads the script
 				t.Fatal(err)
@@ -399,12 +399,12 @@ func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
 			return deliver
 		}
 		for _, reader := range []bool{false, true} {
-			want := lease(rand.Text(), time.Hour)
+			want := newLease(rand.Text(), time.Hour)
 			want.Reader = reader
 			held := mustAcquire(t, b, want)
 			deliver := delayRenewal(held)
 			mustRelease(t, b, held)
-			next := lease(want.Key, 10*time.Minute)
+			next := newLease(want.Key, 10*time.Minute)
 			next.Reader = reader
 			mustAcquire(t, b, next)
 			if !deliver() || direct.PTTL(t.Context(), want.Key).Val() > next.TTL {
@@ -412,7 +412,7 @@ func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
 			}
 		}
 
-		held := mustAcquire(t, b, lease("parked", 10*time.Minute))
+		held := mustAcquire(t, b, newLease("parked", 10*time.Minute))
 		deliver := delayRenewal(held)
 		if err := b.Park(t.Context(), held, time.Hour, backend.Holder{}); err != nil {
 			t.Fatal(err)
@@ -449,7 +449,7 @@ func (r *ruleTrial) mustSucceed(verb string, call func(context.Context) error) {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.Context(), redistest.Patience)
 	defer cancel()
-	if err := insist(r.T, func() error { return call(ctx) }); err != nil {
+	if err := retryWhileUnknown(r.T, func() error { return call(ctx) }); err != nil {
 		r.Fatalf("%s: %v", verb, err)
 	}
 }
@@ -463,7 +463,7 @@ func (r *ruleTrial) mustRenewAndRelease(held backend.Lease) {
 // mustCycle acquires, renews and releases another key.
 func (r *ruleTrial) mustCycle() {
 	r.Helper()
-	r.mustRenewAndRelease(mustInsist(r.T, r.stack, lease(rand.Text(), time.Hour)))
+	r.mustRenewAndRelease(mustAcquireRetrying(r.T, r.stack, newLease(rand.Text(), time.Hour)))
 }
 
 func (r *ruleTrial) keyIsFree() bool { return r.direct.Exists(r.Context(), r.key).Val() == 0 }

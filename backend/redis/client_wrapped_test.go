@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// disguises returns clients of other types that lead to one server.
-func disguises(t *testing.T, addr string) map[string]goredis.UniversalClient {
+// wrappedClients returns clients of other types that lead to one server.
+func wrappedClients(t *testing.T, addr string) map[string]goredis.UniversalClient {
 	t.Helper()
 	blocking, err := defaultClient(t, addr).AutoPipeline()
 	if err != nil {
@@ -25,31 +25,31 @@ func disguises(t *testing.T, addr string) map[string]goredis.UniversalClient {
 		t.Fatal(err)
 	}
 	return map[string]goredis.UniversalClient{
-		"a wrapper": wrapped{defaultClient(t, addr)}, "AutoPipeline": blocking, "AsyncAutoPipeline": async, "both": &wrapped{blocking},
+		"a wrapper": wrappedClient{defaultClient(t, addr)}, "AutoPipeline": blocking, "AsyncAutoPipeline": async, "both": &wrappedClient{blocking},
 	}
 }
 
-// wrapping is q for clients in a program's own type.
-func (q queued) wrapping() queued {
+// withWrappedClients is q for clients in a program's own type.
+func (q hintedRig) withWrappedClients() hintedRig {
 	bare := q.client
-	q.client = func(user, password string) goredis.UniversalClient { return wrapped{bare(user, password)} }
+	q.client = func(user, password string) goredis.UniversalClient { return wrappedClient{bare(user, password)} }
 	return q
 }
 
 // The wrapped clients of earlier releases are Unordered. So today's need a queue that lets such clients pass.
 func TestWrappedClientsQueueBesideUnorderedOnes(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		q := queued{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
+		q := hintedRig{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
 			return defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = user, password })
 		}}
-		q.wrapping().runSingleCalls(t)
+		q.withWrappedClients().runSingleCalls(t)
 	})
 }
 
 func TestEachKindOfWrappedClientQueues(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		q := queued{primary: func() *redistest.Server { return s }}
-		for name, c := range disguises(t, s.Addr) {
+		q := hintedRig{primary: func() *redistest.Server { return s }}
+		for name, c := range wrappedClients(t, s.Addr) {
 			q.client = func(_, _ string) goredis.UniversalClient { return c }
 			q.reserve(t, name)
 		}
@@ -58,7 +58,7 @@ func TestEachKindOfWrappedClientQueues(t *testing.T) {
 
 // A quorum's queue would keep out the wrapped clients of earlier releases, which respect a turn and never get one.
 func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
-	for name, c := range disguises(t, redistest.Unused(t)) {
+	for name, c := range wrappedClients(t, redistest.Unused(t)) {
 		queues := true
 		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Node: func(node backend.Backend) backend.Backend {
 			queues = node.(*redis.Backend).Queues()
@@ -67,7 +67,7 @@ func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		closeWithin(t, q)
+		mustClose(t, q)
 		if queues {
 			t.Errorf("%s: its node has a queue", name)
 		}
@@ -76,10 +76,10 @@ func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
 
 func TestWrappedClientNeedsNoRightsForTheQueue(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, wakeRights, []string{"~*", "&*"})...)
-		b := newBackend(t, wrapped{defaultClient(t, s.Addr, as)})
-		held := mustAcquire(t, b, lease("k", 30*time.Second))
-		want := lease("k", 30*time.Second)
+		as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, wakeRights, []string{"~*", "&*"})...)
+		b := newBackend(t, wrappedClient{defaultClient(t, s.Addr, as)})
+		held := mustAcquire(t, b, newLease("k", 30*time.Second))
+		want := newLease("k", 30*time.Second)
 		waited := make(chan error, 1)
 		go func() {
 			var err error
@@ -103,19 +103,19 @@ func TestWrappedClientNeedsNoRightsForTheQueue(t *testing.T) {
 	})
 }
 
-// renaming is a wrapper that puts a prefix before keys in Process alone.
-type renaming struct{ *goredis.Client }
+// prefixingClient is a wrapper that puts a prefix before keys in Process alone.
+type prefixingClient struct{ *goredis.Client }
 
-func (r renaming) Process(ctx context.Context, cmd goredis.Cmder) error {
+func (r prefixingClient) Process(ctx context.Context, cmd goredis.Cmder) error {
 	prefixHook("app:").rename(cmd)
 	return r.Client.Process(ctx, cmd)
 }
 
 func TestRequestsGoThroughTheWrapper(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		mustAcquire(t, newBackend(t, renaming{defaultClient(t, s.Addr)}), lease("k", 30*time.Second))
+		mustAcquire(t, newBackend(t, prefixingClient{defaultClient(t, s.Addr)}), newLease("k", 30*time.Second))
 		if s.Look().Exists(t.Context(), "app:k").Val() != 1 {
-			t.Errorf("got the keys %q, want app:k", locks(t, s.Look()))
+			t.Errorf("got the keys %q, want app:k", lockKeys(t, s.Look()))
 		}
 	})
 }

@@ -13,11 +13,11 @@ import (
 )
 
 // A primary dies with one lock that its replica has, and one that it has not.
-func TestClusterFailover(t *testing.T) {
-	clusters(t, 3, 1, func(t *testing.T, c *redistest.Cluster) {
+func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
+	onCluster(t, 3, 1, func(t *testing.T, c *redistest.Cluster) {
 		primary, replica := c.Masters[0], c.Replicas[0]
 		key := keyOn(t, c, primary)
-		forgets(t, overCluster(t, c), "{"+key+"}kept", "{"+key+"}lost", primary, replica, func() {
+		checkLocksAfterFailover(t, newClusterBackend(t, c), "{"+key+"}kept", "{"+key+"}lost", primary, replica, func() {
 			c.Hurry()
 			eventually(t, "the replica has the slots", func() bool {
 				for _, s := range []*redistest.Server{c.Masters[1], c.Masters[2], replica} {
@@ -31,65 +31,65 @@ func TestClusterFailover(t *testing.T) {
 	})
 }
 
-// forgets checks what becomes of two locks when their primary dies: one that the
+// checkLocksAfterFailover checks what becomes of two locks when their primary dies: one that the
 // replica was told of, and one that it was not. The latter is lost, its holder
 // hears of it, and its tokens go on all the same: the clock is their floor. The same goes
 // for two readers of a third lock.
-func forgets(t *testing.T, b *redis.Backend, kept, lost string, primary, replica *redistest.Server, failover func()) {
+func checkLocksAfterFailover(t *testing.T, b *redis.Backend, kept, lost string, primary, replica *redistest.Server, failover func()) {
 	ctx := t.Context()
-	keeps := mustAcquire(t, b, lease(kept, 30*time.Second))
+	keeps := mustAcquire(t, b, newLease(kept, 30*time.Second))
 	read := kept + "/read"
-	reads := mustAcquire(t, b, readerFor(read, 30*time.Second))
+	reads := mustAcquire(t, b, newReaderLease(read, 30*time.Second))
 	eventually(t, "the replica has them", func() bool {
-		has := locks(t, replica.Look())
+		has := lockKeys(t, replica.Look())
 		return slices.Contains(has, kept) && slices.Contains(has, read)
 	})
 	replica.Freeze()
 	if err := primary.Client().ClientKillByFilter(ctx, "type", "replica").Err(); err != nil {
 		t.Fatal(err)
 	}
-	loses := mustAcquire(t, b, lease(lost, 30*time.Second))
+	loses := mustAcquire(t, b, newLease(lost, 30*time.Second))
 	forgotten := joinReaders(t, b, read)
 	primary.Kill()
 	replica.Thaw()
 	failover()
 
-	if err := insist(t, func() error { return b.Renew(ctx, keeps) }); err != nil {
+	if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, keeps) }); err != nil {
 		t.Errorf("renew what was replicated: %v", err)
 	}
-	if err := insist(t, func() error { return b.Renew(ctx, loses) }); !errors.Is(err, backend.ErrLost) {
+	if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, loses) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("renew what was lost: got %v, want ErrLost", err)
 	}
 	if err := b.Release(ctx, loses); err != nil {
 		t.Errorf("release what was lost, before its end: %v", err)
 	}
-	next := lease(lost, time.Second)
-	next = mustInsist(t, b, next)
+	next := newLease(lost, time.Second)
+	next = mustAcquireRetrying(t, b, next)
 	if next.Token <= loses.Token {
 		t.Errorf("token %d came after %d, which was forgotten", next.Token, loses.Token)
 	}
-	if _, err := b.Acquire(ctx, lease(kept, time.Second)); !errors.Is(err, backend.ErrHeld) {
+	if _, err := b.Acquire(ctx, newLease(kept, time.Second)); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("what is still held: got %v, want ErrHeld", err)
 	}
 	mustRelease(t, b, keeps)
-	if after := mustInsist(t, b, lease(kept, time.Second)); after.Token <= keeps.Token {
+	if after := mustAcquireRetrying(t, b, newLease(kept, time.Second)); after.Token <= keeps.Token {
 		t.Errorf("token %d came after %d", after.Token, keeps.Token)
 	}
 
-	if err := insist(t, func() error { return b.Renew(ctx, reads) }); err != nil {
+	if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, reads) }); err != nil {
 		t.Errorf("renew the reader that was replicated: %v", err)
 	}
-	if err := insist(t, func() error { return b.Renew(ctx, forgotten) }); !errors.Is(err, backend.ErrLost) {
+	if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, forgotten) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("renew the reader that was lost: got %v, want ErrLost", err)
 	}
 	mustRelease(t, b, forgotten)
-	takesTurnsWithReaders(t, b, b, reads)
+	checkReaderWriterTurns(t, b, b, reads)
 }
 
 // joinReaders adds a reader. Where waiters have no order, an old group refuses readers now and then.
 func joinReaders(t *testing.T, b *redis.Backend, key string) (got backend.Lease) {
 	t.Helper()
-	want := readerFor(key, 30*time.Second)
+	want := newReaderLease(key, 30*time.Second)
 	eventually(t, "a further reader enters", func() bool {
 		var err error
 		got, err = b.Acquire(t.Context(), want)
@@ -98,9 +98,9 @@ func joinReaders(t *testing.T, b *redis.Backend, key string) (got backend.Lease)
 	return got
 }
 
-// takesTurnsWithReaders begins with the only reader of a key. A second one joins it, a writer waits
+// checkReaderWriterTurns begins with the only reader of a key. A second one joins it, a writer waits
 // for both, and two more readers wait for the writer. The waiters use other.
-func takesTurnsWithReaders(t *testing.T, b, other *redis.Backend, first backend.Lease) {
+func checkReaderWriterTurns(t *testing.T, b, other *redis.Backend, first backend.Lease) {
 	t.Helper()
 	ctx, key := t.Context(), first.Key
 	var waiters sync.WaitGroup
@@ -119,9 +119,9 @@ func takesTurnsWithReaders(t *testing.T, b, other *redis.Backend, first backend.
 	if seen, err := b.Inspect(ctx, key); err != nil || seen.Readers != 2 || !first.Shared || !second.Shared {
 		t.Fatalf("Inspect: got %+v, %v; want two readers", seen, err)
 	}
-	enter(lease(key, 30*time.Second))
+	enter(newLease(key, 30*time.Second))
 	eventually(t, "the writer stops new readers", func() bool {
-		late, err := b.Acquire(ctx, readerFor(key, 30*time.Second))
+		late, err := b.Acquire(ctx, newReaderLease(key, 30*time.Second))
 		if err == nil {
 			mustRelease(t, b, late)
 		}
@@ -137,11 +137,11 @@ func takesTurnsWithReaders(t *testing.T, b, other *redis.Backend, first backend.
 	if writer.Token <= max(first.Token, second.Token) {
 		t.Errorf("the writer has token %d after the readers' %d and %d", writer.Token, first.Token, second.Token)
 	}
-	if _, err := b.Acquire(ctx, readerFor(key, 30*time.Second)); !errors.Is(err, backend.ErrHeld) {
+	if _, err := b.Acquire(ctx, newReaderLease(key, 30*time.Second)); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("a reader beside the writer: got %v, want ErrHeld", err)
 	}
-	enter(readerFor(key, 30*time.Second))
-	enter(readerFor(key, 30*time.Second))
+	enter(newReaderLease(key, 30*time.Second))
+	enter(newReaderLease(key, 30*time.Second))
 	mustRelease(t, other, writer)
 	eventually(t, "both readers enter", func() bool { return len(granted) == 2 })
 	mustRelease(t, other, <-granted)

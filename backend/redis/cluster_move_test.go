@@ -18,26 +18,26 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// movesASlot moves the slot of locks to another master, a step at a time, while
+// checkStepwiseSlotMove moves the slot of locks to another master, a step at a time, while
 // they are renewed, asked for, acquired and released. A hold is never lost, nor
 // granted twice. While the slot is between two masters, calls with a key that
 // is at neither are refused (TRYAGAIN) and have to be repeated.
-func movesASlot(t *testing.T, c *redistest.Cluster) {
-	b := overCluster(t, c)
-	held := mustAcquire(t, b, lease("{s}held", 20*time.Second))
-	given := mustAcquire(t, b, lease("{s}given", 20*time.Second))
-	reads := mustAcquire(t, b, readerFor("{s}read", 30*time.Second))
+func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
+	b := newClusterBackend(t, c)
+	held := mustAcquire(t, b, newLease("{s}held", 20*time.Second))
+	given := mustAcquire(t, b, newLease("{s}given", 20*time.Second))
+	reads := mustAcquire(t, b, newReaderLease("{s}read", 30*time.Second))
 	m := c.Migrate("{s}")
 	load := startLoad(t, b, held, reads)
-	load.round(t)
+	load.awaitRound(t)
 	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key }) // and not their other keys
-	load.round(t)
+	load.awaitRound(t)
 	m.Keys(func(key string) bool { return key == given.Key })
 	released := make(chan error, 1)
-	go func() { released <- insist(t, func() error { return b.Release(t.Context(), given) }) }()
-	load.round(t)
+	go func() { released <- retryWhileUnknown(t, func() error { return b.Release(t.Context(), given) }) }()
+	load.awaitRound(t)
 	m.Keys(nil)
-	load.round(t)
+	load.awaitRound(t)
 	if err := b.Renew(t.Context(), reads); err != nil {
 		t.Errorf("renew a reader whose keys have all moved: %v", err)
 	}
@@ -45,39 +45,39 @@ func movesASlot(t *testing.T, c *redistest.Cluster) {
 	if err := <-released; err != nil {
 		t.Errorf("release: %v", err)
 	}
-	load.round(t)
+	load.awaitRound(t)
 	load.stop()
 	mustRelease(t, b, held)
-	takesTurnsWithReaders(t, b, b, reads)
+	checkReaderWriterTurns(t, b, b, reads)
 	for _, l := range []backend.Lease{held, given} { // an attempt that was canceled may have a key for a moment
 		if v := m.To.Client().Get(t.Context(), l.Key).Val(); strings.HasSuffix(v, l.Owner) {
 			t.Errorf("%s is still held", l.Key)
 		}
 	}
-	t.Logf("%d renewals, %d refusals, %d holds; %d calls were to be repeated", load.renewed.Load(), load.refused.Load(), load.granted.Load(), load.again.Load())
+	t.Logf("%d renewals, %d refusals, %d holds; %d calls were to be repeated", load.renewed.Load(), load.refused.Load(), load.granted.Load(), load.retried.Load())
 }
 
-// movesASlotAtonce has the servers themselves move the slot of locks round all
+// checkAtomicSlotMove has the servers themselves move the slot of locks round all
 // masters, while they are renewed, asked for, waited for, acquired and released.
 // Nothing is refused then.
-func movesASlotAtonce(t *testing.T, c *redistest.Cluster) {
+func checkAtomicSlotMove(t *testing.T, c *redistest.Cluster) {
 	if f := c.Masters[0].Flavour; f == redistest.Redis7 {
 		t.Skipf("nothing to check: %s moves slots key by key", f)
 	}
-	b, other := overCluster(t, c), overCluster(t, c)
-	held := mustAcquire(t, b, lease("{s}held", 30*time.Second))
-	reads := mustAcquire(t, b, readerFor("{s}read", 30*time.Second))
+	b, other := newClusterBackend(t, c), newClusterBackend(t, c)
+	held := mustAcquire(t, b, newLease("{s}held", 30*time.Second))
+	reads := mustAcquire(t, b, newReaderLease("{s}read", 30*time.Second))
 	load := startLoad(t, b, held, reads)
 	for range c.Masters {
-		awaited := mustAcquire(t, b, lease("{s}awaited", 20*time.Second))
+		awaited := mustAcquire(t, b, newLease("{s}awaited", 20*time.Second))
 		next := make(chan backend.Lease, 1)
-		go func() { next <- queue(t, other, awaited.Key) }()
-		load.round(t)
+		go func() { next <- mustWaitForLock(t, other, awaited.Key) }()
+		load.awaitRound(t)
 		to := c.MigrateAtonce("{s}")
-		if got := locks(t, to.Client()); !slices.Contains(got, held.Key) || !slices.Contains(got, awaited.Key) {
+		if got := lockKeys(t, to.Client()); !slices.Contains(got, held.Key) || !slices.Contains(got, awaited.Key) {
 			t.Errorf("the new master has %q", got)
 		}
-		load.round(t)
+		load.awaitRound(t)
 		mustRelease(t, b, awaited)
 		got := <-next
 		if got.Token <= awaited.Token {
@@ -87,34 +87,34 @@ func movesASlotAtonce(t *testing.T, c *redistest.Cluster) {
 	}
 	load.stop()
 	mustRelease(t, b, held)
-	wakes(t, b, other, held.Key)
-	takesTurnsWithReaders(t, b, other, reads)
-	if n := load.again.Load(); n > 0 {
+	wantReleaseWakes(t, b, other, held.Key)
+	checkReaderWriterTurns(t, b, other, reads)
+	if n := load.retried.Load(); n > 0 {
 		t.Errorf("%d calls had to be repeated", n)
 	}
 	t.Logf("%d renewals, %d refusals, %d holds", load.renewed.Load(), load.refused.Load(), load.granted.Load())
 }
 
-// queue waits for a lock until it has it.
-func queue(t *testing.T, b *redis.Backend, key string) backend.Lease {
-	got, err := waitAndAcquire(t.Context(), b, lease(key, 20*time.Second))
+// mustWaitForLock waits for a lock until it has it.
+func mustWaitForLock(t *testing.T, b *redis.Backend, key string) backend.Lease {
+	got, err := waitAndAcquire(t.Context(), b, newLease(key, 20*time.Second))
 	if err != nil {
 		t.Errorf("wait: %v", err)
 	}
 	return got
 }
 
-// load is what goes on with the locks of one slot.
-type load struct {
-	cancel                           context.CancelFunc
-	wg                               sync.WaitGroup
-	rounds                           [4]atomic.Int64
-	renewed, refused, granted, again atomic.Int64
+// slotLoad is what goes on with the locks of one slot.
+type slotLoad struct {
+	cancel                             context.CancelFunc
+	wg                                 sync.WaitGroup
+	rounds                             [4]atomic.Int64
+	renewed, refused, granted, retried atomic.Int64
 }
 
-func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *load {
+func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *slotLoad {
 	ctx, cancel := context.WithCancel(t.Context())
-	l := &load{cancel: cancel}
+	l := &slotLoad{cancel: cancel}
 	var last backend.Token
 	var hold *backend.Lease
 	t.Cleanup(func() {
@@ -127,14 +127,14 @@ func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *load 
 		func() { l.expect(t, "renew", b.Renew(ctx, held), nil, &l.renewed) },
 		func() { l.expect(t, "renew a reader", b.Renew(ctx, reads), nil, &l.renewed) },
 		func() {
-			want := lease(held.Key, time.Second)
+			want := newLease(held.Key, time.Second)
 			_, err := b.Acquire(ctx, want)
 			l.expect(t, "acquire what is held", err, backend.ErrHeld, &l.refused)
 			if err != nil && !errors.Is(err, backend.ErrHeld) {
 				_ = b.Release(ctx, want) // as a caller owes it
 			}
 		},
-		func() { last, hold = l.cycle(ctx, t, b, last, hold) },
+		func() { last, hold = l.stepCycle(ctx, t, b, last, hold) },
 	} {
 		l.wg.Go(func() {
 			for ctx.Err() == nil {
@@ -146,11 +146,11 @@ func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *load 
 	return l
 }
 
-// cycle makes a step of holding and releasing a lock, which is repeated until it
+// stepCycle makes a step of holding and releasing a lock, which is repeated until it
 // is answered.
-func (l *load) cycle(ctx context.Context, t *testing.T, b *redis.Backend, last backend.Token, hold *backend.Lease) (backend.Token, *backend.Lease) {
+func (l *slotLoad) stepCycle(ctx context.Context, t *testing.T, b *redis.Backend, last backend.Token, hold *backend.Lease) (backend.Token, *backend.Lease) {
 	if hold == nil {
-		hold = new(lease("{s}free", 20*time.Second))
+		hold = new(newLease("{s}free", 20*time.Second))
 	}
 	if hold.Token == 0 {
 		got, err := b.Acquire(ctx, *hold)
@@ -171,22 +171,22 @@ func (l *load) cycle(ctx context.Context, t *testing.T, b *redis.Backend, last b
 
 // expect says whether a call was answered as it should be. What the cluster
 // refuses for the moment does not count.
-func (l *load) expect(t *testing.T, what string, got, want error, count *atomic.Int64) bool {
+func (l *slotLoad) expect(t *testing.T, what string, got, want error, count *atomic.Int64) bool {
 	switch {
 	case errors.Is(got, want):
 		count.Add(1)
 		return true
 	case errors.Is(got, context.Canceled):
-	case passing(got):
-		l.again.Add(1)
+	case isTemporaryClusterError(got):
+		l.retried.Add(1)
 	default:
 		t.Errorf("%s: got %v, want %v", what, got, want)
 	}
 	return false
 }
 
-// passing says whether a cluster refuses a call for the moment.
-func passing(err error) bool {
+// isTemporaryClusterError says whether a cluster refuses a call for the moment.
+func isTemporaryClusterError(err error) bool {
 	for _, p := range []string{"TRYAGAIN", "ASK", "MOVED", "CLUSTERDOWN"} {
 		if goredis.HasErrorPrefix(err, p) {
 			return errors.Is(err, backend.ErrUnavailable)
@@ -195,8 +195,8 @@ func passing(err error) bool {
 	return false
 }
 
-// round waits until everything has happened twice more.
-func (l *load) round(t *testing.T) {
+// awaitRound waits until everything has happened twice more.
+func (l *slotLoad) awaitRound(t *testing.T) {
 	t.Helper()
 	for i := range l.rounds {
 		from := l.rounds[i].Load()
@@ -204,7 +204,7 @@ func (l *load) round(t *testing.T) {
 	}
 }
 
-func (l *load) stop() {
+func (l *slotLoad) stop() {
 	l.cancel()
 	l.wg.Wait()
 }

@@ -17,49 +17,49 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func clusters(t *testing.T, masters, replicas int, test func(t *testing.T, c *redistest.Cluster)) {
+func onCluster(t *testing.T, masters, replicas int, test func(t *testing.T, c *redistest.Cluster)) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		test(t, redistest.StartCluster(t, f, masters, replicas))
 	})
 }
 
-// overCluster is a backend of a client with go-redis's own defaults.
-func overCluster(t testing.TB, c *redistest.Cluster) *redis.Backend {
-	return over(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)))
+// newClusterBackend is a backend of a client with go-redis's own defaults.
+func newClusterBackend(t testing.TB, c *redistest.Cluster) *redis.Backend {
+	return backendOwning(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)))
 }
 
-// over is a backend that ends with the test, and its client with it.
-func over(t testing.TB, client goredis.UniversalClient) *redis.Backend {
+// backendOwning is a backend that ends with the test, and its client with it.
+func backendOwning(t testing.TB, client goredis.UniversalClient) *redis.Backend {
 	t.Helper()
-	return overWith(t, client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+	return backendOwningWith(t, client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 }
 
-func overWith(t testing.TB, client goredis.UniversalClient, o *redis.Options) *redis.Backend {
+func backendOwningWith(t testing.TB, client goredis.UniversalClient, o *redis.Options) *redis.Backend {
 	t.Helper()
 	b, err := redis.New(client, o)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		closeWithin(t, b)
+		mustClose(t, b)
 		client.Close()
 	})
 	return b
 }
 
-// conformOf runs the suite in make long, if it is this flavour's turn.
-func conformOf(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
-	if !inTurn(f, turn) {
+// runSuiteInTurn runs the suite in make long, if it is this flavour's turn.
+func runSuiteInTurn(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
+	if !isFlavoursTurn(f, turn) {
 		return
 	}
 	t.Run("Conformance", func(t *testing.T) {
 		effort.Long(t, "the suite on clusters, rings and behind sentinels")
-		conformAs(t, f, false, func(t testing.TB) backend.Backend { return client(t) })
+		runSuiteWithBackends(t, f, false, func(t testing.TB) backend.Backend { return client(t) })
 	})
 }
 
-func conformAs(t *testing.T, f redistest.Flavour, unfenced bool, client func(testing.TB) backend.Backend) {
+func runSuiteWithBackends(t *testing.T, f redistest.Flavour, unfenced bool, client func(testing.TB) backend.Backend) {
 	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:      client,
 		Peer:     func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) },
@@ -68,42 +68,42 @@ func conformAs(t *testing.T, f redistest.Flavour, unfenced bool, client func(tes
 }
 
 func TestClusterAsOneNode(t *testing.T) {
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		conformOf(t, 0, c.Masters[0].Flavour, func(t testing.TB) *redis.Backend { return overCluster(t, c) })
-		t.Run("HashTags", func(t *testing.T) { hashTags(t, overCluster(t, c)) })
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		runSuiteInTurn(t, 0, c.Masters[0].Flavour, func(t testing.TB) *redis.Backend { return newClusterBackend(t, c) })
+		t.Run("HashTags", func(t *testing.T) { checkHashTags(t, newClusterBackend(t, c)) })
 		t.Run("Wakes", func(t *testing.T) { wakesOnAllNodes(t, c) })
 		t.Run("Open", func(t *testing.T) { opensCluster(t, c) })
-		t.Run("Queue", queuedOnCluster(c).run)
-		t.Run("FarSubscriber", queuedOnCluster(c).wakesASubscriberOfAnotherNode)
-		t.Run("WrappedQueue", queuedOnCluster(c).wrapping().servesInOrder)
+		t.Run("Queue", hintedRigOnCluster(c).run)
+		t.Run("FarSubscriber", hintedRigOnCluster(c).wakesASubscriberOfAnotherNode)
+		t.Run("WrappedQueue", hintedRigOnCluster(c).withWrappedClients().servesInOrder)
 		t.Run("WaiterFollowsItsSlot", func(t *testing.T) { waiterFollowsItsSlot(t, c) })
 		t.Run("NoUncountedGrant", func(t *testing.T) { sendsNoUncountedGrant(t, c) })
 		t.Run("ChecksAGrant", func(t *testing.T) { checksAGrantOnACluster(t, c) })
 		t.Run("FreeCycles", func(t *testing.T) { freeCyclesPublishNothing(t, c) })
 		t.Run("Pipelines", func(t *testing.T) { sharesPipelinesByShard(t, c) })
 		t.Run("WrappedInAQuorum", func(t *testing.T) {
-			runsUnguarded(t, goredis.NewClusterClient(patientCluster(c.Masters[0].Addr)), "several servers")
-			runsUnguarded(t, defaultClient(t, c.Owner("unguarded").Addr), "")
+			wantRunsUnguarded(t, goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), "several servers")
+			wantRunsUnguarded(t, defaultClient(t, c.Owner("unguarded").Addr), "")
 		})
-		t.Run("OnePrefix", func(t *testing.T) { onePrefixOnACluster(t, c) })
-		t.Run("OpenSlot", func(t *testing.T) { holdsOutlastAnOpenSlot(t, c) })
-		t.Run("MovesASlot", func(t *testing.T) { movesASlot(t, c) })
-		t.Run("MovesASlotAtonce", func(t *testing.T) { movesASlotAtonce(t, c) })
+		t.Run("OnePrefix", func(t *testing.T) { checkPrefixOnceOnCluster(t, c) })
+		t.Run("OpenSlot", func(t *testing.T) { holdsSurviveAHalfMovedSlot(t, c) })
+		t.Run("MovesASlot", func(t *testing.T) { checkStepwiseSlotMove(t, c) })
+		t.Run("MovesASlotAtonce", func(t *testing.T) { checkAtomicSlotMove(t, c) })
 	})
 }
 
 // All that is kept of a lock is in one slot, whatever its key.
-func hashTags(t *testing.T, b *redis.Backend) {
+func checkHashTags(t *testing.T, b *redis.Backend) {
 	for _, key := range []string{"plain", "{tag}", "{tag}k", "k{tag}", "a{b}{c}", "{open", "{{x}}", "a{b}c}", "a}b", "{}k", "}{"} {
-		held := mustAcquire(t, b, lease(key, 20*time.Second))
+		held := mustAcquire(t, b, newLease(key, 20*time.Second))
 		if err := b.Renew(t.Context(), held); err != nil {
 			t.Errorf("%q: renew: %v", key, err)
 		}
-		if _, err := b.Acquire(t.Context(), lease(key, time.Second)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := b.Acquire(t.Context(), newLease(key, time.Second)); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("%q: got %v, want ErrHeld", key, err)
 		}
 		mustRelease(t, b, held)
-		if next := mustAcquire(t, b, lease(key, time.Second)); next.Token <= held.Token {
+		if next := mustAcquire(t, b, newLease(key, time.Second)); next.Token <= held.Token {
 			t.Errorf("%q: token %d came after %d", key, next.Token, held.Token)
 		}
 	}
@@ -111,19 +111,19 @@ func hashTags(t *testing.T, b *redis.Backend) {
 
 // Releases wake waiters wherever the key is.
 func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
-	b, other := overCluster(t, c), overCluster(t, c)
+	b, other := newClusterBackend(t, c), newClusterBackend(t, c)
 	for _, master := range c.Masters {
 		key := keyOn(t, c, master)
-		wakes(t, b, other, key)
-		takesTurnsWithReaders(t, b, other, mustAcquire(t, b, readerFor(key, 30*time.Second)))
+		wantReleaseWakes(t, b, other, key)
+		checkReaderWriterTurns(t, b, other, mustAcquire(t, b, newReaderLease(key, 30*time.Second)))
 	}
 }
 
-// passingWaiter is like waiting, and gives up the turn that it gets.
-func passingWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
+// startDecliningWaiter is like waiting, and gives up the turn that it gets.
+func startDecliningWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
 	done := make(chan error, 1)
 	go func() {
-		want := lease(key, 10*time.Second)
+		want := newLease(key, 10*time.Second)
 		got, err := b.Wait(t.Context(), want)
 		if got.TTL != 0 {
 			err = errors.New("got a grant, want a hint")
@@ -134,21 +134,21 @@ func passingWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
 	return done
 }
 
-// wakes checks that a release ends a Wait: of some tries, one at least, however busy
+// wantReleaseWakes checks that a release ends a Wait: of some tries, one at least, however busy
 // the machine is.
-func wakes(t *testing.T, b, other *redis.Backend, key string) {
+func wantReleaseWakes(t *testing.T, b, other *redis.Backend, key string) {
 	t.Helper()
 	var took time.Duration
 	for range 20 {
-		held := mustAcquire(t, b, lease(key, 20*time.Second))
-		done := passingWaiter(t, other, key)
+		held := mustAcquire(t, b, newLease(key, 20*time.Second))
+		done := startDecliningWaiter(t, other, key)
 		eventually(t, "the waiter listens", func() bool { return other.Listening(key) })
 		began := time.Now()
 		mustRelease(t, b, held)
 		if err := <-done; err != nil {
 			t.Fatalf("wait: %v", err)
 		}
-		if took = time.Since(began); took < unpolled {
+		if took = time.Since(began); took < wakeUpLimit {
 			t.Logf("%q: woken after %v", key, took)
 			return
 		}
@@ -170,19 +170,19 @@ func keyOn(t *testing.T, c *redistest.Cluster, master *redistest.Server) string 
 
 func opensCluster(t *testing.T, c *redistest.Cluster) {
 	addrs := redistest.Addrs(c.Masters)
-	b, err := open(t, nil, "redis+cluster://"+redistest.Unused(t)+","+strings.Join(addrs, ",")+"?max_redirects=4")
+	b, err := openPatiently(t, nil, "redis+cluster://"+redistest.Unused(t)+","+strings.Join(addrs, ",")+"?max_redirects=4")
 	if err != nil {
 		t.Fatal(err)
 	}
-	held := mustAcquire(t, b, lease("opened", 20*time.Second))
-	if _, err := overCluster(t, c).Acquire(t.Context(), lease("opened", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
+	held := mustAcquire(t, b, newLease("opened", 20*time.Second))
+	if _, err := newClusterBackend(t, c).Acquire(t.Context(), newLease("opened", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("another client: got %v, want ErrHeld", err)
 	}
 	mustRelease(t, b, held)
 	if name := b.(*redis.Backend).Name(); !strings.Contains(name, addrs[0]) {
 		t.Errorf("got the name %q", name)
 	}
-	if _, err := open(t, nil, "redis+cluster://u:sesame@"+addrs[0]); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
+	if _, err := openPatiently(t, nil, "redis+cluster://u:sesame@"+addrs[0]); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
 		t.Errorf("a wrong password: got %v", err)
 	}
 }
@@ -195,7 +195,7 @@ func TestKeysWithABraceAndNoTagHaveATagOfTheSameSlot(t *testing.T) {
 	began := time.Now()
 	for _, key := range []string{"a}b", "{}k", "}{", "}", strings.Repeat("}", 1024)} {
 		side := redis.CounterKey(key)
-		if got, want := redis.Slot(hashed(side)), redis.Slot(key); got != want {
+		if got, want := redis.Slot(hashedPart(side)), redis.Slot(key); got != want {
 			t.Errorf("%q: the side key is in slot %d, want %d", key, got, want)
 		}
 		if !strings.HasSuffix(side, "\x00"+key) {

@@ -13,24 +13,24 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// hops is a client's test, with its ways to the first servers.
-type hops struct {
+// clientRoutes is a client's test, with its ways to the first servers.
+type clientRoutes struct {
 	testing.TB
 	addrs   []string
 	proxies []*redistest.Proxy
 }
 
-// networks returns a faulty network for each server, so that a fault can hit all nodes of a quorum
+// faultyNetworks returns a faulty network for each server, so that a fault can hit all nodes of a quorum
 // at once. New of the first makes a client that all of them know.
 //
 // A client reaches a server through a link of faultnet and then a proxy. A link hits the next
 // request, which may be a handshake or another lease's. A proxy finds the requests of one owner.
-func networks(servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) (all []conformance.Harness, proxiesOf func(backend.Backend) []*redistest.Proxy) {
+func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) (all []conformance.Harness, proxiesOf func(backend.Backend) []*redistest.Proxy) {
 	var proxies sync.Map // by client: a layer around it would hide its batches
 	all = make([]conformance.Harness, len(servers))
 	for i, s := range servers {
 		all[i] = faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
-			r := t.(hops)
+			r := t.(clientRoutes)
 			proxy := redistest.NewProxy(r.TB, s.Addr)
 			r.addrs, r.proxies = append(r.addrs, link.Proxy(proxy.Addr)), append(r.proxies, proxy)
 			if i+1 < len(all) {
@@ -48,13 +48,13 @@ func networks(servers []*redistest.Server, connect func(t testing.TB, addrs []st
 	}
 }
 
-// ours says that the servers of a flavour may be killed and frozen.
-func ours(f redistest.Flavour) bool {
+// canControl says that the servers of a flavour may be killed and frozen.
+func canControl(f redistest.Flavour) bool {
 	return f != redistest.Miniredis && os.Getenv("DISTMUTEX_REDIS_SERVERS") == ""
 }
 
-// product names the servers for the report.
-func product(t testing.TB, servers []*redistest.Server) string {
+// serverDescription names the servers for the report.
+func serverDescription(t testing.TB, servers []*redistest.Server) string {
 	info := servers[0].Look().InfoMap(t.Context(), "server")
 	name := string(servers[0].Flavour)
 	if version := info.Item("Server", "valkey_version"); version != "" {
@@ -68,15 +68,15 @@ func product(t testing.TB, servers []*redistest.Server) string {
 	return name
 }
 
-// withClocks is the harness of clients, and of clocks that are moved: the one
+// clockHarness is the harness of clients, and of clocks that are moved: the one
 // server's, or those of as many as a quorum bears.
-func withClocks(t testing.TB, servers []*redistest.Server, open func(testing.TB) backend.Backend) conformance.Harness {
+func clockHarness(t testing.TB, servers []*redistest.Server, open func(testing.TB) backend.Backend) conformance.Harness {
 	h := conformance.Harness{
 		New:  open,
 		Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return open(t) },
 
 		Wakes:  true,
-		Server: product(t, servers),
+		Server: serverDescription(t, servers),
 	}
 	wrong := servers[:max(1, len(servers)/2)]
 	for _, s := range wrong {
@@ -93,29 +93,29 @@ func withClocks(t testing.TB, servers []*redistest.Server, open func(testing.TB)
 	return h
 }
 
-// underFaults is the harness of clients, each with its own networks, and of what befalls
+// faultHarness is the harness of clients, each with its own networks, and of what befalls
 // the servers: one that has its data on disk, or a quorum, of which one forgets
 // and two stand still at most.
-func underFaults(t testing.TB, servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) conformance.Harness {
-	nets, proxiesOf := networks(servers, connect)
-	h := withClocks(t, servers, func(t testing.TB) backend.Backend { return nets[0].New(hops{TB: t}) })
+func faultHarness(t testing.TB, servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) conformance.Harness {
+	nets, proxiesOf := faultyNetworks(servers, connect)
+	h := clockHarness(t, servers, func(t testing.TB) backend.Backend { return nets[0].New(clientRoutes{TB: t}) })
 	h.Faults.LoseReply = func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
-		return strikeAll(proxiesOf(b), func(p *redistest.Proxy) func() bool {
+		return injectOnAll(proxiesOf(b), func(p *redistest.Proxy) func() bool {
 			lost := p.LoseReply(1, l.Owner)
-			return func() bool { return closed(lost) }
+			return func() bool { return isClosed(lost) }
 		})
 	}
 	h.Faults.LoseReplyAfter = func(t testing.TB, b backend.Backend, answers int) func() bool {
-		return strikeAll(nets, func(n conformance.Harness) func() bool { return n.Faults.LoseReplyAfter(t, b, answers) })
+		return injectOnAll(nets, func(n conformance.Harness) func() bool { return n.Faults.LoseReplyAfter(t, b, answers) })
 	}
 	h.Faults.Delay = func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
-		return strikeAll(proxiesOf(b), func(p *redistest.Proxy) func() bool { return p.KeepBack(l.Owner) })
+		return injectOnAll(proxiesOf(b), func(p *redistest.Proxy) func() bool { return p.KeepBack(l.Owner) })
 	}
 	h.Faults.DelayAfter = func(t testing.TB, b backend.Backend, answers int) func() bool {
-		return strikeAll(nets, func(n conformance.Harness) func() bool { return n.Faults.DelayAfter(t, b, answers) })
+		return injectOnAll(nets, func(n conformance.Harness) func() bool { return n.Faults.DelayAfter(t, b, answers) })
 	}
 	h.Faults.CutOff = func(t testing.TB, b backend.Backend, answers int) func() bool {
-		return strikeAll(nets, func(n conformance.Harness) func() bool { return n.Faults.CutOff(t, b, answers) })
+		return injectOnAll(nets, func(n conformance.Harness) func() bool { return n.Faults.CutOff(t, b, answers) })
 	}
 	h.Faults.Hold = func(t testing.TB, b backend.Backend) func() {
 		return impairAll(nets, func(n conformance.Harness) func() { return n.Faults.Hold(t, b) })
@@ -129,10 +129,10 @@ func underFaults(t testing.TB, servers []*redistest.Server, connect func(t testi
 	if len(servers) == 1 {
 		h.Faults.NotApplicable = []string{"Minority"}
 	}
-	if !ours(servers[0].Flavour) {
+	if !canControl(servers[0].Flavour) {
 		return h
 	}
-	h.Faults.Pause = func(testing.TB, backend.Backend) func() { return freeze(servers) }
+	h.Faults.Pause = func(testing.TB, backend.Backend) func() { return freezeAll(servers) }
 	h.Faults.Deny = func(t testing.TB, _ backend.Backend) func() {
 		setRule := func(rule string) {
 			for _, s := range servers {
@@ -153,13 +153,13 @@ func underFaults(t testing.TB, servers []*redistest.Server, connect func(t testi
 		return h
 	}
 	h.Faults.Forget = func(testing.TB, backend.Backend) { servers[0].Restart() }
-	h.Faults.Minority = func(testing.TB, backend.Backend) func() { return freeze(servers[:len(servers)/2]) }
+	h.Faults.Minority = func(testing.TB, backend.Backend) func() { return freezeAll(servers[:len(servers)/2]) }
 	return h
 }
 
-// strikeAll sets a fault on the way to each server. The result ends them, and reports whether one
+// injectOnAll sets a fault on the way to each server. The result ends them, and reports whether one
 // has hit.
-func strikeAll[W any](ways []W, fault func(W) func() bool) func() bool {
+func injectOnAll[W any](ways []W, fault func(W) func() bool) func() bool {
 	var all []func() bool
 	for _, way := range ways {
 		all = append(all, fault(way))
@@ -172,16 +172,16 @@ func strikeAll[W any](ways []W, fault func(W) func() bool) func() bool {
 	}
 }
 
-// impairAll is strikeAll for a fault that lasts until it is ended.
+// impairAll is injectOnAll for a fault that lasts until it is ended.
 func impairAll(nets []conformance.Harness, fault func(conformance.Harness) func()) (end func()) {
-	ended := strikeAll(nets, func(n conformance.Harness) func() bool {
+	ended := injectOnAll(nets, func(n conformance.Harness) func() bool {
 		end := fault(n)
 		return func() bool { end(); return true }
 	})
 	return func() { ended() }
 }
 
-func closed(c <-chan struct{}) bool {
+func isClosed(c <-chan struct{}) bool {
 	select {
 	case <-c:
 		return true
@@ -190,7 +190,7 @@ func closed(c <-chan struct{}) bool {
 	}
 }
 
-func freeze(servers []*redistest.Server) (thaw func()) {
+func freezeAll(servers []*redistest.Server) (thaw func()) {
 	for _, s := range servers {
 		s.Freeze()
 	}

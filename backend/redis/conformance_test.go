@@ -19,10 +19,10 @@ import (
 func TestConformance(t *testing.T) {
 	t.Parallel()
 	if effort.IsLong() && redistest.Flavours()[0] != redistest.Miniredis {
-		t.Run(string(redistest.Miniredis), func(t *testing.T) { conform(t, redistest.Miniredis, func(*goredis.Options) {}) })
+		t.Run(string(redistest.Miniredis), func(t *testing.T) { runSuite(t, redistest.Miniredis, func(*goredis.Options) {}) })
 	}
 	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
-		conform(t, f, func(*goredis.Options) {})
+		runSuite(t, f, func(*goredis.Options) {})
 	})
 }
 
@@ -31,8 +31,8 @@ func TestConformance(t *testing.T) {
 func TestConformanceUnderFaults(t *testing.T) {
 	effort.Full(t, "the suite on Redis behind a faulty network")
 	t.Parallel()
-	h := durableUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
-		return over(t, goredis.NewClient(patientOptions(addr)))
+	h := durableFaultHarness(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
+		return backendOwning(t, goredis.NewClient(patientOptions(addr)))
 	})
 	h.Dir = storereport.Dir(t, "redis")
 	conformance.Run(t, h)
@@ -43,7 +43,7 @@ func TestConformanceUnderFaults(t *testing.T) {
 func TestConformanceOfAStrictClient(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
-	conform(t, redistest.Flavours()[0], func(o *goredis.Options) {
+	runSuite(t, redistest.Flavours()[0], func(o *goredis.Options) {
 		o.MaxRetries, o.ContextTimeoutEnabled, o.PoolSize = -1, true, 2
 	})
 }
@@ -52,12 +52,12 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
-	h := durableUnderFaults(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
+	h := durableFaultHarness(t, redistest.Flavours()[0], func(t testing.TB, addr string) backend.Backend {
 		b, err := redis.Open(t.Context(), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, "redis://"+addr+"?pool_size=2")
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { closeWithin(t, b) })
+		t.Cleanup(func() { mustClose(t, b) })
 		return b
 	})
 	conformance.Run(t, h)
@@ -69,7 +69,7 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	run := func(t *testing.T, primary *redistest.Server, o goredis.UniversalOptions) {
-		h := underFaults(t, []*redistest.Server{primary}, func(t testing.TB, faulty []string) backend.Backend {
+		h := faultHarness(t, []*redistest.Server{primary}, func(t testing.TB, faulty []string) backend.Backend {
 			o := o
 			o.DialTimeout, o.ReadTimeout = redistest.Patience, redistest.Patience
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -78,7 +78,7 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 				}
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
-			return over(t, goredis.NewUniversalClient(&o))
+			return backendOwning(t, goredis.NewUniversalClient(&o))
 		})
 		h.Faults.Crash = nil     // the primary keeps nothing on disk
 		h.Faults.MoveClock = nil // nor was it started with a clock of its own
@@ -94,23 +94,23 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 	})
 }
 
-func durableUnderFaults(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
+func durableFaultHarness(t *testing.T, f redistest.Flavour, connect func(t testing.TB, addr string) backend.Backend) conformance.Harness {
 	var args []string
-	if ours(f) {
+	if canControl(f) {
 		args = redistest.Durable()
 	}
 	servers := redistest.StartClocked(t, f, 1, args...)
-	return relaxForMiniredis(underFaults(t, servers, func(t testing.TB, addrs []string) backend.Backend {
+	return relaxForMiniredis(faultHarness(t, servers, func(t testing.TB, addrs []string) backend.Backend {
 		return connect(t, addrs[0])
 	}), f)
 }
 
-func conform(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
+func runSuite(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 	servers := redistest.StartClocked(t, f, 1)
-	conformance.Run(t, relaxForMiniredis(withClocks(t, servers, func(t testing.TB) backend.Backend {
+	conformance.Run(t, relaxForMiniredis(clockHarness(t, servers, func(t testing.TB) backend.Backend {
 		o := patientOptions(servers[0].Addr)
 		edit(o)
-		return over(t, goredis.NewClient(o))
+		return backendOwning(t, goredis.NewClient(o))
 	}), f))
 }
 
@@ -122,15 +122,15 @@ func TestQuorumConformance(t *testing.T) {
 		if effort.IsLong() {
 			t.Parallel() // the run under faults alone outlasts all other tests
 		}
-		servers := redistest.StartClocked(t, f, members)
-		connect := func(t testing.TB, addrs []string) backend.Backend { return quorumOf(t, addrs) }
+		servers := redistest.StartClocked(t, f, quorumSize)
+		connect := func(t testing.TB, addrs []string) backend.Backend { return newDeclaredQuorum(t, addrs) }
 		if effort.IsLong() && f == redistest.Flavours()[0] {
-			h := relaxForMiniredis(underFaults(t, servers, connect), f)
+			h := relaxForMiniredis(faultHarness(t, servers, connect), f)
 			h.Dir = storereport.Dir(t, "redis-quorum")
 			conformance.Run(t, h)
 			return
 		}
-		conformance.Run(t, relaxForMiniredis(withClocks(t, servers, func(t testing.TB) backend.Backend {
+		conformance.Run(t, relaxForMiniredis(clockHarness(t, servers, func(t testing.TB) backend.Backend {
 			return connect(t, redistest.Addrs(servers))
 		}), f))
 	})

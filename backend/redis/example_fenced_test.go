@@ -13,10 +13,10 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// fencedSet keeps the token in one hash with the value. Tokens are compared as
+// fencedSetScript keeps the token in one hash with the value. Tokens are compared as
 // decimal strings: first by length, as Lua's numbers are exact to 2^53 only and
 // its conversion to text is not.
-var fencedSet = goredis.NewScript(`
+var fencedSetScript = goredis.NewScript(`
 local seen, token = redis.call('HGET', KEYS[1], 'token') or '0', ARGV[1]
 if #token < #seen or #token == #seen and token < seen then
   return seen
@@ -24,14 +24,14 @@ end
 redis.call('HSET', KEYS[1], 'token', token, 'value', ARGV[2])
 return token`)
 
-// set writes a value unless a later holder of its lock has written one. The
+// setFenced writes a value unless a later holder of its lock has written one. The
 // script compares and writes in one step.
-func set(ctx context.Context, c *goredis.Client, key, value string) error {
+func setFenced(ctx context.Context, c *goredis.Client, key, value string) error {
 	token, ok := fencing.FromContext(ctx)
 	if !ok {
 		return fmt.Errorf("%s: not written outside of its lock", key)
 	}
-	seen, err := fencedSet.Run(ctx, c, []string{key}, int64(token), value).Int64()
+	seen, err := fencedSetScript.Run(ctx, c, []string{key}, int64(token), value).Int64()
 	if err != nil {
 		return err
 	}
@@ -43,14 +43,14 @@ func set(ctx context.Context, c *goredis.Client, key, value string) error {
 
 // A fenced write to Redis.
 func Example_fencedWrite() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 
 	first := fencing.NewContext(context.Background(), 33) // as Mutex.Do makes them
 	second := fencing.NewContext(context.Background(), 34)
-	fmt.Println(set(first, client, "report", "draft"))
-	fmt.Println(set(second, client, "report", "report"))
-	fmt.Println(set(first, client, "report", "final draft")) // the first holder wakes up after its lease
+	fmt.Println(setFenced(first, client, "report", "draft"))
+	fmt.Println(setFenced(second, client, "report", "report"))
+	fmt.Println(setFenced(first, client, "report", "final draft")) // the first holder wakes up after its lease
 	fmt.Println(client.HGet(context.Background(), "report", "value").Val())
 	// Output:
 	// <nil>
@@ -61,7 +61,7 @@ func Example_fencedWrite() {
 
 // Locks are kept in a backend that has no tokens, or none that outlive it.
 func ExampleNewTokens() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 
 	tokens, err := redis.NewTokens(client)
@@ -83,7 +83,7 @@ func ExampleNewTokens() {
 }
 
 func ExampleTokens_Next() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 
 	tokens, err := redis.NewTokens(client)

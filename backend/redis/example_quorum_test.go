@@ -18,7 +18,7 @@ import (
 func ExampleQuorum_Acquire() {
 	var clients []goredis.UniversalClient
 	for range 3 {
-		client, stop := dial()
+		client, stop := newExampleClient()
 		defer stop()
 		clients = append(clients, client)
 	}
@@ -30,9 +30,9 @@ func ExampleQuorum_Acquire() {
 	}
 	defer q.Close(ctx)
 
-	_, err = q.Acquire(ctx, report("a"))
+	_, err = q.Acquire(ctx, reportLease("a"))
 	fmt.Println(err)
-	_, err = q.Acquire(ctx, report("b"))
+	_, err = q.Acquire(ctx, reportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld))
 	// Output:
 	// <nil>
@@ -42,7 +42,7 @@ func ExampleQuorum_Acquire() {
 func ExampleQuorum_AcquireBatch() {
 	var clients []goredis.UniversalClient
 	for range 3 {
-		client, stop := dial()
+		client, stop := newExampleClient()
 		defer stop()
 		clients = append(clients, client)
 	}
@@ -54,9 +54,9 @@ func ExampleQuorum_AcquireBatch() {
 	}
 	defer q.Close(ctx)
 
-	invoice := report("b")
+	invoice := reportLease("b")
 	invoice.Key = "invoice"
-	results, _ := q.AcquireBatch(ctx, []backend.Lease{report("a"), invoice})
+	results, _ := q.AcquireBatch(ctx, []backend.Lease{reportLease("a"), invoice})
 	for _, r := range results {
 		fmt.Println(r.Lease.Key, r.Err)
 	}
@@ -69,7 +69,7 @@ func ExampleQuorum_AcquireBatch() {
 func ExampleOpenQuorum() {
 	var urls []string
 	for range 3 {
-		s := server()
+		s := startExampleServer()
 		defer s.Close()
 		urls = append(urls, "redis://"+s.Addr()+"?dial_timeout=5s&read_timeout=5s")
 	}
@@ -83,7 +83,7 @@ func ExampleOpenQuorum() {
 	defer q.Close(ctx)
 	fmt.Println(q.DeclareNew(ctx))
 
-	_, err = q.Acquire(ctx, report("a"))
+	_, err = q.Acquire(ctx, reportLease("a"))
 	fmt.Println(err)
 	// Output:
 	// <nil>

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// server is a simulation, so that the examples run anywhere.
-func server() *miniredis.Miniredis {
+// startExampleServer is a simulation, so that the examples run anywhere.
+func startExampleServer() *miniredis.Miniredis {
 	s := miniredis.NewMiniRedis()
 	if err := s.Start(); err != nil {
 		panic(err)
@@ -26,9 +26,9 @@ func server() *miniredis.Miniredis {
 	return s
 }
 
-// dial returns a client of a server of its own.
-func dial() (client *goredis.Client, stop func()) {
-	s := server()
+// newExampleClient returns a client of a server of its own.
+func newExampleClient() (client *goredis.Client, stop func()) {
+	s := startExampleServer()
 	client = goredis.NewClient(&goredis.Options{Addr: s.Addr()})
 	return client, func() {
 		client.Close()
@@ -38,7 +38,7 @@ func dial() (client *goredis.Client, stop func()) {
 
 // Open a backend, make one session for the process, and run a function under a lock.
 func Example() {
-	s := server() // stands in for your Redis server
+	s := startExampleServer() // stands in for your Redis server
 	defer s.Close()
 
 	ctx := context.Background()
@@ -69,7 +69,7 @@ func Example() {
 // Any go-redis client will do. Programs pass the Backend to package mutex; the
 // verbs below it are for those who build something else.
 func ExampleNew() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 
 	ctx := context.Background()
@@ -100,7 +100,7 @@ func ExampleNew() {
 // Where scripts are forbidden: the lock alone, as on the Redis page, and tokens
 // from elsewhere, here from a server on which transactions do.
 func ExampleNew_plain() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 	ctx := context.Background()
 	plain, err := redis.New(client, &redis.Options{Plain: true})
@@ -127,7 +127,7 @@ func ExampleNew_plain() {
 }
 
 func ExampleOpen() {
-	s := server()
+	s := startExampleServer()
 	defer s.Close()
 
 	ctx := context.Background()
@@ -151,7 +151,7 @@ func ExampleOpen() {
 func ExampleNewQuorum() {
 	var clients []goredis.UniversalClient
 	for range 3 {
-		client, stop := dial()
+		client, stop := newExampleClient()
 		defer stop()
 		clients = append(clients, client)
 	}
@@ -170,7 +170,7 @@ func ExampleNewQuorum() {
 
 // Wait is a hint: whoever is woken still has to acquire.
 func ExampleBackend_Wait() {
-	client, stop := dial()
+	client, stop := newExampleClient()
 	defer stop()
 
 	ctx := context.Background()

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// opened is a backend on a simulated server, and what ends both.
-func opened() (b *redis.Backend, end func()) {
-	s := server()
+// newExampleBackend is a backend on a simulated server, and what ends both.
+func newExampleBackend() (b *redis.Backend, end func()) {
+	s := startExampleServer()
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
 	b, err := redis.New(client, nil)
 	if err != nil {
@@ -28,19 +28,19 @@ func opened() (b *redis.Backend, end func()) {
 	}
 }
 
-// report asks for the key "report" for ten seconds.
-func report(owner string) backend.Lease {
+// reportLease asks for the key "report" for ten seconds.
+func reportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
 
 // With ErrHeld come what is left of the holder's term and the key's last token.
 func ExampleBackend_Acquire() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, err := b.Acquire(ctx, report("a"))
+	held, err := b.Acquire(ctx, reportLease("a"))
 	fmt.Println(err)
-	seen, err := b.Acquire(ctx, report("b"))
+	seen, err := b.Acquire(ctx, reportLease("b"))
 	fmt.Println(errors.Is(err, backend.ErrHeld), seen.TTL > 9*time.Second, seen.Token == held.Token)
 	// Output:
 	// <nil>
@@ -49,46 +49,46 @@ func ExampleBackend_Acquire() {
 
 // Each lease of a batch has a result of its own.
 func ExampleBackend_AcquireBatch() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, report("a"))
-	invoice := report("b")
+	b.Acquire(ctx, reportLease("a"))
+	invoice := reportLease("b")
 	invoice.Key = "invoice"
-	results, _ := b.AcquireBatch(ctx, []backend.Lease{report("c"), invoice})
+	results, _ := b.AcquireBatch(ctx, []backend.Lease{reportLease("c"), invoice})
 	fmt.Println(errors.Is(results[0].Err, backend.ErrHeld), results[1].Err)
 	// Output: true <nil>
 }
 
 // The stamp of a free key is zero.
 func ExampleBackend_Probe() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	b.Acquire(ctx, report("a"))
+	b.Acquire(ctx, reportLease("a"))
 	stamps, _ := b.Probe(ctx, []string{"report", "invoice"})
 	fmt.Println(stamps[0] == 0, stamps[1] == 0)
 	// Output: false true
 }
 
 func ExampleBackend_Renew() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	held.Start = time.Now() // of this renewal
 	fmt.Println(b.Renew(ctx, held))
-	fmt.Println(errors.Is(b.Renew(ctx, report("b")), backend.ErrLost))
+	fmt.Println(errors.Is(b.Renew(ctx, reportLease("b")), backend.ErrLost))
 	// Output:
 	// <nil>
 	// true
 }
 
 func ExampleBackend_Release() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	fmt.Println(b.Release(ctx, held))
 	fmt.Println(b.Release(ctx, held)) // the reply was lost, say
 	// Output:
@@ -97,23 +97,23 @@ func ExampleBackend_Release() {
 }
 
 func ExampleBackend_Close() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
 	fmt.Println(b.Close(ctx))
-	_, err := b.Acquire(ctx, report("a"))
+	_, err := b.Acquire(ctx, reportLease("a"))
 	fmt.Println(errors.Is(err, goredis.ErrClosed))
 	// Output:
 	// <nil>
 	// true
 }
 
-// three is a quorum on simulated servers, and what ends them.
-func three() (q *redis.Quorum, end func()) {
+// newExampleQuorum is a quorum on simulated servers, and what ends them.
+func newExampleQuorum() (q *redis.Quorum, end func()) {
 	var clients []goredis.UniversalClient
 	var ends []func()
 	for range 3 {
-		s := server()
+		s := startExampleServer()
 		client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
 		clients = append(clients, client)
 		ends = append(ends, func() { client.Close() }, s.Close)
@@ -131,10 +131,10 @@ func three() (q *redis.Quorum, end func()) {
 
 // Close waits for what is still on its way; the clients are their maker's.
 func ExampleQuorum_Close() {
-	q, end := three()
+	q, end := newExampleQuorum()
 	defer end()
 	ctx := context.Background()
-	held, _ := q.Acquire(ctx, report("a"))
+	held, _ := q.Acquire(ctx, reportLease("a"))
 	q.Release(ctx, held)
 	fmt.Println(q.Close(ctx))
 	// Output: <nil>
@@ -143,7 +143,7 @@ func ExampleQuorum_Close() {
 // New servers may be used at once if they are declared so, which takes all of
 // them, and that they are empty. (Simulations are not guarded.)
 func ExampleQuorum_DeclareNew() {
-	q, end := three()
+	q, end := newExampleQuorum()
 	defer end()
 	ctx := context.Background()
 	defer q.Close(ctx)
@@ -151,26 +151,26 @@ func ExampleQuorum_DeclareNew() {
 		fmt.Println(err)
 		return
 	}
-	held, err := q.Acquire(ctx, report("a"))
+	held, err := q.Acquire(ctx, reportLease("a"))
 	fmt.Println(err, q.Release(ctx, held))
 	// Output: <nil> <nil>
 }
 
 func ExampleBackend_Inspect() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	seen, err := b.Inspect(ctx, "report")
 	fmt.Println(seen.Held, seen.Token == held.Token, seen.Waiting, err)
 	// Output: true true 0 <nil>
 }
 
 func ExampleBackend_Describe() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	b.Describe(ctx, held, backend.Holder{Label: "nightly"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Holder.Label)
@@ -178,10 +178,10 @@ func ExampleBackend_Describe() {
 }
 
 func ExampleBackend_Revoke() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left > 9*time.Second, err)
 	fmt.Println(errors.Is(b.Renew(ctx, held), backend.ErrLost))
@@ -191,20 +191,20 @@ func ExampleBackend_Revoke() {
 }
 
 func ExampleBackend_Transfer() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
-	next, err := b.Transfer(ctx, held, report("b"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
+	next, err := b.Transfer(ctx, held, reportLease("b"))
 	fmt.Println(next.Token > held.Token, err)
 	// Output: true <nil>
 }
 
 func ExampleBackend_Park() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	err := b.Park(ctx, held, 12*time.Hour, backend.Holder{Label: "nightly"})
 	seen, _ := b.Inspect(ctx, "report")
 	fmt.Println(seen.Parked, seen.Left.Round(time.Hour), err)
@@ -212,10 +212,10 @@ func ExampleBackend_Park() {
 }
 
 func ExampleBackend_List() {
-	b, end := opened()
+	b, end := newExampleBackend()
 	defer end()
 	ctx := context.Background()
-	held, _ := b.Acquire(ctx, report("a"))
+	held, _ := b.Acquire(ctx, reportLease("a"))
 	b.Describe(ctx, held, backend.Holder{Host: "web-3"})
 	locks, _ := b.List(ctx, "")
 	for _, l := range locks {

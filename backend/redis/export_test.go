@@ -12,13 +12,13 @@ import (
 func (b *Backend) OwnerStates() int {
 	b.server.owners.mu.Lock()
 	defer b.server.owners.mu.Unlock()
-	return len(b.server.owners.m)
+	return len(b.server.owners.states)
 }
 
 // Listening reports whether the subscription of a key is confirmed, on whichever server has it.
 // With the protocol handoff, there must also be a waiter.
 func (b *Backend) Listening(key string) bool {
-	subscriber, err := b.server.subscribers.of(key)
+	subscriber, err := b.server.subscribers.forKey(key)
 	if err != nil {
 		return false
 	}
@@ -46,20 +46,20 @@ var (
 	ReadersKey     = readersKey
 	GapKey         = gapKey
 	SourceKey      = sourceKey // where Tokens counts
-	Slot           = slot
+	Slot           = hashSlot
 	KeySlot        = keySlot
 )
 
 // Unawaited is before the owner of a lock for which nobody waits.
-const Unawaited = unawaited
+const Unawaited = unawaitedMark
 
 // SetHeartbeat has the subscription checked more often. Before the first Wait only.
-func (b *Backend) SetHeartbeat(d time.Duration) { b.server.subscribers.all.Heartbeat = d }
+func (b *Backend) SetHeartbeat(d time.Duration) { b.server.subscribers.main.Heartbeat = d }
 
 // CopyOf makes b hear what a is told, as a copy of its process does. Before the first
 // Wait only.
 func (b *Backend) CopyOf(a *Backend) {
-	b.server.subscribers.all.Inbox = a.server.subscribers.all.Inbox
+	b.server.subscribers.main.Inbox = a.server.subscribers.main.Inbox
 }
 
 // Passed reads a message that passes a lock on, and says what it is worth.
@@ -89,7 +89,7 @@ func (b *Backend) SetContendedFor(d time.Duration) { b.server.contended.life = d
 
 // Entry is the entry of a ticket of q in the queues.
 func (q *Quorum) Entry(ticket string) string {
-	return ticket + " " + q.nodes[0].server.subscribers.all.Inbox
+	return ticket + " " + q.nodes[0].server.subscribers.main.Inbox
 }
 
 // LogNodes logs what becomes of the servers of a quorum, until the end.
@@ -100,9 +100,9 @@ func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend
 
 // The files in the folder lua: with what they include, as they are written, and the step between.
 var (
-	Lua          = lua
+	Lua          = loadLua
 	LuaFile      = luaFile
-	WithIncludes = withIncludes
+	WithIncludes = expandIncludes
 )
 
 // ValuesOf returns the status and the fields of a script's reply.

@@ -57,5 +57,5 @@ func (b *Backend) wasUsed() bool {
 	if b.guard != nil {
 		return b.guard.WasUsed()
 	}
-	return b.server.quarantine != nil && b.server.quarantine.used.Load()
+	return b.server.quarantine != nil && b.server.quarantine.wasUsed.Load()
 }

@@ -27,7 +27,7 @@ type Deployment struct {
 func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 	infos, err := b.server.primaryInfos(ctx)
 	if err != nil {
-		return Deployment{}, fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
+		return Deployment{}, fmt.Errorf("identify %s: %w", b.Name(), b.classifyError(client.Cause(ctx, err)))
 	}
 	d := Deployment{Replicas: b.server.replicas}
 	if b.server.quarantine != nil {
@@ -51,7 +51,7 @@ func (b *Backend) DeclareNew(ctx context.Context) error {
 		return nil
 	}
 	if err := b.server.declareNew(ctx); err != nil {
-		return fmt.Errorf("declare %s new: %w", b.Name(), b.mark(client.Cause(ctx, err)))
+		return fmt.Errorf("declare %s new: %w", b.Name(), b.classifyError(client.Cause(ctx, err)))
 	}
 	return nil
 }
@@ -77,7 +77,7 @@ func (s *server) declareNew(ctx context.Context) error {
 		fmt.Fprintln(&lines, name+"/elections", info.Calls("replicaof")+info.Calls("slaveof"))
 		fmt.Fprintln(&lines, name, 0)
 	}
-	if err := s.awaitPrimaries(ctx, checkEmpty); err != nil {
+	if err := s.awaitEachPrimary(ctx, checkEmpty); err != nil {
 		return err
 	}
 	set := goredis.NewCmd(ctx, "set", tenuresKey, lines.String(), "NX")
@@ -90,7 +90,7 @@ func (s *server) declareNew(ctx context.Context) error {
 	if err := set.Err(); err != nil {
 		return err
 	}
-	s.quarantine.used.Store(true) // any quarantine from now on follows a restart or a failover
+	s.quarantine.wasUsed.Store(true) // any quarantine from now on follows a restart or a failover
 	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
 		// The declaration stands. A shard that misses this copy gets it with its first lock.
 		_ = s.Do(ctx, goredis.NewCmd(ctx, "set", own, lines.String(), "NX"))
@@ -110,7 +110,7 @@ func checkEmpty(ctx context.Context, primary goredis.Cmdable) error {
 func (s *server) primaryInfos(ctx context.Context, sections ...string) ([]guard.Info, error) {
 	var mu sync.Mutex
 	var infos []guard.Info
-	err := s.awaitPrimaries(ctx, func(ctx context.Context, primary goredis.Cmdable) error {
+	err := s.awaitEachPrimary(ctx, func(ctx context.Context, primary goredis.Cmdable) error {
 		text, err := primary.Info(ctx, sections...).Result()
 		mu.Lock()
 		defer mu.Unlock()
@@ -123,8 +123,8 @@ func (s *server) primaryInfos(ctx context.Context, sections ...string) ([]guard.
 	return infos, nil
 }
 
-// awaitPrimaries is like EachPrimary, but returns when ctx ends.
-func (s *server) awaitPrimaries(ctx context.Context, f func(context.Context, goredis.Cmdable) error) error {
+// awaitEachPrimary is like EachPrimary, but returns when ctx ends.
+func (s *server) awaitEachPrimary(ctx context.Context, f func(context.Context, goredis.Cmdable) error) error {
 	if err := s.Begin(); err != nil {
 		return err
 	}

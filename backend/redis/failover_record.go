@@ -27,24 +27,24 @@ const commonRecordTimeout = time.Second
 func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
 	own, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {
-		age, err := s.meetTenure(ctx, tenuresKey, t, 0)
+		age, err := s.recordTenure(ctx, tenuresKey, t, 0)
 		return max(age, t.minAge), err
 	}
-	age, err := s.meetTenure(ctx, own, t, t.minAge)
+	age, err := s.recordTenure(ctx, own, t, t.minAge)
 	if err != nil {
 		return 0, err
 	}
 	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
 		// Only now is an age copied this way. Copies to and fro would add up their rounding errors.
-		s.Continue(func() { _, _ = s.meetInCommon(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
+		s.Continue(func() { _, _ = s.recordCommonTenure(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
 		return age, nil
 	}
-	common, err := s.meetInCommon(ctx, t, 0, min(left, commonRecordTimeout))
-	if s.isFinalReply(err) {
+	common, err := s.recordCommonTenure(ctx, t, 0, min(left, commonRecordTimeout))
+	if s.isPermanentRefusal(err) {
 		return 0, err
 	}
-	return s.meetTenure(ctx, own, t, common) // also if there is nothing to copy, since time has passed
+	return s.recordTenure(ctx, own, t, common) // also if there is nothing to copy, since time has passed
 }
 
 // lookForEarlierTenure finds out whether key's primary had another tenure before the quarantined t, and so is not
@@ -54,7 +54,7 @@ func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string)
 	if !sharded {
 		record = tenuresKey
 	}
-	if s.quarantine.used.Load() || !s.quarantine.meet(record, t.String()) {
+	if s.quarantine.wasUsed.Load() || !s.quarantine.noteTenure(record, t.String()) {
 		return
 	}
 	get := goredis.NewStringCmd(ctx, "get", record)
@@ -63,19 +63,19 @@ func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string)
 	}
 	for line := range strings.Lines(get.Val()) {
 		if !strings.HasPrefix(line, t.id) {
-			s.quarantine.used.Store(true)
+			s.quarantine.wasUsed.Store(true)
 		}
 	}
 }
 
-// meetTenure notes in a record that t is at least minAge old, and returns its age by that record.
-func (s *server) meetTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
-	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secret{}, s.tenureAgeArgs(t, minAge)...)
+// recordTenure notes in a record that t is at least minAge old, and returns its age by that record.
+func (s *server) recordTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
+	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secretArg{}, s.tenureAgeArgs(t, minAge)...)
 	return r.left, err
 }
 
-// meetInCommon is meetTenure for the common record of a cluster. It gives up after timeout.
-func (s *server) meetInCommon(ctx context.Context, t tenure, minAge, timeout time.Duration) (time.Duration, error) {
+// recordCommonTenure is recordTenure for the common record of a cluster. It gives up after timeout.
+func (s *server) recordCommonTenure(ctx context.Context, t tenure, minAge, timeout time.Duration) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	r, err := s.runDetached(ctx, tenureAgeScript, tenuresKey, s.tenureAgeArgs(t, minAge)...)

@@ -13,12 +13,12 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// maxLag is the longest silence, in seconds, of a replica that counts. A replica reports once a second, but a
+// maxLagSeconds is the longest silence, in seconds, of a replica that counts. A replica reports once a second, but a
 // primary lists a dead connection as online until repl-timeout, which is a minute by default.
-const maxLag = 3
+const maxLagSeconds = 3
 
-// onlineEntry matches a replica in the text of INFO. Its groups are the address and the lag.
-var onlineEntry = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=online(?:\S*,lag=(\d+))?`)
+// onlineReplicaPattern matches a replica in the text of INFO. Its groups are the address and the lag.
+var onlineReplicaPattern = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=online(?:\S*,lag=(\d+))?`)
 
 // replicaCount bounds the number of replicas that follow a primary. Connections with one address may be
 // replicas behind one gateway, or a single replica that has just connected again.
@@ -30,8 +30,8 @@ type replicaCount struct {
 // countReplicas reads the entries for replicas in a text of INFO, or in a part of it.
 func countReplicas(info string) (n replicaCount) {
 	addresses := map[string]bool{}
-	for _, entry := range onlineEntry.FindAllStringSubmatch(info, -1) {
-		if lag, _ := strconv.Atoi(entry[2]); lag <= maxLag {
+	for _, entry := range onlineReplicaPattern.FindAllStringSubmatch(info, -1) {
+		if lag, _ := strconv.Atoi(entry[2]); lag <= maxLagSeconds {
 			addresses[entry[1]] = true
 			n.connections++
 		}
@@ -52,22 +52,22 @@ func validateReplicas(confirming int, inCluster bool) error {
 	return nil
 }
 
-// tooManyReplicas says that the confirming replicas and their primary are no majority. That is temporary while
+// tooManyReplicasError says that the confirming replicas and their primary are no majority. That is temporary while
 // a replica is being replaced, so it has the form of a server's temporary refusal.
-type tooManyReplicas struct{ confirming, online int }
+type tooManyReplicasError struct{ confirming, online int }
 
-func (e tooManyReplicas) Error() string {
+func (e tooManyReplicasError) Error() string {
 	return fmt.Sprintf("NOREPLICAS the primary has %d replicas, so replicas=%d is no majority of %d servers: set replicas=%d, unless one is about to leave",
 		e.online, e.confirming, e.online+1, (e.online+1)/2)
 }
 
 // RedisError implements goredis.Error.
-func (tooManyReplicas) RedisError() {}
+func (tooManyReplicasError) RedisError() {}
 
 // checkMajority returns an error if Options.Replicas is too small for the number of replicas that are online.
 func (s *server) checkMajority(online int) error {
 	if s.replicas > 0 && online > 2*s.replicas {
-		return tooManyReplicas{confirming: s.replicas, online: online}
+		return tooManyReplicasError{confirming: s.replicas, online: online}
 	}
 	return nil
 }
@@ -94,6 +94,6 @@ func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	}
 	// Some connections share an address, and may be dead. Have the replicas confirm a write, which a dead
 	// connection can't do.
-	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secret{})
+	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secretArg{})
 	return explainTenuresKey(err)
 }

@@ -36,12 +36,12 @@ type tenure struct {
 // String returns the form in which lua/lib/tenure.lua compares tenures.
 func (t tenure) String() string { return fmt.Sprintf("%s %d", t.id, t.elections) }
 
-func isOtherTenure(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "TENURE ") }
+func isTenureMismatch(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "TENURE ") }
 
 func parseTenure(refusal error) (t tenure, err error) {
 	var uptime uint32
 	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &t.elections, &uptime, &t.inCluster); err != nil {
-		return t, fmt.Errorf("%w: a malformed description of the primary", errReply)
+		return t, fmt.Errorf("%w: a malformed description of the primary", errUnexpectedReply)
 	}
 	t.minAge = (time.Duration(uptime) - 1) * time.Second // the uptime is a difference of whole seconds
 	t.replicas = countReplicas(refusal.Error())
@@ -54,22 +54,22 @@ func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, 
 
 // runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
 // *quorum.UncountedError.
-func (s *server) runInTenure(ctx context.Context, script script, keys []string, owner *secret, args []any) (reply, error) {
+func (s *server) runInTenure(ctx context.Context, script script, keys []string, owner *secretArg, args []any) (reply, error) {
 	trusted := s.trustedTenure(keys[0])
 	for range 4 { // try again after each change of the primary, but not for ever
 		r, err := s.runScript(ctx, script, keys, owner, append(slices.Clip(args), trusted)...)
 		if err == nil {
 			s.quarantine.noteInUse(trusted)
 		}
-		if !isOtherTenure(err) {
+		if !isTenureMismatch(err) {
 			return r, err
 		}
-		owner.answered()
+		owner.noteAnswered()
 		t, err := parseTenure(err)
 		if err != nil {
 			return reply{}, err
 		}
-		if err := s.checkAge(ctx, t, keys[0]); err != nil {
+		if err := s.checkTenureAge(ctx, t, keys[0]); err != nil {
 			return reply{}, err
 		}
 		trusted = t.String()
@@ -91,9 +91,9 @@ func (s *server) trustedTenure(key string) string {
 	return ""
 }
 
-// checkAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads the record
+// checkTenureAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads the record
 // even if the uptime is enough, so that a missing right shows at the first lock and not at the first failover.
-func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
+func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error {
 	if err := s.confirmReplicas(ctx, t); err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (s *server) checkAge(ctx context.Context, t tenure, key string) error {
 	}
 	why := &quorum.UncountedError{Reason: quorum.Recovering, Left: left}
 	s.lookForEarlierTenure(ctx, t, key)
-	s.quarantine.noteAside(t.String(), why)
+	s.quarantine.noteQuarantined(t.String(), why)
 	return why
 }
 
@@ -128,7 +128,7 @@ func explainTenuresKey(err error) error {
 // primary has too many replicas. It writes nothing, and ignores a server that is unavailable.
 func (s *server) probeQuarantine(ctx context.Context) error {
 	err := s.probeTenure(ctx)
-	if isOtherTenure(err) {
+	if isTenureMismatch(err) {
 		t, err := parseTenure(err)
 		if err != nil || s.replicas == 0 {
 			return err
@@ -141,7 +141,7 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 		}
 		return s.ProbeWait(ctx)
 	}
-	if s.isFinalReply(err) {
+	if s.isPermanentRefusal(err) {
 		return explainTenuresKey(err)
 	}
 	return nil
@@ -151,7 +151,7 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 // so it asks two, and does not wait for a silent one.
 func (s *server) probeTenure(ctx context.Context) (err error) {
 	if s.Topology != client.Cluster {
-		_, err = s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secret{})
+		_, err = s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secretArg{})
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -165,7 +165,7 @@ func (s *server) probeTenure(ctx context.Context) (err error) {
 		}()
 	}
 	for range records {
-		if err = <-answers; isOtherTenure(err) || s.isFinalReply(err) {
+		if err = <-answers; isTenureMismatch(err) || s.isPermanentRefusal(err) {
 			break
 		}
 	}

@@ -17,27 +17,27 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// target is one server under fuzzing, with a backend that runs scripts and one
+// fuzzServer is one server under fuzzing, with a backend that runs scripts and one
 // that does not.
-type target struct {
+type fuzzServer struct {
 	*goredis.Client
 	backends map[string]*redis.Backend
 }
 
-// targets are miniredis, whose Lua is written in Go, and all real servers here.
-func targets(f *testing.F) map[redistest.Flavour]target {
-	all := map[redistest.Flavour]target{}
+// fuzzServers are miniredis, whose Lua is written in Go, and all real servers here.
+func fuzzServers(f *testing.F) map[redistest.Flavour]fuzzServer {
+	all := map[redistest.Flavour]fuzzServer{}
 	for _, flavour := range append(redistest.Flavours(), redistest.Miniredis) {
 		if _, ok := all[flavour]; ok {
 			continue
 		}
-		tg := target{redistest.Start(f, flavour, 1)[0].Client(), map[string]*redis.Backend{}}
+		tg := fuzzServer{redistest.Start(f, flavour, 1)[0].Client(), map[string]*redis.Backend{}}
 		for _, plain := range []bool{false, true} {
 			b, err := redis.New(tg.Client, &redis.Options{Plain: plain, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				f.Fatal(err)
 			}
-			f.Cleanup(func() { closeWithin(f, b) })
+			f.Cleanup(func() { mustClose(f, b) })
 			tg.backends[fmt.Sprintf("plain: %v", plain)] = b
 		}
 		all[flavour] = tg
@@ -75,7 +75,7 @@ func FuzzKeys(f *testing.F) {
 				if backend.ValidateKey(name) == nil {
 					t.Errorf("the %s might be a lock: %q", whose, name)
 				}
-				if redis.Slot(hashed(name)) != redis.Slot(hashed(k)) {
+				if redis.Slot(hashedPart(name)) != redis.Slot(hashedPart(k)) {
 					t.Errorf("the %s is in another slot: %q", whose, name)
 				}
 			}
@@ -91,7 +91,7 @@ func FuzzOwners(f *testing.F) {
 	} {
 		f.Add(s[0], s[1])
 	}
-	all := targets(f)
+	all := fuzzServers(f)
 	f.Fuzz(func(t *testing.T, owner, other string) {
 		mine := backend.Lease{Key: "k", Owner: owner, TTL: 20 * time.Second, Start: time.Now()}
 		theirs := mine
@@ -102,7 +102,7 @@ func FuzzOwners(f *testing.F) {
 		for flavour, tg := range all {
 			for mode, b := range tg.backends {
 				tg.FlushDB(t.Context())
-				if err := unlike(t, b, mine, theirs); err != nil {
+				if err := checkOwnersDiffer(t, b, mine, theirs); err != nil {
 					t.Errorf("%s, %s: owners %q and %q: %v", flavour, mode, owner, other, err)
 				}
 			}
@@ -110,8 +110,8 @@ func FuzzOwners(f *testing.F) {
 	})
 }
 
-// unlike says in which verb the other is taken for the holder.
-func unlike(t *testing.T, b *redis.Backend, mine, theirs backend.Lease) error {
+// checkOwnersDiffer says in which verb the other is taken for the holder.
+func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Lease) error {
 	ctx := t.Context()
 	held, err := b.Acquire(ctx, mine)
 	if err != nil {
@@ -144,7 +144,7 @@ func FuzzTokens(f *testing.F) {
 		f.Add(s, most-1, most)
 	}
 	f.Add("3", int64(99999999999999), int64(999999999999999))
-	all := targets(f)
+	all := fuzzServers(f)
 	f.Fuzz(func(t *testing.T, counter string, floor, raise int64) {
 		want := backend.Lease{Key: "k", Owner: "o", TTL: 20 * time.Second, Token: backend.Token(floor), Start: time.Now()}
 		if want.Validate() != nil || raise < 0 || raise > most || len(counter) > 1<<16 {
@@ -156,15 +156,15 @@ func FuzzTokens(f *testing.F) {
 			if counter != "" {
 				tg.Set(t.Context(), redis.CounterKey("k"), counter, 0)
 			}
-			if err := counts(t, tg.Client, b, counter, want, backend.Token(raise)); err != nil {
+			if err := checkTokens(t, tg.Client, b, counter, want, backend.Token(raise)); err != nil {
 				t.Errorf("%s: counter %q, floor %d, raise %d: %v", flavour, counter, floor, raise, err)
 			}
 		}
 	})
 }
 
-// counts checks a grant, a raise and the next grant over a counter.
-func counts(t *testing.T, c *goredis.Client, b *redis.Backend, counter string, want backend.Lease, raise backend.Token) error {
+// checkTokens checks a grant, a raise and the next grant over a counter.
+func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter string, want backend.Lease, raise backend.Token) error {
 	ctx := t.Context()
 	last, err := strconv.ParseUint("0"+counter, 10, 64)
 	usable := err == nil && last < uint64(backend.MaxToken) && strings.Trim(counter, "0123456789") == ""

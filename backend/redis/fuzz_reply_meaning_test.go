@@ -4,22 +4,22 @@ import (
 	"strconv"
 )
 
-// said is an answer, and what it can mean.
-type said struct {
-	v       any
+// fuzzedReply is an answer, and what it can mean.
+type fuzzedReply struct {
+	value   any
 	plain   bool
 	native  bool // it may have taken the server to have native commands
 	deleted bool // a native command says that it has deleted the lock
 }
 
-// means lists what a verb may take the answer for, by doc/dev/formats/wire.md.
-func (s said) means(verb string) []string {
-	all := []string{s.script(verb)}
+// allowedOutcomes lists what a verb may take the answer for, by doc/dev/formats/wire.md.
+func (s fuzzedReply) allowedOutcomes(verb string) []string {
+	all := []string{s.scriptOutcome(verb)}
 	if s.plain {
 		all = []string{"unknown"}
 	}
 	if s.plain || s.native && verb == "release" {
-		all = append(all, s.command(verb)...)
+		all = append(all, s.commandOutcomes(verb)...)
 	}
 	if s.plain && s.deleted && verb == "release" {
 		all = append(all, "done")
@@ -27,10 +27,10 @@ func (s said) means(verb string) []string {
 	return all
 }
 
-// script is what the answer of a script means. A bare number is a grant only if it is the present time, which
+// scriptOutcome is what the answer of a script means. A bare number is a grant only if it is the present time, which
 // no input is.
-func (s said) script(verb string) string {
-	a, _ := s.v.([]any)
+func (s fuzzedReply) scriptOutcome(verb string) string {
+	a, _ := s.value.([]any)
 	if len(a) == 0 {
 		return "unknown"
 	}
@@ -48,46 +48,46 @@ func (s said) script(verb string) string {
 		}
 		return "unknown"
 	}
-	switch _, isLeft := at(a, 2).(int64); {
-	case status == 1 && len(a) == 4 && number(a[1], 1) && number(a[2], 0) && number(a[3], 0) && !larger(a[3], a[1]):
+	switch _, isLeft := elementAt(a, 2).(int64); {
+	case status == 1 && len(a) == 4 && isNumberText(a[1], 1) && isNumberText(a[2], 0) && isNumberText(a[3], 0) && !isLargerNumber(a[3], a[1]):
 		return "done"
-	case status == -1 && len(a) == 3 && number(a[1], 0) && number(a[2], 0),
-		status == 0 && len(a) == 4 && number(a[1], 0) && isLeft && number(a[3], 0):
+	case status == -1 && len(a) == 3 && isNumberText(a[1], 0) && isNumberText(a[2], 0),
+		status == 0 && len(a) == 4 && isNumberText(a[1], 0) && isLeft && isNumberText(a[3], 0):
 		return "held"
 	}
 	return "unknown"
 }
 
-func at(a []any, i int) any {
+func elementAt(a []any, i int) any {
 	if i < len(a) {
 		return a[i]
 	}
 	return nil
 }
 
-// number says whether v is the text of a number from least on; up to 2^53 if it
+// isNumberText says whether v is the text of a number from least on; up to 2^53 if it
 // is a token's.
-func number(v any, least uint64) bool {
+func isNumberText(v any, least uint64) bool {
 	text, _ := v.(string)
 	n, err := strconv.ParseUint(text, 10, 64)
 	return err == nil && n >= least && n <= 1<<53
 }
 
-// command is what the answer of a command means, where all of a verb's commands
+// commandOutcomes is what the answer of a command means, where all of a verb's commands
 // are answered alike.
-func (s said) command(verb string) []string {
-	_, failed := s.v.(error)
-	array, isArray := s.v.([]any)
+func (s fuzzedReply) commandOutcomes(verb string) []string {
+	_, failed := s.value.(error)
+	array, isArray := s.value.([]any)
 	switch {
 	case failed:
 		return []string{"unknown"}
-	case verb == "acquire" && s.plain && s.v == "OK":
+	case verb == "acquire" && s.plain && s.value == "OK":
 		return []string{"done"}
-	case verb == "acquire" && s.plain && s.v == nil:
+	case verb == "acquire" && s.plain && s.value == nil:
 		return []string{"held"}
-	case verb == "renew" && s.v == nil:
+	case verb == "renew" && s.value == nil:
 		return []string{"lost"}
-	case verb == "release" && (s.v == nil || s.v == int64(1)): // nobody has the key, or 1 was deleted, or has it
+	case verb == "release" && (s.value == nil || s.value == int64(1)): // nobody has the key, or 1 was deleted, or has it
 		return []string{"done", "lost"}
 	case s.plain && verb != "acquire" && (!isArray || len(array) > 0):
 		return []string{"lost"} // by GET, whose answer is not the owner
@@ -95,8 +95,8 @@ func (s said) command(verb string) []string {
 	return []string{"unknown"}
 }
 
-// larger compares the texts of two numbers.
-func larger(a, b any) bool {
+// isLargerNumber compares the texts of two numbers.
+func isLargerNumber(a, b any) bool {
 	var n [2]uint64
 	for i, v := range []any{a, b} {
 		text, _ := v.(string)

@@ -20,17 +20,17 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// liar is a server that gives one answer to whatever is asked of a lock, and
+// cannedServer is a server that gives one answer to whatever is asked of a lock, and
 // another to what it is asked about native commands.
-type liar struct{ answer, native []byte }
+type cannedServer struct{ answer, native []byte }
 
-func (l liar) dial(context.Context, string, string) (net.Conn, error) {
+func (l cannedServer) dial(context.Context, string, string) (net.Conn, error) {
 	ours, theirs := net.Pipe()
 	go func() {
 		defer theirs.Close()
 		r := bufio.NewReaderSize(theirs, 1<<16) // for a whole pipeline, since the pipe has no buffer
 		for {
-			args, err := request(r)
+			args, err := readCommand(r)
 			if err != nil {
 				return
 			}
@@ -42,7 +42,7 @@ func (l liar) dial(context.Context, string, string) (net.Conn, error) {
 	return ours, nil
 }
 
-func (l liar) reply(args []string) []byte {
+func (l cannedServer) reply(args []string) []byte {
 	switch strings.ToLower(args[0]) {
 	case "hello", "info":
 		return []byte("-ERR unknown command\r\n")
@@ -57,8 +57,8 @@ func (l liar) reply(args []string) []byte {
 	return l.answer
 }
 
-// request reads the words of one command.
-func request(r *bufio.Reader) ([]string, error) {
+// readCommand reads the words of one command.
+func readCommand(r *bufio.Reader) ([]string, error) {
 	head, err := r.ReadString('\n')
 	if err != nil {
 		return nil, err
@@ -79,9 +79,9 @@ func request(r *bufio.Reader) ([]string, error) {
 	return args, nil
 }
 
-// value is one answer of RESP2, read by the letter: int64, string, error, nil or
+// parseRESP is one answer of RESP2, read by the letter: int64, string, error, nil or
 // []any. ok says that it is one, and whole.
-func value(b []byte) (v any, rest []byte, ok bool) {
+func parseRESP(b []byte) (v any, rest []byte, ok bool) {
 	head, rest, ok := bytes.Cut(b, []byte("\r\n"))
 	if !ok || len(head) == 0 || bytes.ContainsAny(head, "\r\n") {
 		return nil, nil, false
@@ -112,7 +112,7 @@ func value(b []byte) (v any, rest []byte, ok bool) {
 		}
 		all := []any{}
 		for range n {
-			if v, rest, ok = value(rest); !ok {
+			if v, rest, ok = parseRESP(rest); !ok {
 				return nil, nil, false
 			}
 			all = append(all, v)
@@ -143,20 +143,20 @@ func FuzzReplies(f *testing.F) {
 	f.Add([]byte("+0\r\n"), []byte("$1\r\n1\r\n"))
 	f.Add([]byte("+0\r\n"), []byte(":1\r\n"))
 	f.Fuzz(func(t *testing.T, answer, native []byte) {
-		v, rest, ok := value(answer)
-		own, more, whole := value(native)
+		v, rest, ok := parseRESP(answer)
+		own, more, whole := parseRESP(native)
 		if !ok || !whole || len(rest)+len(more) > 0 {
 			return // a broken answer ends the connection, in go-redis
 		}
 		for _, plain := range []bool{false, true} {
-			said := said{v: v, plain: plain, native: !bytes.HasPrefix(native, []byte("-")), deleted: own == int64(1)}
-			hear(t, liar{answer, native}, said)
+			said := fuzzedReply{value: v, plain: plain, native: !bytes.HasPrefix(native, []byte("-")), deleted: own == int64(1)}
+			checkVerbOutcomes(t, cannedServer{answer, native}, said)
 		}
 	})
 }
 
-// hear has each verb answered by l.
-func hear(t *testing.T, l liar, s said) {
+// checkVerbOutcomes has each verb answered by l.
+func checkVerbOutcomes(t *testing.T, l cannedServer, s fuzzedReply) {
 	for _, verb := range []string{"acquire", "renew", "release"} {
 		err := l.call(t, verb, s.plain)
 		got := "unknown"
@@ -171,14 +171,14 @@ func hear(t *testing.T, l liar, s said) {
 		case errors.As(err, &invalid):
 			got = "invalid"
 		}
-		if want := s.means(verb); !slices.Contains(want, got) {
+		if want := s.allowedOutcomes(verb); !slices.Contains(want, got) {
 			t.Errorf("%s, plain: %v, after %q and %q: %s (%v), want one of %q", verb, s.plain, l.native, l.answer, got, err, want)
 		}
 	}
 }
 
 // call makes one call, on a connection of its own: some answers end it.
-func (l liar) call(t *testing.T, verb string, plain bool) error {
+func (l cannedServer) call(t *testing.T, verb string, plain bool) error {
 	client := goredis.NewClient(&goredis.Options{
 		Dialer: l.dial, MaxRetries: -1, DialerRetries: 1, Protocol: 2, PoolSize: 1, ReadTimeout: time.Minute, ContextTimeoutEnabled: true,
 	})
@@ -187,7 +187,7 @@ func (l liar) call(t *testing.T, verb string, plain bool) error {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeWithin(t, b)
+	defer mustClose(t, b)
 	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "first", Owner: "owner", TTL: time.Second}) // finds out about native commands
 	of := backend.Lease{Key: verb, Owner: "owner", TTL: time.Second, Token: 1, Start: time.Now()}
 	switch verb {

@@ -13,23 +13,23 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// network is one process's way to a server in a bubble.
-type network struct {
-	sent atomic.Int64 // the writes of the process
+// simNetwork is one process's way to a server in a bubble.
+type simNetwork struct {
+	writes atomic.Int64 // the writes of the process
 
-	*bubble
+	*simServer
 
-	mu     sync.Mutex
-	dice   *rand.Rand
-	conns  map[*stream]net.Conn // and what the process holds of each
-	slow   time.Duration        // what a piece takes at most
-	silent time.Time            // nothing arrives before
-	lose   int                  // so many answers that come next
+	mu            sync.Mutex
+	random        *rand.Rand
+	conns         map[*simConn]net.Conn // and what the process holds of each
+	maxDelay      time.Duration         // what a piece takes at most
+	silentUntil   time.Time             // nothing arrives before
+	repliesToLose int                   // so many answers that come next
 }
 
 // client is a process's. While go-redis sleeps, or makes a round trip, with a mutex
 // for which another goroutine waits, no time passes: so it must not.
-func (n *network) client(t *testing.T) *goredis.Client {
+func (n *simNetwork) client(t *testing.T) *goredis.Client {
 	return defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer, o.PoolSize = n.dial, 20
 		o.MaxRetries, o.ReadTimeout, o.DialTimeout = 1, 300*time.Millisecond, 300*time.Millisecond
@@ -39,7 +39,7 @@ func (n *network) client(t *testing.T) *goredis.Client {
 }
 
 // injectFaults injects random faults into the network.
-func (n *network) injectFaults(ctx context.Context, dice *rand.Rand) {
+func (n *simNetwork) injectFaults(ctx context.Context, dice *rand.Rand) {
 	upTo := func(d time.Duration) time.Duration { return time.Duration(dice.Int64N(int64(d))) }
 	for ctx.Err() == nil {
 		lasts := upTo(60 * time.Millisecond)
@@ -49,81 +49,81 @@ func (n *network) injectFaults(ctx context.Context, dice *rand.Rand) {
 			n.cut()
 		case 1:
 			lasts *= 8
-			n.silent = time.Now().Add(lasts)
+			n.silentUntil = time.Now().Add(lasts)
 		case 2:
-			n.slow = upTo(200 * time.Millisecond)
+			n.maxDelay = upTo(200 * time.Millisecond)
 		case 3:
-			n.lose = 1 + dice.IntN(3)
+			n.repliesToLose = 1 + dice.IntN(3)
 		}
 		n.mu.Unlock()
-		pause(ctx, lasts)
+		sleepUnlessDone(ctx, lasts)
 		n.mu.Lock()
-		n.slow, n.lose = 0, 0
+		n.maxDelay, n.repliesToLose = 0, 0
 		n.mu.Unlock()
-		pause(ctx, upTo(500*time.Millisecond))
+		sleepUnlessDone(ctx, upTo(500*time.Millisecond))
 	}
 }
 
 // cut ends all connections for the process. What it has sent arrives all the
 // same. n.mu is held.
-func (n *network) cut() {
+func (n *simNetwork) cut() {
 	for _, c := range n.conns {
 		c.Close()
 	}
 }
 
-func (n *network) dial(context.Context, string, string) (net.Conn, error) {
-	server, err := n.bubble.dial()
+func (n *simNetwork) dial(context.Context, string, string) (net.Conn, error) {
+	server, err := n.simServer.dial()
 	if err != nil {
 		return nil, err
 	}
 	process, wire := net.Pipe()
-	s := &stream{network: n}
+	s := &simConn{simNetwork: n}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.conns == nil {
-		n.conns = make(map[*stream]net.Conn)
+		n.conns = make(map[*simConn]net.Conn)
 	}
 	n.conns[s] = wire
-	s.both.Add(2)
-	go s.carry(wire, server, false)
-	go s.carry(server, wire, true)
+	s.forwarders.Add(2)
+	go s.forward(wire, server, false)
+	go s.forward(server, wire, true)
 	go func() {
-		s.both.Wait()
+		s.forwarders.Wait()
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		delete(n.conns, s)
 	}()
-	return tallied{process, &n.sent}, nil
+	return writeCountingConn{process, &n.writes}, nil
 }
 
-// tallied is a connection that counts its writes.
-type tallied struct {
+// writeCountingConn is a connection that counts its writes.
+type writeCountingConn struct {
 	net.Conn
 	writes *atomic.Int64
 }
 
-func (c tallied) Write(b []byte) (int, error) {
+func (c writeCountingConn) Write(b []byte) (int, error) {
 	c.writes.Add(1)
 	return c.Conn.Write(b)
 }
 
-// stream is a connection, whose pieces arrive in order.
-type stream struct {
-	*network
-	both sync.WaitGroup
+// simConn is a connection, whose pieces arrive in order.
+type simConn struct {
+	*simNetwork
+	forwarders sync.WaitGroup
 }
 
-type piece struct {
+type delayedChunk struct {
 	bytes []byte
 	due   time.Time
 }
 
-// carry brings what is read from one end to the other, then closes both.
-func (s *stream) carry(from, to net.Conn, answers bool) {
-	defer s.both.Done()
+// forward brings what is read from one end to the other, then closes both.
+func (s *simConn) forward(from, to net.Conn, answers bool) {
+	defer s.forwarders.Done()
 	defer from.Close() // which ends the reading
-	pieces := make(chan piece, 1000)
+	pieces := make(chan delayedChunk, 1000)
 	go func() {
 		defer close(pieces)
 		defer from.Close() // who writes must not wait: it may have a mutex, and then no time passes
@@ -131,13 +131,13 @@ func (s *stream) carry(from, to net.Conn, answers bool) {
 		for greeting := true; ; greeting = false {
 			b := make([]byte, 4096)
 			k, err := from.Read(b)
-			if err != nil || !greeting && answers && s.loses() {
+			if err != nil || !greeting && answers && s.dropsReply() {
 				return
 			}
 			if !greeting { // of which go-redis waits for the answer with a mutex
-				last = s.due(last)
+				last = s.arrivalTime(last)
 			}
-			pieces <- piece{b[:k], last}
+			pieces <- delayedChunk{b[:k], last}
 		}
 	}()
 	defer to.Close()
@@ -149,14 +149,14 @@ func (s *stream) carry(from, to net.Conn, answers bool) {
 	}
 }
 
-// due is when a piece arrives that is sent now, behind another.
-func (s *stream) due(last time.Time) time.Time {
-	s.network.mu.Lock()
-	defer s.network.mu.Unlock()
-	takes := 50*time.Microsecond + time.Duration(s.dice.Int64N(int64(100*time.Microsecond)+int64(s.slow)))
+// arrivalTime is when a piece arrives that is sent now, behind another.
+func (s *simConn) arrivalTime(last time.Time) time.Time {
+	s.simNetwork.mu.Lock()
+	defer s.simNetwork.mu.Unlock()
+	takes := 50*time.Microsecond + time.Duration(s.random.Int64N(int64(100*time.Microsecond)+int64(s.maxDelay)))
 	at := time.Now()
-	if s.silent.After(at) {
-		at = s.silent
+	if s.silentUntil.After(at) {
+		at = s.silentUntil
 	}
 	if at = at.Add(takes); at.Before(last) {
 		return last
@@ -164,9 +164,9 @@ func (s *stream) due(last time.Time) time.Time {
 	return at
 }
 
-func (s *stream) loses() bool {
-	s.network.mu.Lock()
-	defer s.network.mu.Unlock()
-	s.lose--
-	return s.lose >= 0
+func (s *simConn) dropsReply() bool {
+	s.simNetwork.mu.Lock()
+	defer s.simNetwork.mu.Unlock()
+	s.repliesToLose--
+	return s.repliesToLose >= 0
 }

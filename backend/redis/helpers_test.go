@@ -32,12 +32,12 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// everywhere runs a test on the servers of redistest.Each, and in make long on miniredis too.
-func everywhere(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
-	everyFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, 1)[0]) })
+// onEachServer runs a test on the servers of redistest.Each, and in make long on miniredis too.
+func onEachServer(t *testing.T, test func(t *testing.T, s *redistest.Server)) {
+	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, 1)[0]) })
 }
 
-func everyFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
+func onEachFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	t.Parallel()
 	redistest.Each(t, test)
 	if effort.IsLong() && !slices.Contains(redistest.Flavours(), redistest.Miniredis) {
@@ -45,9 +45,9 @@ func everyFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	}
 }
 
-// inTurn says whether the n-th of the long runs that flavours share out is this
+// isFlavoursTurn says whether the n-th of the long runs that flavours share out is this
 // one's: what is tried in it is much the same on all.
-func inTurn(f redistest.Flavour, n int) bool {
+func isFlavoursTurn(f redistest.Flavour, n int) bool {
 	all := redistest.Flavours()
 	return all[n%len(all)] == f
 }
@@ -61,13 +61,13 @@ func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), ar
 	})
 }
 
-// unpolled is less than the shortest poll, which is a second: who goes on within it was
+// wakeUpLimit is less than the shortest poll, which is a second: who goes on within it was
 // told to.
-const unpolled = 900 * time.Millisecond
+const wakeUpLimit = 900 * time.Millisecond
 
-// promptly reports whether ok becomes true within d. The time for which this process or one of
+// trueWithin reports whether ok becomes true within d. The time for which this process or one of
 // the servers stalls hardly counts, so a stall can hide a delay, but never looks like one.
-func promptly(d time.Duration, ok func() bool, servers ...*goredis.Client) bool {
+func trueWithin(d time.Duration, ok func() bool, servers ...*goredis.Client) bool {
 	const stall = 50 * time.Millisecond
 	for pause := 250 * time.Microsecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
 		if d <= 0 {
@@ -83,17 +83,17 @@ func promptly(d time.Duration, ok func() bool, servers ...*goredis.Client) bool 
 	return true
 }
 
-// arrives reports whether a buffered channel has an element promptly, and leaves it there.
-func arrives[T any](d time.Duration, from <-chan T, servers ...*goredis.Client) bool {
-	return promptly(d, func() bool { return len(from) > 0 }, servers...)
+// arrivesWithin reports whether a buffered channel has an element promptly, and leaves it there.
+func arrivesWithin[T any](d time.Duration, from <-chan T, servers ...*goredis.Client) bool {
+	return trueWithin(d, func() bool { return len(from) > 0 }, servers...)
 }
 
-// returns makes a call and fails the test unless it returns promptly.
-func returns(t *testing.T, what string, d time.Duration, call func() error, servers ...*goredis.Client) error {
+// mustReturnWithin makes a call and fails the test unless it returns promptly.
+func mustReturnWithin(t *testing.T, what string, d time.Duration, call func() error, servers ...*goredis.Client) error {
 	t.Helper()
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()
-	if !arrives(d, answer, servers...) {
+	if !arrivesWithin(d, answer, servers...) {
 		t.Fatalf("%s went on for %v", what, d)
 	}
 	return <-answer
@@ -104,8 +104,8 @@ func patientOptions(addr string) *goredis.Options {
 	return &goredis.Options{Addr: addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
-// patientCluster is the same for a cluster.
-func patientCluster(addrs ...string) *goredis.ClusterOptions {
+// patientClusterOptions is the same for a cluster.
+func patientClusterOptions(addrs ...string) *goredis.ClusterOptions {
 	return &goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
@@ -124,28 +124,28 @@ func defaultClient(t *testing.T, addr string, edits ...func(*goredis.Options)) *
 
 func newBackend(t *testing.T, c goredis.UniversalClient) *redis.Backend {
 	t.Helper()
-	return silent(t, c, redis.Options{})
+	return newQuietBackend(t, c, redis.Options{})
 }
 
-// unordered is a backend whose waiters get hints.
-func unordered(t *testing.T, c goredis.UniversalClient) *redis.Backend {
+// newUnorderedBackend is a backend whose waiters get hints.
+func newUnorderedBackend(t *testing.T, c goredis.UniversalClient) *redis.Backend {
 	t.Helper()
-	return silent(t, c, redis.Options{Unordered: true})
+	return newQuietBackend(t, c, redis.Options{Unordered: true})
 }
 
-// silent is a backend that logs nothing. It leaves the client open.
-func silent(t testing.TB, c goredis.UniversalClient, o redis.Options) *redis.Backend {
+// newQuietBackend is a backend that logs nothing. It leaves the client open.
+func newQuietBackend(t testing.TB, c goredis.UniversalClient, o redis.Options) *redis.Backend {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
 	b, err := redis.New(c, &o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { closeWithin(t, b) })
+	t.Cleanup(func() { mustClose(t, b) })
 	return b
 }
 
-func closeWithin(t testing.TB, b redis.Closer) {
+func mustClose(t testing.TB, b redis.Closer) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
@@ -165,8 +165,8 @@ func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.H
 	return h
 }
 
-// lease is one attempt from now on.
-func lease(key string, ttl time.Duration) backend.Lease {
+// newLease is one attempt from now on.
+func newLease(key string, ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: key, Owner: crand.Text(), TTL: ttl, Start: time.Now()}
 }
 
@@ -189,8 +189,8 @@ func mustRelease(t *testing.T, b backend.Backend, held backend.Lease) {
 	}
 }
 
-// insist repeats a call whose outcome is unknown, until it is known.
-func insist(t *testing.T, call func() error) error {
+// retryWhileUnknown repeats a call whose outcome is unknown, until it is known.
+func retryWhileUnknown(t *testing.T, call func() error) error {
 	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(5 * time.Millisecond) {
 		err := call()
 		if err == nil || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) || time.Now().After(deadline) || t.Context().Err() != nil {
@@ -199,11 +199,11 @@ func insist(t *testing.T, call func() error) error {
 	}
 }
 
-// mustInsist acquires, over and over while the outcome is unknown.
-func mustInsist(t *testing.T, b backend.Backend, want backend.Lease) backend.Lease {
+// mustAcquireRetrying acquires, over and over while the outcome is unknown.
+func mustAcquireRetrying(t *testing.T, b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	var got backend.Lease
-	err := insist(t, func() (err error) {
+	err := retryWhileUnknown(t, func() (err error) {
 		got, err = b.Acquire(t.Context(), want)
 		return err
 	})
@@ -227,8 +227,8 @@ func ownerOf(c goredis.Cmdable, key string) string {
 	return strings.TrimPrefix(c.Get(context.Background(), key).Val(), redis.Unawaited)
 }
 
-// locks lists the keys on the server that are neither counters nor tombstones.
-func locks(t *testing.T, c goredis.Cmdable) []string {
+// lockKeys lists the keys on the server that are neither counters nor tombstones.
+func lockKeys(t *testing.T, c goredis.Cmdable) []string {
 	t.Helper()
 	keys, err := c.Keys(context.Background(), "*").Result()
 	if err != nil {

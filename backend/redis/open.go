@@ -163,7 +163,7 @@ func (b *Backend) checkServer(ctx context.Context) error {
 
 // checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only logs a warning.
 func (b *Backend) checkAtOpen(ctx context.Context) error {
-	b.checked.Store(true)
+	b.fitnessChecked.Store(true)
 	// Check without the guard. The guard would write a marker, and a later DeclareNew would then fail.
 	err := b.checkServers(ctx)
 	if err == nil {

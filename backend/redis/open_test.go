@@ -26,8 +26,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// open opens a backend that waits out a stall of the machine, unless the test sets time-outs.
-func open(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
+// openPatiently opens a backend that waits out a stall of the machine, unless the test sets time-outs.
+func openPatiently(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	t.Helper()
 	o, urls = new(*cmp.Or(o, new(redis.Options))), slices.Clone(urls)
 	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
@@ -53,17 +53,17 @@ func openAsIs(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, err
 	return b, err
 }
 
-func TestOpen(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, err := open(t, nil, "redis://"+s.Addr+"/0")
+func TestOpenedBackendLocksUntilItIsClosed(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		b, err := openPatiently(t, nil, "redis://"+s.Addr+"/0")
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		if err := b.Close(t.Context()); err != nil {
 			t.Errorf("close: %v", err)
 		}
-		if _, err := b.Acquire(t.Context(), lease("k", time.Second)); !errors.Is(err, goredis.ErrClosed) {
+		if _, err := b.Acquire(t.Context(), newLease("k", time.Second)); !errors.Is(err, goredis.ErrClosed) {
 			t.Errorf("acquire after Close: %v", err)
 		}
 	})
@@ -84,24 +84,24 @@ func shortLinkTo(t *testing.T, socket string) string {
 	return link
 }
 
-func TestOpenOfASocketAndWithAPassword(t *testing.T) {
+func TestOpenAcceptsASocketAndAPassword(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "p@ss" })
 		dir := admin.ConfigGet(t.Context(), "dir").Val()["dir"]
 		socket := "unix://:p%40ss@" + shortLinkTo(t, filepath.Join(dir, "s"))
 		for _, u := range []string{"redis://:p%40ss@" + s.Addr, "redis://default:p%40ss@" + s.Addr + "?max_retries=2", socket} {
-			b, err := open(t, nil, u)
+			b, err := openPatiently(t, nil, u)
 			if err != nil {
 				t.Error(err)
 				continue
 			}
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 			if name := b.(*redis.Backend).Name(); strings.Contains(name, "p@ss") || name == "" {
 				t.Errorf("got the name %q", name)
 			}
 		}
 		var refused *backend.InvalidError
-		if _, err := open(t, nil, "redis://:secret@"+s.Addr); err == nil || errors.As(err, &refused) || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "WRONGPASS") {
+		if _, err := openPatiently(t, nil, "redis://:secret@"+s.Addr); err == nil || errors.As(err, &refused) || strings.Contains(err.Error(), "secret") || !strings.Contains(err.Error(), "WRONGPASS") {
 			t.Errorf("a wrong password: got %v, want WRONGPASS and no password", err)
 		}
 	}, "--requirepass", "p@ss", "--unixsocket", "s")
@@ -171,12 +171,12 @@ func FuzzURLErrorsHaveNoPassword(f *testing.F) {
 }
 
 // An outage at the start is none of Open's business; a server that says no is.
-func TestOpenWhileTheServerIsAway(t *testing.T) {
+func TestOpenAcceptsAnOutageButNotAnUnfitServer(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
+		var log logBuffer
 		o := &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}
 		s.Kill()
-		b, err := open(t, o, "redis://"+s.Addr)
+		b, err := openPatiently(t, o, "redis://"+s.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -187,13 +187,13 @@ func TestOpenWhileTheServerIsAway(t *testing.T) {
 			t.Errorf("a server that is away was called unfit: %s", log.String())
 		}
 		s.Restart()
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 
 		demote(t, s.Client())
-		if _, err := open(t, o, "redis://"+s.Addr); err == nil || !strings.Contains(err.Error(), "replica") {
+		if _, err := openPatiently(t, o, "redis://"+s.Addr); err == nil || !strings.Contains(err.Error(), "replica") {
 			t.Errorf("a replica: got %v", err)
 		}
-		if _, err := open(t, o, "redis+cluster://"+s.Addr); err == nil || !strings.Contains(err.Error(), s.Addr) {
+		if _, err := openPatiently(t, o, "redis+cluster://"+s.Addr); err == nil || !strings.Contains(err.Error(), s.Addr) {
 			t.Errorf("no cluster: got %v, want an error that names the server", err)
 		}
 	})
@@ -208,7 +208,7 @@ func TestFailedOpenClosesItsClients(t *testing.T) {
 			return b
 		}}
 		good := redistest.Start(t, redistest.Miniredis, 1)[0]
-		if _, err := open(t, o, "redis://"+good.Addr, "redis://"+s.Addr); err == nil || len(nodes) != 2 {
+		if _, err := openPatiently(t, o, "redis://"+good.Addr, "redis://"+s.Addr); err == nil || len(nodes) != 2 {
 			t.Fatalf("got %v with %d nodes, want that one of two evicts locks", err, len(nodes))
 		}
 		for _, b := range nodes {
@@ -219,7 +219,7 @@ func TestFailedOpenClosesItsClients(t *testing.T) {
 	}, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
 }
 
-func TestIdentity(t *testing.T) {
+func TestIdentityFollowsRestartsAndReportsUnfitServers(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
@@ -263,13 +263,13 @@ func TestIdentityOfASimulationIsEmpty(t *testing.T) {
 
 func TestServerThatEvictsIsWarnedOfOnce(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
+		var log logBuffer
 		b, err := redis.New(s.Client(), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for range 3 {
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		}
 		if err := b.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -280,19 +280,19 @@ func TestServerThatEvictsIsWarnedOfOnce(t *testing.T) {
 	}, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
 }
 
-// logs is a buffer for several goroutines.
-type logs struct {
+// logBuffer is a buffer for several goroutines.
+type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
 }
 
-func (l *logs) Write(p []byte) (int, error) {
+func (l *logBuffer) Write(p []byte) (int, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.Write(p)
 }
 
-func (l *logs) String() string {
+func (l *logBuffer) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
@@ -317,7 +317,7 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 			"redis+cluster://localhost:" + secured:    "with rediss",
 			"redis+sentinel://" + sentinel + "/other": "no primary of the name",
 		} {
-			if _, err := open(t, o, u); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := openPatiently(t, o, u); err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("%s: got %v, want %q", u, err, want)
 			}
 		}
@@ -326,14 +326,14 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 
 // What surrounds a URL in a file or a secret does not matter, and a time-out of zero is none.
 func TestURLWithSpaceAroundItAndWithoutTimeout(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, u := range []string{" redis://" + s.Addr + "/0\n", "redis://" + s.Addr + "?dial_timeout=0", "redis://" + s.Addr + "?dial_timeout=0&read_timeout=0\r\n"} {
 			b, err := openAsIs(t, nil, u)
 			if err != nil {
 				t.Errorf("%q: %v", u, err)
 				continue
 			}
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		}
 	})
 }
@@ -385,7 +385,7 @@ func TestPasswordOfSentinelsIsNotTakenForTheServers(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, password := range []string{"", "wrong"} {
-			_, err := open(t, nil, watched.URL()+"?sentinel_password="+password)
+			_, err := openPatiently(t, nil, watched.URL()+"?sentinel_password="+password)
 			if err == nil || !strings.Contains(err.Error(), "sentinel_password in the URL") {
 				t.Errorf("Open: got %v, want advice on sentinel_password", err)
 			}
@@ -403,7 +403,7 @@ func TestPasswordOfSentinelsIsNotTakenForTheServers(t *testing.T) {
 }
 
 // The program's Dialer leads through a tunnel, which is broken.
-func TestFirstErrorDialsNothingAroundTheClient(t *testing.T) {
+func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		direct := redistest.NewProxy(t, s.Addr)
 		c := goredis.NewClient(&goredis.Options{
@@ -426,7 +426,7 @@ func firstErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = redistest.Patience
-	one := overWith(t, c, o)
+	one := backendOwningWith(t, c, o)
 	q, quorumErr := redis.NewQuorum([]goredis.UniversalClient{c}, o)
 	tokens, tokensErr := redis.NewTokens(c)
 	if err := errors.Join(quorumErr, tokensErr); err != nil {
@@ -434,8 +434,8 @@ func firstErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	}
 	defer q.Close(t.Context())
 	errs := make(map[string]error)
-	_, errs["New"] = one.Acquire(t.Context(), lease("k", 20*time.Second))
-	_, errs["NewQuorum"] = q.Acquire(t.Context(), lease("k", 20*time.Second))
+	_, errs["New"] = one.Acquire(t.Context(), newLease("k", 20*time.Second))
+	_, errs["NewQuorum"] = q.Acquire(t.Context(), newLease("k", 20*time.Second))
 	_, errs["NewTokens"] = tokens.Next(t.Context(), "k", 0)
 	return errs
 }

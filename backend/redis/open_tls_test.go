@@ -21,21 +21,21 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestTLSOfAClientOfOnesOwn(t *testing.T) {
+func TestOwnClientWorksOverTLSAndVerifiesCertificates(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		ca, other := redistest.NewCA(t), redistest.NewCA(t)
 		_, port := redistest.StartTLS(t, f, ca)
 		with := func(c *tls.Config) *redis.Backend {
 			o := &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}
-			return overWith(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience, MaxRetries: -1, DialerRetries: 1}), o)
+			return backendOwningWith(t, goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: c, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience, MaxRetries: -1, DialerRetries: 1}), o)
 		}
 		good := with(&tls.Config{RootCAs: ca.Pool})
-		held := mustAcquire(t, good, lease("k", 20*time.Second))
+		held := mustAcquire(t, good, newLease("k", 20*time.Second))
 		if err := good.Renew(t.Context(), held); err != nil {
 			t.Error(err)
 		}
-		waits := waiting(t, good, t.Context(), "k")
+		waits := startWait(t, good, t.Context(), "k")
 		eventually(t, "the waiter listens", func() bool { return good.Listening("k") })
 		mustRelease(t, good, held)
 		if err := <-waits; err != nil {
@@ -46,7 +46,7 @@ func TestTLSOfAClientOfOnesOwn(t *testing.T) {
 			"no authority":      {RootCAs: x509.NewCertPool()},
 			"another name":      {RootCAs: ca.Pool, ServerName: "example.com"},
 		} {
-			for op, call := range verbs(with(c), lease("k", time.Second)) {
+			for op, call := range callsByVerb(with(c), newLease("k", time.Second)) {
 				var e *tls.CertificateVerificationError
 				if err := call(t.Context()); !errors.As(err, &e) {
 					t.Errorf("%s: %s: got %v, want that the certificate is refused", what, op, err)
@@ -66,28 +66,28 @@ func TestOpenWithTLSOptions(t *testing.T) {
 		one := "rediss://localhost:" + port + patient
 		sentinel := "rediss+sentinel://localhost:" + redistest.StartTLSSentinel(t, f, ca, port) + "/" + redistest.Watched + patient
 		for _, u := range []string{one, sentinel} {
-			b, err := open(t, &redis.Options{TLS: mutual}, u)
+			b, err := openPatiently(t, &redis.Options{TLS: mutual}, u)
 			if err != nil {
 				t.Fatal(err)
 			}
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 
 			other := mutual.Clone()
 			other.ServerName = "example.com"
-			if _, err := open(t, &redis.Options{TLS: other}, u); !errors.As(err, new(*tls.CertificateVerificationError)) {
+			if _, err := openPatiently(t, &redis.Options{TLS: other}, u); !errors.As(err, new(*tls.CertificateVerificationError)) {
 				t.Errorf("another ServerName: %v, want the certificate refused", err)
 			}
 			var asked atomic.Bool
 			other.ServerName = ""
 			other.VerifyConnection = func(s tls.ConnectionState) error { asked.Store(len(s.VerifiedChains) > 0); return nil }
-			if _, err := open(t, &redis.Options{TLS: other}, u); err != nil || !asked.Load() {
+			if _, err := openPatiently(t, &redis.Options{TLS: other}, u); err != nil || !asked.Load() {
 				t.Errorf("%v; VerifyConnection saw a chain: %v", err, asked.Load())
 			}
 		}
-		if _, err := open(t, &redis.Options{TLS: &tls.Config{RootCAs: ca.Pool}}, one); !errors.Is(err, redis.ErrClientCertificate) {
+		if _, err := openPatiently(t, &redis.Options{TLS: &tls.Config{RootCAs: ca.Pool}}, one); !errors.Is(err, redis.ErrClientCertificate) {
 			t.Errorf("without a client certificate: %v", err)
 		}
-		if _, err := open(t, &redis.Options{TLS: mutual}, "redis://"+s.Addr); !errors.As(err, new(*backend.InvalidError)) {
+		if _, err := openPatiently(t, &redis.Options{TLS: mutual}, "redis://"+s.Addr); !errors.As(err, new(*backend.InvalidError)) {
 			t.Errorf("a URL without TLS: %v, want an *InvalidError", err)
 		}
 	})
@@ -97,13 +97,13 @@ func TestOpenWithTLSOptions(t *testing.T) {
 // that has another authority for the system's.
 func TestOpenVerifiesCertificates(t *testing.T) {
 	if u := os.Getenv("REDIS_TEST_TLS_URL"); u != "" {
-		b, err := open(t, nil, u)
+		b, err := openPatiently(t, nil, u)
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
-		closeAtRest(t, u)
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
+		killIdleConns(t, u)
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		return
 	}
 	if runtime.GOOS != "linux" {
@@ -114,13 +114,13 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 		ca := redistest.NewCA(t)
 		s, port := redistest.StartTLS(t, f, ca, "--requirepass", "p@ss")
 		u := "rediss://:p%40ss@localhost:" + port
-		opensInAProcess(t, ca, u)
+		mustOpenInChildProcess(t, ca, u)
 
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 		for _, u := range []string{u, u + "?dial_timeout=2s", strings.Replace(u, "rediss", "rediss+cluster", 1), "rediss+sentinel://:p%40ss@localhost:" + port + "/locks"} {
 			var err error
 			eventually(t, "the server is reached", func() bool { // one that is too slow is no error
-				_, err = open(t, o, u)
+				_, err = openPatiently(t, o, u)
 				return err != nil
 			})
 			var e *tls.CertificateVerificationError
@@ -135,24 +135,24 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 		eventually(t, "the cluster is up", func() bool {
 			return strings.Contains(cluster.Client().ClusterInfo(t.Context()).Val(), "cluster_state:ok")
 		})
-		opensInAProcess(t, ca, "rediss+cluster://localhost:"+port)
+		mustOpenInChildProcess(t, ca, "rediss+cluster://localhost:"+port)
 		_, port = redistest.StartTLS(t, f, ca)
-		opensInAProcess(t, ca, "rediss+sentinel://localhost:"+redistest.StartTLSSentinel(t, f, ca, port)+"/"+redistest.Watched+"?dial_timeout=1m")
+		mustOpenInChildProcess(t, ca, "rediss+sentinel://localhost:"+redistest.StartTLSSentinel(t, f, ca, port)+"/"+redistest.Watched+"?dial_timeout=1m")
 	})
 }
 
-// closeAtRest has the server close all connections while nobody calls.
-func closeAtRest(t *testing.T, u string) {
+// killIdleConns has the server close all connections while nobody calls.
+func killIdleConns(t *testing.T, u string) {
 	t.Helper()
 	c, err := client.FromURL(u, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	hangUp(t, c.Redis)
+	killOtherConns(t, c.Redis)
 }
 
-func opensInAProcess(t *testing.T, ca *redistest.CA, u string) {
+func mustOpenInChildProcess(t *testing.T, ca *redistest.CA, u string) {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestOpenVerifiesCertificates$")
 	cmd.Env = append(os.Environ(), "REDIS_TEST_TLS_URL="+u, "SSL_CERT_FILE="+ca.File)

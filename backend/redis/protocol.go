@@ -41,17 +41,17 @@ import (
 // With Options.Unsharded, goroutines that call at the same time share the scripts for many locks (script_batch.go).
 type protocol interface {
 	// value returns the string that is stored at the key while the lease holds it.
-	value(l backend.Lease) *secret
+	value(l backend.Lease) *secretArg
 
 	// acquire makes one attempt.
-	acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error)
+	acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error)
 
 	// renew restarts the term.
 	renew(ctx context.Context, held backend.Lease) (reply, error)
 
 	// release gives up a lease, or an attempt that may still be granted. A late acquire of the same owner is
 	// refused for the duration tombstone; zero leaves no tombstone.
-	release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error)
+	release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error)
 
 	// wait returns a hint or a grant. With an error, the returned lease has a Key if another owner
 	// was seen holding it.
@@ -79,6 +79,6 @@ func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	return ticketQueueKey(key), turnKey(key)
 }
 
-func (s scripted) value(l backend.Lease) *secret {
-	return &secret{owner: l.Owner, mark: unawaited}
+func (s scripted) value(l backend.Lease) *secretArg {
+	return &secretArg{owner: l.Owner, mark: unawaitedMark}
 }

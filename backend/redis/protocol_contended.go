@@ -6,22 +6,22 @@ import (
 )
 
 const (
-	// contendedFor is how long a Backend remembers what it has seen of a contended key.
-	contendedFor = time.Second
+	// contentionLife is how long a Backend remembers what it has seen of a contended key.
+	contentionLife = time.Second
 
-	// promptGrant is the longest round trip after which the server's time in a grant is kept. A ticket that a
+	// maxGrantRoundTrip is the longest round trip after which the server's time in a grant is kept. A ticket that a
 	// later call makes from that time is at most this much too early.
-	promptGrant = 10 * time.Millisecond
+	maxGrantRoundTrip = 10 * time.Millisecond
 
-	// maxContended bounds the keys that a Backend remembers.
-	maxContended = 256
+	// maxContendedKeys bounds the keys that a Backend remembers.
+	maxContendedKeys = 256
 )
 
 // contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to wait. That saves two
 // requests: a waiter takes its ticket from the clock in an attempt's reply, and a release after a wait leaves out
 // the native command, which fails if somebody else waits. Exclusion does not depend on either shortcut.
 type contendedKeys struct {
-	life time.Duration // contendedFor; tests lengthen it
+	life time.Duration // contentionLife; tests lengthen it
 
 	mu   sync.Mutex
 	keys map[string]contention
@@ -29,16 +29,16 @@ type contendedKeys struct {
 
 // contention is what a Backend has seen of one key.
 type contention struct {
-	clock    time.Time // the server's clock in the latest reply; zero if that is of no use
-	readAt   time.Time // when that reply arrived
-	waitedAt time.Time // when a caller last waited for the key
+	serverTime time.Time // the server's clock in the latest reply; zero if that is of no use
+	readAt     time.Time // when that reply arrived
+	waitedAt   time.Time // when a caller last waited for the key
 }
 
 // noteClock records the server's clock in a reply. A refusal's clock always serves the wait that follows it:
 // however late the reply is, that time is not before the caller's arrival.
 func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	c.update(key, func(k *contention) {
-		k.clock = clock
+		k.serverTime = clock
 		k.readAt = time.Now()
 	})
 }
@@ -46,7 +46,7 @@ func (c *contendedKeys) noteClock(key string, clock time.Time) {
 // noteGrant keeps the server's time from a grant that was asked for at start, for the ticket of a next call that
 // begins with Wait. It drops the time of a slow reply, which would put that call ahead of earlier waiters.
 func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
-	if time.Since(start) > promptGrant {
+	if time.Since(start) > maxGrantRoundTrip {
 		clock = time.Time{}
 	}
 	c.noteClock(key, clock)
@@ -60,7 +60,7 @@ func (c *contendedKeys) noteWait(key string) {
 func (c *contendedKeys) update(key string, change func(*contention)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.keys == nil || len(c.keys) >= maxContended {
+	if c.keys == nil || len(c.keys) >= maxContendedKeys {
 		c.keys = make(map[string]contention) // a key that is still contended is soon noted again
 	}
 	k := c.keys[key]
@@ -80,12 +80,12 @@ func (c *contendedKeys) wasAwaited(key string) bool {
 	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
 }
 
-// now returns the present time of the key's primary in microseconds, or zero if no recent reply has shown
+// serverNow returns the present time of the key's primary in microseconds, or zero if no recent reply has shown
 // it. The result is early by the time that the reply took to arrive.
-func (c *contendedKeys) now(key string) int64 {
+func (c *contendedKeys) serverNow(key string) int64 {
 	k := c.get(key)
-	if k.clock.IsZero() || time.Since(k.readAt) >= c.life {
+	if k.serverTime.IsZero() || time.Since(k.readAt) >= c.life {
 		return 0
 	}
-	return k.clock.Add(time.Since(k.readAt)).UnixMicro()
+	return k.serverTime.Add(time.Since(k.readAt)).UnixMicro()
 }

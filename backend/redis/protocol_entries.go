@@ -8,70 +8,70 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// keptFor is the time for which an entry is remembered after its Release failed.
-const keptFor = time.Hour
+// failedReleaseLife is the time for which an entry is remembered after its Release failed.
+const failedReleaseLife = time.Hour
 
-// entries tracks the queue entries of waiters that have given up, until a Release removes them.
-type entries struct {
-	mu     sync.Mutex
-	m      map[ownerID]entry
-	failed map[string]backend.Lease // the leases whose Release failed, by their waiter's ID
+// abandonedEntries tracks the queue entries of waiters that have given up, until a Release removes them.
+type abandonedEntries struct {
+	mu             sync.Mutex
+	byOwner        map[ownerID]queueEntry
+	failedReleases map[string]backend.Lease // the leases whose Release failed, by their waiter's ID
 }
 
-// entry is a waiter's entry in the queue of a lock.
-type entry struct {
-	id   string // the waiter's ID
-	text string
+// queueEntry is a waiter's entry in the queue of a lock.
+type queueEntry struct {
+	waiterID string // the waiter's ID
+	text     string
 }
 
-func (e *entries) add(l backend.Lease, id, text string) {
+func (e *abandonedEntries) add(l backend.Lease, id, text string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.m == nil {
-		e.m = make(map[ownerID]entry)
-		e.failed = make(map[string]backend.Lease)
+	if e.byOwner == nil {
+		e.byOwner = make(map[ownerID]queueEntry)
+		e.failedReleases = make(map[string]backend.Lease)
 	}
-	e.m[idOf(l)] = entry{id, text}
+	e.byOwner[ownerIDOf(l)] = queueEntry{id, text}
 }
 
-// of returns the text of a lease's entry, or "" if it has none.
-func (e *entries) of(l backend.Lease) string {
+// textOf returns the text of a lease's entry, or "" if it has none.
+func (e *abandonedEntries) textOf(l backend.Lease) string {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	return e.m[idOf(l)].text
+	return e.byOwner[ownerIDOf(l)].text
 }
 
-func (e *entries) remove(l backend.Lease) {
+func (e *abandonedEntries) remove(l backend.Lease) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.failed, e.m[idOf(l)].id)
-	delete(e.m, idOf(l))
+	delete(e.failedReleases, e.byOwner[ownerIDOf(l)].waiterID)
+	delete(e.byOwner, ownerIDOf(l))
 }
 
-// keep notes that a lease's entry may still be in the queue after its Release.
-func (e *entries) keep(l backend.Lease) {
+// noteFailedRelease notes that a lease's entry may still be in the queue after its Release.
+func (e *abandonedEntries) noteFailedRelease(l backend.Lease) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	one, ok := e.m[idOf(l)]
-	if _, known := e.failed[one.id]; !ok || known {
+	one, ok := e.byOwner[ownerIDOf(l)]
+	if _, known := e.failedReleases[one.waiterID]; !ok || known {
 		return
 	}
 	l.Token = 0
-	e.failed[one.id] = l
-	id := one.id
+	e.failedReleases[one.waiterID] = l
+	id := one.waiterID
 	all := weak.Make(e) // a weak pointer, so that the timer does not keep a closed Backend in memory
-	time.AfterFunc(keptFor, func() {
+	time.AfterFunc(failedReleaseLife, func() {
 		if e := all.Value(); e != nil {
-			l, _ := e.kept(id)
+			l, _ := e.failedRelease(id)
 			e.remove(l)
 		}
 	})
 }
 
-// kept returns the lease of an entry that may still be in the queue.
-func (e *entries) kept(id string) (backend.Lease, bool) {
+// failedRelease returns the lease of an entry that may still be in the queue.
+func (e *abandonedEntries) failedRelease(id string) (backend.Lease, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	l, ok := e.failed[id]
+	l, ok := e.failedReleases[id]
 	return l, ok
 }

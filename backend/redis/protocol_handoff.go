@@ -26,7 +26,7 @@ const (
 // first waiter in the same step. The stored key of this queue is named "line".
 type handoff struct {
 	scripted
-	entries             entries
+	entries             abandonedEntries
 	releaseInBackground func(backend.Lease) // Backend.releaseInBackground
 }
 
@@ -44,9 +44,9 @@ func (h *handoff) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 // its grant from the next request.
 func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner string, join func(entry string, joinedAt int64) (reply, error)) (seen backend.Lease, err error) {
 	id := newWaiterID()
-	w, err := h.listenInQueue(ctx, h.subscribers.all, want.Key, id)
+	w, err := h.listenInQueue(ctx, h.subscribers.main, want.Key, id)
 	if err != nil {
-		return seen, unsentWait{err}
+		return seen, unsentWaitError{err}
 	}
 	defer w.Leave()
 	entry := fmt.Sprintf("%s %s %d %d %s", id, w.inbox, want.TTL.Milliseconds(), int64(want.Token), nextOwner)
@@ -78,9 +78,9 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 		}
 		switch {
 		case seen.Key == "" && !joined && !h.mayHaveArrived(want, err):
-			return seen, unsentWait{err}
+			return seen, unsentWaitError{err}
 		case err != nil:
-			return seen, last.explainEndless(ctx, err)
+			return seen, last.explainNoExpiry(ctx, err)
 		case r.outcome == ownerReleased:
 			return seen, backend.ErrHeld
 		case r.outcome == succeeded:
@@ -96,7 +96,7 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 		seen.Ticket = backend.RankTicket(joinedAt)
 		told, err := w.Wait(ctx, w.delayInQueue(r))
 		if err != nil {
-			return seen, r.explainEndless(ctx, err)
+			return seen, r.explainNoExpiry(ctx, err)
 		}
 		if got, ok := parseGrant(told).lease(want, sent, r.time); ok && h.trustsGrant(want) {
 			if got.Start.Before(first) {
@@ -114,10 +114,10 @@ func (h *handoff) mayHaveArrived(want backend.Lease, err error) bool {
 	return err == nil || client.IsReply(err) || h.owners.state(want).strayAcquire
 }
 
-// unsentWait is the error of a wait that has ended before it could ask for the lock.
-type unsentWait struct{ error }
+// unsentWaitError is the error of a wait that has ended before it could ask for the lock.
+type unsentWaitError struct{ error }
 
-func (e unsentWait) Unwrap() error { return e.error }
+func (e unsentWaitError) Unwrap() error { return e.error }
 
 // trustsGrant reports whether a message can grant want. Otherwise the message is only a hint to ask again. That is
 // so for a reader; on a cluster, where an earlier version of lua/pass.lua may send grants to several waiters; and
@@ -132,8 +132,8 @@ func (h *handoff) join(ctx context.Context, want backend.Lease, entry string, jo
 	value := h.value(want)
 	return h.owners.doGrant(ctx, want, value, func() (reply, error) {
 		return h.runScript(ctx, joinScript, append(handoffKeys(want.Key), parkKey(want.Key)), value,
-			want.TTL.Milliseconds(), int64(want.Token), (want.TTL + counterLife).Milliseconds(),
-			&secret{owner: entry}, joinedAt, passedTerm.Milliseconds(), queueLife.Milliseconds())
+			want.TTL.Milliseconds(), int64(want.Token), (want.TTL + heldCounterMargin).Milliseconds(),
+			&secretArg{owner: entry}, joinedAt, passedTerm.Milliseconds(), queueLife.Milliseconds())
 	})
 }
 
@@ -153,9 +153,9 @@ func handoffKeys(key string) []string {
 
 // grant is a lock that was passed to a waiter. The zero value means no grant.
 type grant struct {
-	token backend.Token
-	term  time.Duration
-	at    int64 // by the server's clock, in microseconds
+	token     backend.Token
+	term      time.Duration
+	grantedAt int64 // by the server's clock, in microseconds
 }
 
 // parseGrant returns the last grant among the messages. A grant's message has four numbers: the waiter's ID, the
@@ -173,7 +173,7 @@ func parseGrant(told []wake.Message) (g grant) {
 		}
 		if err == nil {
 			millis := min(time.Duration(n[2]), passedTerm/time.Millisecond)
-			g = grant{token: backend.Token(n[1]), term: millis * time.Millisecond, at: int64(n[3])}
+			g = grant{token: backend.Token(n[1]), term: millis * time.Millisecond, grantedAt: int64(n[3])}
 		}
 	}
 	return g
@@ -183,8 +183,8 @@ func parseGrant(told []wake.Message) (g grant) {
 // request left, and read is the server's time in its reply. The grant has the server's time too. Adding the
 // difference of the server's times, less the drift, to sent gives a local time before the grant, even if the grant
 // is older than the reply. A result in the future means that a clock was set or this machine was suspended.
-func (g grant) lease(want backend.Lease, sent, read time.Time) (got backend.Lease, ok bool) {
-	between := time.UnixMicro(g.at).Sub(read)
+func (g grant) lease(want backend.Lease, sent, serverTime time.Time) (got backend.Lease, ok bool) {
+	between := time.UnixMicro(g.grantedAt).Sub(serverTime)
 	now := time.Now()
 	want.Start = sent.Add(between - backend.Drift(between.Abs()))
 	want.TTL = g.term
@@ -193,8 +193,8 @@ func (g grant) lease(want backend.Lease, sent, read time.Time) (got backend.Leas
 }
 
 // release passes the lock to the first waiter, or leaves the queue.
-func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
-	entry := h.entries.of(held)
+func (h *handoff) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
+	entry := h.entries.textOf(held)
 	// Try the cheap release only if the token is the time of the request, which is usual for a lock that was free.
 	// Otherwise the lock was passed to this holder, or was renewed since. Others may then be waiting, and the
 	// script finds that out.
@@ -205,24 +205,24 @@ func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret
 		}
 	}
 	r, err := h.runScript(ctx, passScript, handoffKeys(held.Key), value,
-		tombstone.Milliseconds(), wakeChannel(held.Key), &secret{owner: entry},
-		passedTerm.Milliseconds(), (h.maxTTL + counterLife).Milliseconds(), queueLife.Milliseconds(), h.keepCounter.Milliseconds())
+		tombstone.Milliseconds(), wakeChannel(held.Key), &secretArg{owner: entry},
+		passedTerm.Milliseconds(), (h.maxTTL + heldCounterMargin).Milliseconds(), queueLife.Milliseconds(), h.keepCounter.Milliseconds())
 	if err != nil && strings.Contains(err.Error(), "WRONGTYPE") { // Redis 6 puts other words before WRONGTYPE
 		// Another program wrote to the queue or the counter. Release the lock without passing it on.
-		value.answered()
+		value.noteAnswered()
 		r, err = h.releaseByScript(ctx, held, value, tombstone)
 	}
-	h.released(held, err)
+	h.noteRelease(held, err)
 	return r, err
 }
 
-// released forgets the queue entry of a lease after its release. If the release has failed with err, it keeps the
+// noteRelease forgets the queue entry of a lease after its release. If the release has failed with err, it keeps the
 // entry for releaseUnclaimed.
-func (h *handoff) released(held backend.Lease, err error) {
+func (h *handoff) noteRelease(held backend.Lease, err error) {
 	if err == nil {
 		h.entries.remove(held)
 	} else {
-		h.entries.keep(held)
+		h.entries.noteFailedRelease(held)
 	}
 }
 
@@ -230,7 +230,7 @@ func (h *handoff) released(held backend.Lease, err error) {
 // queue. Otherwise all other waiters would wait until the term of that grant ends.
 func (h *handoff) releaseUnclaimed(m wake.Message) {
 	id, _, _ := strings.Cut(m.Text, " ")
-	if stray, ok := h.entries.kept(id); ok {
+	if stray, ok := h.entries.failedRelease(id); ok {
 		h.releaseInBackground(stray)
 	}
 }

@@ -23,10 +23,10 @@ import (
 // waiter a round trip: its process receives the grant and declines it.
 func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		b := newBubble(t, 1)
-		join := func() *network { return &network{bubble: b, dice: rand.New(rand.NewPCG(1, 2))} }
+		b := newSimServer(t, 1)
+		join := func() *simNetwork { return &simNetwork{simServer: b, random: rand.New(rand.NewPCG(1, 2))} }
 		one, two := newBackend(t, join().client(t)), newBackend(t, join().client(t))
-		holder, first, second := lease("k", 10*time.Second), lease("k", 10*time.Second), lease("k", 10*time.Second)
+		holder, first, second := newLease("k", 10*time.Second), newLease("k", 10*time.Second), newLease("k", 10*time.Second)
 		if _, err := two.Acquire(t.Context(), holder); err != nil {
 			t.Fatal(err)
 		}
@@ -49,7 +49,7 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 			waited <- err
 		}()
 		time.Sleep(time.Second)
-		insist(t, func() error { return two.Renew(t.Context(), holder) }) // all are connected again
+		retryWhileUnknown(t, func() error { return two.Renew(t.Context(), holder) }) // all are connected again
 		released := time.Now()
 		if err := two.Release(t.Context(), holder); err != nil {
 			t.Error(err)
@@ -60,14 +60,14 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 		if err := three.Release(t.Context(), second); err != nil {
 			t.Error(err)
 		}
-		b.leftNothing(t)
+		b.wantNothingLeft(t)
 	})
 }
 
 // Nobody cleans up a queue whose last process died, so it expires by itself. That holds even if the
 // lock could not be passed on and the dequeued waiter was put back.
-func TestHandoffQueueThatIsPutBackEnds(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
 		inbox := c.Subscribe(ctx, "distmutex:1:wake:dead") // it dies only afterwards, or its entry would be dropped
@@ -79,11 +79,11 @@ func TestHandoffQueueThatIsPutBackEnds(t *testing.T) {
 			"release": func(held backend.Lease) { mustRelease(t, b, held) },
 			"wait": func(backend.Lease) { // the lock is free, and not for whoever comes last
 				c.Del(ctx, "k")
-				_, err := b.Wait(ctx, lease("k", time.Second))
+				_, err := b.Wait(ctx, newLease("k", time.Second))
 				wantCause(t, "wait", err, "token counter")
 			},
 		} {
-			held := mustAcquire(t, b, lease("k", 10*time.Second))
+			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
 			c.Expire(ctx, redis.HandoffKey("k"), time.Minute)
 			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute) // so nothing is granted
@@ -97,11 +97,11 @@ func TestHandoffQueueThatIsPutBackEnds(t *testing.T) {
 }
 
 // An entry that could not be removed does not keep a Backend in memory.
-func TestClosedBackendIsForgotten(t *testing.T) {
+func TestClosedBackendIsGarbageCollected(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
 	p := redistest.NewProxy(t, s.Addr)
-	mustAcquire(t, newBackend(t, s.Client()), lease("k", 20*time.Second))
+	mustAcquire(t, newBackend(t, s.Client()), newLease("k", 20*time.Second))
 	client := defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
 	closed := func() weak.Pointer[redis.Backend] {
 		b, err := redis.New(client, nil)
@@ -110,7 +110,7 @@ func TestClosedBackendIsForgotten(t *testing.T) {
 		}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		want, waited := lease("k", 10*time.Second), make(chan error)
+		want, waited := newLease("k", 10*time.Second), make(chan error)
 		go func() { _, err := b.Wait(ctx, want); waited <- err }()
 		eventually(t, "it is in the queue", func() bool { return s.Look().ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
 		cancel()
@@ -120,7 +120,7 @@ func TestClosedBackendIsForgotten(t *testing.T) {
 		if err := b.Release(t.Context(), want); err == nil {
 			t.Error("a server that can't be reached was left")
 		}
-		closeWithin(t, b)
+		mustClose(t, b)
 		return weak.Make(b)
 	}()
 	eventually(t, "it is forgotten", func() bool { runtime.GC(); return closed.Value() == nil })
@@ -128,28 +128,28 @@ func TestClosedBackendIsForgotten(t *testing.T) {
 
 // Foreign data beside a lock does not prevent its release, and a caller that tries to join the
 // queue gets an error.
-func TestWrongTypeBesideTheLock(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestReleaseSurvivesASideKeyOfTheWrongType(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		c.Set(ctx, redis.HandoffKey("k"), "by hand", time.Minute)
-		want := lease("k", 10*time.Second)
+		want := newLease("k", 10*time.Second)
 		_, err := b.Wait(ctx, want)
 		wantCause(t, "wait", err, "WRONGTYPE")
 		mustRelease(t, b, want)
 		mustRelease(t, b, held)
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 
 		c.Del(ctx, redis.HandoffKey("k"))
-		held = mustAcquire(t, b, lease("k", 10*time.Second))
+		held = mustAcquire(t, b, newLease("k", 10*time.Second))
 		c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
 		c.Del(ctx, redis.CounterKey("k"))
 		c.HSet(ctx, redis.CounterKey("k"), "by", "hand")
 		mustRelease(t, b, held)
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 	})
@@ -158,17 +158,17 @@ func TestWrongTypeBesideTheLock(t *testing.T) {
 // A virtual machine may be restored twice from one snapshot. What its processes lock
 // after that, each does for itself, though both hear all that either is told.
 func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, other := s.Client(), newBackend(t, s.Client())
 		one, copied := newBackend(t, s.Client()), newBackend(t, s.Client())
 		copied.CopyOf(one)
-		first, second := lease("first", 20*time.Second), lease("second", 20*time.Second)
-		heldFirst, heldSecond := mustAcquire(t, other, lease("first", 20*time.Second)), mustAcquire(t, other, lease("second", 20*time.Second))
+		first, second := newLease("first", 20*time.Second), newLease("second", 20*time.Second)
+		heldFirst, heldSecond := mustAcquire(t, other, newLease("first", 20*time.Second)), mustAcquire(t, other, newLease("second", 20*time.Second))
 		gotFirst, gotSecond := queueWaiter(t, one, c, first), queueWaiter(t, copied, c, second)
 		mustRelease(t, other, heldFirst)
-		a := (<-gotFirst).of(t, first)
+		a := (<-gotFirst).mustGrant(t, first)
 		mustRelease(t, other, heldSecond)
-		b := (<-gotSecond).of(t, second)
+		b := (<-gotSecond).mustGrant(t, second)
 		if a.Token == b.Token {
 			t.Errorf("the grant of one counts for the other: both have token %d", a.Token)
 		}
@@ -180,7 +180,7 @@ func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
 // The address of a server leads to its replica now, which was promoted, and the old
 // primary lives on as a replica of that. Who still listens there hears of no grant,
 // since the primary counts only its own listeners; and soon listens to the primary.
-func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
+func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -188,16 +188,16 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 		old, next := servers[0], servers[1]
 		var addr atomic.Value
 		addr.Store(old.Addr)
-		moved := newBackend(t, defaultClient(t, old.Addr, leadingTo(&addr)))
-		held := mustAcquire(t, moved, lease("k", 30*time.Second))
-		want := lease("k", 20*time.Second)
+		moved := newBackend(t, defaultClient(t, old.Addr, withDialTarget(&addr)))
+		held := mustAcquire(t, moved, newLease("k", 30*time.Second))
+		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, moved, old.Client(), want)
-		follow(t, next, old.Addr)
+		makeReplicaOf(t, next, old.Addr)
 		eventually(t, "the replica has all", func() bool {
 			return next.Client().Exists(t.Context(), "k", redis.HandoffKey("k")).Val() == 2
 		})
 		next.Client().Do(t.Context(), "replicaof", "no", "one")
-		follow(t, old, next.Addr)
+		makeReplicaOf(t, old, next.Addr)
 		addr.Store(next.Addr)
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -210,7 +210,7 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 			return next.Client().ZCard(t.Context(), redis.HandoffKey("k")).Val() >= 3
 		})
 		mustRelease(t, moved, held)
-		last := (<-got).of(t, want)
+		last := (<-got).mustGrant(t, want)
 		if ownerOf(next.Client(), "k") != want.Owner {
 			t.Error("two have the lock")
 		}
@@ -220,8 +220,8 @@ func TestWhoListensToAReplicaHearsOfNoGrant(t *testing.T) {
 	})
 }
 
-// leadingTo makes a client whose address leads to another from time to time.
-func leadingTo(addr *atomic.Value) func(*goredis.Options) {
+// withDialTarget makes a client whose address leads to another from time to time.
+func withDialTarget(addr *atomic.Value) func(*goredis.Options) {
 	return func(o *goredis.Options) {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "tcp", addr.Load().(string))
@@ -232,9 +232,9 @@ func leadingTo(addr *atomic.Value) func(*goredis.Options) {
 // takeTurns waits for the lock, holds it for a moment, and so on.
 func takeTurns(ctx context.Context, b *redis.Backend) {
 	for ctx.Err() == nil {
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		if _, err := b.Wait(ctx, want); err == nil {
-			pause(ctx, 20*time.Millisecond)
+			sleepUnlessDone(ctx, 20*time.Millisecond)
 		}
 		_ = b.Release(context.WithoutCancel(ctx), want)
 	}
@@ -247,8 +247,8 @@ func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
 		b.SetHeartbeat(time.Second) // a silent subscription lasts for two: in that time it asks
-		held := mustAcquire(t, other, lease("k", 20*time.Second))
-		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		held := mustAcquire(t, other, newLease("k", 20*time.Second))
+		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		next := queueWaiter(t, other, c, second)
 		deaf := p.KeepReply(1, "subscribe")
@@ -260,7 +260,7 @@ func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 		if ownerOf(c, "k") != first.Owner {
 			t.Fatal("the lock is not the first one's")
 		}
-		releaseShort(t, b, (<-got).of(t, first))
-		releaseShort(t, other, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).mustGrant(t, first))
+		releaseShort(t, other, (<-next).mustGrant(t, second))
 	})
 }

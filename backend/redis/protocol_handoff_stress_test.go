@@ -17,21 +17,21 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-var stormFor = flag.Duration("storm", 2*time.Second, "how long TestStormOverTheHandoffQueue runs for each flavour")
+var stormDuration = flag.Duration("storm", 2*time.Second, "how long TestStormOverTheHandoffQueue runs for each flavour")
 
-// storm is clients that contend for one key over a network that fails.
-type storm struct {
+// handoffStorm is clients that contend for one key over a network that fails.
+type handoffStorm struct {
 	longestWait time.Duration // of one who waits, at most
 
-	mu     sync.Mutex
-	holds  []stormHold
-	passed int // grants that were waited for
+	mu           sync.Mutex
+	holds        []stormHold
+	waitedGrants int // grants that were waited for
 }
 
 // stormHold is a hold as its client saw it.
 type stormHold struct {
-	asked, told, ended time.Time
-	token              backend.Token
+	asked, granted, ended time.Time
+	token                 backend.Token
 }
 
 // Whatever becomes of requests, answers and news, no two hold at once, from when
@@ -43,7 +43,7 @@ func TestStormOverTheHandoffQueue(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		t.Parallel()
 		s := redistest.Start(t, f, 1)[0]
-		st := storm{longestWait: 2 * time.Second}
+		st := handoffStorm{longestWait: 2 * time.Second}
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
 		defer all.Wait()
@@ -55,14 +55,14 @@ func TestStormOverTheHandoffQueue(t *testing.T) {
 			}))
 			all.Go(func() { injectFaults(ctx, p) })
 			for range 3 {
-				all.Go(func() { st.play(ctx, b) })
+				all.Go(func() { st.runClient(ctx, b) })
 			}
 		}
-		pause(ctx, *stormFor)
-		eventually(t, "one who waited got the lock", func() bool { return st.waitedFor() > 0 })
+		sleepUnlessDone(ctx, *stormDuration)
+		eventually(t, "one who waited got the lock", func() bool { return st.waitedGrantCount() > 0 })
 		cancel()
 		all.Wait()
-		st.judge(t)
+		st.checkHolds(t)
 	})
 }
 
@@ -83,48 +83,48 @@ func injectFaults(ctx context.Context, p *redistest.Proxy) {
 		case 4:
 			p.KeepReply(1, "eval")
 		}
-		pause(ctx, lasts)
+		sleepUnlessDone(ctx, lasts)
 		p.BlackHole(false)
 		p.Delay(0, 0)
-		pause(ctx, rand.N(500*time.Millisecond))
+		sleepUnlessDone(ctx, rand.N(500*time.Millisecond))
 	}
 }
 
-func pause(ctx context.Context, d time.Duration) {
+func sleepUnlessDone(ctx context.Context, d time.Duration) {
 	select {
 	case <-time.After(d):
 	case <-ctx.Done():
 	}
 }
 
-// play takes the key again and again.
-func (st *storm) play(ctx context.Context, b *redis.Backend) {
+// runClient takes the key again and again.
+func (st *handoffStorm) runClient(ctx context.Context, b *redis.Backend) {
 	const term = 250 * time.Millisecond
 	for ctx.Err() == nil {
 		h := stormHold{asked: time.Now()}
-		want := lease("k", term)
+		want := newLease("k", term)
 		waiting, cancel := context.WithTimeout(ctx, rand.N(st.longestWait))
 		got, err := b.Acquire(waiting, want)
 		if err != nil {
-			want = lease("k", term)
+			want = newLease("k", term)
 			if got, err = b.Wait(waiting, want); err == nil {
-				st.count()
+				st.countWaitedGrant()
 			}
 		}
 		cancel()
-		h.told, h.token = time.Now(), got.Token
+		h.granted, h.token = time.Now(), got.Token
 		if err == nil && got.Start.IsZero() {
 			got.Start = want.Start
 		}
-		if err == nil && h.told.Before(got.Until()) {
+		if err == nil && h.granted.Before(got.Until()) {
 			if rand.N(4) > 0 { // else it is over when its term is
-				pause(ctx, rand.N(term/8))
+				sleepUnlessDone(ctx, rand.N(term/8))
 				h.ended = time.Now()
 			}
 			if h.ended.IsZero() || h.ended.After(got.Until()) {
 				h.ended = got.Until()
 			}
-			st.note(h)
+			st.recordHold(h)
 			time.Sleep(time.Until(h.ended))
 		}
 		if err != nil || rand.N(8) > 0 { // else it dies
@@ -135,33 +135,33 @@ func (st *storm) play(ctx context.Context, b *redis.Backend) {
 	}
 }
 
-func (st *storm) note(h stormHold) {
+func (st *handoffStorm) recordHold(h stormHold) {
 	st.mu.Lock()
 	defer st.mu.Unlock()
 	st.holds = append(st.holds, h)
 }
 
-func (st *storm) count() {
+func (st *handoffStorm) countWaitedGrant() {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	st.passed++
+	st.waitedGrants++
 }
 
-func (st *storm) waitedFor() int {
+func (st *handoffStorm) waitedGrantCount() int {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	return st.passed
+	return st.waitedGrants
 }
 
-func (st *storm) judge(t *testing.T) {
-	t.Logf("%d holds, %d of them waited for", len(st.holds), st.passed)
-	slices.SortFunc(st.holds, func(a, b stormHold) int { return a.told.Compare(b.told) })
+func (st *handoffStorm) checkHolds(t *testing.T) {
+	t.Logf("%d holds, %d of them waited for", len(st.holds), st.waitedGrants)
+	slices.SortFunc(st.holds, func(a, b stormHold) int { return a.granted.Compare(b.granted) })
 	for i, b := range st.holds {
 		for _, a := range st.holds[max(0, i-100):i] {
 			switch {
-			case b.told.Before(a.ended):
-				t.Errorf("token %d was held until %v after token %d was", a.token, a.ended.Sub(b.told), b.token)
-			case a.told.Before(b.asked) && a.token >= b.token:
+			case b.granted.Before(a.ended):
+				t.Errorf("token %d was held until %v after token %d was", a.token, a.ended.Sub(b.granted), b.token)
+			case a.granted.Before(b.asked) && a.token >= b.token:
 				t.Errorf("token %d, and later %d", a.token, b.token)
 			}
 		}

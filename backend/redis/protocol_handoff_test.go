@@ -15,21 +15,21 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// grant is what a Wait returned.
-type grant struct {
+// waitResult is what a Wait returned.
+type waitResult struct {
 	backend.Lease
 	err error
 }
 
 // queueWaiter runs Wait in the background, and returns when the waiter is in the queue.
-func queueWaiter(t *testing.T, b backend.Backend, c *goredis.Client, want backend.Lease) <-chan grant {
+func queueWaiter(t *testing.T, b backend.Backend, c *goredis.Client, want backend.Lease) <-chan waitResult {
 	t.Helper()
 	w, _ := backend.As[backend.Waiter](b)
 	before := c.ZCard(t.Context(), redis.HandoffKey(want.Key)).Val()
-	got := make(chan grant, 1)
+	got := make(chan waitResult, 1)
 	go func() {
 		l, err := w.Wait(t.Context(), want)
-		got <- grant{l, err}
+		got <- waitResult{l, err}
 	}()
 	eventually(t, "it is in the queue", func() bool {
 		return c.ZCard(context.Background(), redis.HandoffKey(want.Key)).Val() > before
@@ -37,7 +37,7 @@ func queueWaiter(t *testing.T, b backend.Backend, c *goredis.Client, want backen
 	return got
 }
 
-func (g grant) of(t *testing.T, want backend.Lease) backend.Lease {
+func (g waitResult) mustGrant(t *testing.T, want backend.Lease) backend.Lease {
 	t.Helper()
 	if g.err != nil || g.Owner != want.Owner || g.TTL <= 0 {
 		t.Fatalf("wait: got %v with a term of %v, want a grant", g.err, g.TTL)
@@ -48,19 +48,19 @@ func (g grant) of(t *testing.T, want backend.Lease) backend.Lease {
 // Who waits gets the lock in the order of coming, whichever client it is of, with
 // tokens that rise; and it lasts when it is renewed.
 func TestHandoffIsFirstComeFirstServed(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		clients := []*redis.Backend{newBackend(t, s.Client()), newBackend(t, defaultClient(t, s.Addr))}
-		holder, last := clients[0], mustAcquire(t, clients[0], lease("k", 20*time.Second))
+		holder, last := clients[0], mustAcquire(t, clients[0], newLease("k", 20*time.Second))
 		var wants []backend.Lease
-		var all []<-chan grant
+		var all []<-chan waitResult
 		for i := range 6 {
-			wants = append(wants, lease("k", 20*time.Second))
+			wants = append(wants, newLease("k", 20*time.Second))
 			all = append(all, queueWaiter(t, clients[i%2], c, wants[i]))
 		}
 		for i, want := range wants {
 			mustRelease(t, holder, last)
-			got := (<-all[i]).of(t, want)
+			got := (<-all[i]).mustGrant(t, want)
 			if got.Token <= last.Token {
 				t.Errorf("token %d after %d", got.Token, last.Token)
 			}
@@ -81,42 +81,42 @@ func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b, gone := newBackend(t, s.Client()), newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
-		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
+		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		lost := queueWaiter(t, gone, c, first)
 		got := queueWaiter(t, b, c, second)
-		closeWithin(t, gone)
+		mustClose(t, gone)
 		if g := <-lost; !errors.Is(g.err, goredis.ErrClosed) {
 			t.Errorf("wait: got %v, want goredis.ErrClosed", g.err)
 		}
-		eventually(t, "nobody listens for it", func() bool { return subscribers(t, c) == 1 })
+		eventually(t, "nobody listens for it", func() bool { return subscriberCount(t, c) == 1 })
 		mustRelease(t, b, held)
 		if owner := ownerOf(c, "k"); owner != second.Owner {
 			t.Error("the lock is not the second one's")
 		}
-		releaseShort(t, b, (<-got).of(t, second))
+		releaseShort(t, b, (<-got).mustGrant(t, second))
 	})
 }
 
 // One that listens and does nothing costs two seconds, as one that was stopped.
 func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		listens := c.Subscribe(ctx, "distmutex:1:wake:stopped")
 		defer listens.Close()
 		if _, err := listens.Receive(ctx); err != nil {
 			t.Fatal(err)
 		}
 		c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:stopped 20000 0 nobody"})
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, want)
 		mustRelease(t, b, held)
 		if left := c.PTTL(ctx, "k").Val(); ownerOf(c, "k") != "nobody" || left > 2*time.Second {
 			t.Errorf("it is %q for %v, want nobody's for two seconds at most", ownerOf(c, "k"), left)
 		}
-		releaseShort(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).mustGrant(t, want))
 	})
 }
 
@@ -126,8 +126,8 @@ func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b, other := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, s.Client())
-		held := mustAcquire(t, other, lease("k", 20*time.Second))
-		want, behind := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		held := mustAcquire(t, other, newLease("k", 20*time.Second))
+		want, behind := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, want)
 		was := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()[0]
 		next := queueWaiter(t, other, c, behind)
@@ -137,81 +137,81 @@ func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 			entries := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()
 			return len(entries) == 1 && entries[0] == was
 		})
-		eventually(t, "both listen", func() bool { return subscribers(t, c) == 2 })
+		eventually(t, "both listen", func() bool { return subscriberCount(t, c) == 2 })
 		mustRelease(t, other, held)
-		releaseShort(t, b, (<-got).of(t, want))
-		releaseShort(t, other, (<-next).of(t, behind))
+		releaseShort(t, b, (<-got).mustGrant(t, want))
+		releaseShort(t, other, (<-next).mustGrant(t, behind))
 	})
 }
 
 // No notification is sent when a plain client deletes the lock. The next caller finds it free and
 // passes it to the first waiter.
-func TestLockThatIsDeletedByHandIsTheFirstOnes(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestLockDeletedByHandGoesToTheFirstWaiter(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, s.Client())
-		mustAcquire(t, b, lease("k", 20*time.Second))
-		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		mustAcquire(t, b, newLease("k", 20*time.Second))
+		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		c.Del(t.Context(), "k")
-		later := make(chan grant, 1)
+		later := make(chan waitResult, 1)
 		go func() {
 			l, err := b.Wait(t.Context(), second)
-			later <- grant{l, err}
+			later <- waitResult{l, err}
 		}()
-		releaseShort(t, b, (<-got).of(t, first))
-		releaseShort(t, b, (<-later).of(t, second))
+		releaseShort(t, b, (<-got).mustGrant(t, first))
+		releaseShort(t, b, (<-later).mustGrant(t, second))
 	})
 }
 
 // Clients with and without a queue exclude each other, and none is left waiting.
 func TestHandoffBesideClientsThatDoNotQueue(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		b, hinted := newBackend(t, s.Client()), unordered(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
-		hint := waiting(t, hinted, t.Context(), "k")
+		b, hinted := newBackend(t, s.Client()), newUnorderedBackend(t, s.Client())
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
+		hint := startWait(t, hinted, t.Context(), "k")
 		eventually(t, "it listens", func() bool { return hinted.Listening("k") })
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, want)
 		mustRelease(t, b, held)
-		held = (<-got).of(t, want)
-		if _, err := hinted.Acquire(t.Context(), lease("k", time.Second)); !errors.Is(err, backend.ErrHeld) {
+		held = (<-got).mustGrant(t, want)
+		if _, err := hinted.Acquire(t.Context(), newLease("k", time.Second)); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("acquire: got %v, want ErrHeld", err)
 		}
 		mustRelease(t, b, held) // the queue is empty
 		if err := <-hint; err != nil {
 			t.Error(err)
 		}
-		held = mustAcquire(t, hinted, lease("k", 20*time.Second))
-		want = lease("k", 20*time.Second)
+		held = mustAcquire(t, hinted, newLease("k", 20*time.Second))
+		want = newLease("k", 20*time.Second)
 		got = queueWaiter(t, b, c, want)
 		mustRelease(t, hinted, held) // this client knows of no queue
-		releaseShort(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).mustGrant(t, want))
 	})
 }
 
-// honoursFloors passes a lock to one who asked for a token far ahead.
-func honoursFloors(t *testing.T, b, other backend.Backend) {
-	held := mustAcquire(t, b, lease("floor", 10*time.Second))
-	want := lease("floor", 10*time.Second)
+// checkHandoffFloor passes a lock to one who asked for a token far ahead.
+func checkHandoffFloor(t *testing.T, b, other backend.Backend) {
+	held := mustAcquire(t, b, newLease("floor", 10*time.Second))
+	want := newLease("floor", 10*time.Second)
 	want.Token = held.Token + 1_000_000_000
-	got := make(chan grant, 1)
+	got := make(chan waitResult, 1)
 	go func() {
 		w, _ := backend.As[backend.Waiter](other)
 		l, err := w.Wait(t.Context(), want)
-		got <- grant{l, err}
+		got <- waitResult{l, err}
 	}()
 	mustRelease(t, b, held)
-	if g := (<-got).of(t, want); g.Token < want.Token {
+	if g := (<-got).mustGrant(t, want); g.Token < want.Token {
 		t.Errorf("noticed: token %d for a floor of %d", g.Token, want.Token)
 	}
 }
 
-// givesEntriesUp checks that the Release of a waiter that gave up removes its entry.
-func givesEntriesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
-	held := mustAcquire(t, b, lease("entry", 10*time.Second))
-	want := lease("entry", 10*time.Second)
+// checkEntryRemoved checks that the Release of a waiter that gave up removes its entry.
+func checkEntryRemoved(t *testing.T, b backend.Backend, c *goredis.Client) {
+	held := mustAcquire(t, b, newLease("entry", 10*time.Second))
+	want := newLease("entry", 10*time.Second)
 	ctx, cancel := context.WithCancel(t.Context())
 	w, _ := backend.As[backend.Waiter](b)
 	ended := make(chan error, 1)
@@ -234,32 +234,32 @@ func givesEntriesUp(t *testing.T, b backend.Backend, c *goredis.Client) {
 // What was passed counts from a moment that is surely before it was: by the
 // server's clock since its last answer, less the drift, from before that was asked
 // for. What a clock that was set says counts for nothing.
-func TestWhatWasPassedOnCountsFromBefore(t *testing.T) {
+func TestHandedOffTermStartsBeforeTheGrant(t *testing.T) {
 	now := time.Now()
 	server := time.UnixMicro(1_800_000_000_000_000)
-	want := lease("k", 10*time.Second)
+	want := newLease("k", 10*time.Second)
 	for name, c := range map[string]struct {
-		ago    time.Duration // since the question was sent
-		after  time.Duration // by the server's clock, from its answer to the grant
-		starts time.Duration // after the question
-		void   bool
+		sentAgo     time.Duration // since the question was sent
+		grantAfter  time.Duration // by the server's clock, from its answer to the grant
+		wantStart   time.Duration // after the question
+		wantInvalid bool
 	}{
-		"at once":                 {ago: 5 * time.Millisecond, after: time.Millisecond, starts: -1010 * time.Microsecond},
-		"before the answer":       {ago: 5 * time.Millisecond, after: -time.Second, starts: -1012 * time.Millisecond},
-		"long before the answer":  {ago: 5 * time.Millisecond, after: -2 * time.Second, void: true},
-		"a second later":          {ago: time.Second, after: 900 * time.Millisecond, starts: 889 * time.Millisecond},
-		"a clock set back":        {ago: time.Second, after: -time.Hour, void: true},
-		"a clock set ahead":       {ago: time.Second, after: time.Hour, void: true},
-		"news that is too late":   {ago: time.Minute, after: time.Second, void: true},
-		"a machine that slept on": {ago: time.Second, after: 10 * time.Second, void: true},
+		"at once":                 {sentAgo: 5 * time.Millisecond, grantAfter: time.Millisecond, wantStart: -1010 * time.Microsecond},
+		"before the answer":       {sentAgo: 5 * time.Millisecond, grantAfter: -time.Second, wantStart: -1012 * time.Millisecond},
+		"long before the answer":  {sentAgo: 5 * time.Millisecond, grantAfter: -2 * time.Second, wantInvalid: true},
+		"a second later":          {sentAgo: time.Second, grantAfter: 900 * time.Millisecond, wantStart: 889 * time.Millisecond},
+		"a clock set back":        {sentAgo: time.Second, grantAfter: -time.Hour, wantInvalid: true},
+		"a clock set ahead":       {sentAgo: time.Second, grantAfter: time.Hour, wantInvalid: true},
+		"news that is too late":   {sentAgo: time.Minute, grantAfter: time.Second, wantInvalid: true},
+		"a machine that slept on": {sentAgo: time.Second, grantAfter: 10 * time.Second, wantInvalid: true},
 	} {
-		sent := now.Add(-c.ago)
-		got, ok := redis.Passed(fmt.Sprintf("1 77 2000 %d", server.Add(c.after).UnixMicro()), want, sent, server)
+		sent := now.Add(-c.sentAgo)
+		got, ok := redis.Passed(fmt.Sprintf("1 77 2000 %d", server.Add(c.grantAfter).UnixMicro()), want, sent, server)
 		switch {
-		case ok == c.void:
+		case ok == c.wantInvalid:
 			t.Errorf("%s: it counts: %v", name, ok)
-		case ok && (got.TTL != 2*time.Second || got.Token != 77 || !got.Start.Equal(sent.Add(c.starts))):
-			t.Errorf("%s: token %d for %v from %v after it was asked for, want 77 for 2 s from %v", name, got.Token, got.TTL, got.Start.Sub(sent), c.starts)
+		case ok && (got.TTL != 2*time.Second || got.Token != 77 || !got.Start.Equal(sent.Add(c.wantStart))):
+			t.Errorf("%s: token %d for %v from %v after it was asked for, want 77 for 2 s from %v", name, got.Token, got.TTL, got.Start.Sub(sent), c.wantStart)
 		}
 	}
 }
@@ -271,7 +271,7 @@ func FuzzNews(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, message string) {
 		now := time.Now()
-		got, ok := redis.Passed(message, lease("k", 10*time.Second), now.Add(-time.Second), time.UnixMicro(1_800_000_000_000_000))
+		got, ok := redis.Passed(message, newLease("k", 10*time.Second), now.Add(-time.Second), time.UnixMicro(1_800_000_000_000_000))
 		if ok && (got.TTL > 2*time.Second || got.TTL <= 0 || got.Token < 0 || got.Token > backend.MaxToken || got.Start.After(time.Now())) {
 			t.Errorf("%q gives token %d for %v from %v", message, got.Token, got.TTL, got.Start)
 		}
@@ -288,8 +288,8 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 		}
 		c := s.Client()
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
-		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
+		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		s.SetClock(-time.Hour)
 		eventually(t, "its entry has the time of the new clock", func() bool {
@@ -298,8 +298,8 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 		})
 		next := queueWaiter(t, b, c, second)
 		mustRelease(t, b, held)
-		releaseShort(t, b, (<-got).of(t, first))
-		releaseShort(t, b, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).mustGrant(t, first))
+		releaseShort(t, b, (<-next).mustGrant(t, second))
 	})
 }
 
@@ -307,28 +307,28 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 func TestHandoffEntryOutlivesALostAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, c *goredis.Client, p *redistest.Proxy) {
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
-		held := mustAcquire(t, other, lease("k", 20*time.Second))
-		first, second := lease("k", 20*time.Second), lease("k", 20*time.Second)
+		held := mustAcquire(t, other, newLease("k", 20*time.Second))
+		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		next := queueWaiter(t, other, c, second)
 		<-p.LoseReply(1, first.Owner) // when it asks again
 		mustRelease(t, other, held)
-		releaseShort(t, b, (<-got).of(t, first))
-		releaseShort(t, other, (<-next).of(t, second))
+		releaseShort(t, b, (<-got).mustGrant(t, first))
+		releaseShort(t, other, (<-next).mustGrant(t, second))
 	})
 }
 
 // The next live waiter is notified at once, however many dead waiters are ahead of it.
 func TestHandoffPassesOverHundredsThatHaveGone(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b := s.Client(), newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 30*time.Second))
+		held := mustAcquire(t, b, newLease("k", 30*time.Second))
 		var gone []goredis.Z
 		for i := range 300 {
 			gone = append(gone, goredis.Z{Score: float64(i), Member: fmt.Sprintf("%d distmutex:1:wake:gone 20000 0 nobody", i)})
 		}
 		c.ZAdd(t.Context(), redis.HandoffKey("k"), gone...)
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, want)
 		mustRelease(t, b, held)
 		if n, err := c.ZCount(t.Context(), redis.HandoffKey("k"), "0", fmt.Sprint(len(gone))).Result(); n != 0 || err != nil {
@@ -337,6 +337,6 @@ func TestHandoffPassesOverHundredsThatHaveGone(t *testing.T) {
 		if owner := ownerOf(c, "k"); owner == "nobody" {
 			t.Fatal("one of them has the lock")
 		}
-		releaseShort(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).mustGrant(t, want))
 	})
 }

@@ -33,14 +33,14 @@ type poller interface {
 	poll(ctx context.Context, want backend.Lease) (reply, error)
 }
 
-// unqueued is the suffix of the ticket of a caller whose last wait was outside the queue.
-const unqueued = "!"
+// unqueuedSuffix is the suffix of the ticket of a caller whose last wait was outside the queue.
+const unqueuedSuffix = "!"
 
 func newHinted(s *server) *hinted {
 	return &hinted{poller: ticketQueue{scripted{server: s, hinted: true}}, outside: scripted{server: s}, server: s}
 }
 
-func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	var outside bool
 	want.Ticket, outside = h.ticketOf(want)
 	if outside {
@@ -49,7 +49,7 @@ func (h *hinted) acquire(ctx context.Context, want backend.Lease, value *secret)
 	return h.poller.acquire(ctx, want, value)
 }
 
-func (h *hinted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (h *hinted) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	held.Ticket, _ = h.ticketOf(held)
 	return h.poller.release(ctx, held, value, tombstone)
 }
@@ -67,31 +67,31 @@ func (h *hinted) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 		// the caller would get another ticket, and this ticket would stay in the queue.
 		return got, nil
 	}
-	got.Ticket = backend.RankTicket(cameAt(ticket))
+	got.Ticket = backend.RankTicket(ticketTime(ticket))
 	return got, err
 }
 
 // ticketOf returns the ticket with which a lease may be in the queue, and whether its last wait was
 // outside the queue.
 func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
-	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueued)
+	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueuedSuffix)
 }
 
 // ticketFor returns the caller's ticket, or makes a ticket from the primary's clock. Usually a recent attempt has
 // shown that clock. Otherwise reading the clock takes a request of its own: if the script that joins made the
 // ticket, nobody could remove the entry after a lost reply.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
-	if ticket, _ := h.ticketOf(want); cameAt(ticket) > 0 {
+	if ticket, _ := h.ticketOf(want); ticketTime(ticket) > 0 {
 		return ticket, nil
 	}
-	now := h.server.contended.now(want.Key)
+	now := h.server.contended.serverNow(want.Key)
 	rank := cmp.Or(backend.RankOf(want.Ticket), now)
 	// Send the request also if the key's primary is unknown, since the client knows where to subscribe only
 	// after a first reply.
 	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil
 	if rank == 0 || !knowsPrimary {
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
-			return h.server.runScript(ctx, clockScript, []string{want.Key}, &secret{})
+			return h.server.runScript(ctx, clockScript, []string{want.Key}, &secretArg{})
 		})
 		switch {
 		case err != nil:
@@ -107,7 +107,7 @@ func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, err
 // waitWithTicket returns a hint when it is the caller's turn, or when the key has another primary.
 func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket
-	subscriber, err := h.server.subscribers.of(want.Key)
+	subscriber, err := h.server.subscribers.forKey(want.Key)
 	if err != nil {
 		return hint, err
 	}
@@ -128,11 +128,11 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 			return h.waitOutside(ctx, subscriber, want)
 		}
 		if err != nil {
-			return hint, last.explainEndless(ctx, err)
+			return hint, last.explainNoExpiry(ctx, err)
 		}
 		hint.Ticket = want.Ticket
 		if !queued {
-			hint.Ticket += unqueued
+			hint.Ticket += unqueuedSuffix
 		}
 		if r.outcome != lockTaken {
 			return hint, nil
@@ -146,9 +146,9 @@ func (h *hinted) waitWithTicket(ctx context.Context, want backend.Lease) (hint b
 			try, err = awaitSubscription(ctx, w, r)
 		}
 		if err != nil {
-			return hint, r.explainEndless(ctx, err)
+			return hint, r.explainNoExpiry(ctx, err)
 		}
-		if current, _ := h.server.subscribers.of(want.Key); try || current != subscriber {
+		if current, _ := h.server.subscribers.forKey(want.Key); try || current != subscriber {
 			return hint, nil
 		}
 	}
@@ -173,7 +173,7 @@ func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 // server counts connections, and this waiter's connection is subscribed to insideChannel too. So the waiter shows
 // itself by outsideChannel.
 func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
-	hint.Ticket = want.Ticket + unqueued
+	hint.Ticket = want.Ticket + unqueuedSuffix
 	w, err := h.server.listenOutside(ctx, at, want.Key, outsideChannel(want.Key))
 	if err != nil {
 		return hint, err
@@ -185,7 +185,7 @@ func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want back
 	}
 	hint.Key = want.Key
 	if _, err := w.Wait(ctx, w.delayOutside(r)); err != nil {
-		return hint, r.explainEndless(ctx, err)
+		return hint, r.explainNoExpiry(ctx, err)
 	}
 	return hint, nil
 }

@@ -17,37 +17,37 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// queued tests the queue of the protocol hinted. Its keys have the hash tag of "{q}".
-type queued struct {
+// hintedRig tests the queue of the protocol hinted. Its keys have the hash tag of "{q}".
+type hintedRig struct {
 	servers []*redistest.Server
 	primary func() *redistest.Server
 	client  func(user, password string) goredis.UniversalClient
 }
 
-func queuedOnCluster(c *redistest.Cluster) queued {
-	return queued{c.Masters, func() *redistest.Server { return c.Owner("{q}") }, func(user, password string) goredis.UniversalClient {
-		o := patientCluster(redistest.Addrs(c.Masters)...)
+func hintedRigOnCluster(c *redistest.Cluster) hintedRig {
+	return hintedRig{c.Masters, func() *redistest.Server { return c.Owner("{q}") }, func(user, password string) goredis.UniversalClient {
+		o := patientClusterOptions(redistest.Addrs(c.Masters)...)
 		o.Username, o.Password = user, password
 		o.DisableRoutingPolicies = true
 		return goredis.NewClusterClient(o)
 	}}
 }
 
-func queuedBehind(s *redistest.Sentinels) queued {
-	return queued{[]*redistest.Server{s.Primary}, func() *redistest.Server { return s.Primary }, func(user, password string) goredis.UniversalClient {
+func hintedRigOnSentinels(s *redistest.Sentinels) hintedRig {
+	return hintedRig{[]*redistest.Server{s.Primary}, func() *redistest.Server { return s.Primary }, func(user, password string) goredis.UniversalClient {
 		return goredis.NewFailoverClient(&goredis.FailoverOptions{
 			MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience, Username: user, Password: password,
 		})
 	}}
 }
 
-func (q queued) run(t *testing.T) {
+func (q hintedRig) run(t *testing.T) {
 	q.runSingleCalls(t)
 	t.Run("batch", q.stopsABatch)
 }
 
 // runSingleCalls is run for a client that offers no batches.
-func (q queued) runSingleCalls(t *testing.T) {
+func (q hintedRig) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("after a refusal", q.joinsWithOneRequest)
 	t.Run("rank", q.keepsARank)
@@ -56,34 +56,34 @@ func (q queued) runSingleCalls(t *testing.T) {
 	t.Run("few rights", q.letsOutsidersPass)
 }
 
-// process returns a backend whose turns outlast the test.
-func (q queued) process(t *testing.T) *redis.Backend {
-	b := over(t, q.client("", ""))
+// newProcess returns a backend whose turns outlast the test.
+func (q hintedRig) newProcess(t *testing.T) *redis.Backend {
+	b := backendOwning(t, q.client("", ""))
 	b.SetTurnLife(time.Hour)
 	return b
 }
 
-func (q queued) awaitLength(t *testing.T, key string, n int) {
+func (q hintedRig) awaitLength(t *testing.T, key string, n int) {
 	t.Helper()
 	c := q.primary().Look()
 	eventually(t, "the queue has its length", func() bool { return c.ZCard(t.Context(), redis.WaitersKey(key)).Val() == int64(n) })
 }
 
-// enter lets a new process wait as one of n. When it has the lock, it reports its owner and releases.
-func (q queued) enter(t *testing.T, want backend.Lease, n int, served chan<- string) {
+// startWaiter lets a new process wait as one of n. When it has the lock, it reports its owner and releases.
+func (q hintedRig) startWaiter(t *testing.T, want backend.Lease, n int, served chan<- string) {
 	t.Helper()
-	q.enterWith(t, q.process(t), want, n, served)
+	q.startWaiterOn(t, q.newProcess(t), want, n, served)
 }
 
-// enterWith is enter for the process b.
-func (q queued) enterWith(t *testing.T, b *redis.Backend, want backend.Lease, n int, served chan<- string) {
+// startWaiterOn is enter for the process b.
+func (q hintedRig) startWaiterOn(t *testing.T, b *redis.Backend, want backend.Lease, n int, served chan<- string) {
 	t.Helper()
 	owner := want.Owner
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
 	running.Go(func() {
 		want := want
-		err := insist(t, func() (err error) {
+		err := retryWhileUnknown(t, func() (err error) {
 			want, err = waitAndAcquire(t.Context(), b, want)
 			return err
 		})
@@ -106,15 +106,15 @@ func wantServed(t *testing.T, served <-chan string, want ...backend.Lease) {
 	}
 }
 
-func (q queued) servesInOrder(t *testing.T) {
-	b, served := q.process(t), make(chan string, 6)
-	held := mustAcquire(t, b, lease("{q}order", 30*time.Second))
+func (q hintedRig) servesInOrder(t *testing.T) {
+	b, served := q.newProcess(t), make(chan string, 6)
+	held := mustAcquire(t, b, newLease("{q}order", 30*time.Second))
 	var all []backend.Lease
 	for i := range cap(served) {
-		want := lease(held.Key, 30*time.Second)
+		want := newLease(held.Key, 30*time.Second)
 		want.Reader = i == 2
 		all = append(all, want)
-		q.enter(t, want, len(all), served)
+		q.startWaiter(t, want, len(all), served)
 	}
 	if seen, err := b.Inspect(t.Context(), held.Key); err != nil || seen.Waiting != len(all) {
 		t.Errorf("Inspect: got %+v, %v; want %d waiters", seen, err, len(all))
@@ -125,38 +125,38 @@ func (q queued) servesInOrder(t *testing.T) {
 
 // A refused attempt shows the primary's clock, so the Wait after it does not ask for that. Its ticket is behind
 // the earlier waiters and ahead of the later ones, although those have asked.
-func (q queued) joinsWithOneRequest(t *testing.T) {
-	b, served := q.process(t), make(chan string, 3)
-	held := mustAcquire(t, b, lease("{q}refused", 30*time.Second))
-	earlier, want, later := lease(held.Key, held.TTL), lease(held.Key, held.TTL), lease(held.Key, held.TTL)
-	q.enter(t, earlier, 1, served)
+func (q hintedRig) joinsWithOneRequest(t *testing.T) {
+	b, served := q.newProcess(t), make(chan string, 3)
+	held := mustAcquire(t, b, newLease("{q}refused", 30*time.Second))
+	earlier, want, later := newLease(held.Key, held.TTL), newLease(held.Key, held.TTL), newLease(held.Key, held.TTL)
+	q.startWaiter(t, earlier, 1, served)
 
-	c, clock := q.client("", ""), &watchForScript{text: redis.Lua("clock")}
+	c, clock := q.client("", ""), &scriptWatchHook{text: redis.Lua("clock")}
 	c.AddHook(clock)
-	refused := over(t, c)
+	refused := backendOwning(t, c)
 	refused.SetTurnLife(time.Hour)
 	refused.SetContendedFor(time.Hour)
-	if _, err := refused.Acquire(t.Context(), lease(held.Key, held.TTL)); !errors.Is(err, backend.ErrHeld) {
+	if _, err := refused.Acquire(t.Context(), newLease(held.Key, held.TTL)); !errors.Is(err, backend.ErrHeld) {
 		t.Fatalf("got %v, want ErrHeld", err)
 	}
-	q.enterWith(t, refused, want, 2, served)
+	q.startWaiterOn(t, refused, want, 2, served)
 	if clock.sent.Load() {
 		t.Error("the waiter has asked for the clock")
 	}
 
-	q.enter(t, later, 3, served)
+	q.startWaiter(t, later, 3, served)
 	mustRelease(t, b, held)
 	wantServed(t, served, earlier, want, later)
 }
 
-// watchForScript is a hook that notes whether a script was sent. A Backend sends the text the first time.
-type watchForScript struct {
+// scriptWatchHook is a hook that notes whether a script was sent. A Backend sends the text the first time.
+type scriptWatchHook struct {
 	text   string // a part of the script
 	before func() // if set, it is called before the script is sent
 	sent   atomic.Bool
 }
 
-func (w *watchForScript) note(cmds ...goredis.Cmder) {
+func (w *scriptWatchHook) note(cmds ...goredis.Cmder) {
 	for _, cmd := range cmds {
 		if cmd.Name() == "eval" && strings.Contains(cmd.Args()[1].(string), w.text) {
 			w.sent.Store(true)
@@ -167,18 +167,18 @@ func (w *watchForScript) note(cmds ...goredis.Cmder) {
 	}
 }
 
-func (*watchForScript) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (*scriptWatchHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
-func (w *watchForScript) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (w *scriptWatchHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error { w.note(cmd); return next(ctx, cmd) }
 }
 
-func (w *watchForScript) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (w *scriptWatchHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
 // waitInQueue calls Wait until it fails, or the lock is reserved.
-func (q queued) waitInQueue(ctx context.Context, b *redis.Backend, want backend.Lease) <-chan backend.Lease {
+func (q hintedRig) waitInQueue(ctx context.Context, b *redis.Backend, want backend.Lease) <-chan backend.Lease {
 	result, c := make(chan backend.Lease, 1), q.primary().Look()
 	go func() {
 		for {
@@ -193,35 +193,35 @@ func (q queued) waitInQueue(ctx context.Context, b *redis.Backend, want backend.
 	return result
 }
 
-func (q queued) keepsARank(t *testing.T) {
-	b, served := q.process(t), make(chan string, 2)
-	held := mustAcquire(t, b, lease("{q}rank", 30*time.Second))
-	first, later, back := lease(held.Key, held.TTL), lease(held.Key, held.TTL), lease(held.Key, held.TTL)
+func (q hintedRig) keepsARank(t *testing.T) {
+	b, served := q.newProcess(t), make(chan string, 2)
+	held := mustAcquire(t, b, newLease("{q}rank", 30*time.Second))
+	first, later, back := newLease(held.Key, held.TTL), newLease(held.Key, held.TTL), newLease(held.Key, held.TTL)
 	ctx, giveUp := context.WithCancel(t.Context())
 	result := q.waitInQueue(ctx, b, first)
 	q.awaitLength(t, held.Key, 1)
-	q.enter(t, later, 2, served)
+	q.startWaiter(t, later, 2, served)
 	giveUp()
 	back.Ticket = (<-result).Ticket
 	mustRelease(t, b, first) // without a ticket
 	q.awaitLength(t, held.Key, 1)
-	q.enter(t, back, 2, served)
+	q.startWaiter(t, back, 2, served)
 	mustRelease(t, b, held)
 	wantServed(t, served, back, later)
 }
 
 // reserve leaves a key free, and reserved for a waiter that never asks.
-func (q queued) reserve(t *testing.T, key string) {
-	b := q.process(t)
-	held := mustAcquire(t, b, lease(key, 30*time.Second))
-	result := q.waitInQueue(t.Context(), b, lease(key, held.TTL))
+func (q hintedRig) reserve(t *testing.T, key string) {
+	b := q.newProcess(t)
+	held := mustAcquire(t, b, newLease(key, 30*time.Second))
+	result := q.waitInQueue(t.Context(), b, newLease(key, held.TTL))
 	q.awaitLength(t, key, 1)
 	mustRelease(t, b, held)
 	<-result
 }
 
 // A turn stops newcomers. Clients without the queue hear of it, and may take the lock.
-func (q queued) reservesTheLock(t *testing.T) {
+func (q hintedRig) reservesTheLock(t *testing.T) {
 	const key = "{q}turn"
 	ctx := t.Context()
 	outsider := q.primary().Client().Subscribe(ctx, redis.WakeChannel(key))
@@ -233,9 +233,9 @@ func (q queued) reservesTheLock(t *testing.T) {
 	if _, err := outsider.ReceiveTimeout(ctx, redistest.Patience); err != nil {
 		t.Errorf("the release was not announced: %v", err)
 	}
-	newcomer := overWith(t, q.client("", ""), &redis.Options{Unsharded: true})
-	without := overWith(t, q.client("", ""), &redis.Options{Unordered: true})
-	for _, want := range []backend.Lease{lease(key, 30*time.Second), readerFor(key, 30*time.Second)} {
+	newcomer := backendOwningWith(t, q.client("", ""), &redis.Options{Unsharded: true})
+	without := backendOwningWith(t, q.client("", ""), &redis.Options{Unordered: true})
+	for _, want := range []backend.Lease{newLease(key, 30*time.Second), newReaderLease(key, 30*time.Second)} {
 		if _, err := newcomer.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a newcomer (reader: %v): got %v, want ErrHeld", want.Reader, err)
 		}
@@ -243,20 +243,20 @@ func (q queued) reservesTheLock(t *testing.T) {
 	}
 }
 
-func (q queued) stopsABatch(t *testing.T) {
+func (q hintedRig) stopsABatch(t *testing.T) {
 	const key = "{q}batch"
 	q.reserve(t, key)
-	newcomer := overWith(t, q.client("", ""), &redis.Options{Unsharded: true})
-	results, err := newcomer.AcquireBatch(t.Context(), []backend.Lease{lease(key, time.Second), lease("{q}other", time.Second)})
+	newcomer := backendOwningWith(t, q.client("", ""), &redis.Options{Unsharded: true})
+	results, err := newcomer.AcquireBatch(t.Context(), []backend.Lease{newLease(key, time.Second), newLease("{q}other", time.Second)})
 	if err != nil || !errors.Is(results[0].Err, backend.ErrHeld) {
 		t.Errorf("got %v, %v; want ErrHeld", results, err)
 	}
 }
 
-func (q queued) servesACallerThatDropsItsTicket(t *testing.T) {
-	b := q.process(t)
-	held := mustAcquire(t, b, lease("{q}dropped", 30*time.Second))
-	want := lease(held.Key, held.TTL)
+func (q hintedRig) servesACallerThatDropsItsTicket(t *testing.T) {
+	b := q.newProcess(t)
+	held := mustAcquire(t, b, newLease("{q}dropped", 30*time.Second))
+	want := newLease(held.Key, held.TTL)
 	result := q.waitInQueue(t.Context(), b, want)
 	q.awaitLength(t, held.Key, 1)
 	mustRelease(t, b, held)
@@ -264,14 +264,14 @@ func (q queued) servesACallerThatDropsItsTicket(t *testing.T) {
 	mustRelease(t, b, mustAcquire(t, b, want))
 }
 
-func (q queued) letsOutsidersPass(t *testing.T) {
+func (q hintedRig) letsOutsidersPass(t *testing.T) {
 	for name, rights := range map[string][]string{"locks alone": nil, "no queue": wakeRights, "no wake-ups": queueRights, "no subscription": slices.Concat(queueRights, []string{"+publish"})} {
-		user(t, q.servers, slices.Concat(scriptRights, rights, []string{"~*", "&*", "+cluster|slots"})...)
-		b, key := over(t, q.client("app", "p@ss")), "{q}"+name
+		createUser(t, q.servers, slices.Concat(scriptRights, rights, []string{"~*", "&*", "+cluster|slots"})...)
+		b, key := backendOwning(t, q.client("app", "p@ss")), "{q}"+name
 		q.reserve(t, key)
 		ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
 		defer cancel()
-		got, err := waitAndAcquire(ctx, b, lease(key, 30*time.Second))
+		got, err := waitAndAcquire(ctx, b, newLease(key, 30*time.Second))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
@@ -279,9 +279,9 @@ func (q queued) letsOutsidersPass(t *testing.T) {
 	}
 }
 
-// listeners is one key behind sentinels or on a Ring, where a release can count who listens.
-type listeners struct {
-	queued
+// listenerRig is one key behind sentinels or on a Ring, where a release can count who listens.
+type listenerRig struct {
+	hintedRig
 	t     *testing.T
 	key   string
 	admin *goredis.Client
@@ -293,22 +293,22 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		sentinels := redistest.StartSentinels(t, f, 0, 1)
 		primary := sentinels.Primary
-		ring := queued{[]*redistest.Server{primary}, func() *redistest.Server { return primary }, func(user, password string) goredis.UniversalClient {
+		ring := hintedRig{[]*redistest.Server{primary}, func() *redistest.Server { return primary }, func(user, password string) goredis.UniversalClient {
 			return goredis.NewRing(&goredis.RingOptions{
 				Addrs: map[string]string{"only": primary.Addr}, ReadTimeout: redistest.Patience, Username: user, Password: password,
 			})
 		}}
-		for kind, q := range map[string]queued{"sentinels": queuedBehind(sentinels), "ring": ring} {
-			for name, test := range map[string]func(*listeners){
-				"all in the queue":       (*listeners).announcesNoTurn,
-				"a lost entry":           (*listeners).wakesAWaiterWhoseEntryIsGone,
-				"an earlier release":     (*listeners).wakesABareSubscriber,
-				"unordered":              (*listeners).wakesAnUnorderedWaiter,
-				"inside and outside":     (*listeners).wakesAProcessThatAlsoWaitsOutside,
-				"no right to count":      (*listeners).broadcastsWithoutTheRightToCount,
-				"no right to give turns": (*listeners).wakesTheQueueWithoutATurn,
+		for kind, q := range map[string]hintedRig{"sentinels": hintedRigOnSentinels(sentinels), "ring": ring} {
+			for name, test := range map[string]func(*listenerRig){
+				"all in the queue":       (*listenerRig).announcesNoTurn,
+				"a lost entry":           (*listenerRig).wakesAWaiterWhoseEntryIsGone,
+				"an earlier release":     (*listenerRig).wakesABareSubscriber,
+				"unordered":              (*listenerRig).wakesAnUnorderedWaiter,
+				"inside and outside":     (*listenerRig).wakesAProcessThatAlsoWaitsOutside,
+				"no right to count":      (*listenerRig).broadcastsWithoutTheRightToCount,
+				"no right to give turns": (*listenerRig).wakesTheQueueWithoutATurn,
 			} {
-				t.Run(kind+"/"+name, func(t *testing.T) { test(&listeners{q, t, "{q}" + kind + name, primary.Look()}) })
+				t.Run(kind+"/"+name, func(t *testing.T) { test(&listenerRig{q, t, "{q}" + kind + name, primary.Look()}) })
 			}
 		}
 	})
@@ -316,7 +316,7 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 
 // spy subscribes to the lock's channel by a pattern, which no script counts. The function that it returns
 // gives the messages since its last call.
-func (l *listeners) spy() func() []string {
+func (l *listenerRig) spy() func() []string {
 	ctx, channel := l.t.Context(), redis.WakeChannel(l.key)
 	spy := l.primary().Client().PSubscribe(ctx, "distmutex:1:wake*")
 	l.t.Cleanup(func() { spy.Close() })
@@ -341,13 +341,13 @@ func (l *listeners) spy() func() []string {
 
 // handOver lets holder release the lock to a waiter of the process b, which releases it to nobody. meanwhile is
 // called while that waiter is in the queue. handOver checks what both releases send on the lock's channel.
-func (l *listeners) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
+func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
 	l.t.Helper()
 	ctx, heard := l.t.Context(), l.spy()
-	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
+	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
 	granted := make(chan backend.Lease, 1)
 	go func() {
-		if got, err := waitAndAcquire(ctx, b, lease(l.key, held.TTL)); err == nil {
+		if got, err := waitAndAcquire(ctx, b, newLease(l.key, held.TTL)); err == nil {
 			granted <- got
 		}
 	}()
@@ -362,31 +362,31 @@ func (l *listeners) handOver(holder, b *redis.Backend, meanwhile func(), want ..
 	}
 }
 
-// as returns a process of a user with the documented patterns, and these rights beside those for locks and wake-ups.
-func (l *listeners) as(rights ...string) *redis.Backend {
+// processWithRights returns a process of a user with the documented patterns, and these rights beside those for locks and wake-ups.
+func (l *listenerRig) processWithRights(rights ...string) *redis.Backend {
 	patterns := []string{"~*", "&distmutex:1:wake*{q}*", "&distmutex:1:wake:*"}
-	user(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
-	b := over(l.t, l.client("app", "p@ss"))
+	createUser(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
+	b := backendOwning(l.t, l.client("app", "p@ss"))
 	b.SetTurnLife(time.Hour)
 	return b
 }
 
-func (l *listeners) awaitSubscribers(channel string, n int64) {
+func (l *listenerRig) awaitSubscribers(channel string, n int64) {
 	l.t.Helper()
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
 // Only the last release, which has nobody to name, uses the lock's channel.
-func (l *listeners) announcesNoTurn() {
-	b := l.as(append(queueRights, "+pubsub|numsub")...)
-	l.handOver(b, l.process(l.t), func() {}, "")
+func (l *listenerRig) announcesNoTurn() {
+	b := l.processWithRights(append(queueRights, "+pubsub|numsub")...)
+	l.handOver(b, l.newProcess(l.t), func() {}, "")
 }
 
 // The waiter still counts as one of the queue, so it would sleep until its next poll.
-func (l *listeners) wakesAWaiterWhoseEntryIsGone() {
-	ctx, holder := l.t.Context(), l.process(l.t)
-	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
-	l.waitInQueue(ctx, l.process(l.t), lease(l.key, held.TTL))
+func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
+	ctx, holder := l.t.Context(), l.newProcess(l.t)
+	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
+	l.waitInQueue(ctx, l.newProcess(l.t), newLease(l.key, held.TTL))
 	l.awaitLength(l.t, l.key, 1)
 	heard := l.spy()
 	l.admin.Del(ctx, redis.WaitersKey(l.key))
@@ -399,8 +399,8 @@ func (l *listeners) wakesAWaiterWhoseEntryIsGone() {
 }
 
 // The waiters of earlier releases subscribe to the lock's channel alone, in the queue or not.
-func (l *listeners) wakesABareSubscriber() {
-	l.handOver(l.process(l.t), l.process(l.t), func() {
+func (l *listenerRig) wakesABareSubscriber() {
+	l.handOver(l.newProcess(l.t), l.newProcess(l.t), func() {
 		earlier := l.primary().Client().Subscribe(l.t.Context(), redis.WakeChannel(l.key))
 		l.t.Cleanup(func() { earlier.Close() })
 		l.awaitSubscribers(redis.WakeChannel(l.key), 2)
@@ -408,32 +408,32 @@ func (l *listeners) wakesABareSubscriber() {
 }
 
 // keepWaiting lets b wait for the lock until the test ends. It never tries.
-func (l *listeners) keepWaiting(b *redis.Backend) {
+func (l *listenerRig) keepWaiting(b *redis.Backend) {
 	var running sync.WaitGroup
 	l.t.Cleanup(running.Wait)
 	running.Go(func() {
-		for want := lease(l.key, 30*time.Second); l.t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
+		for want := newLease(l.key, 30*time.Second); l.t.Context().Err() == nil; time.Sleep(10 * time.Millisecond) {
 			_, _ = b.Wait(l.t.Context(), want)
 		}
 	})
 }
 
-func (l *listeners) wakesAnUnorderedWaiter() {
-	l.handOver(l.process(l.t), l.process(l.t), func() {
-		l.keepWaiting(overWith(l.t, l.client("", ""), &redis.Options{Unordered: true}))
+func (l *listenerRig) wakesAnUnorderedWaiter() {
+	l.handOver(l.newProcess(l.t), l.newProcess(l.t), func() {
+		l.keepWaiting(backendOwningWith(l.t, l.client("", ""), &redis.Options{Unordered: true}))
 		l.awaitSubscribers(redis.WakeChannel(l.key), 2)
 	}, "reserved", "")
 }
 
 // The user loses the rights for the queue while one waiter of its process is in there. The server counts one
 // connection for both waiters.
-func (l *listeners) wakesAProcessThatAlsoWaitsOutside() {
-	ctx, holder, both := l.t.Context(), l.process(l.t), l.as(queueRights...)
-	held := mustAcquire(l.t, holder, lease(l.key, 30*time.Second))
-	inside := l.waitInQueue(ctx, both, lease(l.key, held.TTL))
+func (l *listenerRig) wakesAProcessThatAlsoWaitsOutside() {
+	ctx, holder, both := l.t.Context(), l.newProcess(l.t), l.processWithRights(queueRights...)
+	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
+	inside := l.waitInQueue(ctx, both, newLease(l.key, held.TTL))
 	l.awaitLength(l.t, l.key, 1)
 	l.admin.Do(ctx, "acl", "setuser", "app", "-zrank")
-	outside := l.waitInQueue(ctx, both, lease(l.key, held.TTL))
+	outside := l.waitInQueue(ctx, both, newLease(l.key, held.TTL))
 	l.awaitSubscribers(redis.OutsideChannel(l.key), 1)
 	l.awaitSubscribers(redis.WakeChannel(l.key), 1)
 	heard := l.spy()
@@ -445,8 +445,8 @@ func (l *listeners) wakesAProcessThatAlsoWaitsOutside() {
 	<-outside
 }
 
-func (l *listeners) broadcastsWithoutTheRightToCount() {
-	b := l.as(queueRights...)
+func (l *listenerRig) broadcastsWithoutTheRightToCount() {
+	b := l.processWithRights(queueRights...)
 	l.admin.ACLLogReset(l.t.Context())
 	l.handOver(b, b, func() {}, "reserved", "")
 	for _, denied := range l.admin.ACLLog(l.t.Context(), 128).Val() {
@@ -457,12 +457,12 @@ func (l *listeners) broadcastsWithoutTheRightToCount() {
 }
 
 // The first waiter learns of the first release only from the lock's channel.
-func (l *listeners) wakesTheQueueWithoutATurn() {
-	l.handOver(l.as("+pubsub|numsub"), l.process(l.t), func() {}, "", "")
+func (l *listenerRig) wakesTheQueueWithoutATurn() {
+	l.handOver(l.processWithRights("+pubsub|numsub"), l.newProcess(l.t), func() {}, "", "")
 }
 
 // A client of a cluster may subscribe at any node, where the key's primary does not count it.
-func (q queued) wakesASubscriberOfAnotherNode(t *testing.T) {
+func (q hintedRig) wakesASubscriberOfAnotherNode(t *testing.T) {
 	const key = "{q}far"
 	other := q.servers[slices.IndexFunc(q.servers, func(s *redistest.Server) bool { return s != q.primary() })]
 	outsider := other.Client().Subscribe(t.Context(), redis.WakeChannel(key))
@@ -478,11 +478,11 @@ func (q queued) wakesASubscriberOfAnotherNode(t *testing.T) {
 
 // A waiter subscribes at the new primary of its key, where a release counts it.
 func waiterFollowsItsSlot(t *testing.T, c *redistest.Cluster) {
-	q, served := queuedOnCluster(c), make(chan string, 1)
-	b := q.process(t)
-	held := mustAcquire(t, b, lease("{q}moved", 30*time.Second))
-	want := lease(held.Key, held.TTL)
-	q.enter(t, want, 1, served)
+	q, served := hintedRigOnCluster(c), make(chan string, 1)
+	b := q.newProcess(t)
+	held := mustAcquire(t, b, newLease("{q}moved", 30*time.Second))
+	want := newLease(held.Key, held.TTL)
+	q.startWaiter(t, want, 1, served)
 	m := c.Migrate(held.Key)
 	m.Keys(nil)
 	m.End()

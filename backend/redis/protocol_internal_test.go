@@ -9,27 +9,27 @@ import (
 
 func TestContendedKeyFollowsTheServersClockUntilItIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := contendedKeys{life: contendedFor}
+		c := contendedKeys{life: contentionLife}
 		serverTime := time.Now().Add(time.Hour)
 		c.noteClock("hot", serverTime)
 		c.noteWait("no clock")
 
-		time.Sleep(contendedFor / 2)
-		if got, want := c.now("hot"), serverTime.Add(contendedFor/2).UnixMicro(); got != want {
+		time.Sleep(contentionLife / 2)
+		if got, want := c.serverNow("hot"), serverTime.Add(contentionLife/2).UnixMicro(); got != want {
 			t.Errorf("the clock shows %d, want %d", got, want)
 		}
-		if !c.wasAwaited("no clock") || c.now("no clock") != 0 {
+		if !c.wasAwaited("no clock") || c.serverNow("no clock") != 0 {
 			t.Error("a wait must show contention, and no clock")
 		}
 		if c.wasAwaited("hot") {
 			t.Error("a refused try counts as a wait")
 		}
-		if c.wasAwaited("calm") || c.now("calm") != 0 {
+		if c.wasAwaited("calm") || c.serverNow("calm") != 0 {
 			t.Error("another key counts as contended")
 		}
 
-		time.Sleep(contendedFor / 2)
-		if c.wasAwaited("no clock") || c.now("hot") != 0 {
+		time.Sleep(contentionLife / 2)
+		if c.wasAwaited("no clock") || c.serverNow("hot") != 0 {
 			t.Error("the key still counts as contended")
 		}
 	})
@@ -38,16 +38,16 @@ func TestContendedKeyFollowsTheServersClockUntilItIsForgotten(t *testing.T) {
 // A ticket from a late reply would be older than those of callers that have come meanwhile.
 func TestOnlyAPromptGrantShowsTheClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := contendedKeys{life: contendedFor}
+		c := contendedKeys{life: contentionLife}
 		start := time.Now()
-		time.Sleep(promptGrant)
+		time.Sleep(maxGrantRoundTrip)
 		c.noteGrant("k", start, start)
-		if c.now("k") == 0 {
+		if c.serverNow("k") == 0 {
 			t.Error("a prompt grant shows no clock")
 		}
 		time.Sleep(time.Millisecond)
 		c.noteGrant("k", start, start)
-		if c.now("k") != 0 {
+		if c.serverNow("k") != 0 {
 			t.Error("a slow grant shows the clock")
 		}
 	})
@@ -55,10 +55,10 @@ func TestOnlyAPromptGrantShowsTheClock(t *testing.T) {
 
 func TestContendedKeysAreBounded(t *testing.T) {
 	c := contendedKeys{life: time.Hour}
-	for i := range 3 * maxContended {
+	for i := range 3 * maxContendedKeys {
 		key := strconv.Itoa(i)
 		c.noteWait(key)
-		if !c.wasAwaited(key) || len(c.keys) > maxContended {
+		if !c.wasAwaited(key) || len(c.keys) > maxContendedKeys {
 			t.Fatalf("after key %d: it is known: %t, and %d keys are kept", i, c.wasAwaited(key), len(c.keys))
 		}
 	}

@@ -15,8 +15,8 @@ import (
 // Redis has DELEX from 8.4, and Valkey DELIFEQ from 9. The client detects them on each primary,
 // whatever version the server reports.
 
-// hasNative reports whether the server of a key is known to have a native command.
-func (s *server) hasNative(key string) bool {
+// hasNativeDelete reports whether the server of a key is known to have a native command.
+func (s *server) hasNativeDelete(key string) bool {
 	node := s.Route(key)
 	if node == nil {
 		return false
@@ -45,7 +45,7 @@ func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cm
 		switch err := trial.Err(); {
 		case err == nil:
 			found.Name = trial.Name()
-		case !isMissing(err):
+		case !isCommandUnsupported(err):
 			return nil // the next call tries again
 		}
 	}
@@ -53,16 +53,16 @@ func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cm
 	return nil
 }
 
-// isMissing reports whether a server refused a command for good: it lacks the command, or the
+// isCommandUnsupported reports whether a server refused a command for good: it lacks the command, or the
 // user may not use it.
-func isMissing(err error) bool {
+func isCommandUnsupported(err error) bool {
 	return client.IsReply(err) && client.IsRefusal(err) && !errors.Is(err, goredis.Nil) &&
 		!client.IsFull(err) && !client.IsRedirect(err) && !goredis.HasErrorPrefix(err, "WRONGTYPE")
 }
 
 // deleteNatively deletes a lock that has the owner's value, and sends other commands in the same
 // request. It returns false if the lock has another value, or if the server has no such command.
-func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *secret, others ...goredis.Cmder) (bool, error) {
+func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *secretArg, others ...goredis.Cmder) (bool, error) {
 	node := s.Route(held.Key)
 	if node == nil {
 		return false, nil
@@ -93,7 +93,7 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 		return del.Val() == int64(1), nil
 	case !client.IsReply(err):
 		return false, err
-	case isMissing(err):
+	case isCommandUnsupported(err):
 		node.Native.CompareAndSwap(known, &client.NativeDelete{ClosedConns: known.ClosedConns})
 	}
 	return false, nil

@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// stats is how often the server ran each command since they were reset.
-func stats(t *testing.T, c *goredis.Client) map[string]int {
+// commandCounts is how often the server ran each command since they were reset.
+func commandCounts(t *testing.T, c *goredis.Client) map[string]int {
 	t.Helper()
 	info, err := c.Info(context.Background(), "commandstats").Result()
 	if err != nil {
@@ -47,10 +47,10 @@ func onEveryRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server
 	})
 }
 
-// wantStats checks how often the server ran some commands.
-func wantStats(t *testing.T, c *goredis.Client, want map[string]int) {
+// wantCommandCounts checks how often the server ran some commands.
+func wantCommandCounts(t *testing.T, c *goredis.Client, want map[string]int) {
 	t.Helper()
-	got := stats(t, c)
+	got := commandCounts(t, c)
 	for _, name := range slices.Sorted(maps.Keys(want)) {
 		if got[name] != want[name] {
 			t.Errorf("the server ran %s %d times, want %d; it ran %v", name, got[name], want[name], got)
@@ -58,25 +58,25 @@ func wantStats(t *testing.T, c *goredis.Client, want map[string]int) {
 	}
 }
 
-// deleter is the command by which a server releases, other than by a script.
-func deleter(f redistest.Flavour) string {
+// nativeDeleteName is the command by which a server releases, other than by a script.
+func nativeDeleteName(f redistest.Flavour) string {
 	return map[redistest.Flavour]string{redistest.Redis8: "delex", redistest.Valkey9: "delifeq"}[f]
 }
 
 func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, admin := unordered(t, defaultClient(t, s.Addr)), s.Client()
-		warm(t, b)
+		b, admin := newUnorderedBackend(t, defaultClient(t, s.Addr)), s.Client()
+		warmUp(t, b)
 		admin.ConfigResetStat(t.Context())
 		const n = 10
 		for range n {
-			held := mustAcquire(t, b, lease("k", 20*time.Second))
+			held := mustAcquire(t, b, newLease("k", 20*time.Second))
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Error(err)
 			}
 			mustRelease(t, b, held)
 		}
-		wantStats(t, admin, map[redistest.Flavour]map[string]int{
+		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{
 			redistest.Redis7:  {"evalsha": 3 * n, "eval": 0, "del": n, "publish": 0, "set": 2 * n},
 			redistest.Redis8:  {"evalsha": 2 * n, "eval": 0, "del": 0, "publish": 0, "set": 2 * n, "delex": n},
 			redistest.Valkey9: {"evalsha": 2 * n, "eval": 0, "del": 0, "publish": 0, "set": 2 * n, "delifeq": n},
@@ -88,15 +88,15 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
-		warm(t, b)
+		warmUp(t, b)
 		admin.ConfigResetStat(ctx)
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		untold := held
 		untold.Token = 0
 		mustRelease(t, b, untold)
-		wantStats(t, admin, map[string]int{"del": 1, "zadd": 1, "delex": 0, "delifeq": 0})
+		wantCommandCounts(t, admin, map[string]int{"del": 1, "zadd": 1, "delex": 0, "delifeq": 0})
 
-		next := mustAcquire(t, b, lease("k", 10*time.Second))
+		next := mustAcquire(t, b, newLease("k", 10*time.Second))
 		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("of what is another's: got %v, want ErrLost", err)
 		}
@@ -110,9 +110,9 @@ func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
 
 // A renewal succeeds only with the counter at the token.
 func TestRenewalAssertsTheToken(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, c, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		for _, counter := range []string{"", "7", fmt.Sprint(int64(held.Token) + 5)} {
 			c.Set(ctx, redis.CounterKey("k"), counter, time.Minute)
 			if counter == "" {
@@ -137,7 +137,7 @@ func TestRenewalAssertsTheToken(t *testing.T) {
 
 // One address leads to one server after the other, as after a failover in the
 // middle of an upgrade. The first call after each change is that verb's.
-func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
+func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 	t.Parallel()
 	var servers []*redistest.Server
 	for _, f := range []redistest.Flavour{redistest.Redis8, redistest.Redis7, redistest.Valkey9, redistest.Redis8, redistest.Valkey9, redistest.Redis7, redistest.Valkey9} {
@@ -152,13 +152,13 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 		}
 	})
 	c.AddHook(seen)
-	b, ctx := unordered(t, c), t.Context()
+	b, ctx := newUnorderedBackend(t, c), t.Context()
 	for i, s := range servers {
 		before := at.Swap(s)
 		if before != nil {
 			before.Client().ClientKillByFilter(ctx, "TYPE", "normal", "SKIPME", "yes")
 		}
-		old := lease("k", 10*time.Second)
+		old := newLease("k", 10*time.Second)
 		old.Token = 1
 		if i%2 == 0 {
 			if err := b.Release(ctx, old); err != nil {
@@ -169,14 +169,14 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 		}
 		for range 3 { // each pool of connections may find out, and the last one knows
 			s.Client().ConfigResetStat(ctx)
-			held := mustAcquire(t, b, lease("k", 10*time.Second))
+			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			if err := b.Renew(ctx, held); err != nil {
 				t.Errorf("renew on %s: %v", s.Flavour, err)
 			}
 			mustRelease(t, b, held)
 			seen.wantWithout(t, held.Owner)
 		}
-		wantStats(t, s.Client(), map[redistest.Flavour]map[string]int{
+		wantCommandCounts(t, s.Client(), map[redistest.Flavour]map[string]int{
 			redistest.Redis7:  {"evalsha": 3},
 			redistest.Redis8:  {"evalsha": 2, "delex": 1},
 			redistest.Valkey9: {"evalsha": 2, "delifeq": 1},
@@ -186,7 +186,7 @@ func TestServerIsAskedAgainAfterAReconnect(t *testing.T) {
 }
 
 // The user may lose and get back the right to a command at any time.
-func TestCommandThatIsForbiddenMeanwhile(t *testing.T) {
+func TestHoldSurvivesLosingTheRightToACommand(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
 		rule := func(rules ...any) {
@@ -197,8 +197,8 @@ func TestCommandThatIsForbiddenMeanwhile(t *testing.T) {
 		}
 		rule("on", "nopass", "~*", "&*", "+@all")
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
-		for _, name := range []string{"set", deleter(s.Flavour), "publish"} {
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
+		for _, name := range []string{"set", nativeDeleteName(s.Flavour), "publish"} {
 			if name == "" {
 				continue
 			}
@@ -211,7 +211,7 @@ func TestCommandThatIsForbiddenMeanwhile(t *testing.T) {
 			}
 			if name != "set" {
 				mustRelease(t, b, held)
-				held = mustAcquire(t, b, lease("k", 10*time.Second))
+				held = mustAcquire(t, b, newLease("k", 10*time.Second))
 			}
 			rule("+" + name)
 		}

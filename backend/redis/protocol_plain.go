@@ -20,21 +20,21 @@ import (
 type plain struct{ *server }
 
 // value returns the owner without the mark, since only scripts can remove a mark.
-func (p plain) value(l backend.Lease) *secret { return &secret{owner: l.Owner} }
+func (p plain) value(l backend.Lease) *secretArg { return &secretArg{owner: l.Owner} }
 
 // acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key is this owner's
 // already, as after a lost reply.
-func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	if want.Token > 0 {
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
 	}
-	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", setTerm{value, want.TTL})
+	set := goredis.NewCmd(ctx, "set", want.Key, value, "NX", "PX", termArg{value, want.TTL})
 	query := queryLock(ctx, want.Key)
 	err := p.onPrimary(func() error {
 		if err := p.doAndDetect(ctx, want.Key, set, query.pttl, query.get); err != nil {
 			return err
 		}
-		return wasSet(set)
+		return checkSetReply(set)
 	})
 	switch {
 	case err == nil:
@@ -47,7 +47,7 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	case err != nil:
 		return reply{}, err
 	case holder != want.Owner:
-		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, placeholder)}, nil
+		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, readersPrefix)}, nil
 	}
 	// The key is this owner's already, so renew it: the rest of its term may be too short, or over by now. Ask for
 	// at least that rest, so that the renewal does not shorten the term.
@@ -55,26 +55,26 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secret) (
 	return p.renew(ctx, want)
 }
 
-// setTerm is the term in a SET, after the owner. If the command is withdrawn, the term is written as
+// termArg is the term in a SET, after the owner. If the command is withdrawn, the term is written as
 // zero, and the server refuses the command.
-type setTerm struct {
-	owner *secret
+type termArg struct {
+	owner *secretArg
 	ttl   time.Duration
 }
 
-func (t setTerm) MarshalBinary() ([]byte, error) {
+func (t termArg) MarshalBinary() ([]byte, error) {
 	if t.owner.isWithdrawn() {
 		return []byte("0"), nil
 	}
 	return []byte(t.String()), nil
 }
 
-func (t setTerm) String() string { return strconv.FormatInt(t.ttl.Milliseconds(), 10) }
+func (t termArg) String() string { return strconv.FormatInt(t.ttl.Milliseconds(), 10) }
 
-// wasSet returns nil if a SET was carried out, and goredis.Nil if its condition did not hold.
-func wasSet(set *goredis.Cmd) error {
+// checkSetReply returns nil if a SET was carried out, and goredis.Nil if its condition did not hold.
+func checkSetReply(set *goredis.Cmd) error {
 	if set.Err() == nil && set.Val() != "OK" {
-		return fmt.Errorf("%w: %T to SET", errReply, set.Val())
+		return fmt.Errorf("%w: %T to SET", errUnexpectedReply, set.Val())
 	}
 	return set.Err()
 }
@@ -82,13 +82,13 @@ func wasSet(set *goredis.Cmd) error {
 // renew sets the term in a transaction, which the server refuses if it arrives after a later renewal. A late SET …
 // IFEQ would shorten the term of that renewal.
 func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
-	return p.ifOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
+	return p.runIfOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
 }
 
 // release deletes the lock and wakes all waiters. It leaves no tombstone. It can't tell whether there are
 // waiters, so on a cluster, where each message goes to all nodes, it sends no message, and the waiters find
 // out when they poll.
-func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _ time.Duration) (reply, error) {
+func (p plain) release(ctx context.Context, held backend.Lease, value *secretArg, _ time.Duration) (reply, error) {
 	var wake []goredis.Cmder // only a hint, which the user may not be allowed to send
 	if !p.InCluster() {
 		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))
@@ -97,7 +97,7 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 	if done || err != nil {
 		return reply{outcome: succeeded}, err
 	}
-	r, err := p.ifOwned(ctx, held, "del", held.Key)
+	r, err := p.runIfOwned(ctx, held, "del", held.Key)
 	if r.outcome == succeeded && len(wake) > 0 {
 		_ = p.Do(ctx, wake...)
 	}
@@ -107,7 +107,7 @@ func (p plain) release(ctx context.Context, held backend.Lease, value *secret, _
 func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	hint, err := p.waitForHint(ctx, want, func() (reply, error) {
 		query := queryLock(ctx, want.Key)
-		if err := p.read(ctx, want.Key, query.pttl, query.get); err != nil {
+		if err := p.readOnPrimary(ctx, want.Key, query.pttl, query.get); err != nil {
 			return reply{}, err
 		}
 		holder, left, err := query.result()
@@ -149,11 +149,11 @@ func (l lockQuery) result() (holder string, left time.Duration, err error) {
 
 var errKeyChanged = errors.New("the key changed during each of several attempts")
 
-// ifOwned runs a command while the key is the owner's; the command replies 1 if it did
+// runIfOwned runs a command while the key is the owner's; the command replies 1 if it did
 // something. The server refuses the transaction if the key was changed, or has expired, since
 // it was read. A transaction uses one connection and fails with it, so it watches the same
 // server that was read.
-func (p plain) ifOwned(ctx context.Context, held backend.Lease, command ...any) (reply, error) {
+func (p plain) runIfOwned(ctx context.Context, held backend.Lease, command ...any) (reply, error) {
 	return client.Await(ctx, p.Client, func(ctx context.Context) (r reply, err error) {
 		transaction := func(tx *goredis.Tx) (err error) {
 			r, err = inTransaction(ctx, tx, held, command)
@@ -161,7 +161,7 @@ func (p plain) ifOwned(ctx context.Context, held backend.Lease, command ...any) 
 			// Send a write that a replica refuses. That shows whether a loss was read on a replica, and makes
 			// go-redis close the connection, which it keeps after a refused transaction.
 			if lost || client.IsReadOnly(err) {
-				write := emptyWrite(ctx, held.Key)
+				write := noopWrite(ctx, held.Key)
 				_ = tx.Process(ctx, write)
 				return cmp.Or(err, replicaError(write))
 			}

@@ -24,20 +24,20 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	}
 	for name, client := range clients {
 		t.Run(name, func(t *testing.T) {
-			bothWays(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
+			withAndWithoutNativeDelete(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
 				direct, p := s.Client(), redistest.NewProxy(t, s.Addr)
-				b := silent(t, edit(client(t, p.Addr)), redis.Options{Plain: true, MaxTTL: time.Hour})
+				b := newQuietBackend(t, edit(client(t, p.Addr)), redis.Options{Plain: true, MaxTTL: time.Hour})
 				for nth := 1; nth <= 4; nth++ {
-					loseEach(t, b, direct, func() { p.LoseReply(nth, "") })
-					loseEach(t, b, direct, func() { p.LoseRequest(nth, "") })
+					runVerbsWithFault(t, b, direct, func() { p.LoseReply(nth, "") })
+					runVerbsWithFault(t, b, direct, func() { p.LoseRequest(nth, "") })
 				}
 			})
 		})
 	}
 }
 
-// loseEach goes through the verbs with a fault in each. Its terms outlast the repetitions on any machine.
-func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
+// runVerbsWithFault goes through the verbs with a fault in each. Its terms outlast the repetitions on any machine.
+func runVerbsWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
 	t.Helper()
 	ctx := t.Context()
 	again := func(op string, f func() error) error {
@@ -52,7 +52,7 @@ func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func(
 		}
 		return err
 	}
-	want := lease("k", time.Hour)
+	want := newLease("k", time.Hour)
 	acquire := func() error { _, err := b.Acquire(ctx, want); return err }
 	if err := again("acquire", acquire); err != nil {
 		t.Errorf("acquire: %v", err)
@@ -80,7 +80,7 @@ func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func(
 	if err := again("renew", func() error { return b.Renew(ctx, want) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("late renewal: got %v, want ErrLost", err)
 	}
-	want = lease("k", time.Hour)
+	want = newLease("k", time.Hour)
 	if err := again("acquire", acquire); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("acquire of another's: got %v, want ErrHeld", err)
 	}
@@ -90,13 +90,13 @@ func loseEach(t *testing.T, b backend.Backend, direct *goredis.Client, arm func(
 	direct.Del(ctx, "k")
 }
 
-// meddling calls a function after each GET in a transaction has been answered.
-type meddling struct {
-	lacking
+// afterGetHook calls a function after each GET in a transaction has been answered.
+type afterGetHook struct {
+	noNativeDeleteHook
 	meddle func()
 }
 
-func (h *meddling) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (h *afterGetHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		err := next(ctx, cmd)
 		if cmd.Name() == "get" && h.meddle != nil {
@@ -107,14 +107,14 @@ func (h *meddling) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 }
 
 // Between the look at the key and the command, anything may happen to it.
-func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
+func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		ctx := context.Background()
 		steal := func() { direct.Set(ctx, "k", "another", 20*time.Second) }
 		for name, tc := range map[string]struct {
-			meddle  func()
-			lost    bool // a definite answer; else the outcome is unknown
-			another bool // holds the key in the end
+			meddle          func()
+			wantLost        bool // a definite answer; else the outcome is unknown
+			wantOtherHolder bool // holds the key in the end
 		}{
 			"stolen":               {steal, true, true},
 			"deleted":              {func() { direct.Del(ctx, "k") }, true, false},
@@ -125,10 +125,10 @@ func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
 		} {
 			for _, op := range []string{"renew", "release"} {
 				c := defaultClient(t, p.Addr)
-				hook := new(meddling)
+				hook := new(afterGetHook)
 				c.AddHook(hook)
 				b := newPlain(t, c)
-				held := mustAcquirePlainly(t, b, lease("k", 10*time.Second))
+				held := mustAcquirePlainly(t, b, newLease("k", 10*time.Second))
 				hook.meddle = tc.meddle
 				var err error
 				if op == "renew" {
@@ -137,10 +137,10 @@ func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
 					held.Token, held.Start = 1, held.Start.Add(-held.TTL) // a loss is reported
 					err = b.Release(ctx, held)
 				}
-				if err == nil || errors.Is(err, backend.ErrLost) != tc.lost {
-					t.Errorf("%s, %s: got %v; want ErrLost: %v", name, op, err, tc.lost)
+				if err == nil || errors.Is(err, backend.ErrLost) != tc.wantLost {
+					t.Errorf("%s, %s: got %v; want ErrLost: %v", name, op, err, tc.wantLost)
 				}
-				if got := direct.Get(ctx, "k").Val(); (got == "another") != tc.another {
+				if got := direct.Get(ctx, "k").Val(); (got == "another") != tc.wantOtherHolder {
 					t.Errorf("%s, %s: another's hold was touched, or made: %v", name, op, got == "another")
 				}
 				direct.Del(ctx, "k")
@@ -154,14 +154,14 @@ func TestPlainActsOnNothingButWhatItLookedAt(t *testing.T) {
 func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		for _, client := range []*goredis.Client{defaultClient(t, s.Addr), old(defaultClient(t, s.Addr))} {
+		for _, client := range []*goredis.Client{defaultClient(t, s.Addr), hideNativeDelete(defaultClient(t, s.Addr))} {
 			b := newPlain(t, client)
-			mustRelease(t, b, mustAcquirePlainly(t, b, lease("warm", 20*time.Second)))
+			mustRelease(t, b, mustAcquirePlainly(t, b, newLease("warm", 20*time.Second)))
 			s.Freeze()
-			l := lease("k", 30*time.Second)
+			l := newLease("k", 30*time.Second)
 			for _, op := range []string{"acquire", "renew", "wait", "release"} {
 				ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-				if err := returns(t, op, bounded, func() error { return verbs(b, l)[op](ctx) }); !errors.Is(err, context.DeadlineExceeded) {
+				if err := mustReturnWithin(t, op, cancelLimit, func() error { return callsByVerb(b, l)[op](ctx) }); !errors.Is(err, context.DeadlineExceeded) {
 					t.Errorf("%s: got %v, want the end of its context", op, err)
 				}
 				cancel()
@@ -179,13 +179,13 @@ func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 // given up may not be overtaken, whoever made the client.
 func TestPlainAcquireThatWasGivenUpIsNotOvertaken(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		b, err := open(t, &redis.Options{Plain: true}, "redis://"+p.Addr)
+		b, err := openPatiently(t, &redis.Options{Plain: true}, "redis://"+p.Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, b, mustAcquirePlainly(t, b, lease("warm", 20*time.Second)))
+		mustRelease(t, b, mustAcquirePlainly(t, b, newLease("warm", 20*time.Second)))
 		p.Delay(300*time.Millisecond, 0)
-		l := lease("k", 30*time.Second)
+		l := newLease("k", 30*time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if _, err := b.Acquire(ctx, l); !errors.Is(err, context.DeadlineExceeded) {
@@ -194,7 +194,7 @@ func TestPlainAcquireThatWasGivenUpIsNotOvertaken(t *testing.T) {
 		p.Delay(0, 0)
 		mustRelease(t, b, l)
 		time.Sleep(400 * time.Millisecond) // the acquire has arrived
-		if got := locks(t, direct); len(got) != 0 {
+		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("a released owner acquired %q", got)
 		}
 	})

@@ -20,21 +20,21 @@ import (
 
 func newPlain(t testing.TB, c goredis.UniversalClient) *redis.Backend {
 	t.Helper()
-	return silent(t, c, redis.Options{Plain: true})
+	return newQuietBackend(t, c, redis.Options{Plain: true})
 }
 
-// old makes a client's server one without native commands.
-func old(c *goredis.Client) *goredis.Client {
-	c.AddHook(&lacking{})
+// hideNativeDelete makes a client's server one without native commands.
+func hideNativeDelete(c *goredis.Client) *goredis.Client {
+	c.AddHook(&noNativeDeleteHook{})
 	return c
 }
 
-type lacking struct{ goredis.Hook }
+type noNativeDeleteHook struct{ goredis.Hook }
 
-func (*lacking) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
-func (*lacking) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+func (*noNativeDeleteHook) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
+func (*noNativeDeleteHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
 
-func (*lacking) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (*noNativeDeleteHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		for _, cmd := range cmds {
 			if cmd.Name() == "delex" || cmd.Name() == "delifeq" {
@@ -45,22 +45,22 @@ func (*lacking) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.Pr
 	}
 }
 
-// bothWays runs a test with the native commands, where there are any, and with
+// withAndWithoutNativeDelete runs a test with the native commands, where there are any, and with
 // what there is instead.
-func bothWays(t *testing.T, test func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client)) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func withAndWithoutNativeDelete(t *testing.T, test func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client)) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		t.Run("native", func(t *testing.T) {
 			test(t, s, func(c *goredis.Client) *goredis.Client { return c })
 		})
 		s.Wipe()
-		t.Run("watched", func(t *testing.T) { test(t, s, old) })
+		t.Run("watched", func(t *testing.T) { test(t, s, hideNativeDelete) })
 	})
 }
 
 // Some flavours have native commands, and the others do without: each way is on two.
 func TestConformanceOfPlain(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		client := func(t testing.TB) backend.Backend {
 			return newPlain(t, goredis.NewClient(patientOptions(s.Addr)))
 		}
@@ -91,7 +91,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		if !inTurn(f, 1) { // TestConformanceOfPlain is on all, with the commands of each
+		if !isFlavoursTurn(f, 1) { // TestConformanceOfPlain is on all, with the commands of each
 			return
 		}
 		servers := redistest.Start(t, f, 3)
@@ -104,7 +104,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { closeWithin(t, q) })
+			t.Cleanup(func() { mustClose(t, q) })
 			return q
 		}
 		conformance.Run(t, relaxForMiniredis(conformance.Harness{
@@ -125,7 +125,7 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 		for _, r := range rules {
 			args = append(args, r)
 		}
-		if name := deleter(s.Flavour); name != "" {
+		if name := nativeDeleteName(s.Flavour); name != "" {
 			args = append(args, "+"+name)
 		}
 		if err := admin.Do(ctx, args...).Err(); err != nil {
@@ -133,17 +133,17 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 		}
 		b := newPlain(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" }))
 		admin.ConfigResetStat(ctx)
-		want := lease("k", 10*time.Second)
+		want := newLease("k", 10*time.Second)
 		held := mustAcquirePlainly(t, b, want)
 		mustAcquirePlainly(t, b, want)
 		if err := b.Renew(ctx, held); err != nil {
 			t.Error(err)
 		}
-		if seen, err := b.Acquire(ctx, lease("k", time.Second)); !errors.Is(err, backend.ErrHeld) || seen.TTL <= 0 || seen.TTL > 10*time.Second {
+		if seen, err := b.Acquire(ctx, newLease("k", time.Second)); !errors.Is(err, backend.ErrHeld) || seen.TTL <= 0 || seen.TTL > 10*time.Second {
 			t.Errorf("got %v with %v left, want ErrHeld with up to 10s", err, seen.TTL)
 		}
 		woken := make(chan error)
-		go func() { _, err := b.Wait(ctx, lease("k", time.Second)); woken <- err }()
+		go func() { _, err := b.Wait(ctx, newLease("k", time.Second)); woken <- err }()
 		eventually(t, "the waiter listens", func() bool { return b.Listening("k") })
 		mustRelease(t, b, held)
 		if err := <-woken; err != nil {
@@ -152,12 +152,12 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 		if keys := admin.Keys(ctx, "*").Val(); len(keys) != 0 {
 			t.Errorf("there are %q", keys)
 		}
-		for name := range stats(t, admin) {
+		for name := range commandCounts(t, admin) {
 			if strings.HasPrefix(name, "eval") || strings.HasPrefix(name, "script") || strings.HasPrefix(name, "fcall") {
 				t.Errorf("the server ran %s", name)
 			}
 		}
-		wantStats(t, admin, map[redistest.Flavour]map[string]int{ // one to ask whether a command is there
+		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{ // one to ask whether a command is there
 			redistest.Redis7:  {"watch": 3, "exec": 3, "del": 1, "pexpire": 2},
 			redistest.Redis8:  {"watch": 2, "exec": 2, "del": 0, "pexpire": 2, "delex": 2},
 			redistest.Valkey9: {"watch": 2, "exec": 2, "del": 0, "pexpire": 2, "delifeq": 2},
@@ -177,7 +177,7 @@ func mustAcquirePlainly(t *testing.T, b backend.Backend, want backend.Lease) bac
 func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 	t.Parallel()
 	b := newPlain(t, defaultClient(t, redistest.Unused(t)))
-	l := lease("k", time.Second)
+	l := newLease("k", time.Second)
 	l.Token = 1
 	var e *backend.InvalidError
 	if _, err := b.Acquire(t.Context(), l); !errors.As(err, &e) || e.Field != "Token" {
@@ -192,11 +192,11 @@ func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 
 // A key that is ours may end at any time: it counts once it was renewed.
 func TestPlainAcquireOfOnesOwnKeyStartsItsTermAnew(t *testing.T) {
-	bothWays(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
+	withAndWithoutNativeDelete(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
 		b := newPlain(t, edit(redistest.NewClient(t, s.Addr)))
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		mustAcquirePlainly(t, b, want)
-		startsAnew(t, s.Client(), func() { mustAcquirePlainly(t, b, want) })
+		wantTermRestarts(t, s.Client(), func() { mustAcquirePlainly(t, b, want) })
 		mustRelease(t, b, want)
 	})
 }

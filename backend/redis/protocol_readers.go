@@ -16,8 +16,8 @@ import (
 // A lock's value begins with placeholder while readers hold the lock (lua/lib/readers.lua). It begins with
 // invitation after a release has passed the lock to a waiting reader (lua/lib/admission.lua).
 const (
-	placeholder = "\x00readers\x00"
-	invitation  = "\x00reader\x00"
+	readersPrefix    = "\x00readers\x00"
+	invitationPrefix = "\x00reader\x00"
 )
 
 // readers is the protocol of leases with Reader, on any server that runs scripts. Readers have scripts of their
@@ -62,7 +62,7 @@ func readerID(owner string) string {
 	return hex.EncodeToString(sum[:])
 }
 
-func (p readers) value(l backend.Lease) *secret { return &secret{owner: l.Owner} }
+func (p readers) value(l backend.Lease) *secretArg { return &secretArg{owner: l.Owner} }
 
 // admissionKeys are the KEYS of lua/lib/admission.lua.
 func (p readers) admissionKeys(key string) []string {
@@ -85,13 +85,13 @@ func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any
 		unordered = wakeChannel(l.Key)
 	}
 	return append([]any{
-		&secret{owner: handoffEntry}, ticketEntry, unordered,
-		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds(),
+		&secretArg{owner: handoffEntry}, ticketEntry, unordered,
+		passedTerm.Milliseconds(), p.turnLife.Milliseconds(), queueLife.Milliseconds(), heldCounterMargin.Milliseconds(),
 	}, more...)
 }
 
 // readArgs returns the ARGV of lua/read.lua after the owner. came is when the caller began to wait.
-func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, came int64) []any {
+func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, joinedAt int64) []any {
 	twins := quorum.Twins(want.Owner)
 	inQuorum := p.guard != nil || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
@@ -105,11 +105,11 @@ func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, 
 		ids[i] = readerID(twin)
 	}
 	return p.admissionArgs(want, handoffEntry, verb, want.TTL.Milliseconds(), want.Started().Start.UnixMicro(),
-		p.clockReach().Microseconds(), int64(want.Token), came, &secret{owner: strings.Join(ids, " ")})
+		p.clockReach().Microseconds(), int64(want.Token), joinedAt, &secretArg{owner: strings.Join(ids, " ")})
 }
 
-// cameAt returns the time with which a ticket begins, or zero.
-func cameAt(ticket string) int64 {
+// ticketTime returns the time with which a ticket begins, or zero.
+func ticketTime(ticket string) int64 {
 	digits := ticket[:len(ticket)-len(strings.TrimLeft(ticket, "0123456789"))]
 	micros, err := strconv.ParseUint(digits, 10, 53)
 	if err != nil {
@@ -118,9 +118,9 @@ func cameAt(ticket string) int64 {
 	return int64(micros)
 }
 
-func (p readers) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (p readers) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	keys := p.admissionKeys(want.Key)
-	args := p.readArgs("acquire", want, "", cameAt(want.Ticket))
+	args := p.readArgs("acquire", want, "", ticketTime(want.Ticket))
 	if p.guard != nil {
 		return p.runGuarded(ctx, want, value, guardedCall{readScript.forms, readScript, keys, args, []string{guard.MarkerKey}})
 	}
@@ -128,51 +128,51 @@ func (p readers) acquire(ctx context.Context, want backend.Lease, value *secret)
 }
 
 func (p readers) poll(ctx context.Context, want backend.Lease) (reply, error) {
-	return p.ask(ctx, "wait", want, "", cameAt(want.Ticket))
+	return p.runReadScript(ctx, "wait", want, "", ticketTime(want.Ticket))
 }
 
-// ask runs lua/read.lua for a waiter.
-func (p readers) ask(ctx context.Context, verb string, want backend.Lease, handoffEntry string, came int64) (reply, error) {
+// runReadScript runs lua/read.lua for a waiter.
+func (p readers) runReadScript(ctx context.Context, verb string, want backend.Lease, handoffEntry string, joinedAt int64) (reply, error) {
 	value := p.value(want)
 	return p.owners.doGrant(ctx, want, value, func() (reply, error) {
-		return p.runScript(ctx, readScript, p.admissionKeys(want.Key), value, p.readArgs(verb, want, handoffEntry, came)...)
+		return p.runScript(ctx, readScript, p.admissionKeys(want.Key), value, p.readArgs(verb, want, handoffEntry, joinedAt)...)
 	})
 }
 
 func (p readers) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if p.handoff != nil {
-		return p.handoff.waitInQueue(ctx, want, invitation+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
-			r, err := p.ask(ctx, "acquire", want, entry, joinedAt)
+		return p.handoff.waitInQueue(ctx, want, invitationPrefix+readerID(want.Owner), func(entry string, joinedAt int64) (reply, error) {
+			r, err := p.runReadScript(ctx, "acquire", want, entry, joinedAt)
 			if entry == "" {
 				r.position = -1 // poll often, since the reader is not in the queue
 			}
 			return r, err
 		})
 	}
-	came := cameAt(want.Ticket)
+	joinedAt := ticketTime(want.Ticket)
 	look := func() (reply, error) {
-		r, err := p.ask(ctx, "wait", want, "", came)
+		r, err := p.runReadScript(ctx, "wait", want, "", joinedAt)
 		if r.outcome == ownerReleased {
 			r.outcome = succeeded // end the wait; the Acquire that follows is refused at once
 		}
-		came = max(came, r.joinedAt)
+		joinedAt = max(joinedAt, r.joinedAt)
 		return r, err
 	}
 	if p.tickets != nil && want.Ticket != "" {
 		return p.tickets.waitForTurn(ctx, want, look)
 	}
 	hint, err := p.waitForHint(ctx, want, look)
-	if err == nil && came > 0 && want.Ticket == "" && p.tickets == nil {
+	if err == nil && joinedAt > 0 && want.Ticket == "" && p.tickets == nil {
 		// Return the time of arrival as the ticket, so that the caller enters with the first
 		// readers after a writer.
-		hint.Ticket = strconv.FormatInt(came, 10)
+		hint.Ticket = strconv.FormatInt(joinedAt, 10)
 	}
 	return hint, err
 }
 
 func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	r, err := p.runScript(ctx, renewReaderScript, []string{held.Key, counterKey(held.Key), readersKey(held.Key)}, p.value(held),
-		held.TTL.Milliseconds(), int64(held.Token), counterLife.Milliseconds())
+		held.TTL.Milliseconds(), int64(held.Token), heldCounterMargin.Milliseconds())
 	if p.SlotMoves(err) {
 		return p.renewApart(ctx, held, err)
 	}
@@ -196,7 +196,7 @@ func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal err
 	return r, err
 }
 
-func (p readers) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (p readers) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	leave := func(handoffEntry string) (reply, error) {
 		return p.runScript(ctx, leaveScript, p.admissionKeys(held.Key), value,
 			p.admissionArgs(held, handoffEntry, wakeChannel(held.Key), tombstone.Milliseconds(), p.keepCounter.Milliseconds())...)
@@ -204,15 +204,15 @@ func (p readers) release(ctx context.Context, held backend.Lease, value *secret,
 	if p.handoff == nil {
 		return leave("")
 	}
-	r, err := leave(p.handoff.entries.of(held))
-	p.handoff.released(held, err)
+	r, err := leave(p.handoff.entries.textOf(held))
+	p.handoff.noteRelease(held, err)
 	return r, err
 }
 
-// reopen tells the readers of a key that a writer has stopped waiting. If that fails, the readers notice after some
+// noteWriterLeft tells the readers of a key that a writer has stopped waiting. If that fails, the readers notice after some
 // seconds that the writer's polls have ended.
-func (p readers) reopen(ctx context.Context, key string) {
-	_, _ = p.runScript(ctx, reopenScript, p.admissionKeys(key), &secret{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
+func (p readers) noteWriterLeft(ctx context.Context, key string) {
+	_, _ = p.runScript(ctx, reopenScript, p.admissionKeys(key), &secretArg{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
 }
 
 // describe stores a description of one reader.

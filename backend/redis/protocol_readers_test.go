@@ -23,7 +23,7 @@ import (
 
 // readerScenarios has what only Redis does for readers; the conformance suite has the contract.
 var readerScenarios = map[string]struct {
-	run   func(*library)
+	run   func(*readerRig)
 	kinds []string
 }{
 	"share":       {readersShare, waitingKinds},
@@ -53,7 +53,7 @@ var readerScenarios = map[string]struct {
 	"plain":       {plainWriterStopsReaders, []string{"unordered"}},
 }
 
-func TestReaders(t *testing.T) {
+func TestReadersPassEachScenario(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
@@ -66,153 +66,153 @@ func TestReaders(t *testing.T) {
 
 func runReaderScenario(t *testing.T, s *redistest.Server, name string, connect func() *goredis.Client) {
 	for _, kind := range readerScenarios[name].kinds {
-		t.Run(kind, func(t *testing.T) { readerScenarios[name].run(newLibrary(t, s, kind, connect)) })
+		t.Run(kind, func(t *testing.T) { readerScenarios[name].run(newReaderRig(t, s, kind, connect)) })
 	}
 }
 
-func readersShare(l *library) {
+func readersShare(l *readerRig) {
 	ahead := l.writer()
 	ahead.Token = backend.MaxToken / 2 // so only the counter keeps tokens in order
 	before := l.acquire(ahead)
-	l.check(!l.refused("a reader beside a writer", l.reader(readTerm)).Shared, "a writer's lock is called shared")
+	l.check(!l.wantRefused("a reader beside a writer", l.reader(readTerm)).Shared, "a writer's lock is called shared")
 	l.release(before)
-	a, b := l.read(), l.read()
+	a, b := l.mustRead(), l.mustRead()
 	l.check(a.Token > before.Token && b.Token == a.Token, "readers have tokens %d and %d after %d", a.Token, b.Token, before.Token)
-	l.check(l.refused("a writer beside readers", l.writer()).Shared, "the refusal does not say that readers hold the key")
+	l.check(l.wantRefused("a writer beside readers", l.writer()).Shared, "the refusal does not say that readers hold the key")
 	l.release(a, a)
-	l.want("renewal after the release", l.renew(a), backend.ErrLost)
-	l.refused("a writer beside the last reader", l.writer())
+	l.wantErr("renewal after the release", l.renew(a), backend.ErrLost)
+	l.wantRefused("a writer beside the last reader", l.writer())
 
-	l.raw.Del(l.t.Context(), redis.CounterKey(l.key))
+	l.admin.Del(l.t.Context(), redis.CounterKey(l.key))
 	b.Token += 1000 // as another node of a quorum may have granted
-	l.want("renewal", l.renew(b), nil)
+	l.wantErr("renewal", l.renew(b), nil)
 	l.release(b)
 	after := l.acquire(l.writer())
 	l.check(after.Token > b.Token, "a writer has token %d after a reader's %d", after.Token, b.Token)
-	l.want("release of a reader while a writer holds", l.b.Release(l.t.Context(), b), backend.ErrLost)
-	l.want("the writer's renewal", l.renew(after), nil)
+	l.wantErr("release of a reader while a writer holds", l.b.Release(l.t.Context(), b), backend.ErrLost)
+	l.wantErr("the writer's renewal", l.renew(after), nil)
 }
 
-func readersHaveOwnTerms(l *library) {
+func readersHaveOwnTerms(l *readerRig) {
 	l.needsClock()
-	long, dead, live := l.read(), l.acquire(l.reader(time.Minute)), l.acquire(l.reader(5*time.Minute))
+	long, dead, live := l.mustRead(), l.acquire(l.reader(time.Minute)), l.acquire(l.reader(5*time.Minute))
 	brief := long
 	brief.TTL = time.Second
 	l.acquire(brief)
-	l.want("renewal", l.renew(brief), nil)
-	l.check(l.left() > 50*time.Minute, "a shorter term has cut the lock to %v", l.left())
+	l.wantErr("renewal", l.renew(brief), nil)
+	l.check(l.lockTTL() > 50*time.Minute, "a shorter term has cut the lock to %v", l.lockTTL())
 	l.release(long)
-	l.check(l.left() > 4*time.Minute && l.left() <= 5*time.Minute, "the lock lasts %v after the longest reader has left, want 5m", l.left())
+	l.check(l.lockTTL() > 4*time.Minute && l.lockTTL() <= 5*time.Minute, "the lock lasts %v after the longest reader has left, want 5m", l.lockTTL())
 
 	l.server.MoveClock(2 * time.Minute)
 	l.check(l.inspect().Readers == 1, "%d readers are counted, want the one that is alive", l.inspect().Readers)
-	l.want("renewal after the term, while another reads", l.renew(dead), backend.ErrLost)
-	l.want("renewal", l.renew(live), nil)
-	l.check(l.left() > 4*time.Minute, "the lock lasts %v after a renewal for 5m", l.left())
+	l.wantErr("renewal after the term, while another reads", l.renew(dead), backend.ErrLost)
+	l.wantErr("renewal", l.renew(live), nil)
+	l.check(l.lockTTL() > 4*time.Minute, "the lock lasts %v after a renewal for 5m", l.lockTTL())
 	l.release(live)
 	l.release(l.acquire(l.writer()))
 
 	l.acquire(l.reader(time.Minute))
 	l.server.MoveClock(2 * time.Minute)
-	l.check(l.raw.Exists(l.t.Context(), l.key, redis.ReadersKey(l.key)).Val() == 0, "keys stay after the last term")
+	l.check(l.admin.Exists(l.t.Context(), l.key, redis.ReadersKey(l.key)).Val() == 0, "keys stay after the last term")
 }
 
-func lateReaderIsRefused(l *library) {
+func lateReaderIsRefused(l *readerRig) {
 	late := l.reader(readTerm)
 	l.release(late)
 	_, err := l.client().Acquire(l.t.Context(), late)
-	l.want("an Acquire that arrives after its Release", err, backend.ErrHeld)
+	l.wantErr("an Acquire that arrives after its Release", err, backend.ErrHeld)
 	l.check(!l.inspect().Held, "it has left a lock")
 }
 
 // The placeholder or the set is deleted by hand, or evicted.
-func readersOutliveTheirKeys(l *library) {
-	ctx, old := l.t.Context(), l.read()
-	l.raw.Del(ctx, l.key)
-	l.want("renewal without the placeholder", l.renew(old), backend.ErrLost)
+func readersOutliveTheirKeys(l *readerRig) {
+	ctx, old := l.t.Context(), l.mustRead()
+	l.admin.Del(ctx, l.key)
+	l.wantErr("renewal without the placeholder", l.renew(old), backend.ErrLost)
 	writer := l.acquire(l.writer())
-	l.want("renewal beside a writer", l.renew(old), backend.ErrLost)
-	l.want("release beside a writer", l.b.Release(ctx, old), backend.ErrLost)
+	l.wantErr("renewal beside a writer", l.renew(old), backend.ErrLost)
+	l.wantErr("release beside a writer", l.b.Release(ctx, old), backend.ErrLost)
 	l.release(writer)
-	next := l.read()
-	l.want("renewal among later readers", l.renew(old), backend.ErrLost)
+	next := l.mustRead()
+	l.wantErr("renewal among later readers", l.renew(old), backend.ErrLost)
 	l.release(next)
 	l.check(!l.inspect().Held, "a reader of the deleted lock keeps the next one")
 
-	old = l.read()
-	l.raw.Del(ctx, redis.ReadersKey(l.key))
-	l.refused("a reader, whose release would free the lock under the forgotten one", l.reader(readTerm))
-	l.want("renewal without the set", l.renew(old), backend.ErrLost)
+	old = l.mustRead()
+	l.admin.Del(ctx, redis.ReadersKey(l.key))
+	l.wantRefused("a reader, whose release would free the lock under the forgotten one", l.reader(readTerm))
+	l.wantErr("renewal without the set", l.renew(old), backend.ErrLost)
 	_ = l.b.Release(ctx, old)
-	l.refused("a writer, while forgotten readers may rely on the lock", l.writer())
+	l.wantRefused("a writer, while forgotten readers may rely on the lock", l.writer())
 }
 
-func operatorSeesReaders(l *library) {
+func operatorSeesReaders(l *readerRig) {
 	ctx := l.t.Context()
 	stamp := func() backend.Stamp {
 		stamps, err := l.b.Probe(ctx, []string{l.key})
-		l.want("probe", err, nil)
+		l.wantErr("probe", err, nil)
 		return stamps[0]
 	}
-	a := l.read()
+	a := l.mustRead()
 	first := stamp()
-	b, c := l.acquire(l.reader(time.Minute)), l.read()
-	l.enter(l.writer())
-	l.want("renewal", l.renew(a), nil)
+	b, c := l.acquire(l.reader(time.Minute)), l.mustRead()
+	l.startWaiter(l.writer())
+	l.wantErr("renewal", l.renew(a), nil)
 	l.check(first != 0 && stamp() == first, "the stamp is %d, and was %d for the same readers", stamp(), first)
 	all, err := l.b.List(ctx, l.key)
 	l.check(err == nil && len(all) == 1 && all[0].Readers == 3 && all[0].Token == a.Token && all[0].Waiting == 1, "List: %+v, %v", all, err)
 
-	l.want("describe", l.b.Describe(ctx, c, backend.Holder{Label: "c"}), nil)
+	l.wantErr("describe", l.b.Describe(ctx, c, backend.Holder{Label: "c"}), nil)
 	l.check(l.inspect().Holder != nil && l.inspect().Holder.Label == "c", "the holder is %+v, want c", l.inspect().Holder)
 	l.release(c)
 	l.check(l.inspect().Holder == nil, "a reader that has left is shown")
-	l.want("describe after the release", l.b.Describe(ctx, c, backend.Holder{}), backend.ErrLost)
+	l.wantErr("describe after the release", l.b.Describe(ctx, c, backend.Holder{}), backend.ErrLost)
 
 	_, err = l.b.Revoke(ctx, l.key, a.Token+1)
-	l.want("revoke with another token", err, backend.ErrLost)
+	l.wantErr("revoke with another token", err, backend.ErrLost)
 	for range 2 {
 		left, err := l.b.Revoke(ctx, l.key, a.Token)
 		l.check(err == nil && left > 50*time.Minute, "revoke: %v, %v; want the longest term", left, err)
 	}
 	seen := l.inspect()
 	l.check(seen.Revoked && seen.Readers == 2 && seen.Token == a.Token, "after Revoke: %+v", seen)
-	l.want("renewal after Revoke", l.renew(b), backend.ErrLost)
-	l.want("release after Revoke", l.b.Release(ctx, a), backend.ErrLost)
-	l.refused("a reader during the revoked term", l.reader(readTerm))
-	l.raw.Del(ctx, l.key, redis.HandoffKey(l.key))
-	l.refused("a revoked reader", b)
+	l.wantErr("renewal after Revoke", l.renew(b), backend.ErrLost)
+	l.wantErr("release after Revoke", l.b.Release(ctx, a), backend.ErrLost)
+	l.wantRefused("a reader during the revoked term", l.reader(readTerm))
+	l.admin.Del(ctx, l.key, redis.HandoffKey(l.key))
+	l.wantRefused("a revoked reader", b)
 }
 
-func readersOnAFullServer(l *library) {
-	ctx, a, b := l.t.Context(), l.read(), l.read()
-	l.raw.ConfigSet(ctx, "maxmemory", "1")
-	defer l.raw.ConfigSet(ctx, "maxmemory", "0")
+func readersOnAFullServer(l *readerRig) {
+	ctx, a, b := l.t.Context(), l.mustRead(), l.mustRead()
+	l.admin.ConfigSet(ctx, "maxmemory", "1")
+	defer l.admin.ConfigSet(ctx, "maxmemory", "0")
 	_, err := l.b.Acquire(ctx, l.reader(readTerm))
-	l.want("a further reader", err, backend.ErrFull)
-	l.want("renewal", l.renew(a), nil)
+	l.wantErr("a further reader", err, backend.ErrFull)
+	l.wantErr("renewal", l.renew(a), nil)
 	l.release(a, b)
 	_, err = l.b.Acquire(ctx, l.reader(readTerm))
-	l.want("the first reader", err, backend.ErrFull)
+	l.wantErr("the first reader", err, backend.ErrFull)
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
 // A cycle sends the same commands beside one reader and beside a thousand.
-func thousandReaders(l *library) {
+func thousandReaders(l *readerRig) {
 	cost := func() (commands int) {
-		before := stats(l.t, l.raw)
-		held := l.read()
-		l.want("renewal", l.renew(held), nil)
+		before := commandCounts(l.t, l.admin)
+		held := l.mustRead()
+		l.wantErr("renewal", l.renew(held), nil)
 		l.inspect()
 		l.release(held)
-		for name, n := range stats(l.t, l.raw) {
+		for name, n := range commandCounts(l.t, l.admin) {
 			if slices.Contains([]string{"get", "set", "del", "pttl", "pexpire", "time", "publish"}, name) || name[0] == 'z' {
 				commands += n - before[name]
 			}
 		}
 		return commands
 	}
-	l.read()
+	l.mustRead()
 	few := cost()
 	var all sync.WaitGroup
 	for range 1000 {
@@ -224,76 +224,76 @@ func thousandReaders(l *library) {
 	l.check(few > 0 && many == few, "%d commands beside 1,001 readers, and %d beside one", many, few)
 }
 
-func writerStopsReaders(l *library) {
-	a, b := l.read(), l.read()
-	w := l.enter(l.writer())
-	l.refused("a new reader while a writer waits", l.reader(readTerm))
+func writerStopsReaders(l *readerRig) {
+	a, b := l.mustRead(), l.mustRead()
+	w := l.startWaiter(l.writer())
+	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
 	floored := l.reader(readTerm)
 	floored.Token = 1
-	l.refused("a new reader with a floor", floored)
+	l.wantRefused("a new reader with a floor", floored)
 	l.acquire(a) // a repeated call
-	l.want("renewal while a writer waits", l.renew(b), nil)
+	l.wantErr("renewal while a writer waits", l.renew(b), nil)
 	l.release(a)
 	l.check(!w.done(), "the writer has entered beside a reader")
 	l.release(b)
-	l.check(w.gets("the writer").Token > a.Token, "the writer's token is not above the readers'")
+	l.check(w.wantGrant("the writer").Token > a.Token, "the writer's token is not above the readers'")
 }
 
-func writerGivesUp(l *library) {
-	l.read()
-	w := l.enter(l.writer())
-	r := l.enter(l.reader(readTerm))
+func writerGivesUp(l *readerRig) {
+	l.mustRead()
+	w := l.startWaiter(l.writer())
+	r := l.startWaiter(l.reader(readTerm))
 	w.giveUp()
-	r.gets("the reader behind a writer that has given up")
-	l.check(promptly(unpolled, l.admits, l.raw), "new readers are refused after the writer has given up")
+	r.wantGrant("the reader behind a writer that has given up")
+	l.check(trueWithin(wakeUpLimit, l.admitsReader, l.admin), "new readers are refused after the writer has given up")
 }
 
-func writerFallsSilent(l *library) {
+func writerFallsSilent(l *readerRig) {
 	l.needsClock()
-	l.read()
-	w := l.enter(l.writer())
+	l.mustRead()
+	w := l.startWaiter(l.writer())
 	for range 2 { // for as long as it polls
-		l.refused("a new reader while a writer waits", l.reader(readTerm))
+		l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
 		l.server.MoveClock(5 * writerSilence)
-		l.soon("the writer polls", l.awaited)
+		l.waitUntil("the writer polls", l.writerHasPolled)
 	}
 	w.hang()
-	l.refused("a new reader just after the writer's poll", l.reader(readTerm))
+	l.wantRefused("a new reader just after the writer's poll", l.reader(readTerm))
 	l.server.MoveClock(writerSilence)
-	l.check(l.admits(), "a writer that has stopped polling keeps readers out")
+	l.check(l.admitsReader(), "a writer that has stopped polling keeps readers out")
 	l.check(l.inspect().Waiting <= 0, "its entry stays")
 }
 
 // The first writer's process has ended, or has stopped with its connections open. A later writer polls.
-func readerBehindADeadWriter(l *library) {
+func readerBehindADeadWriter(l *readerRig) {
 	l.needsClock()
 	for _, ended := range []bool{false, true} {
 		l.key += "/next"
-		held := l.read()
-		dead, r, live := l.enter(l.writer()), l.enter(l.reader(readTerm)), l.enter(l.writer())
+		held := l.mustRead()
+		dead, r, live := l.startWaiter(l.writer()), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer())
 		dead.hang()
-		l.want("renewal", l.renew(held), nil) // it notices the dead writer's last poll
+		l.wantErr("renewal", l.renew(held), nil) // it notices the dead writer's last poll
 		for range 2 {
 			l.pollLast()
 			if ended {
-				closeWithin(l.t, dead.b)
+				mustClose(l.t, dead.b)
 			} else {
 				l.release(l.writer()) // as a third writer that gives up
 			}
 			l.server.MoveClock(writerSilence / 2)
 		}
-		l.refused("a new reader while the second writer waits", l.reader(readTerm))
-		l.release(r.gets("the reader between the writers"), held)
-		l.release(live.gets("the second writer"))
+		l.wantRefused("a new reader while the second writer waits", l.reader(readTerm))
+		l.release(r.wantGrant("the reader between the writers"), held)
+		l.release(live.wantGrant("the second writer"))
 	}
 }
 
 // The nodes of a quorum each notice the dead writer by themselves.
 func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		p := join(t, longTerms, s...)
-		declare(t, p.Quorum)
-		held := mustAcquire(t, p, readerOf("k"))
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		p := newQuorumClient(t, longTermOptions, s...)
+		mustDeclareNew(t, p.Quorum)
+		held := mustAcquire(t, p, longReaderLease("k"))
 		for _, x := range s {
 			renewUntilOn(t, p, held, x)
 		}
@@ -301,7 +301,7 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 		t.Cleanup(waiters.Wait)
 		var entered int64
 		enter := func(ctx context.Context, want backend.Lease) <-chan backend.Lease {
-			own, granted := join(t, longTerms, s...), make(chan backend.Lease, 1)
+			own, granted := newQuorumClient(t, longTermOptions, s...), make(chan backend.Lease, 1)
 			waiters.Go(func() {
 				if got, err := waitAndAcquire(ctx, own, want); err == nil {
 					granted <- got
@@ -315,11 +315,11 @@ func TestReaderBehindADeadWriterInAQuorum(t *testing.T) {
 		}
 		alive, die := context.WithCancel(t.Context())
 		defer die()
-		enter(alive, lease("k", time.Minute))
-		reader, writer := enter(t.Context(), readerOf("k")), enter(t.Context(), lease("k", time.Minute))
+		enter(alive, newLease("k", time.Minute))
+		reader, writer := enter(t.Context(), longReaderLease("k")), enter(t.Context(), newLease("k", time.Minute))
 		die()
 		eventually(t, "the reader enters beside the first", func() bool { return len(reader) > 0 })
-		if _, err := p.Acquire(t.Context(), readerOf("k")); !errors.Is(err, backend.ErrHeld) {
+		if _, err := p.Acquire(t.Context(), longReaderLease("k")); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a new reader while the second writer waits: got %v, want ErrHeld", err)
 		}
 		mustRelease(t, p, <-reader)
@@ -334,176 +334,176 @@ func TestDeadWritersWithoutChannelsCostTwoSilencesInAll(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		s := redistest.StartClocked(t, f, 1)[0]
-		as := user(t, []*redistest.Server{s}, "~*", "+@all", "resetchannels")
-		l := newLibrary(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
+		as := createUser(t, []*redistest.Server{s}, "~*", "+@all", "resetchannels")
+		l := newReaderRig(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
 		l.needsClock()
-		l.read()
+		l.mustRead()
 		for i := range 6 {
-			came := l.raw.Time(t.Context()).Val()
+			came := l.admin.Time(t.Context()).Val()
 			entry := goredis.Z{Score: float64(came.UnixMicro()), Member: fmt.Sprint(ticketAt(came), " inbox", i)}
-			l.raw.ZAdd(t.Context(), redis.TicketQueueKey(l.key), entry)
+			l.admin.ZAdd(t.Context(), redis.TicketQueueKey(l.key), entry)
 		}
-		l.raw.Set(t.Context(), l.key, strings.TrimPrefix(l.raw.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL) // the last poll
-		l.refused("a new reader just after the first writer's poll", l.reader(readTerm))
+		l.admin.Set(t.Context(), l.key, strings.TrimPrefix(l.admin.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL) // the last poll
+		l.wantRefused("a new reader just after the first writer's poll", l.reader(readTerm))
 		s.MoveClock(writerSilence)
-		l.refused("a new reader before the other writers had time to poll", l.reader(readTerm))
+		l.wantRefused("a new reader before the other writers had time to poll", l.reader(readTerm))
 		s.MoveClock(writerSilence)
-		l.check(l.admits(), "each dead writer costs a silence of its own")
+		l.check(l.admitsReader(), "each dead writer costs a silence of its own")
 	})
 }
 
-func clockIsSetBack(l *library) {
+func clockIsSetBack(l *readerRig) {
 	l.needsClock()
-	held := l.read()
-	l.enter(l.writer()).hang()
-	l.want("renewal", l.renew(held), nil)
+	held := l.mustRead()
+	l.startWaiter(l.writer()).hang()
+	l.wantErr("renewal", l.renew(held), nil)
 	l.server.MoveClock(-24 * time.Hour)
 	defer l.server.MoveClock(24 * time.Hour)
-	l.refused("a new reader just after the writer's poll", l.reader(readTerm))
+	l.wantRefused("a new reader just after the writer's poll", l.reader(readTerm))
 	l.server.MoveClock(writerSilence)
-	l.check(l.admits(), "a writer counts as waiting for as long as the clock was set back")
-	l.want("renewal", l.renew(held), nil)
+	l.check(l.admitsReader(), "a writer counts as waiting for as long as the clock was set back")
+	l.wantErr("renewal", l.renew(held), nil)
 }
 
-func readersEnterTogether(l *library) {
+func readersEnterTogether(l *readerRig) {
 	writer := l.acquire(l.writer())
-	var all []*caller
+	var all []*backgroundWaiter
 	for range 3 {
-		all = append(all, l.enter(l.reader(readTerm)))
+		all = append(all, l.startWaiter(l.reader(readTerm)))
 	}
 	l.release(writer)
 	for _, r := range all {
-		r.gets("a reader after the writer")
+		r.wantGrant("a reader after the writer")
 	}
-	l.check(l.inspect().Readers == 3 && l.left() > time.Minute, "after the writer: %+v", l.inspect())
+	l.check(l.inspect().Readers == 3 && l.lockTTL() > time.Minute, "after the writer: %+v", l.inspect())
 }
 
-func readersKeepTheOrder(l *library) {
+func readersKeepTheOrder(l *readerRig) {
 	writer := l.acquire(l.writer())
-	r1, r2, w, r3 := l.enter(l.reader(readTerm)), l.enter(l.reader(readTerm)), l.enter(l.writer()), l.enter(l.reader(readTerm))
+	r1, r2, w, r3 := l.startWaiter(l.reader(readTerm)), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer()), l.startWaiter(l.reader(readTerm))
 	l.release(writer)
-	a, b := r1.gets("the first reader"), r2.gets("the second reader")
-	l.refused("a new reader while a writer waits", l.reader(readTerm))
+	a, b := r1.wantGrant("the first reader"), r2.wantGrant("the second reader")
+	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
 	l.check(!r3.done() && !w.done(), "somebody has passed the waiting writer, or it has joined the readers")
 	l.release(a, b)
-	writer = w.gets("the writer")
+	writer = w.wantGrant("the writer")
 	l.check(!r3.done(), "a reader has entered beside the writer")
 	l.release(writer)
-	l.release(r3.gets("the reader behind the writer"))
+	l.release(r3.wantGrant("the reader behind the writer"))
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
 // A reader gives up before the lock is passed to it, and another one after.
-func waitingReaderLeaves(l *library) {
+func waitingReaderLeaves(l *readerRig) {
 	writer := l.acquire(l.writer())
-	early, late, w := l.enter(l.reader(readTerm)), l.enter(l.reader(readTerm)), l.enter(l.writer())
+	early, late, w := l.startWaiter(l.reader(readTerm)), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer())
 	early.giveUp()
 	l.check(l.inspect().Waiting == 2, "%d wait after one of three has left", l.inspect().Waiting)
 	late.hang()
 	l.release(writer)
 	late.giveUp()
-	w.gets("the writer behind readers that have left")
+	w.wantGrant("the writer behind readers that have left")
 }
 
 // No release chooses the next holder, and a reader is the first to ask.
-func writerIsNextAfterATerm(l *library) {
-	l.read()
-	w := l.enter(l.writer())
-	l.raw.Del(l.t.Context(), l.key)
-	l.refused("a new reader while a writer waits", l.reader(readTerm))
-	w.gets("the writer")
+func writerIsNextAfterATerm(l *readerRig) {
+	l.mustRead()
+	w := l.startWaiter(l.writer())
+	l.admin.Del(l.t.Context(), l.key)
+	l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
+	w.wantGrant("the writer")
 }
 
 // A writer with Options.Unordered shares the server with clients that keep an order.
-func writerWithoutAnEntry(l *library) {
-	held := l.read()
+func writerWithoutAnEntry(l *readerRig) {
+	held := l.mustRead()
 	outside := *l
 	outside.kind = "unordered"
-	outside.enter(l.writer()).hang()
+	outside.startWaiter(l.writer()).hang()
 	l.check(l.inspect().Waiting != 0, "Inspect says that nobody waits")
-	r := l.enter(l.reader(readTerm))
+	r := l.startWaiter(l.reader(readTerm))
 	sent := time.Now()
 	l.release(held)
 	_, err := l.b.Acquire(l.t.Context(), l.reader(readTerm))
 	l.check(errors.Is(err, backend.ErrHeld) || time.Since(sent) > 400*time.Millisecond, "readers leave no gap for the writer: %v", err)
-	l.soon("the reader enters after the gap", r.done)
+	l.waitUntil("the reader enters after the gap", r.done)
 }
 
 // A reader has begun to wait before a writer, but its request arrives after the writer's.
-func olderReaderComesLate(l *library) {
-	held := l.read()
+func olderReaderComesLate(l *readerRig) {
+	held := l.mustRead()
 	older, newer := l.reader(readTerm), l.reader(readTerm)
-	older.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
-	w := l.enter(l.writer())
-	newer.Ticket = ticketAt(l.raw.Time(l.t.Context()).Val())
+	older.Ticket = ticketAt(l.admin.Time(l.t.Context()).Val())
+	w := l.startWaiter(l.writer())
+	newer.Ticket = ticketAt(l.admin.Time(l.t.Context()).Val())
 	older = l.acquire(older)
-	l.refused("a reader behind the writer", newer)
+	l.wantRefused("a reader behind the writer", newer)
 	l.release(held, older)
-	w.gets("the writer")
+	w.wantGrant("the writer")
 }
 
 // The other nodes of a quorum grant a writer the lock, while a reader's release is late on this node.
-func writerIsServedElsewhere(l *library) {
-	held := l.read()
-	w := l.enter(l.writer())
+func writerIsServedElsewhere(l *readerRig) {
+	held := l.mustRead()
+	w := l.startWaiter(l.writer())
 	w.hang()
 	w.lease.Token = held.Token + 1
-	l.want("the writer's release", w.b.Release(l.t.Context(), w.lease), backend.ErrLost)
-	l.check(l.admits(), "readers are refused for a writer that has had the lock")
+	l.wantErr("the writer's release", w.b.Release(l.t.Context(), w.lease), backend.ErrLost)
+	l.check(l.admitsReader(), "readers are refused for a writer that has had the lock")
 	l.release(held)
-	l.check(l.admits(), "readers leave a gap for a writer that has had the lock")
+	l.check(l.admitsReader(), "readers leave a gap for a writer that has had the lock")
 }
 
 // The last reader leaves between the two scripts of a writer's release.
-func writerLeavesWithTheLastReader(l *library) {
-	held := l.read()
+func writerLeavesWithTheLastReader(l *readerRig) {
+	held := l.mustRead()
 	hooked := *l
 	hooked.connect = func() *goredis.Client {
 		c := l.connect()
-		c.AddHook(&watchForScript{text: redis.Lua("reopen"), before: func() {
+		c.AddHook(&scriptWatchHook{text: redis.Lua("reopen"), before: func() {
 			_ = l.b.Release(l.t.Context(), held)
-			l.raw.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end it
+			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end it
 		}})
 		return c
 	}
-	hooked.enter(l.writer()).giveUp()
-	l.check(l.admits(), "readers leave a gap for a writer that has left")
+	hooked.startWaiter(l.writer()).giveUp()
+	l.check(l.admitsReader(), "readers leave a gap for a writer that has left")
 	l.check(!l.inspect().Held, "the last reader has not left")
 }
 
-func readersAloneAreNeverRefused(l *library) {
+func readersAloneAreNeverRefused(l *readerRig) {
 	l.needsClock()
-	l.read()
+	l.mustRead()
 	for age := range 120 {
-		l.refused("a writer that only tries", l.writer())
-		l.check(l.admits(), "a reader is refused after %d s, although no writer waits", age)
+		l.wantRefused("a writer that only tries", l.writer())
+		l.check(l.admitsReader(), "a reader is refused after %d s, although no writer waits", age)
 		l.server.MoveClock(time.Second)
 	}
 }
 
-func readersLeaveAGap(l *library) {
+func readersLeaveAGap(l *readerRig) {
 	l.needsClock()
-	l.b = silent(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readTerm})
+	l.b = newQuietBackend(l.t, l.connect(), redis.Options{Unordered: true, Gaps: true, MaxTTL: readTerm})
 	l.wantGaps()
 }
 
 // A released writer with Plain does no more than subscribe and poll.
-func readersLeaveAGapToASubscriber(l *library) {
+func readersLeaveAGapToASubscriber(l *readerRig) {
 	l.needsClock()
-	writer := l.raw.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
+	writer := l.admin.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
 	defer writer.Close()
 	_, err := writer.Receive(l.t.Context())
-	l.want("subscribe", err, nil)
+	l.wantErr("subscribe", err, nil)
 	l.wantGaps()
 }
 
-func (l *library) wantGaps() {
+func (l *readerRig) wantGaps() {
 	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
 	closing := func() time.Time {
 		for range 5 {
 			l.server.MoveClock(gapPeriod)
 			l.setClockTo(gapPeriod - gapDrain + 10*time.Millisecond)
-			if asked := time.Now(); !l.admits() {
+			if asked := time.Now(); !l.admitsReader() {
 				return asked
 			}
 		}
@@ -511,54 +511,54 @@ func (l *library) wantGaps() {
 		return time.Time{}
 	}
 	l.setClockTo(gapPeriod - gapDrain)
-	long := l.read()
-	l.check(l.admits(), "a new group refuses readers")
+	long := l.mustRead()
+	l.check(l.admitsReader(), "a new group refuses readers")
 	closing()
 	l.setClockTo(time.Second)
-	l.check(l.admits(), "one long reader shuts out all others")
+	l.check(l.admitsReader(), "one long reader shuts out all others")
 
 	began := closing()
 	l.release(long)
-	l.check(!l.admits() || time.Since(began) > 400*time.Millisecond, "there is no gap after the last reader")
+	l.check(!l.admitsReader() || time.Since(began) > 400*time.Millisecond, "there is no gap after the last reader")
 	l.release(l.acquire(l.writer()))
-	l.check(l.admits(), "the gap goes on after a writer has used it")
+	l.check(l.admitsReader(), "the gap goes on after a writer has used it")
 }
 
 // A plain writer can't remove the mark, so its session has to lock the turnstile.
-func plainWriterStopsReaders(l *library) {
+func plainWriterStopsReaders(l *readerRig) {
 	open := func(b backend.Backend) *mutex.RWMutex {
 		s, err := mutex.NewSession(b, nil)
-		l.want("new session", err, nil)
+		l.wantErr("new session", err, nil)
 		l.t.Cleanup(func() { _ = s.Close(context.Background()) })
 		return s.RWMutex(l.key)
 	}
 	nothing := func(context.Context) error { return nil }
 	reader := open(l.b)
-	writer := open(silent(l.t, l.connect(), redis.Options{Plain: true}))
-	held := l.read()
+	writer := open(newQuietBackend(l.t, l.connect(), redis.Options{Plain: true}))
+	held := l.mustRead()
 	wrote := make(chan error, 1)
 	go func() { wrote <- writer.Do(l.t.Context(), nothing) }()
 	stopped := func() bool { return errors.Is(reader.TryRDo(l.t.Context(), nothing), mutex.ErrHeld) }
-	l.check(promptly(20*time.Second, stopped, l.raw), "readers pass a plain writer")
+	l.check(trueWithin(20*time.Second, stopped, l.admin), "readers pass a plain writer")
 	l.release(held)
-	l.want("the writer", <-wrote, nil)
+	l.wantErr("the writer", <-wrote, nil)
 }
 
 // Readers need the rights of a waiter in the queue. Without them they get an error and leave nothing.
-func TestRightsOfReaders(t *testing.T) {
+func TestReadersNeedTheRightsOfAQueuedWaiter(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := func(rights ...[]string) func() *goredis.Client {
-			login := user(t, []*redistest.Server{s}, append(slices.Concat(rights...), "~*", "&*")...)
+			login := createUser(t, []*redistest.Server{s}, append(slices.Concat(rights...), "~*", "&*")...)
 			return func() *goredis.Client { return defaultClient(t, s.Addr, login) }
 		}
 		for _, name := range []string{"share", "writer", "order"} {
 			t.Run(name, func(t *testing.T) { runReaderScenario(t, s, name, as(scriptRights, queueRights, wakeRights)) })
 		}
-		l := newLibrary(t, s, "unordered", as(scriptRights))
+		l := newReaderRig(t, s, "unordered", as(scriptRights))
 		if _, err := l.b.Acquire(t.Context(), l.reader(readTerm)); err == nil || backend.IsDefinite(err) || l.inspect().Held {
 			t.Errorf("without +zrange: got %v and %+v, want the server's error and a free key", err, l.inspect())
 		}
-		mustAcquire(t, silent(t, s.Client(), redis.Options{MaxTTL: readTerm}), l.reader(readTerm))
+		mustAcquire(t, newQuietBackend(t, s.Client(), redis.Options{MaxTTL: readTerm}), l.reader(readTerm))
 		if seen := l.inspect(); !seen.Held || seen.Readers != 1 {
 			t.Errorf("Inspect without +zrange: got %+v, want a reader", seen)
 		}
@@ -566,12 +566,12 @@ func TestRightsOfReaders(t *testing.T) {
 }
 
 // The keys of a group are in the slot of its lock, whatever that is called.
-func TestReadersInACluster(t *testing.T) {
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		b := overCluster(t, c)
+func TestReadersWorkOnAClusterWithAnyKey(t *testing.T) {
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		b := newClusterBackend(t, c)
 		keys := []string{"k", "k{tag}", "k}", "k{}"}
 		for _, key := range keys {
-			want := lease(key, queueTerm)
+			want := newLease(key, queueTerm)
 			want.Reader = true
 			first := mustAcquire(t, b, want)
 			want.Owner = "second"
@@ -593,8 +593,8 @@ func TestReadersInACluster(t *testing.T) {
 }
 
 func TestPlainGrantsReadersExclusively(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, want := silent(t, s.Client(), redis.Options{Plain: true}), lease("k", queueTerm)
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		b, want := newQuietBackend(t, s.Client(), redis.Options{Plain: true}), newLease("k", queueTerm)
 		want.Reader = true
 		got, err := b.Acquire(t.Context(), want)
 		if err != nil || got.Shared || ownerOf(s.Look(), "k") != want.Owner {
@@ -608,12 +608,12 @@ func TestPlainGrantsReadersExclusively(t *testing.T) {
 func TestReadersAndWritersInAStorm(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, kind := range waitingKinds {
-			t.Run(kind, func(t *testing.T) { stormOfReaders(newLibrary(t, s, kind, s.Client)) })
+			t.Run(kind, func(t *testing.T) { stormOfReaders(newReaderRig(t, s, kind, s.Client)) })
 		}
 	})
 }
 
-func stormOfReaders(l *library) {
+func stormOfReaders(l *readerRig) {
 	const writing = 1000
 	var inside, lastWrite atomic.Int64
 	var all sync.WaitGroup
@@ -655,15 +655,15 @@ func stormOfReaders(l *library) {
 		})
 	}
 	all.Wait()
-	l.soon("the lock is free, and nobody waits", func() bool { return !l.inspect().Held && l.inspect().Waiting <= 0 })
+	l.waitUntil("the lock is free, and nobody waits", func() bool { return !l.inspect().Held && l.inspect().Waiting <= 0 })
 }
 
 // A node that has lost a reader gets it back with the next renewal, although a writer waits there.
 func TestReaderIsRepairedPastAWriter(t *testing.T) {
-	crowds(t, func(c *crowd) {
+	withQueueRig(t, func(c *queueRig) {
 		t, ctx, node := c.t, c.t.Context(), c.servers[0].Look()
 		read := func() backend.Lease {
-			want := lease("k", queueTerm)
+			want := newLease("k", queueTerm)
 			want.Reader = true
 			return mustAcquire(t, c.clients[0], want)
 		}
@@ -679,7 +679,7 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 		defer writer.Wait()
 		defer cancel()
 		writer.Go(func() {
-			for want := lease("k", queueTerm); waiting.Err() == nil; {
+			for want := newLease("k", queueTerm); waiting.Err() == nil; {
 				hint, _ := c.clients[1].Wait(waiting, want)
 				want.Ticket = hint.Ticket
 			}
@@ -694,7 +694,7 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 }
 
 // Two nodes of a quorum that reach one server must not both have a reader.
-func readerHasOneVote(l *library) {
+func readerHasOneVote(l *readerRig) {
 	onNode := l.reader(readTerm)
 	onNode.Owner += "/reader/0/3"
 	twins := quorum.Twins(onNode.Owner)
@@ -702,9 +702,9 @@ func readerHasOneVote(l *library) {
 	held := l.acquire(onNode)
 	twin := l.reader(readTerm)
 	twin.Owner = twins[0]
-	l.refused("the same reader through another node", twin)
+	l.wantRefused("the same reader through another node", twin)
 	twin.Owner, twin.Token = twins[1], held.Token
-	l.refused("its repair through another node", twin)
+	l.wantRefused("its repair through another node", twin)
 	l.acquire(onNode)
 }
 
@@ -713,9 +713,9 @@ func TestGapsWithoutTheRightToCountSubscribers(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		s := redistest.StartClocked(t, f, 1)[0]
-		with := func(rights ...string) *library {
-			login := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, rights, []string{"~*", "&*"})...)
-			return newLibrary(t, s, "unordered", func() *goredis.Client { return defaultClient(t, s.Addr, login) })
+		with := func(rights ...string) *readerRig {
+			login := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, rights, []string{"~*", "&*"})...)
+			return newReaderRig(t, s, "unordered", func() *goredis.Client { return defaultClient(t, s.Addr, login) })
 		}
 		readersAloneAreNeverRefused(with())
 		readersAloneAreNeverRefused(with(wakeRights...))

@@ -36,13 +36,13 @@ func (q ticketQueue) entry(l backend.Lease) string {
 	return l.Ticket + " " + q.inbox(l.Key)
 }
 
-func (q ticketQueue) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (q ticketQueue) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	return q.runAcquire(ctx, want, value, q.entry(want))
 }
 
 // release leaves the queue, and reserves the lock for the first waiter. It does that for a holder
 // without a ticket too, which could otherwise take the lock again before that waiter.
-func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	if held.Ticket == "" {
 		if held.Token == 0 { // a failed attempt that has not waited
 			return q.releaseByScript(ctx, held, value, tombstone)
@@ -60,29 +60,29 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	}
 	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
 	if client.IsReply(err) && !q.SlotMoves(err) { // a user without rights for the queue can still release
-		value.answered()
+		value.noteAnswered()
 		return q.releaseByScript(ctx, held, value, tombstone)
 	}
 	return r, err
 }
 
-// reservedText is the message by which lua/reserve.lua announces a turn to the waiters outside the queue.
-const reservedText = "reserved"
+// reservedMessage is the message by which lua/reserve.lua announces a turn to the waiters outside the queue.
+const reservedMessage = "reserved"
 
-// announcedPerRound is the average number of turns that are announced in the time in which each waiter of the
+// announcementsPerRound is the average number of turns that are announced in the time in which each waiter of the
 // queue gets one turn.
-const announcedPerRound = 4
+const announcementsPerRound = 4
 
 // announceUpTo returns a random limit for a release, which announces the turn only if the queue is no longer than
 // the limit. -1 means never. Waiters outside the queue need the announcement, but all waiters in the queue get it
-// too. So with n waiters in the queue the chance of an announcement is announcedPerRound/n, and the cost of a
+// too. So with n waiters in the queue the chance of an announcement is announcementsPerRound/n, and the cost of a
 // release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
 	if !q.hinted {
 		return -1 // announce nothing, since all clients of a quorum respect the turn
 	}
 	const steps = 1 << 20
-	return announcedPerRound * steps / (1 + rand.Int64N(steps))
+	return announcementsPerRound * steps / (1 + rand.Int64N(steps))
 }
 
 func (q ticketQueue) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -98,7 +98,7 @@ func (q ticketQueue) wait(ctx context.Context, want backend.Lease) (backend.Leas
 
 // waitForTurn waits in the queue, and calls enqueue for each request.
 func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueue func() (reply, error)) (seen backend.Lease, err error) {
-	w, err := q.listenInQueue(ctx, q.subscribers.all, want.Key, want.Ticket, wakeChannel(want.Key))
+	w, err := q.listenInQueue(ctx, q.subscribers.main, want.Key, want.Ticket, wakeChannel(want.Key))
 	if err != nil {
 		return seen, err
 	}
@@ -131,7 +131,7 @@ func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error
 		waiters, turn := q.ticketQueueKeys(want.Key)
 		keys := []string{want.Key, waiters, turn, tombstonesKey(want.Key), counterKey(want.Key)}
 		return q.runScript(ctx, enqueueScript, keys, value,
-			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds(), counterLife.Milliseconds())
+			q.entry(want), q.turnLife.Milliseconds(), queueLife.Milliseconds(), heldCounterMargin.Milliseconds())
 	})
 }
 
@@ -147,7 +147,7 @@ func awaitTurn(ctx context.Context, w listener, r reply) (bool, error) {
 		ask := len(told) == 0
 		for _, m := range told {
 			switch {
-			case m.Text == reservedText: // ignore the announcement for the waiters outside the queue
+			case m.Text == reservedMessage: // ignore the announcement for the waiters outside the queue
 			case m.Channel != w.inbox:
 				free = true // the lock was released, and no waiter was named
 			case strings.HasPrefix(m.Text, "?"): // the waiter is now first in the queue, but has no turn yet

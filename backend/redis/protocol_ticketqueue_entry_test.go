@@ -18,14 +18,14 @@ import (
 // the server has to be told that an attempt which it did not answer is over.
 func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		other := unordered(t, direct)
+		other := newUnorderedBackend(t, direct)
 		once := func(o *goredis.Options) { o.MaxRetries = -1 }
 		b := newBackend(t, defaultClient(t, p.Addr, once))
 		b.UseTicketQueue()
-		warm(t, b)
-		mustAcquire(t, other, lease("k", 20*time.Second))
+		warmUp(t, b)
+		mustAcquire(t, other, newLease("k", 20*time.Second))
 
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		want.Ticket = "0000000000000001"
 		ctx, cancel := context.WithCancel(t.Context())
 		waited := make(chan error)
@@ -43,7 +43,7 @@ func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 			t.Errorf("an answer that was lost came: %v", err)
 		}
 		<-lost
-		if err := insist(t, func() error { _, err := b.Acquire(t.Context(), want); return err }); !errors.Is(err, backend.ErrHeld) {
+		if err := retryWhileUnknown(t, func() error { _, err := b.Acquire(t.Context(), want); return err }); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("of a lock that another holds: %v", err)
 		}
 		eventually(t, "the attempt is over for the server", func() bool {
@@ -59,17 +59,17 @@ func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 // then adds no entry.
 func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
-		other, b := unordered(t, direct), byURL(t, p.Addr)
+		other, b := newUnorderedBackend(t, direct), openWithLongTimeout(t, p.Addr)
 		b.UseTicketQueue()
-		warm(t, b)
-		first, want := lease("warm", 20*time.Second), lease("k", 20*time.Second)
+		warmUp(t, b)
+		first, want := newLease("warm", 20*time.Second), newLease("k", 20*time.Second)
 		first.Ticket, want.Ticket = "0000000000000001", "0000000000000002"
 		if _, err := b.Wait(t.Context(), first); err != nil { // the server has the script now
 			t.Fatal(err)
 		}
 		mustRelease(t, b, first)
 
-		held := mustAcquire(t, other, lease("k", 20*time.Second))
+		held := mustAcquire(t, other, newLease("k", 20*time.Second))
 		p.Delay(400*time.Millisecond, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 150*time.Millisecond)
 		defer cancel()
@@ -79,7 +79,7 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 		p.Delay(0, 0)
 		mustRelease(t, other, held)
 		mustRelease(t, b, mustAcquire(t, b, want))
-		mustAcquire(t, other, lease("k", 20*time.Second))
+		mustAcquire(t, other, newLease("k", 20*time.Second))
 		time.Sleep(500 * time.Millisecond) // the request has arrived
 		if n := direct.ZCard(t.Context(), redis.TicketQueueKey("k")).Val(); n != 0 {
 			t.Errorf("%d are in the queue", n)
@@ -89,30 +89,30 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 
 // Those in the queue whose processes have gone cost the others nothing, be they ever
 // so many, whether the lock is released or found free.
-func TestDeadInTheQueueArePassedOver(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		for _, released := range []bool{true, false} {
 			holder := c.holdEverywhere() // or a node without the lock would take the dead out at once
 			for i := range 20 {
-				c.each("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
+				c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
 			}
-			got := make(chan served, 1)
-			c.queue(c.t.Context(), 1, got)
-			queued := c.inQueue("k")
+			got := make(chan waiterResult, 1)
+			c.startWaiter(c.t.Context(), 1, got)
+			queued := c.entryCount("k")
 			if released {
 				holder.Ticket = "1 1-holder" // it has waited, so it tells whose turn it is
 				c.release(c.clients[0], holder)
 			} else {
-				c.each("del", "k")
-				eventually(c.t, "the waiter polls", func() bool { return c.inQueue("k") < queued })
+				c.doOnAll("del", "k")
+				eventually(c.t, "the waiter polls", func() bool { return c.entryCount("k") < queued })
 			}
-			if !c.soon(got, unpolled) {
-				c.t.Errorf("released %v: the next was not served within %v", released, unpolled)
+			if !c.servedWithin(got, wakeUpLimit) {
+				c.t.Errorf("released %v: the next was not served within %v", released, wakeUpLimit)
 			}
-			next := c.await(got, 30*time.Second)
+			next := c.awaitNext(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
-			c.allExist("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
-			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
+			c.awaitExists("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
+			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
 		}
 	})
 }
@@ -120,9 +120,9 @@ func TestDeadInTheQueueArePassedOver(t *testing.T) {
 // A node that lost the lock of a valid hold is given it back by the next renewal,
 // though it would keep it for one who waits: otherwise the hold would stay on a bare
 // majority for as long as anybody waits.
-func TestHoldComesBeforeTheQueue(t *testing.T) {
-	crowds(t, func(c *crowd) {
-		held := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
+		held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
 		lost, owner := c.servers[0].Client(), held.Owner+"/0" // as the first node sees it
 		eventually(c.t, "all have the key", func() bool { return ownerOf(lost, "k") == owner })
 		lost.Set(c.t.Context(), redis.TurnKey("k"), c.clients[1].Entry("500-you"), 0)
@@ -132,20 +132,20 @@ func TestHoldComesBeforeTheQueue(t *testing.T) {
 			c.t.Fatal(err)
 		}
 		eventually(c.t, "the node is given the lock back", func() bool { return ownerOf(lost, "k") == owner })
-		c.each("del", redis.TurnKey("k"))
+		c.doOnAll("del", redis.TurnKey("k"))
 		c.release(c.clients[0], held)
 	})
 }
 
 // One who waited may ask for a floor as well. Its turn is over when it has the lock: else
 // the lock would be kept for it after its release.
-func TestTurnWithAFloorIsOver(t *testing.T) {
-	crowds(t, func(c *crowd) {
-		c.each("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))
-		mine := lease("k", queueTerm)
+func TestAcquireWithAFloorEndsItsTurn(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
+		c.doOnAll("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))
+		mine := newLease("k", queueTerm)
 		mine.Ticket, mine.Token = "1 500-me", backend.Token(time.Now().UnixMicro())
 		c.release(c.clients[1], mustAcquire(c.t, c.clients[1], mine))
-		c.release(c.clients[2], mustAcquire(c.t, c.clients[2], lease("k", queueTerm)))
-		c.leftNothing()
+		c.release(c.clients[2], mustAcquire(c.t, c.clients[2], newLease("k", queueTerm)))
+		c.wantNothingLeft()
 	})
 }

@@ -19,26 +19,26 @@ import (
 
 const queueTerm = 30 * time.Second
 
-// crowd is some clients of one quorum.
-type crowd struct {
+// queueRig is some clients of one quorum.
+type queueRig struct {
 	t       *testing.T
 	servers []*redistest.Server
 	clients []*redis.Quorum
 }
 
-// crowds runs a test with three clients of five servers.
-func crowds(t *testing.T, test func(c *crowd)) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
+// withQueueRig runs a test with three clients of five servers.
+func withQueueRig(t *testing.T, test func(c *queueRig)) {
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		if servers[0].Flavour == redistest.Miniredis {
 			t.Skip("not checked: miniredis does not say who it is, so nothing is guarded and nobody is in a queue")
 		}
-		c := &crowd{t: t, servers: servers}
+		c := &queueRig{t: t, servers: servers}
 		for range 3 {
-			c.clients = append(c.clients, quorumOf(t, redistest.Addrs(servers)))
+			c.clients = append(c.clients, newDeclaredQuorum(t, redistest.Addrs(servers)))
 		}
 		// A client that has not heard from the servers knows no clock of theirs.
 		for _, q := range c.clients {
-			c.release(q, mustAcquire(t, q, lease("first", queueTerm)))
+			c.release(q, mustAcquire(t, q, newLease("first", queueTerm)))
 		}
 		test(c)
 	})
@@ -46,14 +46,14 @@ func crowds(t *testing.T, test func(c *crowd)) {
 
 // withLongTurns returns another client. The turns that it gives last until a test ends them, so
 // the test can see them on all nodes however slow the machine is.
-func (c *crowd) withLongTurns() *redis.Quorum {
-	q := strangers(c.t, redistest.Addrs(c.servers), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+func (c *queueRig) withLongTurns() *redis.Quorum {
+	q := newUndeclaredQuorum(c.t, redistest.Addrs(c.servers), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 	q.SetTurnLife(time.Hour)
-	c.release(q, mustAcquire(c.t, q, lease("long turns", queueTerm)))
+	c.release(q, mustAcquire(c.t, q, newLease("long turns", queueTerm)))
 	return q
 }
 
-func (c *crowd) release(q *redis.Quorum, l backend.Lease) {
+func (c *queueRig) release(q *redis.Quorum, l backend.Lease) {
 	c.t.Helper()
 	if err := q.Release(c.t.Context(), l); err != nil {
 		c.t.Errorf("release: %v", err)
@@ -62,14 +62,14 @@ func (c *crowd) release(q *redis.Quorum, l backend.Lease) {
 
 // holdEverywhere has the first client hold "k" on all nodes. One that is still free would tell a
 // waiter that it is its turn, and the waiter would never be in its queue.
-func (c *crowd) holdEverywhere() backend.Lease {
+func (c *queueRig) holdEverywhere() backend.Lease {
 	c.t.Helper()
-	held := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+	held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
 	everywhere := func() bool {
 		return !slices.ContainsFunc(c.servers, func(s *redistest.Server) bool { return !strings.HasPrefix(ownerOf(s.Look(), "k"), held.Owner) })
 	}
 	eventually(c.t, "all nodes have the lock", func() bool {
-		if promptly(100*time.Millisecond, everywhere) {
+		if trueWithin(100*time.Millisecond, everywhere) {
 			return true
 		}
 		// A node that got the last release late has refused. A renewal gives it the lock.
@@ -81,8 +81,8 @@ func (c *crowd) holdEverywhere() backend.Lease {
 	return held
 }
 
-// each sends a command to every server.
-func (c *crowd) each(args ...any) {
+// doOnAll sends a command to every server.
+func (c *queueRig) doOnAll(args ...any) {
 	c.t.Helper()
 	for _, s := range c.servers {
 		if err := s.Look().Do(c.t.Context(), args...).Err(); err != nil {
@@ -91,17 +91,17 @@ func (c *crowd) each(args ...any) {
 	}
 }
 
-// served is what a patient caller gets.
-type served struct {
+// waiterResult is what a patient caller gets.
+type waiterResult struct {
 	backend.Lease
-	who int
-	err error
+	index int
+	err   error
 }
 
-// patient takes the key as package mutex does: a new owner after each refusal,
+// acquireThroughQueue takes the key as package mutex does: a new owner after each refusal,
 // the ticket kept. When ctx ends it gives its place up.
-func patient(ctx context.Context, q *redis.Quorum, key string) (backend.Lease, error) {
-	want := lease(key, queueTerm)
+func acquireThroughQueue(ctx context.Context, q *redis.Quorum, key string) (backend.Lease, error) {
+	want := newLease(key, queueTerm)
 	for {
 		hint, err := q.Wait(ctx, want)
 		if err != nil {
@@ -115,25 +115,25 @@ func patient(ctx context.Context, q *redis.Quorum, key string) (backend.Lease, e
 		if !errors.Is(err, backend.ErrHeld) {
 			return backend.Lease{}, errors.Join(err, q.Release(context.WithoutCancel(ctx), want))
 		}
-		next := lease(key, queueTerm)
+		next := newLease(key, queueTerm)
 		next.Ticket = want.Ticket
 		want = next
 	}
 }
 
-// queue starts a patient caller, and returns when it is queued on all nodes.
-func (c *crowd) queue(ctx context.Context, who int, to chan<- served) {
+// startWaiter starts a patient caller, and returns when it is queued on all nodes.
+func (c *queueRig) startWaiter(ctx context.Context, who int, to chan<- waiterResult) {
 	c.t.Helper()
-	before := c.inQueue("k")
+	before := c.entryCount("k")
 	go func() {
-		got, err := patient(ctx, c.clients[who%len(c.clients)], "k")
-		to <- served{got, who, err}
+		got, err := acquireThroughQueue(ctx, c.clients[who%len(c.clients)], "k")
+		to <- waiterResult{got, who, err}
 	}()
-	eventually(c.t, "it is in the queue of every node", func() bool { return c.inQueue("k") == before+len(c.servers) })
+	eventually(c.t, "it is in the queue of every node", func() bool { return c.entryCount("k") == before+len(c.servers) })
 }
 
-// inQueue returns the total number of entries in the queues.
-func (c *crowd) inQueue(key string) (n int) {
+// entryCount returns the total number of entries in the queues.
+func (c *queueRig) entryCount(key string) (n int) {
 	for _, s := range c.servers {
 		n += int(s.Look().ZCard(context.Background(), redis.TicketQueueKey(key)).Val())
 	}
@@ -141,21 +141,21 @@ func (c *crowd) inQueue(key string) (n int) {
 }
 
 // tickets returns the tickets in the queues, in order.
-func (c *crowd) tickets(key string) []string {
+func (c *queueRig) tickets(key string) []string {
 	return c.servers[0].Look().ZRange(context.Background(), redis.TicketQueueKey(key), 0, -1).Val()
 }
 
-// kept is for how many nodes the lock is kept for somebody.
-func (c *crowd) kept(key string) (n int) {
+// reservedCount is for how many nodes the lock is kept for somebody.
+func (c *queueRig) reservedCount(key string) (n int) {
 	for _, s := range c.servers {
 		n += int(s.Look().Exists(context.Background(), redis.TurnKey(key)).Val())
 	}
 	return n
 }
 
-// entriesOf returns on how many nodes the lock is reserved for one ticket, and in how many queues
+// countTurnsAndEntries returns on how many nodes the lock is reserved for one ticket, and in how many queues
 // another ticket is.
-func (c *crowd) entriesOf(first, other string) (kept, waiting int) {
+func (c *queueRig) countTurnsAndEntries(first, other string) (kept, waiting int) {
 	for _, s := range c.servers {
 		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == first {
 			kept++
@@ -167,45 +167,45 @@ func (c *crowd) entriesOf(first, other string) (kept, waiting int) {
 	return kept, waiting
 }
 
-// allExist waits until a key is on every server, or on none: a minority may be told later.
-func (c *crowd) allExist(key string, want int64) {
+// awaitExists waits until a key is on every server, or on none: a minority may be told later.
+func (c *queueRig) awaitExists(key string, want int64) {
 	c.t.Helper()
 	for _, s := range c.servers {
 		eventually(c.t, fmt.Sprintf("%q is there %d times", key, want), func() bool { return s.Look().Exists(c.t.Context(), key).Val() == want })
 	}
 }
 
-// leftNothing looks for what is left, which may still be on its way to a minority.
-func (c *crowd) leftNothing() {
+// wantNothingLeft looks for what is left, which may still be on its way to a minority.
+func (c *queueRig) wantNothingLeft() {
 	c.t.Helper()
-	eventually(c.t, "no entry and no turn is left", func() bool { return c.inQueue("k") == 0 && c.kept("k") == 0 })
+	eventually(c.t, "no entry and no turn is left", func() bool { return c.entryCount("k") == 0 && c.reservedCount("k") == 0 })
 }
 
-// await is the next who is served. It counts ticks, so a stall of this process costs only one.
-func (c *crowd) await(from <-chan served, within time.Duration) served {
+// awaitNext is the next who is served. It counts ticks, so a stall of this process costs only one.
+func (c *queueRig) awaitNext(from <-chan waiterResult, within time.Duration) waiterResult {
 	c.t.Helper()
 	const tick = 50 * time.Millisecond
 	for left := within; left > 0; left -= tick {
 		select {
 		case got := <-from:
 			if got.err != nil {
-				c.t.Fatalf("caller %d: %v", got.who, got.err)
+				c.t.Fatalf("caller %d: %v", got.index, got.err)
 			}
 			return got
 		case <-time.After(tick):
 		}
 	}
 	c.t.Fatalf("nobody was served within %v", within)
-	return served{}
+	return waiterResult{}
 }
 
-// soon reports whether the next is served within d, stalls apart.
-func (c *crowd) soon(from <-chan served, d time.Duration) bool {
-	return arrives(d, from, c.looks()...)
+// servedWithin reports whether the next is served within d, stalls apart.
+func (c *queueRig) servedWithin(from <-chan waiterResult, d time.Duration) bool {
+	return arrivesWithin(d, from, c.adminClients()...)
 }
 
-// looks returns a client of each server.
-func (c *crowd) looks() (all []*goredis.Client) {
+// adminClients returns a client of each server.
+func (c *queueRig) adminClients() (all []*goredis.Client) {
 	for _, s := range c.servers {
 		all = append(all, s.Look())
 	}
@@ -217,14 +217,14 @@ func (c *crowd) looks() (all []*goredis.Client) {
 // That is the order of coming as far as the clients know the nodes' clocks: on a
 // busy machine callers that come within milliseconds may have it the other way.
 func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
-	crowds(t, func(c *crowd) {
-		last := mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
+	withQueueRig(t, func(c *queueRig) {
+		last := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
 		c.release(c.clients[0], last)
 		holder, q := c.holdEverywhere(), c.clients[0]
-		got := make(chan served, 9)
+		got := make(chan waiterResult, 9)
 		whose := make(map[string]int)
 		for who := range 9 {
-			c.queue(c.t.Context(), who, got)
+			c.startWaiter(c.t.Context(), who, got)
 			for _, ticket := range c.tickets("k") {
 				if _, known := whose[ticket]; !known {
 					whose[ticket] = who
@@ -233,42 +233,42 @@ func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
 		}
 		for n, ticket := range c.tickets("k") {
 			c.release(q, holder)
-			next := c.await(got, 5*time.Second)
-			if next.who != whose[ticket] || next.Token <= holder.Token {
-				c.t.Fatalf("number %d is caller %d with token %d after %d, want caller %d", n, next.who, next.Token, holder.Token, whose[ticket])
+			next := c.awaitNext(got, 5*time.Second)
+			if next.index != whose[ticket] || next.Token <= holder.Token {
+				c.t.Fatalf("number %d is caller %d with token %d after %d, want caller %d", n, next.index, next.Token, holder.Token, whose[ticket])
 			}
-			holder, q = next.Lease, c.clients[next.who%3]
+			holder, q = next.Lease, c.clients[next.index%3]
 		}
 		c.release(q, holder)
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }
 
 // The first is told at once: it does not wait for a poll.
-func TestNextOfAQuorumIsTold(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestQuorumReleaseNotifiesTheFirstWaiter(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		for n := range 5 {
 			holder := c.holdEverywhere()
-			got := make(chan served, 1)
-			c.queue(c.t.Context(), 1, got)
+			got := make(chan waiterResult, 1)
+			c.startWaiter(c.t.Context(), 1, got)
 			c.release(c.clients[0], holder)
-			if !c.soon(got, unpolled) {
+			if !c.servedWithin(got, wakeUpLimit) {
 				c.t.Errorf("round %d: the next was not told", n)
 			}
-			next := c.await(got, 5*time.Second)
+			next := c.awaitNext(got, 5*time.Second)
 			c.release(c.clients[1], next.Lease)
-			c.leftNothing()
+			c.wantNothingLeft()
 		}
 	})
 }
 
 // Others who wait are left alone: their processes hear nothing of it.
-func TestTurnIsToldToOneProcess(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestTurnIsAnnouncedToOneProcessOnly(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		ctx, holder := c.t.Context(), c.holdEverywhere()
-		got := make(chan served, 2)
+		got := make(chan waiterResult, 2)
 		for who := 1; who <= 2; who++ {
-			c.queue(ctx, who, got)
+			c.startWaiter(ctx, who, got)
 		}
 		heard := c.servers[0].Client().PSubscribe(ctx, "distmutex:1:wake*")
 		defer heard.Close()
@@ -287,61 +287,61 @@ func TestTurnIsToldToOneProcess(t *testing.T) {
 		first := strings.Fields(c.tickets("k")[0])[1]
 		holder.Ticket = "1 1-holder" // it has waited
 		c.release(c.clients[0], holder)
-		next := c.await(got, 5*time.Second)
+		next := c.awaitNext(got, 5*time.Second)
 		if m, err := told(); err != nil || m.Channel != first {
 			c.t.Errorf("told on %v (%v), want the channel of the first's process", m, err)
 		}
-		c.release(c.clients[next.who], next.Lease)
-		next = c.await(got, 5*time.Second)
+		c.release(c.clients[next.index], next.Lease)
+		next = c.awaitNext(got, 5*time.Second)
 		if m, err := told(); err != nil || m.Channel == first {
 			c.t.Errorf("then told on %v (%v), want that of the second's", m, err)
 		}
-		c.release(c.clients[next.who], next.Lease)
+		c.release(c.clients[next.index], next.Lease)
 	})
 }
 
 // A waiter that gives up leaves no entry, whatever its position and progress, and the waiters
 // behind it move up.
-func TestTicketQueueEntryIsGivenUp(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestWaiterThatGivesUpLeavesTheTicketQueue(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
-		got, gone := make(chan served, 2), make(chan served, 2)
+		got, gone := make(chan waiterResult, 2), make(chan waiterResult, 2)
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
-		c.queue(ctx, 0, gone)
-		c.queue(ctx, 1, gone)
-		c.queue(c.t.Context(), 2, got)
+		c.startWaiter(ctx, 0, gone)
+		c.startWaiter(ctx, 1, gone)
+		c.startWaiter(c.t.Context(), 2, got)
 		cancel()
 		for range 2 {
 			if s := <-gone; !errors.Is(s.err, context.Canceled) {
-				c.t.Errorf("caller %d: %v", s.who, s.err)
+				c.t.Errorf("caller %d: %v", s.index, s.err)
 			}
 		}
-		eventually(c.t, "only one is left", func() bool { return c.inQueue("k") == len(c.servers) })
+		eventually(c.t, "only one is left", func() bool { return c.entryCount("k") == len(c.servers) })
 		c.release(c.clients[0], holder)
-		if !c.soon(got, unpolled) {
+		if !c.servedWithin(got, wakeUpLimit) {
 			c.t.Error("the next was not told")
 		}
-		next := c.await(got, 5*time.Second)
+		next := c.awaitNext(got, 5*time.Second)
 		c.release(c.clients[2], next.Lease)
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }
 
 // A ticket begins with the time, as most nodes have it, be the client's clock what
 // it may; and it is kept.
-func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
 		began := time.Now()
-		want, waited := lease("k", queueTerm), make(chan struct{})
+		want, waited := newLease("k", queueTerm), make(chan struct{})
 		go func() {
 			defer close(waited)
 			_, _ = c.clients[1].Wait(ctx, want)
 		}()
-		c.allExist(redis.TicketQueueKey("k"), 1)
+		c.awaitExists(redis.TicketQueueKey("k"), 1)
 		cancel()
 		<-waited
 		for _, s := range c.servers {
@@ -361,6 +361,6 @@ func TestTicketsAreByTheClocksOfTheNodes(t *testing.T) {
 			c.t.Error(err)
 		}
 		c.release(c.clients[0], holder)
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }

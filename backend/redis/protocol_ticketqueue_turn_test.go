@@ -17,41 +17,41 @@ import (
 
 // Who gives up when it is its turn leaves it to the next at once; and a Wait that
 // arrives after the Release of its owner adds no entry.
-func TestTurnIsGivenUp(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
-		got := make(chan served, 1)
-		c.queue(c.t.Context(), 1, got)
-		c.each("set", redis.TurnKey("k"), c.clients[2].Entry("500-me"))
-		c.each("del", "k") // a release would give the turn to the waiter
+		got := make(chan waiterResult, 1)
+		c.startWaiter(c.t.Context(), 1, got)
+		c.doOnAll("set", redis.TurnKey("k"), c.clients[2].Entry("500-me"))
+		c.doOnAll("del", "k") // a release would give the turn to the waiter
 		c.release(c.clients[0], holder)
-		c.allExist("k", 0)
-		gone := lease("k", queueTerm)
+		c.awaitExists("k", 0)
+		gone := newLease("k", queueTerm)
 		gone.Ticket = "1 500-me"
 		c.release(c.clients[2], gone)
-		if !c.soon(got, unpolled) {
+		if !c.servedWithin(got, wakeUpLimit) {
 			c.t.Error("the next was not told")
 		}
-		next := c.await(got, 5*time.Second)
-		c.allExist(redis.TombsKey("k"), 1)
+		next := c.awaitNext(got, 5*time.Second)
+		c.awaitExists(redis.TombsKey("k"), 1)
 		wait := func() error { _, err := c.clients[2].Wait(c.t.Context(), gone); return err }
-		if err := returns(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil { // less than the term of the next
+		if err := mustReturnWithin(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil { // less than the term of the next
 			c.t.Errorf("a Wait after its owner's Release: %v", err)
 		}
-		if n := c.inQueue("k"); n != 0 {
+		if n := c.entryCount("k"); n != 0 {
 			c.t.Errorf("it added %d entries", n)
 		}
 		if _, err := c.clients[2].Acquire(c.t.Context(), gone); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("an Acquire after its owner's Release: %v", err)
 		}
 		c.release(c.clients[1], next.Lease)
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }
 
 // One in the queue whose process is stopped costs the others a turn, once.
 func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
-	crowds(t, func(c *crowd) {
+	withQueueRig(t, func(c *queueRig) {
 		releaser := c.withLongTurns()
 		holder := c.holdEverywhere()
 		for _, s := range c.servers {
@@ -61,30 +61,30 @@ func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 				c.t.Fatal(err)
 			}
 		}
-		c.each("zadd", redis.TicketQueueKey("k"), 1000, "1000-stopped")
-		got := make(chan served, 2)
+		c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000, "1000-stopped")
+		got := make(chan waiterResult, 2)
 		for who := range 2 {
-			c.queue(c.t.Context(), who, got)
+			c.startWaiter(c.t.Context(), who, got)
 		}
 		// It waited, so its release tells whose turn it is.
 		holder.Ticket = "1 1-holder"
 		c.release(releaser, holder)
-		eventually(c.t, "the lock is kept for the stopped one", func() bool { return c.kept("k") == len(c.servers) })
-		if _, err := c.clients[2].Acquire(c.t.Context(), lease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
+		eventually(c.t, "the lock is kept for the stopped one", func() bool { return c.reservedCount("k") == len(c.servers) })
+		if _, err := c.clients[2].Acquire(c.t.Context(), newLease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("a newcomer: %v, want ErrHeld while the lock is kept", err)
 		}
 		if left := c.servers[0].Look().PTTL(c.t.Context(), redis.TurnKey("k")).Val(); left <= 0 || left > time.Hour {
 			c.t.Errorf("the turn ends after %v, want up to an hour", left)
 		}
-		c.each("pexpire", redis.TurnKey("k"), redis.TurnLife.Milliseconds())
-		for n, within := range []time.Duration{4 * time.Second, unpolled} {
-			if !c.soon(got, within) {
+		c.doOnAll("pexpire", redis.TurnKey("k"), redis.TurnLife.Milliseconds())
+		for n, within := range []time.Duration{4 * time.Second, wakeUpLimit} {
+			if !c.servedWithin(got, within) {
 				c.t.Errorf("number %d was not served within %v", n, within)
 			}
-			next := c.await(got, 10*time.Second)
-			c.release(c.clients[next.who], next.Lease)
+			next := c.awaitNext(got, 10*time.Second)
+			c.release(c.clients[next.index], next.Lease)
 		}
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }
 
@@ -92,48 +92,48 @@ func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 // on who is next converge. A lock that is free and not reserved, as after a native release, goes to
 // the first waiter in the queue.
 func TestEarlierTicketGoesFirst(t *testing.T) {
-	crowds(t, func(c *crowd) {
+	withQueueRig(t, func(c *queueRig) {
 		for _, x := range []struct {
-			kept   bool
-			ticket string
-			want   error
+			reserved bool
+			ticket   string
+			want     error
 		}{
 			{true, "1 500-a", nil}, {true, "1 1000-a", nil}, {true, "1 1000-c", backend.ErrHeld}, {true, "1 2000-a", backend.ErrHeld}, {true, "", backend.ErrHeld},
 			{false, "1 500-a", nil}, {false, "1 2000-a", backend.ErrHeld}, {false, "", nil},
 		} {
-			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
-			if x.kept {
-				c.each("set", redis.TurnKey("k"), "1000-b")
+			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
+			if x.reserved {
+				c.doOnAll("set", redis.TurnKey("k"), "1000-b")
 			} else {
-				c.each("zadd", redis.TicketQueueKey("k"), 1000, "1000-b")
+				c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000, "1000-b")
 			}
-			l := lease("k", queueTerm)
+			l := newLease("k", queueTerm)
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
-				c.each("zadd", redis.TicketQueueKey("k"), score, shown) // it is queued
+				c.doOnAll("zadd", redis.TicketQueueKey("k"), score, shown) // it is queued
 			}
 			got, err := c.clients[0].Acquire(c.t.Context(), l)
 			if !errors.Is(err, x.want) {
-				c.t.Errorf("kept %v, ticket %q: %v, want %v", x.kept, x.ticket, err, x.want)
+				c.t.Errorf("kept %v, ticket %q: %v, want %v", x.reserved, x.ticket, err, x.want)
 			}
 			if err == nil {
 				eventually(c.t, "the turn and the entry are gone", func() bool {
-					kept, waiting := c.entriesOf("1000-b", shown)
-					return kept+waiting == 0
+					reserved, waiting := c.countTurnsAndEntries("1000-b", shown)
+					return reserved+waiting == 0
 				})
 				c.release(c.clients[0], got)
 			}
 		}
-		c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
+		c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 	})
 }
 
 // A lock that became free without a release (its term ended, or it was deleted by hand) is reserved
 // for the first waiter, whichever waiter asks. The one that asks is the first if nobody is queued
 // ahead of it.
-func TestWhoeverLooksTellsTheFirst(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		c.clients[0] = c.withLongTurns()
 		me := c.clients[0].Entry("500-me")
 		for name, x := range map[string]struct {
@@ -147,14 +147,14 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			"kept for one behind":   {me, "600-you", true},
 			"kept for the same one": {"600-you", me, true},
 		} {
-			c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
+			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
 			score, _, _ := strings.Cut(x.queue, "-")
-			c.each("zadd", redis.TicketQueueKey("k"), score, x.queue)
+			c.doOnAll("zadd", redis.TicketQueueKey("k"), score, x.queue)
 			if x.turn != "" {
-				c.each("set", redis.TurnKey("k"), x.turn)
+				c.doOnAll("set", redis.TurnKey("k"), x.turn)
 			}
 			ctx, cancel := context.WithCancel(c.t.Context())
-			want := lease("k", queueTerm)
+			want := newLease("k", queueTerm)
 			want.Ticket = "1 500-me"
 			told := make(chan error, 1)
 			go func() {
@@ -165,13 +165,13 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 				if err := <-told; err != nil {
 					c.t.Errorf("%s: %v", name, err)
 				}
-				if kept, waiting := c.entriesOf(me, me); kept == 0 || kept+waiting > len(c.servers) { // some may not have been asked
+				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) { // some may not have been asked
 					c.t.Errorf("%s: %d nodes keep it for the caller, and it is in the queue of %d", name, kept, waiting)
 				}
 				cancel()
 			} else {
 				eventually(c.t, name+": all keep it for the first, and the caller is in the queue", func() bool {
-					kept, waiting := c.entriesOf("400-you", me)
+					kept, waiting := c.countTurnsAndEntries("400-you", me)
 					return kept+waiting == 2*len(c.servers)
 				})
 				cancel()
@@ -182,22 +182,22 @@ func TestWhoeverLooksTellsTheFirst(t *testing.T) {
 			if err := c.clients[0].Release(c.t.Context(), want); err != nil {
 				c.t.Error(err)
 			}
-			c.allExist(redis.TombsKey("k"), 1) // a release that came late would take the next case out of the queue
+			c.awaitExists(redis.TombsKey("k"), 1) // a release that came late would take the next case out of the queue
 		}
-		c.each("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
+		c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 	})
 }
 
 // Whoever asks without a ticket is woken by any release, as the release before this
 // one is; and a ticket is of no use where nothing is guarded.
 func TestUnguardedQuorumHasNoQueue(t *testing.T) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
-		q := strangers(t, redistest.Addrs(servers), &redis.Options{Unguarded: true})
-		holder := mustAcquire(t, q, lease("k", queueTerm))
-		got := make(chan served, 1)
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
+		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &redis.Options{Unguarded: true})
+		holder := mustAcquire(t, q, newLease("k", queueTerm))
+		got := make(chan waiterResult, 1)
 		go func() {
-			l, err := patient(t.Context(), q, "k")
-			got <- served{l, 0, err}
+			l, err := acquireThroughQueue(t.Context(), q, "k")
+			got <- waiterResult{l, 0, err}
 		}()
 		time.Sleep(100 * time.Millisecond)
 		for _, s := range servers {
@@ -218,16 +218,16 @@ func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 
 // A holder that has waited notifies the waiters outside the queue, such as clients of the previous
 // release, if nobody else does.
-func TestQueueTellsThoseBesideIt(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()
 		holder.Ticket = "1 1-holder"
-		b := unordered(c.t, c.servers[0].Client())
-		woken := waiting(c.t, b, c.t.Context(), "k")
+		b := newUnorderedBackend(c.t, c.servers[0].Client())
+		woken := startWait(c.t, b, c.t.Context(), "k")
 		eventually(c.t, "it listens", func() bool { return b.Listening("k") })
 		c.release(c.clients[0], holder)
-		hint(c.t, c.servers[0], "release", woken)
-		next := mustAcquire(c.t, c.clients[1], lease("k", queueTerm))
+		wantWoken(c.t, c.servers[0], "release", woken)
+		next := mustAcquire(c.t, c.clients[1], newLease("k", queueTerm))
 		if err := c.clients[0].Release(c.t.Context(), holder); !errors.Is(err, backend.ErrLost) {
 			c.t.Errorf("a Release of what is another's: %v, want ErrLost", err)
 		}
@@ -237,11 +237,11 @@ func TestQueueTellsThoseBesideIt(t *testing.T) {
 
 // Clients that queue and clients that do not, as those of the release before, get
 // the lock beside each other, one at a time.
-func TestQueueBesideClientsWithoutIt(t *testing.T) {
-	crowds(t, func(c *crowd) {
+func TestQueuedAndUnorderedClientsTakeTurns(t *testing.T) {
+	withQueueRig(t, func(c *queueRig) {
 		for range 2 {
 			o := &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}
-			c.clients = append(c.clients, strangers(c.t, redistest.Addrs(c.servers), o))
+			c.clients = append(c.clients, newUndeclaredQuorum(c.t, redistest.Addrs(c.servers), o))
 		}
 		ctx, cancel := context.WithTimeout(c.t.Context(), 2*time.Minute)
 		defer cancel()
@@ -250,7 +250,7 @@ func TestQueueBesideClientsWithoutIt(t *testing.T) {
 		for i, q := range c.clients {
 			all.Go(func() {
 				for n := range 10 {
-					got, err := patient(ctx, q, "k")
+					got, err := acquireThroughQueue(ctx, q, "k")
 					if err != nil {
 						c.t.Errorf("client %d, cycle %d: %v", i, n, err)
 						return
@@ -265,24 +265,24 @@ func TestQueueBesideClientsWithoutIt(t *testing.T) {
 			})
 		}
 		all.Wait()
-		c.leftNothing()
+		c.wantNothingLeft()
 	})
 }
 
 // A holder that never waited can't pass the queue by releasing and acquiring again.
 func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
-	crowds(t, func(c *crowd) {
+	withQueueRig(t, func(c *queueRig) {
 		c.clients[0] = c.withLongTurns()
 		holder := c.holdEverywhere()
-		waiter := lease("k", queueTerm)
+		waiter := newLease("k", queueTerm)
 		waiter.Ticket = "1 500-me"
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
 		go c.clients[1].Wait(ctx, waiter) // and makes no attempt, as if it were far away
 		entry := c.clients[1].Entry("500-me")
-		eventually(c.t, "it is in all queues", func() bool { _, queued := c.entriesOf(entry, entry); return queued == len(c.servers) })
+		eventually(c.t, "it is in all queues", func() bool { _, queued := c.countTurnsAndEntries(entry, entry); return queued == len(c.servers) })
 		c.release(c.clients[0], holder)
-		if _, err := c.clients[0].Acquire(c.t.Context(), lease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
+		if _, err := c.clients[0].Acquire(c.t.Context(), newLease("k", queueTerm)); !errors.Is(err, backend.ErrHeld) {
 			c.t.Errorf("the holder's next attempt: %v, want ErrHeld", err)
 		}
 	})

@@ -15,7 +15,7 @@ import (
 
 // A holder without a queue notifies all waiters, and reserves the lock for none. If the first
 // waiter has stopped, that costs the second a turn. If it has died, it costs next to nothing.
-func TestSecondLooksAfterTheFirst(t *testing.T) {
+func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		stopped bool
@@ -23,11 +23,11 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 	}{{"stopped", true, 1100 * time.Millisecond}, {"died", false, 100 * time.Millisecond}} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				b := newBubble(t, 1)
-				process := func() *network { return &network{bubble: b, dice: rand.New(rand.NewPCG(1, 2))} }
-				holder, next := unordered(t, process().client(t)), newBackend(t, process().client(t))
+				b := newSimServer(t, 1)
+				process := func() *simNetwork { return &simNetwork{simServer: b, random: rand.New(rand.NewPCG(1, 2))} }
+				holder, next := newUnorderedBackend(t, process().client(t)), newBackend(t, process().client(t))
 				next.UseTicketQueue()
-				held := mustAcquire(t, holder, lease("k", queueTerm))
+				held := mustAcquire(t, holder, newLease("k", queueTerm))
 
 				first := process().client(t)
 				if c.stopped { // it hears, and does nothing
@@ -41,7 +41,7 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 
 				told := make(chan error, 1)
 				go func() {
-					want := lease("k", queueTerm)
+					want := newLease("k", queueTerm)
 					want.Ticket = "2000-second"
 					_, err := next.Wait(t.Context(), want)
 					told <- err
@@ -63,7 +63,7 @@ func TestSecondLooksAfterTheFirst(t *testing.T) {
 // Another library announces no release, so the first waiter has to poll often, however far back it has begun.
 func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		client := (&network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}).client(t)
+		client := (&simNetwork{simServer: newSimServer(t, 1), random: rand.New(rand.NewPCG(1, 2))}).client(t)
 		b := newBackend(t, client)
 		b.UseTicketQueue()
 		client.Set(t.Context(), "k", "another library's", time.Minute)
@@ -73,7 +73,7 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 		ended := make(chan error, 1)
 		var waiters []backend.Lease
 		for i, ctx := range []context.Context{patience, patience, patience, t.Context()} {
-			want := lease("k", queueTerm)
+			want := newLease("k", queueTerm)
 			want.Ticket = fmt.Sprint(1000+i, "-waiter")
 			waiters = append(waiters, want)
 			go func() {
@@ -102,9 +102,9 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 // A writer that gives up behind readers sends a message to all waiters, which concerns only the first ones.
 func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		server := newBubble(t, 1)
-		process := func() (*redis.Backend, *network) {
-			link := &network{bubble: server, dice: rand.New(rand.NewPCG(1, 2))}
+		server := newSimServer(t, 1)
+		process := func() (*redis.Backend, *simNetwork) {
+			link := &simNetwork{simServer: server, random: rand.New(rand.NewPCG(1, 2))}
 			b := newBackend(t, link.client(t))
 			b.UseTicketQueue()
 			return b, link
@@ -112,7 +112,7 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 		wait := func(b *redis.Backend, came int, patience time.Duration) {
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
 			defer cancel()
-			want := lease("k", queueTerm)
+			want := newLease("k", queueTerm)
 			want.Ticket = fmt.Sprint(came, "-waiter")
 			for ctx.Err() == nil {
 				_, _ = b.Wait(ctx, want)
@@ -121,7 +121,7 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 		}
 		others, _ := process()
 		third, link := process()
-		reader := lease("k", queueTerm)
+		reader := newLease("k", queueTerm)
 		reader.Reader = true
 		mustAcquire(t, others, reader)
 		var all sync.WaitGroup
@@ -131,11 +131,11 @@ func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 			time.Sleep(100 * time.Millisecond)
 		}
 
-		before := link.sent.Load()
+		before := link.writes.Load()
 		for i := range 20 {
 			wait(others, 2000+i, 50*time.Millisecond)
 		}
-		if sent := link.sent.Load() - before; sent > 2 {
+		if sent := link.writes.Load() - before; sent > 2 {
 			t.Errorf("the third waiter sent %d requests in a second, want at most 2", sent)
 		}
 	})

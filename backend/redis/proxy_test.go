@@ -91,12 +91,12 @@ func TestLocksExcludeBehindAShardingProxy(t *testing.T) {
 			connect := func() *redis.Backend {
 				c := servers[0].Client()
 				c.AddHook(proxy)
-				return silent(t, c, redis.Options{MaxTTL: time.Hour})
+				return newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour})
 			}
 			wantHeld := func(t *testing.T, wants []backend.Lease) {
 				other, twice := connect(), 0
 				for _, want := range wants {
-					if _, err := other.Acquire(t.Context(), lease(want.Key, want.TTL)); !errors.Is(err, backend.ErrHeld) {
+					if _, err := other.Acquire(t.Context(), newLease(want.Key, want.TTL)); !errors.Is(err, backend.ErrHeld) {
 						twice++
 					}
 				}
@@ -140,9 +140,9 @@ func TestLocksExcludeBehindAShardingProxy(t *testing.T) {
 }
 
 // Some managed services have one address for all slots, as a cluster of one server has.
-func TestOneAddressForManySlots(t *testing.T) {
+func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
-	clusters(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
+	onCluster(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
 		server, ctx := c.Masters[0], t.Context()
 		b, admin := newBackend(t, server.Client()), server.Client()
 		for range 3 {
@@ -150,24 +150,24 @@ func TestOneAddressForManySlots(t *testing.T) {
 				t.Errorf("probe: got %v, want ErrUnsupported", err)
 			}
 		}
-		mustAcquireBatch(t, b, leases("first", 10))
+		mustAcquireBatch(t, b, newLeases("first", 10))
 		if got := admin.Info(ctx, "errorstats").Val(); !strings.Contains(got, "CROSSSLOT:count=1\r") {
 			t.Errorf("want one refusal, of the first probe:\n%s", got)
 		}
 
 		// The server refuses a shared script, so a wrong promise costs only time here.
-		mustAcquireBatch(t, silent(t, server.Client(), redis.Options{Unsharded: true}), leases("second", 10))
+		mustAcquireBatch(t, newQuietBackend(t, server.Client(), redis.Options{Unsharded: true}), newLeases("second", 10))
 	})
 }
 
-// frontEnd closes a connection at HELLO, and gives all other commands the same reply.
-type frontEnd struct {
+// noHelloProxy closes a connection at HELLO, and gives all other commands the same reply.
+type noHelloProxy struct {
 	reply    string // empty: it closes the connection instead
 	restarts bool   // each HELLO meets a restart, which ends the other connections too
-	runs     atomic.Int64
+	hellos   atomic.Int64
 }
 
-func (f *frontEnd) listen(t *testing.T) (addr string) {
+func (f *noHelloProxy) listen(t *testing.T) (addr string) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -181,17 +181,17 @@ func (f *frontEnd) listen(t *testing.T) (addr string) {
 	return l.Addr().String()
 }
 
-func (f *frontEnd) serve(c net.Conn) {
+func (f *noHelloProxy) serve(c net.Conn) {
 	defer c.Close()
-	run := f.runs.Load()
+	run := f.hellos.Load()
 	command := make([]byte, 4096)
 	for f.reply != "" {
 		n, err := c.Read(command)
-		if err != nil || f.restarts && f.runs.Load() != run {
+		if err != nil || f.restarts && f.hellos.Load() != run {
 			return
 		}
 		if bytes.Contains(bytes.ToUpper(command[:n]), []byte("HELLO")) {
-			f.runs.Add(1)
+			f.hellos.Add(1)
 			return
 		}
 		io.WriteString(c, f.reply+"\r\n")
@@ -200,14 +200,14 @@ func (f *frontEnd) serve(c net.Conn) {
 
 func TestProxyWithoutHelloIsNoOutage(t *testing.T) {
 	for name, test := range map[string]struct {
-		front  *frontEnd
+		front  *noHelloProxy
 		outage bool
 	}{
-		"a proxy":                     {&frontEnd{reply: ":-2"}, false},
-		"a proxy with a password":     {&frontEnd{reply: "-NOAUTH Authentication required"}, false},
-		"a proxy without a server":    {&frontEnd{reply: "-ERR Connection refused"}, true},
-		"a balancer without a server": {&frontEnd{}, true},
-		"a restart":                   {&frontEnd{reply: ":-2", restarts: true}, true},
+		"a proxy":                     {&noHelloProxy{reply: ":-2"}, false},
+		"a proxy with a password":     {&noHelloProxy{reply: "-NOAUTH Authentication required"}, false},
+		"a proxy without a server":    {&noHelloProxy{reply: "-ERR Connection refused"}, true},
+		"a balancer without a server": {&noHelloProxy{}, true},
+		"a restart":                   {&noHelloProxy{reply: ":-2", restarts: true}, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := test.front.listen(t)
@@ -222,7 +222,7 @@ func TestProxyWithoutHelloIsNoOutage(t *testing.T) {
 
 			own := goredis.NewClient(&goredis.Options{Addr: addr, MaxRetries: -1, DialTimeout: time.Minute, ReadTimeout: time.Minute})
 			t.Cleanup(func() { own.Close() })
-			_, err = silent(t, own, redis.Options{}).Acquire(t.Context(), lease("k", time.Second))
+			_, err = newQuietBackend(t, own, redis.Options{}).Acquire(t.Context(), newLease("k", time.Second))
 			if errors.Is(err, backend.ErrUnavailable) != test.outage || namesHello(err) == test.outage {
 				t.Errorf("Acquire: got %v; an outage: %v", err, test.outage)
 			}

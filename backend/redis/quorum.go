@@ -110,7 +110,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 	var servers []guard.Config
 	for _, b := range nodes {
 		servers = append(servers, guard.Config{
-			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedTexts,
+			Watch: b.server.Watch, Server: b.Name(), Log: b.log, MaxTTL: b.server.maxTTL, Durable: durable, Scripts: guardedScriptTexts,
 			Optional: b.server.Wrapped, // programs rely on wrapped clients to work without the guard's rights
 		})
 	}
@@ -125,7 +125,7 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 			b.protocol = ticketQueue{base}
 		}
 		// Use the same inbox on all nodes, so that a waiter's entry has the same text in all queues.
-		b.server.subscribers.all.Inbox = nodes[0].server.subscribers.all.Inbox
+		b.server.subscribers.main.Inbox = nodes[0].server.subscribers.main.Inbox
 	}
 }
 
@@ -154,7 +154,7 @@ func (q *Quorum) DeclareNew(ctx context.Context) error {
 			if b.guard == nil {
 				return nil
 			}
-			if err := b.declare(ctx, step); err != nil {
+			if err := b.runDeclareStep(ctx, step); err != nil {
 				errs = append(errs, fmt.Errorf("declare %s new: %w", b.Name(), client.Cause(ctx, err)))
 				inUseOrDown := errors.Is(err, ErrNotNew) || client.IsTemporary(err)
 				onlyWarn = onlyWarn && b.guard.Optional && inUseOrDown
@@ -172,8 +172,8 @@ func (q *Quorum) DeclareNew(ctx context.Context) error {
 	return nil
 }
 
-// declare runs one step of DeclareNew.
-func (b *Backend) declare(ctx context.Context, step func(*guard.Guard, context.Context) error) error {
+// runDeclareStep runs one step of DeclareNew.
+func (b *Backend) runDeclareStep(ctx context.Context, step func(*guard.Guard, context.Context) error) error {
 	if err := b.server.Begin(); err != nil {
 		return err
 	}

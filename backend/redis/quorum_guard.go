@@ -10,22 +10,22 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// guardedTexts returns the acquire scripts of one server process.
-func guardedTexts(runID string) (one, many string) {
+// guardedScriptTexts returns the acquire scripts of one server process.
+func guardedScriptTexts(runID string) (one, many string) {
 	head := "-- For the process " + runID + " only.\n"
 	return head + guardedScript.text, head + guardedManyText
 }
 
 // guardedCall is a request for the script of a guarded node.
 type guardedCall struct {
-	forms     forms    // the forms of the replies
-	unguarded script   // the script for a server that can't be guarded
-	keys      []string // the keys of that script
+	forms     replyForms // the forms of the replies
+	unguarded script     // the script for a server that can't be guarded
+	keys      []string   // the keys of that script
 	args      []any
-	moreKeys  []string // the keys that are added on a guarded node
+	guardKeys []string // the keys that are added on a guarded node
 }
 
-func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secret, keys []string, args []any, entry string) (reply, error) {
+func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value *secretArg, keys []string, args []any, entry string) (reply, error) {
 	all := append(make([]string, 0, 7), keys...)
 	more := []string{ticketQueueKey(want.Key), turnKey(want.Key), guard.MarkerKey}
 	return s.runGuarded(ctx, want, value, guardedCall{guardedScript.forms, acquireScript, all, append(args, entry), more})
@@ -35,9 +35,9 @@ func (s scripted) acquireGuarded(ctx context.Context, want backend.Lease, value 
 // whether the server is quarantined. After a restart the server does not know the script's hash,
 // and after any other loss of data the script does not find its marker. The guard then identifies
 // the server again.
-func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *secret, c guardedCall) (reply, error) {
+func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *secretArg, c guardedCall) (reply, error) {
 	for range 4 { // try again after each change of the server, but not for ever
-		p, err := s.process(ctx)
+		p, err := s.currentProcess(ctx)
 		switch {
 		case err != nil:
 			return reply{}, err
@@ -52,7 +52,7 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 			flag = "1"
 		}
 		sent := time.Now()
-		r, err := s.runOn(ctx, p, c.forms, append(c.keys, c.moreKeys...), value, append(c.args, p.Marker, flag))
+		r, err := s.runOnProcess(ctx, p, c.forms, append(c.keys, c.guardKeys...), value, append(c.args, p.Marker, flag))
 		switch {
 		case err != nil:
 			s.guard.Failed()
@@ -70,24 +70,24 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 	return reply{}, guard.ErrUnsettled
 }
 
-// process returns the server process that answers, and identifies it if necessary.
-func (s scripted) process(ctx context.Context) (*guard.Process, error) {
+// currentProcess returns the server process that answers, and identifies it if necessary.
+func (s scripted) currentProcess(ctx context.Context) (*guard.Process, error) {
 	if p := s.guard.Known(); p != nil {
 		return p, nil
 	}
 	return client.Await(ctx, s.Client, s.guard.Identify)
 }
 
-// runOn runs the acquire script of one server process. No other process knows that script.
-func (s scripted) runOn(ctx context.Context, p *guard.Process, f forms, keys []string, value *secret, args []any) (reply, error) {
+// runOnProcess runs the acquire script of one server process. No other process knows that script.
+func (s scripted) runOnProcess(ctx context.Context, p *guard.Process, f replyForms, keys []string, value *secretArg, args []any) (reply, error) {
 	values, err := s.sendScript(ctx, "evalsha", p.Script, keys, value, args, 0)
 	switch {
 	case isNoScript(err):
-		value.answered()
+		value.noteAnswered()
 		s.sentScripts.Clear()
 		return reply{outcome: serverChanged}, nil
 	case err != nil:
-		text, _ := guardedTexts("") // the script has the same line numbers for each process
+		text, _ := guardedScriptTexts("") // the script has the same line numbers for each process
 		return reply{}, explainDeniedInScript(err, text, s.plainHelps())
 	}
 	return f.parse(values)

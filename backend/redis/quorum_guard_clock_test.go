@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// clockOf starts two servers and a third whose clock set moves, or skips.
-func clockOf(t *testing.T, f redistest.Flavour) (servers []*redistest.Server, set func(d time.Duration)) {
+// startWithMovableClock starts two servers and a third whose clock set moves, or skips.
+func startWithMovableClock(t *testing.T, f redistest.Flavour) (servers []*redistest.Server, set func(d time.Duration)) {
 	t.Helper()
 	third := redistest.StartClocked(t, f, 1)[0]
 	if err := third.FixedClock(); err != nil {
@@ -24,12 +24,12 @@ func clockOf(t *testing.T, f redistest.Flavour) (servers []*redistest.Server, se
 	return append(redistest.Start(t, f, 2), third), third.SetClock
 }
 
-// eachClock runs test on a third server whose clock it sets.
-func eachClock(t *testing.T, test func(t *testing.T, s []*redistest.Server, set func(time.Duration))) {
+// withMovableClock runs test on a third server whose clock it sets.
+func withMovableClock(t *testing.T, test func(t *testing.T, s []*redistest.Server, set func(time.Duration))) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		t.Parallel() // only beside the other flavours, since the terms are short
-		s, set := clockOf(t, f)
+		s, set := startWithMovableClock(t, f)
 		test(t, s, set)
 	})
 }
@@ -38,47 +38,47 @@ func eachClock(t *testing.T, test func(t *testing.T, s []*redistest.Server, set 
 // process that saw the clock before, and one that did not, are both kept from
 // getting it with that node; without the guard they get it.
 func TestNodeWhoseClockRanAheadDoesNotCount(t *testing.T) {
-	eachClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
+	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		for name, fresh := range map[string]bool{"seen before": false, "never seen before": true} {
 			t.Run(name, func(t *testing.T) {
-				slower(t, func(term time.Duration) bool {
-					return stepAhead(t, s, set, fresh, redis.Options{MaxTTL: term, Unguarded: true}).succeeds(t, term)
+				retryWithLongerTerms(t, func(term time.Duration) bool {
+					return stepClockAhead(t, s, set, fresh, redis.Options{MaxTTL: term, Unguarded: true}).rivalGetsLock(t, term)
 				})
-				slower(t, func(term time.Duration) bool {
-					return stepAhead(t, s, set, fresh, redis.Options{MaxTTL: term}).toldOfTheClock(t, term)
+				retryWithLongerTerms(t, func(term time.Duration) bool {
+					return stepClockAhead(t, s, set, fresh, redis.Options{MaxTTL: term}).refusedForClockAhead(t, term)
 				})
 			})
 		}
 	})
 }
 
-// stepAhead makes the third server drop a lock, and who comes next reach it.
-func stepAhead(t *testing.T, s []*redistest.Server, set func(time.Duration), fresh bool, o redis.Options) *ambush {
+// stepClockAhead makes the third server drop a lock, and who comes next reach it.
+func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration), fresh bool, o redis.Options) *forgottenLock {
 	t.Helper()
 	set(0)
 	for _, x := range s {
 		x.Wipe()
 	}
-	declare(t, join(t, o, s...).Quorum)
-	holder, next := join(t, o, s[0], nil, s[2]), join(t, o, s...)
+	mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
+	holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, s...)
 	if !fresh {
-		next.cycle(t)
+		next.cycleOnAll(t)
 	}
 	held := acquireShort(t, holder, "k", o.MaxTTL)
 	set(time.Hour)
-	next.routes[0].to("")
-	return &ambush{held: held, next: next}
+	next.routes[0].redirect("")
+	return &forgottenLock{held: held, rival: next}
 }
 
-// toldOfTheClock says whether that is why there is one holder.
-func (a *ambush) toldOfTheClock(t *testing.T, term time.Duration) bool {
+// refusedForClockAhead says whether that is why there is one holder.
+func (a *forgottenLock) refusedForClockAhead(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()
-	_, at, told := a.next.persist(t, "k", term, time.Until(until)-100*time.Millisecond)
+	_, at, told := a.rival.retryAcquire(t, "k", term, time.Until(until)-100*time.Millisecond)
 	if !at.IsZero() && at.Before(until) {
 		t.Error("two holders")
 	}
-	if told.left > guard.Quarantine(term) {
+	if told.maxLeft > guard.Quarantine(term) {
 		t.Errorf("told %+v, want to wait for %v at most", told, guard.Quarantine(term))
 	}
 	return told.quarantined[quorum.ClockAhead] > 0
@@ -88,22 +88,22 @@ func (a *ambush) toldOfTheClock(t *testing.T, term time.Duration) bool {
 // is set right again it has run ahead, and what began meanwhile has ended early:
 // the node is set aside, which is logged and ends after a while. Without the
 // guard another gets the lock.
-func TestClockSetBackAndForth(t *testing.T) {
-	eachClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
-		slower(t, func(term time.Duration) bool {
-			return backAndForth(t, s, set, redis.Options{MaxTTL: term, Unguarded: true}).succeeds(t, term)
+func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
+	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
+		retryWithLongerTerms(t, func(term time.Duration) bool {
+			return stepClockBackAndForth(t, s, set, redis.Options{MaxTTL: term, Unguarded: true}).rivalGetsLock(t, term)
 		})
-		slower(t, func(term time.Duration) bool {
-			var log logs
-			a := backAndForth(t, s, set, redis.Options{MaxTTL: term, Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			if !a.toldOfTheClock(t, term) {
+		retryWithLongerTerms(t, func(term time.Duration) bool {
+			var log logBuffer
+			a := stepClockBackAndForth(t, s, set, redis.Options{MaxTTL: term, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			if !a.refusedForClockAhead(t, term) {
 				return false
 			}
-			got, at, _ := a.next.persist(t, "k", term, guard.Quarantine(term)+30*time.Second)
+			got, at, _ := a.rival.retryAcquire(t, "k", term, guard.Quarantine(term)+30*time.Second)
 			if at.IsZero() {
 				t.Fatal("it never counted again")
 			}
-			releaseShort(t, a.next, got)
+			releaseShort(t, a.rival, got)
 			for _, word := range []string{"set aside", "clock is or was ahead", "in use again"} {
 				if !strings.Contains(log.String(), word) {
 					t.Errorf("the log does not say %q: %s", word, log.String())
@@ -114,48 +114,48 @@ func TestClockSetBackAndForth(t *testing.T) {
 	})
 }
 
-// backAndForth sets the third server's clock back, has a lock taken there, and
+// stepClockBackAndForth sets the third server's clock back, has a lock taken there, and
 // sets it right.
-func backAndForth(t *testing.T, s []*redistest.Server, set func(time.Duration), o redis.Options) *ambush {
+func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Duration), o redis.Options) *forgottenLock {
 	t.Helper()
 	set(0)
 	for _, x := range s {
 		x.Wipe()
 	}
-	all := join(t, o, s...)
-	declare(t, all.Quorum)
-	all.cycle(t)
+	all := newQuorumClient(t, o, s...)
+	mustDeclareNew(t, all.Quorum)
+	all.cycleOnAll(t)
 	set(-time.Hour)
-	holder, next := join(t, o, s[0], nil, s[2]), join(t, o, nil, s[1], s[2])
-	next.cycle(t)
+	holder, next := newQuorumClient(t, o, s[0], nil, s[2]), newQuorumClient(t, o, nil, s[1], s[2])
+	next.cycleOnAll(t)
 	held := acquireShort(t, holder, "k", o.MaxTTL)
-	if _, err := next.Acquire(t.Context(), lease("k", o.MaxTTL)); !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
+	if _, err := next.Acquire(t.Context(), newLease("k", o.MaxTTL)); !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
 		t.Errorf("set back: got %v, want a node that counts, and holds the lock", err)
 	}
 	set(0)
-	return &ambush{held: held, next: next}
+	return &forgottenLock{held: held, rival: next}
 }
 
 // A node that forgot, and came back with its clock set back, is waited for once: not
 // again whenever somebody returns who last saw it before, by a clock that was later.
 func TestClockSetBackByARestartIsWaitedForOnce(t *testing.T) {
-	eachClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
+	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		o := redis.Options{MaxTTL: time.Second}
-		declare(t, join(t, o, s...).Quorum)
-		busy, idle := join(t, o, nil, s[1], s[2]), join(t, o, nil, s[1], s[2])
-		busy.cycle(t)
-		idle.cycle(t)
+		mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
+		busy, idle := newQuorumClient(t, o, nil, s[1], s[2]), newQuorumClient(t, o, nil, s[1], s[2])
+		busy.cycleOnAll(t)
+		idle.cycleOnAll(t)
 		set(-time.Hour)
 		s[2].Restart()
 		back := time.Now()
-		held, at, told := busy.persist(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
+		held, at, told := busy.retryAcquire(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
 		if at.IsZero() || at.Sub(back) < guard.Quarantine(o.MaxTTL) {
 			t.Fatalf("counted %v after it came back, want at least %v; %+v", at.Sub(back), guard.Quarantine(o.MaxTTL), told)
 		}
 		releaseShort(t, busy, held)
-		if _, at, _ := idle.persist(t, "k", o.MaxTTL, 100*time.Millisecond); !at.IsZero() {
+		if _, at, _ := idle.retryAcquire(t, "k", o.MaxTTL, 100*time.Millisecond); !at.IsZero() {
 			t.Error("who did not see it come back let it count at once")
 		}
-		busy.cycle(t)
+		busy.cycleOnAll(t)
 	})
 }

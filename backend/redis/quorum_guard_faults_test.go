@@ -16,42 +16,42 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// amnesia is a way in which the third of three servers forgets the lock that was
+// dataLossFault is a way in which the third of three servers forgets the lock that was
 // taken after prepare.
-type amnesia struct {
-	args []string
-	all  bool // the holder had all three servers
+type dataLossFault struct {
+	args      []string
+	heldOnAll bool // the holder had all three servers
 	// prepare returns the fault, which returns the server that the third's
 	// address leads to from then.
 	prepare func(t *testing.T, s []*redistest.Server) (inject func() *redistest.Server)
 }
 
-func forgetful() map[string]amnesia {
-	return map[string]amnesia{
-		"restart without data":                 {prepare: restart},
-		"restart with older data":              {prepare: older, args: redistest.Durable()},
-		"a majority, one wiped, one restarted": {prepare: mixed},
-		"all restart, one by one":              {prepare: rolling, all: true},
-		"FLUSHALL":                             {prepare: wipe},
-		"promotion of a replica that lagged":   {prepare: promotion},
-		"resync from another server":           {prepare: resync},
+func dataLossFaults() map[string]dataLossFault {
+	return map[string]dataLossFault{
+		"restart without data":                 {prepare: restartFault},
+		"restart with older data":              {prepare: staleBackupFault, args: redistest.Durable()},
+		"a majority, one wiped, one restarted": {prepare: wipeAndRestartFault},
+		"all restart, one by one":              {prepare: rollingRestartFault, heldOnAll: true},
+		"FLUSHALL":                             {prepare: wipeFault},
+		"promotion of a replica that lagged":   {prepare: promotionFault},
+		"resync from another server":           {prepare: resyncFault},
 	}
 }
 
-func restart(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
+func restartFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[2].Restart(); return s[2] }
 }
 
-func wipe(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
+func wipeFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[2].Wipe(); return s[2] }
 }
 
-// mixed befalls both servers that the next party reaches.
-func mixed(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
+// wipeAndRestartFault befalls both servers that the next party reaches.
+func wipeAndRestartFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[1].Wipe(); s[2].Restart(); return s[2] }
 }
 
-func rolling(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
+func rollingRestartFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server {
 		for _, x := range s {
 			x.Restart()
@@ -60,8 +60,8 @@ func rolling(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	}
 }
 
-// older puts back what was on disk before the lock was taken.
-func older(t *testing.T, s []*redistest.Server) func() *redistest.Server {
+// staleBackupFault puts back what was on disk before the lock was taken.
+func staleBackupFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 	c := s[2].Client()
 	if err := c.Set(t.Context(), "older", "", 0).Err(); err != nil {
 		t.Fatal(err)
@@ -90,24 +90,24 @@ func older(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 // syncAtOnce makes a server send its data to a replica without waiting for more.
 var syncAtOnce = []string{"--repl-diskless-sync-delay", "0"}
 
-func promotion(t *testing.T, s []*redistest.Server) func() *redistest.Server {
+func promotionFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 	replica := redistest.Start(t, s[2].Flavour, 1, syncAtOnce...)[0]
-	follow(t, replica, s[2].Addr)
+	makeReplicaOf(t, replica, s[2].Addr)
 	replica.Client().Do(t.Context(), "replicaof", "no", "one") // it lags from now on
 	return func() *redistest.Server { return replica }
 }
 
-func resync(t *testing.T, s []*redistest.Server) func() *redistest.Server {
+func resyncFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 	other := redistest.Start(t, s[2].Flavour, 1, syncAtOnce...)[0]
 	return func() *redistest.Server {
-		follow(t, s[2], other.Addr)
+		makeReplicaOf(t, s[2], other.Addr)
 		s[2].Client().Do(t.Context(), "replicaof", "no", "one")
 		return s[2]
 	}
 }
 
-// follow makes one server a replica of another and waits until it is in sync.
-func follow(t *testing.T, s *redistest.Server, addr string) {
+// makeReplicaOf makes one server a replica of another and waits until it is in sync.
+func makeReplicaOf(t *testing.T, s *redistest.Server, addr string) {
 	t.Helper()
 	c := s.Client()
 	host, port, _ := strings.Cut(addr, ":")
@@ -126,79 +126,79 @@ func TestForgetfulNodeDoesNotCount(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
-		for name, a := range forgetful() {
+		for name, a := range dataLossFaults() {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				t.Run("guarded", func(t *testing.T) { a.guarded(t, f) })
+				t.Run("guarded", func(t *testing.T) { a.runGuarded(t, f) })
 				t.Run("control", func(t *testing.T) {
 					effort.Long(t, "that the same faults make two holders without the guard")
-					a.control(t, f)
+					a.runUnguarded(t, f)
 				})
 			})
 		}
 	})
 }
 
-// scene is what is there after the fault.
-type scene struct {
-	held        backend.Lease
-	next, fresh *party // who come for the key
+// stateAfterFault is what is there after the fault.
+type stateAfterFault struct {
+	held              backend.Lease
+	rival, freshRival *quorumClient // who come for the key
 }
 
 // Terms that are tried, for machines that are slow.
 const (
-	shortest = 1500 * time.Millisecond
-	longest  = 32 * time.Second
+	minTrialTerm = 1500 * time.Millisecond
+	maxTrialTerm = 32 * time.Second
 )
 
-// play sets the stage and strikes.
-func (a amnesia) play(t *testing.T, f redistest.Flavour, o redis.Options) (s scene) {
+// setUpAndInject sets the stage and strikes.
+func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis.Options) (s stateAfterFault) {
 	t.Helper()
 	servers := redistest.Start(t, f, 3, append(a.args, syncAtOnce...)...)
-	all := join(t, o, servers...)
-	declare(t, all.Quorum)
+	all := newQuorumClient(t, o, servers...)
+	mustDeclareNew(t, all.Quorum)
 	holder := all
-	if !a.all {
-		holder = join(t, o, servers[0], nil, servers[2])
+	if !a.heldOnAll {
+		holder = newQuorumClient(t, o, servers[0], nil, servers[2])
 	}
-	s.next, s.fresh = join(t, o, servers...), join(t, o, servers...)
-	s.next.cycle(t)
+	s.rival, s.freshRival = newQuorumClient(t, o, servers...), newQuorumClient(t, o, servers...)
+	s.rival.cycleOnAll(t)
 	inject := a.prepare(t, servers)
 	s.held = acquireShort(t, holder, "k", o.MaxTTL)
-	if a.all {
-		onAll(s.held, servers) // else a longer term is tried
+	if a.heldOnAll {
+		awaitLockOnAll(s.held, servers) // else a longer term is tried
 	}
 	third := inject()
-	for _, p := range []*party{s.next, s.fresh} {
-		p.routes[2].to(third.Addr)
-		if !a.all {
-			p.routes[0].to("")
+	for _, p := range []*quorumClient{s.rival, s.freshRival} {
+		p.routes[2].redirect(third.Addr)
+		if !a.heldOnAll {
+			p.routes[0].redirect("")
 		}
 	}
 	return s
 }
 
-func (a amnesia) guarded(t *testing.T, f redistest.Flavour) {
-	var s scene
-	o := redis.Options{MaxTTL: shortest}
+func (a dataLossFault) runGuarded(t *testing.T, f redistest.Flavour) {
+	var s stateAfterFault
+	o := redis.Options{MaxTTL: minTrialTerm}
 	for {
-		s = a.play(t, f, o)
+		s = a.setUpAndInject(t, f, o)
 		if time.Until(s.held.Until()) > o.MaxTTL/2 {
 			break
 		}
-		if o.MaxTTL *= 2; o.MaxTTL > longest {
+		if o.MaxTTL *= 2; o.MaxTTL > maxTrialTerm {
 			t.Fatal("the fault took so long that the test shows nothing")
 		}
 	}
 	until := s.held.Until()
 	var others sync.WaitGroup
 	others.Go(func() {
-		if _, at, _ := s.fresh.persist(t, "k", o.MaxTTL, time.Until(until)-100*time.Millisecond); !at.IsZero() && at.Before(until) {
+		if _, at, _ := s.freshRival.retryAcquire(t, "k", o.MaxTTL, time.Until(until)-100*time.Millisecond); !at.IsZero() && at.Before(until) {
 			t.Error("two holders: a process that was never there was let in")
 		}
 	})
 	defer others.Wait()
-	got, at, told := s.next.persist(t, "k", o.MaxTTL, 2*guard.Quarantine(o.MaxTTL)+20*time.Second)
+	got, at, told := s.rival.retryAcquire(t, "k", o.MaxTTL, 2*guard.Quarantine(o.MaxTTL)+20*time.Second)
 	switch {
 	case at.IsZero():
 		t.Fatalf("it never counted again: %+v", told)
@@ -207,18 +207,18 @@ func (a amnesia) guarded(t *testing.T, f redistest.Flavour) {
 	case got.Token <= s.held.Token:
 		t.Errorf("token %d after %d", got.Token, s.held.Token)
 	}
-	if told.quarantined[quorum.Recovering] == 0 || told.left <= 0 || told.left > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft <= 0 || told.maxLeft > guard.Quarantine(o.MaxTTL) {
 		t.Errorf("got %+v, want to be told that the node is recovering, and for how long", told)
 	}
 	t.Logf("let in %v after the end of the first hold; %+v", at.Sub(until), told)
 }
 
-// control shows that the fault is one.
-func (a amnesia) control(t *testing.T, f redistest.Flavour) {
-	for term := shortest; term <= longest; term *= 2 {
-		s := a.play(t, f, redis.Options{MaxTTL: term, Unguarded: true})
+// runUnguarded shows that the fault is one.
+func (a dataLossFault) runUnguarded(t *testing.T, f redistest.Flavour) {
+	for term := minTrialTerm; term <= maxTrialTerm; term *= 2 {
+		s := a.setUpAndInject(t, f, redis.Options{MaxTTL: term, Unguarded: true})
 		until := s.held.Until()
-		if _, at, _ := s.next.persist(t, "k", term, time.Until(until)); !at.IsZero() && at.Before(until) {
+		if _, at, _ := s.rival.retryAcquire(t, "k", term, time.Until(until)); !at.IsZero() && at.Before(until) {
 			return
 		}
 	}

@@ -21,9 +21,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// route is one client's way to one node. Its end can be moved to another server,
+// nodeRoute is one client's way to one node. Its end can be moved to another server,
 // as a failover of an address does.
-type route struct {
+type nodeRoute struct {
 	mu    sync.Mutex
 	addr  string // empty: out of reach
 	conns []net.Conn
@@ -31,7 +31,7 @@ type route struct {
 
 var errOutOfReach = errors.New("out of reach")
 
-func (r *route) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (r *nodeRoute) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.addr == "" {
@@ -44,8 +44,8 @@ func (r *route) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return c, err
 }
 
-// to moves the end of the route.
-func (r *route) to(addr string) {
+// redirect moves the end of the route.
+func (r *nodeRoute) redirect(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.addr = addr
@@ -55,23 +55,23 @@ func (r *route) to(addr string) {
 	r.conns = nil
 }
 
-// party is one process's view of the nodes.
-type party struct {
+// quorumClient is one process's view of the nodes.
+type quorumClient struct {
 	*redis.Quorum
-	routes  []*route
-	reached []*redistest.Server // when it joined
+	routes    []*nodeRoute
+	reachable []*redistest.Server // when it joined
 }
 
-// join makes a party that reaches the servers given; nil is one out of reach.
-func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
+// newQuorumClient makes a party that reaches the servers given; nil is one out of reach.
+func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server) *quorumClient {
 	t.Helper()
-	p := new(party)
+	p := new(quorumClient)
 	var clients []goredis.UniversalClient
 	for i, s := range servers {
-		r := new(route)
+		r := new(nodeRoute)
 		if s != nil {
 			r.addr = s.Addr
-			p.reached = append(p.reached, s)
+			p.reachable = append(p.reachable, s)
 		}
 		p.routes = append(p.routes, r)
 		name := "node" + string(rune('1'+i))
@@ -89,7 +89,7 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		closeWithin(t, p.Quorum)
+		mustClose(t, p.Quorum)
 		for _, c := range clients {
 			c.Close()
 		}
@@ -97,23 +97,23 @@ func join(t testing.TB, o redis.Options, servers ...*redistest.Server) *party {
 	return p
 }
 
-// cycle makes a party know all its servers: it holds a new key on each of them for a moment.
-func (p *party) cycle(t *testing.T) {
+// cycleOnAll makes a party know all its servers: it holds a new key on each of them for a moment.
+func (p *quorumClient) cycleOnAll(t *testing.T) {
 	t.Helper()
 	eventually(t, "all servers grant a lock", func() bool {
 		held := acquireShort(t, p, rand.Text(), time.Second)
-		granted := onAll(held, p.reached)
+		granted := awaitLockOnAll(held, p.reachable)
 		releaseShort(t, p, held)
 		// A server gets the release only after the party has read its grant.
-		for _, s := range p.reached {
-			eventually(t, "the release arrives", func() bool { return without(held.Key)(s) })
+		for _, s := range p.reachable {
+			eventually(t, "the release arrives", func() bool { return lacksKey(held.Key)(s) })
 		}
 		return granted
 	})
 }
 
 // cycleOnMajority holds a new key for a moment. The other servers may be asked after it has returned.
-func (p *party) cycleOnMajority(t *testing.T) {
+func (p *quorumClient) cycleOnMajority(t *testing.T) {
 	t.Helper()
 	releaseShort(t, p, acquireShort(t, p, rand.Text(), time.Second))
 }
@@ -122,7 +122,7 @@ func (p *party) cycleOnMajority(t *testing.T) {
 func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
 	t.Helper()
 	for n := 1; ; n++ {
-		want := lease(key, ttl)
+		want := newLease(key, ttl)
 		got, err := b.Acquire(t.Context(), want)
 		if err == nil {
 			return got
@@ -147,19 +147,19 @@ func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 	}
 }
 
-// refusals is what a party was told until it got the key.
-type refusals struct {
+// refusalStats is what a party was told until it got the key.
+type refusalStats struct {
 	held        int
 	quarantined map[string]int // by reason
-	left        time.Duration  // the longest that was told
+	maxLeft     time.Duration  // the longest that was told
 }
 
-// persist tries until it has the key, and says when it was told so.
-func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time.Duration) (backend.Lease, time.Time, refusals) {
+// retryAcquire tries until it has the key, and says when it was told so.
+func (p *quorumClient) retryAcquire(t *testing.T, key string, ttl time.Duration, within time.Duration) (backend.Lease, time.Time, refusalStats) {
 	t.Helper()
-	r := refusals{quarantined: make(map[string]int)}
+	r := refusalStats{quarantined: make(map[string]int)}
 	for deadline := time.Now().Add(within); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
-		want := lease(key, ttl)
+		want := newLease(key, ttl)
 		got, err := p.Acquire(t.Context(), want)
 		if err == nil {
 			return got, time.Now(), r
@@ -167,7 +167,7 @@ func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time
 		var e *quorum.UncountedError
 		if errors.As(err, &e) {
 			r.quarantined[e.Reason]++
-			r.left = max(r.left, e.Left)
+			r.maxLeft = max(r.maxLeft, e.Left)
 		}
 		if errors.Is(err, backend.ErrHeld) {
 			r.held++
@@ -178,9 +178,9 @@ func (p *party) persist(t *testing.T, key string, ttl time.Duration, within time
 	return backend.Lease{}, time.Time{}, r
 }
 
-// onAll waits until all servers have a lock. It says no if that ended before.
-func onAll(held backend.Lease, servers []*redistest.Server) bool {
-	for slices.ContainsFunc(servers, without(held.Key)) {
+// awaitLockOnAll waits until all servers have a lock. It says no if that ended before.
+func awaitLockOnAll(held backend.Lease, servers []*redistest.Server) bool {
+	for slices.ContainsFunc(servers, lacksKey(held.Key)) {
 		if time.Now().After(held.Until()) {
 			return false
 		}
@@ -189,8 +189,8 @@ func onAll(held backend.Lease, servers []*redistest.Server) bool {
 	return true
 }
 
-// without finds servers that do not have a key.
-func without(key string) func(*redistest.Server) bool {
+// lacksKey finds servers that do not have a key.
+func lacksKey(key string) func(*redistest.Server) bool {
 	return func(s *redistest.Server) bool {
 		return s.Look().Exists(context.Background(), key).Val() == 0
 	}

@@ -12,18 +12,18 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func readerOf(key string) backend.Lease { return readerFor(key, 5*time.Minute) }
+func longReaderLease(key string) backend.Lease { return newReaderLease(key, 5*time.Minute) }
 
-func readerFor(key string, ttl time.Duration) backend.Lease {
-	l := lease(key, ttl)
+func newReaderLease(key string, ttl time.Duration) backend.Lease {
+	l := newLease(key, ttl)
 	l.Reader = true
 	return l
 }
 
-var longTerms = redis.Options{MaxTTL: 5 * time.Minute}
+var longTermOptions = redis.Options{MaxTTL: 5 * time.Minute}
 
 // renewUntilOn renews a lease until a server has its key.
-func renewUntilOn(t *testing.T, p *party, held backend.Lease, s *redistest.Server) {
+func renewUntilOn(t *testing.T, p *quorumClient, held backend.Lease, s *redistest.Server) {
 	t.Helper()
 	eventually(t, "the server has the key", func() bool {
 		held.Start = time.Now()
@@ -35,15 +35,15 @@ func renewUntilOn(t *testing.T, p *party, held backend.Lease, s *redistest.Serve
 }
 
 func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		readers, writers := join(t, longTerms, s...), join(t, longTerms, s...)
-		declare(t, readers.Quorum)
-		held := mustAcquire(t, readers, readerOf("k"))
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		readers, writers := newQuorumClient(t, longTermOptions, s...), newQuorumClient(t, longTermOptions, s...)
+		mustDeclareNew(t, readers.Quorum)
+		held := mustAcquire(t, readers, longReaderLease("k"))
 		for _, x := range s {
 			renewUntilOn(t, readers, held, x)
 		}
-		writer := lease("k", time.Minute)
-		if _, err := writers.Acquire(t.Context(), lease("k", time.Minute)); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
+		writer := newLease("k", time.Minute)
+		if _, err := writers.Acquire(t.Context(), newLease("k", time.Minute)); !errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrSplit) {
 			t.Fatalf("a writer: got %v, want ErrHeld", err)
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -57,7 +57,7 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 			}
 		}()
 		eventually(t, "the writer stops new readers", func() bool {
-			late := readerOf("k")
+			late := longReaderLease("k")
 			_, err := readers.Acquire(t.Context(), late)
 			_ = readers.Release(t.Context(), late)
 			return errors.Is(err, backend.ErrHeld)
@@ -74,34 +74,34 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 
 // A renewal is not bound to a server's identity, so the server itself has to refuse the second vote.
 func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		p := join(t, longTerms, s...)
-		declare(t, p.Quorum)
-		held := mustAcquire(t, p, readerOf("k"))
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		p := newQuorumClient(t, longTermOptions, s...)
+		mustDeclareNew(t, p.Quorum)
+		held := mustAcquire(t, p, longReaderLease("k"))
 		for _, x := range s {
 			renewUntilOn(t, p, held, x)
 		}
-		p.routes[0].to(s[1].Addr) // the first node stays usable, and the second is the duplicate
-		for range 20 {            // each of these tries to repair the first node
+		p.routes[0].redirect(s[1].Addr) // the first node stays usable, and the second is the duplicate
+		for range 20 {                  // each of these tries to repair the first node
 			held.Start = time.Now()
 			_ = p.Renew(t.Context(), held)
 			time.Sleep(10 * time.Millisecond)
 		}
-		p.routes[2].to("")
+		p.routes[2].redirect("")
 		if err := p.Renew(t.Context(), held); err == nil {
 			t.Error("one server of three has renewed the lease")
 		}
 	})
 }
 
-func TestLookAtARestartedServerIsNoEvidenceAndWritesNothing(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		known := join(t, longTerms, s...)
-		declare(t, known.Quorum)
-		known.cycle(t)
-		mustAcquire(t, join(t, longTerms, s[0], s[1], nil), lease("k", time.Minute))
+func TestInspectAndProbeDistrustARestartedServerAndWriteNothing(t *testing.T) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		known := newQuorumClient(t, longTermOptions, s...)
+		mustDeclareNew(t, known.Quorum)
+		known.cycleOnAll(t)
+		mustAcquire(t, newQuorumClient(t, longTermOptions, s[0], s[1], nil), newLease("k", time.Minute))
 		s[0].Restart()
-		for name, p := range map[string]*party{"a process that knew the server": known, "a new one": join(t, longTerms, s...)} {
+		for name, p := range map[string]*quorumClient{"a process that knew the server": known, "a new one": newQuorumClient(t, longTermOptions, s...)} {
 			if seen, err := p.Inspect(t.Context(), "k"); !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("%s: Inspect: got %+v, %v; want ErrUnavailable", name, seen, err)
 			}

@@ -14,34 +14,34 @@ import (
 
 // Node 1 grants B and forgets that. A repairs it, and loses node 0, where B's slow request then arrives.
 func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		ctx := t.Context()
-		patient := longTerms
+		patient := longTermOptions
 		patient.Quorum.NodeTimeout = 4 * time.Minute
 		slow := redistest.NewProxy(t, s[0].Addr)
-		b := join(t, patient, s...)
-		b.routes[0].to(slow.Addr)
-		declare(t, b.Quorum)
-		other := mustAcquire(t, b, lease("another", time.Minute))
+		b := newQuorumClient(t, patient, s...)
+		b.routes[0].redirect(slow.Addr)
+		mustDeclareNew(t, b.Quorum)
+		other := mustAcquire(t, b, newLease("another", time.Minute))
 		for _, x := range s {
 			renewUntilOn(t, b, other, x)
 		}
 
-		a := join(t, longTerms, s[0], nil, s[2])
-		held := mustAcquire(t, a, lease("k", time.Minute))
+		a := newQuorumClient(t, longTermOptions, s[0], nil, s[2])
+		held := mustAcquire(t, a, newLease("k", time.Minute))
 		slow.Hold(true, false)
 		rival := make(chan error, 1)
 		go func() {
-			_, err := b.Acquire(ctx, lease("k", 5*time.Minute))
+			_, err := b.Acquire(ctx, newLease("k", 5*time.Minute))
 			rival <- err
 		}()
 		eventually(t, "node 1 grants B", func() bool { return s[1].Look().Exists(ctx, "k").Val() == 1 })
 		s[1].Look().Ping(ctx) // by now the server has sent its reply to B
 		s[1].Restart()
-		a.routes[1].to(s[1].Addr)
+		a.routes[1].redirect(s[1].Addr)
 		renewUntilOn(t, a, held, s[1])
 
-		a.routes[0].to("")
+		a.routes[0].redirect("")
 		held.Start = time.Now()
 		renewal := a.Renew(ctx, held)
 		s[0].Look().PExpire(ctx, "k", 0) // the term before that renewal ends
@@ -58,14 +58,14 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 // A's token is ahead of the servers' clocks, and the only node that B shares with A forgets it.
 func TestFloorWinsNoTokenFromAQuarantine(t *testing.T) {
 	effort.Full(t, "an Acquire that is repeated for a whole quarantine")
-	trio(t, func(t *testing.T, s []*redistest.Server) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 4 * time.Second}
-		declare(t, join(t, o, s...).Quorum)
-		a, b := join(t, o, s[0], s[1], nil), join(t, o, nil, s[1], s[2])
-		ahead := lease("k", o.MaxTTL)
+		mustDeclareNew(t, newQuorumClient(t, o, s...).Quorum)
+		a, b := newQuorumClient(t, o, s[0], s[1], nil), newQuorumClient(t, o, nil, s[1], s[2])
+		ahead := newLease("k", o.MaxTTL)
 		ahead.Start = ahead.Start.Add(o.MaxTTL / 4)
 		first := mustAcquire(t, a, ahead)
-		want := lease("k", o.MaxTTL)
+		want := newLease("k", o.MaxTTL)
 		want.Token = 1
 		s[1].Restart()
 
@@ -84,10 +84,10 @@ func TestFloorWinsNoTokenFromAQuarantine(t *testing.T) {
 
 // Below fencing.Middleware a lease has no token.
 func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		p := join(t, longTerms, s...)
-		declare(t, p.Quorum)
-		held := mustAcquire(t, p, lease("k", time.Minute))
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		p := newQuorumClient(t, longTermOptions, s...)
+		mustDeclareNew(t, p.Quorum)
+		held := mustAcquire(t, p, newLease("k", time.Minute))
 		held.Token = 0
 		for _, x := range s {
 			renewUntilOn(t, p, held, x)
@@ -98,35 +98,35 @@ func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
 }
 
 // behindLastProxy returns a party that reaches the last of three servers through a proxy.
-func behindLastProxy(t *testing.T, s []*redistest.Server) (*party, *redistest.Proxy) {
+func behindLastProxy(t *testing.T, s []*redistest.Server) (*quorumClient, *redistest.Proxy) {
 	proxy := redistest.NewProxy(t, s[2].Addr)
-	p := join(t, longTerms, s...)
-	p.routes[2].to(proxy.Addr)
-	declare(t, p.Quorum)
-	p.cycle(t)
+	p := newQuorumClient(t, longTermOptions, s...)
+	p.routes[2].redirect(proxy.Addr)
+	mustDeclareNew(t, p.Quorum)
+	p.cycleOnAll(t)
 	return p, proxy
 }
 
 // wantLateCopyRefused delivers a request that was kept back, when all that the party has sent is done.
-func wantLateCopyRefused(t *testing.T, p *party, s *redistest.Server, deliver func() bool) {
+func wantLateCopyRefused(t *testing.T, p *quorumClient, s *redistest.Server, deliver func() bool) {
 	t.Helper()
-	closeWithin(t, p.Quorum)
+	mustClose(t, p.Quorum)
 	if s.Look().Get(t.Context(), "k").Val() == "rival" {
 		s.Look().Del(t.Context(), "k")
 	}
 	if !deliver() {
 		t.Fatal("no request was kept back")
 	}
-	if !without("k")(s) {
+	if !lacksKey("k")(s) {
 		t.Error("the late copy has locked the server")
 	}
 }
 
 func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p, proxy := behindLastProxy(t, s)
 		s[2].Look().Set(t.Context(), "k", "rival", time.Hour)
-		want := lease("k", time.Minute)
+		want := newLease("k", time.Minute)
 		deliver := proxy.KeepBack(want.Owner)
 		held := mustAcquire(t, p, want)
 
@@ -143,10 +143,10 @@ func TestNodeThatRefusedAResentAcquireIsRepaired(t *testing.T) {
 }
 
 func TestNodeThatRefusedAResentTransferIsRepaired(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p, proxy := behindLastProxy(t, s)
-		from := mustAcquire(t, join(t, longTerms, s[0], s[1], nil), lease("k", time.Minute))
-		to := lease("k", time.Minute)
+		from := mustAcquire(t, newQuorumClient(t, longTermOptions, s[0], s[1], nil), newLease("k", time.Minute))
+		to := newLease("k", time.Minute)
 		lost := proxy.LoseRequest(1, to.Owner)
 		held, err := p.Transfer(t.Context(), from, to)
 		if err != nil {
@@ -161,15 +161,15 @@ func TestFailedAttemptIsReleasedOnANodeThatRefusedAResentAcquire(t *testing.T) {
 	// With the first server out of reach, the verdict needs the refusal of the last.
 	for name, firstAnswers := range map[string]bool{"the others decide": true, "its refusal decides": false} {
 		t.Run(name, func(t *testing.T) {
-			trio(t, func(t *testing.T, s []*redistest.Server) {
+			onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 				p, proxy := behindLastProxy(t, s)
 				for _, x := range s {
 					x.Look().Set(t.Context(), "k", "rival", time.Minute)
 				}
 				if !firstAnswers {
-					p.routes[0].to("")
+					p.routes[0].redirect("")
 				}
-				want := lease("k", 2*time.Minute)
+				want := newLease("k", 2*time.Minute)
 				deliver := proxy.KeepBack(want.Owner)
 				if _, err := p.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 					t.Fatalf("got %v, want ErrHeld", err)

@@ -13,30 +13,30 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// plot makes servers forget a lock that is held, and says who comes for it and
+// lossScenario makes servers forget a lock that is held, and says who comes for it and
 // from when on the servers that have to count for that don't. It returns nil
 // where the machine was too slow.
-type plot func(t *testing.T, s []*redistest.Server, o redis.Options) *ambush
+type lossScenario func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock
 
-type ambush struct {
-	held   backend.Lease
-	next   *party
-	struck time.Time
+type forgottenLock struct {
+	held        backend.Lease
+	rival       *quorumClient
+	forgottenAt time.Time
 }
 
-// controlled plays a plot with the guard, which has to hold, and without, when
+// withAndWithoutGuard plays a plot with the guard, which has to hold, and without, when
 // there have to be two holders.
-func controlled(t *testing.T, nodes int, play plot) {
+func withAndWithoutGuard(t *testing.T, nodes int, play lossScenario) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		t.Run("guarded", func(t *testing.T) {
 			t.Parallel()
-			slower(t, func(term time.Duration) bool {
+			retryWithLongerTerms(t, func(term time.Duration) bool {
 				o := redis.Options{MaxTTL: term}
 				a := play(t, redistest.Start(t, f, nodes), o)
 				if a != nil {
-					a.wantNone(t, o)
+					a.wantNoSecondHolder(t, o)
 				}
 				return a != nil
 			})
@@ -44,18 +44,18 @@ func controlled(t *testing.T, nodes int, play plot) {
 		t.Run("control", func(t *testing.T) {
 			effort.Long(t, "that the same faults make two holders without the guard")
 			t.Parallel()
-			slower(t, func(term time.Duration) bool {
+			retryWithLongerTerms(t, func(term time.Duration) bool {
 				a := play(t, redistest.Start(t, f, nodes), redis.Options{MaxTTL: term, Unguarded: true})
-				return a != nil && a.succeeds(t, term)
+				return a != nil && a.rivalGetsLock(t, term)
 			})
 		})
 	})
 }
 
-// slower tries with ever longer terms, for machines that are slow.
-func slower(t *testing.T, try func(term time.Duration) bool) {
+// retryWithLongerTerms tries with ever longer terms, for machines that are slow.
+func retryWithLongerTerms(t *testing.T, try func(term time.Duration) bool) {
 	t.Helper()
-	for term := shortest; term <= longest; term *= 2 {
+	for term := minTrialTerm; term <= maxTrialTerm; term *= 2 {
 		if try(term) {
 			return
 		}
@@ -63,48 +63,48 @@ func slower(t *testing.T, try func(term time.Duration) bool) {
 	t.Error("it did not come to two holders, or to none, with any term: the test shows nothing")
 }
 
-// succeeds says whether there are two holders.
-func (a *ambush) succeeds(t *testing.T, term time.Duration) bool {
+// rivalGetsLock says whether there are two holders.
+func (a *forgottenLock) rivalGetsLock(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()
-	_, at, _ := a.next.persist(t, "k", term, time.Until(until))
+	_, at, _ := a.rival.retryAcquire(t, "k", term, time.Until(until))
 	return !at.IsZero() && at.Before(until)
 }
 
-func (a *ambush) wantNone(t *testing.T, o redis.Options) {
+func (a *forgottenLock) wantNoSecondHolder(t *testing.T, o redis.Options) {
 	t.Helper()
-	got, at, told := a.next.persist(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
+	got, at, told := a.rival.retryAcquire(t, "k", o.MaxTTL, guard.Quarantine(o.MaxTTL)+30*time.Second)
 	switch {
 	case at.IsZero():
 		t.Fatalf("it never counted again: %+v", told)
 	case at.Before(a.held.Until()):
 		t.Errorf("two holders: the second was let in %v before the end of the first", a.held.Until().Sub(at))
-	case at.Sub(a.struck) < guard.Quarantine(o.MaxTTL):
-		t.Errorf("let in %v after they forgot, want at least %v", at.Sub(a.struck), guard.Quarantine(o.MaxTTL))
+	case at.Sub(a.forgottenAt) < guard.Quarantine(o.MaxTTL):
+		t.Errorf("let in %v after they forgot, want at least %v", at.Sub(a.forgottenAt), guard.Quarantine(o.MaxTTL))
 	case got.Token <= a.held.Token:
 		t.Errorf("token %d after %d", got.Token, a.held.Token)
 	}
-	if told.quarantined[quorum.Recovering] == 0 || told.left > guard.Quarantine(o.MaxTTL) {
+	if told.quarantined[quorum.Recovering] == 0 || told.maxLeft > guard.Quarantine(o.MaxTTL) {
 		t.Errorf("told %+v, want that nodes are recovering, and for how long", told)
 	}
 }
 
 // Two of five forget within a term: nobody notices. Three do: nobody gets in
 // for a while, and tokens go on above those that were forgotten.
-func TestMinorityAndMajorityOfFiveForget(t *testing.T) {
-	controlled(t, 5, func(t *testing.T, s []*redistest.Server, o redis.Options) *ambush {
-		holder, next := join(t, o, s...), join(t, o, s...)
-		declare(t, holder.Quorum)
-		next.cycle(t)
+func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
+	withAndWithoutGuard(t, 5, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
+		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, s...)
+		mustDeclareNew(t, holder.Quorum)
+		next.cycleOnAll(t)
 		held := acquireShort(t, holder, "k", o.MaxTTL)
-		if !onAll(held, s) {
+		if !awaitLockOnAll(held, s) {
 			return nil
 		}
 		struck := time.Now()
 		for _, x := range s[:2] {
 			x.Restart()
 		}
-		l := lease("k", o.MaxTTL)
+		l := newLease("k", o.MaxTTL)
 		_, err := next.Acquire(t.Context(), l)
 		switch late := time.Now().After(held.Until()); {
 		case late:
@@ -114,7 +114,7 @@ func TestMinorityAndMajorityOfFiveForget(t *testing.T) {
 		}
 		next.cycleOnMajority(t)
 		s[2].Restart()
-		return &ambush{held, next, struck}
+		return &forgottenLock{held, next, struck}
 	})
 }
 
@@ -123,10 +123,10 @@ func TestMinorityAndMajorityOfFiveForget(t *testing.T) {
 // that was renewed there since: it is valid for longer than the first recovery
 // would have lasted, and the node is one of just two that have it.
 func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
-	controlled(t, 3, func(t *testing.T, s []*redistest.Server, o redis.Options) *ambush {
-		holder, next := join(t, o, s...), join(t, o, nil, s[1], s[2])
-		declare(t, holder.Quorum)
-		next.cycle(t)
+	withAndWithoutGuard(t, 3, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
+		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, nil, s[1], s[2])
+		mustDeclareNew(t, holder.Quorum)
+		next.cycleOnAll(t)
 		held := acquireShort(t, holder, "k", o.MaxTTL)
 		renewed := func() bool {
 			again := held
@@ -142,21 +142,21 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 			return err == nil
 		}
 		// In its quarantine the node counts only for a hold that it had before.
-		if !onAll(held, s) || !renewed() {
+		if !awaitLockOnAll(held, s) || !renewed() {
 			return nil
 		}
 		s[2].Restart()
-		next.persist(t, "another", time.Second, time.Millisecond) // it looks at the node
+		next.retryAcquire(t, "another", time.Second, time.Millisecond) // it looks at the node
 		recovered := time.Now().Add(guard.Quarantine(o.MaxTTL))
-		for without("k")(s[2]) {
+		for lacksKey("k")(s[2]) {
 			if !renewed() {
 				return nil
 			}
 		}
-		holder.routes[1].to("")
+		holder.routes[1].redirect("")
 		told := time.Now()
-		for time.Until(recovered) > o.MaxTTL/3 || !without("k")(s[1]) {
-			if time.Since(told) > o.MaxTTL+time.Second && !without("k")(s[1]) {
+		for time.Until(recovered) > o.MaxTTL/3 || !lacksKey("k")(s[1]) {
+			if time.Since(told) > o.MaxTTL+time.Second && !lacksKey("k")(s[1]) {
 				t.Error("the second node, which was not told of renewals, still has the lock")
 				return nil
 			}
@@ -166,6 +166,6 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		s[2].Restart()
-		return &ambush{held, next, time.Now()}
+		return &forgottenLock{held, next, time.Now()}
 	})
 }

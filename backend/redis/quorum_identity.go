@@ -20,7 +20,7 @@ import (
 // It returns an error if the server is unfit for a quorum: if it is a replica, or evicts keys at a
 // memory limit (any maxmemory-policy but noeviction).
 func (b *Backend) Identity(ctx context.Context) (string, error) {
-	b.checked.Store(true) // warnIfUnfit need not check, since the caller gets the result
+	b.fitnessChecked.Store(true) // warnIfUnfit need not check, since the caller gets the result
 	err := b.server.Begin()
 	if err == nil {
 		defer b.server.Done()
@@ -30,10 +30,10 @@ func (b *Backend) Identity(ctx context.Context) (string, error) {
 			return id, nil
 		}
 		if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
-			return "", fmt.Errorf("identify %s: %w", b.Name(), mark(explained))
+			return "", fmt.Errorf("identify %s: %w", b.Name(), classifyError(explained))
 		}
 	}
-	return "", fmt.Errorf("identify %s: %w", b.Name(), b.mark(client.Cause(ctx, err)))
+	return "", fmt.Errorf("identify %s: %w", b.Name(), b.classifyError(client.Cause(ctx, err)))
 }
 
 func (b *Backend) identity(ctx context.Context) (string, error) {
@@ -97,7 +97,7 @@ func (b *Backend) Shares() bool { return false }
 // warnIfUnfit logs a warning if the server may lose locks. It checks once, concurrently with the
 // first acquire.
 func (b *Backend) warnIfUnfit(ctx context.Context) {
-	if b.checked.Load() || !b.checked.CompareAndSwap(false, true) {
+	if b.fitnessChecked.Load() || !b.fitnessChecked.CompareAndSwap(false, true) {
 		return
 	}
 	if b.server.Begin() != nil {

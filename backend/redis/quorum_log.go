@@ -13,31 +13,31 @@ import (
 // under load, gets one warning a minute. It is logged as in use again only after a minute without a change, since
 // an operator who reads that line may restart the next server.
 type nodeLog struct {
-	log  *slog.Logger
-	next func(backend.NodeState) // is called for each change; may be nil
+	log    *slog.Logger
+	onNode func(backend.NodeState) // is called for each change; may be nil
 
 	wasUsed func() bool // reports whether the servers are known not to be new
 
 	mu     sync.Mutex
-	nodes  map[string]*nodeLines
+	nodes  map[string]*nodeLogState
 	closed bool
 }
 
-// nodeLines counts the lines and changes of one server.
-type nodeLines struct {
-	minute  *time.Timer // ends the minute after the last line
-	lines   int         // lines logged since the last minute without a line
-	changes int         // changes since the last line
-	last    backend.NodeState
-	inUse   bool // the last line says that the server is in use
+// nodeLogState counts the lines and changes of one server.
+type nodeLogState struct {
+	minuteTimer *time.Timer // ends the minute after the last line
+	lines       int         // lines logged since the last minute without a line
+	changes     int         // changes since the last line
+	last        backend.NodeState
+	loggedInUse bool // the last line says that the server is in use
 }
 
-// linesAtOnce is how many lines a server gets before the limit of one a minute applies. It allows the lines of a
+// logBurstLines is how many lines a server gets before the limit of one a minute applies. It allows the lines of a
 // restart: set aside, quarantined, and in use again.
-const linesAtOnce = 3
+const logBurstLines = 3
 
 func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() bool) *nodeLog {
-	return &nodeLog{log: log, next: next, wasUsed: wasUsed, nodes: make(map[string]*nodeLines)}
+	return &nodeLog{log: log, onNode: next, wasUsed: wasUsed, nodes: make(map[string]*nodeLogState)}
 }
 
 // note logs a change of a node, and passes it to next. It serves as quorum.Options.OnNode.
@@ -46,8 +46,8 @@ func (l *nodeLog) note(s backend.NodeState) {
 	if s.Aside || s.Err == nil {
 		l.record(s)
 	}
-	if l.next != nil {
-		l.next(s)
+	if l.onNode != nil {
+		l.onNode(s)
 	}
 }
 
@@ -56,19 +56,19 @@ func (l *nodeLog) record(s backend.NodeState) {
 	defer l.mu.Unlock()
 	n := l.nodes[s.Name]
 	if n == nil {
-		n = new(nodeLines)
+		n = new(nodeLogState)
 		l.nodes[s.Name] = n
 	}
 	n.last = s
 	n.changes++
-	if n.lines < linesAtOnce || s.Aside && n.inUse {
+	if n.lines < logBurstLines || s.Aside && n.loggedInUse {
 		l.write(n, true)
 	}
 }
 
 // write logs the last state of a server. If settled is false, the server keeps changing, and gets a warning even if
 // it is in use. The caller holds l.mu.
-func (l *nodeLog) write(n *nodeLines, settled bool) {
+func (l *nodeLog) write(n *nodeLogState, settled bool) {
 	text := "distmutex: a lock server is in use again"
 	level := slog.LevelInfo
 	args := []any{"server", n.last.Name}
@@ -93,25 +93,25 @@ func (l *nodeLog) write(n *nodeLines, settled bool) {
 	l.log.Log(context.Background(), level, text, args...)
 	n.lines++
 	n.changes = 0
-	n.inUse = settled && !n.last.Aside
+	n.loggedInUse = settled && !n.last.Aside
 	switch {
 	case l.closed:
-	case n.minute == nil:
-		n.minute = time.AfterFunc(time.Minute, func() { l.endMinute(n) })
+	case n.minuteTimer == nil:
+		n.minuteTimer = time.AfterFunc(time.Minute, func() { l.endMinute(n) })
 	default:
-		n.minute.Reset(time.Minute)
+		n.minuteTimer.Reset(time.Minute)
 	}
 }
 
 // endMinute logs what has changed since the last line, or that the changes have ended.
-func (l *nodeLog) endMinute(n *nodeLines) {
+func (l *nodeLog) endMinute(n *nodeLogState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
 	case l.closed:
 	case n.changes > 0:
 		l.write(n, false)
-	case !n.last.Aside && !n.inUse:
+	case !n.last.Aside && !n.loggedInUse:
 		l.write(n, true)
 	default:
 		n.lines = 0
@@ -123,8 +123,8 @@ func (l *nodeLog) close() {
 	defer l.mu.Unlock()
 	l.closed = true
 	for _, n := range l.nodes {
-		if n.minute != nil {
-			n.minute.Stop()
+		if n.minuteTimer != nil {
+			n.minuteTimer.Stop()
 		}
 	}
 }

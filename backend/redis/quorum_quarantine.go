@@ -23,18 +23,18 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 	err := b.server.Begin()
 	if err == nil {
 		defer b.server.Done()
-		err = scripted{server: b.server, guard: b.guard}.quarantined(ctx)
+		err = scripted{server: b.server, guard: b.guard}.checkQuarantine(ctx)
 	}
 	if err == nil || goredis.HasErrorPrefix(err, "NOPERM") { // a user that only inspects may lack the rights
 		return nil
 	}
-	return b.mark(client.Cause(ctx, err))
+	return b.classifyError(client.Cause(ctx, err))
 }
 
-// quarantined returns an error if the server is quarantined. It first has the script of the known process
+// checkQuarantine returns an error if the server is quarantined. It first has the script of the known process
 // compare the marker, which costs the server little. Unless that shows that the server counts, it makes the
 // full check of Guard.Peek.
-func (s scripted) quarantined(ctx context.Context) error {
+func (s scripted) checkQuarantine(ctx context.Context) error {
 	if p := s.guard.Known(); p != nil {
 		if p.Unguarded() {
 			return nil
@@ -42,8 +42,8 @@ func (s scripted) quarantined(ctx context.Context) error {
 		sent := time.Now()
 		keys := slices.Repeat([]string{guard.MarkerKey}, 7)
 		args := []any{0, 0, 0, 0, 0, "", p.Marker, "1"}
-		nobody := &secret{owner: "nobody"} // an empty owner would mean a withdrawn request
-		r, err := s.runOn(ctx, p, guardedScript.forms, keys, nobody, args)
+		nobody := &secretArg{owner: "nobody"} // an empty owner would mean a withdrawn request
+		r, err := s.runOnProcess(ctx, p, guardedScript.forms, keys, nobody, args)
 		switch {
 		case err != nil:
 			return err

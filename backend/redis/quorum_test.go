@@ -23,20 +23,20 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-const members = 5
+const quorumSize = 5
 
-// five runs a test on five servers of each flavour; on simulated ones only where
+// onFiveServers runs a test on five servers of each flavour; on simulated ones only where
 // there are no others, since their quorum says nothing that one of them does not.
-func five(t *testing.T, test func(t *testing.T, servers []*redistest.Server)) {
+func onFiveServers(t *testing.T, test func(t *testing.T, servers []*redistest.Server)) {
 	t.Parallel()
-	redistest.Each(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, members)) })
+	redistest.Each(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, quorumSize)) })
 }
 
-// quorumOf is a quorum of servers that count at once.
-func quorumOf(t testing.TB, addrs []string) *redis.Quorum {
+// newDeclaredQuorum is a quorum of servers that count at once.
+func newDeclaredQuorum(t testing.TB, addrs []string) *redis.Quorum {
 	t.Helper()
-	q := strangers(t, addrs, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
-	declare(t, q)
+	q := newUndeclaredQuorum(t, addrs, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+	mustDeclareNew(t, q)
 	return q
 }
 
@@ -44,8 +44,8 @@ func quorumOf(t testing.TB, addrs []string) *redis.Quorum {
 // that: on a busy machine a good one may need some seconds.
 const longTimeout = 10 * time.Second
 
-// strangers is a quorum of servers of which nothing is known.
-func strangers(t testing.TB, addrs []string, opts *redis.Options, edits ...func(*goredis.Options)) *redis.Quorum {
+// newUndeclaredQuorum is a quorum of servers of which nothing is known.
+func newUndeclaredQuorum(t testing.TB, addrs []string, opts *redis.Options, edits ...func(*goredis.Options)) *redis.Quorum {
 	t.Helper()
 	o := *opts
 	o.Quorum.NodeTimeout = cmp.Or(o.Quorum.NodeTimeout, longTimeout)
@@ -62,7 +62,7 @@ func strangers(t testing.TB, addrs []string, opts *redis.Options, edits ...func(
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		closeWithin(t, q)
+		mustClose(t, q)
 		for _, c := range clients {
 			c.Close()
 		}
@@ -70,8 +70,8 @@ func strangers(t testing.TB, addrs []string, opts *redis.Options, edits ...func(
 	return q
 }
 
-// declare makes the servers count at once, unless that has been done.
-func declare(t testing.TB, q *redis.Quorum) {
+// mustDeclareNew makes the servers count at once, unless that has been done.
+func mustDeclareNew(t testing.TB, q *redis.Quorum) {
 	t.Helper()
 	if err := q.DeclareNew(t.Context()); err != nil && !errors.Is(err, redis.ErrNotNew) {
 		t.Fatal(err)
@@ -100,21 +100,21 @@ func TestNewQuorumRefusesBadInput(t *testing.T) {
 }
 
 func TestQuorumRefusesTwoAddressesOfOneServer(t *testing.T) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		if servers[0].Flavour == redistest.Miniredis {
 			t.Skip("not checked: miniredis does not say who it is")
 		}
 		alias := redistest.NewProxy(t, servers[0].Addr)
-		q := quorumOf(t, []string{servers[0].Addr, servers[1].Addr, alias.Addr})
+		q := newDeclaredQuorum(t, []string{servers[0].Addr, servers[1].Addr, alias.Addr})
 		for range 2 {
 			var e *backend.InvalidError
-			_, err := q.Acquire(t.Context(), lease("k", time.Second))
+			_, err := q.Acquire(t.Context(), newLease("k", time.Second))
 			if !errors.As(err, &e) || !strings.Contains(err.Error(), alias.Addr) || !strings.Contains(err.Error(), servers[0].Addr) {
 				t.Errorf("got %v, want an InvalidError that names both addresses", err)
 			}
 		}
 		for _, s := range servers[:2] {
-			if got := locks(t, s.Client()); len(got) != 0 {
+			if got := lockKeys(t, s.Client()); len(got) != 0 {
 				t.Errorf("there are %q", got)
 			}
 		}
@@ -122,57 +122,57 @@ func TestQuorumRefusesTwoAddressesOfOneServer(t *testing.T) {
 }
 
 func TestOpenOfSeveralURLsIsAQuorum(t *testing.T) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		var urls []string
 		for _, s := range servers {
 			urls = append(urls, "redis://"+s.Addr)
 		}
-		b, err := open(t, nil, urls...)
+		b, err := openPatiently(t, nil, urls...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		declare(t, b.(*redis.Quorum))
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		mustDeclareNew(t, b.(*redis.Quorum))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		eventually(t, "all five have the key", func() bool {
 			n := 0
 			for _, s := range servers {
-				n += len(locks(t, s.Look()))
+				n += len(lockKeys(t, s.Look()))
 			}
-			return n == members
+			return n == quorumSize
 		})
 		mustRelease(t, b, held)
 		if err := b.Close(t.Context()); err != nil {
 			t.Errorf("close: %v", err)
 		}
 		for _, s := range servers {
-			if got := locks(t, s.Client()); len(got) != 0 {
+			if got := lockKeys(t, s.Client()); len(got) != 0 {
 				t.Errorf("Close did not wait: there are %q", got)
 			}
 		}
 		var e *backend.InvalidError
-		if _, err := open(t, nil, urls[0], urls[1], urls[0]); !errors.As(err, &e) {
+		if _, err := openPatiently(t, nil, urls[0], urls[1], urls[0]); !errors.As(err, &e) {
 			t.Errorf("one URL twice: got %v, want an InvalidError", err)
 		}
 	})
 }
 
 func TestOpenOfAQuorumNeedsServersThatKeepLocks(t *testing.T) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		redistest.NeedsControl(t, servers[0].Flavour)
 		urls := []string{"redis://" + servers[0].Addr, "redis://" + servers[1].Addr, "redis://" + servers[2].Addr}
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 		servers[2].Kill()
-		if _, err := open(t, o, urls...); err != nil {
+		if _, err := openPatiently(t, o, urls...); err != nil {
 			t.Errorf("one away: %v", err)
 		}
 		c := servers[1].Client()
 		c.ConfigSet(t.Context(), "maxmemory", "100mb")
 		c.ConfigSet(t.Context(), "maxmemory-policy", "allkeys-lru")
-		if _, err := open(t, o, urls...); err == nil || !strings.Contains(err.Error(), servers[1].Addr) || !strings.Contains(err.Error(), "allkeys-lru") {
+		if _, err := openPatiently(t, o, urls...); err == nil || !strings.Contains(err.Error(), servers[1].Addr) || !strings.Contains(err.Error(), "allkeys-lru") {
 			t.Errorf("one that evicts: got %v", err)
 		}
-		q := strangers(t, redistest.Addrs(servers[:3]), o)
-		if _, err := q.Acquire(t.Context(), lease("k", time.Second)); err == nil || errors.Is(err, backend.ErrHeld) {
+		q := newUndeclaredQuorum(t, redistest.Addrs(servers[:3]), o)
+		if _, err := q.Acquire(t.Context(), newLease("k", time.Second)); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Errorf("a majority that does not count: got %v, want an unknown outcome", err)
 		}
 	})
@@ -181,17 +181,17 @@ func TestOpenOfAQuorumNeedsServersThatKeepLocks(t *testing.T) {
 // Whatever client it has, a quorum does not wait for a frozen minority.
 // One wait would take longer than the test may.
 func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
-	five(t, func(t *testing.T, servers []*redistest.Server) {
+	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		redistest.NeedsControl(t, servers[0].Flavour)
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 		o.Quorum.NodeTimeout = 5 * time.Minute
 		patient := func(o *goredis.Options) { o.ReadTimeout = 5 * time.Minute }
-		q := strangers(t, redistest.Addrs(servers), o, patient)
-		declare(t, q)
+		q := newUndeclaredQuorum(t, redistest.Addrs(servers), o, patient)
+		mustDeclareNew(t, q)
 		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Minute)
 		defer cancel()
 		cycle := func() {
-			held, err := q.Acquire(ctx, lease("k", 20*time.Second))
+			held, err := q.Acquire(ctx, newLease("k", 20*time.Second))
 			if err == nil {
 				err = errors.Join(q.Renew(ctx, held), q.Release(ctx, held))
 			}
@@ -210,37 +210,37 @@ func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 		servers[0].Thaw()
 		servers[1].Thaw()
 		eventually(t, "no server has a key", func() bool {
-			return !slices.ContainsFunc(servers, func(s *redistest.Server) bool { return len(locks(t, s.Look())) > 0 })
+			return !slices.ContainsFunc(servers, func(s *redistest.Server) bool { return len(lockKeys(t, s.Look())) > 0 })
 		})
 	})
 }
 
-// mute is a node that takes no lock before it may speak.
-func mute(b backend.Backend, speak <-chan struct{}) backend.Backend {
+// blockAcquires is a node that takes no lock before it may speak.
+func blockAcquires(b backend.Backend, unblock <-chan struct{}) backend.Backend {
 	d := backendtest.New(b)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		<-speak
+		<-unblock
 		return b.Acquire(ctx, want)
 	})
 	return backendtest.Layer{Double: d}
 }
 
 // A server that is set aside for its silence has no error to show.
-func TestSilentServerIsSaidToBeSilent(t *testing.T) {
-	trio(t, func(t *testing.T, s []*redistest.Server) {
-		var log logs
+func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
+	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
+		var log logBuffer
 		speak := make(chan struct{})
 		o := &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil)), Node: func(b backend.Backend) backend.Backend {
 			if n, ok := b.(*redis.Backend); ok && n.Name() == s[0].Addr {
-				return mute(b, speak)
+				return blockAcquires(b, speak)
 			}
 			return b
 		}}
 		o.Quorum.NodeTimeout = 10 * time.Second // an eighth of it is silence
-		q := strangers(t, redistest.Addrs(s), o)
-		declare(t, q)
+		q := newUndeclaredQuorum(t, redistest.Addrs(s), o)
+		mustDeclareNew(t, q)
 		eventually(t, "it is set aside", func() bool {
-			mustRelease(t, q, mustAcquire(t, q, lease("k", 20*time.Second)))
+			mustRelease(t, q, mustAcquire(t, q, newLease("k", 20*time.Second)))
 			return strings.Contains(log.String(), "set aside")
 		})
 		close(speak)
@@ -265,7 +265,7 @@ func TestOnlySingleServersQueue(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeWithin(t, b)
+	defer mustClose(t, b)
 	if !slices.Equal(queues, []bool{true, false}) {
 		t.Errorf("a server and a primary behind sentinels queue: %v, want true and false", queues)
 	}
@@ -283,13 +283,13 @@ func behindProxies(t *testing.T, settings string, test func(t *testing.T, q back
 			p := redistest.NewProxy(t, s.Addr)
 			ps, urls = append(ps, p), append(urls, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m"+settings)
 		}
-		q, err := open(t, &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}, urls...)
+		q, err := openPatiently(t, &redis.Options{Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: longTimeout}}, urls...)
 		if err != nil {
 			t.Fatal(err)
 		}
-		declare(t, q.(*redis.Quorum))
+		mustDeclareNew(t, q.(*redis.Quorum))
 		for range 5 {
-			warm(t, q)
+			warmUp(t, q)
 		}
 		test(t, q, ps, servers)
 	})
@@ -301,7 +301,7 @@ func TestQuorumSurvivesLateAnswers(t *testing.T) {
 		for range effort.Rounds(400) {
 			p := ps[rand.N(3)]
 			late := time.AfterFunc(rand.N(2*time.Millisecond), func() { p.Delay(0, 5*time.Millisecond) })
-			mustRelease(t, q, mustAcquire(t, q, lease("k", 30*time.Second)))
+			mustRelease(t, q, mustAcquire(t, q, newLease("k", 30*time.Second)))
 			late.Stop()
 			p.Delay(0, 0)
 		}
@@ -325,7 +325,7 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 					}
 					time.Sleep(5 * time.Millisecond)
 					for range 3 { // a new key, since the cut may have hit the last release on its way to the third node
-						mustRelease(t, q, mustAcquire(t, q, lease(fmt.Sprint("k", round), 20*time.Second)))
+						mustRelease(t, q, mustAcquire(t, q, newLease(fmt.Sprint("k", round), 20*time.Second)))
 					}
 				}
 			})
@@ -336,8 +336,8 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 // A lock that was lost is said to be, though the connections were closed meanwhile.
 func TestQuorumReleaseTellsOfALoss(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
-		held := mustAcquire(t, q, lease("k", 20*time.Second))
-		if !onAll(held, servers) {
+		held := mustAcquire(t, q, newLease("k", 20*time.Second))
+		if !awaitLockOnAll(held, servers) {
 			t.Fatal("the lock did not reach all servers")
 		}
 		for i, s := range servers {
@@ -353,9 +353,9 @@ func TestQuorumReleaseTellsOfALoss(t *testing.T) {
 
 // A server that fails once is logged at once, and so is its return. One that flaps gets one
 // line a minute, and is never said to be in use while it is not.
-func TestServerThatFlapsIsOneLineAMinute(t *testing.T) {
+func TestFlappingServerIsLoggedOnceAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var text logs
+		var text logBuffer
 		told := 0
 		note, end := redis.LogNodes(slog.New(slog.NewTextHandler(&text, nil)), func(backend.NodeState) { told++ })
 		defer end()

@@ -203,7 +203,7 @@ const (
 // a release leaves the counter alone. It adds a quarter of MaxTTL to CounterLife, since without a counter the next
 // token may be that far behind the clock.
 func (o *Options) keepCounter() time.Duration {
-	if o.CounterLife == 0 || o.CounterLife == counterLife {
+	if o.CounterLife == 0 || o.CounterLife == heldCounterMargin {
 		return 0
 	}
 	return o.CounterLife + o.MaxTTL/4
@@ -216,15 +216,15 @@ func (o *Options) keepCounter() time.Duration {
 // respects contexts. Calls return when their context ends. Requests that are still in progress then
 // finish in the background, within the client's own time-outs and on the connections of its pool.
 type Backend struct {
-	server   *server
-	protocol protocol
-	guard    *guard.Guard // nil if the server is never quarantined
-	inQuorum bool         // the Backend is a node of NewQuorum, and only that quorum calls it
-	log      *slog.Logger
-	checked  atomic.Bool // the check whether the server may lose locks has begun
-	warned   atomic.Bool // a key without an expiry has been logged
-	closing  atomic.Bool
-	closed   chan struct{} // closed by Close
+	server         *server
+	protocol       protocol
+	guard          *guard.Guard // nil if the server is never quarantined
+	inQuorum       bool         // the Backend is a node of NewQuorum, and only that quorum calls it
+	log            *slog.Logger
+	fitnessChecked atomic.Bool // the check whether the server may lose locks has begun
+	warnedNoExpiry atomic.Bool // a key without an expiry has been logged
+	closing        atomic.Bool
+	closed         chan struct{} // closed by Close
 }
 
 var (
@@ -262,8 +262,8 @@ func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 	if bad, ok := errors.AsType[*backend.InvalidError](backend.ValidateTTL(opts.MaxTTL)); ok {
 		return nil, &backend.InvalidError{Field: "MaxTTL", Reason: bad.Reason}
 	}
-	if life := opts.CounterLife; life != 0 && (life < minCounterLife || life > counterLife) {
-		return nil, &backend.InvalidError{Field: "CounterLife", Reason: fmt.Sprintf("is %v, not from %v to %v", life, minCounterLife, counterLife)}
+	if life := opts.CounterLife; life != 0 && (life < minCounterLife || life > heldCounterMargin) {
+		return nil, &backend.InvalidError{Field: "CounterLife", Reason: fmt.Sprintf("is %v, not from %v to %v", life, minCounterLife, heldCounterMargin)}
 	}
 	opts.Logger = cmp.Or(opts.Logger, slog.Default())
 	opts.Quarantine = opts.Quarantine || opts.Replicas != 0
@@ -284,7 +284,7 @@ func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 		b.protocol = newHinted(b.server)
 	default:
 		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
-		b.server.subscribers.all.Undelivered = h.releaseUnclaimed
+		b.server.subscribers.main.Undelivered = h.releaseUnclaimed
 		b.protocol = h
 	}
 	return b, nil

@@ -10,151 +10,151 @@ import (
 // Each script below names its file in the folder lua, and says what its replies mean. A script's first lines name its
 // keys and arguments. It includes files of lua/lib, which take parameters or say which names they expect.
 var (
-	acquireScript = grantingScript(lua("acquire"), forms{
-		2:  means(asProposed, timeField), // the script returns the time alone: see valuesOf
-		1:  means(succeeded, tokenField, timeField, firstField),
-		0:  means(lockTaken, tokenField, leftField, timeField),
-		-1: means(ownerReleased, tokenField, timeField),
-		-3: means(lockTaken, tokenField, leftField, timeField).byReaders(),
+	acquireScript = grantingScript(loadLua("acquire"), replyForms{
+		2:  newForm(grantedAsProposed, timeField), // the script returns the time alone: see valuesOf
+		1:  newForm(succeeded, tokenField, timeField, firstField),
+		0:  newForm(lockTaken, tokenField, leftField, timeField),
+		-1: newForm(ownerReleased, tokenField, timeField),
+		-3: newForm(lockTaken, tokenField, leftField, timeField).heldByReaders(),
 	})
-	renewScript   = extendingScript(lua("renew"), doneIfOwned.with(2, means(lockParked)))
-	releaseScript = primaryScript(lua("release"), releaseForms)
-	waitScript    = primaryScript(lua("wait"), forms{
-		1:  means(succeeded),
-		0:  means(lockTaken, leftField),
-		-4: means(lockTaken, leftField).byForeigner(),
+	renewScript   = extendingScript(loadLua("renew"), ownerOnlyForms.with(2, newForm(lockParked)))
+	releaseScript = primaryScript(loadLua("release"), releaseForms)
+	waitScript    = primaryScript(loadLua("wait"), replyForms{
+		1:  newForm(succeeded),
+		0:  newForm(lockTaken, leftField),
+		-4: newForm(lockTaken, leftField).heldByOtherLibrary(),
 	})
 
 	// The hand-off queue of a single server.
-	passScript = primaryScript(lua("pass"), releaseForms)
-	joinScript = grantingScript(lua("join"), forms{
-		1:  means(succeeded, tokenField, timeField),
-		0:  means(lockTaken, leftField, positionField, joinedAtField, timeField),
-		-4: means(lockTaken, leftField, positionField, joinedAtField, timeField).byForeigner(),
-		-1: means(ownerReleased),
+	passScript = primaryScript(loadLua("pass"), releaseForms)
+	joinScript = grantingScript(loadLua("join"), replyForms{
+		1:  newForm(succeeded, tokenField, timeField),
+		0:  newForm(lockTaken, leftField, positionField, joinedAtField, timeField),
+		-4: newForm(lockTaken, leftField, positionField, joinedAtField, timeField).heldByOtherLibrary(),
+		-1: newForm(ownerReleased),
 	})
 
 	// A node of a guarded quorum, and its ticket queue. Each server process gets an acquire script with a hash of
-	// its own: see guardedTexts. Readers use the same script.
-	guardedScript = primaryScript(lua("guarded"), acquireScript.forms.with(-2, means(serverChanged)))
-	reserveScript = primaryScript(lua("reserve"), releaseForms)
-	enqueueScript = primaryScript(lua("enqueue"), forms{
-		1:  means(succeeded),
-		0:  means(lockTaken, leftField, positionField),
-		-4: means(lockTaken, leftField, positionField).byForeigner(),
+	// its own: see guardedScriptTexts. Readers use the same script.
+	guardedScript = primaryScript(loadLua("guarded"), acquireScript.forms.with(-2, newForm(serverChanged)))
+	reserveScript = primaryScript(loadLua("reserve"), releaseForms)
+	enqueueScript = primaryScript(loadLua("enqueue"), replyForms{
+		1:  newForm(succeeded),
+		0:  newForm(lockTaken, leftField, positionField),
+		-4: newForm(lockTaken, leftField, positionField).heldByOtherLibrary(),
 	})
 
 	// The ticket queue without a guard: see protocol_hinted.go.
-	clockScript = newScript(lua("clock"), forms{0: means(notOwned, timeField)})
+	clockScript = newScript(loadLua("clock"), replyForms{0: newForm(notOwned, timeField)})
 
 	// Which inbox a release can notify: see wake_inbox.go.
-	reachScript = newScript(lua("reach"), forms{0: means(notOwned, positionField)})
+	reachScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
 
 	// While a slot moves: see verb_renew.go.
-	assertTokenScript = newScript(lua("assert_token"), forms{1: means(succeeded)})
+	assertTokenScript = newScript(loadLua("assert_token"), replyForms{1: newForm(succeeded)})
 
 	// Readers: see protocol_readers.go.
-	readScript = grantingScript(lua("read"), forms{
-		2:  means(succeeded),
-		1:  means(succeeded, tokenField, timeField).byReaders(),
-		0:  means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField),
-		-1: means(ownerReleased, tokenField, timeField),
-		-2: means(serverChanged),
-		-3: means(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField).byReaders(),
+	readScript = grantingScript(loadLua("read"), replyForms{
+		2:  newForm(succeeded),
+		1:  newForm(succeeded, tokenField, timeField).heldByReaders(),
+		0:  newForm(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField),
+		-1: newForm(ownerReleased, tokenField, timeField),
+		-2: newForm(serverChanged),
+		-3: newForm(lockTaken, tokenField, leftField, positionField, joinedAtField, timeField).heldByReaders(),
 	})
-	leaveScript          = primaryScript(lua("leave"), doneIfOwned)
-	reopenScript         = newScript(lua("reopen"), forms{1: means(succeeded)})
-	renewReaderScript    = extendingScript(lua("renew_reader"), doneIfOwned)
-	renewApartScript     = newScript(lua("renew_reader_apart"), forms{1: means(succeeded), 0: means(notOwned)})
-	describeReaderScript = primaryScript(lua("describe_reader"), doneIfOwned)
+	leaveScript          = primaryScript(loadLua("leave"), ownerOnlyForms)
+	reopenScript         = newScript(loadLua("reopen"), replyForms{1: newForm(succeeded)})
+	renewReaderScript    = extendingScript(loadLua("renew_reader"), ownerOnlyForms)
+	renewApartScript     = newScript(loadLua("renew_reader_apart"), replyForms{1: newForm(succeeded), 0: newForm(notOwned)})
+	describeReaderScript = primaryScript(loadLua("describe_reader"), ownerOnlyForms)
 
 	// Many locks at once: see script_batch.go. The forms are those of one lock's answer.
-	acquireManyScript = primaryScript(lua("acquire_many"), acquireScript.forms)
-	guardedManyText   = primaryScript(lua("lib/guard", "acquire_many"), nil).text
-	renewManyScript   = newScript(lua("renew_many"), renewScript.forms)
-	releaseManyScript = newScript(lua("release_many"), forms{1: means(succeeded)})
+	acquireManyScript = primaryScript(loadLua("acquire_many"), acquireScript.forms)
+	guardedManyText   = primaryScript(loadLua("lib/guard", "acquire_many"), nil).text
+	renewManyScript   = newScript(loadLua("renew_many"), renewScript.forms)
+	releaseManyScript = newScript(loadLua("release_many"), replyForms{1: newForm(succeeded)})
 
 	// Options.Quarantine: see failover_tenure.go.
-	tenureAgeScript   = newScript(lua("tenure_age"), forms{0: means(notOwned, leftField)})
-	tenureTouchScript = extendingScript(lua("tenure_touch"), forms{1: means(succeeded)})
-	tenureProbeScript = newScript(lua("lib/tenure"), nil)
+	tenureAgeScript   = newScript(loadLua("tenure_age"), replyForms{0: newForm(notOwned, leftField)})
+	tenureTouchScript = extendingScript(loadLua("tenure_touch"), replyForms{1: newForm(succeeded)})
+	tenureProbeScript = newScript(loadLua("lib/tenure"), nil)
 
 	// The optional verbs.
-	parkScript     = extendingScript(lua("park"), doneIfOwned)
-	describeScript = primaryScript(lua("describe"), doneIfOwned)
-	inspectScript  = primaryScript(lua("inspect"), forms{
-		0:  means(lockFree, positionField),
-		-1: means(lockTaken, positionField, tokenField, leftField, textField),
-		-2: means(lockRevoked, positionField, tokenField, leftField, textField, readersField),
-		-3: means(lockParked, positionField, tokenField, leftField, textField),
-		-4: means(lockTaken, positionField, tokenField, leftField, textField, readersField),
+	parkScript     = extendingScript(loadLua("park"), ownerOnlyForms)
+	describeScript = primaryScript(loadLua("describe"), ownerOnlyForms)
+	inspectScript  = primaryScript(loadLua("inspect"), replyForms{
+		0:  newForm(lockFree, positionField),
+		-1: newForm(lockTaken, positionField, tokenField, leftField, textField),
+		-2: newForm(lockRevoked, positionField, tokenField, leftField, textField, readersField),
+		-3: newForm(lockParked, positionField, tokenField, leftField, textField),
+		-4: newForm(lockTaken, positionField, tokenField, leftField, textField, readersField),
 	})
-	revokeScript = primaryScript(lua("revoke"), forms{
-		0:  means(notOwned),
-		-1: means(lockRevoked, leftField),
+	revokeScript = primaryScript(loadLua("revoke"), replyForms{
+		0:  newForm(notOwned),
+		-1: newForm(lockRevoked, leftField),
 	})
-	transferScript = grantingScript(lua("transfer"), forms{
-		1: means(succeeded, tokenField),
-		0: means(notOwned),
+	transferScript = grantingScript(loadLua("transfer"), replyForms{
+		1: newForm(succeeded, tokenField),
+		0: newForm(notOwned),
 	})
 )
 
-// doneIfOwned are the replies of the scripts that act only on the caller's own lock.
-var doneIfOwned = forms{1: means(succeeded), 0: means(lockFree), -1: means(lockTaken)}
+// ownerOnlyForms are the replies of the scripts that act only on the caller's own lock.
+var ownerOnlyForms = replyForms{1: newForm(succeeded), 0: newForm(lockFree), -1: newForm(lockTaken)}
 
 // releaseForms are the replies of the scripts that release an exclusive lease.
-var releaseForms = doneIfOwned.with(-3, means(lockTaken).byReaders())
+var releaseForms = ownerOnlyForms.with(-3, newForm(lockTaken).heldByReaders())
 
 // script is a script with the forms of its replies.
 type script struct {
 	text  string
 	hash  any // a string, converted once and not for each command
-	forms forms
+	forms replyForms
 
 	inTenure   *script // replaces this script with Options.Quarantine; nil if this script begins no hold
 	replicated *script // replaces this script with Options.Replicas; nil if it needs no confirmation
 }
 
-func newScript(text string, f forms) script {
+func newScript(text string, f replyForms) script {
 	return script{text: text, hash: goredis.NewScript(text).Hash(), forms: f}
 }
 
 // primaryScript makes a script that checks that the server is a primary before it returns a negative answer, since
 // a replica may lag. See lua/lib/primary.lua.
-func primaryScript(text string, f forms) script {
-	return newScript(intoReply(text)+lua("lib/primary"), f)
+func primaryScript(text string, f replyForms) script {
+	return newScript(captureReply(text)+loadLua("lib/primary"), f)
 }
 
 // extendingScript is like primaryScript, for a script whose success gives the caller a new term. It adds the
 // variant that replicas confirm.
-func extendingScript(text string, f forms) script {
+func extendingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
-	s.replicated = new(newScript(intoReply(text)+lua("lib/confirm", "lib/primary"), f))
+	s.replicated = new(newScript(captureReply(text)+loadLua("lib/confirm", "lib/primary"), f))
 	return s
 }
 
-// intoReply returns Lua that runs a script, and keeps its result in the variable reply. A bare number
+// captureReply returns Lua that runs a script, and keeps its result in the variable reply. A bare number
 // ends the script: it is a grant of acquire.lua, which has written and so needs no further check.
-func intoReply(text string) string {
+func captureReply(text string) string {
 	return "local reply = (function()\n" + text + "end)()\n" +
 		"if type(reply) == 'number' then\n  return reply\nend\n"
 }
 
 // grantingScript is like primaryScript, for a script that can begin a hold. It adds the variant that checks
 // the primary's tenure.
-func grantingScript(text string, f forms) script {
+func grantingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
-	s.inTenure = new(extendingScript(lua("lib/tenure")+text, f))
+	s.inTenure = new(extendingScript(loadLua("lib/tenure")+text, f))
 	return s
 }
 
 //go:embed lua
 var luaFiles embed.FS
 
-// lua joins files of the folder lua, and the files that they include, since a script can't import another.
-func lua(names ...string) (text string) {
+// loadLua joins files of the folder lua, and the files that they include, since a script can't import another.
+func loadLua(names ...string) (text string) {
 	for _, name := range names {
-		text += withIncludes(luaFile(name))
+		text += expandIncludes(luaFile(name))
 	}
 	return text
 }
@@ -168,14 +168,14 @@ func luaFile(name string) string {
 	return string(text)
 }
 
-// withIncludes replaces each line "--#include NAME" by the text of that file. It runs at the start of every program
+// expandIncludes replaces each line "--#include NAME" by the text of that file. It runs at the start of every program
 // that imports this package, for which a regular expression is too slow.
-func withIncludes(text string) string {
+func expandIncludes(text string) string {
 	var whole strings.Builder
 	whole.Grow(len(text))
 	for line := range strings.Lines(text) {
 		if name, found := strings.CutPrefix(strings.TrimSpace(line), "--#include "); found {
-			line = lua(name) + "\n"
+			line = loadLua(name) + "\n"
 		}
 		whole.WriteString(line)
 	}

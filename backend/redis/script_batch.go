@@ -18,18 +18,18 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// batch has the settings that the locks of one script share.
-type batch struct {
-	server  *server
-	script  *script        // acquireManyScript, renewManyScript or releaseManyScript
-	ttl     time.Duration  // the term of an acquire or a renewal
-	process *guard.Process // the expected server process, for an acquire on a guarded node
-	slot    int            // the slot of the locks, in a cluster
-	byText  bool           // the server does not know the script's hash
+// scriptBatch has the settings that the locks of one script share.
+type scriptBatch struct {
+	server   *server
+	script   *script        // acquireManyScript, renewManyScript or releaseManyScript
+	ttl      time.Duration  // the term of an acquire or a renewal
+	process  *guard.Process // the expected server process, for an acquire on a guarded node
+	slot     int            // the slot of the locks, in a cluster
+	sendText bool           // the server does not know the script's hash
 }
 
 // Command implements client.Batch.
-func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder {
+func (b scriptBatch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder {
 	keys := len(parts[0].Keys)
 	args := len(parts[0].Args)
 	all := append(make([]any, 0, 8+len(parts)*(keys+args)), "evalsha", b.script.hash, 0)
@@ -43,7 +43,7 @@ func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder 
 		all[1] = b.process.ManyScript
 		marker = b.process.Marker
 		all = append(all, guard.MarkerKey)
-	} else if _, sent := b.server.sentScripts.LoadOrStore(b.script.hash, true); !sent || b.byText {
+	} else if _, sent := b.server.sentScripts.LoadOrStore(b.script.hash, true); !sent || b.sendText {
 		all[0] = "eval"
 		all[1] = b.script.text
 	}
@@ -52,9 +52,9 @@ func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder 
 	case &releaseManyScript:
 		all = append(all, b.server.keepCounter.Milliseconds())
 	case &renewManyScript:
-		all = append(all, b.ttl.Milliseconds(), (b.ttl + counterLife).Milliseconds())
+		all = append(all, b.ttl.Milliseconds(), (b.ttl + heldCounterMargin).Milliseconds())
 	default:
-		all = append(all, b.ttl.Milliseconds(), b.server.clockReach().Microseconds(), (b.ttl + counterLife).Milliseconds(), marker)
+		all = append(all, b.ttl.Milliseconds(), b.server.clockReach().Microseconds(), (b.ttl + heldCounterMargin).Milliseconds(), marker)
 	}
 	for _, p := range parts {
 		all = append(all, p.Args...)
@@ -62,48 +62,48 @@ func (b batch) Command(ctx context.Context, parts []*client.Part) goredis.Cmder 
 	return redactedCmd{goredis.NewCmd(ctx, all...)}
 }
 
-// part is one lock of a batch.
-type part struct {
+// batchPart is one lock of a batch.
+type batchPart struct {
 	client.Part
-	value *secret
+	value *secretArg
 
 	// reply and err are the result. If neither is set, the script for one lock has to decide.
 	reply reply
 	err   error
 }
 
-func newPart(b batch, value *secret, keys []string, args ...any) *part {
+func newBatchPart(b scriptBatch, value *secretArg, keys []string, args ...any) *batchPart {
 	if b.server.Routing() == client.OneSlot {
 		b.slot = keySlot(keys[0])
 	}
-	return &part{Part: client.Part{Batch: b, Keys: keys, Args: args}, value: value}
+	return &batchPart{Part: client.Part{Batch: b, Keys: keys, Args: args}, value: value}
 }
 
 // decided reports whether the part has a result.
-func (p *part) decided() bool { return p.err != nil || p.reply.outcome != 0 }
+func (p *batchPart) decided() bool { return p.err != nil || p.reply.outcome != 0 }
 
-// mayShare reports whether a call should share a script with those of other goroutines.
-func (s *server) mayShare(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
+// mayShareScript reports whether a call should share a script with those of other goroutines.
+func (s *server) mayShareScript(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
 
-// share sends a part together with the parts of other goroutines, and sets its result. Call it only if
-// mayShare allows it.
-func (s *server) share(ctx context.Context, p *part) {
+// sendShared sends a part together with the parts of other goroutines, and sets its result. Call it only if
+// mayShareScript allows it.
+func (s *server) sendShared(ctx context.Context, p *batchPart) {
 	for again := true; again; {
-		again = p.read(s.Share(ctx, &p.Part))
+		again = p.readResult(s.Share(ctx, &p.Part))
 	}
 }
 
-// read sets the result of a part whose request returned err. It reports whether the part has to be
+// readResult sets the result of a part whose request returned err. It reports whether the part has to be
 // sent again, with the script's text.
 //
 // If the server or a hook of the client refuses the script, the cause may be a single key, such as
 // one that the user may not use. So each lock is left to a script of its own, and gets its own error.
-func (p *part) read(err error) (again bool) {
+func (p *batchPart) readResult(err error) (again bool) {
 	if err != nil {
 		p.err = err
 		return false
 	}
-	b := p.Batch.(batch)
+	b := p.Batch.(scriptBatch)
 	answers, err := p.Cmd.(redactedCmd).Slice()
 	switch {
 	case err == nil:
@@ -111,22 +111,22 @@ func (p *part) read(err error) (again bool) {
 	case p.value.unsent(err) && !client.IsTemporary(err): // a hook of the client has refused the script
 	case !client.IsReply(err):
 		p.err = err
-	case isNoScript(err) && b.process == nil && !b.byText:
-		b.byText = true
+	case isNoScript(err) && b.process == nil && !b.sendText:
+		b.sendText = true
 		again = true
 		p.Batch = b
 	}
 	if !p.decided() {
-		p.value.answered()
+		p.value.noteAnswered()
 	}
 	return again
 }
 
 // parseAnswer parses the answer for lock i of n, as lib/many.lua describes it. The reply is zero if
 // the script left the lock undecided.
-func (f forms) parseAnswer(answers []any, i, n int) (reply, error) {
+func (f replyForms) parseAnswer(answers []any, i, n int) (reply, error) {
 	if len(answers) != 1+n {
-		return reply{}, fmt.Errorf("%w: %d values for %d locks", errReply, len(answers), n)
+		return reply{}, fmt.Errorf("%w: %d values for %d locks", errUnexpectedReply, len(answers), n)
 	}
 	answer := answers[1+i]
 	switch answer {
@@ -141,11 +141,11 @@ func (f forms) parseAnswer(answers []any, i, n int) (reply, error) {
 
 // acquirePart returns the part for an attempt, or nil if only acquire.lua can decide it. The
 // attempt must have a Start.
-func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
+func (s scripted) acquirePart(want backend.Lease, value *secretArg) *batchPart {
 	if want.Token > 0 || want.Ticket != "" {
 		return nil
 	}
-	b := batch{server: s.server, script: &acquireManyScript, ttl: want.TTL}
+	b := scriptBatch{server: s.server, script: &acquireManyScript, ttl: want.TTL}
 	keys := append(make([]string, 0, 4), want.Key, counterKey(want.Key), tombstonesKey(want.Key))
 	if s.hinted {
 		keys = append(keys, nextKey(want.Key))
@@ -162,13 +162,13 @@ func (s scripted) acquirePart(want backend.Lease, value *secret) *part {
 			keys = append(keys, turnKey(want.Key))
 		}
 	}
-	return newPart(b, value, keys, value, want.Start.UnixMicro())
+	return newBatchPart(b, value, keys, value, want.Start.UnixMicro())
 }
 
 // acquireReply returns the result of a decided attempt whose request left after sent.
-func (s scripted) acquireReply(p *part, want backend.Lease, sent time.Time) (reply, error) {
+func (s scripted) acquireReply(p *batchPart, want backend.Lease, sent time.Time) (reply, error) {
 	r := p.reply.withProposal(want)
-	switch process := p.Batch.(batch).process; {
+	switch process := p.Batch.(scriptBatch).process; {
 	case process == nil:
 	case p.err != nil:
 		s.guard.Failed()
@@ -179,13 +179,13 @@ func (s scripted) acquireReply(p *part, want backend.Lease, sent time.Time) (rep
 }
 
 // releaseShared releases a lock without waiters together with those of other goroutines, and
-// reports whether it did. Call it only if mayShare allows it.
-func (s *server) releaseShared(ctx context.Context, held backend.Lease, value *secret) (bool, error) {
+// reports whether it did. Call it only if mayShareScript allows it.
+func (s *server) releaseShared(ctx context.Context, held backend.Lease, value *secretArg) (bool, error) {
 	keys := []string{held.Key}
 	if s.keepCounter > 0 {
 		keys = append(keys, counterKey(held.Key))
 	}
-	p := newPart(batch{server: s, script: &releaseManyScript}, value, keys, value)
-	s.share(ctx, p)
+	p := newBatchPart(scriptBatch{server: s, script: &releaseManyScript}, value, keys, value)
+	s.sendShared(ctx, p)
 	return p.reply.outcome == succeeded, p.err
 }

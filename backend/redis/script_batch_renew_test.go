@@ -16,25 +16,25 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// renewals compares renewals of the lock a and of a lock b in each state, for a term that is shorter
+// compareRenewals compares renewals of the lock a and of a lock b in each state, for a term that is shorter
 // than the stored one and for a longer one.
-func (m *comparison) renewals() error {
+func (m *scriptComparison) compareRenewals() error {
 	const token = 7
-	locks := []stored{
+	locks := []setupCommand{
 		storedString("b", comparedOwner), storedString("b", "me"), {"set", "b", comparedOwner},
 		nil, storedString("b", "other"), storedString("b", redis.Unawaited+"other"), {"sadd", "b", 1},
 	}
-	var counters []stored
+	var counters []setupCommand
 	for _, last := range []any{token, token + 1, int64(1 << 53), token - 1, int64(1<<53 + 2), "", "1e3"} {
 		counters = append(counters, storedString("b-counter", last))
 	}
-	counters = append(counters, nil, stored{"sadd", "b-counter", 1})
+	counters = append(counters, nil, setupCommand{"sadd", "b-counter", 1})
 	keys, owners, tokens := []string{"a", "b", "a-counter", "b-counter"}, []string{redis.Unawaited + "first", comparedOwner}, []int{1, token}
 	for _, term := range []int{comparedTerm, 7 * comparedTerm} {
 		many := evalArgs(m.renewMany, keys, term, comparedLife, owners[0], tokens[0], owners[1], tokens[1])
 		for l, lock := range locks {
 			for c, counter := range counters {
-				data := []stored{storedString("a", owners[0]), storedString("a-counter", 1), lock, counter}
+				data := []setupCommand{storedString("a", owners[0]), storedString("a-counter", 1), lock, counter}
 				if err := m.compare(data, many, l < 3 && c < 3, func(i int) []any {
 					return evalArgs(m.renew, []string{keys[i], keys[2+i]}, owners[i], term, tokens[i], comparedLife)
 				}); err != nil {
@@ -67,7 +67,7 @@ func renewTogether(t *testing.T, b *redis.Backend, blocker *pipelineBlocker, hel
 func withBlocker(t *testing.T, addr string, edits ...func(*goredis.Options)) (*redis.Backend, *pipelineBlocker) {
 	c, blocker := defaultClient(t, addr, edits...), new(pipelineBlocker)
 	c.AddHook(blocker)
-	return silent(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), blocker
+	return newQuietBackend(t, c, redis.Options{MaxTTL: time.Hour, Unsharded: true}), blocker
 }
 
 // loadScripts keeps NOSCRIPT out of a count of scripts. Pipelines that were held back arrive in any
@@ -116,7 +116,7 @@ func TestRenewalsShareScripts(t *testing.T) {
 	})
 }
 
-func TestRareCasesAmongSharedRenewals(t *testing.T) {
+func TestSharedRenewalsHandleEachRareCase(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, blocker := withBlocker(t, s.Addr)
 		b.AlwaysShare()
@@ -155,9 +155,9 @@ func TestRareCasesAmongSharedRenewals(t *testing.T) {
 	})
 }
 
-func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
+func TestSharedRenewalsWorkWithTheLeastRights(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+		as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
 		b, blocker := withBlocker(t, s.Addr, as)
 		b.AlwaysShare()
 		admin := s.Client()
@@ -175,19 +175,19 @@ func TestSharedRenewalsOfAUserWithTheLeastRights(t *testing.T) {
 		errs := renewTogether(t, b, blocker, held[3:])
 		wantRenewed(t, admin, held[3], errs[0])
 		wantRenewed(t, admin, held[4], errs[1])
-		if !refusal(errs[2]) {
+		if !isPermissionError(errs[2]) {
 			t.Errorf("a forbidden key: got %v, want a refusal", errs[2])
 		}
 	})
 }
 
 // A lost reply is neither a renewal nor a loss, and the renewal can be repeated.
-func TestSharedRenewalsWhoseReplyIsLost(t *testing.T) {
+func TestSharedRenewalsCanBeRepeatedAfterALostReply(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, retries := range []int{-1, 1} {
 			b, blocker := withBlocker(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries })
 			b.AlwaysShare()
-			warm(t, b)
+			warmUp(t, b)
 			held := agedLeases(t, b, direct, fmt.Sprint(retries, "-"), 3)
 			lost := p.LoseReply(1, held[2].Owner)
 			errs := renewTogether(t, b, blocker, held)

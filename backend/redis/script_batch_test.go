@@ -18,21 +18,21 @@ import (
 
 // Whatever a server stores, a script for many locks does for each lock what the script for one
 // does, or leaves it unchanged. It needs neither MGET nor EXISTS for that.
-func TestScriptsForManyDoWhatThoseForOneDo(t *testing.T) {
+func TestBatchScriptsMatchTheSingleLockScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, rights := range []string{"+@all", "-mget", "-exists"} {
 			if !effort.IsLong() && rights == "-exists" {
 				continue
 			}
-			if err := newComparison(t, s, rights, redis.Lua).all(); err != nil {
+			if err := newComparison(t, s, rights, redis.Lua).compareAll(); err != nil {
 				t.Errorf("with %s: %v", rights, err)
 			}
 		}
 	})
 }
 
-// mutantsOfMany are mistakes in the scripts for many locks.
-var mutantsOfMany = map[string]struct{ file, text, with string }{
+// batchScriptMutants are mistakes in the scripts for many locks.
+var batchScriptMutants = map[string]struct{ file, text, with string }{
 	"a grant whoever holds":            {"acquire_many", "elseif holder then", "elseif false then"},
 	"two grants of one lock":           {"acquire_many", " or granted[lockKey]", ""},
 	"a repeat that is refused":         {"acquire_many", " and holder ~= owner", ""},
@@ -76,17 +76,17 @@ func TestMutantsOfTheScriptsForManyAreNoticed(t *testing.T) {
 	t.Parallel()
 	redistest.NeedsReal(t, redistest.Flavours()[0])
 	s := redistest.Start(t, redistest.Flavours()[0], 1)[0]
-	for name, m := range mutantsOfMany {
+	for name, m := range batchScriptMutants {
 		mutated := func(files ...string) string { return strings.Replace(redis.Lua(files...), m.text, m.with, 1) }
-		if newComparison(t, s, "+@all", mutated).all() == nil && newComparison(t, s, "-mget", mutated).all() == nil {
+		if newComparison(t, s, "+@all", mutated).compareAll() == nil && newComparison(t, s, "-mget", mutated).compareAll() == nil {
 			t.Errorf("%s: not noticed", name)
 		}
 	}
 }
 
-// comparison runs scripts for many locks and for one on the same data, with a clock that stands still.
+// scriptComparison runs scripts for many locks and for one on the same data, with a clock that stands still.
 // A batch has two locks: a is in the usual state, and b in any.
-type comparison struct {
+type scriptComparison struct {
 	t                                          *testing.T
 	c                                          *goredis.Client
 	acquire, acquireMany, release, releaseMany string // hashes
@@ -102,8 +102,8 @@ const (
 )
 
 // newComparison takes the texts of the scripts for many locks from lua.
-func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(...string) string) *comparison {
-	c := defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, "+@all", "~*", "&*", rights))
+func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(...string) string) *scriptComparison {
+	c := defaultClient(t, s.Addr, createUser(t, []*redistest.Server{s}, "+@all", "~*", "&*", rights))
 	load := func(text string) string {
 		text = strings.NewReplacer("redis.call('TIME')", "{1800000000, 0}", "= call('TIME')", "= {1800000000, 0}").Replace(text)
 		hash, err := c.ScriptLoad(t.Context(), text).Result()
@@ -112,7 +112,7 @@ func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(..
 		}
 		return hash
 	}
-	return &comparison{
+	return &scriptComparison{
 		t: t, c: c,
 		acquire:     load(redis.Lua("lib/guard", "acquire")),
 		acquireMany: load(lua("lib/guard", "acquire_many")),
@@ -124,27 +124,27 @@ func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(..
 	}
 }
 
-// stored is a command that creates a key, or nil.
-type stored []any
+// setupCommand is a command that creates a key, or nil.
+type setupCommand []any
 
-func storedString(key string, value any) stored {
-	return stored{"set", key, value, "px", 5 * comparedTerm}
+func storedString(key string, value any) setupCommand {
+	return setupCommand{"set", key, value, "px", 5 * comparedTerm}
 }
 
-// all returns the first difference.
-func (m *comparison) all() error {
-	locks := []stored{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1},
+// compareAll returns the first difference.
+func (m *scriptComparison) compareAll() error {
+	locks := []setupCommand{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1},
 		storedString("b", "\x00readers\x00"), storedString("b", redis.Unawaited+"\x00readers\x00")}
-	counters := []stored{nil}
+	counters := []setupCommand{nil}
 	for _, last := range []any{stoppedClock - 1, stoppedClock, stoppedClock + 1, 0, int64(1 << 53), "", "-1", "1e3"} {
 		counters = append(counters, storedString("b-counter", last))
 	}
-	counters = append(counters, stored{"sadd", "b-counter", 1})
-	tombstones := []stored{nil, {"zadd", "b-dead", 1, "other"}, {"zadd", "b-dead", 1, comparedOwner}, storedString("b-dead", "x")}
+	counters = append(counters, setupCommand{"sadd", "b-counter", 1})
+	tombstones := []setupCommand{nil, {"zadd", "b-dead", 1, "other"}, {"zadd", "b-dead", 1, comparedOwner}, storedString("b-dead", "x")}
 
 	for l, lock := range locks {
 		for _, keep := range []int{0, 2 * comparedTerm} {
-			if err := m.releases([]stored{lock, counters[1]}, keep, l == 2); err != nil {
+			if err := m.compareReleases([]setupCommand{lock, counters[1]}, keep, l == 2); err != nil {
 				return err
 			}
 		}
@@ -154,7 +154,7 @@ func (m *comparison) all() error {
 					if clock != stoppedClock && l+d > 0 {
 						continue // the clock matters only for a grant
 					}
-					if err := m.acquires([]stored{lock, counter, dead}, "b", clock, "", l < 2 && c < 5 && d < 2); err != nil {
+					if err := m.compareAcquires([]setupCommand{lock, counter, dead}, "b", clock, "", l < 2 && c < 5 && d < 2); err != nil {
 						return err
 					}
 				}
@@ -163,19 +163,19 @@ func (m *comparison) all() error {
 	}
 	marked := storedString("marker", m.marker)
 	return errors.Join(
-		m.renewals(),
-		m.acquires(nil, "a", stoppedClock, "", false), // one lock twice
-		m.acquires([]stored{marked}, "b", stoppedClock, m.marker, true),
-		m.acquires([]stored{marked, locks[1]}, "b", stoppedClock, m.marker, true),
-		m.acquires([]stored{marked, tombstones[2]}, "b", stoppedClock, m.marker, false),
-		m.acquires([]stored{marked, storedString("b-turn", "1 ticket")}, "b", stoppedClock, m.marker, false),
-		m.acquires(nil, "b", stoppedClock, m.marker, false),
-		m.acquires([]stored{storedString("marker", "run other")}, "b", stoppedClock, "run other", false),
+		m.compareRenewals(),
+		m.compareAcquires(nil, "a", stoppedClock, "", false), // one lock twice
+		m.compareAcquires([]setupCommand{marked}, "b", stoppedClock, m.marker, true),
+		m.compareAcquires([]setupCommand{marked, locks[1]}, "b", stoppedClock, m.marker, true),
+		m.compareAcquires([]setupCommand{marked, tombstones[2]}, "b", stoppedClock, m.marker, false),
+		m.compareAcquires([]setupCommand{marked, storedString("b-turn", "1 ticket")}, "b", stoppedClock, m.marker, false),
+		m.compareAcquires(nil, "b", stoppedClock, m.marker, false),
+		m.compareAcquires([]setupCommand{storedString("marker", "run other")}, "b", stoppedClock, "run other", false),
 	)
 }
 
-// acquires compares attempts at the lock a and at a second one. A marker makes them guarded.
-func (m *comparison) acquires(data []stored, second string, clock int64, marker string, usual bool) error {
+// compareAcquires compares attempts at the lock a and at a second one. A marker makes them guarded.
+func (m *scriptComparison) compareAcquires(data []setupCommand, second string, clock int64, marker string, usual bool) error {
 	keys := []string{"a", second, "a-counter", second + "-counter", "a-dead", second + "-dead"}
 	if marker != "" {
 		keys = append(keys, "a-turn", second+"-turn", "marker")
@@ -192,7 +192,7 @@ func (m *comparison) acquires(data []stored, second string, clock int64, marker 
 	})
 }
 
-func (m *comparison) releases(data []stored, keep int, usual bool) error {
+func (m *scriptComparison) compareReleases(data []setupCommand, keep int, usual bool) error {
 	keys := []string{"a", "b"}
 	if keep > 0 {
 		keys = append(keys, "a-counter", "b-counter")
@@ -213,7 +213,7 @@ func evalArgs(hash string, keys []string, args ...any) []any {
 
 // compare runs a script for two locks, and then, on the same data, a script for each lock that it
 // has decided. In a usual case it has to decide both.
-func (m *comparison) compare(data []stored, many []any, usual bool, one func(i int) []any) error {
+func (m *scriptComparison) compare(data []setupCommand, many []any, usual bool, one func(i int) []any) error {
 	replies, got := m.run(data, many)
 	answers, ok := replies[0].([]any)
 	if !ok || len(answers) != 3 {
@@ -250,7 +250,7 @@ func (m *comparison) compare(data []stored, many []any, usual bool, one func(i i
 }
 
 // run returns the replies or errors of some scripts, and the locks and counters after them.
-func (m *comparison) run(data []stored, scripts ...[]any) (replies []any, after string) {
+func (m *scriptComparison) run(data []setupCommand, scripts ...[]any) (replies []any, after string) {
 	ctx, p := m.t.Context(), m.c.Pipeline()
 	p.FlushDB(ctx)
 	for _, cmd := range data {

@@ -28,8 +28,8 @@ func sideKey(kind, key string) string {
 // sidePrefix begins the names of all side keys of a kind.
 func sidePrefix(kind string) string { return "distmutex:1:" + kind + "\x00" }
 
-// lockOf is the inverse of sideKey. It returns false if sideKey can't have made the name.
-func lockOf(kind, name string) (key string, ok bool) {
+// lockOfSideKey is the inverse of sideKey. It returns false if sideKey can't have made the name.
+func lockOfSideKey(kind, name string) (key string, ok bool) {
 	tag, key, _ := strings.Cut(strings.TrimPrefix(name, sidePrefix(kind)+"{"), "}\x00")
 	key = cmp.Or(key, tag)
 	return key, backend.ValidateKey(key) == nil && sideKey(kind, key) == name
@@ -57,7 +57,7 @@ func outsideChannel(key string) string { return wakeChannel(key) + "\x00outside"
 // inboxPrefix begins the name of the channel for messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"
 
-// counterLife is the time by which a token counter outlives the last lease of its key. After the counter has
-// expired, the servers' clocks keep tokens increasing, unless they are set back by counterLife
+// heldCounterMargin is the time by which a token counter outlives the last lease of its key. After the counter has
+// expired, the servers' clocks keep tokens increasing, unless they are set back by heldCounterMargin
 // minus a quarter of MaxTTL. A release may shorten it: see Options.CounterLife.
-const counterLife = 24 * time.Hour
+const heldCounterMargin = 24 * time.Hour

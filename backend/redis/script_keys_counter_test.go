@@ -17,12 +17,14 @@ import (
 )
 
 const (
-	shortLife = 10 * time.Minute
-	keptShort = shortLife + time.Hour/4 // with a MaxTTL of an hour
-	keptLong  = 24 * time.Hour
+	shortCounterLife    = 10 * time.Minute
+	shortenedCounterTTL = shortCounterLife + time.Hour/4 // with a MaxTTL of an hour
+	fullCounterTTL      = 24 * time.Hour
 )
 
-func shortLived() redis.Options { return redis.Options{CounterLife: shortLife, MaxTTL: time.Hour} }
+func shortCounterOptions() redis.Options {
+	return redis.Options{CounterLife: shortCounterLife, MaxTTL: time.Hour}
+}
 
 // wantCounterLife allows five minutes for terms and for a slow machine.
 func wantCounterLife(t *testing.T, c goredis.Cmdable, key string, want time.Duration, after string) {
@@ -36,7 +38,7 @@ func wantCounterLife(t *testing.T, c goredis.Cmdable, key string, want time.Dura
 func TestCounterLifeIsValidated(t *testing.T) {
 	c := defaultClient(t, "127.0.0.1:0")
 	for life, valid := range map[time.Duration]bool{
-		0: true, time.Minute: true, keptLong: true, -1: false, time.Minute - 1: false, keptLong + 1: false,
+		0: true, time.Minute: true, fullCounterTTL: true, -1: false, time.Minute - 1: false, fullCounterTTL + 1: false,
 	} {
 		o := &redis.Options{CounterLife: life}
 		_, one := redis.New(c, o)
@@ -51,63 +53,63 @@ func TestCounterLifeIsValidated(t *testing.T) {
 
 // Each protocol has its own script for a release.
 func TestReleaseShortensTheCounter(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, protocol := range []string{"handoff", "scripted", "tickets"} {
 			t.Run(protocol, func(t *testing.T) {
-				o := shortLived()
+				o := shortCounterOptions()
 				o.Unordered = protocol != "handoff"
-				b := silent(t, defaultClient(t, s.Addr), o)
+				b := newQuietBackend(t, defaultClient(t, s.Addr), o)
 				if protocol == "tickets" {
 					b.UseTicketQueue()
 				}
-				shortensCounters(t, b, s.Client(), protocol)
+				checkCounterShortening(t, b, s.Client(), protocol)
 			})
 		}
 	})
 }
 
 func TestReleaseShortensTheCounterInACluster(t *testing.T) {
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(patientCluster(c.Owner("k").Addr))
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		client := goredis.NewClusterClient(patientClusterOptions(c.Owner("k").Addr))
 		t.Cleanup(func() { client.Close() })
-		shortensCounters(t, silent(t, client, shortLived()), client, "k")
+		checkCounterShortening(t, newQuietBackend(t, client, shortCounterOptions()), client, "k")
 	})
 }
 
-func shortensCounters(t *testing.T, b *redis.Backend, c goredis.Cmdable, key string) {
+func checkCounterShortening(t *testing.T, b *redis.Backend, c goredis.Cmdable, key string) {
 	for range 2 { // the second time, the backend knows the server's native command
-		held := mustAcquire(t, b, lease(key, time.Minute))
-		wantCounterLife(t, c, key, keptLong, "a grant")
-		mustRelease(t, b, lease(key, time.Minute))
-		wantCounterLife(t, c, key, keptLong, "the release of another owner")
+		held := mustAcquire(t, b, newLease(key, time.Minute))
+		wantCounterLife(t, c, key, fullCounterTTL, "a grant")
+		mustRelease(t, b, newLease(key, time.Minute))
+		wantCounterLife(t, c, key, fullCounterTTL, "the release of another owner")
 		mustRelease(t, b, held)
-		wantCounterLife(t, c, key, keptShort, "a release")
+		wantCounterLife(t, c, key, shortenedCounterTTL, "a release")
 	}
 
-	held := mustAcquire(t, b, lease(key, time.Minute))
+	held := mustAcquire(t, b, newLease(key, time.Minute))
 	mustPark(t, b, held, 72*time.Hour)
-	wantCounterLife(t, c, key, 72*time.Hour+keptLong, "a park")
+	wantCounterLife(t, c, key, 72*time.Hour+fullCounterTTL, "a park")
 	mustRelease(t, b, held)
-	wantCounterLife(t, c, key, keptShort, "the release of a park")
+	wantCounterLife(t, c, key, shortenedCounterTTL, "the release of a park")
 
-	held = mustAcquire(t, b, lease(key, time.Minute))
+	held = mustAcquire(t, b, newLease(key, time.Minute))
 	held.Token = 0 // as if the reply was lost
 	mustRelease(t, b, held)
-	wantCounterLife(t, c, key, keptShort, "a release with a tombstone")
+	wantCounterLife(t, c, key, shortenedCounterTTL, "a release with a tombstone")
 
-	held = mustAcquire(t, b, lease(key, time.Minute))
+	held = mustAcquire(t, b, newLease(key, time.Minute))
 	c.Del(t.Context(), key)
 	mustRelease(t, b, held)
-	wantCounterLife(t, c, key, keptLong, "the release of a lock that was gone")
+	wantCounterLife(t, c, key, fullCounterTTL, "the release of a lock that was gone")
 
-	for _, floor := range []struct{ ahead, want time.Duration }{{5 * time.Hour, 5*time.Hour + keptShort}, {1000 * time.Hour, keptLong}} {
-		want := lease(key, time.Minute)
+	for _, floor := range []struct{ ahead, want time.Duration }{{5 * time.Hour, 5*time.Hour + shortenedCounterTTL}, {1000 * time.Hour, fullCounterTTL}} {
+		want := newLease(key, time.Minute)
 		want.Token = backend.Token(time.Now().Add(floor.ahead).UnixMicro())
 		mustRelease(t, b, mustAcquire(t, b, want))
 		wantCounterLife(t, c, key, floor.want, fmt.Sprint("the release of a token that is ahead by ", floor.ahead))
 	}
 
-	held = mustAcquire(t, b, lease(key, time.Minute))
+	held = mustAcquire(t, b, newLease(key, time.Minute))
 	c.Del(t.Context(), redis.CounterKey(key))
 	c.LPush(t.Context(), redis.CounterKey(key), "another program's")
 	mustRelease(t, b, held)
@@ -118,15 +120,15 @@ func shortensCounters(t *testing.T, b *redis.Backend, c goredis.Cmdable, key str
 
 // A quorum raises a node's counter to the token of a node whose clock is ahead.
 func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
-	trio(t, func(t *testing.T, servers []*redistest.Server) {
-		o := shortLived()
-		q := strangers(t, redistest.Addrs(servers), &o)
-		declare(t, q)
+	onThreeServers(t, func(t *testing.T, servers []*redistest.Server) {
+		o := shortCounterOptions()
+		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &o)
+		mustDeclareNew(t, q)
 		ahead := time.Now().Add(5 * time.Hour).UnixMicro()
 		for _, s := range servers[:2] {
-			s.Client().Set(t.Context(), redis.CounterKey("k"), ahead, keptLong)
+			s.Client().Set(t.Context(), redis.CounterKey("k"), ahead, fullCounterTTL)
 		}
-		held := mustInsist(t, q, lease("k", time.Minute))
+		held := mustAcquireRetrying(t, q, newLease("k", time.Minute))
 		for _, s := range servers {
 			eventually(t, "the node has the token", func() bool {
 				_ = q.Renew(t.Context(), held)
@@ -136,39 +138,39 @@ func TestCounterOutlivesTheTokenOfAnotherNode(t *testing.T) {
 		mustRelease(t, q, held)
 		for _, s := range servers {
 			eventually(t, "the release arrives", func() bool { return s.Look().Exists(t.Context(), "k").Val() == 0 })
-			wantCounterLife(t, s.Look(), "k", 5*time.Hour+keptShort, "a release")
+			wantCounterLife(t, s.Look(), "k", 5*time.Hour+shortenedCounterTTL, "a release")
 		}
 	})
 }
 
 // Inspect and Revoke need the counter's full life to recognize the next holder's token.
 func TestPassedLockKeepsItsCounter(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b, c := silent(t, defaultClient(t, s.Addr), shortLived()), s.Client()
-		held, passed := mustAcquire(t, b, lease("k", time.Minute)), make(chan backend.Lease)
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
+		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
-			got, _ := b.Wait(t.Context(), lease("k", time.Hour)) // a late waiter asks again, and sets the same life
+			got, _ := b.Wait(t.Context(), newLease("k", time.Hour)) // a late waiter asks again, and sets the same life
 			passed <- got
 		}()
 		eventually(t, "the waiter joins", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
 		mustRelease(t, b, held)
 		next := <-passed
-		wantCounterLife(t, c, "k", keptLong+time.Hour, "a hand-over")
+		wantCounterLife(t, c, "k", fullCounterTTL+time.Hour, "a hand-over")
 		next.TTL = time.Minute
 		next = mustAcquire(t, b, next) // the passed term may be over on a slow machine
 		mustRelease(t, b, next)
-		wantCounterLife(t, c, "k", keptShort, "the last release")
+		wantCounterLife(t, c, "k", shortenedCounterTTL, "the last release")
 	})
 }
 
 func TestReleaseLeavesTheCounterByDefault(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		for _, life := range []time.Duration{0, keptLong} {
-			b := silent(t, defaultClient(t, s.Addr), redis.Options{CounterLife: life})
-			held := mustAcquire(t, b, lease("k", time.Second*30))
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		for _, life := range []time.Duration{0, fullCounterTTL} {
+			b := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{CounterLife: life})
+			held := mustAcquire(t, b, newLease("k", time.Second*30))
 			mustPark(t, b, held, time.Hour)
 			mustRelease(t, b, held)
-			wantCounterLife(t, s.Client(), "k", time.Hour+keptLong, "a release")
+			wantCounterLife(t, s.Client(), "k", time.Hour+fullCounterTTL, "a release")
 		}
 	})
 }
@@ -190,7 +192,7 @@ func BenchmarkMemoryAfterManyNames(b *testing.B) {
 				return n / 1e6
 			}
 			before := used()
-			lockNames(b, silent(b, c, redis.Options{CounterLife: life}))
+			lockNames(b, newQuietBackend(b, c, redis.Options{CounterLife: life}))
 			b.StopTimer()
 			b.ReportMetric(used()-before, "MB")
 			if life > 0 && b.N >= 1_000_000 {
@@ -208,7 +210,7 @@ func lockNames(b *testing.B, locks *redis.Backend) {
 	for range 256 {
 		wg.Go(func() {
 			for i := next.Add(1); i <= int64(b.N); i = next.Add(1) {
-				held, err := locks.Acquire(b.Context(), lease(fmt.Sprintf("order:%017d", i), 30*time.Second))
+				held, err := locks.Acquire(b.Context(), newLease(fmt.Sprintf("order:%017d", i), 30*time.Second))
 				if err == nil {
 					err = locks.Release(b.Context(), held)
 				}
@@ -225,12 +227,12 @@ func lockNames(b *testing.B, locks *redis.Backend) {
 // A client remembers nothing of names that were locked, and a server one
 // small counter, for a day.
 func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		const names = 500
 		for i := range names {
-			held := mustAcquire(t, b, lease(fmt.Sprint("name-", i), 20*time.Second))
+			held := mustAcquire(t, b, newLease(fmt.Sprint("name-", i), 20*time.Second))
 			if err := b.Renew(ctx, held); err != nil {
 				t.Fatal(err)
 			}
@@ -255,15 +257,15 @@ func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
 }
 
 // What has no script loaded any more loads it: waiters and sources too.
-func TestScriptFlushBeforeAWaitAndADraw(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestWaitAndDrawSurviveAScriptFlush(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b, tokens := newBackend(t, s.Client()), newTokens(t, s.Client())
 		for range 3 {
 			if err := c.ScriptFlush(ctx).Err(); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := b.Wait(ctx, lease("k", time.Second)); err != nil {
+			if _, err := b.Wait(ctx, newLease("k", time.Second)); err != nil {
 				t.Errorf("wait: %v", err)
 			}
 			if err := c.ScriptFlush(ctx).Err(); err != nil {

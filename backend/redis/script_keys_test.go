@@ -12,12 +12,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestNothingStaysForEver(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestEverySideKeyExpires(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		for _, key := range []string{"a", "b{t}c", "{", "}{", "{}", "distmutex:1:token"} {
-			held := mustAcquire(t, b, lease(key, 10*time.Second))
+			held := mustAcquire(t, b, newLease(key, 10*time.Second))
 			if err := b.Renew(ctx, held); err != nil {
 				t.Fatal(err)
 			}
@@ -38,12 +38,12 @@ func TestNothingStaysForEver(t *testing.T) {
 }
 
 // Tombstones of one lock share a key, which lasts as long as the latest of them.
-func TestShortTombstoneCutsNoLongerOne(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestShortTombstoneDoesNotShortenALongerOne(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		const maxTTL = 30 * time.Second
 		for _, ttl := range []time.Duration{time.Second, 20 * time.Second, time.Second} {
-			mustRelease(t, b, lease("k", ttl)) // of what may still be on its way
+			mustRelease(t, b, newLease("k", ttl)) // of what may still be on its way
 		}
 		if left := s.Client().PTTL(t.Context(), redis.TombsKey("k")).Val(); left <= maxTTL+time.Second {
 			t.Errorf("all end in %v, the longest was for %v", left, maxTTL+20*time.Second)
@@ -52,12 +52,12 @@ func TestShortTombstoneCutsNoLongerOne(t *testing.T) {
 }
 
 // Nobody cleans up a queue whose waiters have all died, so it expires by itself.
-func TestThoseWhoWaitLeaveNothingForEver(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestQueuesExpire(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		handoff, tickets := newBackend(t, s.Client()), newBackend(t, s.Client())
 		tickets.UseTicketQueue()
 		for side, b := range map[string]*redis.Backend{redis.HandoffKey("k"): handoff, redis.TicketQueueKey("k"): tickets} {
-			held, want := mustAcquire(t, b, lease("k", 20*time.Second)), lease("k", 20*time.Second)
+			held, want := mustAcquire(t, b, newLease("k", 20*time.Second)), newLease("k", 20*time.Second)
 			want.Ticket = "1000-me"
 			ctx, cancel := context.WithCancel(t.Context())
 			waited := make(chan error, 1)
@@ -76,7 +76,7 @@ func TestThoseWhoWaitLeaveNothingForEver(t *testing.T) {
 
 // Keys that might be taken for side keys.
 func TestKeysDoNotCollide(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		odd := []string{
 			"a", "{a}", "{a", "a}", "{a}b", "{a}{b}", "b{a}", "a{}b", "{}", "{}a", "}{", "{{a}}", " ", "é\xff", "A",
@@ -84,10 +84,10 @@ func TestKeysDoNotCollide(t *testing.T) {
 		}
 		tokens := map[string]backend.Token{}
 		for _, key := range odd {
-			tokens[key] = mustAcquire(t, b, lease(key, 20*time.Second)).Token
+			tokens[key] = mustAcquire(t, b, newLease(key, 20*time.Second)).Token
 		}
 		for _, key := range odd {
-			seen, err := b.Acquire(t.Context(), lease(key, time.Second))
+			seen, err := b.Acquire(t.Context(), newLease(key, time.Second))
 			if !errors.Is(err, backend.ErrHeld) || seen.Token != tokens[key] {
 				t.Errorf("key %q: got %v with token %d, want ErrHeld with %d", key, err, seen.Token, tokens[key])
 			}
@@ -106,16 +106,16 @@ func TestSideKeysShareASlotAndAreDifferent(t *testing.T) {
 			if backend.ValidateKey(side) == nil {
 				t.Errorf("the side key %q might be a lock", side)
 			}
-			if got, want := hashed(side), hashed(key); got != want {
+			if got, want := hashedPart(side), hashedPart(key); got != want {
 				t.Errorf("a cluster hashes %q of %q by %q, want %q", side, key, got, want)
 			}
 		}
 	}
 }
 
-// hashed is the part of a key that Redis Cluster hashes, as its specification
+// hashedPart is the part of a key that Redis Cluster hashes, as its specification
 // words it.
-func hashed(key string) string {
+func hashedPart(key string) string {
 	if _, after, ok := strings.Cut(key, "{"); ok {
 		if tag, _, ok := strings.Cut(after, "}"); ok && tag != "" {
 			return tag

@@ -22,7 +22,7 @@ func TestScriptsDoWhatTheModelDoes(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		for seed := range uint64(effort.Rounds(100)) {
-			m := &modelled{t: t, c: c, dice: rand.New(rand.NewPCG(seed, 0))}
+			m := &modelledLock{t: t, c: c, random: rand.New(rand.NewPCG(seed, 0))}
 			if err := c.Del(t.Context(), "lock", "counter", "tombstones", "holder", "park").Err(); err != nil {
 				t.Fatal(err)
 			}
@@ -30,7 +30,7 @@ func TestScriptsDoWhatTheModelDoes(t *testing.T) {
 			for range 20 {
 				step, got, want := m.step()
 				steps = append(steps, step)
-				got, want = got+m.onServer(), want+m.inModel()
+				got, want = got+m.serverState(), want+m.modelState()
 				if got != want {
 					t.Fatalf("seed %d, after %q:\nserver: %s\nmodel:  %s", seed, steps, got, want)
 				}
@@ -39,12 +39,12 @@ func TestScriptsDoWhatTheModelDoes(t *testing.T) {
 	})
 }
 
-// modelled is one lock on a server, and its model. The clocks of both stand still.
-type modelled struct {
-	t     *testing.T
-	c     *goredis.Client
-	dice  *rand.Rand
-	model redismodel.Lock[string]
+// modelledLock is one lock on a server, and its model. The clocks of both stand still.
+type modelledLock struct {
+	t      *testing.T
+	c      *goredis.Client
+	random *rand.Rand
+	model  redismodel.Lock[string]
 }
 
 const (
@@ -56,12 +56,12 @@ const (
 var statusOf = map[redismodel.Outcome]int{redismodel.Done: 1, redismodel.Free: 0, redismodel.Taken: -1}
 
 // step does one random thing to both, and returns their replies.
-func (m *modelled) step() (step, got, want string) {
-	owner := redis.Unawaited + string(rune('a'+m.dice.IntN(3)))
-	term := redismodel.Term{TTL: time.Duration(1+m.dice.IntN(3)) * time.Hour, CounterLife: 24 * time.Hour}
+func (m *modelledLock) step() (step, got, want string) {
+	owner := redis.Unawaited + string(rune('a'+m.random.IntN(3)))
+	term := redismodel.Term{TTL: time.Duration(1+m.random.IntN(3)) * time.Hour, CounterLife: 24 * time.Hour}
 	ttl, life := term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
-	token := []backend.Token{0, 0, m.nearClock()}[m.dice.IntN(3)]
-	switch m.dice.IntN(12) {
+	token := []backend.Token{0, 0, m.nearClock()}[m.random.IntN(3)]
+	switch m.random.IntN(12) {
 	case 0:
 		m.model.Delete()
 		return "the term ends", fmt.Sprint(m.c.Del(m.t.Context(), "lock", "park").Err()), "<nil>"
@@ -77,9 +77,9 @@ func (m *modelled) step() (step, got, want string) {
 			owner, term.TTL.Milliseconds(), int64(token), "{}", term.CounterLife.Milliseconds(), 0)
 		return fmt.Sprint("park ", owner, term, token), fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.ParkFor(owner, term, token)])
 	case 4, 5:
-		keep := []time.Duration{0, 0, 0, time.Hour}[m.dice.IntN(4)]
+		keep := []time.Duration{0, 0, 0, time.Hour}[m.random.IntN(4)]
 		m.model.AddTombstone(owner, keep)
-		if keep == 0 && m.dice.IntN(2) == 0 {
+		if keep == 0 && m.random.IntN(2) == 0 {
 			if r := m.runMany(redis.Lua("release_many"), []string{"lock"}, 0, owner); r != nil {
 				return "release in a batch " + owner, fmt.Sprint(r[0]), fmt.Sprint(statusOf[m.model.Release(owner)])
 			}
@@ -92,11 +92,11 @@ func (m *modelled) step() (step, got, want string) {
 	return fmt.Sprint("acquire ", owner, term, token, proposed), got, want
 }
 
-func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed backend.Token) (got, want string) {
+func (m *modelledLock) acquire(owner string, term redismodel.Term, floor, proposed backend.Token) (got, want string) {
 	script := strings.Replace(redis.Lua("acquire"), "redis.call('TIME')", "{1800000000, 0}", 1)
 	keys, ttl, life := []string{"lock", "counter", "tombstones", "park"}, term.TTL.Milliseconds(), (term.TTL + term.CounterLife).Milliseconds()
 	var r []any
-	if floor == 0 && m.dice.IntN(2) == 0 {
+	if floor == 0 && m.random.IntN(2) == 0 {
 		many := strings.Replace(redis.Lua("acquire_many"), "call('TIME')", "{1800000000, 0}", 1)
 		r = m.runMany(many, keys[:3], ttl, modelReach.Microseconds(), life, "", owner, int64(proposed))
 	}
@@ -117,9 +117,11 @@ func (m *modelled) acquire(owner string, term redismodel.Term, floor, proposed b
 }
 
 // nearClock is a token that is within reach of the server's clock half of the time.
-func (m *modelled) nearClock() backend.Token { return modelClock - 20 + backend.Token(m.dice.IntN(41)) }
+func (m *modelledLock) nearClock() backend.Token {
+	return modelClock - 20 + backend.Token(m.random.IntN(41))
+}
 
-func (m *modelled) run(script string, keys []string, args ...any) []any {
+func (m *modelledLock) run(script string, keys []string, args ...any) []any {
 	reply, err := redis.ValuesOf(m.c.Eval(m.t.Context(), script, keys, args...))
 	if err != nil {
 		m.t.Fatal(err)
@@ -128,7 +130,7 @@ func (m *modelled) run(script string, keys []string, args ...any) []any {
 }
 
 // runMany runs a script for many locks on one. It returns nil if that is left to the script for one lock.
-func (m *modelled) runMany(script string, keys []string, args ...any) []any {
+func (m *modelledLock) runMany(script string, keys []string, args ...any) []any {
 	answers := m.run(script, keys, args...)
 	if answers[1] == int64(1) {
 		return answers[0].([]any)
@@ -139,11 +141,11 @@ func (m *modelled) runMany(script string, keys []string, args ...any) []any {
 
 const storedFormat = "; held by %q for %v, counter %d"
 
-func (m *modelled) inModel() string {
+func (m *modelledLock) modelState() string {
 	return fmt.Sprintf(storedFormat, strings.TrimPrefix(m.model.Holder, redis.Unawaited), m.model.Ends, m.model.Counter)
 }
 
-func (m *modelled) onServer() string {
+func (m *modelledLock) serverState() string {
 	ctx, p := m.t.Context(), m.c.Pipeline()
 	holder, counter, left := p.Get(ctx, "lock"), p.Get(ctx, "counter"), p.PTTL(ctx, "lock")
 	_, _ = p.Exec(ctx) // a key may be missing
@@ -157,7 +159,7 @@ func (m *modelled) onServer() string {
 func TestReleaseShortensTheCounterAsInTheModel(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		const life, keep = 24 * time.Hour, 2 * time.Hour
-		m := &modelled{t: t, c: s.Client()}
+		m := &modelledLock{t: t, c: s.Client()}
 		script := redis.Lua("release")
 		for _, ahead := range []time.Duration{-30 * time.Hour, 0, 5 * time.Hour, 23 * time.Hour, 1000 * time.Hour} {
 			clock := backend.Token(time.Now().UnixMicro())

@@ -22,8 +22,8 @@ import (
 // mutant is a script with a mistake, and who notices it: a case of the
 // conformance suite, or a test below by its name.
 type mutant struct {
-	script, text, with string
-	by                 string
+	script, text, replacement string
+	caughtBy                  string
 }
 
 var mutants = map[string]mutant{
@@ -125,9 +125,9 @@ var mutants = map[string]mutant{
 	"no timed gaps":                         {"lib/admission", "rest <= drain", "false", "readers-gap"},
 }
 
-// hidden are mistakes that a simulation does not show: its Lua rounds no number, and
+// invisibleOnMiniredis are mistakes that a simulation does not show: its Lua rounds no number, and
 // it has DELEX, which releases without a script.
-var hidden = []string{"tokens of fourteen digits", "a Release that is not done"}
+var invisibleOnMiniredis = []string{"tokens of fourteen digits", "a Release that is not done"}
 
 const mutantEnv = "DISTMUTEX_MUTANT"
 
@@ -139,13 +139,13 @@ func mutantFlavour() redistest.Flavour {
 	return redistest.Miniredis
 }
 
-// changed sends a mutant in the place of a script.
-type changed struct {
+// scriptSwapHook sends a mutant in the place of a script.
+type scriptSwapHook struct {
 	texts map[string]string // by the hash of what they replace
 }
 
-func (c changed) DialHook(next goredis.DialHook) goredis.DialHook { return next }
-func (c changed) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (c scriptSwapHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (c scriptSwapHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		for _, cmd := range cmds {
 			c.change(cmd.Args())
@@ -154,14 +154,14 @@ func (c changed) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 	}
 }
 
-func (c changed) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (c scriptSwapHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		c.change(cmd.Args())
 		return next(ctx, cmd)
 	}
 }
 
-func (c changed) change(args []any) {
+func (c scriptSwapHook) change(args []any) {
 	var text string
 	switch args[0] {
 	case "evalsha":
@@ -177,7 +177,7 @@ func (c changed) change(args []any) {
 // client is a backend that sends the mutant.
 func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	t.Helper()
-	return overWith(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
+	return backendOwningWith(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
 }
 
 // quorum is a quorum of one node that sends it. Its turns outlast the test.
@@ -190,8 +190,8 @@ func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 		t.Fatal(err)
 	}
 	q.SetTurnLife(time.Hour)
-	t.Cleanup(func() { closeWithin(t, q) })
-	declare(t, q)
+	t.Cleanup(func() { mustClose(t, q) })
+	mustDeclareNew(t, q)
 	return q
 }
 
@@ -199,20 +199,20 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	t.Helper()
 	texts := make(map[string]string)
 	file := redis.Lua(m.script)
-	mutated := redis.WithIncludes(strings.Replace(redis.LuaFile(m.script), m.text, m.with, 1))
+	mutated := redis.WithIncludes(strings.Replace(redis.LuaFile(m.script), m.text, m.replacement, 1))
 	for _, sound := range redis.Scripts() {
 		if strings.Contains(sound, file) {
 			texts[goredis.NewScript(sound).Hash()] = strings.Replace(sound, file, mutated, 1)
 		}
 	}
 	c := goredis.NewClient(patientOptions(addr))
-	c.AddHook(changed{texts: texts})
+	c.AddHook(scriptSwapHook{texts: texts})
 	return c
 }
 
 // Only make long runs the mutants, so this tells at once that a change has left one without its text,
 // or has added a second place, where it would be another fault.
-func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
+func TestPlantedFaultsMatchExactlyOnce(t *testing.T) {
 	check := func(name, file, text string) {
 		if n := strings.Count(redis.LuaFile(file), text); n != 1 {
 			t.Errorf("%s: %s.lua has %q %d times, want once: plant the fault anew", name, file, text, n)
@@ -221,7 +221,7 @@ func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for name, m := range mutants {
 		check(name, m.script, m.text)
 	}
-	for name, m := range mutantsOfMany {
+	for name, m := range batchScriptMutants {
 		check(name, m.file, m.text)
 	}
 }
@@ -233,12 +233,12 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 	for name, m := range mutants {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			if mutantFlavour() == redistest.Miniredis && (m.by == "turns" || strings.HasPrefix(m.by, "readers-") || slices.Contains(hidden, name)) {
+			if mutantFlavour() == redistest.Miniredis && (m.caughtBy == "turns" || strings.HasPrefix(m.caughtBy, "readers-") || slices.Contains(invisibleOnMiniredis, name)) {
 				t.Skip("not checked: a simulation does not show it")
 			}
-			test, sign := "^TestMutant$/^"+strings.Replace(m.by, "/", "$/^", 1)+"$", "broken rule "+m.by+":"
-			if !strings.Contains(m.by, "/") {
-				test, sign = "^TestMutant$/^"+m.by+"$", "noticed: "
+			test, sign := "^TestMutant$/^"+strings.Replace(m.caughtBy, "/", "$/^", 1)+"$", "broken rule "+m.caughtBy+":"
+			if !strings.Contains(m.caughtBy, "/") {
+				test, sign = "^TestMutant$/^"+m.caughtBy+"$", "noticed: "
 			}
 			var out []byte
 			for range 3 { // a machine that stalls can hide a mistake, as it must never make one
@@ -249,7 +249,7 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 					return
 				}
 			}
-			t.Errorf("%s did not notice it three times\n%s", m.by, out)
+			t.Errorf("%s did not notice it three times\n%s", m.caughtBy, out)
 		})
 	}
 }
@@ -263,11 +263,11 @@ func TestMutant(t *testing.T) {
 	}
 	m := mutants[name]
 	addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr
-	t.Run("tombstone", func(t *testing.T) { honoursTombstones(t, m.client(t, addr), m.client(t, addr)) })
-	t.Run("clamp", func(t *testing.T) { clampsClocks(t, m.client(t, addr)) })
-	t.Run("floor", func(t *testing.T) { honoursFloors(t, m.client(t, addr), m.client(t, addr)) })
-	t.Run("entry", func(t *testing.T) { givesEntriesUp(t, m.client(t, addr), redistest.NewClient(t, addr)) })
-	t.Run("moved", func(t *testing.T) { refusesReleased(t, m.client(t, addr), m.client(t, addr)) })
+	t.Run("tombstone", func(t *testing.T) { checkLateAcquireRefused(t, m.client(t, addr), m.client(t, addr)) })
+	t.Run("clamp", func(t *testing.T) { checkClockClamped(t, m.client(t, addr)) })
+	t.Run("floor", func(t *testing.T) { checkHandoffFloor(t, m.client(t, addr), m.client(t, addr)) })
+	t.Run("entry", func(t *testing.T) { checkEntryRemoved(t, m.client(t, addr), redistest.NewClient(t, addr)) })
+	t.Run("moved", func(t *testing.T) { checkLateTransferRefused(t, m.client(t, addr), m.client(t, addr)) })
 	for scenario := range readerScenarios {
 		t.Run("readers-"+scenario, func(t *testing.T) {
 			s := redistest.StartClocked(t, mutantFlavour(), 1)[0]
@@ -275,7 +275,7 @@ func TestMutant(t *testing.T) {
 		})
 	}
 	t.Run("turns", func(t *testing.T) {
-		tellsTurns(t, m.quorum(t, addr), m.quorum(t, addr), redistest.NewClient(t, addr))
+		checkTurnOrder(t, m.quorum(t, addr), m.quorum(t, addr), redistest.NewClient(t, addr))
 	})
 	conformance.Run(t, conformance.Harness{
 		New:  func(t testing.TB) backend.Backend { return m.client(t, addr) },
@@ -284,23 +284,23 @@ func TestMutant(t *testing.T) {
 }
 
 // What is sound is not noticed: so it was the mistake that was.
-func TestScriptsThatNoticersPass(t *testing.T) {
+func TestUnchangedScriptsPassTheMutationChecks(t *testing.T) {
 	t.Parallel()
 	addr, same := redistest.Start(t, mutantFlavour(), 1)[0].Addr, mutant{script: "acquire"}
-	honoursTombstones(t, same.client(t, addr), same.client(t, addr))
-	clampsClocks(t, same.client(t, addr))
-	honoursFloors(t, same.client(t, addr), same.client(t, addr))
-	givesEntriesUp(t, same.client(t, addr), redistest.NewClient(t, addr))
-	refusesReleased(t, same.client(t, addr), same.client(t, addr))
+	checkLateAcquireRefused(t, same.client(t, addr), same.client(t, addr))
+	checkClockClamped(t, same.client(t, addr))
+	checkHandoffFloor(t, same.client(t, addr), same.client(t, addr))
+	checkEntryRemoved(t, same.client(t, addr), redistest.NewClient(t, addr))
+	checkLateTransferRefused(t, same.client(t, addr), same.client(t, addr))
 	if mutantFlavour() != redistest.Miniredis {
 		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr // a new one, which counts at once
-		tellsTurns(t, same.quorum(t, addr), same.quorum(t, addr), redistest.NewClient(t, addr))
+		checkTurnOrder(t, same.quorum(t, addr), same.quorum(t, addr), redistest.NewClient(t, addr))
 	}
 }
 
-// honoursTombstones has an Acquire arrive that another way has overtaken.
-func honoursTombstones(t *testing.T, b, other backend.Backend) {
-	late := lease("tombstone", 10*time.Second)
+// checkLateAcquireRefused has an Acquire arrive that another way has overtaken.
+func checkLateAcquireRefused(t *testing.T, b, other backend.Backend) {
+	late := newLease("tombstone", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {
 		t.Fatal(err)
 	}
@@ -309,9 +309,9 @@ func honoursTombstones(t *testing.T, b, other backend.Backend) {
 	}
 }
 
-// clampsClocks asks with a clock that runs a year ahead.
-func clampsClocks(t *testing.T, b backend.Backend) {
-	fast := lease("clamp", 10*time.Second)
+// checkClockClamped asks with a clock that runs a year ahead.
+func checkClockClamped(t *testing.T, b backend.Backend) {
+	fast := newLease("clamp", 10*time.Second)
 	fast.Start = fast.Start.AddDate(1, 0, 0)
 	got, err := b.Acquire(t.Context(), fast)
 	if err != nil {
@@ -322,9 +322,9 @@ func clampsClocks(t *testing.T, b backend.Backend) {
 	}
 }
 
-// refusesReleased has a Transfer arrive that another way has overtaken.
-func refusesReleased(t *testing.T, b, other backend.Backend) {
-	held, late := mustAcquire(t, b, lease("moved", 10*time.Second)), lease("moved", 10*time.Second)
+// checkLateTransferRefused has a Transfer arrive that another way has overtaken.
+func checkLateTransferRefused(t *testing.T, b, other backend.Backend) {
+	held, late := mustAcquire(t, b, newLease("moved", 10*time.Second)), newLease("moved", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {
 		t.Fatal(err)
 	}

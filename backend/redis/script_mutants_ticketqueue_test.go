@@ -11,14 +11,14 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// tellsTurns has two wait at a quorum of one, whose tickets have another order as
+// checkTurnOrder has two wait at a quorum of one, whose tickets have another order as
 // texts than as numbers.
-func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
+func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	t.Helper()
-	ctx, holder := t.Context(), mustAcquire(t, q, lease("k", queueTerm))
+	ctx, holder := t.Context(), mustAcquire(t, q, newLease("k", queueTerm))
 	holder.Ticket = "1 1-holder" // it has waited
 	enqueue := func(ctx context.Context, ticket string) (backend.Lease, <-chan error) {
-		want, told := lease("k", queueTerm), make(chan error, 1)
+		want, told := newLease("k", queueTerm), make(chan error, 1)
 		want.Ticket = "1 " + ticket
 		go func() {
 			_, err := other.Wait(ctx, want)
@@ -28,7 +28,7 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 			}
 			told <- err
 		}()
-		if !promptly(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
+		if !trueWithin(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
 			t.Fatalf("noticed: %s is not in the queue", ticket)
 		}
 		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") }) // or it is passed over
@@ -37,7 +37,7 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	told := func(who string, told <-chan error, want bool) {
 		t.Helper()
 		const moment = 300 * time.Millisecond // far less than a poll
-		if want && !arrives(moment, told, c) {
+		if want && !arrivesWithin(moment, told, c) {
 			t.Fatalf("noticed: %s is not told", who)
 		}
 		select {
@@ -51,10 +51,10 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	second, toSecond := enqueue(ctx, "1000-b")
 	first, toFirst := enqueue(ctx, "900-a")
 	told("the second", toSecond, false)
-	if err := q.Release(ctx, lease("k", queueTerm)); err != nil { // nobody's
+	if err := q.Release(ctx, newLease("k", queueTerm)); err != nil { // nobody's
 		t.Fatal(err)
 	}
-	stranger := lease("k", queueTerm)
+	stranger := newLease("k", queueTerm)
 	stranger.Ticket = "1 2000-c"
 	if err := other.Release(ctx, stranger); err != nil || c.Exists(ctx, "k").Val() != 1 {
 		t.Fatalf("noticed: a stranger's release frees the lock (%v)", err)
@@ -77,7 +77,7 @@ func tellsTurns(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 		t.Fatalf("noticed: whose turn it is does not get the lock: %v", err)
 	}
 	_, toThird := enqueue(ctx, "1500-d")
-	third := lease("k", queueTerm)
+	third := newLease("k", queueTerm)
 	third.Ticket = "1 1400-e"
 	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // and gives up
 	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.TicketQueueKey("k"), q.Entry("1400-e")).Err() == nil {

@@ -15,15 +15,15 @@ import (
 type outcome uint8
 
 const (
-	succeeded     outcome = iota + 1 // granted, renewed, released; for a waiter, an attempt has a chance now
-	asProposed                       // granted, with the token that the client proposed
-	lockFree                         // nobody holds the lock
-	lockTaken                        // another owner holds the lock, or it is reserved for another waiter
-	lockRevoked                      // an operator took the lock from its holder, whose term is not over yet
-	lockParked                       // the holder has parked the lock; in reply to a renewal: the lock may be parked
-	notOwned                         // the lock is free or taken, and the reply does not say which
-	ownerReleased                    // refused, since this owner was released before
-	serverChanged                    // a guarded server has another process or other data than expected
+	succeeded         outcome = iota + 1 // granted, renewed, released; for a waiter, an attempt has a chance now
+	grantedAsProposed                    // granted, with the token that the client proposed
+	lockFree                             // nobody holds the lock
+	lockTaken                            // another owner holds the lock, or it is reserved for another waiter
+	lockRevoked                          // an operator took the lock from its holder, whose term is not over yet
+	lockParked                           // the holder has parked the lock; in reply to a renewal: the lock may be parked
+	notOwned                             // the lock is free or taken, and the reply does not say which
+	ownerReleased                        // refused, since this owner was released before
+	serverChanged                        // a guarded server has another process or other data than expected
 )
 
 // reply is a server's answer. Its form says which fields are set.
@@ -45,11 +45,11 @@ type reply struct {
 	sentAgain   bool  // the client repeated a release, and this answers the last request
 }
 
-// field names a field of a reply.
-type field uint8
+// replyField names a field of a reply.
+type replyField uint8
 
 const (
-	tokenField field = iota
+	tokenField replyField = iota
 	firstField
 	leftField
 	timeField
@@ -59,54 +59,54 @@ const (
 	readersField
 )
 
-// forms maps each status that a script can return to the form of its reply. Any other reply says nothing about the
-// lock, so it yields errReply, and never a definite answer such as a refusal or a loss.
-type forms map[int64]form
+// replyForms maps each status that a script can return to the form of its reply. Any other reply says nothing about the
+// lock, so it yields errUnexpectedReply, and never a definite answer such as a refusal or a loss.
+type replyForms map[int64]replyForm
 
-// form is the meaning of a status, and the values that follow it.
-type form struct {
+// replyForm is the meaning of a status, and the values that follow it.
+type replyForm struct {
 	outcome outcome
-	fields  []field
+	fields  []replyField
 	shared  bool
 	foreign bool
 }
 
-func means(o outcome, fields ...field) form { return form{outcome: o, fields: fields} }
+func newForm(o outcome, fields ...replyField) replyForm { return replyForm{outcome: o, fields: fields} }
 
-// byReaders returns the same form for a lock that readers hold.
-func (f form) byReaders() form {
+// heldByReaders returns the same form for a lock that readers hold.
+func (f replyForm) heldByReaders() replyForm {
 	f.shared = true
 	return f
 }
 
-// byForeigner returns the same form for a lock that another library holds.
-func (f form) byForeigner() form {
+// heldByOtherLibrary returns the same form for a lock that another library holds.
+func (f replyForm) heldByOtherLibrary() replyForm {
 	f.foreign = true
 	return f
 }
 
 // with returns a copy of f that has one more status.
-func (f forms) with(status int64, more form) forms {
+func (f replyForms) with(status int64, more replyForm) replyForms {
 	all := maps.Clone(f)
 	all[status] = more
 	return all
 }
 
-// errReply is the error for a reply that the client does not understand. It never contains the reply, which
+// errUnexpectedReply is the error for a reply that the client does not understand. It never contains the reply, which
 // might be an owner.
-var errReply = errors.New("unexpected reply from the server")
+var errUnexpectedReply = errors.New("unexpected reply from the server")
 
-// forever is longer than any lock lasts.
-const forever = 1000 * backend.MaxTTL
+// maxReportedTTL is longer than any lock lasts.
+const maxReportedTTL = 1000 * backend.MaxTTL
 
-func (f forms) parse(values []any) (reply, error) {
+func (f replyForms) parse(values []any) (reply, error) {
 	if len(values) == 0 {
-		return reply{}, fmt.Errorf("%w: it is empty", errReply)
+		return reply{}, fmt.Errorf("%w: it is empty", errUnexpectedReply)
 	}
 	status, ok := values[0].(int64)
 	form, known := f[status]
 	if !ok || !known || len(form.fields) != len(values)-1 {
-		return reply{}, fmt.Errorf("%w: %d values after status %d", errReply, len(values)-1, status)
+		return reply{}, fmt.Errorf("%w: %d values after status %d", errUnexpectedReply, len(values)-1, status)
 	}
 	r := reply{outcome: form.outcome, shared: form.shared, foreign: form.foreign}
 	for i, field := range form.fields {
@@ -117,21 +117,21 @@ func (f forms) parse(values []any) (reply, error) {
 	isGrant := len(form.fields) > 0 && r.outcome == succeeded
 	badToken := r.token == 0 || r.first > r.token
 	if isGrant && badToken {
-		return reply{}, fmt.Errorf("%w: a grant without a token, or with one below its first", errReply)
+		return reply{}, fmt.Errorf("%w: a grant without a token, or with one below its first", errUnexpectedReply)
 	}
 	return r, nil
 }
 
 // set parses the value of one field. Tokens come as text, which Lua does not round.
-func (r *reply) set(kind field, v any) error {
+func (r *reply) set(kind replyField, v any) error {
 	if kind == leftField || kind == positionField || kind == readersField {
 		n, ok := v.(int64)
 		if !ok {
-			return fmt.Errorf("%w: %T in place of a number", errReply, v)
+			return fmt.Errorf("%w: %T in place of a number", errUnexpectedReply, v)
 		}
 		switch kind {
 		case leftField:
-			r.left = time.Duration(min(max(n, -1), forever.Milliseconds())) * time.Millisecond
+			r.left = time.Duration(min(max(n, -1), maxReportedTTL.Milliseconds())) * time.Millisecond
 		case positionField:
 			r.position = max(n, -1)
 		default:
@@ -150,7 +150,7 @@ func (r *reply) set(kind field, v any) error {
 	}
 	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || n > uint64(backend.MaxToken) {
-		return fmt.Errorf("%w: %T in place of a number up to 2^53", errReply, v)
+		return fmt.Errorf("%w: %T in place of a number up to 2^53", errUnexpectedReply, v)
 	}
 	switch kind {
 	case tokenField:

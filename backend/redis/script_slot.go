@@ -6,8 +6,8 @@ import (
 	"sync"
 )
 
-// slots is the number of slots of a cluster.
-const slots = 16384
+// clusterSlots is the number of slots of a cluster.
+const clusterSlots = 16384
 
 // hashTag returns the part of a key that a cluster hashes instead of the whole key, and whether the
 // key has such a tag.
@@ -21,10 +21,10 @@ func hashTag(key string) (string, bool) {
 func slotTag(key string) string { return strconv.Itoa(slotTags()[keySlot(key)]) }
 
 var slotTags = sync.OnceValue(func() []int {
-	tags := make([]int, slots)
-	left := slots
+	tags := make([]int, clusterSlots)
+	left := clusterSlots
 	for n := 1; left > 0; n++ {
-		if s := slot(strconv.Itoa(n)); tags[s] == 0 {
+		if s := hashSlot(strconv.Itoa(n)); tags[s] == 0 {
 			tags[s] = n
 			left--
 		}
@@ -35,13 +35,13 @@ var slotTags = sync.OnceValue(func() []int {
 // keySlot returns the slot of a key, which may have a hash tag.
 func keySlot(key string) int {
 	if tag, ok := hashTag(key); ok {
-		return slot(tag)
+		return hashSlot(tag)
 	}
-	return slot(key)
+	return hashSlot(key)
 }
 
-// slot returns the slot of a key or hash tag, from its CRC-16 (XMODEM), as Redis Cluster specifies.
-func slot(hashed string) int {
+// hashSlot returns the slot of a key or hash tag, from its CRC-16 (XMODEM), as Redis Cluster specifies.
+func hashSlot(hashed string) int {
 	var crc uint16
 	for i := range len(hashed) {
 		crc ^= uint16(hashed[i]) << 8
@@ -53,5 +53,5 @@ func slot(hashed string) int {
 			}
 		}
 	}
-	return int(crc) % slots
+	return int(crc) % clusterSlots
 }

@@ -15,16 +15,16 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func sentinels(t *testing.T, test func(t *testing.T, s *redistest.Sentinels)) {
+func withSentinels(t *testing.T, test func(t *testing.T, s *redistest.Sentinels)) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		test(t, redistest.StartSentinels(t, f, 1, 3))
 	})
 }
 
-// behind is a backend of a client with go-redis's own defaults.
-func behind(t testing.TB, s *redistest.Sentinels) *redis.Backend {
-	return over(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
+// newSentinelBackend is a backend of a client with go-redis's own defaults.
+func newSentinelBackend(t testing.TB, s *redistest.Sentinels) *redis.Backend {
+	return backendOwning(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
 }
 
 // sentinelURL lists a sentinel that is down before those of s.
@@ -33,18 +33,18 @@ func sentinelURL(t *testing.T, s *redistest.Sentinels, name string) string {
 }
 
 func TestPrimaryBehindSentinelsAsOneNode(t *testing.T) {
-	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
-		conformOf(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return behind(t, s) })
+	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
+		runSuiteInTurn(t, 2, s.Primary.Flavour, func(t testing.TB) *redis.Backend { return newSentinelBackend(t, s) })
 		t.Run("Open", func(t *testing.T) { opensSentinels(t, s) })
-		t.Run("Wakes", func(t *testing.T) { hasNoHandoff(t, s.Primary, behind(t, s)) })
-		t.Run("Queue", queuedBehind(s).run)
-		t.Run("IsDemoted", func(t *testing.T) { isDemoted(t, s) })
+		t.Run("Wakes", func(t *testing.T) { wantNoHandoff(t, s.Primary, newSentinelBackend(t, s)) })
+		t.Run("Queue", hintedRigOnSentinels(s).run)
+		t.Run("IsDemoted", func(t *testing.T) { checkRequestedFailover(t, s) })
 	})
 }
 
-func TestSentinelFailover(t *testing.T) {
-	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
-		forgets(t, behind(t, s), "kept", "lost", s.Primary, s.Replicas[0], func() {
+func TestSentinelFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
+	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
+		checkLocksAfterFailover(t, newSentinelBackend(t, s), "kept", "lost", s.Primary, s.Replicas[0], func() {
 			s.Hurry()
 			s.AwaitPromotion()
 		})
@@ -54,15 +54,15 @@ func TestSentinelFailover(t *testing.T) {
 func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 	u := sentinelURL(t, s, redistest.Watched+"/0")
 	first, _, _ := strings.Cut(strings.TrimPrefix(u, "redis+sentinel://"), ",")
-	b, err := open(t, nil, u)
+	b, err := openPatiently(t, nil, u)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if name := b.(*redis.Backend).Name(); !strings.HasPrefix(name, redistest.Watched+" behind "+first+",") {
 		t.Errorf("got the name %q", name)
 	}
-	mustRelease(t, b, mustAcquire(t, b, lease("opened", 20*time.Second)))
-	if _, err := open(t, nil, sentinelURL(t, s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
+	mustRelease(t, b, mustAcquire(t, b, newLease("opened", 20*time.Second)))
+	if _, err := openPatiently(t, nil, sentinelURL(t, s, "another")); err == nil || !strings.Contains(err.Error(), "know no primary") {
 		t.Errorf("another name: got %v", err)
 	}
 	for _, w := range s.Sentinels {
@@ -74,32 +74,32 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 		t.Fatal(err)
 	}
 	u = strings.Replace(sentinelURL(t, s, redistest.Watched), "://", "://app:p%40ss@", 1)
-	if _, err := open(t, nil, u+"?sentinel_username=guest&sentinel_password=hush"); err != nil {
+	if _, err := openPatiently(t, nil, u+"?sentinel_username=guest&sentinel_password=hush"); err != nil {
 		t.Errorf("both with passwords: %v", err)
 	}
 	wrong := strings.Replace(u, "p%40ss", "sesame", 1)
 	for _, u := range []string{u + "?sentinel_username=guest&sentinel_password=sesame", wrong} {
-		if _, err := open(t, nil, u); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
+		if _, err := openPatiently(t, nil, u); err == nil || !strings.Contains(err.Error(), "WRONGPASS") || strings.Contains(err.Error(), "sesame") {
 			t.Errorf("a wrong password: got %v, want WRONGPASS and no password", err)
 		}
 	}
 }
 
-// hasNoHandoff waits for a hint: what would be passed on is not safe from a failover.
-func hasNoHandoff(t *testing.T, s *redistest.Server, b *redis.Backend) {
-	held := mustAcquire(t, b, lease("hint", 20*time.Second))
-	woken := waiting(t, b, t.Context(), "hint")
+// wantNoHandoff waits for a hint: what would be passed on is not safe from a failover.
+func wantNoHandoff(t *testing.T, s *redistest.Server, b *redis.Backend) {
+	held := mustAcquire(t, b, newLease("hint", 20*time.Second))
+	woken := startWait(t, b, t.Context(), "hint")
 	eventually(t, "it listens", func() bool { return b.Listening("hint") })
 	mustRelease(t, b, held)
-	hint(t, s, "release", woken)
+	wantWoken(t, s, "release", woken)
 }
 
 // A failover on request, in which the old primary lives on as a replica.
-func isDemoted(t *testing.T, s *redistest.Sentinels) {
-	b, ctx := behind(t, s), t.Context()
-	held := mustAcquire(t, b, lease("held", 30*time.Second))
-	reads := mustAcquire(t, b, readerFor("read", 30*time.Second))
-	eventually(t, "the replica has both locks", func() bool { return slices.Contains(locks(t, s.Replicas[0].Look()), "read") })
+func checkRequestedFailover(t *testing.T, s *redistest.Sentinels) {
+	b, ctx := newSentinelBackend(t, s), t.Context()
+	held := mustAcquire(t, b, newLease("held", 30*time.Second))
+	reads := mustAcquire(t, b, newReaderLease("read", 30*time.Second))
+	eventually(t, "the replica has both locks", func() bool { return slices.Contains(lockKeys(t, s.Replicas[0].Look()), "read") })
 	old, sentinel := s.Primary.Client(), s.Sentinels[0].Client()
 	eventually(t, "the sentinels begin", func() bool { return sentinel.Do(ctx, "sentinel", "failover", redistest.Watched).Err() == nil })
 	demoted := func() bool {
@@ -108,22 +108,22 @@ func isDemoted(t *testing.T, s *redistest.Sentinels) {
 	}
 	eventually(t, "the old primary is a replica, and the new primary is used", func() bool {
 		was := demoted()
-		l := lease("free", 500*time.Millisecond)
-		if err := insist(t, func() error { _, err := b.Acquire(ctx, l); return err }); errors.Is(err, backend.ErrHeld) {
+		l := newLease("free", 500*time.Millisecond)
+		if err := retryWhileUnknown(t, func() error { _, err := b.Acquire(ctx, l); return err }); errors.Is(err, backend.ErrHeld) {
 			return false // a release was forgotten, too; the term ends it
 		}
-		_ = insist(t, func() error { return b.Release(ctx, l) })
+		_ = retryWhileUnknown(t, func() error { return b.Release(ctx, l) })
 		return was && s.Promoted() != s.Primary.Addr
 	})
-	if err := insist(t, func() error { return b.Renew(ctx, held) }); err != nil {
+	if err := retryWhileUnknown(t, func() error { return b.Renew(ctx, held) }); err != nil {
 		t.Errorf("renew: %v", err)
 	}
-	last := mustInsist(t, b, lease("last", 20*time.Second))
-	if got := locks(t, s.Replicas[0].Client()); !slices.Contains(got, "last") {
+	last := mustAcquireRetrying(t, b, newLease("last", 20*time.Second))
+	if got := lockKeys(t, s.Replicas[0].Client()); !slices.Contains(got, "last") {
 		t.Errorf("the new primary has %q", got)
 	}
 	mustRelease(t, b, last)
-	takesTurnsWithReaders(t, b, behind(t, s), reads)
+	checkReaderWriterTurns(t, b, newSentinelBackend(t, s), reads)
 	if _, err := b.Identity(ctx); err != nil {
 		t.Errorf("identity: %v", err)
 	}

@@ -16,30 +16,30 @@ import (
 // server is shared by all protocols: the client, the state of owners, and the subscribers.
 type server struct {
 	*client.Client
-	maxTTL      time.Duration
-	keepCounter time.Duration // see Options.keepCounter
-	turnLife    time.Duration // the constant turnLife, unless a test lengthens it
-	reachArg    any           // clockReach in microseconds, converted once and not for each acquire
-	owners      owners
-	contended   contendedKeys
-	subscribers subscribers
-	inboxes     inboxes
-	quarantine  *quarantineLog            // nil without Options.Quarantine
-	replicas    int                       // see Options.Replicas
-	unsharded   bool                      // see Options.Unsharded
-	gaps        bool                      // see Options.Gaps
-	hasScripts  bool                      // the server runs scripts, and so has token counters
-	sentScripts sync.Map                  // the hashes of scripts whose text was sent
-	mgetRefused atomic.Pointer[time.Time] // when the server last refused MGET; nil: never
+	maxTTL        time.Duration
+	keepCounter   time.Duration // see Options.keepCounter
+	turnLife      time.Duration // the constant turnLife, unless a test lengthens it
+	clockReachArg any           // clockReach in microseconds, converted once and not for each acquire
+	owners        ownerTracker
+	contended     contendedKeys
+	subscribers   subscribers
+	inboxes       inboxChoice
+	quarantine    *quarantineLog            // nil without Options.Quarantine
+	replicas      int                       // see Options.Replicas
+	unsharded     bool                      // see Options.Unsharded
+	gaps          bool                      // see Options.Gaps
+	hasScripts    bool                      // the server runs scripts, and so has token counters
+	sentScripts   sync.Map                  // the hashes of scripts whose text was sent
+	mgetRefusedAt atomic.Pointer[time.Time] // when the server last refused MGET; nil: never
 }
 
 func newServer(c *client.Client, o Options) *server {
 	s := &server{Client: c, maxTTL: o.MaxTTL, keepCounter: o.keepCounter(), turnLife: turnLife, unsharded: o.Unsharded, gaps: o.Gaps, hasScripts: !o.Plain}
-	s.owners = owners{client: c, maxTTL: o.MaxTTL, m: make(map[ownerID]*ownerState)}
-	s.reachArg = s.clockReach().Microseconds()
-	s.contended.life = contendedFor
+	s.owners = ownerTracker{client: c, maxTTL: o.MaxTTL, states: make(map[ownerID]*ownerState)}
+	s.clockReachArg = s.clockReach().Microseconds()
+	s.contended.life = contentionLife
 	s.subscribers.client = c
-	s.subscribers.all = wake.New(wake.Config{
+	s.subscribers.main = wake.New(wake.Config{
 		Redis: c.Redis, Name: c.Name, Log: o.Logger, Go: c.Go, ClosedConns: c.ClosedConns, Inbox: inboxPrefix + crand.Text(),
 		SpareBeats: spareBeats,
 	})
@@ -53,7 +53,7 @@ func newServer(c *client.Client, o Options) *server {
 // runScript runs a script. It sends the text the first time, so that a first renewal does not
 // spend a round trip on NOSCRIPT. After that it sends the hash, and the text only if the server
 // lacks it: after SCRIPT FLUSH or a restart, or on another node of a cluster.
-func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secret, args ...any) (reply, error) {
+func (s *server) runScript(ctx context.Context, script script, keys []string, owner *secretArg, args ...any) (reply, error) {
 	if s.quarantine != nil && script.inTenure != nil {
 		return s.runInTenure(ctx, *script.inTenure, keys, owner, args)
 	}
@@ -72,7 +72,7 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	if isNoScript(err) {
 		s.sentScripts.Clear() // the server has lost the other scripts too
 		s.sentScripts.Store(script.hash, true)
-		owner.answered()
+		owner.noteAnswered()
 		values, err = s.sendScript(ctx, "eval", script.text, keys, owner, args, replicas)
 	}
 	if err != nil {
@@ -106,9 +106,9 @@ func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(er
 
 // sendScript sends a script. by is the command: "evalsha" if script is a hash, and "eval" if it is the text. If
 // replicas is not zero, that many replicas must confirm the script.
-func (s *server) sendScript(ctx context.Context, by, script any, keys []string, owner *secret, args []any, replicas int) ([]any, error) {
+func (s *server) sendScript(ctx context.Context, command, script any, keys []string, owner *secretArg, args []any, replicas int) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
-	all = append(all, by, script, len(keys))
+	all = append(all, command, script, len(keys))
 	for _, k := range keys {
 		all = append(all, k)
 	}
@@ -125,7 +125,7 @@ func (s *server) sendScript(ctx context.Context, by, script any, keys []string, 
 		}
 		values, err = valuesOf(cmd)
 		if client.IsReadOnly(err) {
-			owner.answered()
+			owner.noteAnswered()
 		}
 		return err
 	})

@@ -18,39 +18,39 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// duty is something that a user may be there for.
-type duty struct {
-	rights []string // each of which it takes
-	beside []string // what takes others
-	nodes  int
+// rightsCase is something that a user may be there for.
+type rightsCase struct {
+	rights      []string // each of which it takes
+	otherRights []string // what takes others
+	nodes       int
 	// do says what went wrong.
 	do func(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error
 }
 
-// duties is the table of doc/security.md.
-func duties(f redistest.Flavour) map[string]duty {
-	all := map[string]duty{
-		"wake-ups":               {rights: append(slices.Clone(wakeRights), "&distmutex:1:wake*"), beside: scriptRights, nodes: 1, do: wakesUp},
-		"the hand-off queue":     {rights: queueRights[1:], beside: slices.Concat(scriptRights, queueRights[:1], wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesHandoffQueue},
-		"the ticket queue":       {rights: queueRights, beside: slices.Concat(scriptRights, guardRights, wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesTicketQueue},
-		"open":                   {rights: []string{"+info"}, beside: scriptRights, nodes: 1, do: opens},
-		"another database":       {rights: []string{"+select"}, beside: slices.Concat(scriptRights, queueRights, []string{"+info"}), nodes: 1, do: opensDatabase},
-		"tokens":                 {rights: strings.Fields("+evalsha +eval +get +set +time"), nodes: 1, do: draws},
-		"tokens without scripts": {rights: strings.Fields("+watch +get +time +multi +set +exec"), nodes: 1, do: draws},
+// rightsCases is the table of doc/security.md.
+func rightsCases(f redistest.Flavour) map[string]rightsCase {
+	all := map[string]rightsCase{
+		"wake-ups":               {rights: append(slices.Clone(wakeRights), "&distmutex:1:wake*"), otherRights: scriptRights, nodes: 1, do: checkWakeUps},
+		"the hand-off queue":     {rights: queueRights[1:], otherRights: slices.Concat(scriptRights, queueRights[:1], wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesHandoffQueue},
+		"the ticket queue":       {rights: queueRights, otherRights: slices.Concat(scriptRights, guardRights, wakeRights, []string{"&distmutex:1:wake*"}), nodes: 1, do: usesTicketQueue},
+		"open":                   {rights: []string{"+info"}, otherRights: scriptRights, nodes: 1, do: tryOpen},
+		"another database":       {rights: []string{"+select"}, otherRights: slices.Concat(scriptRights, queueRights, []string{"+info"}), nodes: 1, do: tryOpenDatabase},
+		"tokens":                 {rights: strings.Fields("+evalsha +eval +get +set +time"), nodes: 1, do: tryDrawToken},
+		"tokens without scripts": {rights: strings.Fields("+watch +get +time +multi +set +exec"), nodes: 1, do: tryDrawToken},
 	}
 	native := map[redistest.Flavour]string{redistest.Redis8: "+delex", redistest.Valkey9: "+delifeq"}
 	if rights := strings.Fields(native[f]); len(rights) > 0 {
-		all["native commands"] = duty{rights: rights, beside: scriptRights, nodes: 1, do: withoutScripts}
+		all["native commands"] = rightsCase{rights: rights, otherRights: scriptRights, nodes: 1, do: checkNativeRelease}
 	}
-	for name, m := range modes {
-		all[name] = duty{rights: m.rights, nodes: m.nodes, do: func(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+	for name, m := range usageModes {
+		all[name] = rightsCase{rights: m.rights, nodes: m.nodes, do: func(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 			b := m.open(t, s, as)
-			err := errors.Join(drive(t, b)...)
-			closeWithin(t, b)
+			err := errors.Join(exerciseLock(t, b)...)
+			mustClose(t, b)
 			if err == nil && m.plain {
-				err = watchesNothing(t, s[0], as)
+				err = checkNothingWatched(t, s[0], as)
 			}
-			if err != nil && !refusal(err) && !errors.Is(err, errCost) {
+			if err != nil && !isPermissionError(err) && !errors.Is(err, errExtraCost) {
 				t.Errorf("got %v, want a refusal in words", err)
 			}
 			return err
@@ -67,16 +67,16 @@ func TestEachRightIsNeeded(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		t.Parallel()
 		servers := redistest.Start(t, f, 3)
-		for name, d := range duties(f) {
+		for name, d := range rightsCases(f) {
 			t.Run(name, func(t *testing.T) {
-				if err := d.with(t, servers, d.rights); err != nil {
+				if err := d.runWith(t, servers, d.rights); err != nil {
 					t.Errorf("with %v: %v", d.rights, err)
 				}
 				effort.Long(t, "that no right can be left out")
 				for i, right := range d.rights {
 					var err error
 					for try := 0; try < 3 && err == nil; try++ { // a busy server may answer a brief wait too late to refuse it
-						err = d.with(t, servers, slices.Delete(slices.Clone(d.rights), i, i+1))
+						err = d.runWith(t, servers, slices.Delete(slices.Clone(d.rights), i, i+1))
 					}
 					if err == nil {
 						t.Errorf("without %s nothing is amiss", right)
@@ -87,11 +87,11 @@ func TestEachRightIsNeeded(t *testing.T) {
 	})
 }
 
-// with does the duty as a user of these rights.
-func (d duty) with(t *testing.T, servers []*redistest.Server, rights []string) error {
+// runWith does the duty as a user of these rights.
+func (d rightsCase) runWith(t *testing.T, servers []*redistest.Server, rights []string) error {
 	t.Helper()
 	servers = servers[:d.nodes]
-	as := user(t, servers, slices.Concat(d.beside, rights, []string{"~*"})...)
+	as := createUser(t, servers, slices.Concat(d.otherRights, rights, []string{"~*"})...)
 	for _, s := range servers {
 		s.Wipe()
 		s.Client().ScriptFlush(t.Context())
@@ -102,18 +102,18 @@ func (d duty) with(t *testing.T, servers []*redistest.Server, rights []string) e
 
 // usesHandoffQueue gets a lock whose holder's term ends, and gives up another entry.
 func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
-	b, ctx := asUser(t, s[0], nil, as), t.Context()
-	first, err := b.Acquire(ctx, lease("k", 200*time.Millisecond))
+	b, ctx := backendAsUser(t, s[0], nil, as), t.Context()
+	first, err := b.Acquire(ctx, newLease("k", 200*time.Millisecond))
 	if err != nil {
 		return err
 	}
-	given := lease("k", 10*time.Second)
+	given := newLease("k", 10*time.Second)
 	brief, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 	defer cancel()
 	if _, err := b.Wait(brief, given); !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
-	next := lease("k", 10*time.Second)
+	next := newLease("k", 10*time.Second)
 	got := make(chan error, 1)
 	go func() {
 		_, err := b.Wait(ctx, next)
@@ -127,9 +127,9 @@ func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Opti
 // usesTicketQueue joins the queue of a one-node quorum, gives up an entry, and is notified of its
 // turn.
 func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
-	q, c, ctx := strangers(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, as), s[0].Client(), t.Context()
-	declare(t, q)
-	holder := mustAcquire(t, q, lease("k", 10*time.Second))
+	q, c, ctx := newUndeclaredQuorum(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, as), s[0].Client(), t.Context()
+	mustDeclareNew(t, q)
+	holder := mustAcquire(t, q, newLease("k", 10*time.Second))
 	holder.Ticket = "1 1-holder" // it has waited, so it tells the next
 	queued := func() int64 { return c.ZCard(ctx, redis.TicketQueueKey("k")).Val() }
 	wait := func(ctx context.Context, want backend.Lease) <-chan error {
@@ -138,26 +138,26 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 			_, err := q.Wait(ctx, want)
 			got <- err
 		}()
-		promptly(time.Second, func() bool { return queued() > 0 }, c) // it never does without the rights
+		trueWithin(time.Second, func() bool { return queued() > 0 }, c) // it never does without the rights
 		return got
 	}
 	var errs []error
 	brief, cancel := context.WithCancel(ctx)
 	defer cancel()
-	gone := lease("k", 10*time.Second)
+	gone := newLease("k", 10*time.Second)
 	waited := wait(brief, gone)
 	if queued() != 1 {
-		errs = append(errs, fmt.Errorf("%w: it is not in the queue", errCost))
+		errs = append(errs, fmt.Errorf("%w: it is not in the queue", errExtraCost))
 	}
 	cancel()
 	<-waited
 	if err := q.Release(ctx, gone); err != nil || queued() != 0 {
-		errs = append(errs, fmt.Errorf("%w: the entry is kept (%v)", errCost, err))
+		errs = append(errs, fmt.Errorf("%w: the entry is kept (%v)", errExtraCost, err))
 	}
-	waited = wait(ctx, lease("k", 10*time.Second))
+	waited = wait(ctx, newLease("k", 10*time.Second))
 	mustRelease(t, q, holder)
 	if c.Exists(ctx, redis.TurnKey("k")).Val() != 1 {
-		errs = append(errs, fmt.Errorf("%w: nobody is told of a turn", errCost))
+		errs = append(errs, fmt.Errorf("%w: nobody is told of a turn", errExtraCost))
 	}
 	if err := <-waited; err != nil {
 		t.Errorf("wait: %v", err)
@@ -165,23 +165,23 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 	return errors.Join(errs...)
 }
 
-func opens(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
-	b, err := open(t, nil, "redis://app:p%40ss@"+s[0].Addr)
+func tryOpen(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
+	b, err := openPatiently(t, nil, "redis://app:p%40ss@"+s[0].Addr)
 	if err == nil {
-		closeWithin(t, b)
+		mustClose(t, b)
 	}
 	return err
 }
 
-func opensDatabase(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
-	b, err := open(t, nil, "redis://app:p%40ss@"+s[0].Addr+"/1")
+func tryOpenDatabase(t *testing.T, s []*redistest.Server, _ func(*goredis.Options)) error {
+	b, err := openPatiently(t, nil, "redis://app:p%40ss@"+s[0].Addr+"/1")
 	if err != nil {
 		return err
 	}
-	return errors.Join(drive(t, b)...)
+	return errors.Join(exerciseLock(t, b)...)
 }
 
-func draws(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+func tryDrawToken(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	c := goredis.NewClient(optionsOf(s[0], as))
 	defer c.Close()
 	tokens, err := redis.NewTokens(c)
@@ -191,83 +191,83 @@ func draws(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error
 	return err
 }
 
-// errCost marks a call that succeeds, but at a higher cost.
-var errCost = errors.New("it costs more than it has to")
+// errExtraCost marks a call that succeeds, but at a higher cost.
+var errExtraCost = errors.New("it costs more than it has to")
 
-// withoutScripts checks that a lock is released natively.
-func withoutScripts(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
-	b := asUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}, as)
-	warm(t, b)
+// checkNativeRelease checks that a lock is released natively.
+func checkNativeRelease(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+	b := backendAsUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}, as)
+	warmUp(t, b)
 	admin := s[0].Client()
 	admin.ConfigResetStat(t.Context())
-	held := mustAcquire(t, b, lease("k", 20*time.Second))
+	held := mustAcquire(t, b, newLease("k", 20*time.Second))
 	err := errors.Join(b.Renew(t.Context(), held), b.Release(t.Context(), held))
 	const want = 2
-	if got := stats(t, admin)["evalsha"]; err == nil && got != want {
-		err = fmt.Errorf("%w: %d scripts, not %d", errCost, got, want)
+	if got := commandCounts(t, admin)["evalsha"]; err == nil && got != want {
+		err = fmt.Errorf("%w: %d scripts, not %d", errExtraCost, got, want)
 	}
 	return err
 }
 
-// watchesNothing checks that a renewal that fails leaves no key watched on its
+// checkNothingWatched checks that a renewal that fails leaves no key watched on its
 // connection: the next transaction there would fail for nothing, and be repeated.
-func watchesNothing(t *testing.T, s *redistest.Server, as func(*goredis.Options)) error {
+func checkNothingWatched(t *testing.T, s *redistest.Server, as func(*goredis.Options)) error {
 	o := optionsOf(s, as)
 	o.PoolSize = 1
-	b, admin, ctx := overWith(t, goredis.NewClient(o), &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
-	held, err := b.Acquire(ctx, lease("mine", 20*time.Second))
+	b, admin, ctx := backendOwningWith(t, goredis.NewClient(o), &redis.Options{Plain: true, Logger: slog.New(slog.DiscardHandler)}), s.Client(), t.Context()
+	held, err := b.Acquire(ctx, newLease("mine", 20*time.Second))
 	if err != nil {
 		return err
 	}
-	if err := b.Renew(ctx, lease("changed", time.Second)); !errors.Is(err, backend.ErrLost) {
+	if err := b.Renew(ctx, newLease("changed", time.Second)); !errors.Is(err, backend.ErrLost) {
 		return err
 	}
 	admin.Set(ctx, "changed", "by another", time.Second)
 	admin.ConfigResetStat(ctx)
 	err = errors.Join(b.Renew(ctx, held), b.Release(ctx, held))
-	if got := stats(t, admin)["exec"]; err == nil && got != 2 {
-		err = fmt.Errorf("%w: %d transactions, not 2", errCost, got)
+	if got := commandCounts(t, admin)["exec"]; err == nil && got != 2 {
+		err = fmt.Errorf("%w: %d transactions, not 2", errExtraCost, got)
 	}
 	return err
 }
 
-// wakesUp checks that a waiter is woken, and that its connection is looked after.
-func wakesUp(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
-	var log logs
-	b := asUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+// checkWakeUps checks that a waiter is woken, and that its connection is looked after.
+func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
+	var log logBuffer
+	b := backendAsUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
 	b.SetHeartbeat(100 * time.Millisecond)
 	blind := func() bool { return strings.Contains(log.String(), "can't subscribe") }
-	held := mustAcquire(t, b, lease("k", 20*time.Second))
-	other := mustAcquire(t, b, lease("other", 20*time.Second))
-	woken, stays := waiting(t, b, t.Context(), "k"), waiting(t, b, t.Context(), "other")
+	held := mustAcquire(t, b, newLease("k", 20*time.Second))
+	other := mustAcquire(t, b, newLease("other", 20*time.Second))
+	woken, stays := startWait(t, b, t.Context(), "k"), startWait(t, b, t.Context(), "other")
 	eventually(t, "the waiters listen, or can't", func() bool {
 		// A slow answer costs the connection, and the next one wakes all waiters.
 		if len(woken) > 0 {
-			woken = waiting(t, b, t.Context(), "k")
+			woken = startWait(t, b, t.Context(), "k")
 		}
 		if len(stays) > 0 {
-			stays = waiting(t, b, t.Context(), "other")
+			stays = startWait(t, b, t.Context(), "other")
 		}
 		return blind() || b.Listening("k") && b.Listening("other")
 	})
 	admin := s[0].Client()
-	untilAwaited(t, admin, "k")
+	awaitMarkRemoved(t, admin, "k")
 	mustRelease(t, b, held)
 	if err := <-woken; err != nil {
 		t.Errorf("wait: %v", err)
 	}
 	err := errors.New("there are no wake-ups")
-	if stats(t, admin)["publish"] > 0 {
+	if commandCounts(t, admin)["publish"] > 0 {
 		eventually(t, "the connection is looked after, or can't be", func() bool {
-			got := stats(t, admin)
+			got := commandCounts(t, admin)
 			if got["unsubscribe"] > 0 && got["ping"] > 0 {
 				err = nil
 			}
 			if err != nil && len(stays) > 0 { // still somebody has to listen
 				<-stays
-				stays = waiting(t, b, t.Context(), "other")
+				stays = startWait(t, b, t.Context(), "other")
 				// A slow answer may have cost the connection on which k was to be dropped.
-				<-waiting(t, b, t.Context(), "k")
+				<-startWait(t, b, t.Context(), "k")
 			}
 			return err == nil || blind()
 		})

@@ -44,55 +44,55 @@ func documentedRights(t *testing.T, use string) []string {
 
 func TestDocumentedRightsForLocksServeTheDefaults(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, append(documentedRights(t, "locks"), "~*")...)
-		if err := errors.Join(drive(t, asUser(t, s, nil, as))...); err != nil {
+		as := createUser(t, []*redistest.Server{s}, append(documentedRights(t, "locks"), "~*")...)
+		if err := errors.Join(exerciseLock(t, backendAsUser(t, s, nil, as))...); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
-// mode is a way to use servers, and what a user needs for that.
-type mode struct {
+// usageMode is a way to use servers, and what a user needs for that.
+type usageMode struct {
 	rights []string
 	plain  bool
 	open   func(t testing.TB, servers []*redistest.Server, as func(*goredis.Options)) redis.Closer
 	nodes  int
 }
 
-var modes = map[string]mode{
-	"handoff":          {rights: slices.Concat(queueRights[:1], scriptRights), nodes: 1, open: alone(redis.Options{})},
-	"scripts":          {rights: scriptRights, nodes: 1, open: alone(redis.Options{Unordered: true})},
-	"plain":            {rights: plainRights, nodes: 1, open: alone(redis.Options{Plain: true}), plain: true},
-	"guarded quorum":   {rights: slices.Concat(guardRights, scriptRights), nodes: 3, open: several(redis.Options{})},
-	"unguarded quorum": {rights: slices.Concat([]string{"+info"}, scriptRights), nodes: 3, open: several(redis.Options{Unguarded: true})},
-	"plain quorum":     {rights: slices.Concat([]string{"+info"}, plainRights), nodes: 3, open: several(redis.Options{Unguarded: true, Plain: true}), plain: true},
+var usageModes = map[string]usageMode{
+	"handoff":          {rights: slices.Concat(queueRights[:1], scriptRights), nodes: 1, open: singleServerOpener(redis.Options{})},
+	"scripts":          {rights: scriptRights, nodes: 1, open: singleServerOpener(redis.Options{Unordered: true})},
+	"plain":            {rights: plainRights, nodes: 1, open: singleServerOpener(redis.Options{Plain: true}), plain: true},
+	"guarded quorum":   {rights: slices.Concat(guardRights, scriptRights), nodes: 3, open: quorumOpener(redis.Options{})},
+	"unguarded quorum": {rights: slices.Concat([]string{"+info"}, scriptRights), nodes: 3, open: quorumOpener(redis.Options{Unguarded: true})},
+	"plain quorum":     {rights: slices.Concat([]string{"+info"}, plainRights), nodes: 3, open: quorumOpener(redis.Options{Unguarded: true, Plain: true}), plain: true},
 }
 
-func alone(o redis.Options) func(testing.TB, []*redistest.Server, func(*goredis.Options)) redis.Closer {
+func singleServerOpener(o redis.Options) func(testing.TB, []*redistest.Server, func(*goredis.Options)) redis.Closer {
 	o.Logger = slog.New(slog.DiscardHandler)
 	return func(t testing.TB, s []*redistest.Server, as func(*goredis.Options)) redis.Closer {
-		return asUser(t, s[0], &o, as)
+		return backendAsUser(t, s[0], &o, as)
 	}
 }
 
-func several(o redis.Options) func(testing.TB, []*redistest.Server, func(*goredis.Options)) redis.Closer {
+func quorumOpener(o redis.Options) func(testing.TB, []*redistest.Server, func(*goredis.Options)) redis.Closer {
 	o.Logger = slog.New(slog.DiscardHandler)
 	return func(t testing.TB, s []*redistest.Server, as func(*goredis.Options)) redis.Closer {
-		return strangers(t, redistest.Addrs(s), &o, as)
+		return newUndeclaredQuorum(t, redistest.Addrs(s), &o, as)
 	}
 }
 
-func asUser(t testing.TB, s *redistest.Server, o *redis.Options, as func(*goredis.Options)) *redis.Backend {
+func backendAsUser(t testing.TB, s *redistest.Server, o *redis.Options, as func(*goredis.Options)) *redis.Backend {
 	client := patientOptions(s.Addr)
 	as(client)
 	if o == nil {
 		o = &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 	}
-	return overWith(t, goredis.NewClient(client), o)
+	return backendOwningWith(t, goredis.NewClient(client), o)
 }
 
-// user makes a user on all servers who may do what rights say, and no more.
-func user(t testing.TB, servers []*redistest.Server, rights ...string) func(*goredis.Options) {
+// createUser makes a user on all servers who may do what rights say, and no more.
+func createUser(t testing.TB, servers []*redistest.Server, rights ...string) func(*goredis.Options) {
 	t.Helper()
 	args := []any{"acl", "setuser", "app", "reset", "on", ">p@ss"}
 	for _, r := range rights {
@@ -116,21 +116,21 @@ func TestLeastRightsAreEnough(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for i, name := range []string{"handoff", "plain", "guarded quorum", "scripts"} {
-			if i == 0 || inTurn(f, i) {
-				t.Run(name, func(t *testing.T) { modes[name].enough(t, f) })
+			if i == 0 || isFlavoursTurn(f, i) {
+				t.Run(name, func(t *testing.T) { usageModes[name].checkRightsSuffice(t, f) })
 			}
 		}
 	})
 }
 
-func (m mode) enough(t *testing.T, f redistest.Flavour) {
+func (m usageMode) checkRightsSuffice(t *testing.T, f redistest.Flavour) {
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, m.nodes)
-	as := user(t, servers, slices.Concat(m.rights, queueRights, wakeRights, []string{"+scan", "~*", "&distmutex:1:wake*"})...)
+	as := createUser(t, servers, slices.Concat(m.rights, queueRights, wakeRights, []string{"+scan", "~*", "&distmutex:1:wake*"})...)
 	if err := declareAll(t, m.open(t, servers, as)); err != nil {
 		t.Fatal(err)
 	}
-	conformAs(t, f, m.plain, func(t testing.TB) backend.Backend { return m.open(t, servers, as) })
+	runSuiteWithBackends(t, f, m.plain, func(t testing.TB) backend.Backend { return m.open(t, servers, as) })
 }
 
 // declareAll makes the servers of a quorum count at once.
@@ -142,13 +142,13 @@ func declareAll(t testing.TB, b redis.Closer) error {
 	return nil
 }
 
-// drive does all that there is to do with a lock, and lists what went wrong. The
+// exerciseLock does all that there is to do with a lock, and lists what went wrong. The
 // only definite answer that is right is that a held lock is held.
-func drive(t *testing.T, b redis.Closer) []error {
+func exerciseLock(t *testing.T, b redis.Closer) []error {
 	t.Helper()
 	ctx := t.Context()
 	errs := []error{declareAll(t, b)}
-	want, other := lease("k", 10*time.Second), lease("k", 10*time.Second)
+	want, other := newLease("k", 10*time.Second), newLease("k", 10*time.Second)
 	held, err := b.Acquire(ctx, want)
 	errs = append(errs, err)
 	if err == nil {
@@ -170,9 +170,9 @@ func drive(t *testing.T, b redis.Closer) []error {
 	return errs
 }
 
-// refusal says whether a server refused for want of a right. What a script may
+// isPermissionError says whether a server refused for want of a right. What a script may
 // not do, and what a transaction may not, servers word in their own ways.
-func refusal(err error) bool {
+func isPermissionError(err error) bool {
 	return err != nil && slices.ContainsFunc([]string{
 		"NOPERM", "ACL failure in script", "can't run this command or subcommand script", "EXECABORT",
 	}, func(words string) bool { return strings.Contains(err.Error(), words) })
@@ -185,21 +185,21 @@ func TestPatternsKeepAUserToItsLocks(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		servers := redistest.Start(t, f, 1)
-		as := user(t, servers, slices.Concat(scriptRights, wakeRights, []string{"~app:*", "~distmutex:1:*{app:*", "&distmutex:1:wake*{app:*"})...)
-		b := asUser(t, servers[0], &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}, as)
-		held := mustAcquire(t, b, lease("app:job", 20*time.Second))
-		waits := waiting(t, b, t.Context(), "app:job")
+		as := createUser(t, servers, slices.Concat(scriptRights, wakeRights, []string{"~app:*", "~distmutex:1:*{app:*", "&distmutex:1:wake*{app:*"})...)
+		b := backendAsUser(t, servers[0], &redis.Options{Unordered: true, Logger: slog.New(slog.DiscardHandler)}, as)
+		held := mustAcquire(t, b, newLease("app:job", 20*time.Second))
+		waits := startWait(t, b, t.Context(), "app:job")
 		eventually(t, "the waiter listens", func() bool { return b.Listening("app:job") })
 		mustRelease(t, b, held)
 		if err := <-waits; err != nil {
 			t.Errorf("wait: %v", err)
 		}
-		if _, err := b.Acquire(t.Context(), lease("other:job", time.Second)); !refusal(err) {
+		if _, err := b.Acquire(t.Context(), newLease("other:job", time.Second)); !isPermissionError(err) {
 			t.Errorf("another's lock: got %v, want a refusal", err)
 		}
 		c := goredis.NewClient(optionsOf(servers[0], as))
 		defer c.Close()
-		if err := c.Set(t.Context(), redis.CounterKey("other:job"), 1, 0).Err(); !refusal(err) {
+		if err := c.Set(t.Context(), redis.CounterKey("other:job"), 1, 0).Err(); !isPermissionError(err) {
 			t.Errorf("another's counter: got %v, want a refusal", err)
 		}
 	})
@@ -213,32 +213,32 @@ func optionsOf(s *redistest.Server, as func(*goredis.Options)) *goredis.Options 
 
 // What a cluster takes besides, also while a slot moves; and without it, a
 // refusal.
-func TestLeastRightsOnACluster(t *testing.T) {
-	clusters(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
+func TestDocumentedRightsSufficeOnACluster(t *testing.T) {
+	onCluster(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
 		with := func(more ...string) *redis.Backend {
-			as := user(t, c.Masters, slices.Concat(scriptRights, []string{"~*"}, more)...)
+			as := createUser(t, c.Masters, slices.Concat(scriptRights, []string{"~*"}, more)...)
 			o := optionsOf(c.Masters[0], as)
-			return over(t, goredis.NewClusterClient(&goredis.ClusterOptions{
+			return backendOwning(t, goredis.NewClusterClient(&goredis.ClusterOptions{
 				Addrs: redistest.Addrs(c.Masters), Username: o.Username, Password: o.Password, MaintNotificationsConfig: o.MaintNotificationsConfig,
 			}))
 		}
-		if errs := drive(t, with()); !slices.ContainsFunc(errs, refusal) {
+		if errs := exerciseLock(t, with()); !slices.ContainsFunc(errs, isPermissionError) {
 			t.Errorf("without +cluster|slots: got %v, want a refusal", errs)
 		}
 		b := with(documentedRights(t, "a cluster")...)
-		for _, err := range drive(t, b) {
+		for _, err := range exerciseLock(t, b) {
 			if err != nil {
 				t.Error(err)
 			}
 		}
-		held := mustAcquire(t, b, lease("moved", 20*time.Second))
+		held := mustAcquire(t, b, newLease("moved", 20*time.Second))
 		m := c.Migrate("moved")
 		m.Keys(nil)
 		if err := b.Renew(t.Context(), held); err != nil {
 			t.Errorf("renew while the slot moves: %v", err)
 		}
 		b = with("+cluster|slots")
-		if err := b.Renew(t.Context(), held); !refusal(err) {
+		if err := b.Renew(t.Context(), held); !isPermissionError(err) {
 			t.Errorf("without +asking: got %v, want a refusal", err)
 		}
 		m.End()
@@ -246,13 +246,13 @@ func TestLeastRightsOnACluster(t *testing.T) {
 }
 
 func TestOpenedClusterDoesNotSendCommand(t *testing.T) {
-	clusters(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
-		user(t, c.Masters, slices.Concat(scriptRights, []string{"~*", "+info", "+cluster|slots"})...)
-		b, err := open(t, nil, "redis+cluster://app:p%40ss@"+c.Masters[0].Addr+"?read_timeout=1m")
+	onCluster(t, 1, 0, func(t *testing.T, c *redistest.Cluster) {
+		createUser(t, c.Masters, slices.Concat(scriptRights, []string{"~*", "+info", "+cluster|slots"})...)
+		b, err := openPatiently(t, nil, "redis+cluster://app:p%40ss@"+c.Masters[0].Addr+"?read_timeout=1m")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(drive(t, b)...); err != nil {
+		if err := errors.Join(exerciseLock(t, b)...); err != nil {
 			t.Error(err)
 		}
 		if info := c.Masters[0].Client().Info(t.Context(), "commandstats").Val(); strings.Contains(info, "cmdstat_command:") {
@@ -262,24 +262,24 @@ func TestOpenedClusterDoesNotSendCommand(t *testing.T) {
 }
 
 // What a user of the sentinels needs.
-func TestLeastRightsOnSentinels(t *testing.T) {
-	sentinels(t, func(t *testing.T, s *redistest.Sentinels) {
+func TestDocumentedRightsSufficeOnSentinels(t *testing.T) {
+	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
 		with := func(changes ...string) (redis.Closer, error) {
-			user(t, s.Sentinels, slices.Concat([]string{"resetchannels"}, documentedRights(t, "sentinels"), changes)...)
-			return open(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
+			createUser(t, s.Sentinels, slices.Concat([]string{"resetchannels"}, documentedRights(t, "sentinels"), changes)...)
+			return openPatiently(t, nil, sentinelURL(t, s, redistest.Watched)+"?sentinel_username=app&sentinel_password=p%40ss")
 		}
 		b, err := with()
 		if err != nil {
 			t.Fatal(err)
 		}
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		eventually(t, "the client listens for failovers", func() bool {
 			return slices.ContainsFunc(s.Sentinels, func(sentinel *redistest.Server) bool {
 				subscribers, _ := sentinel.Look().Do(t.Context(), "client", "list", "type", "pubsub").Text()
 				return strings.Contains(subscribers, "user=app")
 			})
 		})
-		if _, err := with("-sentinel|get-master-addr-by-name"); !refusal(err) {
+		if _, err := with("-sentinel|get-master-addr-by-name"); !isPermissionError(err) {
 			t.Errorf("without the primary's address: got %v, want a refusal", err)
 		}
 	})

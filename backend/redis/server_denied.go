@@ -15,13 +15,13 @@ import (
 )
 
 var (
-	deniedKey     = regexp.MustCompile(`(?i)no permissions to access (a key|one of the keys|the '.*' key)|can't access at least one of the keys`)
-	deniedToUser  = regexp.MustCompile(`no permissions to run the '([^']+)' command|can't run this command or subcommand`)
-	deniedToAll   = regexp.MustCompile(`command is not allowed from script|Unknown (\w+ )?command called from script`)
-	deniedScripts = regexp.MustCompile("(?i)^(NOPERM .* run the|ERR unknown command|ERR command is not available:) ['`](eval|evalsha)['`]")
+	deniedKeyPattern     = regexp.MustCompile(`(?i)no permissions to access (a key|one of the keys|the '.*' key)|can't access at least one of the keys`)
+	deniedToUserPattern  = regexp.MustCompile(`no permissions to run the '([^']+)' command|can't run this command or subcommand`)
+	deniedToAllPattern   = regexp.MustCompile(`command is not allowed from script|Unknown (\w+ )?command called from script`)
+	deniedScriptsPattern = regexp.MustCompile("(?i)^(NOPERM .* run the|ERR unknown command|ERR command is not available:) ['`](eval|evalsha)['`]")
 
-	failedLine    = regexp.MustCompile(`user_script:(\d+)`)
-	calledCommand = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
+	failedLinePattern    = regexp.MustCompile(`user_script:(\d+)`)
+	calledCommandPattern = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
 )
 
 // All the commands that a lock needs, with scripts and with Options.Plain. A server names only the first
@@ -34,8 +34,8 @@ const (
 // These are the remedies other than granting a right. They say "in Go" because the command dmutex prints them too,
 // and has neither backend.Prefix nor Options.Plain.
 const (
-	usePrefix = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
-	usePlain  = "do without scripts and side keys (in Go, with Options.Plain), for which the user needs " + plainRights
+	prefixRemedy = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
+	plainRemedy  = "do without scripts and side keys (in Go, with Options.Plain), for which the user needs " + plainRights
 )
 
 // plainCommands are the commands of scripts that Options.Plain needs too.
@@ -52,8 +52,8 @@ func replyText(err error) string {
 // isDeniedInScript reports whether a script has failed since it may not call one of its commands.
 func isDeniedInScript(err error) bool {
 	text := replyText(err)
-	byRights := deniedToUser.MatchString(text) && !strings.HasPrefix(text, "NOPERM") // NOPERM denies the script itself
-	return byRights || deniedToAll.MatchString(text)
+	byRights := deniedToUserPattern.MatchString(text) && !strings.HasPrefix(text, "NOPERM") // NOPERM denies the script itself
+	return byRights || deniedToAllPattern.MatchString(text)
 }
 
 // plainHelps reports whether Options.Plain is a way out for this backend.
@@ -64,19 +64,19 @@ func (s *server) plainHelps() bool { return s.hasScripts && s.quarantine == nil 
 func (s *server) explainDenied(err error) error {
 	text := replyText(err)
 	switch {
-	case deniedKey.MatchString(text) && !s.hasScripts:
-		return fmt.Errorf("the user may not use the lock's key: allow that key, or %s: %w", usePrefix, err)
-	case deniedKey.MatchString(text):
+	case deniedKeyPattern.MatchString(text) && !s.hasScripts:
+		return fmt.Errorf("the user may not use the lock's key: allow that key, or %s: %w", prefixRemedy, err)
+	case deniedKeyPattern.MatchString(text):
 		return explainDeniedKeys(err, s.plainHelps())
-	case deniedScripts.MatchString(text):
+	case deniedScriptsPattern.MatchString(text):
 		var remedies []string
 		if strings.HasPrefix(text, "NOPERM") {
 			remedies = append(remedies, "allow "+scriptedRights)
 		}
 		if s.plainHelps() {
-			remedies = append(remedies, usePlain)
+			remedies = append(remedies, plainRemedy)
 		}
-		return fmt.Errorf("the server does not run scripts: %s: %w", anyOf(remedies), err)
+		return fmt.Errorf("the server does not run scripts: %s: %w", joinRemedies(remedies), err)
 	}
 	return explainDeniedCommand(err)
 }
@@ -100,14 +100,14 @@ func explainDeniedCommand(err error) error {
 // does not say which key it denies.
 func explainDeniedKeys(err error, plainHelps bool) error {
 	// Leave other errors alone, and also an error that names the key pattern already.
-	if !deniedKey.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
+	if !deniedKeyPattern.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
 		return err
 	}
-	remedies := []string{"allow ~distmutex:1:* (doc/security.md has a narrower pattern)", usePrefix}
+	remedies := []string{"allow ~distmutex:1:* (doc/security.md has a narrower pattern)", prefixRemedy}
 	if plainHelps {
-		remedies = append(remedies, usePlain)
+		remedies = append(remedies, plainRemedy)
 	}
-	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", anyOf(remedies), err)
+	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", joinRemedies(remedies), err)
 }
 
 // explainDeniedInScript adds the command and the remedies to the error of a script that may not call
@@ -124,23 +124,23 @@ func explainDeniedInScript(err error, script string, plainHelps bool) error {
 		rights = "+" + strings.Join(commands, " +")
 	}
 	var remedies []string
-	if deniedToUser.MatchString(text) {
+	if deniedToUserPattern.MatchString(text) {
 		remedies = append(remedies, "allow "+rights)
 	}
 	plainNeedsIt := slices.ContainsFunc(commands, func(c string) bool { return slices.Contains(plainCommands, c) })
 	if plainHelps && !plainNeedsIt {
-		remedies = append(remedies, usePlain)
+		remedies = append(remedies, plainRemedy)
 	}
-	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, anyOf(remedies), err)
+	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, joinRemedies(remedies), err)
 }
 
 // deniedCommands returns in lower case the command that a denial names, or else the commands in the
 // line of the script that it names.
 func deniedCommands(denial, script string) (commands []string) {
-	if m := deniedToUser.FindStringSubmatch(denial); m != nil && m[1] != "" {
+	if m := deniedToUserPattern.FindStringSubmatch(denial); m != nil && m[1] != "" {
 		return m[1:]
 	}
-	m := failedLine.FindStringSubmatch(denial)
+	m := failedLinePattern.FindStringSubmatch(denial)
 	if m == nil {
 		return nil
 	}
@@ -149,15 +149,15 @@ func deniedCommands(denial, script string) (commands []string) {
 	if number < 1 || number > len(lines) {
 		return nil
 	}
-	for _, call := range calledCommand.FindAllStringSubmatch(lines[number-1], -1) {
+	for _, call := range calledCommandPattern.FindAllStringSubmatch(lines[number-1], -1) {
 		commands = append(commands, strings.ToLower(call[1]))
 	}
 	slices.Sort(commands)
 	return slices.Compact(commands)
 }
 
-// anyOf joins remedies, each of which may be the one that helps.
-func anyOf(remedies []string) string {
+// joinRemedies joins remedies, each of which may be the one that helps.
+func joinRemedies(remedies []string) string {
 	if len(remedies) == 0 {
 		return "use another server"
 	}

@@ -30,15 +30,15 @@ func wantAdvice(t *testing.T, err error, words ...string) {
 	}
 }
 
-func attempt(t *testing.T, b backend.Backend, key string) error {
-	_, err := b.Acquire(t.Context(), lease(key, time.Second))
+func tryAcquire(t *testing.T, b backend.Backend, key string) error {
+	_, err := b.Acquire(t.Context(), newLease(key, time.Second))
 	return err
 }
 
 func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		client := func(rights string) *goredis.Client {
-			return defaultClient(t, s.Addr, user(t, []*redistest.Server{s}, strings.Fields("+@all &* "+rights)...))
+			return defaultClient(t, s.Addr, createUser(t, []*redistest.Server{s}, strings.Fields("+@all &* "+rights)...))
 		}
 		for rights, words := range map[string][]string{
 			"~* -time":          {"scripts call TIME", "allow +time", "Options.Plain"},
@@ -48,17 +48,17 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 			"~app/*":            {"allow ~distmutex:1:*", "backend.Prefix", "Options.Plain"},
 			"~distmutex:1:*":    {"the lock's key", "backend.Prefix"},
 		} {
-			t.Run(rights, func(t *testing.T) { wantAdvice(t, attempt(t, newBackend(t, client(rights)), "app/job"), words...) })
+			t.Run(rights, func(t *testing.T) { wantAdvice(t, tryAcquire(t, newBackend(t, client(rights)), "app/job"), words...) })
 		}
 
 		t.Run("the remedies work", func(t *testing.T) {
-			plain := silent(t, client("~app/* -time -eval -evalsha"), redis.Options{Plain: true})
-			wantAdvice(t, attempt(t, plain, "job"), "backend.Prefix", "not Plain", "not distmutex:1:")
-			if err := attempt(t, plain, "app/plain"); err != nil {
+			plain := newQuietBackend(t, client("~app/* -time -eval -evalsha"), redis.Options{Plain: true})
+			wantAdvice(t, tryAcquire(t, plain, "job"), "backend.Prefix", "not Plain", "not distmutex:1:")
+			if err := tryAcquire(t, plain, "app/plain"); err != nil {
 				t.Error(err)
 			}
 			prefixed := backend.Wrap(newBackend(t, client("~app/* ~distmutex:1:*")), backend.Prefix("app/"))
-			if err := attempt(t, prefixed, "prefixed"); err != nil {
+			if err := tryAcquire(t, prefixed, "prefixed"); err != nil {
 				t.Error(err)
 			}
 		})
@@ -68,7 +68,7 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 				_, err = tokens.Next(t.Context(), "app/job", 0)
 			}
 			wantAdvice(t, err, "allow ~distmutex:1:*", "not Plain")
-			user(t, []*redistest.Server{s}, "~*", "+evalsha", "+eval", "+get", "+set")
+			createUser(t, []*redistest.Server{s}, "~*", "+evalsha", "+eval", "+get", "+set")
 			_, err = tokens.Next(t.Context(), "app/job", 0)
 			wantAdvice(t, err, "scripts call TIME", "allow +time", "not Plain")
 		})
@@ -80,12 +80,12 @@ func TestDenialNamesWhatIsMissingAndTheRemedy(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				t.Cleanup(func() { closeWithin(t, q) })
+				t.Cleanup(func() { mustClose(t, q) })
 				return q
 			}
-			declare(t, open("~*"))
-			wantAdvice(t, attempt(t, open("~* -zscore").FirstNode(), "app/job"), "scripts call ZSCORE", "allow +zscore")
-			wantAdvice(t, attempt(t, open("~app/*").FirstNode(), "app/job"), "allow ~distmutex:1:*")
+			mustDeclareNew(t, open("~*"))
+			wantAdvice(t, tryAcquire(t, open("~* -zscore").FirstNode(), "app/job"), "scripts call ZSCORE", "allow +zscore")
+			wantAdvice(t, tryAcquire(t, open("~app/*").FirstNode(), "app/job"), "allow ~distmutex:1:*")
 		})
 	})
 }
@@ -101,11 +101,11 @@ func rightsAfter(t *testing.T, err error, words string) string {
 func TestAdvisedRightsSuffice(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		open := func(rights string, o redis.Options) backend.Backend {
-			as := user(t, []*redistest.Server{s}, strings.Fields("~* +@connection "+rights)...)
-			return silent(t, defaultClient(t, s.Addr, as), o)
+			as := createUser(t, []*redistest.Server{s}, strings.Fields("~* +@connection "+rights)...)
+			return newQuietBackend(t, defaultClient(t, s.Addr, as), o)
 		}
 		cycle := func(b backend.Backend, key string) error {
-			held, err := b.Acquire(t.Context(), lease(key, 30*time.Second))
+			held, err := b.Acquire(t.Context(), newLease(key, 30*time.Second))
 			if err != nil {
 				return err
 			}
@@ -133,16 +133,16 @@ func TestOpenNamesTheRightToInfo(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		url := "redis://app:p%40ss@" + s.Addr
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
-		user(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous")
+		createUser(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous")
 		_, err := redis.OpenQuorum(t.Context(), o, url)
 		wantAdvice(t, err, "INFO: allow +info")
 		_, err = redis.Open(t.Context(), o, url)
-		user(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous", rightsAfter(t, err, "INFO: allow"))
+		createUser(t, []*redistest.Server{s}, "~*", "+@all", "-@dangerous", rightsAfter(t, err, "INFO: allow"))
 		b, err := redis.Open(t.Context(), o, url)
 		if err != nil {
 			t.Fatal(err)
 		}
-		closeWithin(t, b)
+		mustClose(t, b)
 	})
 }
 
@@ -151,16 +151,16 @@ func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
 		for range 2 { // by its text, and by its hash
-			wantAdvice(t, attempt(t, b, "job"), "scripts call TIME", "Options.Plain", "not allow +")
+			wantAdvice(t, tryAcquire(t, b, "job"), "scripts call TIME", "Options.Plain", "not allow +")
 		}
 	}, "--rename-command", "TIME", "hidden")
 }
 
-// withoutClockInScripts is a hook that imitates a service which answers TIME, but not to scripts. It puts
+// noScriptClockHook is a hook that imitates a service which answers TIME, but not to scripts. It puts
 // a command that no script may call in its place.
-type withoutClockInScripts struct{ foreign }
+type noScriptClockHook struct{ replyRewriteHook }
 
-func (withoutClockInScripts) change(cmds ...goredis.Cmder) {
+func (noScriptClockHook) change(cmds ...goredis.Cmder) {
 	for _, cmd := range cmds {
 		if args := cmd.Args(); cmd.Name() == "eval" {
 			args[1] = strings.ReplaceAll(args[1].(string), "'TIME'", "'MULTI'")
@@ -168,26 +168,26 @@ func (withoutClockInScripts) change(cmds ...goredis.Cmder) {
 	}
 }
 
-func (h withoutClockInScripts) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (h noScriptClockHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		h.change(cmd)
 		return next(ctx, cmd)
 	}
 }
 
-func (h withoutClockInScripts) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (h noScriptClockHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		h.change(cmds...)
 		return next(ctx, cmds)
 	}
 }
 
-func TestServiceWhoseScriptsHaveNoClock(t *testing.T) {
+func TestServiceWhoseScriptsHaveNoClockWorksWithPlain(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := defaultClient(t, s.Addr)
-		c.AddHook(withoutClockInScripts{})
-		wantAdvice(t, attempt(t, newBackend(t, c), "job"), "scripts call TIME", "Options.Plain", "not allow +")
-		if err := attempt(t, silent(t, c, redis.Options{Plain: true}), "job"); err != nil {
+		c.AddHook(noScriptClockHook{})
+		wantAdvice(t, tryAcquire(t, newBackend(t, c), "job"), "scripts call TIME", "Options.Plain", "not allow +")
+		if err := tryAcquire(t, newQuietBackend(t, c, redis.Options{Plain: true}), "job"); err != nil {
 			t.Errorf("with Plain: %v", err)
 		}
 		tokens, err := redis.NewTokens(c)

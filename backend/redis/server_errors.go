@@ -19,7 +19,7 @@ func (b *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
-	for _, reserved := range [...]string{unawaited, placeholder, invitation} {
+	for _, reserved := range [...]string{unawaitedMark, readersPrefix, invitationPrefix} {
 		if strings.HasPrefix(l.Owner, reserved) {
 			return &backend.InvalidError{Field: "Owner", Reason: fmt.Sprintf("begins with %q, which is reserved", reserved)}
 		}
@@ -30,10 +30,10 @@ func (b *Backend) validate(l backend.Lease) error {
 	return nil
 }
 
-// wrap adds the verb, the key and the server to an error, and marks the error if it is likely to be
+// wrapError adds the verb, the key and the server to an error, and marks the error if it is likely to be
 // temporary.
-func (b *Backend) wrap(ctx context.Context, op, key string, err error) *backend.Error {
-	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.mark(client.Cause(ctx, err))}
+func (b *Backend) wrapError(ctx context.Context, op, key string, err error) *backend.Error {
+	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.classifyError(client.Cause(ctx, err))}
 	if quarantine, ok := errors.AsType[*quorum.UncountedError](err); ok {
 		failed.For = quarantine.Left
 	} else if errors.Is(failed.Err, backend.ErrUnavailable) {
@@ -78,13 +78,15 @@ func (s *server) isTemporary(err error) bool {
 	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
 }
 
-// isFinalReply reports whether err is a server's refusal that waiting will not end.
-func (s *server) isFinalReply(err error) bool { return client.IsReply(err) && !s.isTemporary(err) }
+// isPermanentRefusal reports whether err is a server's refusal that waiting will not end.
+func (s *server) isPermanentRefusal(err error) bool {
+	return client.IsReply(err) && !s.isTemporary(err)
+}
 
-// mark classifies an error as the function mark does, and adds the remedies if the server denies a key or all
+// classifyError classifies an error as the function mark does, and adds the remedies if the server denies a key or all
 // scripts. It also reports lapsed credentials, a slot that moves, and a node that go-redis has retired as
 // backend.ErrUnavailable. The error of a closed client is marked with backend.ClientClosed instead.
-func (b *Backend) mark(err error) error {
+func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {
 			return backend.ClientClosed(err)
@@ -94,12 +96,12 @@ func (b *Backend) mark(err error) error {
 	if b.server.SlotMoves(err) || b.server.CredentialsLapsed(err) {
 		return backend.Unavailable(err)
 	}
-	return mark(b.server.explainDenied(err))
+	return classifyError(b.server.explainDenied(err))
 }
 
-// mark adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to an error
+// classifyError adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to an error
 // that is likely to be temporary.
-func mark(err error) error {
+func classifyError(err error) error {
 	if client.IsFull(err) {
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)
 	}

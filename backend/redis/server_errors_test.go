@@ -23,8 +23,8 @@ import (
 // A program's fake may write the error without field names, so it must keep its one field.
 var _ = redis.QuarantineError(struct{ Err error }{})
 
-// temporary are the refusals that end without anybody's help.
-var temporary = []string{"READONLY", "NOREPLICAS", "BUSY", "LOADING"}
+// temporaryRefusals are the refusals that end without anybody's help.
+var temporaryRefusals = []string{"READONLY", "NOREPLICAS", "BUSY", "LOADING"}
 
 // wantCause checks that err is the server's own refusal, and nothing that
 // mutex would take for an answer.
@@ -38,17 +38,17 @@ func wantCause(t *testing.T, op string, err error, text string) {
 		t.Errorf("%s: %v is taken for an answer", op, err)
 	case !strings.Contains(err.Error(), text):
 		t.Errorf("%s: got %v, want one with %s", op, err, text)
-	case errors.Is(err, backend.ErrUnavailable) != slices.Contains(temporary, text):
-		t.Errorf("%s: %v is marked as likely to pass: %v", op, err, !slices.Contains(temporary, text))
+	case errors.Is(err, backend.ErrUnavailable) != slices.Contains(temporaryRefusals, text):
+		t.Errorf("%s: %v is marked as likely to pass: %v", op, err, !slices.Contains(temporaryRefusals, text))
 	}
 }
 
-func TestWrongTypeAtTheKey(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestKeyOfAWrongTypeIsReportedAndLeftAlone(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, c)
 		c.HSet(t.Context(), "k", "field", "value")
-		for op, call := range verbs(b, lease("k", time.Second)) {
+		for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 			wantCause(t, op, call(t.Context()), "WRONGTYPE")
 		}
 		if c.HGet(t.Context(), "k", "field").Val() != "value" {
@@ -57,17 +57,17 @@ func TestWrongTypeAtTheKey(t *testing.T) {
 	})
 }
 
-func TestServerThatWantsAPassword(t *testing.T) {
+func TestMissingOrWrongPasswordIsReported(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := defaultClient(t, s.Addr)
 		if err := s.Client().ConfigSet(t.Context(), "requirepass", "hush").Err(); err != nil {
 			t.Fatal(err)
 		}
 		b := newBackend(t, c)
-		for op := range verbs(b, backend.Lease{}) {
+		for op := range callsByVerb(b, backend.Lease{}) {
 			// Each has its own owner. The server hangs up, so a release may be sent twice, and
 			// nothing more is sent for its owner then.
-			call := verbs(b, lease("k", time.Second))[op]
+			call := callsByVerb(b, newLease("k", time.Second))[op]
 			want := "NOAUTH"
 			if op != "renew" { // has more arguments than a server reads of a stranger
 				want = "Protocol error: unauthenticated"
@@ -75,7 +75,7 @@ func TestServerThatWantsAPassword(t *testing.T) {
 			wantCause(t, op, call(t.Context()), want)
 		}
 		wrong := defaultClient(t, s.Addr, func(o *goredis.Options) { o.Password = "loud"; o.Protocol = 2 })
-		for op, call := range verbs(newBackend(t, wrong), lease("k", time.Second)) {
+		for op, call := range callsByVerb(newBackend(t, wrong), newLease("k", time.Second)) {
 			err := call(t.Context())
 			wantCause(t, op, err, "WRONGPASS")
 			if strings.Contains(err.Error(), "loud") {
@@ -97,13 +97,13 @@ func TestLapsedCredentialsAreAnOutage(t *testing.T) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) {
 			o.CredentialsProvider = func() (string, string) { return "", *password.Load() }
 		}))
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		password.Store(new(""))
 		if err := admin.ClientKillByFilter(ctx, "type", "normal").Err(); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 { // the first may meet the closed connection
-			_, err := b.Acquire(ctx, lease("k", time.Second))
+			_, err := b.Acquire(ctx, newLease("k", time.Second))
 			if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), "Password") {
 				t.Errorf("got %v, want ErrUnavailable without advice", err)
 			}
@@ -111,7 +111,7 @@ func TestLapsedCredentialsAreAnOutage(t *testing.T) {
 	})
 }
 
-func TestUserWithoutPermission(t *testing.T) {
+func TestMissingPermissionIsReported(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
 		user := func(name string, rules ...string) *redis.Backend {
@@ -127,8 +127,8 @@ func TestUserWithoutPermission(t *testing.T) {
 		noScripts := user("noscripts", "~*", "&*", "+@all", "-evalsha", "-eval", "-set")
 		noKeys := user("nokeys", "~other", "&*", "+@all")
 		for _, b := range []*redis.Backend{noScripts, noKeys} {
-			l := lease("k", time.Second)
-			for op, call := range verbs(b, l) {
+			l := newLease("k", time.Second)
+			for op, call := range callsByVerb(b, l) {
 				err := call(ctx)
 				wantCause(t, op, err, "NOPERM")
 				if strings.Contains(err.Error(), l.Owner) {
@@ -138,12 +138,12 @@ func TestUserWithoutPermission(t *testing.T) {
 		}
 		// What doc/security.md asks for is enough, also without a channel.
 		least := user("least", slices.Concat(scriptRights, queueRights, wakeRights, []string{"~k", "~distmutex:*", "resetchannels"})...)
-		held := mustAcquire(t, least, lease("k", 20*time.Second))
+		held := mustAcquire(t, least, newLease("k", 20*time.Second))
 		if err := least.Renew(ctx, held); err != nil {
 			t.Error(err)
 		}
 		s.Client().PExpire(ctx, "k", 500*time.Millisecond) // the waiter gets it after that
-		w := lease("k", 20*time.Second)
+		w := newLease("k", 20*time.Second)
 		if _, err := least.Wait(ctx, w); err != nil {
 			t.Errorf("wait without a channel: %v", err)
 		}
@@ -151,30 +151,30 @@ func TestUserWithoutPermission(t *testing.T) {
 		if err := least.Release(ctx, held); err != nil && !errors.Is(err, backend.ErrLost) {
 			t.Error(err)
 		}
-		if got := locks(t, admin); len(got) != 0 {
+		if got := lockKeys(t, admin); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 	})
 }
 
-func TestServerThatTakesNoWrites(t *testing.T) {
+func TestServerThatRefusesWritesIsFullOrUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
-		plain := silent(t, s.Client(), redis.Options{Plain: true})
+		plain := newQuietBackend(t, s.Client(), redis.Options{Plain: true})
 		tokens, err := redis.NewTokens(c)
 		if err != nil {
 			t.Fatal(err)
 		}
 		writes := map[string]func() error{
-			"acquire": func() error { _, err := b.Acquire(ctx, lease("k", time.Second)); return err },
-			"wait":    func() error { _, err := b.Wait(ctx, lease("k", time.Second)); return err },
-			"plain":   func() error { _, err := plain.Acquire(ctx, lease("k", time.Second)); return err },
+			"acquire": func() error { _, err := b.Acquire(ctx, newLease("k", time.Second)); return err },
+			"wait":    func() error { _, err := b.Wait(ctx, newLease("k", time.Second)); return err },
+			"plain":   func() error { _, err := plain.Acquire(ctx, newLease("k", time.Second)); return err },
 			"tokens":  func() error { _, err := tokens.Next(ctx, "k", 0); return err },
 		}
 		acquire := func(prefix string) {
 			t.Helper()
-			l := lease("k", time.Second)
+			l := newLease("k", time.Second)
 			_, err := b.Acquire(ctx, l)
 			wantCause(t, "acquire", err, prefix)
 			_ = b.Release(ctx, l)
@@ -184,7 +184,7 @@ func TestServerThatTakesNoWrites(t *testing.T) {
 					t.Errorf("%s: %s: %v; want ErrFull: %v, or else ErrUnavailable", prefix, name, err, full)
 				}
 			}
-			if got := locks(t, c); len(got) != 0 {
+			if got := lockKeys(t, c); len(got) != 0 {
 				t.Errorf("%s: there are %q", prefix, got)
 			}
 		}
@@ -205,17 +205,17 @@ func TestServerThatTakesNoWrites(t *testing.T) {
 			set("maxmemory", "0")
 		})
 		t.Run("OOM after the grant", func(t *testing.T) {
-			held := mustAcquire(t, b, lease("k", 5*time.Second))
+			held := mustAcquire(t, b, newLease("k", 5*time.Second))
 			set("maxmemory", "1")
 			if err := b.Renew(ctx, held); err != nil {
 				t.Errorf("renew: %v", err)
 			}
-			if err := b.Park(ctx, held, week, nightly); !errors.Is(err, backend.ErrFull) || inspect(t, b, "k").Left > held.TTL {
+			if err := b.Park(ctx, held, week, nightlyHolder); !errors.Is(err, backend.ErrFull) || mustInspect(t, b, "k").Left > held.TTL {
 				t.Errorf("park: %v, want ErrFull and the term unchanged", err)
 			}
 			mustRelease(t, b, held)
-			q := strangers(t, []string{s.Addr}, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
-			if _, err := q.Acquire(ctx, lease("k", time.Second)); !errors.Is(err, backend.ErrFull) && !errors.Is(err, backend.ErrUnavailable) {
+			q := newUndeclaredQuorum(t, []string{s.Addr}, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+			if _, err := q.Acquire(ctx, newLease("k", time.Second)); !errors.Is(err, backend.ErrFull) && !errors.Is(err, backend.ErrUnavailable) {
 				t.Errorf("a quorum: %v, want ErrFull, or ErrUnavailable on a slow machine", err)
 			}
 			set("maxmemory", "0")
@@ -228,7 +228,7 @@ func TestServerThatTakesNoWrites(t *testing.T) {
 			acquire("MISCONF")
 			set("save", "")
 		})
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 	})
 }
 
@@ -250,11 +250,11 @@ func failSave(t *testing.T, c *goredis.Client) {
 	})
 }
 
-func TestServerThatIsBusyWithAScript(t *testing.T) {
+func TestServerThatIsBusyWithAScriptIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
-		warm(t, b)
+		warmUp(t, b)
 		c.ConfigSet(ctx, "busy-reply-threshold", "10")
 		looping := make(chan struct{})
 		go func() {
@@ -263,20 +263,20 @@ func TestServerThatIsBusyWithAScript(t *testing.T) {
 			defer endless.Close()
 			endless.Eval(context.Background(), "while true do end", nil)
 		}()
-		l := lease("k", time.Second)
+		l := newLease("k", time.Second)
 		eventually(t, "the server is busy", func() bool { return goredis.HasErrorPrefix(c.Ping(ctx).Err(), "BUSY") })
-		for op, call := range verbs(b, l) {
+		for op, call := range callsByVerb(b, l) {
 			wantCause(t, op, call(ctx), "BUSY")
 		}
 		c.ScriptKill(ctx)
 		<-looping
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("there are %q", got)
 		}
 	})
 }
 
-func TestServerThatIsLoadingItsData(t *testing.T) {
+func TestServerThatIsLoadingItsDataIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
@@ -300,7 +300,7 @@ func TestServerThatIsLoadingItsData(t *testing.T) {
 			slow.Do(context.Background(), "debug", "reload")
 		}()
 		eventually(t, "the server is loading", func() bool { return goredis.HasErrorPrefix(c.Ping(ctx).Err(), "LOADING") })
-		for op, call := range verbs(b, lease("k", time.Second)) {
+		for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 			wantCause(t, op, call(ctx), "LOADING")
 		}
 		<-reloaded
@@ -309,7 +309,7 @@ func TestServerThatIsLoadingItsData(t *testing.T) {
 
 // An operator looks for a restart in one case, and for a second holder in the other.
 func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		wantLost := func(err error, why string) {
@@ -318,10 +318,10 @@ func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
 				t.Errorf("got %v, want ErrLost: %s", err, why)
 			}
 		}
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		c.Del(ctx, "k")
 		wantLost(b.Renew(ctx, held), "the key is gone")
-		mustAcquire(t, b, lease("k", 20*time.Second))
+		mustAcquire(t, b, newLease("k", 20*time.Second))
 		wantLost(b.Renew(ctx, held), "taken over or revoked")
 		wantLost(b.Release(ctx, held), "taken over or revoked")
 	})
@@ -331,10 +331,10 @@ func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
 func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
-		held := mustAcquire(t, b, lease("k", 20*time.Second))
+		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		s.Kill()
-		_, first := b.Acquire(t.Context(), lease("k", time.Second)) // perhaps on a connection that was open
-		_, err := b.Acquire(t.Context(), lease("k", time.Second))
+		_, first := b.Acquire(t.Context(), newLease("k", time.Second)) // perhaps on a connection that was open
+		_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 		if !errors.Is(first, backend.ErrUnavailable) || !errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) {
 			t.Errorf("acquire: got %v, then %v, unsent %v", first, err, backend.Unsent(err))
 		}
@@ -343,7 +343,7 @@ func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Microsecond)
 		defer cancel()
-		if _, err := b.Acquire(ctx, lease("k", time.Second)); errors.Is(err, backend.ErrUnavailable) {
+		if _, err := b.Acquire(ctx, newLease("k", time.Second)); errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("the caller's own deadline is taken for an outage: %v", err)
 		}
 	})
@@ -351,21 +351,21 @@ func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 
 // One server of a cluster takes the locks of its slots, and names the URL for all others.
 func TestURLOfOneServerLeadsToACluster(t *testing.T) {
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		var log logs
-		b, err := open(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+c.Owner("a").Addr)
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		var log logBuffer
+		b, err := openPatiently(t, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, "redis://"+c.Owner("a").Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if !strings.Contains(log.String(), "redis+cluster://") {
 			t.Errorf("the log does not name the right URL: %s", log.String())
 		}
-		mustRelease(t, b, mustAcquire(t, b, lease("a", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("a", 20*time.Second)))
 		elsewhere := "b"
 		for c.Owner(elsewhere) == c.Owner("a") {
 			elsewhere += "b"
 		}
-		if _, err := b.Acquire(t.Context(), lease(elsewhere, time.Second)); err == nil || !strings.Contains(err.Error(), "redis+cluster://") || errors.Is(err, backend.ErrUnavailable) {
+		if _, err := b.Acquire(t.Context(), newLease(elsewhere, time.Second)); err == nil || !strings.Contains(err.Error(), "redis+cluster://") || errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("a key of another server: got %v", err)
 		}
 	})
@@ -373,22 +373,22 @@ func TestURLOfOneServerLeadsToACluster(t *testing.T) {
 
 // A key without an expiry is no lock, and waiting for it ends never. That is said in the error
 // and once in the log.
-func TestKeyThatIsNoLock(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Client().Set(t.Context(), "k", "data", 0)
 		for name, o := range map[string]redis.Options{"handoff": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
-			var log logs
+			var log logBuffer
 			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
-			b := overWith(t, s.Client(), &o)
+			b := backendOwningWith(t, s.Client(), &o)
 			for range 3 {
-				if _, err := b.Acquire(t.Context(), lease("k", time.Second)); !errors.Is(err, backend.ErrHeld) || !strings.Contains(err.Error(), "no expiry") {
+				if _, err := b.Acquire(t.Context(), newLease("k", time.Second)); !errors.Is(err, backend.ErrHeld) || !strings.Contains(err.Error(), "no expiry") {
 					t.Errorf("%s: got %v, want ErrHeld that says why", name, err)
 				}
 			}
 			eventually(t, "a wait that ends says why it was in vain", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
-				_, err := b.Wait(ctx, lease("k", time.Second)) // which may not reach the server in time
+				_, err := b.Wait(ctx, newLease("k", time.Second)) // which may not reach the server in time
 				return errors.Is(err, context.DeadlineExceeded) && strings.Count(err.Error(), "no expiry") == 1
 			})
 			if strings.Count(log.String(), "no expiry") != 1 {
@@ -426,9 +426,9 @@ func TestFirstWarningNamesTheMissingPassword(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 5 { // the check is not always behind the acquire
-			var log logs
-			b := overWith(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
-			_, err := b.Acquire(t.Context(), lease("k", time.Second))
+			var log logBuffer
+			b := backendOwningWith(t, defaultClient(t, s.Addr), &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))})
+			_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 			wantCause(t, "acquire", err, "wants a password")
 			eventually(t, "a warning is logged", func() bool { return log.String() != "" })
 			if !strings.Contains(log.String(), "wants a password") {

@@ -17,12 +17,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// foreign is a hook that makes a server another service: its replies are changed.
-type foreign func(cmd goredis.Cmder)
+// replyRewriteHook is a hook that makes a server another service: its replies are changed.
+type replyRewriteHook func(cmd goredis.Cmder)
 
-func (foreign) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (replyRewriteHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
-func (f foreign) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (f replyRewriteHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		cmd.SetErr(next(ctx, cmd))
 		f(cmd)
@@ -30,7 +30,7 @@ func (f foreign) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-func (f foreign) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (f replyRewriteHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) (first error) {
 		_ = next(ctx, cmds)
 		for _, cmd := range cmds {
@@ -43,26 +43,26 @@ func (f foreign) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 	}
 }
 
-// reason is an error in the words of a server.
-type reason string
+// fakeServerError is an error in the words of a server.
+type fakeServerError string
 
-func (r reason) Error() string { return string(r) }
-func (reason) RedisError()     {}
+func (r fakeServerError) Error() string { return string(r) }
+func (fakeServerError) RedisError()     {}
 
 // A service that lacks a command says so in its own words, and is not asked again while its
 // connection lives.
 func TestCommandsThatAServiceLacksAreTriedOnce(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, tried := defaultClient(t, s.Addr), 0
-		c.AddHook(foreign(func(cmd goredis.Cmder) {
+		c.AddHook(replyRewriteHook(func(cmd goredis.Cmder) {
 			if name := cmd.Name(); name == "delex" || name == "delifeq" {
 				tried++
-				cmd.SetErr(reason("ERR Command is not available: '" + strings.ToUpper(name) + "'"))
+				cmd.SetErr(fakeServerError("ERR Command is not available: '" + strings.ToUpper(name) + "'"))
 			}
 		}))
 		b := newBackend(t, c)
 		for range 10 {
-			held := mustAcquire(t, b, lease("k", 10*time.Second))
+			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Error(err)
 			}
@@ -74,9 +74,9 @@ func TestCommandsThatAServiceLacksAreTriedOnce(t *testing.T) {
 	})
 }
 
-// informed is a client of a server whose scripts may not call INFO once that is forbidden. The
+// managedServiceClient is a client of a server whose scripts may not call INFO once that is forbidden. The
 // client itself gets its reply.
-func informed(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func()) {
+func managedServiceClient(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func()) {
 	t.Helper()
 	admin, ctx := s.Client(), context.Background()
 	allow := func(info string) {
@@ -86,7 +86,7 @@ func informed(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func
 	}
 	allow("+info")
 	c = defaultClient(t, s.Addr, func(o *goredis.Options) { o.Username, o.Password = "app", "any" })
-	c.AddHook(foreign(func(cmd goredis.Cmder) {
+	c.AddHook(replyRewriteHook(func(cmd goredis.Cmder) {
 		if info, ok := cmd.(*goredis.StringCmd); ok && cmd.Name() == "info" {
 			info.SetErr(nil)
 			info.SetVal(admin.Info(ctx).Val())
@@ -97,12 +97,12 @@ func informed(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func
 
 // Managed services answer INFO, but not to scripts. Their servers can't be guarded, and a
 // quorum of them grants locks all the same.
-func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
+func TestQuorumRunsUnguardedIfScriptsMayNotCallInfo(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
+		var log logBuffer
 		var clients []goredis.UniversalClient
 		for _, s := range append(redistest.Start(t, s.Flavour, 2), s) {
-			c, forbid := informed(t, s)
+			c, forbid := managedServiceClient(t, s)
 			forbid()
 			clients = append(clients, c)
 		}
@@ -110,8 +110,8 @@ func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closeWithin(t, q)
-		mustRelease(t, q, mustAcquire(t, q, lease("k", 10*time.Second)))
+		defer mustClose(t, q)
+		mustRelease(t, q, mustAcquire(t, q, newLease("k", 10*time.Second)))
 		if text := log.String(); strings.Count(text, "can't be guarded") < 2 || !strings.Contains(text, "INFO") {
 			t.Errorf("the log does not say that the servers can't be guarded: %s", text)
 		}
@@ -122,18 +122,18 @@ func TestServersWhoseScriptsMayNotCallInfo(t *testing.T) {
 // it may have been replaced by one without the locks.
 func TestGuardedServerStaysGuarded(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		c, forbid := informed(t, s)
+		c, forbid := managedServiceClient(t, s)
 		q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Logger: slog.New(slog.DiscardHandler)})
 		if err != nil {
 			t.Fatal(err)
 		}
-		defer closeWithin(t, q)
-		declare(t, q)
-		mustRelease(t, q, mustAcquire(t, q, lease("k", 10*time.Second)))
+		defer mustClose(t, q)
+		mustDeclareNew(t, q)
+		mustRelease(t, q, mustAcquire(t, q, newLease("k", 10*time.Second)))
 		forbid()
 		s.Client().ScriptFlush(t.Context()) // so the server is identified anew
 		for range 5 {
-			if _, err := q.Acquire(t.Context(), lease("k", 10*time.Second)); err == nil || errors.Is(err, backend.ErrHeld) {
+			if _, err := q.Acquire(t.Context(), newLease("k", 10*time.Second)); err == nil || errors.Is(err, backend.ErrHeld) {
 				t.Errorf("got %v, want that the server does not count", err)
 			}
 		}
@@ -142,7 +142,7 @@ func TestGuardedServerStaysGuarded(t *testing.T) {
 
 // The name of a primary leads to the replica that was promoted, while the old primary lives
 // on as a replica, with all its connections.
-func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
+func TestClientLeavesADemotedPrimaryThatKeptItsConnections(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
 		follow := func(s, of *redistest.Server) {
@@ -154,18 +154,18 @@ func TestPrimaryThatMovedAndKeptItsConnections(t *testing.T) {
 		}
 		follow(next, old)
 		name := redistest.NewProxy(t, old.Addr)
-		for what, b := range map[string]redis.Closer{"opened": byURL(t, name.Addr), "a client of the program": newBackend(t, defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))} {
+		for what, b := range map[string]redis.Closer{"opened": openWithLongTimeout(t, name.Addr), "a client of the program": newBackend(t, defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))} {
 			name.Lead(old.Addr)
 			for range 10 { // so that there are some connections
-				go func() { _, _ = b.Acquire(ctx, lease(fmt.Sprint(what, time.Now()), time.Second)) }()
+				go func() { _, _ = b.Acquire(ctx, newLease(fmt.Sprint(what, time.Now()), time.Second)) }()
 			}
 			// A key of its own, since the replica may be promoted before it has the release.
-			mustRelease(t, b, mustAcquire(t, b, lease(what+" before", 10*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease(what+" before", 10*time.Second)))
 			next.Client().Do(ctx, "replicaof", "no", "one")
 			name.Lead(next.Addr)
 			follow(old, next)
 			for range 5 {
-				mustRelease(t, b, mustAcquire(t, b, lease(what, 10*time.Second)))
+				mustRelease(t, b, mustAcquire(t, b, newLease(what, 10*time.Second)))
 			}
 			old, next = next, old
 		}
@@ -178,7 +178,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 		next, ctx := redistest.Start(t, old.Flavour, 1)[0], t.Context()
 		direct := newBackend(t, defaultClient(t, next.Addr))
 		held := func(key string, reader bool) backend.Lease {
-			want := lease(key, 20*time.Second)
+			want := newLease(key, 20*time.Second)
 			want.Reader = reader
 			return mustAcquire(t, direct, want)
 		}
@@ -190,7 +190,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			return err
 		}
 		plainlyHeld := func(key string) backend.Lease {
-			l := lease(key, 20*time.Second)
+			l := newLease(key, 20*time.Second)
 			next.Look().Set(ctx, key, l.Owner, time.Hour)
 			return l
 		}
@@ -205,7 +205,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			return stale(!seen.Held, err)
 		}
 		acquire := func(b *redis.Backend, key string) error {
-			_, err := b.Acquire(ctx, lease(key, 20*time.Second))
+			_, err := b.Acquire(ctx, newLease(key, 20*time.Second))
 			return err
 		}
 		calls := map[string]func(b *redis.Backend, key string) error{
@@ -219,7 +219,7 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 			"Wait": func(b *redis.Backend, _ string) error {
 				ctx, cancel := context.WithTimeout(ctx, redistest.Patience)
 				defer cancel()
-				_, err := b.Wait(ctx, lease("awaited", 20*time.Second))
+				_, err := b.Wait(ctx, newLease("awaited", 20*time.Second))
 				return err
 			},
 			"Inspect":        inspect,
@@ -244,8 +244,8 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 		for verb := range calls {
 			c := defaultClient(t, name.Addr, func(o *goredis.Options) { o.MaxRetries = -1 })
 			c.Ping(ctx) // the pool of transactions gets an old connection too
-			warm(t, newBackend(t, c))
-			connected[verb] = silent(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
+			warmUp(t, newBackend(t, c))
+			connected[verb] = newQuietBackend(t, c, redis.Options{Plain: strings.HasPrefix(verb, "plain")})
 		}
 		connected["shared Acquire"].AlwaysShare()
 		for _, key := range []string{"Acquire", "plain Acquire", "shared Acquire", "Probe", "awaited"} {
@@ -266,10 +266,10 @@ func TestReplicaThatLagsDecidesNothing(t *testing.T) {
 func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
 	onRealServer(t, func(t *testing.T, old *redistest.Server) {
 		next := redistest.Start(t, old.Flavour, 1)[0]
-		held := mustAcquire(t, newBackend(t, defaultClient(t, next.Addr)), lease("k", 30*time.Second))
+		held := mustAcquire(t, newBackend(t, defaultClient(t, next.Addr)), newLease("k", 30*time.Second))
 		name := redistest.NewProxy(t, old.Addr)
 		b := newBackend(t, defaultClient(t, name.Addr))
-		warm(t, b)
+		warmUp(t, b)
 		failSave(t, old.Client())
 		demote(t, old.Client())
 		name.Lead(next.Addr)
@@ -280,13 +280,13 @@ func TestReplicaWhoseSaveHasFailedDecidesNothing(t *testing.T) {
 }
 
 // A program may wait for jobs on all connections of the client that it shares with its locks.
-func TestLocksOfAClientWhosePoolIsBusy(t *testing.T) {
+func TestLocksWorkWhileTheClientsPoolIsBusy(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		c := defaultClient(t, s.Addr, func(o *goredis.Options) { o.PoolSize, o.PoolTimeout = 3, time.Minute })
-		b, inPlain := newBackend(t, c), silent(t, c, redis.Options{Plain: true})
-		held, plain := mustAcquire(t, b, lease("k", 20*time.Second)), lease("plain", 20*time.Second)
+		b, inPlain := newBackend(t, c), newQuietBackend(t, c, redis.Options{Plain: true})
+		held, plain := mustAcquire(t, b, newLease("k", 20*time.Second)), newLease("plain", 20*time.Second)
 		if _, err := inPlain.Acquire(ctx, plain); err != nil {
 			t.Fatal(err)
 		}
@@ -303,14 +303,14 @@ func TestLocksOfAClientWhosePoolIsBusy(t *testing.T) {
 		}
 		mustRelease(t, inPlain, plain)
 		mustRelease(t, b, held)
-		mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		for _, unguarded := range []bool{true, false} { // a quorum asks its servers who they are
 			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)
 			}
-			defer closeWithin(t, q)
-			_, err = q.Acquire(ctx, lease("quorum", 20*time.Second))
+			defer mustClose(t, q)
+			_, err = q.Acquire(ctx, newLease("quorum", 20*time.Second))
 			if _, quarantined := errors.AsType[*quorum.UncountedError](err); quarantined == unguarded || unguarded && err != nil {
 				t.Errorf("a quorum that is unguarded (%t): got %v", unguarded, err)
 			}

@@ -9,36 +9,36 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// owners keeps the calls of each owner in order if a call was abandoned, or if one of the owner's requests may
+// ownerTracker keeps the calls of each owner in order if a call was abandoned, or if one of the owner's requests may
 // still arrive. Most owners have no entry.
-type owners struct {
+type ownerTracker struct {
 	client *client.Client
 	maxTTL time.Duration
 
-	mu sync.Mutex
-	m  map[ownerID]*ownerState
+	mu     sync.Mutex
+	states map[ownerID]*ownerState
 }
 
 type ownerID struct{ key, owner string }
 
-func idOf(l backend.Lease) ownerID { return ownerID{l.Key, l.Owner} }
+func ownerIDOf(l backend.Lease) ownerID { return ownerID{l.Key, l.Owner} }
 
 // ownerState says which requests of an owner may still reach the server.
 type ownerState struct {
-	abandoned    <-chan struct{} // closed when the last abandoned request has ended
-	strayAcquire bool            // an acquire may still arrive
-	strayRelease bool            // a release got no reply, and may still arrive
-	ticket       string          // from the last hinted.wait, in case the caller got an error or drops tickets
-	expiry       *time.Timer
+	abandonedDone <-chan struct{} // closed when the last abandoned request has ended
+	strayAcquire  bool            // an acquire may still arrive
+	strayRelease  bool            // a release got no reply, and may still arrive
+	ticket        string          // from the last hinted.wait, in case the caller got an error or drops tickets
+	expiry        *time.Timer
 }
 
 // lateWindow returns for how long a lease may still appear on the server: the time for which a request may be
 // delayed, plus the term that the request would start.
-func (o *owners) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
+func (o *ownerTracker) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do runs an owner's call after its abandoned requests have ended. It sends nothing if ctx has
 // ended, or if a release got no reply, since the owner has then given up the key.
-func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, error)) (reply, error) {
+func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (reply, error)) (reply, error) {
 	if ctx.Err() != nil {
 		return reply{}, ctx.Err()
 	}
@@ -51,7 +51,7 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 		// Keep the state from expiring. The Release needs strayAcquire, however long the hold lasts.
 		o.update(l, func(*ownerState) {})
 	}
-	if err := client.WaitFor(ctx, state.abandoned); err != nil {
+	if err := client.WaitFor(ctx, state.abandonedDone); err != nil {
 		return reply{}, err
 	}
 	if o.state(l).strayRelease {
@@ -63,16 +63,16 @@ func (o *owners) do(ctx context.Context, l backend.Lease, call func() (reply, er
 }
 
 // noteAbandoned makes an owner's next call wait if the call that returned err left a request in progress.
-func (o *owners) noteAbandoned(l backend.Lease, err error) {
+func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
 	if ended := client.Abandoned(err); ended != nil {
-		o.update(l, func(s *ownerState) { s.abandoned = ended })
+		o.update(l, func(s *ownerState) { s.abandonedDone = ended })
 	}
 }
 
 // doGrant is like do, for a call that may grant the lock to owner. It also notes whether the call's
 // request may still arrive. If the caller gives up before the request is written, doGrant withdraws
 // the request, which then needs neither a release nor to be waited for.
-func (o *owners) doGrant(ctx context.Context, want backend.Lease, owner *secret, call func() (reply, error)) (reply, error) {
+func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *secretArg, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
 		if client.Abandoned(err) != nil && owner.withdraw() {
@@ -84,29 +84,29 @@ func (o *owners) doGrant(ctx context.Context, want backend.Lease, owner *secret,
 }
 
 // noteAttempt notes if the request of an attempt that returned err may still arrive.
-func (o *owners) noteAttempt(want backend.Lease, owner *secret, err error) {
+func (o *ownerTracker) noteAttempt(want backend.Lease, owner *secretArg, err error) {
 	if owner.mayArrive(err) {
 		o.update(want, func(s *ownerState) { s.strayAcquire = true })
 	}
 }
 
 // state returns a copy of an owner's state; zero if it has none.
-func (o *owners) state(l backend.Lease) ownerState {
+func (o *ownerTracker) state(l backend.Lease) ownerState {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if s := o.m[idOf(l)]; s != nil {
+	if s := o.states[ownerIDOf(l)]; s != nil {
 		return *s
 	}
 	return ownerState{}
 }
 
 // update changes the state of an owner. The state is kept until drop, or until no request can arrive any more.
-func (o *owners) update(l backend.Lease, change func(*ownerState)) {
+func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	id := idOf(l)
+	id := ownerIDOf(l)
 	life := o.lateWindow(l)
-	s := o.m[id]
+	s := o.states[id]
 	if s != nil {
 		s.expiry.Reset(life)
 		change(s)
@@ -116,34 +116,34 @@ func (o *owners) update(l backend.Lease, change func(*ownerState)) {
 	s.expiry = time.AfterFunc(life, func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if o.m[id] == s {
-			delete(o.m, id)
+		if o.states[id] == s {
+			delete(o.states, id)
 		}
 	})
-	o.m[id] = s
+	o.states[id] = s
 	change(s)
 }
 
 // drop removes the state of an owner, but keeps strayRelease. That release may still arrive after
 // another copy was answered, and would free a new grant.
-func (o *owners) drop(l backend.Lease) {
+func (o *ownerTracker) drop(l backend.Lease) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch s := o.m[idOf(l)]; {
+	switch s := o.states[ownerIDOf(l)]; {
 	case s == nil:
 	case s.strayRelease:
 		*s = ownerState{strayRelease: true, expiry: s.expiry}
 	default:
 		s.expiry.Stop()
-		delete(o.m, idOf(l))
+		delete(o.states, ownerIDOf(l))
 	}
 }
 
-func (o *owners) dropAll() {
+func (o *ownerTracker) dropAll() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	for _, s := range o.m {
+	for _, s := range o.states {
 		s.expiry.Stop()
 	}
-	clear(o.m)
+	clear(o.states)
 }

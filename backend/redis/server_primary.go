@@ -26,22 +26,22 @@ func (s *server) onPrimary(request func() error) error {
 	return err
 }
 
-// emptyWrite returns a write that changes nothing, and that the user of a key may send. It sets the expiry of a
+// noopWrite returns a write that changes nothing, and that the user of a key may send. It sets the expiry of a
 // name that never exists.
-func emptyWrite(ctx context.Context, key string) goredis.Cmder {
+func noopWrite(ctx context.Context, key string) goredis.Cmder {
 	return goredis.NewIntCmd(ctx, "pexpire", key+"\x00none", 1)
 }
 
-// read sends commands that only read key, after an emptyWrite that a replica would refuse. A client of several
+// readOnPrimary sends commands that only read key, after an noopWrite that a replica would refuse. A client of several
 // primaries sends no write, since the write would go to another primary. A cluster needs none, since its
 // replicas redirect.
-func (s *server) read(ctx context.Context, key string, cmds ...goredis.Cmder) error {
+func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	if s.Sharded() {
 		return s.Do(ctx, cmds...)
 	}
 	return s.onPrimary(func() error {
 		// Send the write first, or go-redis would keep the connection to a replica.
-		write := emptyWrite(ctx, key)
+		write := noopWrite(ctx, key)
 		if err := s.Do(ctx, append([]goredis.Cmder{write}, cmds...)...); err != nil {
 			return err
 		}
@@ -49,7 +49,7 @@ func (s *server) read(ctx context.Context, key string, cmds ...goredis.Cmder) er
 	})
 }
 
-// replicaError returns the error of an emptyWrite if a replica has refused it. It ignores other errors, since a
+// replicaError returns the error of an noopWrite if a replica has refused it. It ignores other errors, since a
 // user may lack the right to write.
 func replicaError(write goredis.Cmder) error {
 	if err := write.Err(); client.IsReadOnly(err) {

@@ -9,30 +9,30 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// unawaited is the mark, which precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
+// unawaitedMark is the mark, which precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
 // It begins with NUL, since servers print each argument of an unknown command only up to a NUL.
-const unawaited = "\x00unawaited\x00"
+const unawaitedMark = "\x00unawaited\x00"
 
-// secret is an owner as the argument of a command. Hooks that write commands into logs or spans see a
+// secretArg is an owner as the argument of a command. Hooks that write commands into logs or spans see a
 // placeholder. A secret counts how often it was written to a connection: more than once means that the client
 // repeated the command.
 //
 // go-redis can't be stopped from writing a command once it has begun to connect. So a command is
 // withdrawn through its secret, which is then written as an empty string. No owner is empty, and a
 // script that could grant a lock or a place in a queue then does nothing: see lib/withdrawn.lua.
-type secret struct {
+type secretArg struct {
 	mark, owner string
-	written     atomic.Int32 // is negative once the command is withdrawn
-	room        [44]byte     // for the text of the first write, so that an owner of package mutex allocates nothing
+	writeCount  atomic.Int32 // is negative once the command is withdrawn
+	buf         [44]byte     // for the text of the first write, so that an owner of package mutex allocates nothing
 }
 
-func (s *secret) MarshalBinary() ([]byte, error) {
+func (s *secretArg) MarshalBinary() ([]byte, error) {
 	var text []byte
-	switch n := s.written.Add(1); {
+	switch n := s.writeCount.Add(1); {
 	case n < 0:
 		return nil, nil
 	case n == 1:
-		text = s.room[:0]
+		text = s.buf[:0]
 	}
 	return append(append(text, s.mark...), s.owner...), nil
 }
@@ -41,42 +41,42 @@ func (s *secret) MarshalBinary() ([]byte, error) {
 const withdrawnCount = math.MinInt32
 
 // withdraw makes the command void unless it has been written, and reports whether it did.
-func (s *secret) withdraw() bool { return s.written.CompareAndSwap(0, withdrawnCount) }
+func (s *secretArg) withdraw() bool { return s.writeCount.CompareAndSwap(0, withdrawnCount) }
 
 // IsUnwritten implements client.WriteWitness.
-func (s *secret) IsUnwritten() bool {
-	n := s.written.Load()
+func (s *secretArg) IsUnwritten() bool {
+	n := s.writeCount.Load()
 	return n == 0 || n == withdrawnCount
 }
 
-func (s *secret) isWithdrawn() bool { return s.written.Load() < 0 }
+func (s *secretArg) isWithdrawn() bool { return s.writeCount.Load() < 0 }
 
-func (s *secret) String() string   { return "<owner>" }
-func (s *secret) GoString() string { return "<owner>" }
+func (s *secretArg) String() string   { return "<owner>" }
+func (s *secretArg) GoString() string { return "<owner>" }
 
-// answered notes that a command with the owner got its reply, so that the next command with the same secret does
+// noteAnswered notes that a command with the owner got its reply, so that the next command with the same secret does
 // not count as a repetition.
-func (s *secret) answered() {
-	if s.written.Load() > 0 { // otherwise the reply came from a hook, or was to the greeting
-		s.written.Add(-1)
+func (s *secretArg) noteAnswered() {
+	if s.writeCount.Load() > 0 { // otherwise the reply came from a hook, or was to the greeting
+		s.writeCount.Add(-1)
 	}
 }
 
 // mayArrive reports whether the command may still reach the server after it returned err:
 // it was sent twice and answered once, or sent and not answered, or abandoned.
-func (s *secret) mayArrive(err error) bool {
-	n := s.written.Load()
+func (s *secretArg) mayArrive(err error) bool {
+	n := s.writeCount.Load()
 	unanswered := n == 1 && err != nil && !client.IsReply(err)
 	return n > 1 || unanswered || client.Abandoned(err) != nil
 }
 
 // unsent reports whether the command that ended with err never left this process, and never
 // will, or was sent once to a server that did not accept the credentials.
-func (s *secret) unsent(err error) bool {
+func (s *secretArg) unsent(err error) bool {
 	if client.IsReply(err) {
-		return s.written.Load() <= 1 && goredis.IsAuthError(err)
+		return s.writeCount.Load() <= 1 && goredis.IsAuthError(err)
 	}
-	return s.written.Load() <= 0 && client.Abandoned(err) == nil
+	return s.writeCount.Load() <= 0 && client.Abandoned(err) == nil
 }
 
 // redactedCmd is a command with an owner among its arguments, and keeps the owner out of its error. A server that

@@ -19,7 +19,7 @@ import (
 
 // clientLog is what go-redis itself prints, from the first test to the last: its
 // logger can only be set before it is used.
-var clientLog logs
+var clientLog logBuffer
 
 type clientLogger struct{}
 
@@ -31,10 +31,10 @@ func (clientLogger) Printf(_ context.Context, format string, v ...any) {
 
 func init() { goredis.SetLogger(clientLogger{}) }
 
-// tracer writes down all that a hook of a tracing library sees of commands.
-type tracer struct{ *logs }
+// tracingHook writes down all that a hook of a tracing library sees of commands.
+type tracingHook struct{ *logBuffer }
 
-func (tr tracer) DialHook(next goredis.DialHook) goredis.DialHook {
+func (tr tracingHook) DialHook(next goredis.DialHook) goredis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) {
 		c, err := next(ctx, network, addr)
 		fmt.Fprintln(tr, "dial", addr, err)
@@ -42,7 +42,7 @@ func (tr tracer) DialHook(next goredis.DialHook) goredis.DialHook {
 	}
 }
 
-func (tr tracer) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (tr tracingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		err := next(ctx, cmd)
 		tr.write(cmd)
@@ -50,7 +50,7 @@ func (tr tracer) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-func (tr tracer) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (tr tracingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		err := next(ctx, cmds)
 		for _, cmd := range cmds {
@@ -62,7 +62,7 @@ func (tr tracer) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 
 // write leaves out go-redis's own greeting, which has the password, whoever uses
 // the client: doc/security.md says so.
-func (tr tracer) write(cmd goredis.Cmder) {
+func (tr tracingHook) write(cmd goredis.Cmder) {
 	if name := cmd.Name(); name == "hello" || name == "auth" {
 		return
 	}
@@ -76,14 +76,14 @@ const (
 
 // Whatever happens, nothing that is written down has an owner or a
 // password in it: not the client's spans, no log, no error.
-func TestNothingTellsAnOwnerOrAPassword(t *testing.T) {
+func TestOutputRevealsNoOwnerOrPassword(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers := redistest.Start(t, f, 3, "--requirepass", secretPassword)
-		var seen logs
-		for name, o := range leaky(&seen) {
-			tellsAll(t, &seen, servers, o)
+		var seen logBuffer
+		for name, o := range loggingOptions(&seen) {
+			recordAllScenarios(t, &seen, servers, o)
 			for _, want := range []string{"<owner>", "WRONGPASS", "held by another", "lease lost", "NOAUTH", "WRONGTYPE", "context canceled"} {
 				if !strings.Contains(seen.String(), want) {
 					t.Errorf("%s: nothing of %q was seen, so this checked too little", name, want)
@@ -100,8 +100,8 @@ func TestNothingTellsAnOwnerOrAPassword(t *testing.T) {
 	})
 }
 
-// leaky is the ways to use servers.
-func leaky(seen *logs) map[string]*redis.Options {
+// loggingOptions is the ways to use servers.
+func loggingOptions(seen *logBuffer) map[string]*redis.Options {
 	log := slog.New(slog.NewJSONHandler(seen, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	return map[string]*redis.Options{
 		"fenced": {Logger: log}, // by scripts and native commands
@@ -109,12 +109,12 @@ func leaky(seen *logs) map[string]*redis.Options {
 	}
 }
 
-// tellsAll goes through what can happen, on one server and on a quorum.
-func tellsAll(t *testing.T, seen *logs, servers []*redistest.Server, o *redis.Options) {
+// recordAllScenarios goes through what can happen, on one server and on a quorum.
+func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Server, o *redis.Options) {
 	client := func(s *redistest.Server, password string) goredis.UniversalClient {
 		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, Password: password, ReadTimeout: 200 * time.Millisecond, MaxRetries: -1, DialerRetries: 1})
 		t.Cleanup(func() { c.Close() })
-		c.AddHook(tracer{seen})
+		c.AddHook(tracingHook{seen})
 		return c
 	}
 	for _, password := range []string{secretPassword, "sesame-but-wrong", ""} {
@@ -122,14 +122,14 @@ func tellsAll(t *testing.T, seen *logs, servers []*redistest.Server, o *redis.Op
 		for _, s := range servers {
 			clients = append(clients, client(s, password))
 		}
-		tellsVerbs(t, seen, overWith(t, clients[0], o), clients[0])
+		recordVerbErrors(t, seen, backendOwningWith(t, clients[0], o), clients[0])
 		q, err := redis.NewQuorum(clients, o)
 		if err != nil {
 			t.Fatal(err)
 		}
 		fmt.Fprintln(seen, q.DeclareNew(t.Context()))
-		tellsVerbs(t, seen, q, clients[0])
-		closeWithin(t, q)
+		recordVerbErrors(t, seen, q, clients[0])
+		mustClose(t, q)
 		for _, u := range []string{"redis://:" + password + "@" + servers[0].Addr, "redis+cluster://:" + password + "@" + servers[0].Addr, "redis+sentinel://:" + password + "@" + servers[0].Addr + "/x"} {
 			b, err := redis.Open(t.Context(), o, u)
 			fmt.Fprintln(seen, err)
@@ -138,17 +138,17 @@ func tellsAll(t *testing.T, seen *logs, servers []*redistest.Server, o *redis.Op
 			}
 		}
 	}
-	b := overWith(t, client(servers[0], secretPassword), o)
+	b := backendOwningWith(t, client(servers[0], secretPassword), o)
 	servers[0].Freeze()
-	tellsVerbs(t, seen, b, nil)
+	recordVerbErrors(t, seen, b, nil)
 	servers[0].Kill()
-	tellsVerbs(t, seen, b, nil)
+	recordVerbErrors(t, seen, b, nil)
 	servers[0].Restart()
 }
 
-// tellsVerbs calls all verbs in all states of the key, and writes down how each
+// recordVerbErrors calls all verbs in all states of the key, and writes down how each
 // ends.
-func tellsVerbs(t *testing.T, seen *logs, b redis.Closer, admin goredis.UniversalClient) {
+func recordVerbErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin goredis.UniversalClient) {
 	ctx := t.Context()
 	tell := func(what string, err error) { fmt.Fprintf(seen, "%s: %v | %+v | %#v | %q\n", what, err, err, err, err) }
 	dead, cancel := context.WithCancel(ctx)
@@ -199,9 +199,9 @@ func tellsVerbs(t *testing.T, seen *logs, b redis.Closer, admin goredis.Universa
 func TestErrorOfAServerWithoutEvalshaHasNoOwner(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, unordered := range []bool{false, true} {
-			b := silent(t, defaultClient(t, s.Addr), redis.Options{Unordered: unordered})
-			l := lease("k", time.Second)
-			for op, call := range verbs(b, l) {
+			b := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{Unordered: unordered})
+			l := newLease("k", time.Second)
+			for op, call := range callsByVerb(b, l) {
 				_ = call(t.Context()) // the first call sends the script's text
 				err := call(t.Context())
 				if op == "acquire" { // the others may need no script

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
-var sourceScript = goredis.NewScript(lua("source"))
+var sourceScript = goredis.NewScript(loadLua("source"))
 
 // Tokens draws fencing tokens from counters on a server. It is a fencing.Source for locks that are
 // stored elsewhere and have no tokens. It is safe for concurrent use, by any number of processes. A
@@ -28,10 +28,10 @@ var sourceScript = goredis.NewScript(lua("source"))
 //
 // On a server where scripts are forbidden, a draw is a transaction (WATCH).
 type Tokens struct {
-	client goredis.UniversalClient
-	sender *client.Client // names the server and explains errors; no draw goes through it
-	plain  atomic.Bool    // scripts are forbidden
-	drawn  atomic.Bool    // a draw has succeeded, so the client fits its server
+	client    goredis.UniversalClient
+	sender    *client.Client // names the server and explains errors; no draw goes through it
+	noScripts atomic.Bool    // scripts are forbidden
+	drawn     atomic.Bool    // a draw has succeeded, so the client fits its server
 }
 
 // NewTokens returns Tokens that use c. It sends nothing itself. The client may have any settings: a
@@ -63,7 +63,7 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 			return token, nil
 		}
 	}
-	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.sender.Name, Err: mark(t.explain(ctx, err))}
+	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.sender.Name, Err: classifyError(t.explain(ctx, err))}
 }
 
 // explain adds to the error of a draw what to do about it, if that is known.
@@ -77,19 +77,19 @@ func (t *Tokens) explain(ctx context.Context, err error) error {
 }
 
 func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (backend.Token, error) {
-	if t.plain.Load() {
-		return t.drawPlainly(ctx, key, floor)
+	if t.noScripts.Load() {
+		return t.drawInTransaction(ctx, key, floor)
 	}
 	keys := []string{sourceKey(key)}
-	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), counterLife.Milliseconds()).Text()
+	text, err := sourceScript.Run(ctx, client.Pinning(t.client), keys, int64(floor), heldCounterMargin.Milliseconds()).Text()
 	switch {
 	case goredis.HasErrorPrefix(err, "NOPERM"), goredis.HasErrorPrefix(err, "unknown command"), isDeniedInScript(err):
-		token, plainErr := t.drawPlainly(ctx, key, floor)
+		token, plainErr := t.drawInTransaction(ctx, key, floor)
 		if plainErr == nil {
-			t.plain.Store(true)
+			t.noScripts.Store(true)
 		} else if isDeniedInScript(err) && client.IsRefusal(plainErr) {
 			// The transaction was refused too. Report the script's error, since the script lacks fewer rights.
-			return 0, explainDeniedInScript(err, lua("source"), false)
+			return 0, explainDeniedInScript(err, loadLua("source"), false)
 		}
 		return token, plainErr
 	case err != nil:
@@ -97,14 +97,14 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 	}
 	token, err := strconv.ParseUint(text, 10, 64)
 	if err != nil || token == 0 || token > uint64(backend.MaxToken) || backend.Token(token) < floor {
-		return 0, fmt.Errorf("%w: a malformed token, or one below the floor", errReply)
+		return 0, fmt.Errorf("%w: a malformed token, or one below the floor", errUnexpectedReply)
 	}
 	return backend.Token(token), nil
 }
 
-// drawPlainly does what the script does, with a transaction. It retries if another client drew a
+// drawInTransaction does what the script does, with a transaction. It retries if another client drew a
 // token between the read of the counter and the write.
-func (t *Tokens) drawPlainly(ctx context.Context, key string, floor backend.Token) (token backend.Token, err error) {
+func (t *Tokens) drawInTransaction(ctx context.Context, key string, floor backend.Token) (token backend.Token, err error) {
 	counter := sourceKey(key)
 	for {
 		err = t.client.Watch(ctx, func(tx *goredis.Tx) error {
@@ -124,7 +124,7 @@ func (t *Tokens) drawPlainly(ctx context.Context, key string, floor backend.Toke
 			now := clock.UnixMicro()
 			next := max(last+1, now, int64(floor))
 			_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
-				p.Set(ctx, counter, next, time.Duration(next-now)*time.Microsecond+counterLife)
+				p.Set(ctx, counter, next, time.Duration(next-now)*time.Microsecond+heldCounterMargin)
 				return nil
 			})
 			token = backend.Token(next)

@@ -29,7 +29,7 @@ func newTokens(t testing.TB, c goredis.UniversalClient) *redis.Tokens {
 	return s
 }
 
-func draw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backend.Token {
+func mustDraw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backend.Token {
 	t.Helper()
 	got, err := s.Next(t.Context(), key, floor)
 	if err != nil {
@@ -38,8 +38,8 @@ func draw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) backen
 	return got
 }
 
-// counterOf is the one key that Tokens keeps for a key.
-func counterOf(t *testing.T, c *goredis.Client) string {
+// onlyCounterKey is the one key that Tokens keeps for a key.
+func onlyCounterKey(t *testing.T, c *goredis.Client) string {
 	t.Helper()
 	keys, err := c.Keys(t.Context(), "*").Result()
 	if err != nil || len(keys) != 1 {
@@ -49,32 +49,32 @@ func counterOf(t *testing.T, c *goredis.Client) string {
 }
 
 func TestTokensRiseByTheServersClock(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		tokens := newTokens(t, c)
 		now, err := c.Time(t.Context()).Result()
 		if err != nil {
 			t.Fatal(err)
 		}
-		last := draw(t, tokens, "k", 0)
+		last := mustDraw(t, tokens, "k", 0)
 		if last < backend.Token(now.UnixMicro()) {
 			t.Errorf("the first token is %d, want at least the server's clock, %d", last, now.UnixMicro())
 		}
 		for range 20 {
-			got := draw(t, tokens, "k", last-5)
+			got := mustDraw(t, tokens, "k", last-5)
 			if got <= last {
 				t.Errorf("token %d after %d", got, last)
 			}
 			last = got
 		}
-		life, err := c.PTTL(t.Context(), counterOf(t, c)).Result()
+		life, err := c.PTTL(t.Context(), onlyCounterKey(t, c)).Result()
 		if err != nil || life > 24*time.Hour || life < 23*time.Hour {
 			t.Errorf("the counter lives for %v, %v; want a day", life, err)
 		}
 		if err := c.FlushAll(t.Context()).Err(); err != nil {
 			t.Fatal(err)
 		}
-		if got := draw(t, tokens, "k", 0); got <= last {
+		if got := mustDraw(t, tokens, "k", 0); got <= last {
 			t.Errorf("token %d after the counter was lost, want more than %d", got, last)
 		}
 	})
@@ -83,24 +83,24 @@ func TestTokensRiseByTheServersClock(t *testing.T) {
 // What floors have pushed ahead of the clock must not be forgotten before the
 // clock is there.
 func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		tokens := newTokens(t, c)
 		year := 365 * 24 * time.Hour
 		ahead := backend.Token(time.Now().Add(year).UnixMicro())
 		for i, floor := range []backend.Token{ahead, 0, ahead, ahead + 3, 0} {
 			want := ahead + []backend.Token{0, 1, 2, 3, 4}[i]
-			if got := draw(t, tokens, "k", floor); got != want {
+			if got := mustDraw(t, tokens, "k", floor); got != want {
 				t.Errorf("Next(%d) = %d, want %d", floor, got, want)
 			}
 		}
-		counter := counterOf(t, c)
+		counter := onlyCounterKey(t, c)
 		life, err := c.PTTL(t.Context(), counter).Result()
 		if err != nil || life < year || life > year+25*time.Hour {
 			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
 		}
 		for want := backend.MaxToken - 2; want <= backend.MaxToken; want++ {
-			if got := draw(t, tokens, "k", backend.MaxToken-2); got != want {
+			if got := mustDraw(t, tokens, "k", backend.MaxToken-2); got != want {
 				t.Errorf("near the end: %d, want %d", got, want)
 			}
 		}
@@ -119,13 +119,13 @@ func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
 }
 
 func TestTokensOfManyProcessesAreUnique(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		unique(t, func() goredis.UniversalClient { return defaultClient(t, s.Addr) })
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		wantUniqueTokens(t, func() goredis.UniversalClient { return defaultClient(t, s.Addr) })
 	})
 }
 
-// unique has four processes draw for one key.
-func unique(t *testing.T, client func() goredis.UniversalClient) {
+// wantUniqueTokens has four processes draw for one key.
+func wantUniqueTokens(t *testing.T, client func() goredis.UniversalClient) {
 	var mu sync.Mutex
 	seen := make(map[backend.Token]bool)
 	var wg sync.WaitGroup
@@ -147,8 +147,8 @@ func unique(t *testing.T, client func() goredis.UniversalClient) {
 	wg.Wait()
 }
 
-// scriptless is a client that may not send scripts.
-func scriptless(t *testing.T, s *redistest.Server, edits ...func(*goredis.Options)) *goredis.Client {
+// noScriptsClient is a client that may not send scripts.
+func noScriptsClient(t *testing.T, s *redistest.Server, edits ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
 	rights := []any{"ACL", "SETUSER", "plain", "on", ">secret", "~*", "+@all", "-@scripting"}
 	if err := s.Client().Do(t.Context(), rights...).Err(); err != nil {
@@ -157,16 +157,16 @@ func scriptless(t *testing.T, s *redistest.Server, edits ...func(*goredis.Option
 	return defaultClient(t, s.Addr, append(edits, func(o *goredis.Options) { o.Username, o.Password = "plain", "secret" })...)
 }
 
-func TestTokensWithoutScripts(t *testing.T) {
+func TestTokensWorkWithoutScripts(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		s := redistest.Start(t, f, 1)[0]
-		with, without := newTokens(t, s.Client()), newTokens(t, scriptless(t, s))
+		with, without := newTokens(t, s.Client()), newTokens(t, noScriptsClient(t, s))
 		var last backend.Token
 		for range 5 {
 			for _, tokens := range []*redis.Tokens{with, without} {
-				got := draw(t, tokens, "k", 0)
+				got := mustDraw(t, tokens, "k", 0)
 				if got <= last {
 					t.Errorf("token %d after %d", got, last)
 				}
@@ -179,16 +179,16 @@ func TestTokensWithoutScripts(t *testing.T) {
 		year := 365 * 24 * time.Hour
 		ahead := backend.Token(time.Now().Add(year).UnixMicro())
 		for _, want := range []backend.Token{ahead, ahead + 1, ahead + 2} {
-			if got := draw(t, without, "k", ahead); got != want {
+			if got := mustDraw(t, without, "k", ahead); got != want {
 				t.Errorf("token %d, want %d", got, want)
 			}
 		}
 		c := s.Client()
-		counter := counterOf(t, c)
+		counter := onlyCounterKey(t, c)
 		if life, err := c.PTTL(t.Context(), counter).Result(); err != nil || life < year || life > year+25*time.Hour {
 			t.Errorf("the counter lives for %v, %v; want a year and a day", life, err)
 		}
-		draw(t, without, "k", backend.MaxToken)
+		mustDraw(t, without, "k", backend.MaxToken)
 		if got, err := without.Next(t.Context(), "k", 0); err == nil {
 			t.Errorf("after the last token: %d, want an error", got)
 		}
@@ -206,21 +206,21 @@ func TestTokensWithoutScriptsAreUnique(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		s := redistest.Start(t, f, 1)[0]
-		unique(t, func() goredis.UniversalClient { return scriptless(t, s) })
+		wantUniqueTokens(t, func() goredis.UniversalClient { return noScriptsClient(t, s) })
 	})
 }
 
 // A client that sends a draw again leaves a gap.
-func TestTokensOverALinkThatLosesReplies(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestTokensLeaveAGapAfterALostReply(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		tokens := newTokens(t, defaultClient(t, p.Addr))
 		ahead := backend.Token(time.Now().Add(time.Hour).UnixMicro())
-		if got := draw(t, tokens, "k", ahead); got != ahead {
+		if got := mustDraw(t, tokens, "k", ahead); got != ahead {
 			t.Fatalf("token %d, want %d", got, ahead)
 		}
 		lost := p.LoseReply(1, "evalsha")
-		if got := draw(t, tokens, "k", 0); got != ahead+2 {
+		if got := mustDraw(t, tokens, "k", 0); got != ahead+2 {
 			t.Errorf("token %d of a draw that was sent twice, want %d", got, ahead+2)
 		}
 		<-lost
@@ -269,7 +269,7 @@ func TestConformanceFencedByAnotherServer(t *testing.T) {
 	servers := redistest.Start(t, f, 2)
 	fence := fencing.Middleware(newTokens(t, servers[1].Client()))
 	open := func(t testing.TB) backend.Backend {
-		return fence(over(t, goredis.NewClient(patientOptions(servers[0].Addr))))
+		return fence(backendOwning(t, goredis.NewClient(patientOptions(servers[0].Addr))))
 	}
 	conformance.Run(t, relaxForMiniredis(conformance.Harness{
 		New:  open,

@@ -28,7 +28,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 }
 
 // acquireResult turns the reply to an attempt into the result of Acquire.
-func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *secret, r reply, err error) (backend.Lease, error) {
+func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *secretArg, r reply, err error) (backend.Lease, error) {
 	if err == nil && r.outcome == lockTaken {
 		b.server.contended.noteClock(want.Key, r.time)
 	} else if err == nil && want.Ticket != "" {
@@ -36,18 +36,18 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 	}
 	switch {
 	case err != nil:
-		failed := b.wrap(ctx, "acquire", want.Key, err)
+		failed := b.wrapError(ctx, "acquire", want.Key, err)
 		if b.server.RefusesHello(ctx, err) {
 			failed.Err = fmt.Errorf("%w: %w", client.ErrNoHello, err)
 		} else if explained := explainMisfit(ctx, b.server.Client, err); explained != nil {
-			failed.Err = mark(explained)
+			failed.Err = classifyError(explained)
 		}
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, b.explainQuarantine(failed)
 	case r.quarantined != nil:
-		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, r.quarantined)
+		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, r.quarantined)
 	case r.outcome == succeeded && r.token < want.Token && !r.shared:
-		return backend.Lease{}, b.wrap(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errReply))
+		return backend.Lease{}, b.wrapError(ctx, "acquire", want.Key, fmt.Errorf("%w: a token below the floor", errUnexpectedReply))
 	case r.outcome == succeeded:
 		want.Token = r.token
 		want.First = r.first
@@ -55,10 +55,10 @@ func (b *Backend) acquireResult(ctx context.Context, want backend.Lease, value *
 		return want, nil
 	}
 	seen := backend.Lease{Key: want.Key, TTL: max(r.left, 0), Token: r.token, Shared: r.shared}
-	return seen, b.wrap(ctx, "acquire", want.Key, b.refuse(want, b.heldError(ctx, want.Key, r)))
+	return seen, b.wrapError(ctx, "acquire", want.Key, b.endRefusedAttempt(want, b.heldError(ctx, want.Key, r)))
 }
 
-func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret) (reply, error) {
+func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	return s.runAcquire(ctx, want, value, "")
 }
 
@@ -67,12 +67,12 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 //
 // The client proposes the start of the attempt as the token. The script takes the proposal if it is above the key's
 // last token and near the server's clock, so the nodes of a quorum usually grant the same token at once.
-func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secret, entry string) (r reply, err error) {
+func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secretArg, entry string) (r reply, err error) {
 	want = want.Started()
-	if s.mayShare(ctx) {
+	if s.mayShareScript(ctx) {
 		if p := s.acquirePart(want, value); p != nil {
 			sent := time.Now()
-			s.share(ctx, p)
+			s.sendShared(ctx, p)
 			if p.decided() {
 				return s.acquireReply(p, want, sent)
 			}
@@ -82,8 +82,8 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 		want.TTL.Milliseconds(),
 		want.Start.UnixMicro(),
 		int64(want.Token), // the floor
-		s.reachArg,
-		(want.TTL + counterLife).Milliseconds(), // when the counter expires
+		s.clockReachArg,
+		(want.TTL + heldCounterMargin).Milliseconds(), // when the counter expires
 	}
 	keys := append(make([]string, 0, 7), want.Key, counterKey(want.Key), tombstonesKey(want.Key), parkKey(want.Key))
 	switch {
@@ -96,8 +96,8 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	default:
 		r, err = s.runScript(ctx, acquireScript, keys, value, args...)
 	}
-	if r.outcome == asProposed && !s.isInReach(want, r.time) {
-		return reply{}, fmt.Errorf("%w: a number that is not the time of a grant", errReply)
+	if r.outcome == grantedAsProposed && !s.acceptsProposal(want, r.time) {
+		return reply{}, fmt.Errorf("%w: a number that is not the time of a grant", errUnexpectedReply)
 	}
 	return r.withProposal(want), err
 }
@@ -105,29 +105,29 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 // clockReach is the largest distance of a proposed token from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 
-// isInReach reports whether a server whose clock shows serverTime may accept the token that want proposes.
-func (s *server) isInReach(want backend.Lease, serverTime time.Time) bool {
+// acceptsProposal reports whether a server whose clock shows serverTime may accept the token that want proposes.
+func (s *server) acceptsProposal(want backend.Lease, serverTime time.Time) bool {
 	proposed := time.UnixMicro(want.Start.UnixMicro())
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }
 
-// withProposal turns the outcome asProposed into an ordinary grant, with the token that the client proposed.
+// withProposal turns the outcome grantedAsProposed into an ordinary grant, with the token that the client proposed.
 func (r reply) withProposal(want backend.Lease) reply {
-	if r.outcome == asProposed {
+	if r.outcome == grantedAsProposed {
 		r.outcome = succeeded
 		r.token = backend.Token(want.Start.UnixMicro())
 	}
 	return r
 }
 
-// refuse ends an attempt that the server has refused, and returns its error. If another copy of the
+// endRefusedAttempt ends an attempt that the server has refused, and returns its error. If another copy of the
 // request may still arrive, refuse releases the attempt, since that copy may be granted and callers do
 // not release what was refused.
 //
 // A node of a quorum does not release the attempt. The quorum may win the lease on its other nodes, and the
 // tombstone of the release would keep the lease from this node. The node only reports that the request was sent
 // again, and the quorum releases it when the attempt fails or the hold ends.
-func (b *Backend) refuse(want backend.Lease, refusal error) error {
+func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 	owners := &b.server.owners
 	if !owners.state(want).strayAcquire {
 		owners.drop(want)
@@ -153,7 +153,7 @@ func (b *Backend) heldError(ctx context.Context, key string, r reply) error {
 	if r.left >= 0 || r.outcome != lockTaken {
 		return backend.ErrHeld
 	}
-	if !b.warned.Swap(true) {
+	if !b.warnedNoExpiry.Swap(true) {
 		b.log.WarnContext(ctx, "distmutex: a lock can't be acquired", "key", key, "server", b.Name(), "error", errNoExpiry)
 	}
 	return fmt.Errorf("%w: %w", backend.ErrHeld, errNoExpiry)

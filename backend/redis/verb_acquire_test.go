@@ -16,10 +16,10 @@ import (
 )
 
 func TestLockIsAPlainString(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
-		held := mustAcquire(t, b, lease("orders/42", 20*time.Second))
+		held := mustAcquire(t, b, newLease("orders/42", 20*time.Second))
 		if got := ownerOf(c, "orders/42"); got != held.Owner {
 			t.Error("the value of the key is not the owner")
 		}
@@ -30,19 +30,19 @@ func TestLockIsAPlainString(t *testing.T) {
 			t.Errorf("got a counter that lives for %v, want a day beyond the term", got)
 		}
 		mustRelease(t, b, held)
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("after the release there are %q", got)
 		}
 	})
 }
 
 func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		const del = `if redis.call("get",KEYS[1]) == ARGV[1] then return redis.call("del",KEYS[1]) else return 0 end`
 
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		if ok := c.SetNX(ctx, "k", "plain", time.Second).Val(); ok {
 			t.Error("a plain client got a key that is held")
 		}
@@ -54,7 +54,7 @@ func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
 		if ok := c.SetNX(ctx, "k", "plain", 5*time.Second).Val(); !ok {
 			t.Fatal("a plain client did not get a free key")
 		}
-		seen, err := b.Acquire(ctx, lease("k", 10*time.Second))
+		seen, err := b.Acquire(ctx, newLease("k", 10*time.Second))
 		if !errors.Is(err, backend.ErrHeld) || seen.TTL <= 0 || seen.TTL > 5*time.Second || seen.Token != held.Token || seen.Owner != "" {
 			t.Errorf("got %v, %v left, token %d; want ErrHeld, 5s, %d", err, seen.TTL, seen.Token, held.Token)
 		}
@@ -64,16 +64,16 @@ func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
 		if n, _ := c.Eval(ctx, del, []string{"k"}, "plain").Int(); n != 1 {
 			t.Error("a plain client could not release its own lock")
 		}
-		next := mustAcquire(t, b, lease("k", 10*time.Second))
+		next := mustAcquire(t, b, newLease("k", 10*time.Second))
 		if next.Token <= held.Token {
 			t.Errorf("token %d after %d", next.Token, held.Token)
 		}
 	})
 }
 
-// startsAnew checks that another acquire of one's own key, for 20 s, starts its
+// wantTermRestarts checks that another acquire of one's own key, for 20 s, starts its
 // term anew and never shortens it.
-func startsAnew(t *testing.T, c *goredis.Client, again func()) {
+func wantTermRestarts(t *testing.T, c *goredis.Client, again func()) {
 	t.Helper()
 	ctx := t.Context()
 	c.PExpire(ctx, "k", 10*time.Second)
@@ -94,13 +94,13 @@ func startsAnew(t *testing.T, c *goredis.Client, again func()) {
 }
 
 func TestRepeatedAcquireIsOneAcquire(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		b := newBackend(t, c)
-		want := lease("k", 20*time.Second)
+		want := newLease("k", 20*time.Second)
 		first := mustAcquire(t, b, want)
 
-		startsAnew(t, c, func() {
+		wantTermRestarts(t, c, func() {
 			if again := mustAcquire(t, b, want); again.Token != first.Token {
 				t.Errorf("the token moved from %d to %d", first.Token, again.Token)
 			}
@@ -114,10 +114,10 @@ func TestRepeatedAcquireIsOneAcquire(t *testing.T) {
 }
 
 func TestRenewAssertsTheToken(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
-		ahead := lease("k", 20*time.Second)
+		ahead := newLease("k", 20*time.Second)
 		ahead.Token = backend.Token(time.Now().Add(time.Hour).UnixMicro())
 		held := mustAcquire(t, b, ahead)
 		c.Del(ctx, redis.CounterKey("k")) // as eviction does
@@ -129,17 +129,17 @@ func TestRenewAssertsTheToken(t *testing.T) {
 			t.Errorf("the term did not start anew: %v left", left)
 		}
 		mustRelease(t, b, held)
-		if next := mustAcquire(t, b, lease("k", time.Second)); next.Token <= held.Token {
+		if next := mustAcquire(t, b, newLease("k", time.Second)); next.Token <= held.Token {
 			t.Errorf("token %d after %d", next.Token, held.Token)
 		}
 	})
 }
 
-func TestRenewOfWhatIsLostIsErrLostAndNoKey(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestRenewOfALostLockFailsAndCreatesNoKey(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
-		held := mustAcquire(t, b, lease("k", time.Second))
+		held := mustAcquire(t, b, newLease("k", time.Second))
 		c.Set(ctx, "k", held.Owner+"0", time.Second) // an owner is compared whole
 		if err := b.Renew(ctx, held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("stolen: got %v, want ErrLost", err)
@@ -148,7 +148,7 @@ func TestRenewOfWhatIsLostIsErrLostAndNoKey(t *testing.T) {
 		if err := b.Renew(ctx, held); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("gone: got %v, want ErrLost", err)
 		}
-		if got := locks(t, c); len(got) != 0 {
+		if got := lockKeys(t, c); len(got) != 0 {
 			t.Errorf("renewing made %q", got)
 		}
 	})
@@ -156,9 +156,9 @@ func TestRenewOfWhatIsLostIsErrLostAndNoKey(t *testing.T) {
 
 // A release that the client sent again finds no key, and must not report a loss.
 func TestReleaseOfAFreeKeyIsNilUntilTheTermEnds(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
 		mustRelease(t, b, held)
 		if err := b.Release(t.Context(), held); err != nil {
 			t.Errorf("repeated: got %v, want nil", err)
@@ -170,8 +170,8 @@ func TestReleaseOfAFreeKeyIsNilUntilTheTermEnds(t *testing.T) {
 	})
 }
 
-func TestScriptFlushBetweenAnyTwoCalls(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestEachVerbSurvivesAScriptFlush(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, c := newBackend(t, s.Client()), s.Client()
 		flush := func() {
 			if err := c.ScriptFlush(t.Context()).Err(); err != nil && err != goredis.Nil {
@@ -180,7 +180,7 @@ func TestScriptFlushBetweenAnyTwoCalls(t *testing.T) {
 		}
 		for range 3 {
 			flush()
-			held := mustAcquire(t, b, lease("k", 20*time.Second))
+			held := mustAcquire(t, b, newLease("k", 20*time.Second))
 			flush()
 			if err := b.Renew(t.Context(), held); err != nil {
 				t.Error(err)
@@ -199,10 +199,10 @@ func TestScriptFlushBetweenAnyTwoCalls(t *testing.T) {
 func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for _, unordered := range []bool{false, true} {
-			b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{Unordered: unordered})
-			warm(t, b)
+			b := newQuietBackend(t, redistest.NewClient(t, p.Addr), redis.Options{Unordered: unordered})
+			warmUp(t, b)
 			for _, arrivesFirst := range []bool{true, false} {
-				old := lease("k", 20*time.Second)
+				old := newLease("k", 20*time.Second)
 				old.Start = old.Start.Add(-time.Hour)
 				deliver := p.KeepBack(old.Owner)
 				if _, err := b.Acquire(t.Context(), old); err == nil {
@@ -213,8 +213,8 @@ func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 					deliver()
 				}
 				mustRelease(t, b, old)
-				if !deliver() || len(locks(t, direct)) > 0 {
-					t.Errorf("unordered: %v, the Acquire arrives first: %v: the locks are %q", unordered, arrivesFirst, locks(t, direct))
+				if !deliver() || len(lockKeys(t, direct)) > 0 {
+					t.Errorf("unordered: %v, the Acquire arrives first: %v: the locks are %q", unordered, arrivesFirst, lockKeys(t, direct))
 				}
 			}
 		}
@@ -226,8 +226,8 @@ func TestReleaseStopsAnAcquireOfAnyAge(t *testing.T) {
 func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, direct)
-		warm(t, b)
-		held, want := mustAcquire(t, other, lease("k", 30*time.Second)), lease("k", 30*time.Second)
+		warmUp(t, b)
+		held, want := mustAcquire(t, other, newLease("k", 30*time.Second)), newLease("k", 30*time.Second)
 		deliver := p.KeepBack(want.Owner)
 		if _, err := b.Acquire(t.Context(), want); err == nil || errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("the request was not kept back: %v", err)
@@ -241,21 +241,21 @@ func TestRefusedAttemptIsUndoneAfterAnOutage(t *testing.T) {
 			return direct.ZScore(t.Context(), redis.TombsKey("k"), redis.Unawaited+want.Owner).Err() == nil
 		})
 		mustRelease(t, other, held)
-		if !deliver() || len(locks(t, direct)) > 0 {
-			t.Errorf("the locks are %q", locks(t, direct))
+		if !deliver() || len(lockKeys(t, direct)) > 0 {
+			t.Errorf("the locks are %q", lockKeys(t, direct))
 		}
 	})
 }
 
 // Counts stand in for processor time, which a busy machine can't measure.
-func TestCostOfAFreeCycle(t *testing.T) {
+func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
 	const cycles, maxAllocations, maxCommands = 200, 50, 8 // commands include those of scripts
 	s, ctx := redistest.Start(t, redistest.Redis8, 1)[0], t.Context()
 	b, err := redis.Open(ctx, &redis.Options{MaxTTL: time.Hour}, "redis://"+s.Addr+"?read_timeout=1m&dial_timeout=1m")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closeWithin(t, b)
+	defer mustClose(t, b)
 	session, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour})
 	if err != nil {
 		t.Fatal(err)
@@ -281,7 +281,7 @@ func TestCostOfAFreeCycle(t *testing.T) {
 	for range cycles {
 		cycle()
 	}
-	for _, n := range stats(t, admin) {
+	for _, n := range commandCounts(t, admin) {
 		commands += n
 	}
 	commands /= cycles // rounds off those of the test itself

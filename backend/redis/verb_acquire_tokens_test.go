@@ -11,9 +11,9 @@ import (
 )
 
 func TestRaiseMovesTheTokenAndIsNotClamped(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
-		want := lease("k", 5*time.Second)
+		want := newLease("k", 5*time.Second)
 		first := mustAcquire(t, b, want)
 
 		raise := want
@@ -30,7 +30,7 @@ func TestRaiseMovesTheTokenAndIsNotClamped(t *testing.T) {
 		}
 		mustRelease(t, b, last)
 		for want := last.Token + 1; want <= backend.MaxToken; want++ {
-			next := mustAcquire(t, b, lease("k", 20*time.Second))
+			next := mustAcquire(t, b, newLease("k", 20*time.Second))
 			if next.Token != want {
 				t.Errorf("got token %d, want %d", next.Token, want)
 			}
@@ -42,40 +42,40 @@ func TestRaiseMovesTheTokenAndIsNotClamped(t *testing.T) {
 			}
 			mustRelease(t, b, next)
 		}
-		refused(t, s, b, "after the last token")
+		wantAcquireError(t, s, b, "after the last token")
 	})
 }
 
-func TestCounterThatIsNoneIsAnError(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestMalformedCounterIsAnError(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, c)
 		for _, value := range []string{"9007199254740994", "9223372036854775807", "99999999999999999999", "x", "-5", "1.5", "", "1e3", "0x10", "nan", " 1"} {
 			c.Set(ctx, redis.CounterKey("k"), value, time.Minute)
-			refused(t, s, b, value)
+			wantAcquireError(t, s, b, value)
 		}
 		c.Del(ctx, redis.CounterKey("k"))
 		c.HSet(ctx, redis.CounterKey("k"), "a", "hash")
-		refused(t, s, b, "a hash")
+		wantAcquireError(t, s, b, "a hash")
 	})
 }
 
-// refused is an error that is no verdict, names the key and the server, and
+// wantAcquireError is an error that is no verdict, names the key and the server, and
 // leaves nothing behind.
-func refused(t *testing.T, s *redistest.Server, b *redis.Backend, why string) {
+func wantAcquireError(t *testing.T, s *redistest.Server, b *redis.Backend, why string) {
 	t.Helper()
-	_, err := b.Acquire(t.Context(), lease("k", time.Second))
+	_, err := b.Acquire(t.Context(), newLease("k", time.Second))
 	var e *backend.Error
 	if !errors.As(err, &e) || errors.Is(err, backend.ErrHeld) || e.Op != "acquire" || e.Key != "k" || e.Node != s.Addr {
 		t.Errorf("%s: got %v, want an error that names key and server", why, err)
 	}
-	if got := locks(t, s.Client()); len(got) != 0 {
+	if got := lockKeys(t, s.Client()); len(got) != 0 {
 		t.Errorf("%s: there are %q", why, got)
 	}
 }
 
 func TestClockOfAClientMovesTokensByAQuarterOfMaxTTLAtMost(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
 		const reach = backend.Token(30 * time.Second / 4 / time.Microsecond)
 		now := func() backend.Token { return backend.Token(time.Now().UnixMicro()) }
@@ -92,7 +92,7 @@ func TestClockOfAClientMovesTokensByAQuarterOfMaxTTLAtMost(t *testing.T) {
 			{"before 1970", time.Unix(-1, 0), -reach},
 			{"unset", time.Time{}, 0},
 		} {
-			l := lease("key of a clock "+tc.name, time.Second)
+			l := newLease("key of a clock "+tc.name, time.Second)
 			l.Start = tc.start
 			got := mustAcquire(t, b, l)
 			if d := got.Token - now() - tc.want; d < -slack || d > slack {
@@ -103,7 +103,7 @@ func TestClockOfAClientMovesTokensByAQuarterOfMaxTTLAtMost(t *testing.T) {
 }
 
 func TestTokensIncreaseOverExpiryStealWipeAndRestart(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		var last backend.Token
 		check := func(after string, l backend.Lease) {
@@ -114,25 +114,25 @@ func TestTokensIncreaseOverExpiryStealWipeAndRestart(t *testing.T) {
 			last = l.Token
 		}
 		b := newBackend(t, c)
-		hold := mustAcquire(t, b, lease("k", 20*time.Millisecond))
+		hold := mustAcquire(t, b, newLease("k", 20*time.Millisecond))
 		check("the start", hold)
 		eventually(t, "the key expires", func() bool { return c.Exists(ctx, "k").Val() == 0 })
-		hold = mustAcquire(t, b, lease("k", time.Second))
+		hold = mustAcquire(t, b, newLease("k", time.Second))
 		check("expiry", hold)
 		c.Set(ctx, "k", "thief", time.Second)
 		c.Del(ctx, "k")
-		hold = mustAcquire(t, b, lease("k", 20*time.Second))
+		hold = mustAcquire(t, b, newLease("k", 20*time.Second))
 		check("a steal", hold)
 		mustRelease(t, b, hold)
 		c.Del(ctx, redis.CounterKey("k"))
-		hold = mustAcquire(t, newBackend(t, c), lease("k", time.Second))
+		hold = mustAcquire(t, newBackend(t, c), newLease("k", time.Second))
 		check("the loss of the counter, on another client", hold)
 		s.Wipe()
-		hold = mustAcquire(t, b, lease("k", time.Second))
+		hold = mustAcquire(t, b, newLease("k", time.Second))
 		check("a wipe", hold)
 		if s.Flavour != redistest.Miniredis {
 			s.Restart()
-			hold = mustAcquire(t, b, lease("k", time.Second))
+			hold = mustAcquire(t, b, newLease("k", time.Second))
 			check("a restart", hold)
 		}
 	})

@@ -31,14 +31,14 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		return nil, err
 	}
 	if !b.Batches(b) {
-		return nil, b.wrap(ctx, "acquire", wants[0].Key, errors.ErrUnsupported)
+		return nil, b.wrapError(ctx, "acquire", wants[0].Key, errors.ErrUnsupported)
 	}
 	results := make([]backend.Result, len(wants))
 	acquire := func(ctx context.Context, i int) { results[i].Lease, results[i].Err = b.Acquire(ctx, wants[i]) }
 	ready := make([]int, 0, len(wants))
 	var delayed sync.WaitGroup
 	for i, want := range wants {
-		if b.server.owners.state(want).abandoned == nil {
+		if b.server.owners.state(want).abandonedDone == nil {
 			ready = append(ready, i)
 		} else {
 			// Acquire this lease by itself, so that the other leases don't wait for its owner's abandoned request.
@@ -63,14 +63,14 @@ func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	keys = b.cloneKeys(keys)
 	stamps, err := b.probe(ctx, keys)
 	if err != nil {
-		return nil, b.wrap(ctx, "probe", keys[0], err)
+		return nil, b.wrapError(ctx, "probe", keys[0], err)
 	}
 	return stamps, nil
 }
 
 // mayProbe reports whether the server is expected to accept one MGET for keys.
 func (s *server) mayProbe(keys []string) bool {
-	if refused := s.mgetRefused.Load(); refused != nil && time.Since(*refused) < probePause {
+	if refused := s.mgetRefusedAt.Load(); refused != nil && time.Since(*refused) < probePause {
 		return false
 	}
 	inOtherSlot := func(key string) bool { return keySlot(key) != keySlot(keys[0]) }
@@ -91,19 +91,19 @@ func (b *Backend) probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 		args = append(args, key)
 	}
 	cmd := redactedMGet{goredis.NewSliceCmd(ctx, args...)}
-	if err := s.read(ctx, keys[0], cmd); err != nil {
+	if err := s.readOnPrimary(ctx, keys[0], cmd); err != nil {
 		return nil, err
 	}
 	values, err := cmd.Result()
 	switch {
-	case isMissing(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the server refuses MGET itself, not a key
+	case isCommandUnsupported(err) && strings.Contains(strings.ToLower(err.Error()), "mget"), // the server refuses MGET itself, not a key
 		client.IsReply(err) && strings.Contains(err.Error(), "CROSSSLOT"): // the client's one address leads to a cluster
-		s.mgetRefused.Store(new(time.Now()))
+		s.mgetRefusedAt.Store(new(time.Now()))
 		return nil, fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 	case err != nil:
 		return nil, err
 	case len(values) != len(keys):
-		return nil, fmt.Errorf("%w: %d values for %d locks", errReply, len(values), len(keys))
+		return nil, fmt.Errorf("%w: %d values for %d locks", errUnexpectedReply, len(values), len(keys))
 	}
 	stamps := make([]backend.Stamp, len(keys))
 	for i, value := range values {
@@ -120,8 +120,8 @@ var stampSeed = maphash.MakeSeed()
 // stampOf returns the stamp of a lock's value. It ignores the mark, and the node's number that a
 // quorum appends to an owner, so one holder has the same stamp on all nodes.
 func stampOf(value string) backend.Stamp {
-	owner := strings.TrimPrefix(value, unawaited)
-	if strings.HasPrefix(owner, placeholder) {
+	owner := strings.TrimPrefix(value, unawaitedMark)
+	if strings.HasPrefix(owner, readersPrefix) {
 		owner, _, _ = strings.Cut(owner, " ") // keep only the readers' token, since the rest changes during a hold
 	}
 	if shared, ok := strings.CutSuffix(strings.TrimRight(owner, "0123456789"), "/"); ok {

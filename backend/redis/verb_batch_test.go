@@ -25,17 +25,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// leases returns attempts at n keys.
-func leases(prefix string, n int) (wants []backend.Lease) {
+// newLeases returns attempts at n keys.
+func newLeases(prefix string, n int) (wants []backend.Lease) {
 	for i := range n {
-		wants = append(wants, lease(fmt.Sprint(prefix, i), 30*time.Second))
+		wants = append(wants, newLease(fmt.Sprint(prefix, i), 30*time.Second))
 	}
 	return wants
 }
 
 // longLeases is like leases, with terms that no test outlasts. It needs a MaxTTL of an hour.
 func longLeases(prefix string, n int) []backend.Lease {
-	wants := leases(prefix, n)
+	wants := newLeases(prefix, n)
 	for i := range wants {
 		wants[i].TTL = time.Hour
 	}
@@ -64,7 +64,7 @@ func mustAcquireBatch(t *testing.T, b backend.Backend, wants []backend.Lease) (h
 
 // scriptsRun returns how many scripts a server has run since its statistics were reset.
 func scriptsRun(t *testing.T, c *goredis.Client) int {
-	ran := stats(t, c)
+	ran := commandCounts(t, c)
 	return ran["eval"] + ran["evalsha"]
 }
 
@@ -75,19 +75,19 @@ func withAndWithoutSharing(t *testing.T, test func(t *testing.T, o redis.Options
 	}
 }
 
-// acquireTrips is a hook that counts the requests with acquires, and the most locks in a script.
-type acquireTrips struct {
-	limit
-	trips, mostKeys atomic.Int64
+// roundTripCounter is a hook that counts the requests with acquires, and the most locks in a script.
+type roundTripCounter struct {
+	timeoutHook
+	trips, maxKeys atomic.Int64
 }
 
-func (a *acquireTrips) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (a *roundTripCounter) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		scripts := false
 		for _, cmd := range cmds {
 			if strings.HasPrefix(cmd.Name(), "eval") {
 				scripts = true
-				a.mostKeys.Store(max(a.mostKeys.Load(), int64(cmd.Args()[2].(int))))
+				a.maxKeys.Store(max(a.maxKeys.Load(), int64(cmd.Args()[2].(int))))
 			}
 		}
 		if scripts {
@@ -100,13 +100,13 @@ func (a *acquireTrips) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 // No request can prove that an address is one server, so by default no script names two locks.
 func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		c, admin, seen := defaultClient(t, s.Addr), s.Client(), new(acquireTrips)
+		c, admin, seen := defaultClient(t, s.Addr), s.Client(), new(roundTripCounter)
 		c.AddHook(seen)
 		b := newBackend(t, c)
 		b.AlwaysBusy()
 		batch := func(prefix string, trips int64) {
 			t.Helper()
-			wants := leases(prefix, backend.MaxBatch)
+			wants := newLeases(prefix, backend.MaxBatch)
 			wants[7].Token = backend.MaxToken / 2
 			seen.trips.Store(0)
 			mustAcquireBatch(t, b, wants)
@@ -118,17 +118,17 @@ func TestBatchIsOnePipelineOfSingleScripts(t *testing.T) {
 		batch("second", 1)
 		admin.ScriptFlush(t.Context())
 		batch("flushed", 2)
-		if got := seen.mostKeys.Load(); got != 4 {
+		if got := seen.maxKeys.Load(); got != 4 {
 			t.Errorf("a script has %d keys, want the 4 of one lock", got)
 		}
 	})
 }
 
 // An owner waits for its own abandoned request, and the other leases of its batch don't.
-func TestBatchWithAnOwnerThatHasToWait(t *testing.T) {
+func TestBatchIsNotDelayedByOneOwnersAbandonedRequest(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		wants, admin := leases("k", 3), s.Client()
-		c, held := defaultClient(t, s.Addr), &keyStall{key: wants[0].Key, arrived: make(chan struct{}, 2), release: make(chan struct{})}
+		wants, admin := newLeases("k", 3), s.Client()
+		c, held := defaultClient(t, s.Addr), &keyStallHook{key: wants[0].Key, arrived: make(chan struct{}, 2), release: make(chan struct{})}
 		c.AddHook(held)
 		b := newBackend(t, c)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -149,14 +149,14 @@ func TestBatchWithAnOwnerThatHasToWait(t *testing.T) {
 	})
 }
 
-// keyStall is a hook that holds back the replies to the pipelines with a certain key.
-type keyStall struct {
-	limit
+// keyStallHook is a hook that holds back the replies to the pipelines with a certain key.
+type keyStallHook struct {
+	timeoutHook
 	key              string
 	arrived, release chan struct{}
 }
 
-func (s *keyStall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (s *keyStallHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		err := next(ctx, cmds)
 		if slices.ContainsFunc(cmds, func(cmd goredis.Cmder) bool { return slices.Contains(cmd.Args(), any(s.key)) }) {
@@ -169,7 +169,7 @@ func (s *keyStall) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis
 
 func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, admin := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour, Unsharded: true}), s.Client()
+		b, admin := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour, Unsharded: true}), s.Client()
 		for n, want := range map[int]int{100: 1, backend.MaxBatch: 2} {
 			admin.ConfigResetStat(t.Context())
 			wants := longLeases(fmt.Sprint(n, "-"), n)
@@ -181,25 +181,25 @@ func TestBatchIsSplitIntoBoundedScripts(t *testing.T) {
 			if got := scriptsRun(t, admin); got != want {
 				t.Errorf("%d locks took %d scripts, want %d", n, got, want)
 			}
-			wantStats(t, admin, map[string]int{"time": want, "zscore": 0})
+			wantCommandCounts(t, admin, map[string]int{"time": want, "zscore": 0})
 		}
 
 		admin.ScriptFlush(t.Context())
 		admin.ConfigResetStat(t.Context())
-		mustAcquireBatch(t, b, leases("flushed", 10))
-		wantStats(t, admin, map[string]int{"evalsha": 1, "eval": 1})
+		mustAcquireBatch(t, b, newLeases("flushed", 10))
+		wantCommandCounts(t, admin, map[string]int{"evalsha": 1, "eval": 1})
 	})
 }
 
 func TestBadKeysOfABatchDoNotFailTheOthers(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
-		everywhere(t, func(t *testing.T, s *redistest.Server) {
-			b, admin, ctx := silent(t, s.Client(), o), s.Client(), t.Context()
-			wants := leases("k", 10)
+		onEachServer(t, func(t *testing.T, s *redistest.Server) {
+			b, admin, ctx := newQuietBackend(t, s.Client(), o), s.Client(), t.Context()
+			wants := newLeases("k", 10)
 			admin.SAdd(ctx, wants[0].Key, 1)
 			admin.Set(ctx, redis.CounterKey(wants[1].Key), "no number", 0)
 			wants[2].TTL = time.Hour
-			holder := mustAcquire(t, b, lease(wants[3].Key, 20*time.Second))
+			holder := mustAcquire(t, b, newLease(wants[3].Key, 20*time.Second))
 			mustRelease(t, b, wants[4]) // a tombstone
 			repeated := mustAcquire(t, b, wants[5])
 			wants[6].Token = backend.MaxToken / 2
@@ -230,13 +230,13 @@ func TestBadKeysOfABatchDoNotFailTheOthers(t *testing.T) {
 
 var errDenied = errors.New("denied")
 
-// denier is a hook that fails each command with a certain key, and sends the others.
-type denier struct {
-	limit
+// keyDenyingHook is a hook that fails each command with a certain key, and sends the others.
+type keyDenyingHook struct {
+	timeoutHook
 	key string
 }
 
-func (d *denier) denies(cmd goredis.Cmder) bool {
+func (d *keyDenyingHook) denies(cmd goredis.Cmder) bool {
 	if !slices.ContainsFunc(cmd.Args(), func(arg any) bool { return arg == d.key }) {
 		return false
 	}
@@ -244,7 +244,7 @@ func (d *denier) denies(cmd goredis.Cmder) bool {
 	return true
 }
 
-func (d *denier) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (d *keyDenyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		if d.denies(cmd) {
 			return errDenied
@@ -253,7 +253,7 @@ func (d *denier) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-func (d *denier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (d *keyDenyingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if cmds = slices.DeleteFunc(slices.Clone(cmds), d.denies); len(cmds) == 0 {
 			return nil
@@ -265,9 +265,9 @@ func (d *denier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.P
 func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 		onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-			c, wants := s.Client(), leases("k", 3)
-			c.AddHook(&denier{key: wants[1].Key})
-			b := silent(t, c, o)
+			c, wants := s.Client(), newLeases("k", 3)
+			c.AddHook(&keyDenyingHook{key: wants[1].Key})
+			b := newQuietBackend(t, c, o)
 			results := acquireBatch(t, b, wants)
 			if results[0].Err != nil || !errors.Is(results[1].Err, errDenied) || results[2].Err != nil {
 				t.Errorf("got %v, %v and %v, want an error for the second key only", results[0].Err, results[1].Err, results[2].Err)
@@ -276,21 +276,21 @@ func TestKeyThatAHookDeniesDoesNotFailTheOthers(t *testing.T) {
 	})
 }
 
-func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
+func TestBatchWorksWithTheLeastRights(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-		b, admin, ctx := asUser(t, s, nil, as), s.Client(), t.Context()
+		as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, queueRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+		b, admin, ctx := backendAsUser(t, s, nil, as), s.Client(), t.Context()
 		b.AlwaysShare()
 		warm := func(prefix string) {
-			for _, held := range mustAcquireBatch(t, b, leases(prefix, 10)) {
+			for _, held := range mustAcquireBatch(t, b, newLeases(prefix, 10)) {
 				mustRelease(t, b, held)
 			}
 		}
 		warm("app:warm")
 		admin.ConfigResetStat(ctx)
 		warm("app:")
-		if got := scriptsRun(t, admin); got != 11 || len(locks(t, admin)) > 0 {
-			t.Errorf("a batch and 10 releases took %d scripts, and left %q", got, locks(t, admin))
+		if got := scriptsRun(t, admin); got != 11 || len(lockKeys(t, admin)) > 0 {
+			t.Errorf("a batch and 10 releases took %d scripts, and left %q", got, lockKeys(t, admin))
 		}
 		for _, denied := range admin.ACLLog(ctx, 100).Val() {
 			if denied.Object == "mget" || denied.Object == "exists" {
@@ -298,8 +298,8 @@ func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
 			}
 		}
 
-		results := acquireBatch(t, b, append(leases("forbidden", 1), leases("app:", 2)...))
-		if !refusal(results[0].Err) || results[1].Err != nil || results[2].Err != nil {
+		results := acquireBatch(t, b, append(newLeases("forbidden", 1), newLeases("app:", 2)...))
+		if !isPermissionError(results[0].Err) || results[1].Err != nil || results[2].Err != nil {
 			t.Errorf("got %v, %v and %v, want an error for the first key only", results[0].Err, results[1].Err, results[2].Err)
 		}
 
@@ -316,10 +316,10 @@ func TestBatchOfAUserWithTheLeastRights(t *testing.T) {
 }
 
 // A refusal of one key says nothing about the command.
-func TestProbeOfAForbiddenKey(t *testing.T) {
+func TestForbiddenKeyDoesNotDisableProbe(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b := asUser(t, s, nil, user(t, []*redistest.Server{s}, "+mget", "~app:*"))
-		if _, err := b.Probe(t.Context(), []string{"forbidden"}); !refusal(err) || errors.Is(err, errors.ErrUnsupported) {
+		b := backendAsUser(t, s, nil, createUser(t, []*redistest.Server{s}, "+mget", "~app:*"))
+		if _, err := b.Probe(t.Context(), []string{"forbidden"}); !isPermissionError(err) || errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("got %v, want a refusal", err)
 		}
 		if _, err := b.Probe(t.Context(), []string{"app:0"}); err != nil {
@@ -328,11 +328,11 @@ func TestProbeOfAForbiddenKey(t *testing.T) {
 	})
 }
 
-func TestStampIsThatOfTheHolderOnEveryNode(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		var seen logs
+func TestHolderHasTheSameStampOnEveryNode(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		var seen logBuffer
 		c := s.Client()
-		c.AddHook(tracer{&seen})
+		c.AddHook(tracingHook{&seen})
 		s.Client().MSet(t.Context(), "a", redis.Unawaited+secretOwner+"/0", "b", secretOwner+"/12", "c", secretOwner+"/x")
 		got, err := newBackend(t, c).Probe(t.Context(), []string{"a", "b", "c", "free"})
 		if err != nil || got[0] == 0 || got[1] != got[0] || got[2] == 0 || got[2] == got[0] || got[3] != 0 {
@@ -345,19 +345,19 @@ func TestStampIsThatOfTheHolderOnEveryNode(t *testing.T) {
 }
 
 func TestClusterGetsAScriptForEachSlot(t *testing.T) {
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		mustAcquireBatch(t, overCluster(t, c), leases("single", 50))
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		mustAcquireBatch(t, newClusterBackend(t, c), newLeases("single", 50))
 		o := &redis.Options{Unsharded: true, Logger: slog.New(slog.DiscardHandler)}
-		b, ctx := overWith(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)), o), t.Context()
-		mustAcquireBatch(t, b, leases("spread", 50)) // each server has to load the script
+		b, ctx := backendOwningWith(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)), o), t.Context()
+		mustAcquireBatch(t, b, newLeases("spread", 50)) // each server has to load the script
 		var wants []backend.Lease
 		for _, master := range c.Masters {
 			master.Client().ConfigResetStat(ctx)
-			wants = append(wants, leases("{"+keyOn(t, c, master)+"}", 10)...)
+			wants = append(wants, newLeases("{"+keyOn(t, c, master)+"}", 10)...)
 		}
 		mustAcquireBatch(t, b, wants)
 		for _, master := range c.Masters {
-			wantStats(t, master.Client(), map[string]int{"evalsha": 1, "eval": 0, "set": 20})
+			wantCommandCounts(t, master.Client(), map[string]int{"evalsha": 1, "eval": 0, "set": 20})
 		}
 		if got, err := b.Probe(ctx, []string{wants[0].Key, wants[1].Key}); err != nil || slices.Contains(got, 0) {
 			t.Errorf("probe of one slot: got %v: %v", got, err)
@@ -369,28 +369,28 @@ func TestClusterGetsAScriptForEachSlot(t *testing.T) {
 }
 
 func TestRingsAndPlainModeHaveNoBatches(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		for name, b := range map[string]*redis.Backend{"ring": over(t, ringOf([]*redistest.Server{s}, time.Minute)), "plain": newPlain(t, s.Client())} {
-			_, acquired := b.AcquireBatch(t.Context(), leases("k", 2))
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, b := range map[string]*redis.Backend{"ring": backendOwning(t, ringOf([]*redistest.Server{s}, time.Minute)), "plain": newPlain(t, s.Client())} {
+			_, acquired := b.AcquireBatch(t.Context(), newLeases("k", 2))
 			_, probed := b.Probe(t.Context(), []string{"k0"})
 			if backend.Resolve(b).CanBatch() || !errors.Is(acquired, errors.ErrUnsupported) || !errors.Is(probed, errors.ErrUnsupported) {
 				t.Errorf("%s: got %v and %v, want no batches", name, acquired, probed)
 			}
 		}
-		if got := locks(t, s.Client()); len(got) > 0 {
+		if got := lockKeys(t, s.Client()); len(got) > 0 {
 			t.Errorf("there are %q", got)
 		}
 	})
 }
 
 // The request of a batch may still arrive after a lost reply, so each release leaves a tombstone.
-func TestBatchWhoseReplyIsLost(t *testing.T) {
+func TestReleaseLeavesATombstoneAfterALostBatchReply(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 		behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 			for _, retries := range []int{-1, 1} {
-				b := silent(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
-				warm(t, b)
-				wants := leases(fmt.Sprint(retries, "-"), 3)
+				b := newQuietBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = retries }), o)
+				warmUp(t, b)
+				wants := newLeases(fmt.Sprint(retries, "-"), 3)
 				lost := p.LoseReply(1, wants[0].Owner)
 				results := acquireBatch(t, b, wants)
 				<-lost
@@ -413,12 +413,12 @@ func TestBatchWhoseReplyIsLost(t *testing.T) {
 }
 
 // A release waits for the abandoned batch of its owner, and so undoes its grant.
-func TestBatchThatIsCancelled(t *testing.T) {
+func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
-			b := silent(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
-			mustRelease(t, b, mustAcquireBatch(t, b, leases("first", 1))[0]) // so that it has a connection
-			wants := leases("k", 3)
+			b := newQuietBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
+			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0]) // so that it has a connection
+			wants := newLeases("k", 3)
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			s.Freeze()
@@ -433,8 +433,8 @@ func TestBatchThatIsCancelled(t *testing.T) {
 				}
 				mustRelease(t, b, wants[i])
 			}
-			closeWithin(t, b)
-			if got := locks(t, s.Client()); len(got) > 0 {
+			mustClose(t, b)
+			if got := lockKeys(t, s.Client()); len(got) > 0 {
 				t.Errorf("there are %q", got)
 			}
 			for _, r := range acquireBatch(t, b, wants) {
@@ -455,25 +455,25 @@ func TestGuardChecksABatch(t *testing.T) {
 			withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 				onRealServer(t, func(t *testing.T, s *redistest.Server) {
 					o.Logger = slog.New(slog.DiscardHandler)
-					q, admin := strangers(t, []string{s.Addr}, &o), s.Client()
-					declare(t, q)
-					warm(t, q)
+					q, admin := newUndeclaredQuorum(t, []string{s.Addr}, &o), s.Client()
+					mustDeclareNew(t, q)
+					warmUp(t, q)
 					node := q.FirstNode()
 					admin.ConfigResetStat(t.Context())
-					mustAcquireBatch(t, node, leases("k", 20))
+					mustAcquireBatch(t, node, newLeases("k", 20))
 					if o.Unsharded {
-						wantStats(t, admin, map[string]int{"evalsha": 1, "info": 1, "get": 1})
+						wantCommandCounts(t, admin, map[string]int{"evalsha": 1, "info": 1, "get": 1})
 					}
 
 					lose(s)
 					for range 2 { // the node finds out, and then it knows
-						for _, r := range acquireBatch(t, node, leases("k", 20)) {
+						for _, r := range acquireBatch(t, node, newLeases("k", 20)) {
 							if _, ok := errors.AsType[*quorum.UncountedError](r.Err); !ok {
 								t.Fatalf("got %v, want a quarantine", r.Err)
 							}
 						}
 					}
-					if got := locks(t, s.Client()); len(got) > 0 {
+					if got := lockKeys(t, s.Client()); len(got) > 0 {
 						t.Errorf("a quarantined server has granted %q", got)
 					}
 				})
@@ -485,7 +485,7 @@ func TestGuardChecksABatch(t *testing.T) {
 // pipelineBlocker is a hook that can hold pipelines back. An RWMutex would deadlock here, because go-redis
 // calls the hook again, from within a pipeline, to set up a new connection.
 type pipelineBlocker struct {
-	limit
+	timeoutHook
 	open atomic.Pointer[chan struct{}]
 }
 
@@ -509,10 +509,10 @@ func TestGoroutinesShareScripts(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, admin, blocker := defaultClient(t, s.Addr), s.Client(), new(pipelineBlocker)
 		c.AddHook(blocker)
-		o := shortLived() // so no release is a native command
+		o := shortCounterOptions() // so no release is a native command
 		o.Unsharded = true
-		b := silent(t, c, o)
-		warm(t, b)
+		b := newQuietBackend(t, c, o)
+		warmUp(t, b)
 		loadScripts(t, admin)
 		const n = 200
 		all := longLeases("k", n)
@@ -539,14 +539,14 @@ func TestGoroutinesShareScripts(t *testing.T) {
 			*l, err = b.Acquire(t.Context(), *l)
 			return err
 		})
-		if got := len(locks(t, admin)); got != n {
+		if got := len(lockKeys(t, admin)); got != n {
 			t.Errorf("there are %d locks, want %d", got, n)
 		}
 		atOnce("release", func(l *backend.Lease) error { return b.Release(t.Context(), *l) })
-		if got := locks(t, admin); len(got) > 0 {
+		if got := lockKeys(t, admin); len(got) > 0 {
 			t.Errorf("there are %q", got)
 		}
-		wantCounterLife(t, admin, all[n-1].Key, keptShort, "a shared release")
+		wantCounterLife(t, admin, all[n-1].Key, shortenedCounterTTL, "a shared release")
 	})
 }
 
@@ -554,8 +554,8 @@ func TestGoroutinesShareScripts(t *testing.T) {
 func TestConformanceOfSharedScripts(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
-	h := durableUnderFaults(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
-		b := overWith(t, goredis.NewClient(patientOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
+	h := durableFaultHarness(t, mutantFlavour(), func(t testing.TB, addr string) backend.Backend {
+		b := backendOwningWith(t, goredis.NewClient(patientOptions(addr)), &redis.Options{Logger: slog.New(slog.DiscardHandler)})
 		b.AlwaysShare()
 		return b
 	})
@@ -576,12 +576,12 @@ func TestBatchReportsAnUnreachableHostAsSoonAsAcquire(t *testing.T) {
 		t.Cleanup(func() { c.Close(); time.Sleep(time.Minute) })
 		b := newBackend(t, c)
 		began := time.Now()
-		_, single := b.Acquire(t.Context(), lease("single", time.Second))
+		_, single := b.Acquire(t.Context(), newLease("single", time.Second))
 		limit := time.Since(began) + 500*time.Millisecond
 		alone, _ := errors.AsType[*backend.Error](single)
 
 		for _, prefix := range []string{"a", "b", "c"} {
-			began, wants := time.Now(), leases(prefix, 2)
+			began, wants := time.Now(), newLeases(prefix, 2)
 			for i, r := range acquireBatch(t, b, wants) {
 				failed, _ := errors.AsType[*backend.Error](r.Err)
 				if !errors.Is(r.Err, backend.ErrUnavailable) || failed.Key != wants[i].Key || failed.Unsent != alone.Unsent {

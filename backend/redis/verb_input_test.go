@@ -16,12 +16,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestServerThatIsAway(t *testing.T) {
+func TestDeadServerGivesANetworkError(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
-		warm(t, b)
+		warmUp(t, b)
 		s.Kill()
-		for op, call := range verbs(b, lease("k", time.Second)) {
+		for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 			err := call(t.Context())
 			var e *backend.Error
 			var n net.Error
@@ -39,7 +39,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		clients := map[string]func(*goredis.Options){
 			"read": func(o *goredis.Options) {
 				o.ReadTimeout = 20 * time.Millisecond
-				timeouts.control(o)
+				timeouts.install(o)
 			},
 			"pool": func(o *goredis.Options) {
 				o.ReadTimeout, o.PoolSize, o.PoolTimeout = 2*time.Second, 1, 100*time.Millisecond
@@ -55,7 +55,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		for name, edit := range clients {
 			backends[name] = newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }, edit))
 			if !strings.HasPrefix(name, "dial") {
-				warm(t, backends[name])
+				warmUp(t, backends[name])
 			}
 		}
 		s.Freeze()
@@ -63,9 +63,9 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		timeouts.on.Store(true)
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		_, _ = backends["pool"].Acquire(short, lease("first", time.Second)) // has the only connection
+		_, _ = backends["pool"].Acquire(short, newLease("first", time.Second)) // has the only connection
 		for name, b := range backends {
-			for op, call := range verbs(b, lease("k", time.Second)) {
+			for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				err := call(ctx)
 				cancel()
@@ -80,7 +80,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 }
 
 func TestBadInputIsNotSent(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		p.Refuse(true)
 		b := newBackend(t, redistest.NewClient(t, p.Addr))
@@ -90,9 +90,9 @@ func TestBadInputIsNotSent(t *testing.T) {
 			"Token": func(l *backend.Lease) { l.Token = backend.MaxToken + 1 },
 			"TTL":   func(l *backend.Lease) { l.TTL = 30*time.Second + time.Millisecond },
 		} {
-			l := lease("k", time.Second)
+			l := newLease("k", time.Second)
 			edit(&l)
-			for op, call := range verbs(b, l) {
+			for op, call := range callsByVerb(b, l) {
 				var e *backend.InvalidError
 				if err := call(t.Context()); !errors.As(err, &e) || e.Field != field {
 					t.Errorf("%s: got %v, want an InvalidError of %s", op, err, field)

@@ -26,12 +26,12 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return backend.Inspection{}, err
 	}
 	if err := b.server.Begin(); err != nil {
-		return backend.Inspection{}, b.wrap(ctx, "inspect", key, err)
+		return backend.Inspection{}, b.wrapError(ctx, "inspect", key, err)
 	}
 	defer b.server.Done()
 	seen, err := b.protocol.inspect(ctx, key)
 	if err != nil {
-		return backend.Inspection{}, b.wrap(ctx, "inspect", key, err)
+		return backend.Inspection{}, b.wrapError(ctx, "inspect", key, err)
 	}
 	return seen, nil
 }
@@ -44,14 +44,14 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		return err
 	}
 	if !b.server.hasScripts {
-		return b.wrap(ctx, "describe", held.Key, errors.ErrUnsupported)
+		return b.wrapError(ctx, "describe", held.Key, errors.ErrUnsupported)
 	}
-	text, err := describe(by)
+	text, err := encodeHolder(by)
 	if err != nil {
 		return err
 	}
 	if err := b.server.Begin(); err != nil {
-		return b.wrap(ctx, "describe", held.Key, err)
+		return b.wrapError(ctx, "describe", held.Key, err)
 	}
 	defer b.server.Done()
 	var r reply
@@ -65,13 +65,13 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 		err = backend.ErrLost
 	}
 	if err != nil {
-		return b.wrap(ctx, "describe", held.Key, err)
+		return b.wrapError(ctx, "describe", held.Key, err)
 	}
 	return nil
 }
 
-// describe returns the text that is stored for a holder.
-func describe(by backend.Holder) (string, error) {
+// encodeHolder returns the text that is stored for a holder.
+func encodeHolder(by backend.Holder) (string, error) {
 	text, err := json.Marshal(by)
 	if err != nil { // the year is beyond 9999
 		return "", &backend.InvalidError{Field: "Holder", Reason: err.Error()}
@@ -94,7 +94,7 @@ func (q ticketQueue) inspect(ctx context.Context, key string) (backend.Inspectio
 
 func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	query := queryLock(ctx, key)
-	if err := p.read(ctx, key, query.pttl, query.get); err != nil {
+	if err := p.readOnPrimary(ctx, key, query.pttl, query.get); err != nil {
 		return backend.Inspection{}, err
 	}
 	holder, left, err := query.result()
@@ -107,7 +107,7 @@ func (p plain) inspect(ctx context.Context, key string) (backend.Inspection, err
 // inspectWith inspects a lock and its queue of waiters, if it has one.
 func (s scripted) inspectWith(ctx context.Context, key string, waiters ...string) (backend.Inspection, error) {
 	keys := append([]string{key, counterKey(key), holderKey(key), parkKey(key), readersKey(key)}, waiters...)
-	r, err := s.runScript(ctx, inspectScript, keys, &secret{}, counterLife.Milliseconds())
+	r, err := s.runScript(ctx, inspectScript, keys, &secretArg{}, heldCounterMargin.Milliseconds())
 	if err != nil || r.outcome == lockFree {
 		return backend.Inspection{Waiting: int(r.position)}, err
 	}

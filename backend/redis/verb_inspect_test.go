@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func inspect(t *testing.T, b backend.Inspector, key string) backend.Inspection {
+func mustInspect(t *testing.T, b backend.Inspector, key string) backend.Inspection {
 	t.Helper()
 	seen, err := b.Inspect(t.Context(), key)
 	if err != nil {
@@ -22,12 +22,12 @@ func inspect(t *testing.T, b backend.Inspector, key string) backend.Inspection {
 }
 
 func TestInspectTellsHolderAndWaiters(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
-		if seen := inspect(t, b, "job"); seen != (backend.Inspection{}) {
+		if seen := mustInspect(t, b, "job"); seen != (backend.Inspection{}) {
 			t.Errorf("a free lock: %+v", seen)
 		}
-		held := mustAcquire(t, b, lease("job", 20*time.Second))
+		held := mustAcquire(t, b, newLease("job", 20*time.Second))
 		by := backend.Holder{Host: "web-3", PID: 4711, Process: "reports", Label: `"nightly" {ü}`, Since: time.Now().UTC().Truncate(0)}
 		if err := b.Describe(t.Context(), held, by); err != nil {
 			t.Fatal(err)
@@ -35,15 +35,15 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 		granted := make(chan backend.Lease, 2)
 		for range cap(granted) {
 			go func() {
-				got, err := b.Wait(t.Context(), lease("job", 20*time.Second))
+				got, err := b.Wait(t.Context(), newLease("job", 20*time.Second))
 				if err != nil {
 					t.Errorf("wait: %v", err)
 				}
 				granted <- got
 			}()
 		}
-		eventually(t, "two wait", func() bool { return inspect(t, b, "job").Waiting == 2 })
-		seen := inspect(t, b, "job")
+		eventually(t, "two wait", func() bool { return mustInspect(t, b, "job").Waiting == 2 })
+		seen := mustInspect(t, b, "job")
 		if !seen.Held || seen.Endless || seen.Token != held.Token || seen.Left <= 0 || seen.Left > held.TTL || seen.Holder == nil || *seen.Holder != by {
 			t.Errorf("got %+v by %+v; want token %d and %+v", seen, seen.Holder, held.Token, by)
 		}
@@ -54,7 +54,7 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 
 		mustRelease(t, b, held)
 		next := <-granted
-		if seen := inspect(t, b, "job"); !seen.Held || seen.Token != next.Token || seen.Holder != nil || seen.Waiting != 1 {
+		if seen := mustInspect(t, b, "job"); !seen.Held || seen.Token != next.Token || seen.Holder != nil || seen.Waiting != 1 {
 			t.Errorf("got %+v by %+v; want token %d, which was not described", seen, seen.Holder, next.Token)
 		}
 		if err := b.Describe(t.Context(), held, by); !errors.Is(err, backend.ErrLost) {
@@ -66,10 +66,10 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 }
 
 // A client that takes no tokens is not shown with that of the last one who did.
-func TestInspectOfOtherClients(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestInspectShowsNoTokenForAForeignLock(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
-		held := mustAcquire(t, b, lease("job", 10*time.Second))
+		held := mustAcquire(t, b, newLease("job", 10*time.Second))
 		if err := b.Describe(t.Context(), held, backend.Holder{}); err != nil {
 			t.Fatal(err)
 		}
@@ -81,35 +81,35 @@ func TestInspectOfOtherClients(t *testing.T) {
 			}
 		}
 		set(5 * time.Second)
-		if seen := inspect(t, b, "job"); !seen.Held || seen.Token != 0 || seen.Holder != nil {
+		if seen := mustInspect(t, b, "job"); !seen.Held || seen.Token != 0 || seen.Holder != nil {
 			t.Errorf("after a holder that was described: %+v", seen)
 		}
 		if err := client.Del(t.Context(), redis.HolderKey("job")).Err(); err != nil {
 			t.Fatal(err)
 		}
 		set(5 * time.Minute)
-		if seen := inspect(t, b, "job"); !seen.Held || seen.Token != 0 {
+		if seen := mustInspect(t, b, "job"); !seen.Held || seen.Token != 0 {
 			t.Errorf("with a term that no lock of ours can have: %+v", seen)
 		}
 		set(0)
-		if seen := inspect(t, b, "job"); !seen.Held || !seen.Endless || seen.Left != 0 {
+		if seen := mustInspect(t, b, "job"); !seen.Held || !seen.Endless || seen.Left != 0 {
 			t.Errorf("without an expiry: %+v", seen)
 		}
 	})
 }
 
-func TestInspectWithoutAQueue(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		held := mustAcquire(t, newBackend(t, defaultClient(t, s.Addr)), lease("job", 10*time.Second))
-		if seen := inspect(t, unordered(t, defaultClient(t, s.Addr)), "job"); seen.Token != held.Token || seen.Waiting != -1 {
+func TestInspectCountsNoWaitersWithoutAQueue(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		held := mustAcquire(t, newBackend(t, defaultClient(t, s.Addr)), newLease("job", 10*time.Second))
+		if seen := mustInspect(t, newUnorderedBackend(t, defaultClient(t, s.Addr)), "job"); seen.Token != held.Token || seen.Waiting != -1 {
 			t.Errorf("Unordered: %+v, want token %d and nothing of waiters", seen, held.Token)
 		}
-		plain := silent(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
-		seen := inspect(t, plain, "job")
+		plain := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
+		seen := mustInspect(t, plain, "job")
 		if !seen.Held || seen.Token != 0 || seen.Left <= 0 || seen.Left > held.TTL || seen.Waiting != -1 {
 			t.Errorf("Plain: %+v, want it held for up to %v", seen, held.TTL)
 		}
-		if seen := inspect(t, plain, "another"); seen.Held {
+		if seen := mustInspect(t, plain, "another"); seen.Held {
 			t.Errorf("Plain, a free lock: %+v", seen)
 		}
 		if err := plain.Describe(t.Context(), held, backend.Holder{}); !errors.Is(err, errors.ErrUnsupported) {
@@ -118,21 +118,21 @@ func TestInspectWithoutAQueue(t *testing.T) {
 	})
 }
 
-func TestInspectAQuorum(t *testing.T) {
+func TestInspectOnAQuorumShowsHolderAndWaiters(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		q := strangers(t, redistest.Addrs(redistest.Start(t, f, 3)), &redis.Options{})
+		q := newUndeclaredQuorum(t, redistest.Addrs(redistest.Start(t, f, 3)), &redis.Options{})
 		if err := q.DeclareNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		held := mustInsist(t, q, lease("job", 20*time.Second))
+		held := mustAcquireRetrying(t, q, newLease("job", 20*time.Second))
 		by := backend.Holder{Host: "web-3"}
-		if err := insist(t, func() error { return q.Describe(t.Context(), held, by) }); err != nil {
+		if err := retryWhileUnknown(t, func() error { return q.Describe(t.Context(), held, by) }); err != nil {
 			t.Fatal(err)
 		}
 		left := make(chan struct{})
-		want := lease("job", 20*time.Second)
+		want := newLease("job", 20*time.Second)
 		go func() {
 			defer close(left)
 			for t.Context().Err() == nil {
@@ -146,14 +146,14 @@ func TestInspectAQuorum(t *testing.T) {
 				}
 			}
 		}()
-		eventually(t, "one waits", func() bool { return inspect(t, q, "job").Waiting == 1 })
-		seen := inspect(t, q, "job")
+		eventually(t, "one waits", func() bool { return mustInspect(t, q, "job").Waiting == 1 })
+		seen := mustInspect(t, q, "job")
 		if !seen.Held || seen.Token != held.Token || seen.Left <= 0 || seen.Holder == nil || *seen.Holder != by {
 			t.Errorf("got %+v by %+v; want token %d and %+v", seen, seen.Holder, held.Token, by)
 		}
 		mustRelease(t, q, held)
 		<-left
-		if seen := inspect(t, q, "job"); !seen.Held || seen.Token <= held.Token || seen.Holder != nil {
+		if seen := mustInspect(t, q, "job"); !seen.Held || seen.Token <= held.Token || seen.Holder != nil {
 			t.Errorf("got %+v by %+v; want a later token, which was not described", seen, seen.Holder)
 		}
 		mustRelease(t, q, want)
@@ -168,13 +168,13 @@ func TestInspectNeedsNoMoreRights(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		servers := redistest.Start(t, f, 1)
 		for waiting, rights := range map[int][]string{0: queueRights, -1: queueRights[:1]} {
-			as := user(t, servers, slices.Concat(scriptRights, rights, []string{"~*"})...)
-			b := asUser(t, servers[0], nil, as)
-			held := mustAcquire(t, b, lease("job", 10*time.Second))
+			as := createUser(t, servers, slices.Concat(scriptRights, rights, []string{"~*"})...)
+			b := backendAsUser(t, servers[0], nil, as)
+			held := mustAcquire(t, b, newLease("job", 10*time.Second))
 			if err := b.Describe(t.Context(), held, backend.Holder{Host: "web-3"}); err != nil {
 				t.Errorf("Describe: %v", err)
 			}
-			if seen := inspect(t, b, "job"); seen.Holder == nil || seen.Waiting != waiting {
+			if seen := mustInspect(t, b, "job"); seen.Holder == nil || seen.Waiting != waiting {
 				t.Errorf("got %+v, want a description, and %d waiting", seen, waiting)
 			}
 			mustRelease(t, b, held)

@@ -19,8 +19,8 @@ import (
 var _ backend.Lister = (*Backend)(nil)
 
 const (
-	scanCount      = 1000 // keys that the server examines for one SCAN
-	listInspectors = 64   // keys that List inspects at a time
+	scanCount       = 1000 // keys that the server examines for one SCAN
+	listConcurrency = 64   // keys that List inspects at a time
 )
 
 // List returns the locks that begin with prefix and are parked, described or held by readers.
@@ -37,10 +37,10 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 		return nil, err
 	}
 	if !b.server.hasScripts {
-		return nil, b.wrap(ctx, "list", prefix, errors.ErrUnsupported)
+		return nil, b.wrapError(ctx, "list", prefix, errors.ErrUnsupported)
 	}
 	if err := b.server.Begin(); err != nil {
-		return nil, b.wrap(ctx, "list", prefix, err)
+		return nil, b.wrapError(ctx, "list", prefix, err)
 	}
 	defer b.server.Done()
 	keys, err := client.Await(ctx, b.server.Client, func(ctx context.Context) ([]string, error) { return b.describedKeys(ctx, prefix) })
@@ -48,14 +48,14 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 		err = fmt.Errorf("the user needs the right +scan to list locks: %w", err)
 	}
 	if err != nil {
-		return nil, b.wrap(ctx, "list", prefix, err)
+		return nil, b.wrapError(ctx, "list", prefix, err)
 	}
 	all, err := b.inspectAll(ctx, keys)
 	if goredis.HasErrorPrefix(err, "NOPERM") {
 		err = fmt.Errorf("the user may not read all of these locks, so try a longer prefix: %w", err)
 	}
 	if err != nil {
-		return nil, b.wrap(ctx, "list", prefix, err)
+		return nil, b.wrapError(ctx, "list", prefix, err)
 	}
 	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held }), nil
 }
@@ -69,9 +69,9 @@ func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, e
 		for cursor := uint64(0); ; {
 			names, next, err := b.scan(ctx, server, prefix, cursor)
 			for _, name := range names {
-				key, ok := lockOf("holder", name)
+				key, ok := lockOfSideKey("holder", name)
 				if !ok {
-					key, ok = lockOf("holders", name)
+					key, ok = lockOfSideKey("holders", name)
 				}
 				if ok && strings.HasPrefix(key, prefix) {
 					mu.Lock()
@@ -95,7 +95,7 @@ func (b *Backend) scan(ctx context.Context, server goredis.Cmdable, prefix strin
 		return server.Scan(ctx, cursor, pattern, scanCount).Result()
 	}
 	page := goredis.NewScanCmd(ctx, nil, "scan", cursor, "match", pattern, "count", scanCount)
-	if err := b.server.read(ctx, prefix, page); err != nil {
+	if err := b.server.readOnPrimary(ctx, prefix, page); err != nil {
 		return nil, 0, err
 	}
 	return page.Result()
@@ -110,7 +110,7 @@ func (b *Backend) inspectAll(ctx context.Context, keys []string) ([]backend.List
 		failed atomic.Pointer[error]
 		wg     sync.WaitGroup
 	)
-	for range min(len(keys), listInspectors) {
+	for range min(len(keys), listConcurrency) {
 		wg.Go(func() {
 			for failed.Load() == nil {
 				i := int(taken.Add(1)) - 1

@@ -16,9 +16,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// listsLocks checks List in a database that takes several calls of SCAN.
-func listsLocks(t *testing.T, c goredis.UniversalClient) {
-	b, ctx := overWith(t, c, &redis.Options{MaxTTL: time.Hour}), t.Context()
+// checkList checks List in a database that takes several calls of SCAN.
+func checkList(t *testing.T, c goredis.UniversalClient) {
+	b, ctx := backendOwningWith(t, c, &redis.Options{MaxTTL: time.Hour}), t.Context()
 	_, err := c.Pipelined(ctx, func(p goredis.Pipeliner) error {
 		for i := range 3000 {
 			p.Set(ctx, fmt.Sprint("a/data ", i), "", 0)
@@ -34,10 +34,10 @@ func listsLocks(t *testing.T, c goredis.UniversalClient) {
 	}
 	holds := make(map[string]backend.Lease)
 	for i, key := range keys {
-		holds[key] = mustAcquire(t, b, lease(key, time.Hour))
+		holds[key] = mustAcquire(t, b, newLease(key, time.Hour))
 		if i%2 == 0 {
 			mustPark(t, b, holds[key], week)
-		} else if err := b.Describe(ctx, holds[key], nightly); err != nil {
+		} else if err := b.Describe(ctx, holds[key], nightlyHolder); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -65,21 +65,21 @@ func listsLocks(t *testing.T, c goredis.UniversalClient) {
 	}
 }
 
-func TestListOnAServer(t *testing.T) {
+func TestListFindsLocksOnAServer(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		listsLocks(t, goredis.NewClient(patientOptions(s.Addr)))
-		wantStats(t, s.Client(), map[string]int{"keys": 0})
-		if _, err := silent(t, s.Client(), redis.Options{Plain: true}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
+		checkList(t, goredis.NewClient(patientOptions(s.Addr)))
+		wantCommandCounts(t, s.Client(), map[string]int{"keys": 0})
+		if _, err := newQuietBackend(t, s.Client(), redis.Options{Plain: true}).List(t.Context(), ""); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported", err)
 		}
 	})
 }
 
-func TestListOnACluster(t *testing.T) {
+func TestListFindsLocksOnACluster(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
-	clusters(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
-		listsLocks(t, goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...)))
-		b := overCluster(t, c)
+	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
+		checkList(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)))
+		b := newClusterBackend(t, c)
 		c.Masters[1].Kill()
 		if all, err := b.List(t.Context(), ""); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("while a primary is down: %d locks, %v; want ErrUnavailable", len(all), err)
@@ -87,12 +87,12 @@ func TestListOnACluster(t *testing.T) {
 	})
 }
 
-func TestListOnARing(t *testing.T) {
+func TestListFindsLocksOnARing(t *testing.T) {
 	effort.Full(t, "clusters, rings and quorums of Redis")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		listsLocks(t, ringOf(redistest.Start(t, f, 2), time.Minute))
+		checkList(t, ringOf(redistest.Start(t, f, 2), time.Minute))
 	})
 }
 
@@ -100,20 +100,20 @@ func TestListSaysWhichRightIsMissing(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin := newBackend(t, s.Client())
 		for _, key := range []string{"app:job", "other:job"} {
-			mustPark(t, admin, mustAcquire(t, admin, lease(key, 20*time.Second)), week)
+			mustPark(t, admin, mustAcquire(t, admin, newLease(key, 20*time.Second)), week)
 		}
 		with := func(more ...string) *redis.Backend {
-			as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, more, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+			as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, more, []string{"~app:*", "~distmutex:1:*{app:*"})...)
 			return newBackend(t, defaultClient(t, s.Addr, as))
 		}
-		if _, err := with().List(t.Context(), "app:"); !refusal(err) || !strings.Contains(err.Error(), "+scan") {
+		if _, err := with().List(t.Context(), "app:"); !isPermissionError(err) || !strings.Contains(err.Error(), "+scan") {
 			t.Errorf("without +scan: %v", err)
 		}
 		b := with("+scan")
 		if all, err := b.List(t.Context(), "app:"); err != nil || len(all) != 1 {
 			t.Errorf("the user's own locks: %+v, %v", all, err)
 		}
-		if _, err := b.List(t.Context(), ""); !refusal(err) || !strings.Contains(err.Error(), "prefix") {
+		if _, err := b.List(t.Context(), ""); !isPermissionError(err) || !strings.Contains(err.Error(), "prefix") {
 			t.Errorf("all locks: %v", err)
 		}
 	})

@@ -24,22 +24,22 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 		return err
 	}
 	if !b.server.hasScripts {
-		return b.wrap(ctx, "park", held.Key, errors.ErrUnsupported)
+		return b.wrapError(ctx, "park", held.Key, errors.ErrUnsupported)
 	}
-	text, err := describe(by)
+	text, err := encodeHolder(by)
 	if err != nil {
 		return err
 	}
 	r, err := b.server.doExtension(ctx, held, func() (reply, error) {
 		keys := []string{held.Key, counterKey(held.Key), holderKey(held.Key), parkKey(held.Key)}
 		return b.server.runScript(ctx, parkScript, keys, b.protocol.value(held),
-			d.Milliseconds(), int64(held.Token), text, counterLife.Milliseconds(), backend.DescribedFor.Milliseconds())
+			d.Milliseconds(), int64(held.Token), text, heldCounterMargin.Milliseconds(), backend.DescribedFor.Milliseconds())
 	})
 	switch {
 	case err != nil:
-		return b.wrap(ctx, "park", held.Key, err)
+		return b.wrapError(ctx, "park", held.Key, err)
 	case r.outcome != succeeded:
-		return b.wrap(ctx, "park", held.Key, lostError(r.outcome))
+		return b.wrapError(ctx, "park", held.Key, lostError(r.outcome))
 	}
 	return nil
 }

@@ -16,11 +16,11 @@ import (
 
 const week = 7 * 24 * time.Hour
 
-var nightly = backend.Holder{Host: "web-3", PID: 4711, Label: "nightly"}
+var nightlyHolder = backend.Holder{Host: "web-3", PID: 4711, Label: "nightly"}
 
 func mustPark(t *testing.T, b backend.Backend, held backend.Lease, d time.Duration) {
 	t.Helper()
-	if err := backend.Resolve(b).Park(t.Context(), held, d, nightly); err != nil {
+	if err := backend.Resolve(b).Park(t.Context(), held, d, nightlyHolder); err != nil {
 		t.Fatalf("park: %v", err)
 	}
 }
@@ -28,8 +28,8 @@ func mustPark(t *testing.T, b backend.Backend, held backend.Lease, d time.Durati
 // wantParked checks what Inspect says of a park of about d, and that its side keys outlast it.
 func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.Lease, d time.Duration, after string) {
 	t.Helper()
-	seen := inspect(t, b, held.Key)
-	if !seen.Held || !seen.Parked || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != nightly || seen.Left > d || seen.Left < d-5*time.Minute {
+	seen := mustInspect(t, b, held.Key)
+	if !seen.Held || !seen.Parked || seen.Token != held.Token || seen.Holder == nil || *seen.Holder != nightlyHolder || seen.Left > d || seen.Left < d-5*time.Minute {
 		t.Fatalf("after %s: got %+v, want token %d parked for %v", after, seen, held.Token, d)
 	}
 	if got := c.PTTL(t.Context(), redis.CounterKey(held.Key)).Val(); got < d+23*time.Hour {
@@ -46,7 +46,7 @@ func wantParked(t *testing.T, b *redis.Backend, c goredis.Cmdable, held backend.
 
 // parkSurvivesItsOwnersCalls makes each call that could shorten a park, and then releases it.
 func parkSurvivesItsOwnersCalls(t *testing.T, b *redis.Backend, c goredis.Cmdable, key string) {
-	ctx, held := t.Context(), mustAcquire(t, b, lease(key, 20*time.Second))
+	ctx, held := t.Context(), mustAcquire(t, b, newLease(key, 20*time.Second))
 	mustPark(t, b, held, week)
 	wantParked(t, b, c, held, week, "Park")
 	for name, call := range map[string]func() error{
@@ -54,7 +54,7 @@ func parkSurvivesItsOwnersCalls(t *testing.T, b *redis.Backend, c goredis.Cmdabl
 		"Acquire":        func() error { _, err := b.Acquire(ctx, held); return err },
 		"Wait":           func() error { _, err := b.Wait(ctx, held); return err },
 		"Describe":       func() error { return b.Describe(ctx, held, backend.Holder{Label: "late"}) },
-		"a shorter Park": func() error { return b.Park(ctx, held, time.Hour, nightly) },
+		"a shorter Park": func() error { return b.Park(ctx, held, time.Hour, nightlyHolder) },
 	} {
 		if err := call(); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -64,44 +64,44 @@ func parkSurvivesItsOwnersCalls(t *testing.T, b *redis.Backend, c goredis.Cmdabl
 	mustPark(t, b, held, backend.MaxPark)
 	wantParked(t, b, c, held, backend.MaxPark, "the longest Park")
 
-	other := lease(key, 20*time.Second)
+	other := newLease(key, 20*time.Second)
 	if seen, err := b.Acquire(ctx, other); !errors.Is(err, backend.ErrHeld) || seen.TTL < week {
 		t.Errorf("another's Acquire: %v left, %v; want ErrHeld", seen.TTL, err)
 	}
-	if err := b.Park(ctx, other, week, nightly); !errors.Is(err, backend.ErrLost) {
+	if err := b.Park(ctx, other, week, nightlyHolder); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("another's Park: %v, want ErrLost", err)
 	}
 	mustRelease(t, b, held)
-	if err := b.Park(ctx, held, week, nightly); !errors.Is(err, backend.ErrLost) || inspect(t, b, key).Held {
+	if err := b.Park(ctx, held, week, nightlyHolder); !errors.Is(err, backend.ErrLost) || mustInspect(t, b, key).Held {
 		t.Errorf("Park after Release: %v, want ErrLost and a free lock", err)
 	}
-	next := mustAcquire(t, b, lease(key, 20*time.Second))
-	if seen := inspect(t, b, key); seen.Parked || seen.Holder != nil || seen.Token != next.Token || next.Token <= held.Token {
+	next := mustAcquire(t, b, newLease(key, 20*time.Second))
+	if seen := mustInspect(t, b, key); seen.Parked || seen.Holder != nil || seen.Token != next.Token || next.Token <= held.Token {
 		t.Errorf("the next hold has token %d after %d, and shows as %+v", next.Token, held.Token, seen)
 	}
 	mustRelease(t, b, next)
 }
 
-func TestParkOnAServer(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestParkSurvivesItsOwnersCallsOnAServer(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		parkSurvivesItsOwnersCalls(t, newBackend(t, s.Client()), s.Client(), "ordered")
-		parkSurvivesItsOwnersCalls(t, unordered(t, s.Client()), s.Client(), "unordered")
+		parkSurvivesItsOwnersCalls(t, newUnorderedBackend(t, s.Client()), s.Client(), "unordered")
 
-		plain := silent(t, s.Client(), redis.Options{Plain: true})
-		held, err := plain.Acquire(t.Context(), lease("plain", 20*time.Second))
+		plain := newQuietBackend(t, s.Client(), redis.Options{Plain: true})
+		held, err := plain.Acquire(t.Context(), newLease("plain", 20*time.Second))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := plain.Park(t.Context(), held, week, nightly); !errors.Is(err, errors.ErrUnsupported) || inspect(t, plain, "plain").Left > held.TTL {
+		if err := plain.Park(t.Context(), held, week, nightlyHolder); !errors.Is(err, errors.ErrUnsupported) || mustInspect(t, plain, "plain").Left > held.TTL {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported and the term unchanged", err)
 		}
 	})
 }
 
-func TestParkOnACluster(t *testing.T) {
-	clusters(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
-		client := goredis.NewClusterClient(patientCluster(redistest.Addrs(c.Masters)...))
-		b := over(t, client)
+func TestParkSurvivesItsOwnersCallsOnACluster(t *testing.T) {
+	onCluster(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
+		client := goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...))
+		b := backendOwning(t, client)
 		for _, key := range []string{"job", "{tenant}job", "a}b"} {
 			parkSurvivesItsOwnersCalls(t, b, client, key)
 		}
@@ -110,10 +110,10 @@ func TestParkOnACluster(t *testing.T) {
 
 func TestParkNeedsNoFurtherRights(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, slices.Concat(scriptRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
-		b := unordered(t, defaultClient(t, s.Addr, as))
+		as := createUser(t, []*redistest.Server{s}, slices.Concat(scriptRights, []string{"~app:*", "~distmutex:1:*{app:*"})...)
+		b := newUnorderedBackend(t, defaultClient(t, s.Addr, as))
 		parkSurvivesItsOwnersCalls(t, b, s.Client(), "app:job")
-		held := mustAcquire(t, b, lease("app:job", 20*time.Second))
+		held := mustAcquire(t, b, newLease("app:job", 20*time.Second))
 		mustPark(t, b, held, week)
 		if left, err := b.Revoke(t.Context(), held.Key, held.Token); err != nil || left > held.TTL+time.Second {
 			t.Errorf("revoke: %v, %v", left, err)
@@ -124,10 +124,12 @@ func TestParkNeedsNoFurtherRights(t *testing.T) {
 // Revoke leaves the term of the holder's last call, whichever verb that was.
 func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, ctx := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
+		b, ctx := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
 		for name, then := range map[string]func(l backend.Lease) (term time.Duration, err error){
 			"nothing": func(backend.Lease) (time.Duration, error) { return 10 * time.Minute, nil },
-			"Park":    func(l backend.Lease) (time.Duration, error) { return 10 * time.Minute, b.Park(ctx, l, week, nightly) },
+			"Park": func(l backend.Lease) (time.Duration, error) {
+				return 10 * time.Minute, b.Park(ctx, l, week, nightlyHolder)
+			},
 			"Renew":   func(l backend.Lease) (time.Duration, error) { return l.TTL, b.Renew(ctx, l) },
 			"Acquire": func(l backend.Lease) (time.Duration, error) { _, err := b.Acquire(ctx, l); return l.TTL, err },
 			"Wait":    func(l backend.Lease) (time.Duration, error) { _, err := b.Wait(ctx, l); return l.TTL, err },
@@ -137,24 +139,24 @@ func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 			},
 		} {
 			began := time.Now()
-			held := mustAcquire(t, b, lease(name, 10*time.Minute))
+			held := mustAcquire(t, b, newLease(name, 10*time.Minute))
 			mustPark(t, b, held, week)
 			held.TTL = time.Hour
 			term, err := then(held)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
-			if _, err := b.Revoke(ctx, name, held.Token+1); !errors.Is(err, backend.ErrLost) || !inspect(t, b, name).Parked {
+			if _, err := b.Revoke(ctx, name, held.Token+1); !errors.Is(err, backend.ErrLost) || !mustInspect(t, b, name).Parked {
 				t.Errorf("%s: Revoke with another token: %v, want ErrLost and the park unchanged", name, err)
 			}
 			for range 2 { // as after a lost reply
 				left, err := b.Revoke(ctx, name, held.Token)
-				seen := inspect(t, b, name)
+				seen := mustInspect(t, b, name)
 				if err != nil || !seen.Revoked || seen.Parked || left > term+time.Second || seen.Left > left || seen.Left < term-time.Since(began)-2*time.Millisecond {
 					t.Errorf("%s: Revoke returns %v, %v and leaves %+v; want the rest of %v", name, left, err, seen, term)
 				}
 			}
-			if err := b.Park(ctx, held, week, nightly); !errors.Is(err, backend.ErrLost) {
+			if err := b.Park(ctx, held, week, nightlyHolder); !errors.Is(err, backend.ErrLost) {
 				t.Errorf("%s: Park after Revoke: %v, want ErrLost", name, err)
 			}
 		}
@@ -162,11 +164,11 @@ func TestRevokeOfAParkLeavesTheHoldersTerm(t *testing.T) {
 }
 
 // A term that outlasts the park is not written to the record, and still counts in full.
-func TestRevokeOfAParkThatARenewalOutlasts(t *testing.T) {
+func TestRevokeKeepsARenewedTermThatOutlastsThePark(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour})
+		b := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour})
 		for key, parkAgain := range map[string]bool{"renewed": false, "renewed and parked again": true} {
-			held := mustAcquire(t, b, lease(key, 10*time.Minute))
+			held := mustAcquire(t, b, newLease(key, 10*time.Minute))
 			mustPark(t, b, held, 30*time.Minute)
 			held.TTL = time.Hour
 			if err := b.Renew(t.Context(), held); err != nil {
@@ -187,11 +189,11 @@ func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
 		b := newBackend(t, s.Client())
 		var held backend.Lease
 		eventually(t, "a lease is parked within its short term", func() bool {
-			held = mustAcquire(t, b, lease(rand.Text(), 200*time.Millisecond))
-			return b.Park(t.Context(), held, week, nightly) == nil
+			held = mustAcquire(t, b, newLease(rand.Text(), 200*time.Millisecond))
+			return b.Park(t.Context(), held, week, nightlyHolder) == nil
 		})
 		time.Sleep(held.TTL + 10*time.Millisecond)
-		if left, err := b.Revoke(t.Context(), held.Key, held.Token); left != 0 || err != nil || inspect(t, b, held.Key).Held {
+		if left, err := b.Revoke(t.Context(), held.Key, held.Token); left != 0 || err != nil || mustInspect(t, b, held.Key).Held {
 			t.Errorf("revoke: %v, %v; want the lock free at once", left, err)
 		}
 	})
@@ -200,18 +202,18 @@ func TestRevokeFreesAParkWhoseTermIsOver(t *testing.T) {
 // The record of a park says nothing about a lock that its owner got again after it was deleted.
 func TestParkEndsWithItsKey(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		b, ctx := silent(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
+		b, ctx := newQuietBackend(t, s.Client(), redis.Options{MaxTTL: time.Hour}), t.Context()
 		for _, park := range []time.Duration{30 * time.Minute, week} {
-			held := mustAcquire(t, b, lease(park.String(), 10*time.Minute))
+			held := mustAcquire(t, b, newLease(park.String(), 10*time.Minute))
 			mustPark(t, b, held, park)
 			s.Client().Del(ctx, held.Key)
 			held.TTL = time.Hour
 			held = mustAcquire(t, b, held)
 			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true}) // as a waiter does
-			if seen := inspect(t, b, held.Key); seen.Parked && park == week {
+			if seen := mustInspect(t, b, held.Key); seen.Parked && park == week {
 				t.Errorf("got %+v, want it not parked", seen)
 			}
-			if left, err := b.Revoke(ctx, held.Key, inspect(t, b, held.Key).Token); err != nil || left < 50*time.Minute {
+			if left, err := b.Revoke(ctx, held.Key, mustInspect(t, b, held.Key).Token); err != nil || left < 50*time.Minute {
 				t.Errorf("revoke: %v, %v; want the new term", left, err)
 			}
 		}
@@ -219,15 +221,15 @@ func TestParkEndsWithItsKey(t *testing.T) {
 }
 
 func TestTransferEndsAPark(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("job", 20*time.Second))
+		held := mustAcquire(t, b, newLease("job", 20*time.Second))
 		mustPark(t, b, held, week)
-		next, err := b.Transfer(t.Context(), held, lease("job", 25*time.Second))
+		next, err := b.Transfer(t.Context(), held, newLease("job", 25*time.Second))
 		if err == nil {
 			err = b.Renew(t.Context(), next)
 		}
-		if seen := inspect(t, b, "job"); err != nil || seen.Parked || seen.Left > next.TTL || seen.Token != next.Token || seen.Holder != nil {
+		if seen := mustInspect(t, b, "job"); err != nil || seen.Parked || seen.Left > next.TTL || seen.Token != next.Token || seen.Holder != nil {
 			t.Errorf("got %+v, %v; want an ordinary hold with token %d", seen, err, next.Token)
 		}
 	})
@@ -239,17 +241,17 @@ func TestWaiterGetsAParkedLock(t *testing.T) {
 		for how, park := range map[string]time.Duration{"ends": 2500 * time.Millisecond, "is revoked": week, "is released": week} {
 			t.Run("when it "+how, func(t *testing.T) {
 				t.Parallel()
-				held := mustAcquire(t, b, lease(how, 2*time.Second))
+				held := mustAcquire(t, b, newLease(how, 2*time.Second))
 				earliest := time.Now().Add(park - time.Millisecond)
-				if err := b.Park(t.Context(), held, park, nightly); errors.Is(err, backend.ErrLost) && held.Ended(time.Now()) {
+				if err := b.Park(t.Context(), held, park, nightlyHolder); errors.Is(err, backend.ErrLost) && held.Ended(time.Now()) {
 					t.Skip("not checked: the machine stalled for a whole term")
 				}
 				granted := make(chan backend.Lease, 1)
 				go func() {
-					got, _ := b.Wait(t.Context(), lease(how, 20*time.Second))
+					got, _ := b.Wait(t.Context(), newLease(how, 20*time.Second))
 					granted <- got
 				}()
-				eventually(t, "one waits", func() bool { return inspect(t, b, how).Waiting == 1 || len(granted) > 0 })
+				eventually(t, "one waits", func() bool { return mustInspect(t, b, how).Waiting == 1 || len(granted) > 0 })
 				switch how {
 				case "is revoked":
 					earliest = held.Until()

@@ -26,13 +26,13 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	}
 	switch {
 	case err != nil:
-		return b.wrap(ctx, "release", held.Key, err)
+		return b.wrapError(ctx, "release", held.Key, err)
 	case r.outcome == succeeded, held.Token == 0, r.outcome == lockFree && !held.Ended(began):
 		return nil
 	case r.sentAgain: // the first request may have freed the key, or passed it to a waiter
-		return b.wrap(ctx, "release", held.Key, backend.Repeated(lostError(r.outcome)))
+		return b.wrapError(ctx, "release", held.Key, backend.Repeated(lostError(r.outcome)))
 	}
-	return b.wrap(ctx, "release", held.Key, lostError(r.outcome))
+	return b.wrapError(ctx, "release", held.Key, lostError(r.outcome))
 }
 
 // release gives a lease up. If ctx ends, it repeats the release in the background, which changes nothing if the
@@ -43,7 +43,7 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 		return reply{}, err
 	}
 	defer b.server.Done()
-	last := owners.state(held).abandoned
+	last := owners.state(held).abandonedDone
 	if ctx.Err() == nil {
 		r, err := b.releaseAfter(ctx, held, last)
 		if err == nil || ctx.Err() == nil {
@@ -54,7 +54,7 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 		}
 	}
 	done := make(chan struct{})
-	owners.update(held, func(s *ownerState) { s.abandoned = done })
+	owners.update(held, func(s *ownerState) { s.abandonedDone = done })
 	b.server.Continue(func() {
 		defer close(done)
 		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last) // the caller got an error, and may repeat it
@@ -91,18 +91,18 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 		return r, err
 	}
 	owners.drop(held)
-	r.sentAgain = value.written.Load() > 1
+	r.sentAgain = value.writeCount.Load() > 1
 	// A writer's wait ends here while readers hold the key: it has given up, or has had the lock from the other
 	// nodes of its quorum. Tell the readers, which would otherwise go on leaving the key to that writer.
 	mayHaveWaited := held.Token == 0 || held.Ticket != ""
 	if r.shared && mayHaveWaited {
-		b.readers().reopen(ctx, held.Key)
+		b.readers().noteWriterLeft(ctx, held.Key)
 	}
 	return r, nil
 }
 
 // release wakes all waiters. A single server uses handoff.release instead: see protocol.go.
-func (s scripted) release(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (s scripted) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	done, err := s.releaseUnawaited(ctx, held, value, tombstone)
 	if done || err != nil {
 		return reply{outcome: succeeded}, err
@@ -114,46 +114,46 @@ func (s scripted) release(ctx context.Context, held backend.Lease, value *secret
 // native command, or in one script with the locks of other goroutines. Neither way can leave a tombstone, and a
 // native command can't shorten the life of the token counter. It reports whether it released the lock;
 // otherwise it has changed nothing.
-func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (bool, error) {
+func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (bool, error) {
 	switch {
 	case tombstone > 0:
 		return false, nil
 	case s.contended.wasAwaited(held.Key): // somebody probably waits, and a request in vain would delay that waiter
 		return false, nil
-	case s.mayShare(ctx) && (s.keepCounter > 0 || !s.hasNative(held.Key)):
+	case s.mayShareScript(ctx) && (s.keepCounter > 0 || !s.hasNativeDelete(held.Key)):
 		return s.releaseShared(ctx, held, value)
 	case s.keepCounter > 0:
 		return false, nil
 	}
 	done, err := s.deleteNatively(ctx, held, value)
 	if !done && err == nil {
-		value.answered() // the script that follows is no repetition of this command
+		value.noteAnswered() // the script that follows is no repetition of this command
 	}
 	return done, err
 }
 
-func (s scripted) releaseByScript(ctx context.Context, held backend.Lease, value *secret, tombstone time.Duration) (reply, error) {
+func (s scripted) releaseByScript(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	return s.runScript(ctx, releaseScript, []string{held.Key, tombstonesKey(held.Key), counterKey(held.Key)}, value,
 		tombstone.Milliseconds(), wakeChannel(held.Key), s.keepCounter.Milliseconds())
 }
 
 // releaseInBackground releases a lease that no caller will release. While the server is unavailable
 // it keeps trying, even past the end of the term: a frozen server that wakes up grants an old
-// request for a whole new term. It gives up at Close, or after keptFor.
+// request for a whole new term. It gives up at Close, or after failedReleaseLife.
 func (b *Backend) releaseInBackground(l backend.Lease) {
 	if b.server.Begin() != nil {
 		return
 	}
 	owners := &b.server.owners
 	done := make(chan struct{})
-	last := owners.state(l).abandoned
-	owners.update(l, func(s *ownerState) { s.abandoned = done })
+	last := owners.state(l).abandonedDone
+	owners.update(l, func(s *ownerState) { s.abandonedDone = done })
 	go func() {
 		defer b.server.Done()
 		_, err := b.releaseAfter(context.Background(), l, last)
 		close(done) // the owner's further calls don't wait for the repeats
-		giveUp := time.Now().Add(keptFor)
-		for pause := fallbackPoll; b.server.isTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
+		giveUp := time.Now().Add(failedReleaseLife)
+		for pause := fallbackPollInterval; b.server.isTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
 			select {
 			case <-b.closed:
 				return

@@ -19,13 +19,13 @@ import (
 func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin := newBackend(t, s.Client()), s.Client()
-		warm(t, b)
+		warmUp(t, b)
 		admin.ConfigResetStat(t.Context())
 		const n = 10
 		for range n {
-			mustRelease(t, b, mustAcquire(t, b, lease("k", 20*time.Second)))
+			mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
 		}
-		wantStats(t, admin, map[redistest.Flavour]map[string]int{
+		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{
 			redistest.Redis7:  {"evalsha": 2 * n, "del": n},
 			redistest.Redis8:  {"evalsha": n, "del": 0, "delex": n, "publish": 0, "zpopmin": 0},
 			redistest.Valkey9: {"evalsha": n, "del": 0, "delifeq": n, "publish": 0, "zpopmin": 0},
@@ -39,14 +39,14 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
 		b.SetContendedFor(time.Hour)
-		warm(t, b)
-		rival := mustAcquire(t, other, lease("calm", 20*time.Second))
-		if _, err := b.Acquire(t.Context(), lease("calm", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
+		warmUp(t, b)
+		rival := mustAcquire(t, other, newLease("calm", 20*time.Second))
+		if _, err := b.Acquire(t.Context(), newLease("calm", 20*time.Second)); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
 		mustRelease(t, other, rival)
-		calm := mustAcquire(t, b, lease("calm", 20*time.Second))
-		hot := lease("hot", 20*time.Second)
+		calm := mustAcquire(t, b, newLease("calm", 20*time.Second))
+		hot := newLease("hot", 20*time.Second)
 		if _, err := b.Wait(t.Context(), hot); err != nil {
 			t.Fatal(err)
 		}
@@ -54,10 +54,10 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 
 		admin.ConfigResetStat(t.Context())
 		mustRelease(t, b, hot)
-		wantStats(t, admin, map[string]int{"del": 1, "delex": 0, "delifeq": 0})
+		wantCommandCounts(t, admin, map[string]int{"del": 1, "delex": 0, "delifeq": 0})
 		mustRelease(t, b, calm)
-		if native := deleter(s.Flavour); native != "" {
-			wantStats(t, admin, map[string]int{"del": 1, native: 1})
+		if native := nativeDeleteName(s.Flavour); native != "" {
+			wantCommandCounts(t, admin, map[string]int{"del": 1, native: 1})
 		}
 	})
 }
@@ -65,18 +65,18 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 // Whoever waits takes the mark off, and nothing else: the term stays, and the owner can
 // do all that it could before. Its release then notifies the waiter.
 func TestWaiterTakesTheMarkOff(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": unordered} {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": newUnorderedBackend} {
 			t.Run(name, func(t *testing.T) {
 				c, ctx := s.Client(), t.Context()
 				b, other := open(t, s.Client()), open(t, s.Client())
-				held := mustAcquire(t, b, lease("k", 20*time.Second))
+				held := mustAcquire(t, b, newLease("k", 20*time.Second))
 				if got := c.Get(ctx, "k").Val(); got != redis.Unawaited+held.Owner {
 					t.Fatalf("the value is %q, want the owner and the mark", got)
 				}
 				c.PExpire(ctx, "k", 15*time.Second)
 				woken := make(chan error, 1)
-				want := lease("k", 20*time.Second)
+				want := newLease("k", 20*time.Second)
 				go func() {
 					_, err := other.Wait(ctx, want)
 					woken <- err
@@ -93,7 +93,7 @@ func TestWaiterTakesTheMarkOff(t *testing.T) {
 					t.Errorf("renew: %v", err)
 				}
 				mustRelease(t, b, held)
-				hint(t, s, "release", woken)
+				wantWoken(t, s, "release", woken)
 				mustRelease(t, other, backend.Lease{Key: "k", Owner: want.Owner, TTL: want.TTL})
 			})
 		}
@@ -105,17 +105,17 @@ func TestWaiterTakesTheMarkOff(t *testing.T) {
 func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, newcomer := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
-		polling, sent := s.Client(), new(scriptWatch)
+		polling, sent := s.Client(), new(anyScriptHook)
 		polling.AddHook(sent)
 		waiter := newBackend(t, polling)
-		held := mustAcquire(t, b, lease("k", 30*time.Second))
-		short, want := lease("k", 100*time.Millisecond), lease("k", 20*time.Second)
+		held := mustAcquire(t, b, newLease("k", 30*time.Second))
+		short, want := newLease("k", 100*time.Millisecond), newLease("k", 20*time.Second)
 		first := queueWaiter(t, b, c, short)
 		second := queueWaiter(t, waiter, c, want)
 		mustRelease(t, b, held)
-		(<-first).of(t, short)
+		(<-first).mustGrant(t, short)
 		for polls, deadline := 0, time.Now().Add(time.Minute); ; {
-			if l, err := newcomer.Acquire(t.Context(), lease("k", 30*time.Second)); err == nil {
+			if l, err := newcomer.Acquire(t.Context(), newLease("k", 30*time.Second)); err == nil {
 				mustRelease(t, newcomer, l)
 				if sent.seen.Swap(false) {
 					polls++
@@ -123,7 +123,7 @@ func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 			}
 			select {
 			case got := <-second:
-				releaseShort(t, waiter, got.of(t, want))
+				releaseShort(t, waiter, got.mustGrant(t, want))
 				return
 			default:
 			}
@@ -135,10 +135,10 @@ func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 	})
 }
 
-// scriptWatch notes that a client has sent a script.
-type scriptWatch struct{ seen atomic.Bool }
+// anyScriptHook notes that a client has sent a script.
+type anyScriptHook struct{ seen atomic.Bool }
 
-func (w *scriptWatch) note(cmds ...goredis.Cmder) {
+func (w *anyScriptHook) note(cmds ...goredis.Cmder) {
 	for _, cmd := range cmds {
 		if cmd.Name() == "eval" || cmd.Name() == "evalsha" {
 			w.seen.Store(true)
@@ -146,13 +146,13 @@ func (w *scriptWatch) note(cmds ...goredis.Cmder) {
 	}
 }
 
-func (*scriptWatch) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (*anyScriptHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
 
-func (w *scriptWatch) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (w *anyScriptHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error { w.note(cmd); return next(ctx, cmd) }
 }
 
-func (w *scriptWatch) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (w *anyScriptHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
@@ -160,8 +160,8 @@ func (w *scriptWatch) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, other := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
-		warm(t, b)
-		held, want := mustAcquire(t, b, lease("k", 20*time.Second)), lease("k", 20*time.Second)
+		warmUp(t, b)
+		held, want := mustAcquire(t, b, newLease("k", 20*time.Second)), newLease("k", 20*time.Second)
 		waits := queueWaiter(t, other, c, want)
 		c.Do(t.Context(), "acl", "setuser", "default", "-evalsha", "-eval")
 		err := b.Release(t.Context(), held)
@@ -173,19 +173,19 @@ func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 			t.Errorf("renew: %v", err)
 		}
 		mustRelease(t, b, held)
-		releaseShort(t, other, (<-waits).of(t, want))
+		releaseShort(t, other, (<-waits).mustGrant(t, want))
 	})
 }
 
 // What another client wrote is left as it is, or it could not release its lock.
 func TestWaiterLeavesAForeignLockAlone(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
 		for _, value := range []string{"theirs", "\x00", "\x00unawaited", ""} {
 			c.Set(t.Context(), "k", value, 20*time.Second)
-			for _, b := range []*redis.Backend{newBackend(t, s.Client()), unordered(t, s.Client())} {
+			for _, b := range []*redis.Backend{newBackend(t, s.Client()), newUnorderedBackend(t, s.Client())} {
 				brief, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-				want := lease("k", time.Second)
+				want := newLease("k", time.Second)
 				var got backend.Lease
 				var err error
 				for err == nil && got.TTL == 0 { // a hint is no grant, and may come at any time
@@ -206,14 +206,14 @@ func TestWaiterLeavesAForeignLockAlone(t *testing.T) {
 
 // A client that waited in vain and then found the lock free may still have an entry in the queue,
 // which its release removes.
-func TestReleaseTakesThePlaceOfAWaitInVain(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestReleaseRemovesTheEntryOfACancelledWait(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b := s.Client(), newBackend(t, s.Client())
-		warm(t, b)
+		warmUp(t, b)
 		c.Set(t.Context(), "k", "theirs", 20*time.Second)
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		want, ended := lease("k", 20*time.Second), make(chan error, 1)
+		want, ended := newLease("k", 20*time.Second), make(chan error, 1)
 		go func() {
 			_, err := b.Wait(ctx, want)
 			ended <- err
@@ -239,7 +239,7 @@ func TestReleaseTakesThePlaceOfAWaitInVain(t *testing.T) {
 // An owner that has the mark would be taken for another one without it.
 func TestOwnerWithTheMarkIsRefused(t *testing.T) {
 	b := newBackend(t, goredis.NewClient(&goredis.Options{}))
-	want := lease("k", time.Second)
+	want := newLease("k", time.Second)
 	want.Owner = redis.Unawaited + want.Owner
 	var invalid *backend.InvalidError
 	if _, err := b.Acquire(t.Context(), want); !errors.As(err, &invalid) || invalid.Field != "Owner" {
@@ -253,8 +253,8 @@ func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
 		for repeater, c := range map[string]*goredis.Client{"the caller": redistest.NewClient(t, p.Addr), "go-redis": defaultClient(t, p.Addr)} {
 			b := newBackend(t, c)
-			warm(t, b)
-			want := lease(repeater, 20*time.Second)
+			warmUp(t, b)
+			want := newLease(repeater, 20*time.Second)
 			held := mustAcquire(t, b, want)
 			deliver := p.KeepBack(want.Owner)
 			if err := b.Release(t.Context(), held); err != nil {
@@ -274,8 +274,8 @@ func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
 
 func TestOwnerWhoseReleaseHadNoReplyIsForgotten(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
-		b := silent(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Second})
-		want := lease("k", 100*time.Millisecond)
+		b := newQuietBackend(t, redistest.NewClient(t, p.Addr), redis.Options{MaxTTL: time.Second})
+		want := newLease("k", 100*time.Millisecond)
 		p.LoseReply(1, want.Owner)
 		if err := b.Release(t.Context(), want); err == nil {
 			t.Fatal("the reply was not lost")
@@ -285,8 +285,8 @@ func TestOwnerWhoseReleaseHadNoReplyIsForgotten(t *testing.T) {
 	})
 }
 
-// foundGone acquires want, calls meanwhile, and reports whether the Release finds the lease gone.
-func foundGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile func()) bool {
+// releaseFindsLeaseGone acquires want, calls meanwhile, and reports whether the Release finds the lease gone.
+func releaseFindsLeaseGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile func()) bool {
 	t.Helper()
 	held, err := b.Acquire(t.Context(), want)
 	if err != nil {
@@ -300,31 +300,31 @@ func foundGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile fu
 	return r.Gone()
 }
 
-func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
+func TestReleaseDistinguishesALossFromItsOwnRetry(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		for key, o := range map[string]redis.Options{"default": {}, "reader": {}, "unordered": {Unordered: true}, "plain": {Plain: true}} {
-			b := silent(t, defaultClient(t, p.Addr), o)
+			b := newQuietBackend(t, defaultClient(t, p.Addr), o)
 			fresh := func() backend.Lease {
-				want := lease(key, 30*time.Second)
+				want := newLease(key, 30*time.Second)
 				want.Reader = key == "reader"
 				return want
 			}
-			if foundGone(t, b, fresh(), func() {}) {
+			if releaseFindsLeaseGone(t, b, fresh(), func() {}) {
 				t.Errorf("%s: a lease that was held is gone", key)
 			}
-			if !foundGone(t, b, fresh(), func() { direct.Del(t.Context(), key) }) {
+			if !releaseFindsLeaseGone(t, b, fresh(), func() { direct.Del(t.Context(), key) }) {
 				t.Errorf("%s: a lease that was deleted is not gone", key)
 			}
 			if o.Plain {
 				// Without a token, Release returns nil even if another owner has the key.
-				if !foundGone(t, b, fresh(), func() { direct.Set(t.Context(), key, "another", 0) }) {
+				if !releaseFindsLeaseGone(t, b, fresh(), func() { direct.Set(t.Context(), key, "another", 0) }) {
 					t.Errorf("%s: a lease that was taken over is not gone", key)
 				}
 				continue // the client does not repeat a transaction
 			}
 			want := fresh()
 			var lost <-chan struct{}
-			if foundGone(t, b, want, func() { lost = p.LoseReply(1, want.Owner) }) {
+			if releaseFindsLeaseGone(t, b, want, func() { lost = p.LoseReply(1, want.Owner) }) {
 				t.Errorf("%s: a lease that the client has released twice is gone", key)
 			}
 			<-lost

@@ -20,9 +20,9 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	r, err := b.server.doExtension(ctx, held, func() (reply, error) { return b.protocolOf(held).renew(ctx, held) })
 	switch {
 	case err != nil:
-		return b.wrap(ctx, "renew", held.Key, err)
+		return b.wrapError(ctx, "renew", held.Key, err)
 	case r.outcome != succeeded:
-		return b.wrap(ctx, "renew", held.Key, lostError(r.outcome))
+		return b.wrapError(ctx, "renew", held.Key, lostError(r.outcome))
 	}
 	return nil
 }
@@ -49,7 +49,7 @@ func (s *server) doExtension(ctx context.Context, held backend.Lease, call func(
 // while a cluster moves a slot, it refuses a script that names a missing key.
 func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	run := func(keys ...string) (reply, error) {
-		return s.runScript(ctx, renewScript, keys, s.value(held), held.TTL.Milliseconds(), int64(held.Token), (held.TTL + counterLife).Milliseconds())
+		return s.runScript(ctx, renewScript, keys, s.value(held), held.TTL.Milliseconds(), int64(held.Token), (held.TTL + heldCounterMargin).Milliseconds())
 	}
 	r, err := s.renewShared(ctx, held)
 	if r.outcome == 0 && err == nil {
@@ -65,26 +65,26 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 		r, err = run(held.Key, counterKey(held.Key), parkKey(held.Key))
 	}
 	if r.outcome == lockParked {
-		return reply{}, fmt.Errorf("%w: it asks for a key that was sent", errReply)
+		return reply{}, fmt.Errorf("%w: it asks for a key that was sent", errUnexpectedReply)
 	}
 	return r, err
 }
 
 // renewShared renews a lease together with those of other goroutines. It returns a zero reply and
-// no error if mayShare does not allow that, or if only renew.lua can decide.
+// no error if mayShareScript does not allow that, or if only renew.lua can decide.
 func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, error) {
-	if !s.mayShare(ctx) {
+	if !s.mayShareScript(ctx) {
 		return reply{}, nil
 	}
-	b := batch{server: s.server, script: &renewManyScript, ttl: held.TTL}
+	b := scriptBatch{server: s.server, script: &renewManyScript, ttl: held.TTL}
 	value := s.value(held)
-	p := newPart(b, value, []string{held.Key, counterKey(held.Key)}, value, int64(held.Token))
-	s.share(ctx, p)
+	p := newBatchPart(b, value, []string{held.Key, counterKey(held.Key)}, value, int64(held.Token))
+	s.sendShared(ctx, p)
 	return p.reply, p.err
 }
 
 // assertToken raises the token counter to the lease's token, and extends the counter's life. It completes a renewal
 // that could not name the counter because its slot is moving.
 func (s scripted) assertToken(ctx context.Context, held backend.Lease) (reply, error) {
-	return s.runScript(ctx, assertTokenScript, []string{counterKey(held.Key)}, &secret{}, int64(held.Token), (held.TTL + counterLife).Milliseconds())
+	return s.runScript(ctx, assertTokenScript, []string{counterKey(held.Key)}, &secretArg{}, int64(held.Token), (held.TTL + heldCounterMargin).Milliseconds())
 }

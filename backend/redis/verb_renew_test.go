@@ -65,8 +65,8 @@ func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 					return &stallingConn{Conn: c, match: []byte("\r\n300000\r\n"), late: late}, err
 				}
 			})
-			b := silent(t, c, redis.Options{Plain: plain, MaxTTL: time.Hour})
-			held, err := b.Acquire(t.Context(), lease(key, 4*time.Minute))
+			b := newQuietBackend(t, c, redis.Options{Plain: plain, MaxTTL: time.Hour})
+			held, err := b.Acquire(t.Context(), newLease(key, 4*time.Minute))
 			if err == nil {
 				err = b.Renew(t.Context(), held) // loads the script
 			}
@@ -95,23 +95,23 @@ func TestLateRenewalDoesNotShortenALongerTerm(t *testing.T) {
 func TestFirstRenewalTakesOneRequest(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, admin := redistest.NewProxy(t, s.Addr), s.Client()
-		b, err := open(t, nil, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m")
+		b, err := openPatiently(t, nil, "redis://"+p.Addr+"?read_timeout=1m&dial_timeout=1m")
 		if err != nil {
 			t.Fatal(err)
 		}
-		held := mustAcquire(t, b, lease("k", 30*time.Second))
+		held := mustAcquire(t, b, newLease("k", 30*time.Second))
 		admin.ConfigResetStat(t.Context())
 		described := make(chan error, 1)
 		p.Delay(150*time.Millisecond, 0)
-		go func() { described <- backend.Resolve(b).Describe(t.Context(), held, nightly) }()
+		go func() { described <- backend.Resolve(b).Describe(t.Context(), held, nightlyHolder) }()
 		if err := errors.Join(b.Renew(t.Context(), held), <-described); err != nil {
 			t.Fatal(err)
 		}
-		wantStats(t, admin, map[string]int{"hello": 0, "eval": 2, "evalsha": 0})
+		wantCommandCounts(t, admin, map[string]int{"hello": 0, "eval": 2, "evalsha": 0})
 		if err := b.Renew(t.Context(), held); err != nil {
 			t.Fatal(err)
 		}
-		wantStats(t, admin, map[string]int{"hello": 0, "eval": 2, "evalsha": 1})
+		wantCommandCounts(t, admin, map[string]int{"hello": 0, "eval": 2, "evalsha": 1})
 	})
 }
 
@@ -128,7 +128,7 @@ func benchmarkRenewals(b *testing.B, f redistest.Flavour, spread bool) {
 	const holds, period = 10_000, 9400 * time.Millisecond // the mean time between renewals of a 30 s term
 	redistest.NeedsReal(b, f)
 	server, ctx := redistest.Start(b, f, 1)[0], b.Context()
-	session, err := mutex.NewSession(silent(b, server.Client(), redis.Options{Unsharded: true}), &mutex.Options{TTL: 30 * time.Second})
+	session, err := mutex.NewSession(newQuietBackend(b, server.Client(), redis.Options{Unsharded: true}), &mutex.Options{TTL: 30 * time.Second})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -21,14 +21,14 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 		return 0, err
 	}
 	if !b.server.hasScripts {
-		return 0, b.wrap(ctx, "revoke", key, errors.ErrUnsupported)
+		return 0, b.wrapError(ctx, "revoke", key, errors.ErrUnsupported)
 	}
 	if err := b.server.Begin(); err != nil {
-		return 0, b.wrap(ctx, "revoke", key, err)
+		return 0, b.wrapError(ctx, "revoke", key, err)
 	}
 	defer b.server.Done()
 	keys := []string{key, counterKey(key), holderKey(key), tombstonesKey(key), parkKey(key), readersKey(key)}
-	r, err := b.server.runScript(ctx, revokeScript, keys, &secret{}, counterLife.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
+	r, err := b.server.runScript(ctx, revokeScript, keys, &secretArg{}, heldCounterMargin.Milliseconds(), int64(token), (2 * b.server.maxTTL).Milliseconds())
 	switch {
 	case err != nil:
 	case r.outcome == notOwned:
@@ -38,5 +38,5 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	default:
 		return r.left, nil
 	}
-	return 0, b.wrap(ctx, "revoke", key, err)
+	return 0, b.wrapError(ctx, "revoke", key, err)
 }

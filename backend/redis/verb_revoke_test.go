@@ -13,12 +13,12 @@ import (
 )
 
 // The first waiter gets the lock when the revoked term is over, the holder never again.
-func TestRevokeOnAServer(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestRevokeEndsAHoldOnAServer(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		const term = 6 * time.Second // the checks below must end within it, on a busy machine too
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
-		held := mustAcquire(t, b, lease("job", term))
-		next, waits := make(chan time.Time, 1), lease("job", 20*time.Second)
+		held := mustAcquire(t, b, newLease("job", term))
+		next, waits := make(chan time.Time, 1), newLease("job", 20*time.Second)
 		go func() {
 			got, err := b.Wait(t.Context(), waits)
 			if err != nil || got.Token <= held.Token {
@@ -26,13 +26,13 @@ func TestRevokeOnAServer(t *testing.T) {
 			}
 			next <- time.Now()
 		}()
-		eventually(t, "one waits", func() bool { return inspect(t, b, "job").Waiting == 1 })
+		eventually(t, "one waits", func() bool { return mustInspect(t, b, "job").Waiting == 1 })
 		for range 2 { // as after a lost reply
 			if left, err := b.Revoke(t.Context(), "job", held.Token); err != nil || left <= 0 || left > term {
 				t.Fatalf("revoke: %v, %v", left, err)
 			}
 		}
-		if seen := inspect(t, b, "job"); !seen.Revoked || seen.Token != held.Token || seen.Waiting != 1 {
+		if seen := mustInspect(t, b, "job"); !seen.Revoked || seen.Token != held.Token || seen.Waiting != 1 {
 			t.Errorf("got %+v, want it revoked", seen)
 		}
 		if client.ZScore(t.Context(), redis.TombsKey("job"), redis.Unawaited+held.Owner).Err() != nil {
@@ -59,9 +59,9 @@ func TestRevokeOnAServer(t *testing.T) {
 
 // What no token names is left as it is: another client's lock, and one without an expiry.
 func TestRevokeSparesOtherLocks(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
-		held := mustAcquire(t, b, lease("job", 10*time.Second))
+		held := mustAcquire(t, b, newLease("job", 10*time.Second))
 		if err := b.Describe(t.Context(), held, backend.Holder{}); err != nil {
 			t.Fatal(err)
 		}
@@ -82,7 +82,7 @@ func TestRevokeSparesOtherLocks(t *testing.T) {
 		if got := client.Get(t.Context(), "job").Val(); got != "somebody" {
 			t.Errorf("the lock has the value %q", got)
 		}
-		plain := silent(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
+		plain := newQuietBackend(t, defaultClient(t, s.Addr), redis.Options{Plain: true})
 		if _, err := plain.Revoke(t.Context(), "job", held.Token); !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Plain: %v, want errors.ErrUnsupported", err)
 		}
@@ -90,24 +90,24 @@ func TestRevokeSparesOtherLocks(t *testing.T) {
 }
 
 // One server of three is dead. The holder loses the lock, and the next one gets it in time.
-func TestRevokeOnAQuorum(t *testing.T) {
+func TestRevokeEndsAHoldOnAQuorum(t *testing.T) {
 	t.Parallel()
 	effort.Full(t, "clusters, rings and quorums of Redis")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		servers := redistest.Start(t, f, 3)
-		q := strangers(t, redistest.Addrs(servers), &redis.Options{})
+		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &redis.Options{})
 		if err := q.DeclareNew(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		held := mustInsist(t, q, lease("job", 10*time.Second))
+		held := mustAcquireRetrying(t, q, newLease("job", 10*time.Second))
 		held.Start = time.Now()
-		if err := insist(t, func() error { return q.Renew(t.Context(), held) }); err != nil { // on all servers
+		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); err != nil { // on all servers
 			t.Fatal(err)
 		}
 		servers[0].Kill()
 		var left time.Duration
-		err := insist(t, func() (err error) {
+		err := retryWhileUnknown(t, func() (err error) {
 			left, err = q.Revoke(t.Context(), "job", held.Token)
 			return err
 		})
@@ -115,11 +115,11 @@ func TestRevokeOnAQuorum(t *testing.T) {
 		if err != nil || over.Before(held.Until()) {
 			t.Fatalf("revoke: %v, %v", left, err)
 		}
-		if err := insist(t, func() error { return q.Renew(t.Context(), held) }); !errors.Is(err, backend.ErrLost) {
+		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("renew: %v, want ErrLost", err)
 		}
 		for {
-			next := lease("job", 3*time.Second)
+			next := newLease("job", 3*time.Second)
 			_, err := q.Acquire(t.Context(), next)
 			if err == nil {
 				if time.Now().Before(held.Until()) {

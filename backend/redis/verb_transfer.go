@@ -14,7 +14,7 @@ var _ backend.Transferrer = (*Backend)(nil)
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	from, to = b.clone(from), b.clone(to)
 	if !b.server.hasScripts {
-		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, errors.ErrUnsupported)
+		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, errors.ErrUnsupported)
 	}
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
@@ -28,15 +28,15 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	value := b.protocol.value(to)
 	r, err := b.server.owners.doGrant(ctx, to, value, func() (reply, error) {
 		return b.server.runScript(ctx, transferScript, []string{to.Key, counterKey(to.Key), tombstonesKey(to.Key)}, value, b.protocol.value(from),
-			to.TTL.Milliseconds(), int64(max(to.Token, from.Token+1)), (to.TTL + counterLife).Milliseconds(), (2 * b.server.maxTTL).Milliseconds())
+			to.TTL.Milliseconds(), int64(max(to.Token, from.Token+1)), (to.TTL + heldCounterMargin).Milliseconds(), (2 * b.server.maxTTL).Milliseconds())
 	})
 	switch {
 	case err != nil:
-		failed := b.wrap(ctx, "transfer", to.Key, err)
+		failed := b.wrapError(ctx, "transfer", to.Key, err)
 		failed.Unsent = value.unsent(err)
 		return backend.Lease{}, failed
 	case r.outcome != succeeded:
-		return backend.Lease{}, b.wrap(ctx, "transfer", to.Key, b.refuse(to, backend.ErrLost))
+		return backend.Lease{}, b.wrapError(ctx, "transfer", to.Key, b.endRefusedAttempt(to, backend.ErrLost))
 	}
 	to.Token = r.token
 	to.First = r.token

@@ -12,12 +12,12 @@ import (
 )
 
 // A late copy of the giver's acquire reaches the server when the new holder has released.
-func TestTransferBuriesTheOwnerBefore(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+func TestTransferLeavesATombstoneForTheOldOwner(t *testing.T) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		giver, importer := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, defaultClient(t, s.Addr))
-		want := lease("job", 10*time.Second)
+		want := newLease("job", 10*time.Second)
 		held := mustAcquire(t, giver, want)
-		got, err := importer.Transfer(t.Context(), held, lease("job", 20*time.Second))
+		got, err := importer.Transfer(t.Context(), held, newLease("job", 20*time.Second))
 		if err != nil || got.Token <= held.Token {
 			t.Fatalf("transfer: token %d after %d, %v", got.Token, held.Token, err)
 		}
@@ -33,9 +33,9 @@ func TestTransferBuriesTheOwnerBefore(t *testing.T) {
 
 // Those who wait are told when the new holder unlocks, whoever they waited for.
 func TestTransferKeepsTheQueue(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
-		held, waits := mustAcquire(t, b, lease("job", 20*time.Second)), lease("job", 20*time.Second)
+		held, waits := mustAcquire(t, b, newLease("job", 20*time.Second)), newLease("job", 20*time.Second)
 		next := make(chan backend.Lease, 1)
 		go func() {
 			got, err := b.Wait(t.Context(), waits)
@@ -44,8 +44,8 @@ func TestTransferKeepsTheQueue(t *testing.T) {
 			}
 			next <- got
 		}()
-		eventually(t, "one waits", func() bool { return inspect(t, b, "job").Waiting == 1 })
-		held, err := b.Transfer(t.Context(), held, lease("job", 20*time.Second))
+		eventually(t, "one waits", func() bool { return mustInspect(t, b, "job").Waiting == 1 })
+		held, err := b.Transfer(t.Context(), held, newLease("job", 20*time.Second))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -59,14 +59,14 @@ func TestTransferKeepsTheQueue(t *testing.T) {
 
 // From a session to another, on one server and on three.
 func TestAHoldMovesBetweenSessionsOnServers(t *testing.T) {
-	everyFlavour(t, func(t *testing.T, f redistest.Flavour) {
+	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 3} {
 			addrs := redistest.Addrs(redistest.Start(t, f, nodes))
 			open := func() *mutex.Session {
 				t.Helper()
 				var b backend.Backend = newBackend(t, defaultClient(t, addrs[0]))
 				if nodes > 1 {
-					q := strangers(t, addrs, &redis.Options{Unguarded: true})
+					q := newUndeclaredQuorum(t, addrs, &redis.Options{Unguarded: true})
 					b = q
 				}
 				s, err := mutex.NewSession(b, nil)

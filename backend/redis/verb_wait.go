@@ -26,11 +26,11 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	}
 	got, err := b.protocolOf(want).wait(ctx, want)
 	if err != nil {
-		failed := b.wrap(ctx, "wait", want.Key, err)
+		failed := b.wrapError(ctx, "wait", want.Key, err)
 		if errors.Is(err, errNoExpiry) { // add errNoExpiry again, since wrap keeps only the context's error
 			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
 		}
-		_, failed.Unsent = errors.AsType[unsentWait](err)
+		_, failed.Unsent = errors.AsType[unsentWaitError](err)
 		return got, failed
 	}
 	b.server.contended.noteWait(want.Key)
@@ -38,27 +38,27 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 }
 
 func (s scripted) wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	return s.waitForHint(ctx, want, func() (reply, error) { return s.look(ctx, want) })
+	return s.waitForHint(ctx, want, func() (reply, error) { return s.checkLock(ctx, want) })
 }
 
 func (s scripted) poll(ctx context.Context, want backend.Lease) (reply, error) {
-	return s.owners.do(ctx, want, func() (reply, error) { return s.look(ctx, want) })
+	return s.owners.do(ctx, want, func() (reply, error) { return s.checkLock(ctx, want) })
 }
 
-// look asks how long the holder's term lasts. It also removes the lock's mark, so that the holder's release
+// checkLock asks how long the holder's term lasts. It also removes the lock's mark, so that the holder's release
 // notifies the waiters.
-func (s scripted) look(ctx context.Context, want backend.Lease) (reply, error) {
-	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), counterLife.Milliseconds())
+func (s scripted) checkLock(ctx context.Context, want backend.Lease) (reply, error) {
+	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), heldCounterMargin.Milliseconds())
 }
 
 // Waiters also poll, since no notification is sent when a term ends or a plain client deletes the
 // lock. A pause lasts up to twice its interval.
 const (
-	pollInterval = time.Second            // while notifications arrive; longer further back in the queue
-	fallbackPoll = 200 * time.Millisecond // while no notifications arrive
-	frontPoll    = 20 * time.Millisecond  // the first waiter's initial interval, if scripts may not publish
-	foreignPoll  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
-	expirySpread = 10 * time.Millisecond  // the random delay after a term, so that waiters don't all ask at once
+	pollInterval         = time.Second            // while notifications arrive; longer further back in the queue
+	fallbackPollInterval = 200 * time.Millisecond // while no notifications arrive
+	frontPollInterval    = 20 * time.Millisecond  // the first waiter's initial interval, if scripts may not publish
+	foreignPollInterval  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
+	expirySpread         = 10 * time.Millisecond  // the random delay after a term, so that waiters don't all ask at once
 )
 
 func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
@@ -66,7 +66,7 @@ func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
 // waitForHint returns when an attempt has a chance: at once if look finds the lock free,
 // else when it is released or its term ends, or when it is time to poll.
 func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func() (reply, error)) (seen backend.Lease, err error) {
-	subscriber, err := s.subscribers.of(want.Key)
+	subscriber, err := s.subscribers.forKey(want.Key)
 	if err != nil {
 		return seen, err
 	}
@@ -81,7 +81,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 		r, err := s.owners.do(ctx, want, look)
 		switch {
 		case err != nil:
-			return seen, last.explainEndless(ctx, err)
+			return seen, last.explainNoExpiry(ctx, err)
 		case r.outcome == succeeded:
 			return hint, nil
 		}
@@ -89,7 +89,7 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 		seen.Key = want.Key
 		told, err := w.Wait(ctx, min(w.delayOutside(r), 2*pollInterval-time.Since(began)))
 		if err != nil {
-			return seen, r.explainEndless(ctx, err)
+			return seen, r.explainNoExpiry(ctx, err)
 		}
 
 		// While another library holds the lock, look again instead of returning a hint. Those polls are frequent,
@@ -101,8 +101,8 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 	}
 }
 
-// explainEndless adds errNoExpiry to the error of a cancelled wait, if the key never expires.
-func (r *reply) explainEndless(ctx context.Context, err error) error {
+// explainNoExpiry adds errNoExpiry to the error of a cancelled wait, if the key never expires.
+func (r *reply) explainNoExpiry(ctx context.Context, err error) error {
 	if r.left >= 0 || ctx.Err() == nil {
 		return err
 	}
@@ -123,9 +123,9 @@ func (r *reply) pollDelay() time.Duration {
 	interval := pollInterval
 	switch {
 	case r.foreign && ahead < 2: // the second waiter polls often too, in case the first leaves
-		interval = foreignPoll
+		interval = foreignPollInterval
 	case r.position < 0:
-		interval = fallbackPoll
+		interval = fallbackPollInterval
 	}
 	d := jitter(interval + interval*maxSlowdown*min(ahead, farPosition)/farPosition)
 	if r.left >= 0 {

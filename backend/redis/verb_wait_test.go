@@ -17,12 +17,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// waiting runs Wait beside the test and says when it returned.
-func waiting(t *testing.T, b *redis.Backend, ctx context.Context, key string) <-chan error {
+// startWait runs Wait beside the test and says when it returned.
+func startWait(t *testing.T, b *redis.Backend, ctx context.Context, key string) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
 	go func() {
-		got, err := b.Wait(ctx, lease(key, 10*time.Second))
+		got, err := b.Wait(ctx, newLease(key, 10*time.Second))
 		if got.TTL != 0 || got.Owner != "" {
 			err = errors.Join(err, errors.New("a hint that looks like a grant"))
 		}
@@ -31,9 +31,9 @@ func waiting(t *testing.T, b *redis.Backend, ctx context.Context, key string) <-
 	return done
 }
 
-// untilAwaited waits until a waiter has removed the mark from a held lock. A waiter subscribes before
+// awaitMarkRemoved waits until a waiter has removed the mark from a held lock. A waiter subscribes before
 // that, and a release in between publishes nothing: the waiter finds the key free by itself.
-func untilAwaited(t *testing.T, c *goredis.Client, key string) {
+func awaitMarkRemoved(t *testing.T, c *goredis.Client, key string) {
 	t.Helper()
 	eventually(t, "the server knows of a waiter", func() bool {
 		value, err := c.Get(t.Context(), key).Result()
@@ -41,10 +41,10 @@ func untilAwaited(t *testing.T, c *goredis.Client, key string) {
 	})
 }
 
-// hint waits for the end of a Wait, for less than its polls would take.
-func hint(t *testing.T, s *redistest.Server, why string, done <-chan error) {
+// wantWoken waits for the end of a Wait, for less than its polls would take.
+func wantWoken(t *testing.T, s *redistest.Server, why string, done <-chan error) {
 	t.Helper()
-	if !arrives(unpolled, done, s.Look()) {
+	if !arrivesWithin(wakeUpLimit, done, s.Look()) {
 		t.Errorf("%s: not woken", why)
 	}
 	if err := <-done; err != nil {
@@ -53,28 +53,28 @@ func hint(t *testing.T, s *redistest.Server, why string, done <-chan error) {
 }
 
 func TestWaitForAFreeKeyReturnsAtOnce(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		b := unordered(t, s.Client())
-		hint(t, s, "free", waiting(t, b, t.Context(), "k"))
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		b := newUnorderedBackend(t, s.Client())
+		wantWoken(t, s, "free", startWait(t, b, t.Context(), "k"))
 	})
 }
 
 // The key never expires and its waiters do not poll so early: what wakes them
 // is the release alone.
 func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		holder, b := unordered(t, s.Client()), unordered(t, defaultClient(t, s.Addr))
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		holder, b := newUnorderedBackend(t, s.Client()), newUnorderedBackend(t, defaultClient(t, s.Addr))
 		for _, key := range []string{"k", "{k}", "k{x}"} {
-			held := mustAcquire(t, holder, lease(key, 20*time.Second))
+			held := mustAcquire(t, holder, newLease(key, 20*time.Second))
 			var all []<-chan error
 			for range 5 {
-				all = append(all, waiting(t, b, t.Context(), key))
+				all = append(all, startWait(t, b, t.Context(), key))
 			}
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening(key) })
-			untilAwaited(t, s.Look(), key)
+			awaitMarkRemoved(t, s.Look(), key)
 			mustRelease(t, holder, held)
 			for _, done := range all {
-				hint(t, s, key, done)
+				wantWoken(t, s, key, done)
 			}
 		}
 	})
@@ -82,36 +82,36 @@ func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 
 // The first waiter's subscription races with the release: none may be missed.
 func TestReleaseBesideTheSubscriptionIsNotMissed(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		holder, b := unordered(t, s.Client()), unordered(t, s.Client())
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		holder, b := newUnorderedBackend(t, s.Client()), newUnorderedBackend(t, s.Client())
 		for i := range 50 {
 			key := fmt.Sprint("k", i)
-			held := mustAcquire(t, holder, lease(key, 20*time.Second))
-			done := waiting(t, b, t.Context(), key)
+			held := mustAcquire(t, holder, newLease(key, 20*time.Second))
+			done := startWait(t, b, t.Context(), key)
 			time.Sleep(time.Duration(i) * 50 * time.Microsecond)
 			mustRelease(t, holder, held)
-			hint(t, s, key, done)
+			wantWoken(t, s, key, done)
 		}
 	})
 }
 
 // Nobody is told of an expiry, nor of a plain client's DEL.
 func TestWaitEndsWithTheHoldersTerm(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		b := unordered(t, c)
+		b := newUnorderedBackend(t, c)
 		c.SetNX(t.Context(), "k", "plain", 300*time.Millisecond)
-		hint(t, s, "expiry", waiting(t, b, t.Context(), "k"))
+		wantWoken(t, s, "expiry", startWait(t, b, t.Context(), "k"))
 		eventually(t, "the key has gone", func() bool { return c.Exists(t.Context(), "k").Val() == 0 })
 	})
 }
 
 func TestWaitPollsWhereNobodyWakesIt(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		b := unordered(t, c)
+		b := newUnorderedBackend(t, c)
 		c.Set(t.Context(), "k", "no expiry", 0)
-		done := waiting(t, b, t.Context(), "k")
+		done := startWait(t, b, t.Context(), "k")
 		eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 		c.Del(t.Context(), "k") // wakes nobody
 		select {
@@ -127,10 +127,10 @@ func TestWaitPollsWhereNobodyWakesIt(t *testing.T) {
 
 // A waiter that gives up owes a release, which undoes nothing and is nil.
 func TestReleaseAfterWaitIsNil(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
-		held := mustAcquire(t, b, lease("k", 10*time.Second))
-		want := lease("k", 10*time.Second)
+		held := mustAcquire(t, b, newLease("k", 10*time.Second))
+		want := newLease("k", 10*time.Second)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		if _, err := b.Wait(ctx, want); !errors.Is(err, context.DeadlineExceeded) {
@@ -151,8 +151,8 @@ func eachWayToWait(t *testing.T, test func(t *testing.T, b *redis.Backend, other
 	for _, way := range []string{"handoff", "tickets", "unordered"} {
 		t.Run(way, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				n := &network{bubble: newBubble(t, 1), dice: rand.New(rand.NewPCG(1, 2))}
-				b := silent(t, n.client(t), redis.Options{Unordered: way == "unordered"})
+				n := &simNetwork{simServer: newSimServer(t, 1), random: rand.New(rand.NewPCG(1, 2))}
+				b := newQuietBackend(t, n.client(t), redis.Options{Unordered: way == "unordered"})
 				if way == "tickets" {
 					b.UseTicketQueue()
 				}
@@ -165,7 +165,7 @@ func eachWayToWait(t *testing.T, test func(t *testing.T, b *redis.Backend, other
 // awaitLock waits for the lock "k" until it has it.
 func awaitLock(ctx context.Context, b *redis.Backend) (backend.Lease, error) {
 	for {
-		want := lease("k", 10*time.Second)
+		want := newLease("k", 10*time.Second)
 		want.Ticket = "1000-waiter"
 		got, err := b.Wait(ctx, want)
 		if err != nil || got.TTL > 0 {
@@ -205,7 +205,7 @@ func TestWaiterSoonNoticesTheReleaseOfAnotherLibrary(t *testing.T) {
 
 func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
 	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
-		first := mustAcquire(t, b, lease("k", 10*time.Second))
+		first := mustAcquire(t, b, newLease("k", 10*time.Second))
 		time.AfterFunc(100*time.Millisecond, func() { _ = b.Release(t.Context(), first) })
 		second, err := awaitLock(t.Context(), b)
 		if err != nil {
@@ -221,32 +221,32 @@ func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
 // A Wait that its context ends says that another was seen to hold the key, however
 // it waited.
 func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
-		of := func(o redis.Options) *redis.Backend { return silent(t, s.Client(), o) }
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
+		of := func(o redis.Options) *redis.Backend { return newQuietBackend(t, s.Client(), o) }
 		queues := of(redis.Options{})
 		queues.UseTicketQueue()
-		mustAcquire(t, of(redis.Options{}), lease("k", 20*time.Second))
+		mustAcquire(t, of(redis.Options{}), newLease("k", 20*time.Second))
 		for name, b := range map[string]*redis.Backend{
 			"handoff": of(redis.Options{}), "hint": of(redis.Options{Unordered: true}), "plain": of(redis.Options{Plain: true}), "tickets": queues,
 		} {
-			want := lease("k", 20*time.Second)
+			want := newLease("k", 20*time.Second)
 			if name == "tickets" {
 				want.Ticket = "0000000000000001"
 			}
-			sayHeld(t, name, b, want)
+			wantWaitReportsHeld(t, name, b, want)
 		}
 	})
 }
 
 // So does one on a quorum.
 func TestWaitOnAQuorumSaysWhetherTheKeyWasHeld(t *testing.T) {
-	crowds(t, func(c *crowd) {
-		mustAcquire(c.t, c.clients[0], lease("k", queueTerm))
-		sayHeld(c.t, "quorum", c.clients[1], lease("k", queueTerm))
+	withQueueRig(t, func(c *queueRig) {
+		mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
+		wantWaitReportsHeld(c.t, "quorum", c.clients[1], newLease("k", queueTerm))
 	})
 }
 
-func sayHeld(t *testing.T, name string, b interface {
+func wantWaitReportsHeld(t *testing.T, name string, b interface {
 	backend.Backend
 	backend.Waiter
 }, want backend.Lease) {

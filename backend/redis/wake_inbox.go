@@ -20,22 +20,22 @@ import (
 //   - If a script may not publish at all, the waiter polls. If it can subscribe, it joins the queue
 //     all the same: the subscription shows that it is alive, and a release serves it without a message.
 
-// inboxes remembers which kind of inbox the server's scripts can reach.
-type inboxes struct {
-	perLock atomic.Bool               // waiters use an inbox for each lock
-	reached atomic.Pointer[time.Time] // when a script last reached the inbox of the process; nil: never
-	warned  atomic.Bool               // the log says that scripts may not publish
+// inboxChoice remembers which kind of inbox the server's scripts can reach.
+type inboxChoice struct {
+	perLock   atomic.Bool               // waiters use an inbox for each lock
+	reachedAt atomic.Pointer[time.Time] // when a script last reached the inbox of the process; nil: never
+	warned    atomic.Bool               // the log says that scripts may not publish
 }
 
-// reachedFor is how long waiters rely on the inbox of the process before one of them tests it again.
-const reachedFor = time.Minute
+// inboxRetestInterval is how long waiters rely on the inbox of the process before one of them tests it again.
+const inboxRetestInterval = time.Minute
 
 // inbox returns the channel on which the waiters for a key are notified.
 func (s *server) inbox(key string) string {
 	if s.inboxes.perLock.Load() {
 		return s.lockInbox(key)
 	}
-	return s.subscribers.all.Inbox
+	return s.subscribers.main.Inbox
 }
 
 // lockInbox returns an inbox of this process in the slot of a key. Spaces separate the fields of an
@@ -44,24 +44,24 @@ func (s *server) lockInbox(key string) string {
 	if strings.ContainsFunc(key, unicode.IsSpace) {
 		key = slotTag(key)
 	}
-	return wakeChannel(key) + s.subscribers.all.Inbox
+	return wakeChannel(key) + s.subscribers.main.Inbox
 }
 
 // chooseInbox selects an inbox that the scripts of a key can reach, and returns false if there is
 // none. If the server does not answer, the choice stays, and the waiter's next request reports the error.
 func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	perLock := s.inboxes.perLock.Load()
-	reached := s.inboxes.reached.Load()
-	if !perLock && reached != nil && time.Since(*reached) < reachedFor {
+	reached := s.inboxes.reachedAt.Load()
+	if !perLock && reached != nil && time.Since(*reached) < inboxRetestInterval {
 		return true
 	}
 	// Test the kind of inbox that is in use first, and keep it if it works, since a change leaves old
 	// entries in the queues.
-	channels := []any{s.subscribers.all.Inbox, s.lockInbox(key)}
+	channels := []any{s.subscribers.main.Inbox, s.lockInbox(key)}
 	if perLock {
 		slices.Reverse(channels)
 	}
-	r, err := s.runScript(ctx, reachScript, []string{key}, &secret{}, channels...)
+	r, err := s.runScript(ctx, reachScript, []string{key}, &secretArg{}, channels...)
 	switch {
 	case err != nil:
 	case r.position < 0:
@@ -70,9 +70,9 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	case r.position > 0:
 		s.inboxes.perLock.Store(!perLock)
 	case !perLock:
-		s.inboxes.reached.Store(new(time.Now()))
+		s.inboxes.reachedAt.Store(new(time.Now()))
 		if s.inboxes.warned.Swap(false) {
-			s.subscribers.all.Log.InfoContext(ctx, "distmutex: the server lets scripts publish again", "server", s.Name)
+			s.subscribers.main.Log.InfoContext(ctx, "distmutex: the server lets scripts publish again", "server", s.Name)
 		}
 	}
 	return true
@@ -80,7 +80,7 @@ func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 
 func (s *server) warnOfPolling(ctx context.Context) {
 	if !s.inboxes.warned.Swap(true) {
-		s.subscribers.all.Log.WarnContext(ctx, "distmutex: the server does not let scripts publish, so waiters poll: "+
+		s.subscribers.main.Log.WarnContext(ctx, "distmutex: the server does not let scripts publish, so waiters poll: "+
 			"allow +publish +subscribe +unsubscribe +ping and &distmutex:1:wake*", "server", s.Name)
 	}
 }
@@ -88,14 +88,14 @@ func (s *server) warnOfPolling(ctx context.Context) {
 // listener receives the notifications of one waiter, and says when the waiter polls.
 type listener struct {
 	*wake.Waiter
-	inbox string // empty for a waiter that joins no queue
-	mute  bool   // scripts may not publish, so a release may send no message
-	began time.Time
+	inbox         string // empty for a waiter that joins no queue
+	publishDenied bool   // scripts may not publish, so a release may send no message
+	began         time.Time
 }
 
 // listenInQueue subscribes a waiter with that address to its inbox, and to more channels.
 func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, address string, more ...string) (listener, error) {
-	l := listener{mute: !s.chooseInbox(ctx, key), began: time.Now()}
+	l := listener{publishDenied: !s.chooseInbox(ctx, key), began: time.Now()}
 	l.inbox = s.inbox(key)
 	var err error
 	l.Waiter, err = at.Listen(ctx, address, append(more, l.inbox)...)
@@ -104,7 +104,7 @@ func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, ad
 
 // listenOutside subscribes a waiter that joins no queue to the releases of a key, and to more channels.
 func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string, more ...string) (listener, error) {
-	l := listener{mute: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
+	l := listener{publishDenied: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
 	var err error
 	l.Waiter, err = at.Listen(ctx, "", append(more, wakeChannel(key))...)
 	return l, err
@@ -112,7 +112,7 @@ func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key str
 
 // delayOutside returns the pause of a waiter that is in no queue, after the reply r.
 func (l listener) delayOutside(r reply) time.Duration {
-	if l.mute || !l.Live() {
+	if l.publishDenied || !l.Live() {
 		r.position = -1 // poll often, since no notifications arrive
 	}
 	return r.pollDelay()
@@ -124,9 +124,9 @@ func (l listener) delayOutside(r reply) time.Duration {
 // the front poll faster, unless they have waited so long that the idle time hardly counts.
 func (l listener) delayInQueue(r reply) time.Duration {
 	usual := l.delayOutside(r)
-	if !l.mute || r.position < 0 {
+	if !l.publishDenied || r.position < 0 {
 		return usual
 	}
-	byPosition := frontPoll * time.Duration(1+min(r.position, farPosition))
+	byPosition := frontPollInterval * time.Duration(1+min(r.position, farPosition))
 	return min(usual, jitter(max(byPosition, time.Since(l.began)/8)))
 }

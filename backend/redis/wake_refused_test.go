@@ -21,16 +21,16 @@ import (
 // The rights of users whose PUBLISH the server refuses. The first stands for a service on which a
 // script may publish only within its slot.
 var (
-	publishesPerLock = []string{"~*", "+@all", "&*", "-publish", "(+publish &*{*}*)"}
-	onlySubscribes   = []string{"~*", "+@all", "&*", "-publish"}
-	hasNoChannels    = []string{"~*", "+@all", "resetchannels"}
-	cannotCount      = []string{"~*", "+@all", "&*", "-publish", "-pubsub"}
+	perLockPublishRights = []string{"~*", "+@all", "&*", "-publish", "(+publish &*{*}*)"}
+	subscribeOnlyRights  = []string{"~*", "+@all", "&*", "-publish"}
+	noChannelRights      = []string{"~*", "+@all", "resetchannels"}
+	noPubsubRights       = []string{"~*", "+@all", "&*", "-publish", "-pubsub"}
 )
 
 // queueKind is one of the protocols that have a queue, on one server.
 type queueKind struct {
-	queue func(key string) string
-	open  func(t *testing.T, c *goredis.Client) backend.Backend
+	queueKey func(key string) string
+	open     func(t *testing.T, c *goredis.Client) backend.Backend
 }
 
 var queueKinds = map[string]queueKind{
@@ -46,10 +46,10 @@ var queueKinds = map[string]queueKind{
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { closeWithin(t, q) })
+		t.Cleanup(func() { mustClose(t, q) })
 		q.SetTurnLife(time.Minute)
 		if c.DBSize(t.Context()).Val() == 0 {
-			declare(t, q)
+			mustDeclareNew(t, q)
 		}
 		return q
 	}},
@@ -57,12 +57,12 @@ var queueKinds = map[string]queueKind{
 
 var inboxInEntry = regexp.MustCompile(`distmutex:1:wake\S+`)
 
-// passesTo lets waiter wait behind holder, and checks that the release serves it and not the holder's next
+// wantPassedToWaiter lets waiter wait behind holder, and checks that the release serves it and not the holder's next
 // attempt. The channel gets the waiter's lease.
-func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, subscribes bool) <-chan backend.Lease {
+func (k queueKind) wantPassedToWaiter(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, subscribes bool) <-chan backend.Lease {
 	t.Helper()
 	ctx, admin := t.Context(), s.Client()
-	held := mustAcquire(t, holder, lease(want.Key, 30*time.Second))
+	held := mustAcquire(t, holder, newLease(want.Key, 30*time.Second))
 	got := make(chan backend.Lease, 1)
 	go func() {
 		l, err := waitAndAcquire(ctx, waiter.(waitingBackend), want)
@@ -70,23 +70,23 @@ func (k queueKind) passesTo(t *testing.T, s *redistest.Server, holder, waiter ba
 			got <- l
 		}
 	}()
-	eventually(t, "the waiter is in the queue", func() bool { return admin.ZCard(ctx, k.queue(want.Key)).Val() == 1 })
+	eventually(t, "the waiter is in the queue", func() bool { return admin.ZCard(ctx, k.queueKey(want.Key)).Val() == 1 })
 	if subscribes { // a waiter joins a quorum's queue before its subscription has begun
-		inbox := inboxInEntry.FindString(admin.ZRange(ctx, k.queue(want.Key), 0, 0).Val()[0])
+		inbox := inboxInEntry.FindString(admin.ZRange(ctx, k.queueKey(want.Key), 0, 0).Val()[0])
 		eventually(t, "the waiter is subscribed", func() bool { return admin.PubSubNumSub(ctx, inbox).Val()[inbox] == 1 })
 	}
 	mustRelease(t, holder, held)
-	if _, err := holder.Acquire(ctx, lease(want.Key, 30*time.Second)); err == nil {
+	if _, err := holder.Acquire(ctx, newLease(want.Key, 30*time.Second)); err == nil {
 		t.Fatal("the last holder has got the lock again before the waiter")
 	}
 	return got
 }
 
 func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
-	users := map[string][]string{"per lock": publishesPerLock, "only subscribes": onlySubscribes, "no channels": hasNoChannels}
+	users := map[string][]string{"per lock": perLockPublishRights, "only subscribes": subscribeOnlyRights, "no channels": noChannelRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, rights := range users {
-			as := user(t, []*redistest.Server{s}, rights...)
+			as := createUser(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
 				if name == "no channels" && protocol != "quorum" {
 					continue // such a waiter has no place in the queue: see the next test
@@ -95,9 +95,9 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 					t.Run(fmt.Sprint(name, "/", protocol, "/reader=", reader), func(t *testing.T) {
 						s.Wipe()
 						holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr, as))
-						want := lease("job", 30*time.Second)
+						want := newLease("job", 30*time.Second)
 						want.Reader = reader
-						if got := kind.passesTo(t, s, holder, waiter, want, name != "no channels"); !arrives(unpolled, got, s.Client()) {
+						if got := kind.wantPassedToWaiter(t, s, holder, waiter, want, name != "no channels"); !arrivesWithin(wakeUpLimit, got, s.Client()) {
 							t.Error("the waiter was neither notified, nor did it poll often")
 						}
 					})
@@ -112,23 +112,23 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
-		as := user(t, []*redistest.Server{s}, hasNoChannels...)
+		as := createUser(t, []*redistest.Server{s}, noChannelRights...)
 		for _, protocol := range []string{"handoff", "hinted"} {
 			kind := queueKinds[protocol]
 			holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr, as))
-			held := mustAcquire(t, holder, lease(protocol, 30*time.Second))
+			held := mustAcquire(t, holder, newLease(protocol, 30*time.Second))
 			admin.ConfigResetStat(ctx)
 			got := make(chan error, 1)
 			go func() {
-				_, err := waitAndAcquire(ctx, waiter.(waitingBackend), lease(protocol, 30*time.Second))
+				_, err := waitAndAcquire(ctx, waiter.(waitingBackend), newLease(protocol, 30*time.Second))
 				got <- err
 			}()
-			eventually(t, "the waiter has asked", func() bool { return stats(t, admin)["pttl"] > 0 })
-			if admin.Exists(ctx, kind.queue(protocol)).Val() != 0 {
+			eventually(t, "the waiter has asked", func() bool { return commandCounts(t, admin)["pttl"] > 0 })
+			if admin.Exists(ctx, kind.queueKey(protocol)).Val() != 0 {
 				t.Errorf("%s: the waiter is in the queue", protocol)
 			}
 			mustRelease(t, holder, held)
-			if !arrives(unpolled, got, admin) || <-got != nil {
+			if !arrivesWithin(wakeUpLimit, got, admin) || <-got != nil {
 				t.Errorf("%s: the waiter did not get the lock by polling", protocol)
 			}
 		}
@@ -136,11 +136,11 @@ func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 }
 
 // Law 17: the dead cost one turn at most, however many they are. A ticket queue has to recognize them for that.
-func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
-	users := map[string][]string{"only subscribes": onlySubscribes, "no channels": hasNoChannels, "can't count": cannotCount}
+func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
+	users := map[string][]string{"only subscribes": subscribeOnlyRights, "no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, rights := range users {
-			as := user(t, []*redistest.Server{s}, rights...)
+			as := createUser(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
 				if protocol != "handoff" && name != "only subscribes" {
 					continue // the dead look like waiters that poll: see the next test
@@ -149,20 +149,20 @@ func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
 					s.Wipe()
 					ctx, admin := t.Context(), s.Client()
 					b := kind.open(t, defaultClient(t, s.Addr, as))
-					held := mustAcquire(t, b, lease("job", 30*time.Second))
+					held := mustAcquire(t, b, newLease("job", 30*time.Second))
 					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
 					for i := 1; i <= 12; i++ {
 						entry := fmt.Sprintf("%d-dead inbox%d", i, i)
 						if protocol == "handoff" {
 							entry = fmt.Sprintf("%d inbox%d 30000 0 dead", i, i)
 						}
-						admin.ZAdd(ctx, kind.queue("job"), goredis.Z{Score: float64(i), Member: entry})
+						admin.ZAdd(ctx, kind.queueKey("job"), goredis.Z{Score: float64(i), Member: entry})
 					}
 					mustRelease(t, b, held)
 					if owner := admin.Get(ctx, "job").Val(); owner != "" {
 						t.Errorf("the lock went to %q", owner)
 					}
-					if n := admin.ZCard(ctx, kind.queue("job")).Val(); n > 0 && protocol != "handoff" {
+					if n := admin.ZCard(ctx, kind.queueKey("job")).Val(); n > 0 && protocol != "handoff" {
 						t.Errorf("%d dead waiters still have a turn to come", n)
 					}
 				})
@@ -173,27 +173,27 @@ func TestDeadWaitersCostNoTimeEachWherePublishIsRefused(t *testing.T) {
 
 // A waiter without a subscription may be alive and poll. If it lost its place, later waiters would overtake it.
 func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
-	users := map[string][]string{"no channels": hasNoChannels, "can't count": cannotCount}
+	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	tickets := []string{"1-a inbox1", "2-b inbox2", "3-c inbox3"}
 	turnKeys := map[string]string{"hinted": redis.NextKey("job"), "quorum": redis.TurnKey("job")}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, rights := range users {
-			as := user(t, []*redistest.Server{s}, rights...)
+			as := createUser(t, []*redistest.Server{s}, rights...)
 			for protocol, turn := range turnKeys {
 				t.Run(name+"/"+protocol, func(t *testing.T) {
 					s.Wipe()
 					ctx, admin, kind := t.Context(), s.Client(), queueKinds[protocol]
 					b := kind.open(t, defaultClient(t, s.Addr, as))
-					held := mustAcquire(t, b, lease("job", 30*time.Second))
+					held := mustAcquire(t, b, newLease("job", 30*time.Second))
 					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
 					for i, ticket := range tickets {
-						admin.ZAdd(ctx, kind.queue("job"), goredis.Z{Score: float64(i + 1), Member: ticket})
+						admin.ZAdd(ctx, kind.queueKey("job"), goredis.Z{Score: float64(i + 1), Member: ticket})
 					}
 					mustRelease(t, b, held)
 					if got := admin.Get(ctx, turn).Val(); got != tickets[0] {
 						t.Errorf("it is the turn of %q, want %q", got, tickets[0])
 					}
-					if got := admin.ZRange(ctx, kind.queue("job"), 0, -1).Val(); !slices.Equal(got, tickets[1:]) {
+					if got := admin.ZRange(ctx, kind.queueKey("job"), 0, -1).Val(); !slices.Equal(got, tickets[1:]) {
 						t.Errorf("the queue is %q, want %q", got, tickets[1:])
 					}
 					if left := admin.PTTL(ctx, turn).Val(); left <= 0 || left > time.Minute {
@@ -207,19 +207,19 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 
 // The first reader of a group lets in the readers up to the next writer, which polls without a subscription.
 func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
-	users := map[string][]string{"no channels": hasNoChannels, "can't count": cannotCount}
+	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, rights := range users {
 			t.Run(name, func(t *testing.T) {
-				as := user(t, []*redistest.Server{s}, rights...)
-				l := newLibrary(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
+				as := createUser(t, []*redistest.Server{s}, rights...)
+				l := newReaderRig(t, s, "tickets", func() *goredis.Client { return defaultClient(t, s.Addr, as) })
 				queue := redis.TicketQueueKey(l.key)
 				first, last := l.reader(readTerm), l.reader(readTerm)
 				first.Ticket, last.Ticket = "1-first", "3-last"
-				l.raw.ZAdd(t.Context(), queue, goredis.Z{Score: 2, Member: "2-writer inbox2"}, goredis.Z{Score: 3, Member: "3-last reader inbox3"})
+				l.admin.ZAdd(t.Context(), queue, goredis.Z{Score: 2, Member: "2-writer inbox2"}, goredis.Z{Score: 3, Member: "3-last reader inbox3"})
 				l.acquire(first)
-				l.refused("the reader behind the writer", last)
-				if n := l.raw.ZCard(t.Context(), queue).Val(); n != 2 {
+				l.wantRefused("the reader behind the writer", last)
+				if n := l.admin.ZCard(t.Context(), queue).Val(); n != 2 {
 					t.Errorf("%d waiters have kept their places, want 2", n)
 				}
 			})
@@ -230,12 +230,12 @@ func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
 // The waiter relies on messages, as the waiters of earlier releases always do, and none comes.
 func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		as := user(t, []*redistest.Server{s}, onlySubscribes...)
+		as := createUser(t, []*redistest.Server{s}, subscribeOnlyRights...)
 		for protocol, kind := range queueKinds {
 			t.Run(protocol, func(t *testing.T) {
 				s.Wipe()
 				holder, waiter := kind.open(t, defaultClient(t, s.Addr, as)), kind.open(t, defaultClient(t, s.Addr))
-				got := kind.passesTo(t, s, holder, waiter, lease("job", 30*time.Second), true)
+				got := kind.wantPassedToWaiter(t, s, holder, waiter, newLease("job", 30*time.Second), true)
 				if protocol != "handoff" {
 					turn := map[string]string{"hinted": redis.NextKey("job"), "quorum": redis.TurnKey("job")}[protocol]
 					if left := s.Client().PTTL(t.Context(), turn).Val(); left >= 0 && left <= time.Minute {
@@ -253,15 +253,15 @@ func TestHolderThatMayNotPublishStarvesNoWaiter(t *testing.T) {
 func TestInboxOfALockGetsTheGrant(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
-		as := user(t, []*redistest.Server{s}, publishesPerLock...)
+		as := createUser(t, []*redistest.Server{s}, perLockPublishRights...)
 		for _, key := range []string{"job", "a job", "{a b}c", "app:{job}"} {
-			var log logs
+			var log logBuffer
 			holder := newBackend(t, defaultClient(t, s.Addr, as))
-			waiter := asUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
-			held := mustAcquire(t, holder, lease(key, 30*time.Second))
+			waiter := backendAsUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+			held := mustAcquire(t, holder, newLease(key, 30*time.Second))
 			woken := make(chan error, 1)
 			go func() {
-				_, err := waiter.Wait(ctx, lease(key, 30*time.Second))
+				_, err := waiter.Wait(ctx, newLease(key, 30*time.Second))
 				woken <- err
 			}()
 			var entries []string
@@ -273,7 +273,7 @@ func TestInboxOfALockGetsTheGrant(t *testing.T) {
 				t.Errorf("the inbox %q is not in the slot of %q", inbox, key)
 			}
 			mustRelease(t, holder, held)
-			if !arrives(unpolled, woken, admin) || <-woken != nil || strings.Contains(log.String(), "poll") {
+			if !arrivesWithin(wakeUpLimit, woken, admin) || <-woken != nil || strings.Contains(log.String(), "poll") {
 				t.Errorf("%q: the waiter was not notified; it logs %q", key, log.String())
 			}
 		}
@@ -283,10 +283,10 @@ func TestInboxOfALockGetsTheGrant(t *testing.T) {
 // Waiters of earlier releases poll outside the queue with such rights, and would starve beside a queue.
 func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
-		as := user(t, []*redistest.Server{s}, "~*", "+@all", "&distmutex:1:wake*{job*")
-		b := asUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
-		if _, err := b.Wait(t.Context(), lease("job", time.Second)); err != nil {
+		var log logBuffer
+		as := createUser(t, []*redistest.Server{s}, "~*", "+@all", "&distmutex:1:wake*{job*")
+		b := backendAsUser(t, s, &redis.Options{Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+		if _, err := b.Wait(t.Context(), newLease("job", time.Second)); err != nil {
 			t.Fatal(err)
 		}
 		if !strings.Contains(log.String(), "does not let scripts publish") {
@@ -297,12 +297,12 @@ func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
 
 func TestUnorderedWaiterPollsWherePublishIsRefused(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
-		as := user(t, []*redistest.Server{s}, onlySubscribes...)
-		b := asUser(t, s, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
-		mustAcquire(t, b, lease("job", 30*time.Second))
+		var log logBuffer
+		as := createUser(t, []*redistest.Server{s}, subscribeOnlyRights...)
+		b := backendAsUser(t, s, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
+		mustAcquire(t, b, newLease("job", 30*time.Second))
 		for range 2 {
-			if !arrives(unpolled, waiting(t, b, t.Context(), "job"), s.Client()) {
+			if !arrivesWithin(wakeUpLimit, startWait(t, b, t.Context(), "job"), s.Client()) {
 				t.Error("the waiter relies on a message")
 			}
 		}
@@ -316,10 +316,10 @@ func TestInboxThatWorksIsTestedOnce(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
 		for i := range 5 {
-			if _, err := b.Wait(t.Context(), lease(fmt.Sprint(i), time.Second)); err != nil {
+			if _, err := b.Wait(t.Context(), newLease(fmt.Sprint(i), time.Second)); err != nil {
 				t.Fatal(err)
 			}
 		}
-		wantStats(t, s.Client(), map[string]int{"publish": 1})
+		wantCommandCounts(t, s.Client(), map[string]int{"publish": 1})
 	})
 }

@@ -13,12 +13,12 @@ const spareBeats = 20
 // keys somebody waits.
 type subscribers struct {
 	client *client.Client
-	all    *wake.Subscriber // serves a client with one primary; the subscribers of shards copy its settings
+	main   *wake.Subscriber // serves a client with one primary; the subscribers of shards copy its settings
 }
 
-// of returns the subscriber for a key.
-func (s *subscribers) of(key string) (*wake.Subscriber, error) {
-	return s.client.Subscriber(key, s.all)
+// forKey returns the subscriber for a key.
+func (s *subscribers) forKey(key string) (*wake.Subscriber, error) {
+	return s.client.Subscriber(key, s.main)
 }
 
 // countable reports whether a script can count all subscribers of a key's channel. It can't on a cluster, where a
@@ -28,6 +28,6 @@ func (s *subscribers) countable() bool {
 }
 
 func (s *subscribers) close() {
-	s.all.Close()
+	s.main.Close()
 	s.client.CloseSubscribers()
 }

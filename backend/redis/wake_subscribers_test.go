@@ -22,15 +22,15 @@ import (
 )
 
 func TestCloseEndsWaits(t *testing.T) {
-	everywhere(t, func(t *testing.T, s *redistest.Server) {
+	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
-		b := unordered(t, c)
+		b := newUnorderedBackend(t, c)
 		c.Set(t.Context(), "k", "another", 0)
 		done := make(chan error, 1)
 		go func() {
 			var err error
 			for err == nil { // a poll is a hint, too
-				_, err = b.Wait(t.Context(), lease("k", 10*time.Second))
+				_, err = b.Wait(t.Context(), newLease("k", 10*time.Second))
 			}
 			done <- err
 		}()
@@ -41,21 +41,21 @@ func TestCloseEndsWaits(t *testing.T) {
 		if err := <-done; !errors.Is(err, goredis.ErrClosed) {
 			t.Errorf("got %v, want goredis.ErrClosed", err)
 		}
-		eventually(t, "the subscription ends", func() bool { return subscribers(t, c) == 0 })
+		eventually(t, "the subscription ends", func() bool { return subscriberCount(t, c) == 0 })
 	})
 }
 
 // A program that closes its client when all is done is not told of a fault.
-func TestClientClosedAfterUseIsNoNews(t *testing.T) {
+func TestClosingAnIdleClientLogsNothing(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		var log logs
-		c, holder := goredis.NewClient(patientOptions(s.Addr)), unordered(t, s.Client())
+		var log logBuffer
+		c, holder := goredis.NewClient(patientOptions(s.Addr)), newUnorderedBackend(t, s.Client())
 		b, err := redis.New(c, &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 		if err != nil {
 			t.Fatal(err)
 		}
-		held := mustAcquire(t, holder, lease("k", 20*time.Second))
-		done := waiting(t, b, t.Context(), "k")
+		held := mustAcquire(t, holder, newLease("k", 20*time.Second))
+		done := startWait(t, b, t.Context(), "k")
 		eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 		mustRelease(t, holder, held)
 		if err := <-done; err != nil {
@@ -63,7 +63,7 @@ func TestClientClosedAfterUseIsNoNews(t *testing.T) {
 		}
 		c.Close()
 		eventually(t, "the subscription has ended", func() bool { return !b.Listening("k") })
-		closeWithin(t, b)
+		mustClose(t, b)
 		if log.String() != "" {
 			t.Errorf("nobody waits, and the log has: %s", log.String())
 		}
@@ -77,8 +77,8 @@ func TestCloseStopsWaitingForAReleaseWhenItsContextEnds(t *testing.T) {
 		b := newBackend(t, defaultClient(t, s.Addr))
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		_ = b.Release(ctx, lease("k", time.Second)) // it goes on in the background
-		if err := returns(t, "Close", bounded, func() error { return b.Close(ctx) }); !errors.Is(err, context.DeadlineExceeded) {
+		_ = b.Release(ctx, newLease("k", time.Second)) // it goes on in the background
+		if err := mustReturnWithin(t, "Close", cancelLimit, func() error { return b.Close(ctx) }); !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("got %v, want context.DeadlineExceeded", err)
 		}
 	})
@@ -92,8 +92,8 @@ func TestCloseDoesNotWaitForRequestsThatNobodyNeeds(t *testing.T) {
 			b := newBackend(t, defaultClient(t, s.Addr))
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			_ = verbs(b, lease("k", time.Second))[verb](ctx)
-			if err := returns(t, "Close", bounded, func() error { return b.Close(t.Context()) }); err != nil {
+			_ = callsByVerb(b, newLease("k", time.Second))[verb](ctx)
+			if err := mustReturnWithin(t, "Close", cancelLimit, func() error { return b.Close(t.Context()) }); err != nil {
 				t.Errorf("%s: got %v, want nil", verb, err)
 			}
 		}
@@ -105,7 +105,7 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		goroutines := countGoroutines(t)
 		c := s.Client()
-		b := unordered(t, c)
+		b := newUnorderedBackend(t, c)
 		const keys, each = 100, 10
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -116,7 +116,7 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 			}
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					if _, err := b.Wait(ctx, lease(key, time.Second)); err != nil && ctx.Err() == nil {
+					if _, err := b.Wait(ctx, newLease(key, time.Second)); err != nil && ctx.Err() == nil {
 						t.Error(err)
 						return
 					}
@@ -131,7 +131,7 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 			}
 			return true
 		})
-		if n := subscribers(t, c); n != 1 {
+		if n := subscriberCount(t, c); n != 1 {
 			t.Errorf("%d connections listen, want 1", n)
 		}
 		// Those of go-redis's own connections and of calls under way come and go.
@@ -162,8 +162,8 @@ func countGoroutines(t *testing.T) func() int {
 	}
 }
 
-// subscribers counts the connections that listen to anything.
-func subscribers(t *testing.T, c *goredis.Client) (n int) {
+// subscriberCount counts the connections that listen to anything.
+func subscriberCount(t *testing.T, c *goredis.Client) (n int) {
 	t.Helper()
 	list, err := c.ClientList(context.Background()).Result()
 	if err != nil {
@@ -180,30 +180,30 @@ func subscribers(t *testing.T, c *goredis.Client) (n int) {
 // Without any message, waiting goes on by polls, and sooner.
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
-		holder, c := unordered(t, s.Client()), s.Client()
-		client, sent := defaultClient(t, s.Addr), new(scriptWatch)
+		holder, c := newUnorderedBackend(t, s.Client()), s.Client()
+		client, sent := defaultClient(t, s.Addr), new(anyScriptHook)
 		client.AddHook(sent)
-		b := unordered(t, client)
+		b := newUnorderedBackend(t, client)
 		for round := range 3 {
-			held := mustAcquire(t, holder, lease("k", 20*time.Second))
+			held := mustAcquire(t, holder, newLease("k", 20*time.Second))
 			sent.seen.Store(false)
-			done := waiting(t, b, t.Context(), "k")
+			done := startWait(t, b, t.Context(), "k")
 			eventually(t, "it waits", sent.seen.Load) // the subscription may be that of the last round
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 			c.ClientKillByFilter(t.Context(), "type", "pubsub")
 			// The confirmation on the new connection wakes whoever may have missed
 			// a release meanwhile.
-			hint(t, s, fmt.Sprint("reconnect ", round), done)
-			done = waiting(t, b, t.Context(), "k")
+			wantWoken(t, s, fmt.Sprint("reconnect ", round), done)
+			done = startWait(t, b, t.Context(), "k")
 			eventually(t, "the subscription is confirmed again", func() bool { return b.Listening("k") })
 			time.Sleep(20 * time.Millisecond)
 			mustRelease(t, holder, held)
-			hint(t, s, "release", done)
+			wantWoken(t, s, "release", done)
 		}
 		s.Restart()
-		held := mustAcquire(t, holder, lease("k", 20*time.Second))
+		held := mustAcquire(t, holder, newLease("k", 20*time.Second))
 		eventually(t, "it is woken after a restart", func() bool {
-			done := waiting(t, b, t.Context(), "k")
+			done := startWait(t, b, t.Context(), "k")
 			return <-done == nil && b.Listening("k")
 		})
 		mustRelease(t, holder, held)
@@ -215,28 +215,28 @@ func TestSilentSubscriptionIsReplaced(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
 		c := s.Client()
-		b := unordered(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
+		b := newUnorderedBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
 		b.SetHeartbeat(100 * time.Millisecond)
 		c.Set(t.Context(), "k", "another", 0)
 		wait := func() {
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			_, _ = b.Wait(ctx, lease("k", time.Second))
+			_, _ = b.Wait(ctx, newLease("k", time.Second))
 		}
 		eventually(t, "the subscription is confirmed", func() bool { wait(); return b.Listening("k") })
-		before := listener(t, c)
+		before := subscriberID(t, c)
 		p.BlackHole(true)
 		eventually(t, "the silence is noticed", func() bool { wait(); return !b.Listening("k") })
 		p.BlackHole(false)
 		eventually(t, "another connection listens", func() bool {
 			wait()
-			return b.Listening("k") && listener(t, c) != before
+			return b.Listening("k") && subscriberID(t, c) != before
 		})
 	})
 }
 
-// listener is the id of a connection that listens.
-func listener(t *testing.T, c *goredis.Client) string {
+// subscriberID is the id of a connection that listens.
+func subscriberID(t *testing.T, c *goredis.Client) string {
 	t.Helper()
 	list, err := c.ClientList(context.Background()).Result()
 	if err != nil {
@@ -256,24 +256,24 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 		c := s.Client()
 		wait := func(b *redis.Backend) {
 			c.Set(t.Context(), "k", "another", 200*time.Millisecond)
-			if err := <-waiting(t, b, t.Context(), "k"); err != nil {
+			if err := <-startWait(t, b, t.Context(), "k"); err != nil {
 				t.Fatal(err)
 			}
 		}
-		b := unordered(t, c)
+		b := newUnorderedBackend(t, c)
 		b.SetHeartbeat(time.Hour)
 		wait(b)
 		eventually(t, "it listens until a heartbeat, so the next Wait need not subscribe", func() bool { return b.Listening("k") })
-		if n := subscribers(t, c); n != 1 {
+		if n := subscriberCount(t, c); n != 1 {
 			t.Errorf("%d connections listen after a Wait, want 1", n)
 		}
-		closeWithin(t, b)
+		mustClose(t, b)
 
-		b = unordered(t, c)
+		b = newUnorderedBackend(t, c)
 		b.SetHeartbeat(300 * time.Millisecond)
 		listens := func() bool { wait(b); return b.Listening("k") } // after a stall it may be over already
 		eventually(t, "the subscription is made", listens)
-		eventually(t, "the subscription ends", func() bool { return !b.Listening("k") && subscribers(t, c) == 0 })
+		eventually(t, "the subscription ends", func() bool { return !b.Listening("k") && subscriberCount(t, c) == 0 })
 		eventually(t, "it is made again", listens)
 	})
 }
@@ -287,34 +287,34 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) {
 			o.Dialer = func(ctx context.Context, network, addr string) (net.Conn, error) {
 				dials.Add(1)
-				if subscribers(t, s.Client()) == 0 {
+				if subscriberCount(t, s.Client()) == 0 {
 					deaf.Add(1)
 				}
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
 		}))
 		b.SetHeartbeat(500 * time.Millisecond) // a good subscription may take as long to answer
-		held := mustAcquire(t, b, lease("k", 30*time.Second))
-		want := lease("k", 20*time.Second)
+		held := mustAcquire(t, b, newLease("k", 30*time.Second))
+		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, s.Client(), want)
 		eventually(t, "it listens", func() bool { return b.Listening("k") })
 		// A connection that is still being made would escape the kill, and hide it from the client.
 		eventually(t, "no request is in flight", func() bool { return b.Requests() == 0 })
 		dials.Store(0)
 		deaf.Store(0)
-		before := listener(t, s.Client())
+		before := subscriberID(t, s.Client())
 		s.Client().ClientKillByFilter(t.Context(), "TYPE", "normal", "SKIPME", "yes")
 		if err := b.Renew(t.Context(), held); err != nil { // so that the client notices
 			t.Fatal(err)
 		}
 		eventually(t, "another connection listens", func() bool {
-			now := listener(t, s.Look())
+			now := subscriberID(t, s.Look())
 			return now != "" && now != before && b.Listening("k")
 		})
 		if dials.Load() < 2 || deaf.Load() > 0 { // one to renew, one to listen
 			t.Errorf("nobody listened at %d of %d dials", deaf.Load(), dials.Load())
 		}
 		mustRelease(t, b, held)
-		releaseShort(t, b, (<-got).of(t, want))
+		releaseShort(t, b, (<-got).mustGrant(t, want))
 	})
 }

@@ -32,25 +32,25 @@ const (
 	finishWithin = time.Second
 )
 
-// connections governs the backend's use of the program's pool, whose settings it does not change.
+// connectionGuard governs the backend's use of the program's pool, whose settings it does not change.
 //
 // When one connection has gone silent, the idle ones usually have too, and each would cost a
 // renewal's time-out. So a request closes such a connection instead of using it. net/http then takes
 // the next one, since nothing was sent.
-type connections struct {
-	inFlight *limit.Limiter
-	left     inflight.Counter // the requests whose callers have given up; it is never closed
+type connectionGuard struct {
+	inFlight  *limit.Limiter
+	abandoned inflight.Counter // the requests whose callers have given up; it is never closed
 
-	mu        sync.Mutex
-	lastReply time.Time
-	suspect   time.Time // connections that have been idle since before this are suspect
-	silent    net.Conn  // and so is this one: HTTP/2 keeps a connection on which a request has failed
+	mu            sync.Mutex
+	lastReply     time.Time
+	suspectBefore time.Time // connections that have been idle since before this are suspect
+	silentConn    net.Conn  // and so is this one: HTTP/2 keeps a connection on which a request has failed
 }
 
 // watchedClient sends through the program's HTTP client.
 type watchedClient struct {
 	awss3.HTTPClient
-	*connections
+	*connectionGuard
 }
 
 func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
@@ -59,7 +59,7 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 	req = req.WithContext(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
 		c.mu.Lock()
 		conn = got.Conn
-		stale := conn == c.silent || got.WasIdle && got.IdleTime > time.Since(c.suspect)
+		stale := conn == c.silentConn || got.WasIdle && got.IdleTime > time.Since(c.suspectBefore)
 		c.mu.Unlock()
 		if stale {
 			got.Conn.Close()
@@ -84,16 +84,16 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 			resp.Body = watchedBody{resp.Body}
 		}
 	case conn != nil && now.Sub(sent) >= silenceLimit:
-		c.suspect = now
+		c.suspectBefore = now
 		if c.lastReply.Before(sent) { // otherwise it may only be slow, and carry the program's requests
-			c.silent = conn
+			c.silentConn = conn
 		}
 	}
 	return resp, err
 }
 
-// outcome is the result of a request.
-type outcome struct {
+// httpResult is the result of a request.
+type httpResult struct {
 	resp *http.Response
 	err  error
 }
@@ -108,14 +108,14 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 	}
 	began := time.Now()
 	own, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	done := make(chan outcome, 1)
+	done := make(chan httpResult, 1)
 	go func() {
 		defer slot.Leave()
 		resp, err := c.HTTPClient.Do(req.WithContext(own))
 		if err == nil {
 			slot.Answered()
 		}
-		done <- outcome{resp, err}
+		done <- httpResult{resp, err}
 	}()
 	select {
 	case o := <-done:
@@ -128,9 +128,9 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 	} else {
 		cancel()
 	}
-	c.left.Begin()
+	c.abandoned.Begin()
 	go func() {
-		defer c.left.End()
+		defer c.abandoned.End()
 		if o := <-done; o.err == nil && o.resp.Body != nil {
 			_, _ = io.Copy(io.Discard, o.resp.Body) // net/http reuses no connection with a reply unread
 			o.resp.Body.Close()

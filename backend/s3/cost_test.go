@@ -19,18 +19,18 @@ const (
 	priceOfPUT = 0.005 / 1000
 )
 
-func session(t *testing.T, b backend.Backend, ttl time.Duration) *mutex.Session {
+func newSession(t *testing.T, b backend.Backend, ttl time.Duration) *mutex.Session {
 	t.Helper()
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: ttl, MaxHold: mutex.Unlimited})
-	is(t, err, nil)
+	wantErrorIs(t, err, nil)
 	t.Cleanup(func() { s.Close(context.Background()) })
 	return s
 }
 
-// costs checks the requests since the last count. Pauses are random, so large counts may be 3 % off.
-func costs(t *testing.T, f *fake, what string, gets, puts int) {
+// wantRequestCounts checks the requests since the last count. Pauses are random, so large counts may be 3 % off.
+func wantRequestCounts(t *testing.T, f *fakeBucket, what string, gets, puts int) {
 	t.Helper()
-	got := f.count()
+	got := f.takeRequestCounts()
 	t.Logf("%s: %v, $%.7f", what, got, float64(got["GET"])*priceOfGET+float64(got["PUT"])*priceOfPUT)
 	for kind, want := range map[string]int{"GET": gets, "PUT": puts, "LIST": 0, "DELETE": 0} {
 		if math.Abs(float64(got[kind]-want)) > 0.03*float64(want) {
@@ -41,25 +41,25 @@ func costs(t *testing.T, f *fake, what string, gets, puts int) {
 
 func TestCostOfShortCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f, nothing := newFake(), func(context.Context) error { return nil }
-		f.open(t, nil)
-		costs(t, f, "the first probe of a bucket", 1, 4)
+		f, nothing := newFakeBucket(), func(context.Context) error { return nil }
+		f.mustOpen(t, nil)
+		wantRequestCounts(t, f, "the first probe of a bucket", 1, 4)
 
-		s := session(t, newBackend(t, f.client(), nil), 0)
-		is(t, s.Mutex("k").Do(t.Context(), nothing), nil)
-		costs(t, f, "a cold start, Lock and Unlock", 2, 5)
-		is(t, s.Mutex("k").Do(t.Context(), nothing), nil)
-		costs(t, f, "Lock and Unlock", 1, 2)
+		s := newSession(t, newBackend(t, f.client(), nil), 0)
+		wantErrorIs(t, s.Mutex("k").Do(t.Context(), nothing), nil)
+		wantRequestCounts(t, f, "a cold start, Lock and Unlock", 2, 5)
+		wantErrorIs(t, s.Mutex("k").Do(t.Context(), nothing), nil)
+		wantRequestCounts(t, f, "Lock and Unlock", 1, 2)
 
-		is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(5 * time.Second); return nil }), nil)
-		costs(t, f, "a hold of five seconds", 3, 4)
+		wantErrorIs(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(5 * time.Second); return nil }), nil)
+		wantRequestCounts(t, f, "a hold of five seconds", 3, 4)
 
-		acquire(t, f.open(t, nil), "k", "other")
-		f.count()
-		is(t, s.Mutex("k").TryLock(t.Context()), backend.ErrHeld)
-		costs(t, f, "a refused TryLock", 1, 0)
-		is(t, session(t, newBackend(t, f.client(), nil), 0).Mutex("k").TryLock(t.Context()), backend.ErrHeld)
-		costs(t, f, "a cold start and a refused TryLock", 2, 3)
+		mustAcquire(t, f.mustOpen(t, nil), "k", "other")
+		f.takeRequestCounts()
+		wantErrorIs(t, s.Mutex("k").TryLock(t.Context()), backend.ErrHeld)
+		wantRequestCounts(t, f, "a refused TryLock", 1, 0)
+		wantErrorIs(t, newSession(t, newBackend(t, f.client(), nil), 0).Mutex("k").TryLock(t.Context()), backend.ErrHeld)
+		wantRequestCounts(t, f, "a cold start and a refused TryLock", 2, 3)
 	})
 }
 
@@ -72,20 +72,20 @@ func TestCostOfAnHour(t *testing.T) {
 		gets, puts int
 	}{{10 * time.Second, 1210, 1210}, {time.Minute, 250, 250}} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			s := session(t, f.open(t, nil), c.ttl)
-			f.count()
-			is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(time.Hour); return nil }), nil)
-			costs(t, f, "a hold with a TTL of "+c.ttl.String(), c.gets, c.puts)
+			f := newFakeBucket()
+			s := newSession(t, f.mustOpen(t, nil), c.ttl)
+			f.takeRequestCounts()
+			wantErrorIs(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { time.Sleep(time.Hour); return nil }), nil)
+			wantRequestCounts(t, f, "a hold with a TTL of "+c.ttl.String(), c.gets, c.puts)
 		})
 	}
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := f.open(t, nil)
-		is(t, b.Park(t.Context(), acquire(t, b, "k", "other"), time.Hour, backend.Holder{}), nil)
-		s := session(t, f.open(t, nil), 0)
-		f.count()
-		is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil }), nil)
-		costs(t, f, "a wait", 4656, 211)
+		f := newFakeBucket()
+		b := f.mustOpen(t, nil)
+		wantErrorIs(t, b.Park(t.Context(), mustAcquire(t, b, "k", "other"), time.Hour, backend.Holder{}), nil)
+		s := newSession(t, f.mustOpen(t, nil), 0)
+		f.takeRequestCounts()
+		wantErrorIs(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { return nil }), nil)
+		wantRequestCounts(t, f, "a wait", 4656, 211)
 	})
 }

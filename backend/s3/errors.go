@@ -41,22 +41,22 @@ func newRetryer() aws.Retryer {
 	})
 }
 
-// reply is what a server has answered to a request that failed. It is zero if none has answered.
-type reply struct {
+// errorReply is what a server has answered to a request that failed. It is zero if none has answered.
+type errorReply struct {
 	status  int
 	code    string
 	message string
 	header  http.Header
 	fromS3  bool // and not from the source of the credentials
 
-	toSession bool // the request had temporary credentials
+	hadSessionToken bool // the request had temporary credentials
 }
 
-func replyOf(err error) (r reply) {
+func replyOf(err error) (r errorReply) {
 	if e, ok := errors.AsType[*smithyhttp.ResponseError](err); ok && e.Response != nil && e.Response.Response != nil {
 		r.status = e.Response.StatusCode
 		r.header = e.Response.Header
-		r.toSession = e.Response.Request != nil && e.Response.Request.Header.Get("X-Amz-Security-Token") != ""
+		r.hadSessionToken = e.Response.Request != nil && e.Response.Request.Header.Get("X-Amz-Security-Token") != ""
 	}
 	if e, ok := errors.AsType[smithy.APIError](err); ok {
 		r.code = e.ErrorCode()
@@ -67,16 +67,16 @@ func replyOf(err error) (r reply) {
 }
 
 // isMissingObject is false for other replies with status 404, as for a missing bucket.
-func (r reply) isMissingObject() bool { return r.code == "NoSuchKey" }
+func (r errorReply) isMissingObject() bool { return r.code == "NoSuchKey" }
 
 // isWrongRegion reads the message too, since a malformed access key has the same code.
-func (r reply) isWrongRegion() bool {
+func (r errorReply) isWrongRegion() bool {
 	signedForAnother := r.code == "AuthorizationHeaderMalformed" && strings.Contains(r.message, "region")
 	return signedForAnother || r.status == http.StatusMovedPermanently
 }
 
 // isFull knows the codes of MinIO and Ceph. Amazon S3 has no such error.
-func (r reply) isFull() bool {
+func (r errorReply) isFull() bool {
 	return r.status == http.StatusInsufficientStorage || r.code == "XMinioAdminBucketQuotaExceeded" || r.code == "QuotaExceeded"
 }
 
@@ -117,19 +117,19 @@ func isRefusedHandshake(err error) bool {
 	return untrusted || notTLS || alert || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// mark adds to an error of the SDK what callers of the backend look for, and what to do about it.
-func (s *store) mark(err error) error {
+// markError adds to an error of the SDK what callers of the backend look for, and what to do about it.
+func (s *store) markError(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
 	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
-		r.code == "InvalidAccessKeyId" && r.toSession && s.accepted.Load(): // MinIO's answer to an expired session
+		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.everAccepted.Load(): // MinIO's answer to an expired session
 		// The cache goes by this machine's clock, which may be behind the server's.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()
 		}
 		return backend.Unavailable(err)
-	case s.accepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for it
+	case s.everAccepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for it
 		return backend.Unavailable(err) // their source has worked before, so it is not set up wrongly
 	case !r.fromS3:
 		return err

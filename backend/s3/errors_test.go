@@ -23,8 +23,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// hasOnlyMark checks that err has the mark want, which may be nil, and no other.
-func hasOnlyMark(t *testing.T, err, want error) {
+// wantOnlyMark checks that err has the mark want, which may be nil, and no other.
+func wantOnlyMark(t *testing.T, err, want error) {
 	t.Helper()
 	if err == nil {
 		t.Fatal("got no error")
@@ -68,18 +68,18 @@ func TestRepliesAreClassed(t *testing.T) {
 	} {
 		t.Run(c.method+" "+c.code, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFake()
-				b, sent := f.open(t, &s3.Options{Prefix: "app/"}), 0
+				f := newFakeBucket()
+				b, sent := f.mustOpen(t, &s3.Options{Prefix: "app/"}), 0
 				f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 					if r.Method != c.method {
 						return serve(), nil
 					}
 					sent++
-					return failure(c.status, c.code), nil
+					return errorResponse(c.status, c.code), nil
 				}
 				began := time.Now()
-				err := try(t, b, "k", "a")
-				hasOnlyMark(t, err, c.mark)
+				err := tryAcquire(t, b, "k", "a")
+				wantOnlyMark(t, err, c.mark)
 				if cause, ok := errors.AsType[smithy.APIError](err); !ok || cause.ErrorCode() != c.code {
 					t.Errorf("%v lacks the SDK's error", err)
 				}
@@ -102,11 +102,11 @@ func TestFailuresOfTheConnectionAreClassed(t *testing.T) {
 		http.ErrSchemeMismatch: nil,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
+			f := newFakeBucket()
 			f.hook = func(*http.Request, func() *http.Response) (*http.Response, error) { return nil, cause }
-			err := try(t, newBackend(t, f.client(), nil), "k", "a")
-			hasOnlyMark(t, err, mark)
-			is(t, err, cause)
+			err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
+			wantOnlyMark(t, err, mark)
+			wantErrorIs(t, err, cause)
 		})
 	}
 }
@@ -114,38 +114,38 @@ func TestFailuresOfTheConnectionAreClassed(t *testing.T) {
 // HTTP/2 reports a reset stream by an error that is none of package net.
 func TestBrokenBodyIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := f.open(t, nil)
-		held := acquire(t, b, "k", "a")
-		f.edit("GET", func(r *http.Response) {
+		f := newFakeBucket()
+		b := f.mustOpen(t, nil)
+		held := mustAcquire(t, b, "k", "a")
+		f.editReplies("GET", func(r *http.Response) {
 			r.Body = io.NopCloser(io.MultiReader(io.LimitReader(r.Body, 10), iotest.ErrReader(errors.New("stream error"))))
 		})
-		hasOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
-		hasOnlyMark(t, try(t, b, "without an object", "a"), backend.ErrUnavailable)
+		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		wantOnlyMark(t, tryAcquire(t, b, "without an object", "a"), backend.ErrUnavailable)
 		_, err := b.List(t.Context(), "")
-		hasOnlyMark(t, err, backend.ErrUnavailable)
+		wantOnlyMark(t, err, backend.ErrUnavailable)
 
 		// A whole reply that is no XML comes from a wrong endpoint, and waiting would not help.
-		f.edit("GET", func(r *http.Response) { r.Body = io.NopCloser(strings.NewReader("<html><p>Not found</html>")) })
-		hasOnlyMark(t, try(t, b, "without an object", "a"), nil)
+		f.editReplies("GET", func(r *http.Response) { r.Body = io.NopCloser(strings.NewReader("<html><p>Not found</html>")) })
+		wantOnlyMark(t, tryAcquire(t, b, "without an object", "a"), nil)
 	})
 }
 
 func TestMissingCredentialsAreNoOutage(t *testing.T) {
 	none := errors.New("no credentials")
-	client := newFake().client(func(o *awss3.Options) {
+	client := newFakeBucket().client(func(o *awss3.Options) {
 		o.Credentials = aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) { return aws.Credentials{}, none })
 	})
-	err := try(t, newBackend(t, client, nil), "k", "a")
-	hasOnlyMark(t, err, nil)
-	is(t, err, none)
+	err := tryAcquire(t, newBackend(t, client, nil), "k", "a")
+	wantOnlyMark(t, err, nil)
+	wantErrorIs(t, err, none)
 }
 
 func TestTimeoutLimitsEachRequestOfList(t *testing.T) {
 	for _, listing := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			b := f.open(t, &s3.Options{Timeout: time.Second})
+			f := newFakeBucket()
+			b := f.mustOpen(t, &s3.Options{Timeout: time.Second})
 			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 				if r.URL.Query().Has("list-type") != listing {
 					return serve(), nil
@@ -155,7 +155,7 @@ func TestTimeoutLimitsEachRequestOfList(t *testing.T) {
 			}
 			began := time.Now()
 			_, err := b.List(t.Context(), "")
-			hasOnlyMark(t, err, backend.ErrUnavailable)
+			wantOnlyMark(t, err, backend.ErrUnavailable)
 			if took := time.Since(began); took != time.Second {
 				t.Errorf("List took %v, want the Timeout", took)
 			}
@@ -164,8 +164,8 @@ func TestTimeoutLimitsEachRequestOfList(t *testing.T) {
 }
 
 func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
-	ignore := func(header string) func(*fake) {
-		return func(f *fake) {
+	ignore := func(header string) func(*fakeBucket) {
+		return func(f *fakeBucket) {
 			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 				r.Header.Del(header)
 				return serve(), nil
@@ -174,19 +174,19 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 	}
 	for _, c := range []struct {
 		reason string
-		spoil  func(*fake)
+		spoil  func(*fakeBucket)
 	}{
 		{"out of date", ignore("If-Match")},
 		{"existed already", ignore("If-None-Match")},
-		{"no ETag", func(f *fake) { f.edit("GET", func(r *http.Response) { r.Header.Del("ETag") }) }},
-		{"no ETag", func(f *fake) { f.edit("PUT", func(r *http.Response) { r.Header.Del("ETag") }) }},
-		{"from a cache", func(f *fake) { f.edit("GET", func(r *http.Response) { r.Header.Set("Age", "7") }) }},
+		{"no ETag", func(f *fakeBucket) { f.editReplies("GET", func(r *http.Response) { r.Header.Del("ETag") }) }},
+		{"no ETag", func(f *fakeBucket) { f.editReplies("PUT", func(r *http.Response) { r.Header.Del("ETag") }) }},
+		{"from a cache", func(f *fakeBucket) { f.editReplies("GET", func(r *http.Response) { r.Header.Set("Age", "7") }) }},
 	} {
-		f := newFake()
-		f.open(t, nil)
+		f := newFakeBucket()
+		f.mustOpen(t, nil)
 		c.spoil(f)
-		err := try(t, newBackend(t, f.client(), nil), "k", "a")
-		hasOnlyMark(t, err, cas.ErrUnsafe)
+		err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
+		wantOnlyMark(t, err, cas.ErrUnsafe)
 		if !strings.Contains(err.Error(), c.reason) || len(f.objects) != 1 {
 			t.Errorf("got %v and %d objects, want the reason %q and only the probe's object", err, len(f.objects), c.reason)
 		}
@@ -198,11 +198,11 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 func TestRepeatedRequestsChangeNothing(t *testing.T) {
 	for name, fail := range map[string]func(serve func() *http.Response) (*http.Response, error){
 		"409": func(func() *http.Response) (*http.Response, error) {
-			return failure(409, "ConditionalRequestConflict"), nil
+			return errorResponse(409, "ConditionalRequestConflict"), nil
 		},
 		"500 after the write": func(serve func() *http.Response) (*http.Response, error) {
 			serve()
-			return failure(500, "InternalError"), nil
+			return errorResponse(500, "InternalError"), nil
 		},
 		"lost reply": func(serve func() *http.Response) (*http.Response, error) {
 			serve()
@@ -213,7 +213,7 @@ func TestRepeatedRequestsChangeNothing(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				const puts = 6 // four of the probe, Acquire and Release
 				for victim := range puts {
-					f, sent := newFake(), 0
+					f, sent := newFakeBucket(), 0
 					f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 						if r.Method == "PUT" {
 							if sent++; sent > victim && sent <= victim+2 {
@@ -223,9 +223,9 @@ func TestRepeatedRequestsChangeNothing(t *testing.T) {
 						return serve(), nil
 					}
 					b := newBackend(t, f.client(func(o *awss3.Options) { o.RetryMaxAttempts = 1 }), nil)
-					held := acquire(t, b, "k", "a")
-					is(t, try(t, b, "k", "b"), backend.ErrHeld)
-					is(t, b.Release(t.Context(), held), nil)
+					held := mustAcquire(t, b, "k", "a")
+					wantErrorIs(t, tryAcquire(t, b, "k", "b"), backend.ErrHeld)
+					wantErrorIs(t, b.Release(t.Context(), held), nil)
 					if seen, err := b.Inspect(t.Context(), "k"); err != nil || seen.Held || sent < puts+2 {
 						t.Errorf("PUT %d of %d failed: Inspect = %+v, %v; want a free key", victim, sent, seen, err)
 					}
@@ -235,25 +235,25 @@ func TestRepeatedRequestsChangeNothing(t *testing.T) {
 	}
 }
 
-func TestCredentialsThatHaveWorkedAreAnOutage(t *testing.T) {
+func TestFailureOfCredentialsThatHaveWorkedIsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fetchErr error
 		fetches := 0
-		f := newFake()
+		f := newFakeBucket()
 		b := newBackend(t, f.client(func(o *awss3.Options) {
 			o.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 				fetches++
 				return aws.Credentials{AccessKeyID: "dummy", SecretAccessKey: "dummy", CanExpire: true, Expires: time.Now().Add(time.Hour)}, fetchErr
 			}))
 		}), nil)
-		held := acquire(t, b, "k", "a")
+		held := mustAcquire(t, b, "k", "a")
 
-		f.edit("GET", func(r *http.Response) { *r = *failure(http.StatusBadRequest, "ExpiredToken") })
-		hasOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		f.editReplies("GET", func(r *http.Response) { *r = *errorResponse(http.StatusBadRequest, "ExpiredToken") })
+		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
 		f.hook, fetchErr = nil, errors.New("no credentials")
-		hasOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+		wantOnlyMark(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
 		fetchErr = nil
-		is(t, b.Renew(t.Context(), held), nil)
+		wantErrorIs(t, b.Renew(t.Context(), held), nil)
 		if fetches != 3 {
 			t.Errorf("the credentials were fetched %d times, want 3", fetches)
 		}
@@ -263,7 +263,7 @@ func TestCredentialsThatHaveWorkedAreAnOutage(t *testing.T) {
 // MinIO forgets temporary credentials when they expire, and then calls their key unknown.
 func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
 	for token, want := range map[string]error{"session": backend.ErrUnavailable, "": nil} {
-		fetches, f := 0, newFake()
+		fetches, f := 0, newFakeBucket()
 		b := newBackend(t, f.client(func(o *awss3.Options) {
 			o.Credentials = aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
 				fetches++
@@ -271,19 +271,19 @@ func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
 			}))
 		}), &s3.Options{Timeout: time.Minute})
 		forget := func(r *http.Request, _ func() *http.Response) (*http.Response, error) {
-			refusal := failure(http.StatusForbidden, "InvalidAccessKeyId")
+			refusal := errorResponse(http.StatusForbidden, "InvalidAccessKeyId")
 			refusal.Request = r
 			return refusal, nil
 		}
 		f.hook = forget
-		hasOnlyMark(t, try(t, b, "k", "a"), nil) // the key has never worked
+		wantOnlyMark(t, tryAcquire(t, b, "k", "a"), nil) // the key has never worked
 
 		f.hook = nil
-		held := acquire(t, b, "k", "b")
+		held := mustAcquire(t, b, "k", "b")
 		f.hook = forget
-		hasOnlyMark(t, b.Renew(t.Context(), held), want)
+		wantOnlyMark(t, b.Renew(t.Context(), held), want)
 		f.hook = nil
-		is(t, b.Renew(t.Context(), held), nil)
+		wantErrorIs(t, b.Renew(t.Context(), held), nil)
 		if (fetches > 1) != (want != nil) {
 			t.Errorf("with the session token %q, the credentials were fetched %d times", token, fetches)
 		}
@@ -292,15 +292,15 @@ func TestForgottenTemporaryKeyIsAnOutage(t *testing.T) {
 
 // The self-test sends its wrong conditions in quotes, so it proves nothing about the other form.
 func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
-	f := newFake()
+	f := newFakeBucket()
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 		if strings.HasPrefix(r.Header.Get("If-Match"), `"`) {
-			return failure(http.StatusPreconditionFailed, "PreconditionFailed"), nil
+			return errorResponse(http.StatusPreconditionFailed, "PreconditionFailed"), nil
 		}
 		r.Header.Del("If-Match")
 		return serve(), nil
 	}
-	err := try(t, newBackend(t, f.client(), nil), "k", "a")
+	err := tryAcquire(t, newBackend(t, f.client(), nil), "k", "a")
 	if !errors.Is(err, cas.ErrUnsafe) || !strings.Contains(err.Error(), "quotes") {
 		t.Errorf("got %v, want cas.ErrUnsafe with a word about quotes", err)
 	}
@@ -308,9 +308,9 @@ func TestServerThatIgnoresETagsWithoutQuotesIsRefused(t *testing.T) {
 
 func TestRegionIsAdvisedOnlyIfTheServerNamesIt(t *testing.T) {
 	for message, want := range map[string]bool{"the region is wrong": true, "the access key is empty": false} {
-		f := newFake()
+		f := newFakeBucket()
 		f.hook = func(*http.Request, func() *http.Response) (*http.Response, error) {
-			return respond(http.StatusBadRequest, "<Error><Code>AuthorizationHeaderMalformed</Code><Message>"+message+"</Message></Error>"), nil
+			return newResponse(http.StatusBadRequest, "<Error><Code>AuthorizationHeaderMalformed</Code><Message>"+message+"</Message></Error>"), nil
 		}
 		err := newBackend(t, f.client(), nil).Check(t.Context())
 		if err == nil || strings.Contains(err.Error(), "the bucket's region") != want {
@@ -319,20 +319,20 @@ func TestRegionIsAdvisedOnlyIfTheServerNamesIt(t *testing.T) {
 	}
 }
 
-// readToEnd is the body of a reply. net/http keeps the connection only if that is read to its end.
-type readToEnd struct {
+// eofTrackingBody is the body of a reply. net/http keeps the connection only if that is read to its end.
+type eofTrackingBody struct {
 	io.ReadCloser
 	done *bool
 }
 
-func (b readToEnd) Read(p []byte) (int, error) {
+func (b eofTrackingBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	*b.done = err == io.EOF
 	return n, err
 }
 
-// endingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
-func endingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
+// contextEndingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+func contextEndingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
 	if err == context.DeadlineExceeded {
 		return context.WithTimeout(ctx, d)
 	}
@@ -354,26 +354,26 @@ func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFake()
-				b := f.open(t, nil)
+				f := newFakeBucket()
+				b := f.mustOpen(t, nil)
 				read := false
 				f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 					if !sleep.For(r.Context(), c.answerAfter) {
 						return nil, r.Context().Err()
 					}
 					resp := serve()
-					resp.Body = readToEnd{resp.Body, &read}
+					resp.Body = eofTrackingBody{resp.Body, &read}
 					return resp, nil
 				}
 				began := time.Now()
-				ctx, cancel := endingWith(t.Context(), c.callErr, patience)
+				ctx, cancel := contextEndingWith(t.Context(), c.callErr, patience)
 				defer cancel()
 				_, err := b.Inspect(ctx, "k")
-				is(t, err, c.callErr)
+				wantErrorIs(t, err, c.callErr)
 				if got := time.Since(began); got != patience {
 					t.Errorf("the call returned after %v, want %v", got, patience)
 				}
-				is(t, b.Close(t.Context()), nil)
+				wantErrorIs(t, b.Close(t.Context()), nil)
 				if got := time.Since(began); got != c.endsAfter || read != c.wantRead {
 					t.Errorf("the request ended after %v, and its reply was read: %v; want %v and %v", got, read, c.endsAfter, c.wantRead)
 				}
@@ -385,8 +385,8 @@ func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 // The write is applied after the Release, which has to make it fail.
 func TestWriteThatOutlastsItsCallerLeavesNoLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := f.open(t, nil)
+		f := newFakeBucket()
+		b := f.mustOpen(t, nil)
 		ctx, giveUp := context.WithCancel(t.Context())
 		f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 			if r.Method == http.MethodPut && ctx.Err() == nil {
@@ -395,11 +395,11 @@ func TestWriteThatOutlastsItsCallerLeavesNoLock(t *testing.T) {
 			}
 			return serve(), nil
 		}
-		want := lease("k", "a")
+		want := newLease("k", "a")
 		_, err := b.Acquire(ctx, want)
-		is(t, err, context.Canceled)
-		is(t, b.Release(t.Context(), want), nil)
+		wantErrorIs(t, err, context.Canceled)
+		wantErrorIs(t, b.Release(t.Context(), want), nil)
 		time.Sleep(time.Second)
-		is(t, try(t, b, "k", "b"), nil)
+		wantErrorIs(t, tryAcquire(t, b, "k", "b"), nil)
 	})
 }

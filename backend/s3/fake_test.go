@@ -23,33 +23,35 @@ import (
 	"github.com/distmutex/distmutex/backend/s3"
 )
 
-// fake is a bucket that answers as the documentation of Amazon S3 says. The SDK calls it in place
+// fakeBucket is a bucket that answers as the documentation of Amazon S3 says. The SDK calls it in place
 // of an HTTP client, so it works in virtual time. The tests on real servers are in test/stores/s3.
-type fake struct {
+type fakeBucket struct {
 	mu       sync.Mutex
-	objects  map[string]object
+	objects  map[string]fakeObject
 	requests map[string]int // by method, and "LIST"
 
 	// hook, if set, handles each request. serve gives it the bucket's own reply.
 	hook func(r *http.Request, serve func() *http.Response) (*http.Response, error)
 }
 
-type object struct{ data, key string }
+type fakeObject struct{ data, key string }
 
-func (o object) etag() string { return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(o.data))) }
+func (o fakeObject) etag() string { return fmt.Sprintf(`"%x"`, sha256.Sum256([]byte(o.data))) }
 
 const pageSize = 10
 
-func newFake() *fake { return &fake{objects: map[string]object{}, requests: map[string]int{}} }
+func newFakeBucket() *fakeBucket {
+	return &fakeBucket{objects: map[string]fakeObject{}, requests: map[string]int{}}
+}
 
-func (f *fake) Do(r *http.Request) (*http.Response, error) {
+func (f *fakeBucket) Do(r *http.Request) (*http.Response, error) {
 	if f.hook != nil {
 		return f.hook(r, func() *http.Response { return f.serve(r) })
 	}
 	return f.serve(r), nil
 }
 
-func (f *fake) serve(r *http.Request) *http.Response {
+func (f *fakeBucket) serve(r *http.Request) *http.Response {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if q := r.URL.Query(); q.Has("list-type") {
@@ -62,21 +64,21 @@ func (f *fake) serve(r *http.Request) *http.Response {
 	match := r.Header.Get("If-Match")
 	switch {
 	case !exists && (r.Method == http.MethodGet || match != ""):
-		return failure(http.StatusNotFound, "NoSuchKey")
+		return errorResponse(http.StatusNotFound, "NoSuchKey")
 	case r.Method == http.MethodGet:
-		return respond(http.StatusOK, o.data, "ETag", o.etag(), "X-Amz-Meta-Distmutex-Key", o.key)
+		return newResponse(http.StatusOK, o.data, "ETag", o.etag(), "X-Amz-Meta-Distmutex-Key", o.key)
 	case r.Method != http.MethodPut:
-		return failure(http.StatusMethodNotAllowed, "MethodNotAllowed")
+		return errorResponse(http.StatusMethodNotAllowed, "MethodNotAllowed")
 	case match != "" && match != o.etag(), exists && r.Header.Get("If-None-Match") == "*":
-		return failure(http.StatusPreconditionFailed, "PreconditionFailed")
+		return errorResponse(http.StatusPreconditionFailed, "PreconditionFailed")
 	}
 	data, _ := io.ReadAll(r.Body)
-	o = object{string(data), r.Header.Get("X-Amz-Meta-Distmutex-Key")}
+	o = fakeObject{string(data), r.Header.Get("X-Amz-Meta-Distmutex-Key")}
 	f.objects[name] = o
-	return respond(http.StatusOK, "", "ETag", o.etag())
+	return newResponse(http.StatusOK, "", "ETag", o.etag())
 }
 
-func (f *fake) list(prefix, after string) *http.Response {
+func (f *fakeBucket) list(prefix, after string) *http.Response {
 	var body string
 	n := 0
 	for _, name := range slices.Sorted(maps.Keys(f.objects)) {
@@ -89,11 +91,11 @@ func (f *fake) list(prefix, after string) *http.Response {
 			break
 		}
 	}
-	return respond(http.StatusOK, "<ListBucketResult>"+body+"</ListBucketResult>")
+	return newResponse(http.StatusOK, "<ListBucketResult>"+body+"</ListBucketResult>")
 }
 
-// respond returns a reply with the given names and values of headers.
-func respond(status int, body string, headers ...string) *http.Response {
+// newResponse returns a reply with the given names and values of headers.
+func newResponse(status int, body string, headers ...string) *http.Response {
 	w := httptest.NewRecorder()
 	w.Header().Set("Date", time.Now().UTC().Format(http.TimeFormat))
 	for h := range slices.Chunk(headers, 2) {
@@ -104,20 +106,20 @@ func respond(status int, body string, headers ...string) *http.Response {
 	return w.Result()
 }
 
-func failure(status int, code string) *http.Response {
-	return respond(status, "<Error><Code>"+code+"</Code><Message>text</Message></Error>")
+func errorResponse(status int, code string) *http.Response {
+	return newResponse(status, "<Error><Code>"+code+"</Code><Message>text</Message></Error>")
 }
 
-// count returns the requests since the last call.
-func (f *fake) count() map[string]int {
+// takeRequestCounts returns the requests since the last call.
+func (f *fakeBucket) takeRequestCounts() map[string]int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	defer clear(f.requests)
 	return maps.Clone(f.requests)
 }
 
-// edit passes the reply to each request with that method to change.
-func (f *fake) edit(method string, change func(*http.Response)) {
+// editReplies passes the reply to each request with that method to change.
+func (f *fakeBucket) editReplies(method string, change func(*http.Response)) {
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 		resp := serve()
 		if r.Method == method {
@@ -127,7 +129,7 @@ func (f *fake) edit(method string, change func(*http.Response)) {
 	}
 }
 
-func (f *fake) client(change ...func(*awss3.Options)) *awss3.Client {
+func (f *fakeBucket) client(change ...func(*awss3.Options)) *awss3.Client {
 	return awss3.New(awss3.Options{
 		BaseEndpoint: new("http://127.0.0.1"), Region: "us-east-1", UsePathStyle: true, HTTPClient: f,
 		Credentials: aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
@@ -136,38 +138,38 @@ func (f *fake) client(change ...func(*awss3.Options)) *awss3.Client {
 	}, change...)
 }
 
-// open returns a backend that has probed the bucket.
-func (f *fake) open(t *testing.T, o *s3.Options) *cas.Backend {
+// mustOpen returns a backend that has probed the bucket.
+func (f *fakeBucket) mustOpen(t *testing.T, o *s3.Options) *cas.Backend {
 	t.Helper()
 	b := newBackend(t, f.client(), o)
-	is(t, b.Check(t.Context()), nil)
+	wantErrorIs(t, b.Check(t.Context()), nil)
 	return b
 }
 
 func newBackend(t *testing.T, client *awss3.Client, o *s3.Options) *cas.Backend {
 	t.Helper()
 	b, err := s3.New(client, "locks", o)
-	is(t, err, nil)
+	wantErrorIs(t, err, nil)
 	return b
 }
 
-func lease(key, owner string) backend.Lease {
+func newLease(key, owner string) backend.Lease {
 	return backend.Lease{Key: key, Owner: owner, TTL: 10 * time.Second}
 }
 
-func acquire(t *testing.T, b backend.Backend, key, owner string) backend.Lease {
+func mustAcquire(t *testing.T, b backend.Backend, key, owner string) backend.Lease {
 	t.Helper()
-	held, err := b.Acquire(t.Context(), lease(key, owner))
-	is(t, err, nil)
+	held, err := b.Acquire(t.Context(), newLease(key, owner))
+	wantErrorIs(t, err, nil)
 	return held
 }
 
-func try(t *testing.T, b backend.Backend, key, owner string) error {
-	_, err := b.Acquire(t.Context(), lease(key, owner))
+func tryAcquire(t *testing.T, b backend.Backend, key, owner string) error {
+	_, err := b.Acquire(t.Context(), newLease(key, owner))
 	return err
 }
 
-func is(t *testing.T, got, want error) {
+func wantErrorIs(t *testing.T, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got the error %v, want %v", got, want)

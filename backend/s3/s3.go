@@ -65,11 +65,11 @@ type Options struct {
 	KMSKeyID string
 }
 
-// bucketName matches what can be a bucket on some server, or the ARN of an access point.
-var bucketName = regexp.MustCompile(`^(\w[\w.-]*|arn:[\w.:/-]+)$`)
+// bucketNamePattern matches what can be a bucket on some server, or the ARN of an access point.
+var bucketNamePattern = regexp.MustCompile(`^(\w[\w.-]*|arn:[\w.:/-]+)$`)
 
-// headerValue matches the values of Encryption and KMSKeyID.
-var headerValue = regexp.MustCompile(`^[\w.:/-]*$`)
+// headerValuePattern matches the values of Encryption and KMSKeyID.
+var headerValuePattern = regexp.MustCompile(`^[\w.:/-]*$`)
 
 // New returns a backend that keeps its locks in bucket, which must exist. It sends nothing; call
 // [cas.Backend.Check] to test the connection, the rights and the server's conditional writes. Bad
@@ -88,15 +88,15 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		return nil, err
 	case client == nil:
 		return nil, &backend.InvalidError{Field: "Client", Reason: "is nil"}
-	case len(bucket) > 255 || !bucketName.MatchString(bucket):
+	case len(bucket) > 255 || !bucketNamePattern.MatchString(bucket):
 		return nil, &backend.InvalidError{Field: "Bucket", Reason: "is not the name of a bucket; leave out s3://, and put a folder into Options.Prefix"}
 	case strings.HasSuffix(bucket, ".mrap"):
 		return nil, &backend.InvalidError{Field: "Bucket", Reason: "is a Multi-Region Access Point, which leads to several buckets; name one of them"}
 	case opts.Skew < 0 || opts.Skew > time.Hour:
 		return nil, &backend.InvalidError{Field: "Skew", Reason: "is " + opts.Skew.String() + ", not from 0 to 1h"}
-	case len(opts.Encryption) > 32 || !headerValue.MatchString(opts.Encryption):
+	case len(opts.Encryption) > 32 || !headerValuePattern.MatchString(opts.Encryption):
 		return nil, &backend.InvalidError{Field: "Encryption", Reason: `is not an algorithm such as "AES256" or "aws:kms"`}
-	case len(opts.KMSKeyID) > 2048 || !headerValue.MatchString(opts.KMSKeyID):
+	case len(opts.KMSKeyID) > 2048 || !headerValuePattern.MatchString(opts.KMSKeyID):
 		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: "is not the ID, ARN or alias of a key"}
 	case opts.KMSKeyID != "" && !strings.HasPrefix(opts.Encryption, "aws:kms"):
 		return nil, &backend.InvalidError{Field: "KMSKeyID", Reason: `needs the Encryption "aws:kms"`}
@@ -108,7 +108,7 @@ func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) 
 		skew:    cmp.Or(opts.Skew, 2*time.Second),
 		report:  opts.Report,
 		retryer: newRetryer(),
-		conns:   connections{inFlight: limit.Fixed(maxInFlight)},
+		conns:   connectionGuard{inFlight: limit.Fixed(maxInFlight)},
 
 		encryption: types.ServerSideEncryption(strings.Clone(opts.Encryption)),
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
-	f := newFake()
+	f := newFakeBucket()
 	check := func(client *awss3.Client, bucket string, o s3.Options, want string) {
 		t.Helper()
 		_, err := s3.New(client, bucket, &o)
@@ -43,55 +43,55 @@ func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
 	check(client, "locks", s3.Options{Skew: 2 * time.Hour}, "Skew")
 	check(client, "locks", s3.Options{Timeout: -1}, "Timeout")
 	check(client, "locks", s3.Options{Poll: time.Second}, "Poll")
-	if got := f.count(); len(got) > 0 {
+	if got := f.takeRequestCounts(); len(got) > 0 {
 		t.Errorf("New sent %v", got)
 	}
 }
 
 // A client that names objects differently does not exclude the released ones.
-func TestFormat1(t *testing.T) {
+func TestObjectNamesAndMetadataFollowFormat1(t *testing.T) {
 	for _, c := range []struct{ prefix, key, name, metadata string }{
 		{"", "report", "distmutex-v1/report.845e91831319e89c4d656bdb80c278ac09a7230d61e5dfd2e1b1fbb436ac8917", "cmVwb3J0"},
 		{"team/app", "order/7", "team/app/distmutex-v1/order_7.5d4be22fe79132a040c9b265458f0fc19bcf35b18da3689c030705d31d8c77ea", "b3JkZXIvNw"},
 		{"team/app/", "../A-\xff", "team/app/distmutex-v1/___A-_.19a08c2e0521b623783990febe983afb9da7576db8a02dfddeaadc981314c56e", "Li4vQS3_"},
 		{"", strings.Repeat("x", 1023), "distmutex-v1/" + strings.Repeat("x", 64) + ".97c9d367e67d0cff2f99f4c97ddff45250552d880b0d2c57caf78b1483da8c56", strings.Repeat("eHh4", 341)},
 	} {
-		f := newFake()
-		acquire(t, f.open(t, &s3.Options{Prefix: c.prefix}), c.key, "a")
+		f := newFakeBucket()
+		mustAcquire(t, f.mustOpen(t, &s3.Options{Prefix: c.prefix}), c.key, "a")
 		if o := f.objects[c.name]; o.key != c.metadata || !strings.HasPrefix(o.data, `{"format":1,`) {
 			t.Errorf("%q: got %v, want a record in %s with the metadata %s", c.key, f.objects, c.name, c.metadata)
 		}
 	}
 }
 
-func TestList(t *testing.T) {
+func TestListFindsKeysByPrefixWithFewReads(t *testing.T) {
 	long := strings.Repeat("x", 70)
 	for _, bucket := range []string{"locks", "locks--use1-az4--x-s3"} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
+			f := newFakeBucket()
 			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 				if q := r.URL.Query(); bucket != "locks" && q.Has("prefix") && !strings.HasSuffix(q.Get("prefix"), "/") {
-					return failure(http.StatusBadRequest, "InvalidRequest"), nil
+					return errorResponse(http.StatusBadRequest, "InvalidRequest"), nil
 				}
 				return serve(), nil
 			}
 			b, err := s3.New(f.client(func(o *awss3.Options) { o.DisableS3ExpressSessionAuth = new(true) }), bucket, nil)
-			is(t, err, nil)
+			wantErrorIs(t, err, nil)
 			keys := []string{"a.b", "a/b", "a\xff", long + "1", long + "2"}
 			for i := range 2 * pageSize {
 				keys = append(keys, fmt.Sprint("page/", i))
 			}
 			slices.Sort(keys)
 			for _, key := range keys {
-				acquire(t, b, key, "a")
+				mustAcquire(t, b, key, "a")
 			}
-			f.objects["distmutex-v1/README.txt"] = object{data: "not a lock"}
-			f.objects["distmutex-v1/other.db"] = object{data: "not a lock"}
+			f.objects["distmutex-v1/README.txt"] = fakeObject{data: "not a lock"}
+			f.objects["distmutex-v1/other.db"] = fakeObject{data: "not a lock"}
 
 			for _, prefix := range []string{"", "a", "a/", long + "1", "page/1", "none"} {
-				f.count()
+				f.takeRequestCounts()
 				all, err := b.List(t.Context(), prefix)
-				is(t, err, nil)
+				wantErrorIs(t, err, nil)
 				var got []string
 				for _, l := range all {
 					got = append(got, l.Key)
@@ -99,7 +99,7 @@ func TestList(t *testing.T) {
 				if want := slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !strings.HasPrefix(key, prefix) }); !slices.Equal(got, want) {
 					t.Errorf("%s: List(%q) = %q, want %q", bucket, prefix, got, want)
 				}
-				if reads := f.count()["GET"]; prefix != "" && reads > len(got)+2 {
+				if reads := f.takeRequestCounts()["GET"]; prefix != "" && reads > len(got)+2 {
 					t.Errorf("%s: List(%q) read %d objects to find %d keys", bucket, prefix, reads, len(got))
 				}
 			}
@@ -108,24 +108,24 @@ func TestList(t *testing.T) {
 }
 
 func TestListReportsAnObjectWithoutItsKey(t *testing.T) {
-	f := newFake()
-	b := f.open(t, nil)
-	held := acquire(t, b, "k", "a")
+	f := newFakeBucket()
+	b := f.mustOpen(t, nil)
+	held := mustAcquire(t, b, "k", "a")
 	for name, o := range f.objects {
-		f.objects[name] = object{data: o.data} // as a copy without metadata
+		f.objects[name] = fakeObject{data: o.data} // as a copy without metadata
 	}
 	_, err := b.List(t.Context(), "k")
-	is(t, err, cas.ErrBadRecord)
-	is(t, b.Renew(t.Context(), held), nil)
+	wantErrorIs(t, err, cas.ErrBadRecord)
+	wantErrorIs(t, b.Renew(t.Context(), held), nil)
 	if all, err := b.List(t.Context(), "k"); err != nil || len(all) != 1 {
 		t.Errorf("after a write, List = %v, %v; want the key", all, err)
 	}
 }
 
 func TestListSkipsAnObjectThatHasJustExpired(t *testing.T) {
-	f := newFake()
-	b := f.open(t, nil)
-	acquire(t, b, "k", "a")
+	f := newFakeBucket()
+	b := f.mustOpen(t, nil)
+	mustAcquire(t, b, "k", "a")
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 		if r.URL.Query().Has("list-type") {
 			defer clear(f.objects)
@@ -152,12 +152,12 @@ func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
 	} {
 		for _, phase := range []time.Duration{0, 999 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFake()
+				f := newFakeBucket()
 				time.Sleep(phase)
-				acquire(t, f.open(t, &s3.Options{Skew: c.skew}), "k", "dead")
+				mustAcquire(t, f.mustOpen(t, &s3.Options{Skew: c.skew}), "k", "dead")
 				time.Sleep(c.after)
-				f.edit("GET", func(r *http.Response) { r.Header.Set("Date", time.Now().Add(c.ahead).UTC().Format(http.TimeFormat)) })
-				if err := try(t, f.open(t, nil), "k", "next"); !errors.Is(err, c.want) {
+				f.editReplies("GET", func(r *http.Response) { r.Header.Set("Date", time.Now().Add(c.ahead).UTC().Format(http.TimeFormat)) })
+				if err := tryAcquire(t, f.mustOpen(t, nil), "k", "next"); !errors.Is(err, c.want) {
 					t.Errorf("%s, %v into a second: got %v, want %v", c.name, phase, err, c.want)
 				}
 			})
@@ -167,22 +167,22 @@ func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
 
 func TestWithoutDateEachClientCountsTheTerm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		f.edit("GET", func(r *http.Response) { r.Header.Del("Date") })
-		acquire(t, f.open(t, nil), "k", "dead")
+		f := newFakeBucket()
+		f.editReplies("GET", func(r *http.Response) { r.Header.Del("Date") })
+		mustAcquire(t, f.mustOpen(t, nil), "k", "dead")
 		time.Sleep(time.Minute)
-		b := f.open(t, nil)
-		is(t, try(t, b, "k", "a"), backend.ErrHeld)
+		b := f.mustOpen(t, nil)
+		wantErrorIs(t, tryAcquire(t, b, "k", "a"), backend.ErrHeld)
 		time.Sleep(10 * time.Second)
-		acquire(t, b, "k", "b")
+		mustAcquire(t, b, "k", "b")
 	})
 }
 
 func TestDeletedObjectIsALostLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newFake()
-		b := f.open(t, nil)
-		held := acquire(t, b, "k", "a")
+		f := newFakeBucket()
+		b := f.mustOpen(t, nil)
+		held := mustAcquire(t, b, "k", "a")
 		time.Sleep(time.Millisecond)
 		f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 			if r.Header.Get("If-Match") != "" { // between the renewal's read and its write
@@ -191,22 +191,22 @@ func TestDeletedObjectIsALostLock(t *testing.T) {
 			}
 			return serve(), nil
 		}
-		is(t, b.Renew(t.Context(), held), backend.ErrLost)
-		if next := acquire(t, b, "k", "b"); next.Token <= held.Token {
+		wantErrorIs(t, b.Renew(t.Context(), held), backend.ErrLost)
+		if next := mustAcquire(t, b, "k", "b"); next.Token <= held.Token {
 			t.Errorf("got the token %d after %d", next.Token, held.Token)
 		}
 	})
 }
 
 func TestOversizedObjectIsLeftAlone(t *testing.T) {
-	f := newFake()
-	b := f.open(t, nil)
-	is(t, b.Release(t.Context(), acquire(t, b, "k", "a")), nil)
+	f := newFakeBucket()
+	b := f.mustOpen(t, nil)
+	wantErrorIs(t, b.Release(t.Context(), mustAcquire(t, b, "k", "a")), nil)
 	for name, o := range f.objects {
-		f.objects[name] = object{o.data + strings.Repeat(" ", cas.MaxRecord), o.key}
+		f.objects[name] = fakeObject{o.data + strings.Repeat(" ", cas.MaxRecord), o.key}
 	}
 	before := maps.Clone(f.objects)
-	is(t, try(t, b, "k", "b"), cas.ErrBadRecord)
+	wantErrorIs(t, tryAcquire(t, b, "k", "b"), cas.ErrBadRecord)
 	if !maps.Equal(f.objects, before) {
 		t.Error("an object was overwritten")
 	}
@@ -214,15 +214,15 @@ func TestOversizedObjectIsLeftAlone(t *testing.T) {
 
 func TestShortLifecycleRuleIsReportedOnce(t *testing.T) {
 	for days, want := range map[int]int{1: 1, 30: 1, 32: 0} {
-		f := newFake()
-		f.edit("PUT", func(r *http.Response) {
+		f := newFakeBucket()
+		f.editReplies("PUT", func(r *http.Response) {
 			r.Header.Set("X-Amz-Expiration", `expiry-date="`+time.Now().UTC().AddDate(0, 0, days).Format(http.TimeFormat)+`", rule-id="tmp"`)
 		})
 		var reports []error
-		acquire(t, f.open(t, &s3.Options{Report: func(err error) { reports = append(reports, err) }}), "k", "a")
+		mustAcquire(t, f.mustOpen(t, &s3.Options{Report: func(err error) { reports = append(reports, err) }}), "k", "a")
 		if len(reports) != want {
 			t.Errorf("a rule of %d days: got the reports %v, want %d", days, reports, want)
 		}
-		acquire(t, f.open(t, nil), "without a Report", "a")
+		mustAcquire(t, f.mustOpen(t, nil), "without a Report", "a")
 	}
 }

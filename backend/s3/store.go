@@ -39,10 +39,10 @@ type store struct {
 	encryption types.ServerSideEncryption
 	kmsKeyID   *string
 
-	conns    connections
-	etagForm atomic.Int32
-	accepted atomic.Bool // the server has accepted the credentials once
-	warned   atomic.Bool // of a lifecycle rule
+	conns          connectionGuard
+	etagForm       atomic.Int32
+	everAccepted   atomic.Bool // the server has accepted the credentials once
+	warnedOfExpiry atomic.Bool // of a lifecycle rule
 }
 
 var (
@@ -66,7 +66,7 @@ func (s *store) configure(o *awss3.Options) {
 
 // Close waits for the requests whose callers have given up. The store stays usable.
 func (s *store) Close(ctx context.Context) error {
-	if s.conns.left.Wait(ctx) > 0 {
+	if s.conns.abandoned.Wait(ctx) > 0 {
 		return ctx.Err()
 	}
 	return nil
@@ -75,7 +75,7 @@ func (s *store) Close(ctx context.Context) error {
 func (s *store) isDirectoryBucket() bool { return strings.HasSuffix(s.bucket, "--x-s3") }
 
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
-	e, _, err := s.read(ctx, s.folder.object(key))
+	e, _, err := s.read(ctx, s.folder.objectName(key))
 	return e, err
 }
 
@@ -84,15 +84,15 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	out, err := s.client.GetObject(ctx, &awss3.GetObjectInput{Bucket: &s.bucket, Key: &name}, s.configure)
 	r := replyOf(err)
 	if err != nil && !r.isMissingObject() {
-		return cas.Entry{}, nil, s.mark(err)
+		return cas.Entry{}, nil, s.markError(err)
 	}
-	s.accepted.Store(true)
+	s.everAccepted.Store(true)
 	if err != nil {
-		e, err := s.dated(r.header)
+		e, err := s.entryWithClock(r.header)
 		return e, nil, err
 	}
 	defer out.Body.Close()
-	e, err := s.dated(headerOf(out.ResultMetadata))
+	e, err := s.entryWithClock(headerOf(out.ResultMetadata))
 	if err != nil {
 		return cas.Entry{}, nil, err
 	}
@@ -107,8 +107,8 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	return e, out.Metadata, nil
 }
 
-// dated returns an entry that has only the store's clock, or nothing if the reply has no Date.
-func (s *store) dated(h http.Header) (cas.Entry, error) {
+// entryWithClock returns an entry that has only the store's clock, or nothing if the reply has no Date.
+func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	// A cache repeats an old Date, and a term that counted from it would end early.
 	if age := h.Get("Age"); age != "" && age != "0" {
 		return cas.Entry{}, errCached
@@ -136,7 +136,7 @@ func headerOf(m middleware.Metadata) http.Header {
 
 // Scan lists the objects a page at a time, and reads each one.
 func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
-	start := s.folder.start(prefix)
+	start := s.folder.namePrefix(prefix)
 	in := &awss3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &start}
 	if s.isDirectoryBucket() { // it lists only whole folders
 		in.Prefix = new(string(s.folder))
@@ -146,11 +146,11 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 		page, err := pages.NextPage(limited, s.configure)
 		cancel()
 		if err != nil {
-			return s.mark(err)
+			return s.markError(err)
 		}
 		var names []string
 		for _, o := range page.Contents {
-			if name := aws.ToString(o.Key); strings.HasPrefix(name, start) && s.folder.owns(name) {
+			if name := aws.ToString(o.Key); strings.HasPrefix(name, start) && s.folder.isLockObject(name) {
 				names = append(names, name)
 			}
 		}
@@ -171,18 +171,18 @@ func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.
 // parallelReads is below the ten idle connections that the SDK keeps by default.
 const parallelReads = 8
 
-// listed is the result of reading an object that a listing has named.
-type listed struct {
+// listedObject is the result of reading an object that a listing has named.
+type listedObject struct {
 	key string
 	cas.Entry
 	err error
 }
 
 // readAll reads the objects at the same time.
-func (s *store) readAll(ctx context.Context, names []string) []listed {
+func (s *store) readAll(ctx context.Context, names []string) []listedObject {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	all := make([]listed, len(names))
+	all := make([]listedObject, len(names))
 	var wg sync.WaitGroup
 	for i, name := range names {
 		wg.Go(func() {
@@ -191,7 +191,7 @@ func (s *store) readAll(ctx context.Context, names []string) []listed {
 			if e.Version != "" && !ok {
 				err = fmt.Errorf("%w: the metadata of the object %q does not name its key; lock that key once, or delete the object when nobody uses the lock", cas.ErrBadRecord, name)
 			}
-			all[i] = listed{key, e, err}
+			all[i] = listedObject{key, e, err}
 		})
 	}
 	wg.Wait()

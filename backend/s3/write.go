@@ -26,21 +26,21 @@ import (
 
 // The forms in which a server can want an ETag in If-Match.
 const (
-	formUnknown int32 = iota // no such write has succeeded yet
-	formQuoted               // as the server has sent it
-	formBare                 // without its quotes, as some versions of Ceph demand
+	etagFormUnknown int32 = iota // no such write has succeeded yet
+	etagFormQuoted               // as the server has sent it
+	etagFormBare                 // without its quotes, as some versions of Ceph demand
 )
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	form := s.etagForm.Load()
-	if form == formBare {
+	if form == etagFormBare {
 		version = strings.Trim(version, `"`)
 	}
 	next, err := s.put(ctx, key, version, data)
 	switch {
-	case version == "" || form != formUnknown:
+	case version == "" || form != etagFormUnknown:
 	case err == nil:
-		s.etagForm.Store(formQuoted)
+		s.etagForm.Store(etagFormQuoted)
 	case errors.Is(err, cas.ErrConflict) && strings.HasPrefix(version, `"`):
 		return s.swapBare(ctx, key, version, data, err)
 	}
@@ -63,14 +63,14 @@ func (s *store) swapBare(ctx context.Context, key, version string, data []byte, 
 	}
 	next, err := s.put(ctx, key, strings.Trim(version, `"`), data)
 	if err == nil {
-		s.etagForm.Store(formBare)
+		s.etagForm.Store(etagFormBare)
 	}
 	return next, err
 }
 
 func (s *store) put(ctx context.Context, key, etag string, data []byte) (string, error) {
 	in := &awss3.PutObjectInput{
-		Bucket: &s.bucket, Key: new(s.folder.object(key)), Metadata: metadataOf(key),
+		Bucket: &s.bucket, Key: new(s.folder.objectName(key)), Metadata: metadataOf(key),
 		Body: bytes.NewReader(data), ContentType: new("application/json"), CacheControl: new("no-store"),
 		ServerSideEncryption: s.encryption, SSEKMSKeyId: s.kmsKeyID,
 	}
@@ -94,9 +94,9 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	out, err := s.client.PutObject(ctx, in, s.configure)
 	if err != nil {
 		if r := replyOf(err); r.status == http.StatusPreconditionFailed || etag != "" && r.isMissingObject() {
-			return "", conflict(sends.Load())
+			return "", conflictError(sends.Load())
 		}
-		return "", s.mark(err)
+		return "", s.markError(err)
 	}
 	if aws.ToString(out.ETag) == "" {
 		return "", errNoETag
@@ -105,27 +105,27 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	return *out.ETag, nil
 }
 
-// conflict returns the error of a refused write that was sent so many times. A client that does not
+// conflictError returns the error of a refused write that was sent so many times. A client that does not
 // use net/http counts none.
-func conflict(sends int32) error {
+func conflictError(sends int32) error {
 	if sends == 0 {
 		return cas.ErrConflict
 	}
 	return cas.Conflict(sends > 1)
 }
 
-var expiryDate = regexp.MustCompile(`expiry-date="([^"]+)"`)
+var expiryDatePattern = regexp.MustCompile(`expiry-date="([^"]+)"`)
 
 // checkExpiry reports a lifecycle rule that would end a long park. The reply to a PUT says when the
 // object expires, so this needs no request and no right.
 func (s *store) checkExpiry(key string, out *awss3.PutObjectOutput) {
-	m := expiryDate.FindStringSubmatch(aws.ToString(out.Expiration))
+	m := expiryDatePattern.FindStringSubmatch(aws.ToString(out.Expiration))
 	if m == nil || s.report == nil {
 		return
 	}
 	expires, err := smithyhttp.ParseTime(m[1])
 	now, ok := dateOf(headerOf(out.ResultMetadata))
-	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warned.Swap(true) {
+	if left := expires.Sub(now); err == nil && ok && left < backend.MaxPark && !s.warnedOfExpiry.Swap(true) {
 		s.report(&backend.Error{Op: "write", Key: key, Node: s.name, Err: fmt.Errorf(
 			"a lifecycle rule deletes the lock's object in %d hours, which ends a longer MinHold or Export early; let the rule keep %q for 35 days",
 			max(0, left/time.Hour), s.folder)})

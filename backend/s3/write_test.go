@@ -14,9 +14,9 @@ import (
 func TestReleaseThatTheSDKRepeatsIsNoLoss(t *testing.T) {
 	for _, repeated := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newFake()
-			holder, rival := f.open(t, nil), f.open(t, nil)
-			held := acquire(t, holder, "k", "holder")
+			f := newFakeBucket()
+			holder, rival := f.mustOpen(t, nil), f.mustOpen(t, nil)
+			held := mustAcquire(t, holder, "k", "holder")
 			first := true
 			f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 				if r.Method == http.MethodPut {
@@ -31,14 +31,14 @@ func TestReleaseThatTheSDKRepeatsIsNoLoss(t *testing.T) {
 				} else {
 					clear(f.objects)
 				}
-				is(t, rival.Release(t.Context(), acquire(t, rival, "k", "rival")), nil)
+				wantErrorIs(t, rival.Release(t.Context(), mustAcquire(t, rival, "k", "rival")), nil)
 				if repeated {
 					return nil, io.ErrUnexpectedEOF
 				}
 				return serve(), nil
 			}
 			r := receipt.New(t.Context())
-			is(t, holder.Release(r, held), nil)
+			wantErrorIs(t, holder.Release(r, held), nil)
 			if r.Gone() == repeated {
 				t.Errorf("got gone = %v, want %v", r.Gone(), !repeated)
 			}

@@ -20,53 +20,53 @@ import (
 // failover, the same ID belongs to somebody else.
 
 const (
-	// killLimit is the time for a login and one attempt to kill a statement.
-	killLimit = 2 * time.Second
+	// killTimeout is the time for a login and one attempt to kill a statement.
+	killTimeout = 2 * time.Second
 
 	// The pause between those attempts doubles from the first to the longest.
 	firstKillPause   = 10 * time.Millisecond
 	longestKillPause = time.Second
 )
 
-// tag is a comment that no other running statement has, in any process. It is empty except on MySQL.
-type tag string
+// statementTag is a comment that no other running statement has, in any process. It is empty except on MySQL.
+type statementTag string
 
 // apply puts the tag behind the statement's verb. Proxies route by the first word, and the
 // short process list has only the beginning of a long statement.
-func (t tag) apply(text string) string {
+func (t statementTag) apply(text string) string {
 	if t == "" {
 		return text
 	}
 	return strings.Replace(text, " ", " "+string(t)+" ", 1)
 }
 
-// tags has the tags of statements that have ended. They are used again, since proxies and monitors
+// tagPool has the tags of statements that have ended. They are used again, since proxies and monitors
 // remember each text.
-type tags struct {
+type tagPool struct {
 	mu   sync.Mutex
-	free []tag
+	free []statementTag
 }
 
-func (s *tags) take() tag {
+func (s *tagPool) take() statementTag {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	last := len(s.free) - 1
 	if last < 0 {
-		return tag("/* distmutex " + rand.Text() + " */")
+		return statementTag("/* distmutex " + rand.Text() + " */")
 	}
 	t := s.free[last]
 	s.free = s.free[:last]
 	return t
 }
 
-func (s *tags) giveBack(t tag) {
+func (s *tagPool) giveBack(t statementTag) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.free = append(s.free, t)
 }
 
 // withTag calls send, and then ends its statement on the server if that got no answer.
-func (p *pool) withTag(send func(tag) (unanswered bool)) {
+func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 	if p.dialect != MySQL {
 		send("")
 		return
@@ -82,11 +82,11 @@ func (p *pool) withTag(send func(tag) (unanswered bool)) {
 // endAbandoned kills the statement with the tag as soon as that is safe, and waits until the server no longer
 // lists it. It waits for a free connection too, but gives up if the server does not answer or refuses, which
 // must not block the pool. A closed pool does not wait.
-func (p *pool) endAbandoned(t tag) {
+func (p *pool) endAbandoned(t statementTag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
 		mayRun, err := p.killIfRunning(t)
-		isRefusal := err != nil && p.dialect.classify(err) == refused // callers see an outage for themselves
+		isRefusal := err != nil && p.dialect.classify(err) == classRefused // callers see an outage for themselves
 		if isRefusal && !reported {
 			p.report("kill", fmt.Errorf("a statement that was given up may go on; allow SHOW PROCESSLIST and KILL QUERY: %w", err))
 			reported = true
@@ -100,10 +100,10 @@ func (p *pool) endAbandoned(t tag) {
 
 // killIfRunning reports whether the statement still counts: the server has listed it, even if the kill then
 // failed, or no connection was free to ask. A user needs no right to see and kill its own statements.
-func (p *pool) killIfRunning(t tag) (mayRun bool, err error) {
-	generation, drained := p.current()
+func (p *pool) killIfRunning(t statementTag) (mayRun bool, err error) {
+	generation, drained := p.currentGeneration()
 	<-drained
-	ctx, cancel := context.WithTimeout(context.Background(), killLimit)
+	ctx, cancel := context.WithTimeout(context.Background(), killTimeout)
 	defer cancel()
 	connected := false
 	err = p.lend(ctx, generation, func(conn *sql.Conn) error {

@@ -19,23 +19,23 @@ type processList struct{ oneRow }
 func (*processList) Columns() []string { return []string{"Id", "User", "State", "Info"} }
 
 // nextStatement returns the row of the process list for the pool's next statement.
-func (r *rig) nextStatement(state string) oneRow {
+func (r *storeFixture) nextStatement(state string) oneRow {
 	t := r.pool.tags.take()
 	r.pool.tags.giveBack(t)
 	return oneRow{int64(7), "app", state, t.apply("UPDATE locks SET version = 1")}
 }
 
-func (s *server) list(row oneRow) {
+func (s *fakeServer) setProcessList(row oneRow) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.listed = row
 }
 
-// abandon gives up a statement on the pool's only connection.
-func (r *rig) abandon() {
+// abandonStatement gives up a statement on the pool's only connection.
+func (r *storeFixture) abandonStatement() {
 	r.pool.db.SetMaxOpenConns(1)
-	r.server.change(behavior{delay: silent})
-	r.is(r.get(time.Second), context.DeadlineExceeded)
+	r.server.setBehavior(connBehavior{delay: noAnswerDelay})
+	r.wantErrorIs(r.get(time.Second), context.DeadlineExceeded)
 }
 
 func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
@@ -52,18 +52,18 @@ func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
 		"queued for a commit": {state: "Commit"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			inBubble(t, MySQL, func(t *testing.T, r *rig) {
+			runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 				r.server.onWrite = func(text string) error {
 					if isKill(text) {
 						return c.killErr
 					}
 					return nil
 				}
-				r.server.list(r.nextStatement(c.state))
-				r.abandon()
-				r.is(r.get(time.Minute), context.DeadlineExceeded)
-				r.server.list(nil)
-				r.is(r.get(2*longestKillPause), nil)
+				r.server.setProcessList(r.nextStatement(c.state))
+				r.abandonStatement()
+				r.wantErrorIs(r.get(time.Minute), context.DeadlineExceeded)
+				r.server.setProcessList(nil)
+				r.wantErrorIs(r.get(2*longestKillPause), nil)
 				killed := slices.ContainsFunc(r.server.writes, isKill)
 				if killed != c.killed || len(r.reports) != c.reports {
 					t.Errorf("got a kill: %v and the reports %v, want %v and %d", killed, r.reports, c.killed, c.reports)
@@ -74,22 +74,22 @@ func TestAbandonedStatementCountsUntilItEnds(t *testing.T) {
 }
 
 func TestSilentServerDoesNotKeepThePoolBlocked(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.newConn.delay = silent
-		r.abandon()
-		r.has(idle+1, 1)
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.newConn.delay = noAnswerDelay
+		r.abandonStatement()
+		r.wantConns(idleConns+1, 1)
 		r.server.mu.Lock()
 		r.server.newConn.delay = 0
 		r.server.mu.Unlock()
-		r.is(r.get(killLimit+time.Millisecond), nil)
+		r.wantErrorIs(r.get(killTimeout+time.Millisecond), nil)
 	})
 }
 
 func TestCloseKillsAnAbandonedStatement(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.list(r.nextStatement("updating"))
-		r.abandon()
-		r.is(r.Close(t.Context()), nil)
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.setProcessList(r.nextStatement("updating"))
+		r.abandonStatement()
+		r.wantErrorIs(r.Close(t.Context()), nil)
 		if !slices.ContainsFunc(r.server.writes, isKill) {
 			t.Errorf("got %q, want a kill", r.server.writes)
 		}
@@ -97,12 +97,12 @@ func TestCloseKillsAnAbandonedStatement(t *testing.T) {
 }
 
 func TestTagIsUsedAgainUnlessItsStatementWasAbandoned(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 		r.pool.db.SetMaxOpenConns(1)
-		r.is(r.swap(), nil)
-		r.is(r.swap(), nil)
-		r.abandon()
-		r.is(r.swap(), nil)
+		r.wantErrorIs(r.swap(), nil)
+		r.wantErrorIs(r.swap(), nil)
+		r.abandonStatement()
+		r.wantErrorIs(r.swap(), nil)
 		if got := r.server.writes; got[0] != got[1] || got[1] == got[2] {
 			t.Errorf("got %q, want another text only for the last", got)
 		}
@@ -110,8 +110,8 @@ func TestTagIsUsedAgainUnlessItsStatementWasAbandoned(t *testing.T) {
 }
 
 func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.list(r.nextStatement("updating"))
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.setProcessList(r.nextStatement("updating"))
 		const busyFor = time.Minute
 		time.AfterFunc(time.Millisecond, func() { // the program queues behind the statement
 			conn, err := r.pool.db.Conn(t.Context())
@@ -122,27 +122,27 @@ func TestKillWaitsForAConnectionOfABusyPool(t *testing.T) {
 			defer conn.Close()
 			time.Sleep(busyFor)
 		})
-		r.abandon()
+		r.abandonStatement()
 		time.Sleep(busyFor / 2)
-		r.killsWithin(busyFor)
+		r.wantKillWithin(busyFor)
 	})
 }
 
 func TestKillWaitsForAConnectionOfAFullServer(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.list(r.nextStatement("updating"))
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.setProcessList(r.nextStatement("updating"))
 		r.server.loginErr = mysqlReply{1040}
-		r.abandon()
+		r.abandonStatement()
 		time.Sleep(time.Minute)
 		r.server.mu.Lock()
 		r.server.loginErr = nil
 		r.server.mu.Unlock()
-		r.killsWithin(2 * longestKillPause)
+		r.wantKillWithin(2 * longestKillPause)
 	})
 }
 
-// killsWithin checks that the server gets a kill between now and the end of d.
-func (r *rig) killsWithin(d time.Duration) {
+// wantKillWithin checks that the server gets a kill between now and the end of d.
+func (r *storeFixture) wantKillWithin(d time.Duration) {
 	r.t.Helper()
 	r.server.mu.Lock()
 	r.server.writes = nil

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestRender(t *testing.T) {
+func TestRenderBindsArgumentsForEachRoute(t *testing.T) {
 	const text, table = "UPDATE {table} SET a = ? WHERE b = ? AND c > -?", `"a?$1".t`
 	args := []any{"'; --?{table}", []byte("\\\xff"), int64(-7)}
 	for _, test := range []struct {
@@ -17,10 +17,10 @@ func TestRender(t *testing.T) {
 		want   string
 		params []any
 	}{
-		{route{binding: positional}, `UPDATE "a?$1".t SET a = ? WHERE b = ? AND c > -?`, args},
-		{route{binding: numbered}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, args},
-		{route{binding: numbered, options: []any{"mode"}}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, append([]any{"mode"}, args...)},
-		{route{binding: inline}, `UPDATE "a?$1".t SET a = convert_from(decode('273b202d2d3f7b7461626c657d', 'hex'), pg_client_encoding())` +
+		{route{binding: bindPositional}, `UPDATE "a?$1".t SET a = ? WHERE b = ? AND c > -?`, args},
+		{route{binding: bindNumbered}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, args},
+		{route{binding: bindNumbered, options: []any{"mode"}}, `UPDATE "a?$1".t SET a = $1 WHERE b = $2 AND c > -$3`, append([]any{"mode"}, args...)},
+		{route{binding: bindInline}, `UPDATE "a?$1".t SET a = convert_from(decode('273b202d2d3f7b7461626c657d', 'hex'), pg_client_encoding())` +
 			` WHERE b = decode('5cff', 'hex') AND c > -(-7)`, nil},
 	} {
 		got, params := test.route.render(text, table, args)
@@ -30,11 +30,11 @@ func TestRender(t *testing.T) {
 	}
 }
 
-func TestConnOf(t *testing.T) {
+func TestConnOfFindsAWrappedConnection(t *testing.T) {
 	type loop struct{ driver.Conn }
 	type hidden interface{ driver.Conn }
-	inner, here := new(conn), reflect.TypeFor[conn]().PkgPath()
-	for _, raw := range []any{inner, struct{ driver.Conn }{inner}, &struct{ hidden }{struct{ *conn }{inner}}} {
+	inner, here := new(fakeConn), reflect.TypeFor[fakeConn]().PkgPath()
+	for _, raw := range []any{inner, struct{ driver.Conn }{inner}, &struct{ hidden }{struct{ *fakeConn }{inner}}} {
 		if got := connOf(raw, here); !got.IsValid() || got.Interface() != inner {
 			t.Errorf("%T: got %v", raw, got)
 		}
@@ -48,7 +48,7 @@ func TestConnOf(t *testing.T) {
 	}
 }
 
-func TestParseSearchPath(t *testing.T) {
+func TestParseSearchPathHandlesQuotesCaseAndUser(t *testing.T) {
 	for path, want := range map[string][]string{
 		``:                       nil,
 		`""`:                     {""},
@@ -61,7 +61,7 @@ func TestParseSearchPath(t *testing.T) {
 	}
 }
 
-func TestChooseSchema(t *testing.T) {
+func TestChooseSchemaFindsTheTableOrRefusesAnAmbiguousPath(t *testing.T) {
 	for _, test := range []struct {
 		name, known    string
 		path           []string // the present one; without a SET it is me, public

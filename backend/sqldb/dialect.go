@@ -18,46 +18,46 @@ const (
 	SQLite
 )
 
-// dialect is what differs between databases.
-type dialect struct {
-	name     string
-	quote    string
-	columns  string        // the rest of CREATE TABLE
-	clock    string        // µs since 1970, rounded down
-	tick     time.Duration // of that clock
-	commits  string        // 1 if the connection commits each statement
-	lazy     string        // true if a commit does not wait for the disk, and a statement can make it wait
-	hexName  string        // the name of the row l in hex, since pgx can't read every bytea_output
-	readOnly string        // the variable that primaryCheck needs, or 0
-	ifAbsent string        // makes the INSERT of a duplicate change no row; without it, that is an error
-	classify func(error) class
-	remedy   func(error) string // for a refusal; empty if none is known
+// dialectSpec is what differs between databases.
+type dialectSpec struct {
+	name          string
+	quote         string
+	columns       string        // the rest of CREATE TABLE
+	clockSQL      string        // µs since 1970, rounded down
+	tick          time.Duration // of that clock
+	autocommitSQL string        // 1 if the connection commits each statement
+	lazyCommitSQL string        // true if a commit does not wait for the disk, and a statement can make it wait
+	hexNameSQL    string        // the name of the row l in hex, since pgx can't read every bytea_output
+	readOnlySQL   string        // the variable that primaryCheck needs, or 0
+	ifAbsent      string        // makes the INSERT of a duplicate change no row; without it, that is an error
+	classify      func(error) errorClass
+	remedy        func(error) string // for a refusal; empty if none is known
 }
 
-var dialects = map[Dialect]dialect{
+var dialects = map[Dialect]dialectSpec{
 	PostgreSQL: {
 		name: "PostgreSQL", quote: `"`,
 		columns: "(name bytea PRIMARY KEY, version text NOT NULL, record text NOT NULL)",
 		// Before version 14, extract returns a float, which can be a µs off.
-		clock: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
-		lazy:    "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
-		commits: "1", hexName: "encode(l.name, 'hex')", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		clockSQL: "(extract(epoch FROM clock_timestamp()) * 1000000)::bigint - 1", tick: 3 * time.Microsecond,
+		lazyCommitSQL: "CASE current_setting('synchronous_commit') WHEN 'off' THEN has_function_privilege('set_config(text,text,boolean)', 'EXECUTE') ELSE false END",
+		autocommitSQL: "1", hexNameSQL: "encode(l.name, 'hex')", readOnlySQL: "0", ifAbsent: " ON CONFLICT DO NOTHING",
 		classify: classifyPostgreSQL, remedy: remedyPostgreSQL,
 	},
 	// INSERT IGNORE would hide other errors, and with the flag clientFoundRows, ON DUPLICATE KEY
 	// would count a duplicate as written.
 	MySQL: {
 		name: "MySQL", quote: "`",
-		columns: "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
-		clock:   "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
-		commits: "@@autocommit", lazy: "0", hexName: "hex(l.name)", readOnly: "@@global.read_only",
+		columns:  "(name varbinary(1024) PRIMARY KEY, version varbinary(32) NOT NULL, record blob NOT NULL) ENGINE=InnoDB ROW_FORMAT=DYNAMIC",
+		clockSQL: "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))", tick: time.Microsecond,
+		autocommitSQL: "@@autocommit", lazyCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "@@global.read_only",
 		classify: classifyMySQL, remedy: remedyMySQL,
 	},
 	SQLite: {
 		name: "SQLite", quote: `"`,
-		columns: "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
-		clock:   "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
-		commits: "1", lazy: "0", hexName: "hex(l.name)", readOnly: "0", ifAbsent: " ON CONFLICT DO NOTHING",
+		columns:  "(name blob PRIMARY KEY, version text NOT NULL, record text NOT NULL) WITHOUT ROWID",
+		clockSQL: "CAST(round((julianday('now') - 2440587.5) * 86400000) AS integer) * 1000", tick: time.Millisecond,
+		autocommitSQL: "1", lazyCommitSQL: "0", hexNameSQL: "hex(l.name)", readOnlySQL: "0", ifAbsent: " ON CONFLICT DO NOTHING",
 		classify: classifySQLite, remedy: remedySQLite,
 	},
 }
@@ -67,10 +67,12 @@ func (d Dialect) String() string {
 	return cmp.Or(dialects[d].name, "Dialect("+strconv.Itoa(int(d))+")")
 }
 
-const channel = "distmutex" // for all tables: a wake-up for another table only costs a read
+const notifyChannel = "distmutex" // for all tables: a wake-up for another table only costs a read
 
 // recordColumn reads enough of the record of the row l to see that it is too large.
 var recordColumn = "substr(l.record, 1, " + strconv.Itoa(cas.MaxRecord+1) + ")"
 
-// create returns the text of the statement that creates the table.
-func (d dialect) create() string { return "CREATE TABLE IF NOT EXISTS " + tableMark + " " + d.columns }
+// createTableSQL returns the text of the statement that creates the table.
+func (d dialectSpec) createTableSQL() string {
+	return "CREATE TABLE IF NOT EXISTS " + tablePlaceholder + " " + d.columns
+}

@@ -49,7 +49,7 @@ func findConn(v reflect.Value, path string, depth int) reflect.Value {
 // execMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5 that gets such an argument
 // unchanged, and otherwise nil.
 func execMode(raw any) any {
-	mode := field(call(connOf(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
+	mode := fieldByName(callMethods(connOf(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
 	wrapper, ok := raw.(interface {
 		driver.NamedValueChecker
 		driver.ExecerContext
@@ -71,21 +71,21 @@ func execMode(raw any) any {
 // greetingPID returns the process ID that PostgreSQL, or a pooler, has named at the login.
 func greetingPID(raw any) (int64, bool) {
 	pq := connOf(raw, pqPackage)
-	for _, v := range []reflect.Value{call(connOf(raw, pgxPackage), "Conn", "PgConn", "PID"), field(pq, "pid"), field(pq, "processID")} {
-		if pid, ok := integer(v); ok {
+	for _, v := range []reflect.Value{callMethods(connOf(raw, pgxPackage), "Conn", "PgConn", "PID"), fieldByName(pq, "pid"), fieldByName(pq, "processID")} {
+		if pid, ok := asInt64(v); ok {
 			return pid, true
 		}
 	}
 	return 0, false
 }
 
-// discard closes a connection, where conn.Close would return it to the pool.
-func discard(conn *sql.Conn) {
+// discardConn closes a connection, where conn.Close would return it to the pool.
+func discardConn(conn *sql.Conn) {
 	_ = conn.Raw(func(raw any) error {
 		// stdlib.OpenDBFromPool would return it to a pool of pgx, which drops only a closed one.
-		if inner := call(connOf(raw, pgxPackage), "Conn"); inner.IsValid() {
+		if inner := callMethods(connOf(raw, pgxPackage), "Conn"); inner.IsValid() {
 			if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
-				ctx, cancel := context.WithTimeout(context.Background(), pingLimit)
+				ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 				defer cancel()
 				_ = c.Close(ctx)
 			}
@@ -124,8 +124,8 @@ func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool
 	return intact
 }
 
-// call calls a chain of methods without arguments. It returns the zero Value if one is missing.
-func call(v reflect.Value, methods ...string) reflect.Value {
+// callMethods calls a chain of methods without arguments. It returns the zero Value if one is missing.
+func callMethods(v reflect.Value, methods ...string) reflect.Value {
 	for _, name := range methods {
 		if !v.IsValid() {
 			break
@@ -139,7 +139,7 @@ func call(v reflect.Value, methods ...string) reflect.Value {
 	return v
 }
 
-func field(v reflect.Value, name string) reflect.Value {
+func fieldByName(v reflect.Value, name string) reflect.Value {
 	v = reflect.Indirect(v)
 	if v.Kind() == reflect.Struct {
 		return v.FieldByName(name)
@@ -147,7 +147,7 @@ func field(v reflect.Value, name string) reflect.Value {
 	return reflect.Value{}
 }
 
-func integer(v reflect.Value) (int64, bool) {
+func asInt64(v reflect.Value) (int64, bool) {
 	switch {
 	case v.CanInt():
 		return v.Int(), true

@@ -36,7 +36,7 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 	} else {
 		text = "UPDATE {table} SET record = " + record + ", version = ?"
 	}
-	now := db.clock
+	now := db.clockSQL
 	if s.dialect == SQLite { // within its millisecond, the client's clock chooses
 		now = "max(" + now + ", min(?, " + now + " + 1000))"
 		args = append(args, time.Now().UnixMicro())
@@ -44,8 +44,8 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 	text += " FROM (SELECT " + now + " AS micros) c WHERE c.micros BETWEEN ? AND ?"
 	args = append(args, old.Earliest.UnixMicro(), old.Latest.Add(-db.tick).UnixMicro())
 	returning := s.returning("record")
-	if s.dialect == PostgreSQL && !strings.Contains(returning, commitDurably) {
-		text += " AND NOT " + db.lazy
+	if s.dialect == PostgreSQL && !strings.Contains(returning, commitDurablySQL) {
+		text += " AND NOT " + db.lazyCommitSQL
 	}
 	if old.Version == "" {
 		text += db.ifAbsent
@@ -55,7 +55,7 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 	}
 
 	written, err := query(ctx, s.store, firstColumn, text+returning, args...)
-	_, refused := errors.AsType[refusal](err)
+	_, refused := errors.AsType[refusalError](err)
 	wrongGuess := err == nil && len(written) == 0
 	if refused || wrongGuess || errors.Is(err, ErrNoTable) {
 		return cas.Entry{}, cas.ErrConflict

@@ -15,62 +15,62 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// class says what an error of a database means for the caller.
-type class int
+// errorClass says what an error of a database means for the caller.
+type errorClass int
 
 const (
-	unknown      class = iota // not a reply of the database; package cas marks network errors
-	refused                   // somebody has to act
-	unavailable               // it passes by itself
-	demoted                   // the server takes no writes, and a new connection may lead to one that does
-	full                      // out of disk or memory
-	collision                 // it had no effect, as after a deadlock, so it can be repeated
-	duplicate                 // the row exists
-	missingTable              // the table does not exist
-	unprepared                // a pooler has lost the driver's prepared statement
+	classUnknown      errorClass = iota // not a reply of the database; package cas marks network errors
+	classRefused                        // somebody has to act
+	classUnavailable                    // it passes by itself
+	classDemoted                        // the server takes no writes, and a new connection may lead to one that does
+	classFull                           // out of disk or memory
+	classCollision                      // it had no effect, as after a deadlock, so it can be repeated
+	classDuplicate                      // the row exists
+	classMissingTable                   // the table does not exist
+	classUnprepared                     // a pooler has lost the driver's prepared statement
 )
 
-func (d Dialect) classify(err error) class {
+func (d Dialect) classify(err error) errorClass {
 	switch c := dialects[d].classify(err); {
 	case errors.Is(err, backend.ErrUnavailable):
-		return unavailable
+		return classUnavailable
 	case errors.Is(err, errReadOnly):
-		return demoted
+		return classDemoted
 	case errors.Is(err, errReplaced):
-		return collision
-	case c == unknown && (isBrokenConnection(err) || containsAny(err, noPrimary...)):
-		return unavailable
+		return classCollision
+	case c == classUnknown && (isBrokenConnection(err) || containsAny(err, noPrimaryPhrases...)):
+		return classUnavailable
 	default:
 		return c
 	}
 }
 
 // mark adds to err what callers of the backend look for.
-func (c class) mark(err error) error {
+func (c errorClass) mark(err error) error {
 	switch c {
-	case refused:
-		return refusal{err}
-	case unavailable, demoted, collision:
+	case classRefused:
+		return refusalError{err}
+	case classUnavailable, classDemoted, classCollision:
 		return backend.Unavailable(err)
-	case full:
-		return fmt.Errorf("%w: %w", backend.ErrFull, refusal{err})
-	case duplicate:
+	case classFull:
+		return fmt.Errorf("%w: %w", backend.ErrFull, refusalError{err})
+	case classDuplicate:
 		return cas.ErrConflict
-	case missingTable:
+	case classMissingTable:
 		return fmt.Errorf("%w: %w; create the table with the statement of sqldb.Schema", ErrNoTable, err)
-	case unprepared:
+	case classUnprepared:
 		return fmt.Errorf("%w; set max_prepared_statements in the pooler, or have the driver prepare no statements", err)
 	}
 	return err
 }
 
-// refusal is an error without the network errors in it. A driver that tries several addresses
+// refusalError is an error without the network errors in it. A driver that tries several addresses
 // reports them all, and a wrong password must not pass for an outage because of the others.
-type refusal struct{ error }
+type refusalError struct{ error }
 
-func (r refusal) Is(target error) bool { return errors.Is(r.error, target) }
+func (r refusalError) Is(target error) bool { return errors.Is(r.error, target) }
 
-func (r refusal) As(target any) bool {
+func (r refusalError) As(target any) bool {
 	switch target.(type) {
 	case **net.OpError, **net.DNSError, *syscall.Errno:
 		return false
@@ -95,8 +95,8 @@ func isClosedPool(err error) bool {
 	return err.Error() == "sql: database is closed" || err.Error() == "closed pool"
 }
 
-// noPrimary has the words with which pgx and lib/pq refuse a server because of target_session_attrs.
-var noPrimary = []string{"read only connection", "server is in standby mode", "session is read-only", "server is in hot standby mode"}
+// noPrimaryPhrases has the words with which pgx and lib/pq refuse a server because of target_session_attrs.
+var noPrimaryPhrases = []string{"read only connection", "server is in standby mode", "session is read-only", "server is in hot standby mode"}
 
 // containsAny reports whether the message of err has one of the phrases, which are in lower case.
 func containsAny(err error, phrases ...string) bool {
@@ -116,41 +116,41 @@ func isInaccessible(err error) bool {
 	return ok && strings.HasPrefix(reply.SQLState(), "42")
 }
 
-func classifyPostgreSQL(err error) class {
+func classifyPostgreSQL(err error) errorClass {
 	var reply postgresError
 	if !errors.As(err, &reply) {
-		return unknown
+		return classUnknown
 	}
 	switch state := reply.SQLState(); state {
 	case "40001", "40P01": // serialization_failure, deadlock_detected
-		return collision
+		return classCollision
 	case "42P01":
-		return missingTable
+		return classMissingTable
 	case "42P05", "26000": // duplicate_prepared_statement, invalid_sql_statement_name
-		return unprepared
+		return classUnprepared
 	case "53100", "53200": // disk_full, out_of_memory
-		return full
+		return classFull
 	case "53300", // too_many_connections
 		"55P03", "57014", "25P03", "25P04", // the time-outs of locks, statements and transactions
 		"57P01", "57P02", "57P03", "57P05": // the server stops or starts, or has ended the session
-		return unavailable
+		return classUnavailable
 	case "25006": // read_only_sql_transaction
-		return demoted
+		return classDemoted
 	case "XX000": // internal_error, which the proxies of Supabase and Neon use for their own errors
 		if containsAny(reply, "max client", "couldn't connect to compute node") {
-			return unavailable
+			return classUnavailable
 		}
-		return refused
+		return classRefused
 	case "08P01": // PgBouncer uses this code for nearly everything
 		if containsAny(reply, "authentication failed", "no such ", "ssl required", "unsupported startup parameter", "login rejected", "config error") {
-			return refused
+			return classRefused
 		}
-		return unavailable
+		return classUnavailable
 	default:
 		if strings.HasPrefix(state, "08") { // connection exceptions
-			return unavailable
+			return classUnavailable
 		}
-		return refused
+		return classRefused
 	}
 }
 
@@ -163,70 +163,70 @@ const (
 
 // mysqlNumber returns the number of an error that MySQL has sent.
 func mysqlNumber(err error) (int64, bool) {
-	return code(err, func(v reflect.Value) reflect.Value { return field(v, "Number") })
+	return findErrorCode(err, func(v reflect.Value) reflect.Value { return fieldByName(v, "Number") })
 }
 
-func classifyMySQL(err error) class {
+func classifyMySQL(err error) errorClass {
 	number, ok := mysqlNumber(err)
 	if !ok {
-		return unknown
+		return classUnknown
 	}
 	switch number {
 	case 1213, 1020, 3101: // a deadlock, or a conflict under snapshot isolation or group replication
-		return collision
+		return classCollision
 	case 1062:
-		return duplicate
+		return classDuplicate
 	case 1146:
-		return missingTable
+		return classMissingTable
 	case 1021, 1114, 1037, 1038, 1041: // the disk, the table or the memory is full
-		return full
+		return classFull
 	case tooManyConnections, tooManyUserConnections, userLimitReached,
 		1053, 3032, // the server stops, or is in offline_mode
 		1152, 1158, 1159, 1160, 1161, 1927, 4031, // the connection failed, or was killed
 		1205, 1317, 1969, 3024, // the statement timed out, or was killed
 		2002, 2003, 2006, 2013, 9001, 9002: // a proxy has lost its server, or finds none
-		return unavailable
+		return classUnavailable
 	case 1290, 1792, 1836, 1036, 1874, // the server, the transaction or InnoDB is read-only
 		1047, 3100: // the node is cut off from its cluster
-		return demoted
+		return classDemoted
 	case 1105: // unknown error, in which Vitess names its own code
 		if containsAny(err, "code = unavailable", "primary is not serving", "no healthy tablet") {
-			return unavailable
+			return classUnavailable
 		}
 	}
-	return refused
+	return classRefused
 }
 
-func classifySQLite(err error) class {
-	result, ok := code(err, func(v reflect.Value) reflect.Value {
-		if result := call(v, "Code"); result.IsValid() {
+func classifySQLite(err error) errorClass {
+	result, ok := findErrorCode(err, func(v reflect.Value) reflect.Value {
+		if result := callMethods(v, "Code"); result.IsValid() {
 			return result
 		}
-		return field(v, "Code")
+		return fieldByName(v, "Code")
 	})
 	if !ok {
-		return unknown
+		return classUnknown
 	}
 	// The low byte of an extended result code is the primary one.
 	switch result & 0xff {
 	case 5, 6, 15: // BUSY, LOCKED, PROTOCOL
-		return collision
+		return classCollision
 	case 7, 13: // NOMEM, FULL
-		return full
+		return classFull
 	case 9: // INTERRUPT
-		return unavailable
+		return classUnavailable
 	}
 	if strings.Contains(err.Error(), "no such table") { // it has no code of its own
-		return missingTable
+		return classMissingTable
 	}
-	return refused
+	return classRefused
 }
 
-// code returns the first number that find returns for err or an error that it wraps. Drivers have
+// findErrorCode returns the first number that find returns for err or an error that it wraps. Drivers have
 // no common interface for their codes, and this package imports none of them.
-func code(err error, find func(reflect.Value) reflect.Value) (int64, bool) {
+func findErrorCode(err error, find func(reflect.Value) reflect.Value) (int64, bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
-		if number, ok := integer(find(reflect.ValueOf(err))); ok {
+		if number, ok := asInt64(find(reflect.ValueOf(err))); ok {
 			return number, true
 		}
 	}

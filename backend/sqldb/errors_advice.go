@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	grantRights = "the user needs SELECT, INSERT, UPDATE and DELETE on the table of locks, and the right to create it if it is missing"
-	renameTable = "the table lacks the columns of a table of locks, so choose another name for that"
+	grantRightsAdvice = "the user needs SELECT, INSERT, UPDATE and DELETE on the table of locks, and the right to create it if it is missing"
+	renameTableAdvice = "the table lacks the columns of a table of locks, so choose another name for that"
 )
 
 // advise adds a remedy to err, whose class is c, if it knows one.
-func (d Dialect) advise(c class, err error) error {
+func (d Dialect) advise(c errorClass, err error) error {
 	var advice string
 	switch c {
-	case refused:
+	case classRefused:
 		advice = dialects[d].remedy(err)
-	case unknown: // a dialect does not know the replies of another database
+	case classUnknown: // a dialect does not know the replies of another database
 		if other, known := dialectOfDriver(err); known && other != d {
 			advice = fmt.Sprintf("the driver is for %v, so pass that dialect to New", other)
 		}
@@ -61,9 +61,9 @@ func remedyPostgreSQL(err error) string {
 	case !ok:
 		return ""
 	case reply.SQLState() == "42501" && containsAny(reply, "for table"): // insufficient_privilege, which is also for functions
-		return grantRights
+		return grantRightsAdvice
 	case reply.SQLState() == "42703": // undefined_column
-		return renameTable
+		return renameTableAdvice
 	}
 	return ""
 }
@@ -71,9 +71,9 @@ func remedyPostgreSQL(err error) string {
 func remedyMySQL(err error) string {
 	switch number, _ := mysqlNumber(err); number {
 	case 1142: // a command is denied for a table
-		return grantRights
+		return grantRightsAdvice
 	case 1054: // unknown column
-		return renameTable
+		return renameTableAdvice
 	case 1046: // no database selected
 		return "name one in the DSN, or before the name of the table"
 	}
@@ -83,7 +83,7 @@ func remedyMySQL(err error) string {
 func remedySQLite(err error) string {
 	switch {
 	case containsAny(err, "no such column"):
-		return renameTable
+		return renameTableAdvice
 	case containsAny(err, "unable to open database file"):
 		return "check that the file's folder exists, and that this user may write there"
 	}

@@ -13,16 +13,16 @@ var (
 	errReplaced = errors.New("the file of the database was deleted or replaced")
 )
 
-// file is what one generation of connections to SQLite has opened.
-type file struct {
+// sqliteFile is what one generation of connections to SQLite has opened.
+type sqliteFile struct {
 	generation int
 	path       string
 	info       fs.FileInfo // nil if the driver's files are not the operating system's
 }
 
-// onFile calls work. If the database is SQLite's, it fails unless conn has the file that new
+// withFileCheck calls work. If the database is SQLite's, it fails unless conn has the file that new
 // connections get. An open file outlives its name, so a holder would renew where nobody else looks.
-func (p *pool) onFile(ctx context.Context, conn *sql.Conn, generation int, work func(*sql.Conn) error) error {
+func (p *pool) withFileCheck(ctx context.Context, conn *sql.Conn, generation int, work func(*sql.Conn) error) error {
 	if p.dialect != SQLite {
 		return work(conn)
 	}
@@ -35,19 +35,19 @@ func (p *pool) onFile(ctx context.Context, conn *sql.Conn, generation int, work 
 		if path.String == "" {
 			return errInMemory
 		}
-		f = &file{generation: generation, path: path.String}
+		f = &sqliteFile{generation: generation, path: path.String}
 		f.info, _ = os.Stat(f.path)
 		p.file.Store(f)
 	}
 	err := work(conn)
-	if now, _ := p.current(); now != generation || f.isReplaced() {
+	if now, _ := p.currentGeneration(); now != generation || f.isReplaced() {
 		p.retire(generation, 0)
 		return errReplaced
 	}
 	return err
 }
 
-func (f *file) isReplaced() bool {
+func (f *sqliteFile) isReplaced() bool {
 	if f.info == nil {
 		return false
 	}

@@ -14,15 +14,15 @@ import (
 )
 
 const (
-	muteAfter      = 5 * time.Second // a listener that has heard no test notification by then is mute
-	retryAfter     = 5 * time.Second // after a listener has failed
-	retryAfterMute = 5 * time.Minute
+	testNotificationTimeout   = 5 * time.Second // a listener that has heard no test notification by then is mute
+	listenRetryPause          = 5 * time.Second // after a listener has failed
+	noNotificationsRetryPause = 5 * time.Minute
 )
 
 var (
-	errNotListening = errors.New("no listener is ready")
-	errListenEnded  = errors.New("the ListenFunc returned")
-	errMute         = errors.New("notifications do not arrive, so waiters poll; connect Options.Listen directly to the primary, not through a pooler")
+	errNotListening    = errors.New("no listener is ready")
+	errListenEnded     = errors.New("the ListenFunc returned")
+	errNoNotifications = errors.New("notifications do not arrive, so waiters poll; connect Options.Listen directly to the primary, not through a pooler")
 )
 
 // listeningStore is a store whose waiters PostgreSQL wakes. One listener serves all of them.
@@ -71,7 +71,7 @@ func (l *listeningStore) Watch(ctx context.Context, _, _, waiter string) error {
 // subscribe returns a channel that is closed when the waiter is notified. It returns nil and no
 // error if that has happened already.
 func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
-	generation, _ := l.pool.current()
+	generation, _ := l.pool.currentGeneration()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.stop == nil && !l.closed && !time.Now().Before(l.retryAt) {
@@ -108,7 +108,7 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 		}
 		verdict <- err
 	}()
-	err := l.listen(ctx, channel, func(payload string) {
+	err := l.listen(ctx, notifyChannel, func(payload string) {
 		if payload == test {
 			hear()
 		} else {
@@ -126,9 +126,9 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	l.mu.Lock()
 	l.stop = nil
 	l.ready = false
-	l.retryAt = time.Now().Add(retryAfter)
-	if err == errMute {
-		l.retryAt = time.Now().Add(retryAfterMute)
+	l.retryAt = time.Now().Add(listenRetryPause)
+	if err == errNoNotifications {
+		l.retryAt = time.Now().Add(noNotificationsRetryPause)
 	}
 	for _, woken := range l.waiters {
 		close(woken) // it polls from now on
@@ -144,15 +144,15 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 // verify sends a test notification until the listener hears it, and then marks the listener ready.
 // It returns nil if ctx ends first.
 func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan struct{}) error {
-	limited, cancel := context.WithTimeout(ctx, muteAfter)
+	limited, cancel := context.WithTimeout(ctx, testNotificationTimeout)
 	defer cancel()
 	for pause := 10 * time.Millisecond; ; pause *= 2 {
-		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn, _ tag) (sql.Result, error) {
+		_, err := withConn(limited, l.pool, func(ctx context.Context, conn *sql.Conn, _ statementTag) (sql.Result, error) {
 			r, err := l.routeOf(ctx, conn)
 			if err != nil {
 				return nil, err
 			}
-			text, args := r.render("SELECT pg_notify('"+channel+"', ?)", "", []any{test})
+			text, args := r.render("SELECT pg_notify('"+notifyChannel+"', ?)", "", []any{test})
 			return conn.ExecContext(ctx, text, args...)
 		})
 		if err != nil && ctx.Err() == nil {
@@ -168,7 +168,7 @@ func (l *listeningStore) verify(ctx context.Context, test string, heard <-chan s
 			if ctx.Err() != nil {
 				return nil
 			}
-			return errMute
+			return errNoNotifications
 		case <-time.After(pause):
 		}
 	}

@@ -23,11 +23,11 @@ const (
 	// A statement that times out sooner than silenceLimit says nothing about its connection.
 	silenceLimit = 250 * time.Millisecond
 
-	// refreshEvery bounds the logins that a database gets while it is slow or read-only.
-	refreshEvery = time.Second
+	// minRefreshInterval bounds the logins that a database gets while it is slow or read-only.
+	minRefreshInterval = time.Second
 
-	// pingLimit is the time that a refresh waits for an idle connection, which a driver may ping first.
-	pingLimit = 100 * time.Millisecond
+	// pingTimeout is the time that a refresh waits for an idle connection, which a driver may ping first.
+	pingTimeout = 100 * time.Millisecond
 
 	// maxStatements limits the statements in flight if the pool has no limit of its own.
 	maxStatements = 16
@@ -41,14 +41,14 @@ var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 // the first sign of that, a refresh ends their generation. It closes the idle ones at once, and each
 // of the others when its statement ends.
 type pool struct {
-	db      *sql.DB
-	dialect Dialect
-	slots   func() *limit.Limiter // with one for each connection
-	reached atomic.Bool           // the pool has given a connection
-	file    atomic.Pointer[file]  // only of SQLite
-	tags    tags                  // only of MySQL
-	running inflight.Counter
-	report  func(op string, err error)
+	db            *sql.DB
+	dialect       Dialect
+	slots         func() *limit.Limiter      // with one for each connection
+	everConnected atomic.Bool                // the pool has given a connection
+	file          atomic.Pointer[sqliteFile] // only of SQLite
+	tags          tagPool                    // only of MySQL
+	running       inflight.Counter
+	report        func(op string, err error)
 
 	mu         sync.Mutex
 	generation int
@@ -68,7 +68,7 @@ func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
 
 // withConn calls work with a connection. It does so in a goroutine, and returns when ctx ends, which
 // not every driver does. work must be safe to repeat, and apply the tag to a statement that can wait.
-func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, tag) (T, error)) (T, error) {
+func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, statementTag) (T, error)) (T, error) {
 	var none, result T
 	slot, generation, err := p.admit(ctx)
 	if err != nil {
@@ -86,7 +86,7 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	done := make(chan error, 1)
 	started := p.start(func() {
 		defer leave()
-		p.withTag(func(t tag) (unanswered bool) {
+		p.withTag(func(t statementTag) (unanswered bool) {
 			defer cancel()
 			done <- p.lend(own, generation, func(conn *sql.Conn) (err error) {
 				if err := ctx.Err(); err != nil {
@@ -136,7 +136,7 @@ func (p *pool) admit(ctx context.Context) (slot limit.Slot, generation int, err 
 	if err != nil {
 		return limit.Slot{}, 0, err
 	}
-	generation, drained := p.current()
+	generation, drained := p.currentGeneration()
 	select {
 	case <-drained:
 		return slot, generation, nil
@@ -146,7 +146,7 @@ func (p *pool) admit(ctx context.Context) (slot limit.Slot, generation int, err 
 	}
 }
 
-func (p *pool) current() (generation int, drained <-chan struct{}) {
+func (p *pool) currentGeneration() (generation int, drained <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.generation, p.drained
@@ -161,22 +161,22 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 			if isClosedPool(err) {
 				return backend.ClientClosed(err)
 			}
-			if p.reached.Load() && p.dialect != SQLite {
+			if p.everConnected.Load() && p.dialect != SQLite {
 				// The address and the credentials were right, so a token has expired, its source
 				// is down, or a failover has left no server that the driver accepts.
 				return backend.Unavailable(err)
 			}
 			return err
 		}
-		p.reached.Store(true)
+		p.everConnected.Store(true)
 		intact := closeWhenCancelled(ctx, conn)
-		err = p.onFile(ctx, conn, generation, work)
-		if err != nil && p.dialect.classify(err) == demoted {
+		err = p.withFileCheck(ctx, conn, generation, work)
+		if err != nil && p.dialect.classify(err) == classDemoted {
 			p.refresh(generation)
 		}
 		// An open transaction would keep its rows locked.
-		if now, _ := p.current(); !intact() || now != generation || errors.Is(err, errNoAutocommit) {
-			discard(conn)
+		if now, _ := p.currentGeneration(); !intact() || now != generation || errors.Is(err, errNoAutocommit) {
+			discardConn(conn)
 		}
 		_ = conn.Close() // it fails only if the connection was discarded
 		if spare <= 0 || !errors.Is(err, driver.ErrBadConn) {
@@ -189,7 +189,7 @@ func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) er
 // reports whether the generation is over.
 func (p *pool) refresh(generation int) bool {
 	// The connections of SQLite don't go silent, and may have settings that the program has made.
-	return p.dialect != SQLite && p.retire(generation, refreshEvery)
+	return p.dialect != SQLite && p.retire(generation, minRefreshInterval)
 }
 
 // retire is refresh for any database, and for a generation of at least this age.
@@ -216,10 +216,10 @@ func (p *pool) drain(drained chan<- struct{}) {
 	var wg sync.WaitGroup
 	for range p.db.Stats().Idle {
 		wg.Go(func() {
-			ctx, cancel := context.WithTimeout(context.Background(), pingLimit)
+			ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 			defer cancel()
 			if conn, err := p.db.Conn(ctx); err == nil { // database/sql closes one whose ping fails
-				discard(conn)
+				discardConn(conn)
 			}
 		})
 	}

@@ -10,9 +10,9 @@ import (
 
 var errReadOnly = errors.New("the server is read-only")
 
-// writableFor is the time for which one answer that the server is writable spares a question
+// writableCheckMaxAge is the time for which one answer that the server is writable spares a question
 // before a write.
-const writableFor = time.Second
+const writableCheckMaxAge = time.Second
 
 // primaryCheck keeps locks off a MySQL server with read_only, which does not bind an administrator,
 // and off a connection without autocommit. A nil primaryCheck checks nothing: the other databases
@@ -46,7 +46,7 @@ func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (
 	if c == nil {
 		return write()
 	}
-	if at := c.writableAt.Load(); at == nil || time.Since(*at) > writableFor {
+	if at := c.writableAt.Load(); at == nil || time.Since(*at) > writableCheckMaxAge {
 		if err := c.ask(ctx, conn); err != nil {
 			return 0, err
 		}
@@ -61,7 +61,7 @@ func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (
 func (c *primaryCheck) ask(ctx context.Context, conn *sql.Conn) error {
 	var value string
 	var commits bool
-	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnly+", "+dialects[MySQL].commits).Scan(&value, &commits); err != nil {
+	if err := conn.QueryRowContext(ctx, "SELECT "+dialects[MySQL].readOnlySQL+", "+dialects[MySQL].autocommitSQL).Scan(&value, &commits); err != nil {
 		return err
 	}
 	if !commits {

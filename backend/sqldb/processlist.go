@@ -11,15 +11,15 @@ import (
 // shortListLimit is the number of characters that SHOW PROCESSLIST shows of a statement.
 const shortListLimit = 100
 
-// thread is a row of MySQL's process list.
-type thread struct {
+// mysqlThread is a row of MySQL's process list.
+type mysqlThread struct {
 	id               uint64
 	state, statement sql.NullString
 }
 
-// waitsBeforeCommit has the states, in lower case, in which a write waits for a lock and has not begun
+// preCommitWaitStates has the states, in lower case, in which a write waits for a lock and has not begun
 // to commit. A write that waits for a row stays in the state of its work.
-var waitsBeforeCommit = []string{
+var preCommitWaitStates = []string{
 	"update", "updating", "searching rows for update",
 	"waiting for table metadata lock", "waiting for schema metadata lock", "waiting for table level lock", "waiting for table flush",
 	"waiting for global read lock", "waiting for commit lock", "waiting for backup lock",
@@ -28,15 +28,15 @@ var waitsBeforeCommit = []string{
 // isSafeToKill reports whether a kill would undo the statement. A kill does not undo a write that has begun to
 // commit: it ends the wait for a semi-synchronous replica, so others could read what a failover then loses. The
 // states of a commit differ between servers, so a write is killed only in a state that is known to come before.
-func (t *thread) isSafeToKill() bool {
+func (t *mysqlThread) isSafeToKill() bool {
 	verb, _ := cutVerb(t.statement.String)
-	return strings.EqualFold(verb, "SELECT") || slices.Contains(waitsBeforeCommit, strings.ToLower(t.state.String))
+	return strings.EqualFold(verb, "SELECT") || slices.Contains(preCommitWaitStates, strings.ToLower(t.state.String))
 }
 
 // findThread returns the thread that runs the statement with the tag, or nil. The list in information_schema
 // would not do: MySQL fails to read it while a statement has binary data.
-func findThread(ctx context.Context, conn *sql.Conn, t tag) (*thread, error) {
-	isTagged := func(row thread) bool { return t.isOn(row.statement.String) }
+func findThread(ctx context.Context, conn *sql.Conn, t statementTag) (*mysqlThread, error) {
+	isTagged := func(row mysqlThread) bool { return t.isOn(row.statement.String) }
 	threads, err := listThreads(ctx, conn, "SHOW PROCESSLIST")
 	if !slices.ContainsFunc(threads, isTagged) && slices.ContainsFunc(threads, mayHideTag) {
 		// The full list can be large, since it has the program's own statements too.
@@ -49,7 +49,7 @@ func findThread(ctx context.Context, conn *sql.Conn, t tag) (*thread, error) {
 }
 
 // listThreads returns the threads that run a statement.
-func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []thread, _ error) {
+func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []mysqlThread, _ error) {
 	rows, err := conn.QueryContext(ctx, show)
 	if err != nil {
 		return nil, err
@@ -59,7 +59,7 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []th
 	if err != nil {
 		return nil, err
 	}
-	var row thread
+	var row mysqlThread
 	targets := make([]any, len(columns))
 	for i, name := range columns {
 		switch strings.ToLower(name) {
@@ -86,7 +86,7 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []th
 
 // isOn reports whether the tag was applied to the statement. A driver may have put its own comments before
 // or behind the verb. A tag further back does not count, since a monitor's statement may quote ours.
-func (t tag) isOn(text string) bool {
+func (t statementTag) isOn(text string) bool {
 	_, rest := cutVerb(text)
 	for isComment := true; isComment; rest, isComment = cutComment(rest) {
 		if strings.HasPrefix(rest, string(t)) {
@@ -97,7 +97,7 @@ func (t tag) isOn(text string) bool {
 }
 
 // mayHideTag reports whether the short list ends a statement before it shows more than its verb and comments.
-func mayHideTag(row thread) bool {
+func mayHideTag(row mysqlThread) bool {
 	_, rest := cutVerb(row.statement.String)
 	rest = skipComments(rest)
 	endsInComments := rest == "" || rest == "/" || rest == "-"

@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-const ourTag tag = "/* distmutex ABCDEFGHIJKLMNOPQRSTUVWXYZ */"
+const ourTag statementTag = "/* distmutex ABCDEFGHIJKLMNOPQRSTUVWXYZ */"
 
-func running(state, statement string) thread {
-	return thread{state: sql.NullString{String: state, Valid: state != ""}, statement: sql.NullString{String: statement, Valid: true}}
+func threadRunning(state, statement string) mysqlThread {
+	return mysqlThread{state: sql.NullString{String: state, Valid: state != ""}, statement: sql.NullString{String: statement, Valid: true}}
 }
 
 func TestTagIsFoundAmongADriversComments(t *testing.T) {
@@ -33,14 +33,14 @@ func TestTagIsFoundAmongADriversComments(t *testing.T) {
 	}
 }
 
-func TestFullListIsReadOnlyIfTheShortOneMayHideTheTag(t *testing.T) {
+func TestFullProcessListIsNeededOnlyIfTheShortListMayHideTheTag(t *testing.T) {
 	for n := range 2 * shortListLimit {
 		full := "/*" + strings.Repeat("x", n) + "*/ " + ourTag.apply("UPDATE locks SET version = 1"+strings.Repeat(" ", shortListLimit))
-		if short := full[:shortListLimit]; !ourTag.isOn(short) && !mayHideTag(running("", short)) {
+		if short := full[:shortListLimit]; !ourTag.isOn(short) && !mayHideTag(threadRunning("", short)) {
 			t.Errorf("the statement %q is missed", short)
 		}
 	}
-	if foreign := "/* app */ INSERT INTO photos VALUES ('" + strings.Repeat("x", shortListLimit); mayHideTag(running("", foreign[:shortListLimit])) {
+	if foreign := "/* app */ INSERT INTO photos VALUES ('" + strings.Repeat("x", shortListLimit); mayHideTag(threadRunning("", foreign[:shortListLimit])) {
 		t.Error("a statement of the program calls for the full list")
 	}
 }
@@ -57,7 +57,7 @@ func TestWriteIsKilledOnlyBeforeItsCommit(t *testing.T) {
 		"a state of a later version":           false,
 		"":                                     false,
 	} {
-		write, read := running(state, "/* SELECT */ UPDATE locks"), running(state, "/* app */ SELECT 1")
+		write, read := threadRunning(state, "/* SELECT */ UPDATE locks"), threadRunning(state, "/* app */ SELECT 1")
 		if got := write.isSafeToKill(); got != want {
 			t.Errorf("a write in state %q: got %v, want %v", state, got, want)
 		}

@@ -11,7 +11,7 @@ import (
 // Between them a pooler may change the server's connection, and the parameters then go to another
 // client's statement. So PostgreSQL gets parameters only from a pgx whose mode the backend can choose.
 type route struct {
-	binding binding
+	binding argBinding
 	pooled  bool  // other clients are known to use the same connections of the server
 	options []any // arguments for the driver, before the parameters
 }
@@ -30,10 +30,10 @@ func (s *store) routeOf(ctx context.Context, conn *sql.Conn) (*route, error) {
 	if r := s.route.Load(); r != nil {
 		return r, nil
 	}
-	r := &route{binding: positional}
+	r := &route{binding: bindPositional}
 	if s.dialect == PostgreSQL {
 		var err error
-		if r, err = explore(ctx, conn); err != nil {
+		if r, err = detectRoute(ctx, conn); err != nil {
 			return nil, err
 		}
 	}
@@ -41,14 +41,14 @@ func (s *store) routeOf(ctx context.Context, conn *sql.Conn) (*route, error) {
 	return r, nil
 }
 
-// explore finds the route to PostgreSQL. A pooler greets with a process ID that it has made up.
-func explore(ctx context.Context, conn *sql.Conn) (*route, error) {
-	r := &route{binding: inline}
+// detectRoute finds the route to PostgreSQL. A pooler greets with a process ID that it has made up.
+func detectRoute(ctx context.Context, conn *sql.Conn) (*route, error) {
+	r := &route{binding: bindInline}
 	var greeted int64
 	var known bool
 	err := conn.Raw(func(raw any) error {
 		if mode := execMode(raw); mode != nil {
-			r.binding = numbered
+			r.binding = bindNumbered
 			r.options = []any{mode}
 		}
 		greeted, known = greetingPID(raw)

@@ -16,16 +16,16 @@ import (
 const (
 	pageSize = 1000
 
-	// filterSpan is the number of rows that one statement filters. No index helps with that, and
+	// maxFilteredRows is the number of rows that one statement filters. No index helps with that, and
 	// the statement has to end within Options.Timeout however large the table is.
-	filterSpan = 20_000
+	maxFilteredRows = 20_000
 
-	// deleteSize keeps a statement below the 999 parameters of SQLite before version 3.32.
-	deleteSize = 480
+	// deleteBatchSize keeps a statement below the 999 parameters of SQLite before version 3.32.
+	deleteBatchSize = 480
 )
 
-// mayBeOwned leaves out the records that cas.PageQuery.Owned describes.
-const mayBeOwned = `(l.record LIKE '%"owner"%' OR l.record NOT LIKE '{"format":1,%}')`
+// mayBeOwnedSQL leaves out the records that cas.PageQuery.Owned describes.
+const mayBeOwnedSQL = `(l.record LIKE '%"owner"%' OR l.record NOT LIKE '{"format":1,%}')`
 
 // Page reads in the order of the names. A cursor is the lowest name of its page.
 func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
@@ -43,7 +43,7 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 	db := dialects[s.dialect]
 	where := "l.name >= ? AND l.name < ?"
 	if q.Owned {
-		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexName, where, filterSpan),
+		beyond, err := query(ctx, s, readName, fmt.Sprintf("SELECT %s FROM {table} l WHERE %s ORDER BY l.name LIMIT 1 OFFSET %d", db.hexNameSQL, where, maxFilteredRows),
 			[]byte(start), []byte(end))
 		if err != nil {
 			return cas.Page{}, err
@@ -52,10 +52,10 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 			end = beyond[0]
 			page.Next = beyond[0]
 		}
-		where += " AND " + mayBeOwned
+		where += " AND " + mayBeOwnedSQL
 	}
 	rows, err := query(ctx, s, s.readNamed, fmt.Sprintf("SELECT %s, %s, l.version, %s FROM {table} l WHERE %s ORDER BY l.name LIMIT %d",
-		db.clock, db.hexName, recordColumn, where, pageSize), []byte(start), []byte(end))
+		db.clockSQL, db.hexNameSQL, recordColumn, where, pageSize), []byte(start), []byte(end))
 	if err != nil {
 		return cas.Page{}, err
 	}
@@ -105,7 +105,7 @@ func (s *store) readNamed(rows *sql.Rows) (namedEntry, error) {
 // DeleteBatch need not pair the names with their versions: each write draws a random version, so a
 // row that has changed has none of them.
 func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
-	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteSize) {
+	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteBatchSize) {
 		// Drivers keep each text prepared, so the last key is repeated to have few of them.
 		n := (len(keys) + 31) / 32 * 32
 		args := make([]any, 2*n)

@@ -18,57 +18,57 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// server is a driver for tests in a bubble. It has no rows, and each write changes one.
-type server struct {
+// fakeServer is a driver for tests in a bubble. It has no rows, and each write changes one.
+type fakeServer struct {
 	mu       sync.Mutex
-	conns    []*conn
+	conns    []*fakeConn
 	writes   []string
 	loginErr error
 	catalog  oneRow             // the answer to a search for the table
-	newConn  behavior           // of the next connections
+	newConn  connBehavior       // of the next connections
 	onWrite  func(string) error // called with mu held
 	noMatch  bool               // writes change no row
 	listed   oneRow             // the process list
 }
 
-type behavior struct {
+type connBehavior struct {
 	delay            time.Duration // of each answer
 	readOnly, broken bool
 	noAutocommit     bool
 }
 
-const silent = 24 * time.Hour
+const noAnswerDelay = 24 * time.Hour
 
-type conn struct {
-	*server
-	behavior
+type fakeConn struct {
+	*fakeServer
+	connBehavior
 	closed bool
 }
 
-func (s *server) Driver() driver.Driver { return nil }
+func (s *fakeServer) Driver() driver.Driver { return nil }
 
-func (s *server) Connect(context.Context) (driver.Conn, error) {
+func (s *fakeServer) Connect(context.Context) (driver.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.loginErr != nil {
 		return nil, s.loginErr
 	}
-	c := &conn{server: s, behavior: s.newConn}
+	c := &fakeConn{fakeServer: s, connBehavior: s.newConn}
 	s.conns = append(s.conns, c)
 	return c, nil
 }
 
-// change gives the existing connections a behavior.
-func (s *server) change(b behavior) {
+// setBehavior gives the existing connections a behavior.
+func (s *fakeServer) setBehavior(b connBehavior) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.conns {
-		c.behavior = b
+		c.connBehavior = b
 	}
 }
 
-// count returns the number of connections that were made, and of those that are open.
-func (s *server) count() (made, open int) {
+// countConns returns the number of connections that were made, and of those that are open.
+func (s *fakeServer) countConns() (made, open int) {
 	synctest.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,19 +80,19 @@ func (s *server) count() (made, open int) {
 	return len(s.conns), open
 }
 
-func (*conn) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
-func (*conn) Begin() (driver.Tx, error)           { return nil, errors.ErrUnsupported }
+func (*fakeConn) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
+func (*fakeConn) Begin() (driver.Tx, error)           { return nil, errors.ErrUnsupported }
 
-func (c *conn) Close() error {
+func (c *fakeConn) Close() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true
 	return nil
 }
 
-func (c *conn) answer(ctx context.Context) (behavior, error) {
+func (c *fakeConn) answer(ctx context.Context) (connBehavior, error) {
 	c.mu.Lock()
-	b := c.behavior
+	b := c.connBehavior
 	c.mu.Unlock()
 	if !b.broken {
 		select {
@@ -104,7 +104,7 @@ func (c *conn) answer(ctx context.Context) (behavior, error) {
 	return b, driver.ErrBadConn
 }
 
-func (c *conn) ExecContext(ctx context.Context, text string, _ []driver.NamedValue) (driver.Result, error) {
+func (c *fakeConn) ExecContext(ctx context.Context, text string, _ []driver.NamedValue) (driver.Result, error) {
 	_, err := c.answer(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -119,7 +119,7 @@ func (c *conn) ExecContext(ctx context.Context, text string, _ []driver.NamedVal
 	return driver.RowsAffected(1), err
 }
 
-func (c *conn) QueryContext(ctx context.Context, text string, _ []driver.NamedValue) (driver.Rows, error) {
+func (c *fakeConn) QueryContext(ctx context.Context, text string, _ []driver.NamedValue) (driver.Rows, error) {
 	b, err := c.answer(ctx)
 	readOnly, version := "0", "primary"
 	if b.readOnly {
@@ -155,23 +155,23 @@ func (r *oneRow) Next(dest []driver.Value) error {
 	return nil
 }
 
-// rig is a store on a server, with a pool of idle connections.
-type rig struct {
+// storeFixture is a store on a server, with a pool of idle connections.
+type storeFixture struct {
 	*store
-	server  *server
+	server  *fakeServer
 	t       *testing.T
 	reports []error
 }
 
-const idle = 8
+const idleConns = 8
 
-func inBubble(t *testing.T, d Dialect, test func(*testing.T, *rig)) {
+func runWithFixture(t *testing.T, d Dialect, test func(*testing.T, *storeFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		r := &rig{server: new(server), t: t}
+		r := &storeFixture{server: new(fakeServer), t: t}
 		db := sql.OpenDB(r.server)
 		defer db.Close()
 		db.SetMaxIdleConns(100)
-		var conns [idle]*sql.Conn
+		var conns [idleConns]*sql.Conn
 		for i := range conns {
 			conns[i], _ = db.Conn(t.Context())
 		}
@@ -180,119 +180,119 @@ func inBubble(t *testing.T, d Dialect, test func(*testing.T, *rig)) {
 		}
 		var err error
 		r.store, err = newStore(db, d, Options{Table: "app.locks", Report: func(err error) { r.reports = append(r.reports, err) }})
-		r.is(err, nil)
+		r.wantErrorIs(err, nil)
 		defer r.Close(t.Context())
 		test(t, r)
 	})
 }
 
-func (r *rig) is(got, want error) {
+func (r *storeFixture) wantErrorIs(got, want error) {
 	r.t.Helper()
 	if !errors.Is(got, want) {
 		r.t.Fatalf("got %v, want %v", got, want)
 	}
 }
 
-func (r *rig) has(made, open int) {
+func (r *storeFixture) wantConns(made, open int) {
 	r.t.Helper()
-	if m, o := r.server.count(); m != made || o != open {
+	if m, o := r.server.countConns(); m != made || o != open {
 		r.t.Fatalf("%d connections were made and %d are open, want %d and %d", m, o, made, open)
 	}
 }
 
-func (r *rig) get(limit time.Duration) error {
+func (r *storeFixture) get(limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(r.t.Context(), limit)
 	defer cancel()
 	_, err := r.Get(ctx, "k")
 	return err
 }
 
-func (r *rig) swap() error {
+func (r *storeFixture) swap() error {
 	_, err := r.Swap(r.t.Context(), "k", "v", []byte("{}"))
 	return err
 }
 
 func TestTimeoutEndsAllSilentConnections(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{delay: silent})
-		r.is(r.get(silenceLimit), context.DeadlineExceeded)
-		r.is(r.get(time.Millisecond), nil)
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
+		r.wantErrorIs(r.get(silenceLimit), context.DeadlineExceeded)
+		r.wantErrorIs(r.get(time.Millisecond), nil)
 		time.Sleep(time.Minute)
-		r.has(idle+1, 1)
+		r.wantConns(idleConns+1, 1)
 	})
 }
 
 func TestSilentStatementsMakeRoomAtOnce(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.pool.db.SetMaxOpenConns(idle)
-		r.server.change(behavior{delay: silent})
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.pool.db.SetMaxOpenConns(idleConns)
+		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
 		var wg sync.WaitGroup
-		for range idle {
+		for range idleConns {
 			wg.Go(func() { _ = r.get(silenceLimit) })
 		}
 		wg.Wait()
-		r.has(idle, 0)
-		r.is(r.get(time.Millisecond), nil)
+		r.wantConns(idleConns, 0)
+		r.wantErrorIs(r.get(time.Millisecond), nil)
 	})
 }
 
 func TestImpatientCallerCostsNoConnection(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{delay: 900 * time.Millisecond})
-		r.is(r.get(silenceLimit-1), context.DeadlineExceeded)
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{delay: 900 * time.Millisecond})
+		r.wantErrorIs(r.get(silenceLimit-1), context.DeadlineExceeded)
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(2*silenceLimit, cancel)
 		_, err := r.Get(ctx, "k")
-		r.is(err, context.Canceled)
+		r.wantErrorIs(err, context.Canceled)
 		time.Sleep(time.Minute)
-		r.has(idle, idle)
+		r.wantConns(idleConns, idleConns)
 
-		r.server.change(behavior{delay: silent})
-		r.is(r.get(time.Millisecond), context.DeadlineExceeded)
+		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
+		r.wantErrorIs(r.get(time.Millisecond), context.DeadlineExceeded)
 		time.Sleep(cancelAfter)
-		r.has(idle, 0)
+		r.wantConns(idleConns, 0)
 	})
 }
 
 func TestSQLiteKeepsItsConnections(t *testing.T) {
-	inBubble(t, SQLite, func(t *testing.T, r *rig) {
-		r.is(r.get(time.Second), nil)
-		r.server.change(behavior{delay: 1500 * time.Millisecond})
-		r.is(r.get(time.Second), context.DeadlineExceeded)
+	runWithFixture(t, SQLite, func(t *testing.T, r *storeFixture) {
+		r.wantErrorIs(r.get(time.Second), nil)
+		r.server.setBehavior(connBehavior{delay: 1500 * time.Millisecond})
+		r.wantErrorIs(r.get(time.Second), context.DeadlineExceeded)
 		time.Sleep(time.Minute)
-		r.has(idle, idle)
+		r.wantConns(idleConns, idleConns)
 	})
 }
 
 func TestBrokenConnectionsAreNoError(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{broken: true})
-		r.is(r.swap(), nil)
-		r.has(idle+1, 1)
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{broken: true})
+		r.wantErrorIs(r.swap(), nil)
+		r.wantConns(idleConns+1, 1)
 		r.server.newConn.broken = true
-		r.server.change(behavior{broken: true})
-		r.is(r.swap(), backend.ErrUnavailable)
-		r.has(idle+2, 0)
+		r.server.setBehavior(connBehavior{broken: true})
+		r.wantErrorIs(r.swap(), backend.ErrUnavailable)
+		r.wantConns(idleConns+2, 0)
 	})
 }
 
 func TestBusyConnectionOfAFormerPrimaryIsNotUsedAgain(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{delay: time.Minute})
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{delay: time.Minute})
 		var wg sync.WaitGroup
 		wg.Go(func() { _ = r.get(time.Hour) })
 		synctest.Wait()
-		r.server.change(behavior{readOnly: true})
-		r.is(r.swap(), backend.ErrUnavailable)
+		r.server.setBehavior(connBehavior{readOnly: true})
+		r.wantErrorIs(r.swap(), backend.ErrUnavailable)
 		wg.Wait()
-		r.has(idle, 0)
-		r.is(r.swap(), nil)
+		r.wantConns(idleConns, 0)
+		r.wantErrorIs(r.swap(), nil)
 	})
 }
 
 func TestReadLeavesAFormerPrimary(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{readOnly: true})
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{readOnly: true})
 		if e, err := r.Get(t.Context(), "k"); err != nil || e.Version != "primary" {
 			t.Errorf("got %+v, %v; want the row of the new primary", e, err)
 		}
@@ -300,30 +300,30 @@ func TestReadLeavesAFormerPrimary(t *testing.T) {
 }
 
 func TestReadOnlyServerIsReadButNotWritten(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
-		r.is(r.get(time.Second), nil)
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+		r.wantErrorIs(r.get(time.Second), nil)
 		r.server.newConn.readOnly = true
-		r.server.change(r.server.newConn)
+		r.server.setBehavior(r.server.newConn)
 		const seconds = 3
 		for range 100 * seconds {
-			r.is(r.get(time.Second), nil)
-			r.is(r.swap(), errReadOnly)
+			r.wantErrorIs(r.get(time.Second), nil)
+			r.wantErrorIs(r.swap(), errReadOnly)
 			time.Sleep(10 * time.Millisecond)
 		}
-		r.has(idle+seconds, 1)
+		r.wantConns(idleConns+seconds, 1)
 		if len(r.server.writes) > 0 {
 			t.Errorf("it got %q", r.server.writes[0])
 		}
 	})
 }
 
-func TestSwitchoverAroundAWrite(t *testing.T) {
-	for since, writes := range map[time.Duration]int{0: 1, writableFor + 1: 0} { // since the last read
-		inBubble(t, MySQL, func(t *testing.T, r *rig) {
-			r.is(r.get(time.Second), nil)
+func TestWriteFailsAfterASwitchover(t *testing.T) {
+	for since, writes := range map[time.Duration]int{0: 1, writableCheckMaxAge + 1: 0} { // since the last read
+		runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+			r.wantErrorIs(r.get(time.Second), nil)
 			time.Sleep(since)
-			r.server.change(behavior{readOnly: true})
-			if r.is(r.swap(), backend.ErrUnavailable); len(r.server.writes) != writes {
+			r.server.setBehavior(connBehavior{readOnly: true})
+			if r.wantErrorIs(r.swap(), backend.ErrUnavailable); len(r.server.writes) != writes {
 				t.Errorf("%v after a read, the former primary got %d writes, want %d", since, len(r.server.writes), writes)
 			}
 		})
@@ -331,13 +331,13 @@ func TestSwitchoverAroundAWrite(t *testing.T) {
 }
 
 func TestWriteWithoutAReadChecksItsServer(t *testing.T) {
-	for b, want := range map[behavior]error{{readOnly: true}: errReadOnly, {noAutocommit: true}: errNoAutocommit} {
-		inBubble(t, MySQL, func(t *testing.T, r *rig) {
-			r.is(r.get(time.Second), nil)
-			r.server.change(b)
+	for b, want := range map[connBehavior]error{{readOnly: true}: errReadOnly, {noAutocommit: true}: errNoAutocommit} {
+		runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
+			r.wantErrorIs(r.get(time.Second), nil)
+			r.server.setBehavior(b)
 			_, err := r.Swap(t.Context(), "k", "v", []byte("{}"))
-			r.is(err, want)
-			if _, open := r.server.count(); open == idle {
+			r.wantErrorIs(err, want)
+			if _, open := r.server.countConns(); open == idleConns {
 				t.Errorf("%+v: the connection is still open", b)
 			}
 		})
@@ -345,13 +345,13 @@ func TestWriteWithoutAReadChecksItsServer(t *testing.T) {
 }
 
 func TestWritableServerDoesNotHideAFailedWrite(t *testing.T) {
-	inBubble(t, MySQL, func(t *testing.T, r *rig) {
+	runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 		r.server.onWrite = func(string) error { return io.EOF }
-		r.is(r.swap(), io.EOF)
+		r.wantErrorIs(r.swap(), io.EOF)
 	})
 }
 
-func TestValuesOfReadOnly(t *testing.T) {
+func TestServerIsWritableOnlyIfReadOnlyIsOff(t *testing.T) {
 	for value, want := range map[string]bool{"0": true, "OFF": true, "1": false, "ON": false, "NO_LOCK": false} {
 		if new(primaryCheck).observe(value) != want {
 			t.Errorf("read_only=%s: want writable to be %v", value, want)
@@ -359,14 +359,14 @@ func TestValuesOfReadOnly(t *testing.T) {
 	}
 }
 
-type reply string
+type postgresReply string
 
-func (r reply) Error() string    { return string(r) }
-func (r reply) SQLState() string { return string(r) }
+func (r postgresReply) Error() string    { return string(r) }
+func (r postgresReply) SQLState() string { return string(r) }
 
 func TestRefusedLoginIsAnOutageOnceOneHasWorked(t *testing.T) {
-	for _, cause := range []error{reply("28P01"), errors.New("the source of tokens answered 503")} {
-		inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+	for _, cause := range []error{postgresReply("28P01"), errors.New("the source of tokens answered 503")} {
+		runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 			r.pool.db.SetMaxIdleConns(0)
 			for _, outage := range []bool{false, true} {
 				r.server.loginErr = cause
@@ -374,7 +374,7 @@ func TestRefusedLoginIsAnOutageOnceOneHasWorked(t *testing.T) {
 					t.Errorf("got %v, want ErrUnavailable: %v", err, outage)
 				}
 				r.server.loginErr = nil
-				r.is(r.swap(), nil)
+				r.wantErrorIs(r.swap(), nil)
 			}
 			r.pool.db.Close()
 			if err := r.swap(); err == nil || errors.Is(err, backend.ErrUnavailable) {
@@ -386,10 +386,10 @@ func TestRefusedLoginIsAnOutageOnceOneHasWorked(t *testing.T) {
 
 func TestConnectionsDoNotGrowWithCalls(t *testing.T) {
 	for limit, want := range map[int]int{0: maxStatements, 40: 40} {
-		inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+		runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 			r.pool.db.SetMaxOpenConns(limit)
 			r.server.newConn.delay = time.Millisecond
-			r.server.change(r.server.newConn)
+			r.server.setBehavior(r.server.newConn)
 			var wg sync.WaitGroup
 			for range 300 {
 				wg.Go(func() {
@@ -399,34 +399,34 @@ func TestConnectionsDoNotGrowWithCalls(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			r.has(want, want)
+			r.wantConns(want, want)
 		})
 	}
 }
 
 func TestQueueCostsNoConnection(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.pool.db.SetMaxOpenConns(idle)
-		r.server.change(behavior{delay: silenceLimit / 2})
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.pool.db.SetMaxOpenConns(idleConns)
+		r.server.setBehavior(connBehavior{delay: silenceLimit / 2})
 		var wg sync.WaitGroup
 		for range 300 {
 			wg.Go(func() { _ = r.get(time.Second) })
 		}
 		wg.Wait()
 		time.Sleep(time.Minute)
-		r.has(idle, idle)
+		r.wantConns(idleConns, idleConns)
 	})
 }
 
 func TestAbandonedStatementIsNotSent(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.pool.db.SetMaxOpenConns(1)
 		busy, err := r.pool.db.Conn(t.Context())
-		r.is(err, nil)
+		r.wantErrorIs(err, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		_, err = r.Swap(ctx, "k", "", nil)
-		r.is(err, context.DeadlineExceeded)
+		r.wantErrorIs(err, context.DeadlineExceeded)
 		busy.Close()
 		if synctest.Wait(); len(r.server.writes) > 0 {
 			t.Errorf("the server got %q", r.server.writes)
@@ -434,22 +434,22 @@ func TestAbandonedStatementIsNotSent(t *testing.T) {
 	})
 }
 
-func TestClose(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		r.server.change(behavior{delay: silent})
-		r.is(r.get(time.Millisecond), context.DeadlineExceeded)
+func TestCloseWaitsForStatementsAndRefusesNewOnes(t *testing.T) {
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		r.server.setBehavior(connBehavior{delay: noAnswerDelay})
+		r.wantErrorIs(r.get(time.Millisecond), context.DeadlineExceeded)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
-		r.is(r.Close(ctx), context.DeadlineExceeded)
-		r.is(r.swap(), errClosed)
-		r.is(r.Close(t.Context()), nil)
-		r.is(r.Close(ctx), nil)
+		r.wantErrorIs(r.Close(ctx), context.DeadlineExceeded)
+		r.wantErrorIs(r.swap(), errClosed)
+		r.wantErrorIs(r.Close(t.Context()), nil)
+		r.wantErrorIs(r.Close(ctx), nil)
 	})
 }
 
 func TestFailingNotificationsFailNoWrite(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		const queueFull, denied = reply("54000"), reply("42501")
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		const queueFull, denied = postgresReply("54000"), postgresReply("42501")
 		var notifications int
 		var writeErr error
 		r.server.onWrite = func(text string) error {
@@ -467,17 +467,17 @@ func TestFailingNotificationsFailNoWrite(t *testing.T) {
 		}{{0, "", nil, 0, 0}, {0, "w", denied, 1, 0}, {0, "w", nil, 2, 1}, {notifyPause - 1, "w", nil, 2, 1}, {1, "w", nil, 3, 2}} {
 			time.Sleep(step.after)
 			writeErr = step.err
-			r.is(r.update(t.Context(), step.waiter, "{}", "next", []byte("k"), "v"), step.err)
+			r.wantErrorIs(r.update(t.Context(), step.waiter, "{}", "next", []byte("k"), "v"), step.err)
 			if notifications != step.notifications || len(r.reports) != step.reports {
 				t.Fatalf("%+v: got %d notifications and the reports %v", step, notifications, r.reports)
 			}
 		}
-		r.is(r.reports[0], queueFull)
+		r.wantErrorIs(r.reports[0], queueFull)
 	})
 }
 
 func TestOnlyAnInsertCreatesTheTable(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		var exists, rivalCreates bool
 		var createErr error
 		r.server.onWrite = func(text string) error {
@@ -486,7 +486,7 @@ func TestOnlyAnInsertCreatesTheTable(t *testing.T) {
 				return createErr
 			}
 			if !exists {
-				return reply("42P01")
+				return postgresReply("42P01")
 			}
 			return nil
 		}
@@ -495,16 +495,16 @@ func TestOnlyAnInsertCreatesTheTable(t *testing.T) {
 			_, err := r.Swap(t.Context(), "k", "", nil)
 			return err
 		}
-		r.is(r.swap(), cas.ErrConflict)
-		r.is(insert(), nil)
-		createErr = reply("42501")
-		r.is(insert(), createErr)
-		r.is(insert(), ErrNoTable)
-		createErr, rivalCreates = reply("23505"), true
-		r.is(insert(), nil)
+		r.wantErrorIs(r.swap(), cas.ErrConflict)
+		r.wantErrorIs(insert(), nil)
+		createErr = postgresReply("42501")
+		r.wantErrorIs(insert(), createErr)
+		r.wantErrorIs(insert(), ErrNoTable)
+		createErr, rivalCreates = postgresReply("23505"), true
+		r.wantErrorIs(insert(), nil)
 		r.noCreate = true
-		r.is(insert(), ErrNoTable)
-		r.is(r.swap(), ErrNoTable)
+		r.wantErrorIs(insert(), ErrNoTable)
+		r.wantErrorIs(r.swap(), ErrNoTable)
 	})
 }
 
@@ -516,15 +516,15 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 		{oneRow{"a", "me", "me", "a", "a", "a", true, int64(1)}, []string{"INSERT INTO", "UPDATE"}},
 		{oneRow{"a", "me", "me", "a", "a", "", false, int64(0)}, []string{"CREATE TABLE IF NOT EXISTS", "INSERT INTO", "UPDATE"}},
 	} {
-		inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+		runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 			r.table, _ = newTable(PostgreSQL, "locks")
 			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "a", false, int64(1)}
-			r.is(r.swap(), ErrSearchPath)
+			r.wantErrorIs(r.swap(), ErrSearchPath)
 			r.server.catalog = first.catalog
 			_, err := r.Swap(t.Context(), "k", "", nil)
-			r.is(err, nil)
+			r.wantErrorIs(err, nil)
 			r.server.catalog = oneRow{"b", "me", "me", "a", "b", "b", true, int64(2)}
-			r.is(r.swap(), nil)
+			r.wantErrorIs(r.swap(), nil)
 			if !slices.EqualFunc(r.server.writes, first.verbs, func(text, verb string) bool { return strings.HasPrefix(text, verb+` "a"."locks" `) }) {
 				t.Errorf("got %q, want %q in the schema a", r.server.writes, first.verbs)
 			}
@@ -532,8 +532,8 @@ func TestStatementsStayWithTheFirstSchema(t *testing.T) {
 	}
 }
 
-// listener is a store with a ListenFunc, which hears every notification while hears is set.
-type listener struct {
+// fakeListener is a store with a ListenFunc, which hears every notification while hears is set.
+type fakeListener struct {
 	*listeningStore
 	hears           bool
 	notify          func(string)
@@ -541,8 +541,8 @@ type listener struct {
 	starts, running int
 }
 
-func (r *rig) listener(hears bool) *listener {
-	l := &listener{hears: hears, fail: make(chan error)}
+func (r *storeFixture) newListener(hears bool) *fakeListener {
+	l := &fakeListener{hears: hears, fail: make(chan error)}
 	r.server.onWrite = func(text string) error {
 		_, after, _ := strings.Cut(text, "decode('")
 		digits, _, _ := strings.Cut(after, "'")
@@ -568,31 +568,31 @@ func (r *rig) listener(hears bool) *listener {
 }
 
 // watch waits for a second.
-func (l *listener) watch(waiter string) error {
+func (l *fakeListener) watch(waiter string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	return l.Watch(ctx, "k", "v", waiter)
 }
 
-// startAfter checks that a waiter starts a new listener after a pause, and that this gets ready.
-func (l *listener) startAfter(r *rig, pause time.Duration) {
+// wantStartAfter checks that a waiter starts a new listener after a pause, and that this gets ready.
+func (l *fakeListener) wantStartAfter(r *storeFixture, pause time.Duration) {
 	r.t.Helper()
 	time.Sleep(pause)
 	synctest.Wait()
-	r.is(l.watch("w"), errNotListening)
+	r.wantErrorIs(l.watch("w"), errNotListening)
 	time.Sleep(time.Second)
-	r.is(l.watch("w"), context.DeadlineExceeded)
+	r.wantErrorIs(l.watch("w"), context.DeadlineExceeded)
 }
 
 func TestListenerWakesOnlyItsWaiter(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		l := r.listener(true)
-		l.startAfter(r, 0)
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		l := r.newListener(true)
+		l.wantStartAfter(r, 0)
 		time.AfterFunc(time.Millisecond, func() { l.notify("a"); l.notify("b") })
-		r.is(l.watch("b"), nil)
-		r.is(l.watch("a"), nil) // its turn came before its Watch
-		r.is(l.watch("a"), context.DeadlineExceeded)
-		r.is(l.Close(t.Context()), nil)
+		r.wantErrorIs(l.watch("b"), nil)
+		r.wantErrorIs(l.watch("a"), nil) // its turn came before its Watch
+		r.wantErrorIs(l.watch("a"), context.DeadlineExceeded)
+		r.wantErrorIs(l.Close(t.Context()), nil)
 		if l.starts != 1 || l.running != 0 || len(l.waiters) > 0 || len(r.reports) > 0 {
 			t.Errorf("%d listeners, of which %d run, the waiters %v and the reports %v", l.starts, l.running, l.waiters, r.reports)
 		}
@@ -600,36 +600,36 @@ func TestListenerWakesOnlyItsWaiter(t *testing.T) {
 }
 
 func TestListenerIsReplaced(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
-		l := r.listener(false)
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
+		l := r.newListener(false)
 		defer l.Close(t.Context())
-		r.is(l.watch("w"), errNotListening)
-		time.Sleep(muteAfter + retryAfter)
-		r.is(l.watch("w"), errNotListening)
+		r.wantErrorIs(l.watch("w"), errNotListening)
+		time.Sleep(testNotificationTimeout + listenRetryPause)
+		r.wantErrorIs(l.watch("w"), errNotListening)
 		l.hears = true
-		l.startAfter(r, retryAfterMute)
+		l.wantStartAfter(r, noNotificationsRetryPause)
 
 		time.AfterFunc(time.Millisecond, func() { l.fail <- io.EOF })
-		r.is(l.watch("w"), nil)
-		l.startAfter(r, retryAfter)
+		r.wantErrorIs(l.watch("w"), nil)
+		l.wantStartAfter(r, listenRetryPause)
 
 		r.pool.refresh(0)
-		r.is(l.watch("w"), errNotListening)
-		l.startAfter(r, retryAfter)
-		if synctest.Wait(); l.starts != 4 || len(r.reports) != 2 || !errors.Is(r.reports[0], errMute) || !errors.Is(r.reports[1], io.EOF) {
+		r.wantErrorIs(l.watch("w"), errNotListening)
+		l.wantStartAfter(r, listenRetryPause)
+		if synctest.Wait(); l.starts != 4 || len(r.reports) != 2 || !errors.Is(r.reports[0], errNoNotifications) || !errors.Is(r.reports[1], io.EOF) {
 			t.Errorf("%d listeners, and the reports %v", l.starts, r.reports)
 		}
 	})
 }
 
 func TestConflictSaysWhetherTheWriteWasSentAgain(t *testing.T) {
-	inBubble(t, PostgreSQL, func(t *testing.T, r *rig) {
+	runWithFixture(t, PostgreSQL, func(t *testing.T, r *storeFixture) {
 		r.server.noMatch = true
-		r.is(r.swap(), cas.Conflict(false))
+		r.wantErrorIs(r.swap(), cas.Conflict(false))
 		r.server.onWrite = func(string) error { // the connection breaks before the reply
 			r.server.onWrite = nil
 			return driver.ErrBadConn
 		}
-		r.is(r.swap(), cas.Conflict(true))
+		r.wantErrorIs(r.swap(), cas.Conflict(true))
 	})
 }

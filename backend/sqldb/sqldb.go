@@ -135,7 +135,7 @@ func newStore(db *sql.DB, d Dialect, opts Options) (*store, error) {
 		dialect: d, table: table, noCreate: opts.NoCreate,
 		report: func(op string, err error) {
 			if opts.Report != nil {
-				opts.Report(&backend.Error{Op: op, Key: channel, Node: opts.Name, Err: err})
+				opts.Report(&backend.Error{Op: op, Key: notifyChannel, Node: opts.Name, Err: err})
 			}
 		},
 	}
@@ -153,6 +153,6 @@ func Schema(d Dialect, table string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	create, _ := positional.render(dialects[d].create(), t.quoted, nil)
+	create, _ := bindPositional.render(dialects[d].createTableSQL(), t.quoted, nil)
 	return create, nil
 }

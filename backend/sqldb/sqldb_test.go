@@ -19,21 +19,21 @@ import (
 
 // The tests on real databases are in test/stores/sql. These need a driver that misbehaves on request.
 
-// fake is a driver whose every statement ends with the error of a function.
-type fake func(ctx context.Context, query string) error
+// failingDriver is a driver whose every statement ends with the error of a function.
+type failingDriver func(ctx context.Context, query string) error
 
-func (f fake) Connect(context.Context) (driver.Conn, error) { return f, nil }
-func (fake) Driver() driver.Driver                          { return nil }
-func (fake) Prepare(string) (driver.Stmt, error)            { return nil, errors.ErrUnsupported }
-func (fake) Begin() (driver.Tx, error)                      { return nil, errors.ErrUnsupported }
-func (fake) Close() error                                   { return nil }
+func (f failingDriver) Connect(context.Context) (driver.Conn, error) { return f, nil }
+func (failingDriver) Driver() driver.Driver                          { return nil }
+func (failingDriver) Prepare(string) (driver.Stmt, error)            { return nil, errors.ErrUnsupported }
+func (failingDriver) Begin() (driver.Tx, error)                      { return nil, errors.ErrUnsupported }
+func (failingDriver) Close() error                                   { return nil }
 
-func (f fake) QueryContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
+func (f failingDriver) QueryContext(ctx context.Context, query string, _ []driver.NamedValue) (driver.Rows, error) {
 	return nil, f(ctx, query)
 }
 
-func open(t *testing.T, d sqldb.Dialect, f fake) *cas.Backend {
-	db := sql.OpenDB(struct{ fake }{f})
+func mustOpen(t *testing.T, d sqldb.Dialect, f failingDriver) *cas.Backend {
+	db := sql.OpenDB(struct{ failingDriver }{f})
 	b, err := sqldb.New(db, d, nil)
 	if err != nil {
 		t.Fatal(err)
@@ -42,8 +42,8 @@ func open(t *testing.T, d sqldb.Dialect, f fake) *cas.Backend {
 	return b
 }
 
-func TestBadArguments(t *testing.T) {
-	db := sql.OpenDB(fake(nil))
+func TestNewRefusesBadArguments(t *testing.T) {
+	db := sql.OpenDB(failingDriver(nil))
 	defer db.Close()
 	check := func(field string, db *sql.DB, d sqldb.Dialect, o sqldb.Options) {
 		t.Helper()
@@ -67,7 +67,7 @@ func TestBadArguments(t *testing.T) {
 func TestCallReturnsBeforeItsStatementIsCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
-		b := open(t, sqldb.PostgreSQL, func(ctx context.Context, _ string) error {
+		b := mustOpen(t, sqldb.PostgreSQL, func(ctx context.Context, _ string) error {
 			<-ctx.Done()
 			return ctx.Err()
 		})
@@ -84,7 +84,7 @@ func TestCallReturnsBeforeItsStatementIsCancelled(t *testing.T) {
 
 func TestListTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		_, err := open(t, sqldb.MySQL, func(ctx context.Context, _ string) error {
+		_, err := mustOpen(t, sqldb.MySQL, func(ctx context.Context, _ string) error {
 			<-ctx.Done()
 			return ctx.Err()
 		}).List(t.Context(), "")
@@ -96,25 +96,25 @@ func TestListTimesOut(t *testing.T) {
 
 // The shapes of the errors of several drivers.
 type (
-	sqlState   string
-	withNumber struct {
+	sqlStateError    string
+	numberFieldError struct {
 		error
 		Number uint16
 	}
-	codeField struct {
+	codeFieldError struct {
 		error
 		Code int
 	}
-	codeMethod uint8
-	pgxError   string
+	codeMethodError uint8
+	pgxError        string
 )
 
-func (s sqlState) Error() string    { return string(s) }
-func (s sqlState) SQLState() string { return string(s[:5]) }
-func (e pgxError) Error() string    { return string(e) }
-func (pgxError) SafeToRetry() bool  { return true }
-func (codeMethod) Error() string    { return "sqlite" }
-func (c codeMethod) Code() uint8    { return uint8(c) }
+func (s sqlStateError) Error() string    { return string(s) }
+func (s sqlStateError) SQLState() string { return string(s[:5]) }
+func (e pgxError) Error() string         { return string(e) }
+func (pgxError) SafeToRetry() bool       { return true }
+func (codeMethodError) Error() string    { return "sqlite" }
+func (c codeMethodError) Code() uint8    { return uint8(c) }
 
 func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 	cause := errors.New("cause")
@@ -124,42 +124,42 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 		want     error // nil if somebody has to act
 		repeated bool
 	}{
-		{sqldb.PostgreSQL, sqlState("40001"), backend.ErrUnavailable, true},
-		{sqldb.PostgreSQL, sqlState("57P03"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("53200"), backend.ErrFull, false},
-		{sqldb.PostgreSQL, sqlState("28P01"), nil, false},
-		{sqldb.PostgreSQL, sqlState("08P01 server conn crashed?"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("08P01 SASL authentication failed"), nil, false},
-		{sqldb.PostgreSQL, sqlState("08006"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("25006"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("25P04"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("XX000 Max client connections reached"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState("XX000 Tenant or user not found"), nil, false},
+		{sqldb.PostgreSQL, sqlStateError("40001"), backend.ErrUnavailable, true},
+		{sqldb.PostgreSQL, sqlStateError("57P03"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("53200"), backend.ErrFull, false},
+		{sqldb.PostgreSQL, sqlStateError("28P01"), nil, false},
+		{sqldb.PostgreSQL, sqlStateError("08P01 server conn crashed?"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("08P01 SASL authentication failed"), nil, false},
+		{sqldb.PostgreSQL, sqlStateError("08006"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("25006"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("25P04"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("XX000 Max client connections reached"), backend.ErrUnavailable, false},
+		{sqldb.PostgreSQL, sqlStateError("XX000 Tenant or user not found"), nil, false},
 		{sqldb.PostgreSQL, errors.New("ValidateConnect failed: read only connection"), backend.ErrUnavailable, false},
-		{sqldb.PostgreSQL, sqlState(`3D000 database "read only connection" does not exist`), nil, false},
+		{sqldb.PostgreSQL, sqlStateError(`3D000 database "read only connection" does not exist`), nil, false},
 		{sqldb.PostgreSQL, driver.ErrBadConn, backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, sql.ErrConnDone, backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, pgxError("conn closed"), backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, pgxError("conn busy"), nil, false},
 		{sqldb.PostgreSQL, io.ErrUnexpectedEOF, backend.ErrUnavailable, false},
 		{sqldb.PostgreSQL, cause, nil, false},
-		{sqldb.MySQL, &withNumber{cause, 1213}, backend.ErrUnavailable, true},
-		{sqldb.MySQL, &withNumber{cause, 1040}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{cause, 1045}, nil, false},
-		{sqldb.MySQL, &withNumber{cause, 1290}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{cause, 1036}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{cause, 3032}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{cause, 9001}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{errors.New("primary is not serving"), 1105}, backend.ErrUnavailable, false},
-		{sqldb.MySQL, &withNumber{cause, 1105}, nil, false},
+		{sqldb.MySQL, &numberFieldError{cause, 1213}, backend.ErrUnavailable, true},
+		{sqldb.MySQL, &numberFieldError{cause, 1040}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{cause, 1045}, nil, false},
+		{sqldb.MySQL, &numberFieldError{cause, 1290}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{cause, 1036}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{cause, 3032}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{cause, 9001}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{errors.New("primary is not serving"), 1105}, backend.ErrUnavailable, false},
+		{sqldb.MySQL, &numberFieldError{cause, 1105}, nil, false},
 		{sqldb.MySQL, errors.New("invalid connection"), backend.ErrUnavailable, false},
-		{sqldb.SQLite, codeField{cause, 517}, backend.ErrUnavailable, true},
-		{sqldb.SQLite, codeMethod(13), backend.ErrFull, false},
-		{sqldb.SQLite, codeMethod(11), nil, false},
+		{sqldb.SQLite, codeFieldError{cause, 517}, backend.ErrUnavailable, true},
+		{sqldb.SQLite, codeMethodError(13), backend.ErrFull, false},
+		{sqldb.SQLite, codeMethodError(11), nil, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var sent atomic.Int32
-			err := open(t, test.dialect, func(_ context.Context, text string) error {
+			err := mustOpen(t, test.dialect, func(_ context.Context, text string) error {
 				if text != "SHOW PROCESSLIST" { // the search for an unanswered statement is no repetition
 					sent.Add(1)
 				}
@@ -177,9 +177,9 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 func TestTimeoutKeepsTheErrorOfACollision(t *testing.T) {
 	for _, hangs := range []bool{false, true} { // the time ends in a pause, or in a statement
 		synctest.Test(t, func(t *testing.T) {
-			const busy = codeMethod(5)
+			const busy = codeMethodError(5)
 			var sent atomic.Int32
-			err := open(t, sqldb.SQLite, func(ctx context.Context, _ string) error {
+			err := mustOpen(t, sqldb.SQLite, func(ctx context.Context, _ string) error {
 				if sent.Add(1) > 1 && hangs {
 					<-ctx.Done()
 				}

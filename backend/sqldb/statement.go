@@ -15,45 +15,45 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// binding is a way to send the arguments of a statement.
-type binding int
+// argBinding is a way to send the arguments of a statement.
+type argBinding int
 
 const (
-	positional binding = iota // as parameters ?
-	numbered                  // as parameters $1, $2 and so on
-	inline                    // in the text, in hex, for PostgreSQL
+	bindPositional argBinding = iota // as parameters ?
+	bindNumbered                     // as parameters $1, $2 and so on
+	bindInline                       // in the text, in hex, for PostgreSQL
 )
 
-// tableMark stands for the table in the text of a statement.
-const tableMark = "{table}"
+// tablePlaceholder stands for the table in the text of a statement.
+const tablePlaceholder = "{table}"
 
-// render returns the SQL and the parameters of a statement. text has tableMark for the table, and ?
+// render returns the SQL and the parameters of a statement. text has tablePlaceholder for the table, and ?
 // for each argument: a []byte, a string or an int64.
-func (b binding) render(text, table string, args []any) (string, []any) {
+func (b argBinding) render(text, table string, args []any) (string, []any) {
 	var out strings.Builder
 	for i, arg := range args {
 		before, after, _ := strings.Cut(text, "?")
 		out.WriteString(before)
 		text = after
 		switch b {
-		case positional:
+		case bindPositional:
 			out.WriteByte('?')
-		case numbered:
+		case bindNumbered:
 			out.WriteString("$" + strconv.Itoa(i+1))
-		case inline:
-			out.WriteString(literal(arg))
+		case bindInline:
+			out.WriteString(postgresLiteral(arg))
 		}
 	}
-	if b == inline {
+	if b == bindInline {
 		args = nil
 	}
 	// The table comes last, since the name of its schema may contain anything.
-	return strings.ReplaceAll(out.String()+text, tableMark, table), args
+	return strings.ReplaceAll(out.String()+text, tablePlaceholder, table), args
 }
 
-// literal returns an expression of PostgreSQL that means the same as arg in a parameter. Hex needs
+// postgresLiteral returns an expression of PostgreSQL that means the same as arg in a parameter. Hex needs
 // no escapes, so no setting or encoding can turn a value into SQL.
-func literal(arg any) string {
+func postgresLiteral(arg any) string {
 	switch arg := arg.(type) {
 	case []byte:
 		return fmt.Sprintf("decode('%x', 'hex')", arg)
@@ -71,12 +71,12 @@ type execResult struct {
 
 // exec sends a statement that writes. text and args are as for render.
 func (s *store) exec(ctx context.Context, text string, args ...any) (execResult, error) {
-	return onTable(ctx, s, func(table string) (execResult, error) { return s.execOn(ctx, table, text, args) })
+	return withTableName(ctx, s, func(table string) (execResult, error) { return s.execOn(ctx, table, text, args) })
 }
 
 func (s *store) execOn(ctx context.Context, table, text string, args []any) (execResult, error) {
 	broken := false
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t tag) (execResult, error) {
+	return runStatement(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t statementTag) (execResult, error) {
 		text, args := r.render(t.apply(text), table, args)
 		rows, err := s.primary.guard(ctx, conn, func() (int64, error) {
 			result, err := conn.ExecContext(ctx, text, args...)
@@ -93,11 +93,11 @@ func (s *store) execOn(ctx context.Context, table, text string, args []any) (exe
 // query sends a statement that reads, and returns what read makes of each row. text and args are
 // as for render. read may still be running when query returns an error.
 func query[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), text string, args ...any) ([]T, error) {
-	return onTable(ctx, s, func(table string) ([]T, error) { return queryOn(ctx, s, read, table, text, args) })
+	return withTableName(ctx, s, func(table string) ([]T, error) { return queryOn(ctx, s, read, table, text, args) })
 }
 
 func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, error), table, text string, args []any) ([]T, error) {
-	return run(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t tag) (all []T, _ error) {
+	return runStatement(ctx, s, func(ctx context.Context, conn *sql.Conn, r *route, t statementTag) (all []T, _ error) {
 		text, args := r.render(t.apply(text), table, args)
 		rows, err := conn.QueryContext(ctx, text, args...)
 		if err != nil {
@@ -115,12 +115,12 @@ func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, erro
 	})
 }
 
-// run executes a statement, and marks its error. It repeats the statement after the database has
+// runStatement executes a statement, and marks its error. It repeats the statement after the database has
 // rolled it back because of another.
-func run[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route, tag) (T, error)) (T, error) {
+func runStatement[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route, statementTag) (T, error)) (T, error) {
 	var collided error
 	for attempt := 0; ; attempt++ {
-		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn, t tag) (none T, _ error) {
+		result, err := withConn(ctx, s.pool, func(ctx context.Context, conn *sql.Conn, t statementTag) (none T, _ error) {
 			r, err := s.routeOf(ctx, conn)
 			if err != nil {
 				return none, err
@@ -133,7 +133,7 @@ func run[T any](ctx context.Context, s *store, statement func(context.Context, *
 		if collided != nil && errors.Is(err, ctx.Err()) { // the collisions have used up the time
 			return result, backend.Unavailable(collided)
 		}
-		if c := s.dialect.classify(err); c != collision {
+		if c := s.dialect.classify(err); c != classCollision {
 			return result, c.mark(s.dialect.advise(c, err))
 		}
 		collided = err

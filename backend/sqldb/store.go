@@ -47,7 +47,7 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 // Get takes a missing table for an empty one, so only a write creates it. The answer of a read-only
 // server counts only if new connections lead to one too.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
-	generation, _ := s.pool.current()
+	generation, _ := s.pool.currentGeneration()
 	r, err := s.read(ctx, key)
 	if err == nil && !r.writable && s.pool.refresh(generation) {
 		r, err = s.read(ctx, key)
@@ -55,14 +55,14 @@ func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return r.Entry, err
 }
 
-// reading is a key's row, and the state of the server that has returned it.
-type reading struct {
+// readResult is a key's row, and the state of the server that has returned it.
+type readResult struct {
 	cas.Entry
 	writable bool
 }
 
-func (s *store) read(ctx context.Context, key string) (reading, error) {
-	scan := func(rows *sql.Rows) (reading, error) {
+func (s *store) read(ctx context.Context, key string) (readResult, error) {
+	scan := func(rows *sql.Rows) (readResult, error) {
 		var (
 			now      int64
 			commits  bool
@@ -73,28 +73,28 @@ func (s *store) read(ctx context.Context, key string) (reading, error) {
 		)
 		switch err := rows.Scan(&now, &commits, &lazy, &readOnly, &version, &record); {
 		case err != nil:
-			return reading{}, err
+			return readResult{}, err
 		case !commits:
-			return reading{}, errNoAutocommit
+			return readResult{}, errNoAutocommit
 		case version.Valid && version.String == "":
-			return reading{}, errNoVersion
+			return readResult{}, errNoVersion
 		case lazy:
 			s.lazyCommits.Store(true)
 		}
-		return reading{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
+		return readResult{s.entry(now, version.String, record), s.primary.observe(readOnly)}, nil
 	}
 	db := dialects[s.dialect]
-	server := "SELECT " + db.clock + ", " + db.commits + ", " + db.lazy + ", " + db.readOnly
+	server := "SELECT " + db.clockSQL + ", " + db.autocommitSQL + ", " + db.lazyCommitSQL + ", " + db.readOnlySQL
 	// The join returns the clock even if there is no row.
 	all, err := query(ctx, s, scan, server+", l.version, "+recordColumn+" FROM (SELECT 1 AS one) one LEFT JOIN {table} l ON l.name = ?", []byte(key))
 	if s.notCreatedYet(err) {
 		all, err = queryOn(ctx, s, scan, "", server+", NULL, NULL", nil)
 	}
 	if err != nil {
-		return reading{}, err
+		return readResult{}, err
 	}
 	if len(all) != 1 {
-		return reading{}, fmt.Errorf("%w: the table has %d rows for the key; make name its primary key", cas.ErrBadRecord, len(all))
+		return readResult{}, fmt.Errorf("%w: the table has %d rows for the key; make name its primary key", cas.ErrBadRecord, len(all))
 	}
 	return all[0], nil
 }
@@ -141,7 +141,7 @@ func (s *store) insert(ctx context.Context, args ...any) error {
 // notifyPause is the time for which no notification is sent after one has failed.
 const notifyPause = time.Minute
 
-const updateRow = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
+const updateRowSQL = "UPDATE {table} SET record = ?, version = ? WHERE name = ? AND version = ?"
 
 // update changes a row, and notifies the waiter whose turn it is then, if any. A notification makes
 // commits wait for each other, so none is sent without a waiter.
@@ -149,14 +149,14 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	failed := s.notifyFailed.Load()
 	paused := failed != nil && time.Since(*failed) < notifyPause
 	if waiter == "" || paused {
-		return s.changeRow(ctx, updateRow+s.returning(), args...)
+		return s.changeRow(ctx, updateRowSQL+s.returning(), args...)
 	}
-	notifyErr := s.changeRow(ctx, updateRow+s.returning("pg_notify('"+channel+"', ?)"), append(args, waiter)...)
-	if _, refused := errors.AsType[refusal](notifyErr); !refused {
+	notifyErr := s.changeRow(ctx, updateRowSQL+s.returning("pg_notify('"+notifyChannel+"', ?)"), append(args, waiter)...)
+	if _, refused := errors.AsType[refusalError](notifyErr); !refused {
 		return notifyErr
 	}
 	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by reading.
-	err := s.changeRow(ctx, updateRow+s.returning(), args...)
+	err := s.changeRow(ctx, updateRowSQL+s.returning(), args...)
 	if err == nil {
 		s.notifyFailed.Store(new(time.Now()))
 		s.report("notify", fmt.Errorf("pg_notify fails, so waiters poll: %w", notifyErr))
@@ -164,14 +164,14 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	return err
 }
 
-const commitDurably = "set_config('synchronous_commit', 'on', true)"
+const commitDurablySQL = "set_config('synchronous_commit', 'on', true)"
 
 // returning returns the clause with which a write returns columns or calls functions, if it has
 // any. Without synchronous_commit a crash of PostgreSQL would lose a lock that was granted, so the
 // write turns that on for its own transaction.
 func (s *store) returning(calls ...string) string {
 	if s.lazyCommits.Load() {
-		calls = append(calls, commitDurably)
+		calls = append(calls, commitDurablySQL)
 	}
 	if len(calls) == 0 {
 		return ""

@@ -20,14 +20,14 @@ import (
 // client's SET changes that from one statement to the next. So the schema is looked up once, and
 // every statement names it.
 type table struct {
-	name   string // Options.Table
-	quoted string
-	search bool                   // the schema has to be looked up
-	schema atomic.Pointer[string] // nil until the table was found or created
+	name              string // Options.Table
+	quoted            string
+	needsSchemaLookup bool                   // the schema has to be looked up
+	schema            atomic.Pointer[string] // nil until the table was found or created
 }
 
-// tableName has no counted repeats, which would slow the start of every program.
-var tableName = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
+// tableNamePattern has no counted repeats, which would slow the start of every program.
+var tableNamePattern = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
 func newTable(d Dialect, name string) (*table, error) {
 	db, ok := dialects[d]
@@ -36,64 +36,64 @@ func newTable(d Dialect, name string) (*table, error) {
 	}
 	name = cmp.Or(name, DefaultTable)
 	first, second, hasSchema := strings.Cut(name, ".")
-	if !tableName.MatchString(name) || max(len(first), len(second)) > 63 {
+	if !tableNamePattern.MatchString(name) || max(len(first), len(second)) > 63 {
 		return nil, &backend.InvalidError{Field: "Table", Reason: fmt.Sprintf(
 			"is %.140q, not name or schema.name, each a letter or underscore and up to 62 more of a-z, 0-9 and _", name)}
 	}
 	quoted := db.quote + strings.Replace(name, ".", db.quote+"."+db.quote, 1) + db.quote
-	return &table{name: name, quoted: quoted, search: d == PostgreSQL && !hasSchema}, nil
+	return &table{name: name, quoted: quoted, needsSchemaLookup: d == PostgreSQL && !hasSchema}, nil
 }
 
-// in returns the table's name in a schema of PostgreSQL, as SQL.
-func (t *table) in(schema string) string {
+// inSchema returns the table's name in a schema of PostgreSQL, as SQL.
+func (t *table) inSchema(schema string) string {
 	return `"` + strings.ReplaceAll(schema, `"`, `""`) + `".` + t.quoted
 }
 
-// onTable calls send with the table's name as SQL. Without a table, the error is ErrNoTable.
-func onTable[T any](ctx context.Context, s *store, send func(table string) (T, error)) (none T, _ error) {
+// withTableName calls send with the table's name as SQL. Without a table, the error is ErrNoTable.
+func withTableName[T any](ctx context.Context, s *store, send func(table string) (T, error)) (none T, _ error) {
 	t := s.table
-	if !t.search {
+	if !t.needsSchemaLookup {
 		return send(t.quoted)
 	}
 	if schema := t.schema.Load(); schema != nil {
-		if result, err := send(t.in(*schema)); !errors.Is(err, ErrNoTable) {
+		if result, err := send(t.inSchema(*schema)); !errors.Is(err, ErrNoTable) {
 			return result, err
 		}
 	}
-	schema, exists, err := s.locate(ctx)
+	schema, exists, err := s.locateTable(ctx)
 	if err != nil {
 		return none, err
 	}
 	if !exists {
-		return none, missingTable.mark(fmt.Errorf("no schema of the search path has %s", t.name))
+		return none, classMissingTable.mark(fmt.Errorf("no schema of the search path has %s", t.name))
 	}
-	return send(t.in(schema))
+	return send(t.inSchema(schema))
 }
 
 // createTable creates the table unless it exists.
 func (s *store) createTable(ctx context.Context) error {
 	t := s.table
-	create := dialects[s.dialect].create()
-	if !t.search {
+	create := dialects[s.dialect].createTableSQL()
+	if !t.needsSchemaLookup {
 		_, err := s.execOn(ctx, t.quoted, create, nil)
 		return err
 	}
-	schema, exists, err := s.locate(ctx)
+	schema, exists, err := s.locateTable(ctx)
 	switch {
 	case err != nil || exists:
 		return err
 	case schema == "":
 		return fmt.Errorf("%w: it names no schema that this user may use, as after a file of pg_dump behind a pooler; set Options.Table to schema.name", ErrSearchPath)
 	}
-	if _, err = s.execOn(ctx, t.in(schema), create, nil); err == nil {
+	if _, err = s.execOn(ctx, t.inSchema(schema), create, nil); err == nil {
 		t.schema.CompareAndSwap(nil, &schema)
 	}
 	return err
 }
 
-// locate returns the schema that has the table, and remembers it. If there is no table, it returns
+// locateTable returns the schema that has the table, and remembers it. If there is no table, it returns
 // the schema in which to create it.
-func (s *store) locate(ctx context.Context) (schema string, exists bool, _ error) {
+func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ error) {
 	// One statement, since the next one may get a connection with another path.
 	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
 		err = rows.Scan(&r.current, &r.login, &r.role, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)

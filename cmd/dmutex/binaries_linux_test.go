@@ -16,7 +16,7 @@ func TestBinariesScriptLeavesOtherFilesAlone(t *testing.T) {
 	}
 	dir := t.TempDir()
 	// Five real builds would take minutes, so go only creates its output.
-	mustRun(t, "cd "+dir+` && mkdir bin other && echo mine | tee bin/dmutex-notes other/LICENSE &&
+	mustRunScript(t, "cd "+dir+` && mkdir bin other && echo mine | tee bin/dmutex-notes other/LICENSE &&
 		printf '#!/bin/sh\nwhile [ "$1" != -o ]; do shift; done; echo >"$2"\n' >go && chmod +x go`)
 	binaries := func(folder string) error {
 		cmd := exec.Command(script, folder)

@@ -25,14 +25,14 @@ func writeConfig(t *testing.T, text string, mode os.FileMode) string {
 
 func TestConfigFileSaysWhereTheLocksAre(t *testing.T) {
 	t.Parallel()
-	addr := server(t).Addr
+	addr := startRedis(t).Addr
 	good := "# ours\n\nbackend = redis://" + addr + "\n"
 	secret := "backend = redis://app:secret@" + addr + "\n"
 	for name, c := range map[string]struct {
-		text string
-		mode os.FileMode
-		code int
-		said string
+		text   string
+		mode   os.FileMode
+		code   int
+		stderr string
 	}{
 		"public":                      {good, 0o644, 0, ""},
 		"changeable by its group":     {good, 0o664, 64, "chmod go-w /"},
@@ -46,50 +46,50 @@ func TestConfigFileSaysWhereTheLocksAre(t *testing.T) {
 		"the same server in a quorum": {good + good, 0o600, 64, "dmutex.conf:3: the list of servers is invalid"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			start(t, "run", "--config", writeConfig(t, c.text, c.mode), "a", "--", "true").want(c.code, c.said)
+			startDmutex(t, "run", "--config", writeConfig(t, c.text, c.mode), "a", "--", "true").wantExit(c.code, c.stderr)
 		})
 	}
-	start(t, "run", "--config", "/no/such.conf", "a", "--", "true").want(64, "no such file")
+	startDmutex(t, "run", "--config", "/no/such.conf", "a", "--", "true").wantExit(64, "no such file")
 }
 
 func TestEnvironmentSaysWhereTheLocksAre(t *testing.T) {
 	t.Parallel()
-	addr := server(t).Addr
-	startIn(t, []string{"PATH=/bin", "DMUTEX_BACKEND= redis://" + addr + " "}, "run", "a", "--", "true").want(0, "")
-	startIn(t, []string{"PATH=/bin", "DMUTEX_BACKEND=redis://app:secret@" + addr}, "run", "a", "--", "true").want(69, "WRONGPASS")
-	startIn(t, []string{"PATH=/bin", "DMUTEX_BACKEND=ftp://h"}, "run", "a", "--", "true").want(64, "begins with one of")
+	addr := startRedis(t).Addr
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND= redis://" + addr + " "}, "run", "a", "--", "true").wantExit(0, "")
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND=redis://app:secret@" + addr}, "run", "a", "--", "true").wantExit(69, "WRONGPASS")
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND=ftp://h"}, "run", "a", "--", "true").wantExit(64, "begins with one of")
 	for _, end := range []string{",", ";"} {
-		startIn(t, []string{"PATH=/bin", "DMUTEX_BACKEND=file://" + t.TempDir() + "/a" + end}, "run", "a", "--", "true").want(64, "name ends with "+end)
+		startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND=file://" + t.TempDir() + "/a" + end}, "run", "a", "--", "true").wantExit(64, "name ends with "+end)
 	}
-	startIn(t, []string{"PATH=/bin", "DMUTEX_BACKEND= "}, "run", "a", "--", "true").want(64, "DMUTEX_BACKEND: it is blank")
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_BACKEND= "}, "run", "a", "--", "true").wantExit(64, "DMUTEX_BACKEND: it is blank")
 }
 
 func TestMisspeltSettingsAreNamed(t *testing.T) {
 	t.Parallel()
 	url := "file://" + t.TempDir()
 	for _, name := range []string{"DMUTEX_MOVETO", "dmutex_move_to"} {
-		startIn(t, []string{"PATH=/bin", name + "=x"}, "run", "--backend", url, "a", "--", "true").want(0, name+" has no effect")
+		startWithEnv(t, []string{"PATH=/bin", name + "=x"}, "run", "--backend", url, "a", "--", "true").wantExit(0, name+" has no effect")
 	}
 	// A script's own variables are no mistakes, nor are those that dmutex gives to a job.
-	startIn(t, []string{"PATH=/bin", "DMUTEX_OPTIONS=-n"}, "run", "--backend", url, "a", "--", "true").want(0, "")
-	start(t, "run", "--backend", url, "--slots", "2", "a", "--", program, "run", "--backend", url, "b", "--", "true").want(0, "")
-	start(t, "run", "--config", writeConfig(t, "backend = "+url+"\nmoveto = "+url, 0o600), "a", "--", "true").want(64, "unknown setting")
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_OPTIONS=-n"}, "run", "--backend", url, "a", "--", "true").wantExit(0, "")
+	startDmutex(t, "run", "--backend", url, "--slots", "2", "a", "--", dmutexPath, "run", "--backend", url, "b", "--", "true").wantExit(0, "")
+	startDmutex(t, "run", "--config", writeConfig(t, "backend = "+url+"\nmoveto = "+url, 0o600), "a", "--", "true").wantExit(64, "unknown setting")
 }
 
-func TestURLWithSeveralHostsAfterBackend(t *testing.T) {
-	long(t)
+func TestBackendFlagAcceptsAURLWithSeveralHosts(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	addr := redistest.StartCluster(t, f, 2, 0).Owner("a").Addr
-	start(t, "run", "--backend", "redis+cluster://"+addr+","+strings.Replace(addr, "127.0.0.1", "localhost", 1), "a", "--", "true").want(0, "")
+	startDmutex(t, "run", "--backend", "redis+cluster://"+addr+","+strings.Replace(addr, "127.0.0.1", "localhost", 1), "a", "--", "true").wantExit(0, "")
 }
 
-func TestPasswordApartFromTheURL(t *testing.T) {
-	long(t)
+func TestPasswordCanBeGivenOutsideTheURL(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	redistest.NeedsReal(t, redistest.Flavours()[0])
-	s := server(t)
+	s := startRedis(t)
 	const password = `a/b#c?d@e:f%g +"`
 	if err := s.Client().ACLSetUser(t.Context(), "app", "on", ">"+password, "~*", "&*", "+@all").Err(); err != nil {
 		t.Fatal(err)
@@ -105,14 +105,14 @@ func TestPasswordApartFromTheURL(t *testing.T) {
 		{"wrong", []string{"--config", writeConfig(t, "backend = "+url+"\npassword = '"+password+"'", 0o600)}},
 		{"", []string{"--config", writeConfig(t, "backend = "+url+"\npassword-file = "+file, 0o644)}},
 	} {
-		startIn(t, []string{"PATH=/bin", "DMUTEX_PASSWORD=" + c.variable}, run(c.flags, "a", "--", "true")...).want(0, "")
+		startWithEnv(t, []string{"PATH=/bin", "DMUTEX_PASSWORD=" + c.variable}, runArgs(c.flags, "a", "--", "true")...).wantExit(0, "")
 	}
-	startIn(t, []string{"PATH=/bin", "DMUTEX_PASSWORD=wrong"}, "run", "--backend", url, "a", "--", "true").want(69, "WRONGPASS")
+	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_PASSWORD=wrong"}, "run", "--backend", url, "a", "--", "true").wantExit(69, "WRONGPASS")
 }
 
-func TestPrivateAuthorityAndClientCertificate(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+func TestTLSWorksWithAPrivateCAAndClientCertificate(t *testing.T) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
 	ca := redistest.NewCA(t)
@@ -120,17 +120,17 @@ func TestPrivateAuthorityAndClientCertificate(t *testing.T) {
 	files := s.Client().ConfigGet(t.Context(), "tls-*-file").Val() // the server's certificate is good for clients too
 	cert, key, url := files["tls-cert-file"], files["tls-key-file"], "rediss://127.0.0.1:"+port
 	try := func(flags ...string) *process {
-		return start(t, run(flags, "--patience", "0", "a", "--", "true")...)
+		return startDmutex(t, runArgs(flags, "--patience", "0", "a", "--", "true")...)
 	}
-	try("--backend", url).want(69, "name the authority with --cacert")
-	try("--backend", url, "--cacert", ca.File).want(69, "name one with --cert and --key")
-	try("--backend", url, "--cacert", ca.File, "--cert", cert, "--key", key).want(0, "")
-	try("--backend", url, "--cacert", key).want(64, "contains no certificate")
-	try("--backend", url, "--cert", cert).want(64, "its unencrypted key")
-	try("--backend", url, "--key", key).want(64, "a key needs its certificate")
-	try(append(at(s), "--cacert", ca.File)...).want(64, "the URL does not use TLS")
+	try("--backend", url).wantExit(69, "name the authority with --cacert")
+	try("--backend", url, "--cacert", ca.File).wantExit(69, "name one with --cert and --key")
+	try("--backend", url, "--cacert", ca.File, "--cert", cert, "--key", key).wantExit(0, "")
+	try("--backend", url, "--cacert", key).wantExit(64, "contains no certificate")
+	try("--backend", url, "--cert", cert).wantExit(64, "its unencrypted key")
+	try("--backend", url, "--key", key).wantExit(64, "a key needs its certificate")
+	try(append(backendFlags(s), "--cacert", ca.File)...).wantExit(64, "the URL does not use TLS")
 
 	config := writeConfig(t, "backend = "+url+"\ncacert = "+ca.File+"\ncert = "+cert+"\nkey = "+key, 0o644)
-	try("--config", config).want(0, "")
-	says(t, examine(t, 0, "--config", config), `\S+ +(healthy|AT RISK) +(answers in|takes)`, "locks +healthy")
+	try("--config", config).wantExit(0, "")
+	wantLines(t, runDoctor(t, 0, "--config", config), `\S+ +(healthy|AT RISK) +(answers in|takes)`, "locks +healthy")
 }

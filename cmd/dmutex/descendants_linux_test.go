@@ -12,9 +12,9 @@ import (
 	"testing"
 )
 
-// scattered is a job with a step in another process group, and an orphan in another session. await
+// scatteredJob is a job with a step in another process group, and an orphan in another session. await
 // returns their PIDs.
-func scattered(t *testing.T) (argv []string, await func() []string) {
+func scatteredJob(t *testing.T) (argv []string, await func() []string) {
 	file := filepath.Join(t.TempDir(), "pid")
 	script := fmt.Sprintf(`(setsid sh -c 'echo $$ >%[1]s.orphan; exec sleep 600' &); timeout 600 sh -c 'echo $$ >%[1]s.step; exec sleep 600'; true`, file)
 	return []string{"--", "sh", "-c", script}, func() []string {
@@ -22,7 +22,7 @@ func scattered(t *testing.T) (argv []string, await func() []string) {
 		t.Cleanup(func() {
 			for _, pid := range pids {
 				if t.Failed() {
-					kill(pid, syscall.SIGKILL)
+					signalPID(pid, syscall.SIGKILL)
 				}
 			}
 		})
@@ -33,8 +33,8 @@ func scattered(t *testing.T) (argv []string, await func() []string) {
 // hasRunningGuard reports whether the guard of a dmutex has begun its work. It ignores SIGTTIN from then on.
 func hasRunningGuard(t *testing.T, dmutex string) bool {
 	const sigignore = 30 // the index of the mask of ignored signals in the result of stat
-	return slices.ContainsFunc(processes(t), func(pid string) bool {
-		s := stat(pid)
+	return slices.ContainsFunc(allPIDs(t), func(pid string) bool {
+		s := procStat(pid)
 		if s == nil || s[1] != dmutex {
 			return false
 		}
@@ -45,41 +45,41 @@ func hasRunningGuard(t *testing.T, dmutex string) bool {
 }
 
 func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	begin := func(t *testing.T, flags []string) (*process, []string) {
-		argv, await := scattered(t)
-		p := start(t, run(flags, append([]string{"--ttl", "3s", "a"}, argv...)...)...)
+		argv, await := scatteredJob(t)
+		p := startDmutex(t, runArgs(flags, append([]string{"--ttl", "3s", "a"}, argv...)...)...)
 		return p, await()
 	}
 	t.Run("the lock is lost", func(t *testing.T) {
 		t.Parallel()
-		s := server(t)
-		p, pids := begin(t, at(s))
+		s := startRedis(t)
+		p, pids := begin(t, backendFlags(s))
 		s.Wipe()
-		p.want(76, "sh was stopped")
-		gone(t, pids)
+		p.wantExit(76, "sh was stopped")
+		wantProcessesGone(t, pids)
 	})
 	t.Run("dmutex gets SIGTERM", func(t *testing.T) {
 		t.Parallel()
-		p, pids := begin(t, at(server(t)))
+		p, pids := begin(t, backendFlags(startRedis(t)))
 		p.signal(syscall.SIGTERM)
-		p.want(128+15, "")
-		gone(t, pids)
+		p.wantExit(128+15, "")
+		wantProcessesGone(t, pids)
 	})
 	t.Run("dmutex is stopped", func(t *testing.T) {
 		t.Parallel()
-		p, pids := begin(t, at(server(t)))
+		p, pids := begin(t, backendFlags(startRedis(t)))
 		p.signal(syscall.SIGSTOP)
-		await(t, "end of the job", func() bool { return !lives(t, pids[0]) && !lives(t, pids[1]) })
+		await(t, "end of the job", func() bool { return !isAlive(t, pids[0]) && !isAlive(t, pids[1]) })
 		p.signal(syscall.SIGCONT)
-		p.want(76, "sh was stopped")
+		p.wantExit(76, "sh was stopped")
 	})
 	t.Run("dmutex is killed", func(t *testing.T) {
 		t.Parallel()
-		s := server(t)
-		p, pids := begin(t, at(s))
+		s := startRedis(t)
+		p, pids := begin(t, backendFlags(s))
 		// Once it has started, the guard learns of orphans after each renewal, and so before the next one.
 		await(t, "start of the guard", func() bool { return hasRunningGuard(t, itoa(p.Process.Pid)) })
 		client := s.Client()
@@ -92,24 +92,24 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 			})
 		}
 		p.signal(syscall.SIGKILL)
-		await(t, "end of the job", func() bool { return !lives(t, pids[0]) && !lives(t, pids[1]) })
+		await(t, "end of the job", func() bool { return !isAlive(t, pids[0]) && !isAlive(t, pids[1]) })
 	})
 }
 
 func TestChildFromBeforeExecIsNotPartOfTheJob(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	s, file := server(t), filepath.Join(t.TempDir(), "pid")
-	p := host{[]string{"PATH=/usr/bin:/bin"}}.cron(t, fmt.Sprintf(
-		`sleep 600 >/dev/null 2>&1 & echo $! >%s; exec %s run --ttl 2s --backend redis://%s a -- sh -c 'echo >%[1]s.begun; exec sleep 600'`, file, program, s.Addr))
+	s, file := startRedis(t), filepath.Join(t.TempDir(), "pid")
+	p := fakeHost{[]string{"PATH=/usr/bin:/bin"}}.startCronLine(t, fmt.Sprintf(
+		`sleep 600 >/dev/null 2>&1 & echo $! >%s; exec %s run --ttl 2s --backend redis://%s a -- sh -c 'echo >%[1]s.begun; exec sleep 600'`, file, dmutexPath, s.Addr))
 	pid := awaitFile(t, file)
-	defer kill(pid, syscall.SIGKILL)
+	defer signalPID(pid, syscall.SIGKILL)
 	awaitFile(t, file+".begun")
 	s.Wipe()
-	p.want(76, "was stopped")
-	if !lives(t, pid) {
+	p.wantExit(76, "was stopped")
+	if !isAlive(t, pid) {
 		t.Error("it was killed")
 	}
 }
@@ -119,21 +119,21 @@ func TestSignalsOfTheTerminalDoNotStopDmutex(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "pid")
 	// In a session of its own, the kernel would discard these signals. So a shell starts it in another group.
 	p := &process{t: t, Cmd: exec.Command("bash", "-c", fmt.Sprintf(
-		`set -m; %s run --backend file://%s a -- sh -c 'echo $PPID >%s; sleep 1; exit 3' & set +m; wait $! 2>/dev/null`, program, t.TempDir(), file))}
-	p.begin()
+		`set -m; %s run --backend file://%s a -- sh -c 'echo $PPID >%s; sleep 1; exit 3' & set +m; wait $! 2>/dev/null`, dmutexPath, t.TempDir(), file))}
+	p.mustStart()
 	pid := awaitFile(t, file)
 	for _, sig := range []syscall.Signal{syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGTSTP} {
-		kill(pid, sig)
+		signalPID(pid, sig)
 	}
-	if got := p.code(); got != 3 {
+	if got := p.awaitExitCode(); got != 3 {
 		t.Errorf("got exit code %d, want 3", got)
 	}
 }
 
-func TestRestOfAFailedJobMayFinishItsOutput(t *testing.T) {
-	if ranApart(t) {
+func TestChildrenOfAFailedJobMayFinishTheirOutput(t *testing.T) {
+	if ranInSubprocess(t) {
 		return
 	}
-	p := start(t, "run", "--backend", "file://"+t.TempDir(), "a", "--", "bash", "-c", "exec 2> >(sleep 0.05; cat >&2); echo last words >&2; exit 3")
-	p.want(3, "last words")
+	p := startDmutex(t, "run", "--backend", "file://"+t.TempDir(), "a", "--", "bash", "-c", "exec 2> >(sleep 0.05; cat >&2); echo last words >&2; exit 3")
+	p.wantExit(3, "last words")
 }

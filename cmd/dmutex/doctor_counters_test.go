@@ -10,7 +10,7 @@ import (
 )
 
 func TestDoctorSaysWhenCountersFillAServer(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
@@ -25,16 +25,16 @@ func TestDoctorSaysWhenCountersFillAServer(t *testing.T) {
 	const fill = "for i = 1, 20000 do redis.call('SET', ARGV[1] .. i .. ARGV[2], '1800000000000000', 'EX', 86400) end return 0"
 	do("config", "set", "maxmemory", "16mb")
 	do("eval", fill, 0, "cache:", "")
-	if report := examine(t, 0, at(s)...); strings.Contains(report, "counters") {
+	if report := runDoctor(t, 0, backendFlags(s)...); strings.Contains(report, "counters") {
 		t.Errorf("got\n%swant no word of counters for the keys of another program", report)
 	}
 
 	do("eval", fill, 0, "distmutex:1:token\x00{order:", "}\x00")
-	says(t, examine(t, 0, at(s)...), s.Addr+` +AT RISK +keeps about [12]\d{4} token counters in [12]\.\d MB, 1\d% of its maxmemory: .*CounterLife`)
+	wantLines(t, runDoctor(t, 0, backendFlags(s)...), s.Addr+` +AT RISK +keeps about [12]\d{4} token counters in [12]\.\d MB, 1\d% of its maxmemory: .*CounterLife`)
 	do("config", "set", "maxmemory", "2mb")
-	says(t, examine(t, 69, at(s)...), s.Addr+` +BROKEN +is full, and keeps about \d+ token counters`)
+	wantLines(t, runDoctor(t, 69, backendFlags(s)...), s.Addr+` +BROKEN +is full, and keeps about \d+ token counters`)
 	do("config", "set", "maxmemory", "0")
-	says(t, examine(t, 0, at(s)...), s.Addr+` +healthy +keeps about \d+ token counters`)
+	wantLines(t, runDoctor(t, 0, backendFlags(s)...), s.Addr+` +healthy +keeps about \d+ token counters`)
 	do("acl", "setuser", "default", "-scan")
-	says(t, examine(t, 0, at(s)...), s.Addr+` +\S+.* +does not say how many of its 400\d\d keys are token counters .*: allow \+scan`)
+	wantLines(t, runDoctor(t, 0, backendFlags(s)...), s.Addr+` +\S+.* +does not say how many of its 400\d\d keys are token counters .*: allow \+scan`)
 }

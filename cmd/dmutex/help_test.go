@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-func printed(t *testing.T, args ...string) string {
+func outputOf(t *testing.T, args ...string) string {
 	t.Helper()
-	p := start(t, args...)
-	p.want(0, "")
+	p := startDmutex(t, args...)
+	p.wantExit(0, "")
 	return p.stdout.String()
 }
 
@@ -23,7 +23,7 @@ func TestHelpHasAllExitCodes(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	help, man := printed(t, "run", "--help"), printed(t, "man")
+	help, man := outputOf(t, "run", "--help"), outputOf(t, "man")
 	for _, code := range []string{"0 to 255", "64", "69", "75", "76", "126, 127", "128+N"} {
 		if !strings.Contains(help, "\n      "+code+" ") || !strings.Contains(man, "\n   "+code+" ") {
 			t.Errorf("exit code %s is not in the help, or not in the manual page", code)
@@ -32,7 +32,7 @@ func TestHelpHasAllExitCodes(t *testing.T) {
 			t.Errorf("exit code %s is not in doc/dmutex.md", code)
 		}
 	}
-	if !strings.Contains(printed(t), "dmutex run -n --min-hold 5m") {
+	if !strings.Contains(outputOf(t), "dmutex run -n --min-hold 5m") {
 		t.Error("dmutex alone does not show how it is used")
 	}
 }
@@ -44,40 +44,40 @@ func TestManualPageIsWellFormed(t *testing.T) {
 		t.Skip("not checked: the manual page, for want of groff")
 	}
 	cmd := exec.Command(man, "-man", "-Tutf8", "-ww", "-z")
-	cmd.Stdin = strings.NewReader(printed(t, "man"))
+	cmd.Stdin = strings.NewReader(outputOf(t, "man"))
 	if out, err := cmd.CombinedOutput(); err != nil || len(out) > 0 {
 		t.Errorf("%v: %s", err, out)
 	}
 }
 
-func TestCompletion(t *testing.T) {
+func TestCompletionOffersFlagsAndRunsNothing(t *testing.T) {
 	t.Parallel()
 	for _, sh := range []string{"bash", "zsh", "fish", "pwsh"} {
-		if !strings.Contains(printed(t, "completion", sh), "--generate-shell-completion") {
+		if !strings.Contains(outputOf(t, "completion", sh), "--generate-shell-completion") {
 			t.Errorf("no completion for %s", sh)
 		}
 	}
-	if got := printed(t, "run", "--min", "--generate-shell-completion"); !strings.Contains(got, "--min-hold") {
+	if got := outputOf(t, "run", "--min", "--generate-shell-completion"); !strings.Contains(got, "--min-hold") {
 		t.Errorf("--min is completed by %q", got)
 	}
 	// The Tab key runs nothing.
 	flags := []string{"--backend", "file://" + t.TempDir()}
-	if got := printed(t, run(flags, "a", "--", "echo", "ran", "--generate-shell-completion")...); got != "" {
+	if got := outputOf(t, runArgs(flags, "a", "--", "echo", "ran", "--generate-shell-completion")...); got != "" {
 		t.Errorf("the command was run: %q", got)
 	}
 }
 
 func TestHelpOfEachCommandFits80Columns(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
-	root := printed(t, "help")
+	root := outputOf(t, "help")
 	_, table, _ := strings.Cut(root, "COMMANDS:\n")
 	table, _, _ = strings.Cut(table, "\n\n")
 	all := []string{root}
 	for line := range strings.Lines(table) {
-		all = append(all, printed(t, "help", strings.Fields(line)[0]))
+		all = append(all, outputOf(t, "help", strings.Fields(line)[0]))
 	}
-	if len(all) < 10 || all[1] != printed(t, "run", "--help") {
+	if len(all) < 10 || all[1] != outputOf(t, "run", "--help") {
 		t.Fatalf("got %d pages, want one for each command, the same as with --help", len(all))
 	}
 	for line := range strings.Lines(strings.Join(all, "")) {
@@ -88,10 +88,10 @@ func TestHelpOfEachCommandFits80Columns(t *testing.T) {
 }
 
 // An alias such as dmutex --config FILE puts options before every command.
-func TestOptionsBeforeACommandThatTakesNone(t *testing.T) {
+func TestCommandWithoutOptionsIgnoresLeadingOptions(t *testing.T) {
 	t.Parallel()
 	for _, args := range [][]string{{"help", "run"}, {"--help"}, {"--version"}, {"completion", "bash"}} {
-		if got := printed(t, append([]string{"--local"}, args...)...); got != printed(t, args...) {
+		if got := outputOf(t, append([]string{"--local"}, args...)...); got != outputOf(t, args...) {
 			t.Errorf("dmutex --local %q printed %q", args, got)
 		}
 	}

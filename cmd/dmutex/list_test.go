@@ -17,12 +17,12 @@ import (
 
 func checkList(t *testing.T, flags []string) {
 	for _, name := range []string{"job/b", "job/a", "other"} {
-		start(t, run(flags, "--label", "report", name, "--", "sleep", "600")...)
+		startDmutex(t, runArgs(flags, "--label", "report", name, "--", "sleep", "600")...)
 	}
-	start(t, run(flags, "job/over", "--", "true")...).want(0, "")
+	startDmutex(t, runArgs(flags, "job/over", "--", "true")...).wantExit(0, "")
 	list := func(args ...string) string {
-		p := verb(t, "list", flags, args...)
-		p.want(0, "")
+		p := startCommand(t, "list", flags, args...)
+		p.wantExit(0, "")
 		return p.stdout.String()
 	}
 	await(t, "three locks in the list", func() bool { return strings.Count(list("--json"), `"label":"report"`) == 3 })
@@ -35,8 +35,8 @@ func checkList(t *testing.T, flags []string) {
 	}
 }
 
-func TestListOfFileLocks(t *testing.T) {
-	long(t)
+func TestListShowsFileLocks(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	checkList(t, []string{"--backend", "file://" + t.TempDir()})
 }
@@ -56,21 +56,21 @@ func TestListShowsAnAuxiliaryLockOnlyByItsName(t *testing.T) {
 		}
 	}
 	for prefix, want := range map[string]string{"a": "a#0", "a#turnstile": "a#turnstile"} {
-		got := printed(t, "list", "--backend", "file://"+dir, prefix)
+		got := outputOf(t, "list", "--backend", "file://"+dir, prefix)
 		if names := regexp.MustCompile(`(?m)^a\S+`).FindAllString(got, -1); !slices.Equal(names, []string{want}) {
 			t.Errorf("the list of %q has %q, want only %q", prefix, names, want)
 		}
 	}
 }
 
-func TestListOnServers(t *testing.T) {
+func TestListShowsLocksOnServers(t *testing.T) {
 	effort.Long(t, "list on a server, a quorum and a cluster; test/stores/command checks the first two")
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	checkList(t, at(server(t)))
-	checkList(t, at(newQuorum(t)...))
+	checkList(t, backendFlags(startRedis(t)))
+	checkList(t, backendFlags(newQuorum(t)...))
 	checkList(t, []string{"--backend", "redis+cluster://" + redistest.StartCluster(t, f, 2, 0).Owner("a").Addr})
 }

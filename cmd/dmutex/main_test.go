@@ -18,19 +18,19 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// program is the path of dmutex: a link to this test program, which is dmutex under that name. So
+// dmutexPath is the path of dmutex: a link to this test program, which is dmutex under that name. So
 // the tests run it as a process of its own, with any environment, and under the race detector.
-var program string
+var dmutexPath string
 
 func TestMain(m *testing.M) {
 	if filepath.Base(os.Args[0]) == "dmutex" {
 		main()
 		return
 	}
-	os.Exit(withProgram(m))
+	os.Exit(runWithDmutexLink(m))
 }
 
-func withProgram(m *testing.M) int {
+func runWithDmutexLink(m *testing.M) int {
 	// Under nohup the programs that the tests start would ignore it too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	dir, err := os.MkdirTemp("", "dmutex")
@@ -42,8 +42,8 @@ func withProgram(m *testing.M) int {
 	if err != nil {
 		panic(err)
 	}
-	program = filepath.Join(dir, "dmutex")
-	if err := os.Symlink(self, program); err != nil {
+	dmutexPath = filepath.Join(dir, "dmutex")
+	if err := os.Symlink(self, dmutexPath); err != nil {
 		panic(err)
 	}
 	return m.Run()
@@ -53,16 +53,16 @@ func withProgram(m *testing.M) int {
 type process struct {
 	*exec.Cmd
 	t              *testing.T
-	stdout, stderr output
+	stdout, stderr outputFile
 	ended          chan struct{}
 }
 
-// output is what a process has printed so far. It is a file, since a daemon that outlives the process
+// outputFile is what a process has printed so far. It is a file, since a daemon that outlives the process
 // would keep a pipe open, and a time limit on reading that loses output when the test stalls.
-type output struct{ path string }
+type outputFile struct{ path string }
 
 // create returns the file for the process. The caller closes it once the process has started.
-func (o *output) create(t *testing.T) *os.File {
+func (o *outputFile) create(t *testing.T) *os.File {
 	t.Helper()
 	o.path = filepath.Join(t.TempDir(), "output")
 	f, err := os.OpenFile(o.path, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
@@ -72,27 +72,27 @@ func (o *output) create(t *testing.T) *os.File {
 	return f
 }
 
-func (o *output) String() string {
+func (o *outputFile) String() string {
 	text, _ := os.ReadFile(o.path)
 	return string(text)
 }
 
-// start runs dmutex as cron does: without a terminal, and with next to no environment.
-func start(t *testing.T, args ...string) *process {
+// startDmutex runs dmutex as cron does: without a terminal, and with next to no environment.
+func startDmutex(t *testing.T, args ...string) *process {
 	t.Helper()
-	return startIn(t, []string{"PATH=/usr/bin:/bin"}, args...)
+	return startWithEnv(t, []string{"PATH=/usr/bin:/bin"}, args...)
 }
 
-// startIn is start with another environment.
-func startIn(t *testing.T, env []string, args ...string) *process {
+// startWithEnv is start with another environment.
+func startWithEnv(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
-	p := &process{Cmd: exec.Command(program, args...), t: t}
+	p := &process{Cmd: exec.Command(dmutexPath, args...), t: t}
 	p.Env = env
-	p.begin()
+	p.mustStart()
 	return p
 }
 
-func (p *process) begin() {
+func (p *process) mustStart() {
 	p.t.Helper()
 	p.ended = make(chan struct{})
 	p.SysProcAttr = cmp.Or(p.SysProcAttr, new(syscall.SysProcAttr))
@@ -114,8 +114,8 @@ func (p *process) begin() {
 	})
 }
 
-// code waits for the end, and returns the exit code.
-func (p *process) code() int {
+// awaitExitCode waits for the end, and returns the exit code.
+func (p *process) awaitExitCode() int {
 	p.t.Helper()
 	select {
 	case <-p.ended:
@@ -125,10 +125,10 @@ func (p *process) code() int {
 	return p.ProcessState.ExitCode()
 }
 
-// want checks the exit code, and that stderr contains said. If said is empty, stderr has to be too.
-func (p *process) want(code int, said string) {
+// wantExit checks the exit code, and that stderr contains said. If said is empty, stderr has to be too.
+func (p *process) wantExit(code int, said string) {
 	p.t.Helper()
-	if got := p.code(); got != code {
+	if got := p.awaitExitCode(); got != code {
 		p.t.Errorf("dmutex %q: exit code %d, want %d; it said %q", p.Args[1:], got, code, &p.stderr)
 	}
 	if got := p.stderr.String(); !strings.Contains(got, said) || said == "" && got != "" {
@@ -143,39 +143,39 @@ func (p *process) signal(s os.Signal) {
 	}
 }
 
-// long skips a test that is too slow for -short.
-func long(t *testing.T) {
+// skipIfShort skips a test that is too slow for -short.
+func skipIfShort(t *testing.T) {
 	t.Helper()
 	effort.Full(t, "a slow test of dmutex")
 }
 
-// server starts a server for a test that needs no particular version.
-func server(t *testing.T) *redistest.Server {
+// startRedis starts a server for a test that needs no particular version.
+func startRedis(t *testing.T) *redistest.Server {
 	return redistest.Start(t, redistest.Flavours()[0], 1)[0]
 }
 
-func at(servers ...*redistest.Server) (flags []string) {
+func backendFlags(servers ...*redistest.Server) (flags []string) {
 	for _, s := range servers {
 		flags = append(flags, "--backend", "redis://"+s.Addr)
 	}
 	return flags
 }
 
-// run returns the arguments of dmutex run, from the flags of a backend and the rest.
-func run(flags []string, args ...string) []string {
+// runArgs returns the arguments of dmutex run, from the flags of a backend and the rest.
+func runArgs(flags []string, args ...string) []string {
 	return append(append([]string{"run"}, flags...), args...)
 }
 
-// verb starts another command than run, with the flags of a backend.
-func verb(t *testing.T, name string, flags []string, args ...string) *process {
+// startCommand starts another command than run, with the flags of a backend.
+func startCommand(t *testing.T, name string, flags []string, args ...string) *process {
 	t.Helper()
-	return start(t, append(append([]string{name}, flags...), args...)...)
+	return startDmutex(t, append(append([]string{name}, flags...), args...)...)
 }
 
 // await waits until the condition is true.
-func await(t *testing.T, what string, there func() bool) {
+func await(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end := time.Now().Add(time.Minute); !there(); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(time.Minute); !condition(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("no %s after a minute", what)
 		}

@@ -16,8 +16,8 @@ func itoa(n int) string { return strconv.Itoa(n) }
 
 func shellCommand(line string) *exec.Cmd { return exec.Command("/bin/sh", "-c", line) }
 
-// processes lists the PIDs of all processes.
-func processes(t *testing.T) []string {
+// allPIDs lists the PIDs of all processes.
+func allPIDs(t *testing.T) []string {
 	t.Helper()
 	dirs, err := filepath.Glob("/proc/[0-9]*")
 	if err != nil || len(dirs) == 0 {
@@ -29,9 +29,9 @@ func processes(t *testing.T) []string {
 	return dirs
 }
 
-// stat returns the fields of /proc/PID/stat after the name: the state, the parent, the group, and
+// procStat returns the fields of /proc/PID/stat after the name: the state, the parent, the group, and
 // more. It returns nil if there is no such process.
-func stat(pid string) []string {
+func procStat(pid string) []string {
 	text, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {
 		return nil
@@ -40,21 +40,21 @@ func stat(pid string) []string {
 }
 
 func parentOf(pid string) string {
-	if s := stat(pid); s != nil {
+	if s := procStat(pid); s != nil {
 		return s[1]
 	}
 	return ""
 }
 
-// lives reports whether a process runs.
-func lives(t *testing.T, pid string) bool {
+// isAlive reports whether a process runs.
+func isAlive(t *testing.T, pid string) bool {
 	t.Helper()
-	processes(t)
-	s := stat(pid)
+	allPIDs(t)
+	s := procStat(pid)
 	return s != nil && s[0] != "Z"
 }
 
-func kill(pid string, s syscall.Signal) {
+func signalPID(pid string, s syscall.Signal) {
 	if n, err := strconv.Atoi(pid); err == nil && n > 1 {
 		_ = syscall.Kill(n, s) // it may have ended
 	}

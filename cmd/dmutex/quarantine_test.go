@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestQuarantineOfOneServer(t *testing.T) {
-	if ranApart(t) {
+func TestDoctorAndRunExplainASingleServersQuarantine(t *testing.T) {
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
@@ -17,38 +17,38 @@ func TestQuarantineOfOneServer(t *testing.T) {
 	s := redistest.Start(t, f, 1)[0]
 	url := "redis://" + s.Addr + "?quarantine=true&max_ttl=100s"
 	declareNew(t, []string{url})
-	says(t, examine(t, 0, "--backend", url), s.Addr+" +healthy +grants no lock for 1m43s after a restart", "locks +healthy +a lock was taken")
+	wantLines(t, runDoctor(t, 0, "--backend", url), s.Addr+" +healthy +grants no lock for 1m43s after a restart", "locks +healthy +a lock was taken")
 	s.Restart()
-	says(t, examine(t, 69, "--backend", url), "locks +BROKEN +no lock can be taken: .*quarantined for another")
+	wantLines(t, runDoctor(t, 69, "--backend", url), "locks +BROKEN +no lock can be taken: .*quarantined for another")
 
 	flags := []string{"--backend", url}
-	start(t, run(flags, "-n", "a", "--", "true")...).want(69, "to wait until it is over, use --patience 1m")
-	start(t, run(flags, "-w", "30", "a", "--", "true")...).want(69, "to wait until it is over, use -w 1m")
-	start(t, run(flags, "-n", "--slots", "2", "a", "--", "true")...).want(69, "to wait until it is over, use --patience 1m")
+	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(69, "to wait until it is over, use --patience 1m")
+	startDmutex(t, runArgs(flags, "-w", "30", "a", "--", "true")...).wantExit(69, "to wait until it is over, use -w 1m")
+	startDmutex(t, runArgs(flags, "-n", "--slots", "2", "a", "--", "true")...).wantExit(69, "to wait until it is over, use --patience 1m")
 }
 
 func TestDeclareNewRefusesAMisspeltParameter(t *testing.T) {
 	t.Parallel()
 	url := "redis://" + redistest.Unused(t)
-	start(t, "declare-new", "--backend", url+"?Quarantine=true").want(64, "quarantine, replicas and max_ttl, in lower case")
+	startDmutex(t, "declare-new", "--backend", url+"?Quarantine=true").wantExit(64, "quarantine, replicas and max_ttl, in lower case")
 }
 
 func TestDefaultTTLFollowsTheBackend(t *testing.T) {
 	t.Parallel()
-	flags := []string{"--backend", "redis://" + server(t).Addr + "?max_ttl=9s"}
-	start(t, run(flags, "a", "--", "true")...).want(0, "")
-	verb(t, "acquire", flags, "--for", "1h", "b").want(0, "")
-	start(t, run(flags, "--ttl", "10", "a", "--", "true")...).want(64, "invalid --ttl: it is 10s, more than the 9s")
-	start(t, run(flags, "--kill-after", "5", "a", "--", "true")...).want(64, "more than half of the backend's longest TTL 9s")
+	flags := []string{"--backend", "redis://" + startRedis(t).Addr + "?max_ttl=9s"}
+	startDmutex(t, runArgs(flags, "a", "--", "true")...).wantExit(0, "")
+	startCommand(t, "acquire", flags, "--for", "1h", "b").wantExit(0, "")
+	startDmutex(t, runArgs(flags, "--ttl", "10", "a", "--", "true")...).wantExit(64, "invalid --ttl: it is 10s, more than the 9s")
+	startDmutex(t, runArgs(flags, "--kill-after", "5", "a", "--", "true")...).wantExit(64, "more than half of the backend's longest TTL 9s")
 }
 
 func TestDoctorSaysWhatAFailoverDoes(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	url := redistest.StartSentinels(t, redistest.Flavours()[0], 2, 1).URL()
 	declareNew(t, []string{url + "?quarantine=true"})
-	says(t, examine(t, 0, "--backend", url), `\S+ +AT RISK +can grant a lock twice after a failover.*quarantine=true`)
-	says(t, examine(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
-	says(t, examine(t, 69, "--backend", url+"?replicas=1"), `\S+ +healthy +has each lock confirmed by 1 of 2`, "locks +BROKEN .*quarantined")
+	wantLines(t, runDoctor(t, 0, "--backend", url), `\S+ +AT RISK +can grant a lock twice after a failover.*quarantine=true`)
+	wantLines(t, runDoctor(t, 0, "--backend", url+"?quarantine=true"), `\S+ +AT RISK +can grant a lock twice while a replaced primary.*replicas=1`)
+	wantLines(t, runDoctor(t, 69, "--backend", url+"?replicas=1"), `\S+ +healthy +has each lock confirmed by 1 of 2`, "locks +BROKEN .*quarantined")
 }

@@ -14,35 +14,35 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// host is what dmutex sees of a machine: its config file, and what cron gives a job.
-type host struct{ env []string }
+// fakeHost is what dmutex sees of a machine: its config file, and what cron gives a job.
+type fakeHost struct{ env []string }
 
-// cron runs a line of a crontab on a host.
-func (h host) cron(t *testing.T, line string) *process {
+// startCronLine runs a line of a crontab on a host.
+func (h fakeHost) startCronLine(t *testing.T, line string) *process {
 	t.Helper()
 	p := &process{Cmd: shellCommand(line), t: t}
 	p.Env = h.env
-	p.begin()
+	p.mustStart()
 	return p
 }
 
-// die ends all processes of the host at once, as a power cut does.
-func (h host) die(t *testing.T) {
+// killProcesses ends all processes of the host at once, as a power cut does.
+func (h fakeHost) killProcesses(t *testing.T) {
 	t.Helper()
 	mark := h.env[0] // in the environment of each of them
-	for _, pid := range processes(t) {
+	for _, pid := range allPIDs(t) {
 		env, _ := os.ReadFile("/proc/" + pid + "/environ") // it may have ended
 		if strings.Contains("\x00"+string(env), "\x00"+mark+"\x00") {
-			kill(pid, syscall.SIGKILL)
+			signalPID(pid, syscall.SIGKILL)
 		}
 	}
 }
 
 // Three hosts have the same line in their crontabs. Each tick one of them runs the job, though a
 // lock server has died, and though the host that ran it last has.
-func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
+func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 	effort.Long(t, "cron on a quorum that loses a server and a host; test/stores/command checks the job and a killed holder")
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
@@ -56,13 +56,13 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 
 	dir := t.TempDir()
 	runs := filepath.Join(dir, "runs")
-	var hosts []host
+	var hosts []fakeHost
 	for _, name := range []string{"ann", "bob", "cid"} {
 		config := filepath.Join(dir, name+".conf")
 		if err := os.WriteFile(config, []byte("backend = "+strings.Join(urls, "\nbackend = ")+"\n"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		hosts = append(hosts, host{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
+		hosts = append(hosts, fakeHost{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
 	}
 	// A host may be late by any time, so --min-hold outlasts the test, and each finished job has its own lock.
 	tick := func(lock, job string) (all []*process) {
@@ -71,7 +71,7 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, h := range hosts {
-			all = append(all, h.cron(t, program+` run -n --ttl 3s --min-hold 1h --config `+dir+`/$LOGNAME.conf `+lock+` -- sh -c 'echo $LOGNAME >>`+runs+`; `+job+`'`))
+			all = append(all, h.startCronLine(t, dmutexPath+` run -n --ttl 3s --min-hold 1h --config `+dir+`/$LOGNAME.conf `+lock+` -- sh -c 'echo $LOGNAME >>`+runs+`; `+job+`'`))
 		}
 		return all
 	}
@@ -79,7 +79,7 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 		t.Helper()
 		codes := map[int]int{}
 		for _, p := range all {
-			codes[p.code()]++
+			codes[p.awaitExitCode()]++
 			if p.stderr.String() != "" {
 				t.Errorf("%s: cron would mail %q", what, &p.stderr)
 			}
@@ -96,43 +96,43 @@ func TestCronJobIsSingleOnThreeHosts(t *testing.T) {
 
 	all := tick("nightly", "sleep 600")
 	name := awaitFile(t, runs)
-	winner := slices.IndexFunc(hosts, func(h host) bool { return h.env[1] == "LOGNAME="+name })
+	winner := slices.IndexFunc(hosts, func(h fakeHost) bool { return h.env[1] == "LOGNAME="+name })
 	for i, p := range all {
 		if i != winner {
-			p.want(75, "")
+			p.wantExit(75, "")
 		}
 	}
-	hosts[winner].die(t)
+	hosts[winner].killProcesses(t)
 	hosts = slices.Delete(hosts, winner, winner+1)
 	// Cron's next tick comes when the dead host's term is over.
-	start(t, "run", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").want(0, "")
+	startDmutex(t, "run", "--config", filepath.Join(dir, "ann.conf"), "nightly", "--", "true").wantExit(0, "")
 	single(tick("nightly", "true"), "one host is dead too")
 }
 
 // declareNew spares a test the quarantine of brand-new servers.
 func declareNew(t *testing.T, urls []string) {
 	t.Helper()
-	start(t, "declare-new", "--backend", strings.Join(urls, ",")).want(0, "")
+	startDmutex(t, "declare-new", "--backend", strings.Join(urls, ",")).wantExit(0, "")
 }
 
 func TestNewQuorumNamesTheCommandThatDeclaresIt(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
 	servers := redistest.Start(t, f, 3)
-	p := start(t, run(at(servers...), "--verbose", "--patience", "0", "a", "--", "true")...)
-	p.want(69, "dmutex declare-new")
+	p := startDmutex(t, runArgs(backendFlags(servers...), "--verbose", "--patience", "0", "a", "--", "true")...)
+	p.wantExit(69, "dmutex declare-new")
 	if strings.Contains(p.stderr.String(), "DeclareNew") {
 		t.Errorf("got %q, want no name from Go", &p.stderr)
 	}
-	verb(t, "declare-new", at(servers...)).want(69, "used before; declare")
+	startCommand(t, "declare-new", backendFlags(servers...)).wantExit(69, "used before; declare")
 
 	servers = redistest.Start(t, f, 3)
-	verb(t, "declare-new", at(servers...)).want(0, "")
-	start(t, run(at(servers...), "--patience", "0", "a", "--", "true")...).want(0, "")
+	startCommand(t, "declare-new", backendFlags(servers...)).wantExit(0, "")
+	startDmutex(t, runArgs(backendFlags(servers...), "--patience", "0", "a", "--", "true")...).wantExit(0, "")
 }
 
 // newQuorum returns three servers that grant locks at once.
@@ -141,6 +141,6 @@ func newQuorum(t *testing.T) []*redistest.Server {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	servers := redistest.Start(t, f, 3)
-	verb(t, "declare-new", at(servers...)).want(0, "")
+	startCommand(t, "declare-new", backendFlags(servers...)).wantExit(0, "")
 	return servers
 }

@@ -14,23 +14,23 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// operator types lines into sh, in a folder of the test. PATH has only dmutex and the stubs, so a recipe
+// operatorShell types lines into sh, in a folder of the test. PATH has only dmutex and the stubs, so a recipe
 // can't start a real program.
-type operator struct {
+type operatorShell struct {
 	t   *testing.T
 	dir string
 	env []string
 }
 
-func newOperator(t *testing.T, env ...string) operator {
+func newOperatorShell(t *testing.T, env ...string) operatorShell {
 	dir := t.TempDir()
-	o := operator{t, dir, append([]string{"PATH=" + filepath.Dir(program) + ":" + dir + "/bin", "GORACE=atexit_sleep_ms=0"}, env...)}
-	o.stub("bin/job")
+	o := operatorShell{t, dir, append([]string{"PATH=" + filepath.Dir(dmutexPath) + ":" + dir + "/bin", "GORACE=atexit_sleep_ms=0"}, env...)}
+	o.createStub("bin/job")
 	return o
 }
 
-// stub creates a program that fails unless it has been told of a lock, and adds a line to the file ran.
-func (o operator) stub(path string) {
+// createStub creates a program that fails unless it has been told of a lock, and adds a line to the file ran.
+func (o operatorShell) createStub(path string) {
 	o.t.Helper()
 	path = filepath.Join(o.dir, path)
 	const script = "#!/bin/sh\n[ \"$DMUTEX_NAME$DMUTEX_CREDENTIAL\" ] && echo >>ran\n"
@@ -45,19 +45,19 @@ func (o operator) stub(path string) {
 	}
 }
 
-// try runs a script up to its first failure, and returns its exit code and all that it has printed.
-func (o operator) try(script string) (code int, out string) {
+// run runs a script up to its first failure, and returns its exit code and all that it has printed.
+func (o operatorShell) run(script string) (code int, out string) {
 	o.t.Helper()
 	p := &process{Cmd: shellCommand("set -e\n" + script), t: o.t}
 	p.Dir, p.Env = o.dir, o.env
-	p.begin()
-	return p.code(), p.stderr.String() + p.stdout.String()
+	p.mustStart()
+	return p.awaitExitCode(), p.stderr.String() + p.stdout.String()
 }
 
-// do runs a script that has to succeed without a complaint of dmutex, and returns what it has printed.
-func (o operator) do(script string) string {
+// mustRun runs a script that has to succeed without a complaint of dmutex, and returns what it has printed.
+func (o operatorShell) mustRun(script string) string {
 	o.t.Helper()
-	code, out := o.try(script)
+	code, out := o.run(script)
 	if code != 0 || strings.Contains(out, "dmutex: ") {
 		o.t.Fatalf("exit code %d of\n%s\nwhich printed\n%s", code, script, out)
 	}
@@ -69,22 +69,22 @@ var recipeKinds = []struct {
 	name    string
 	pattern string // its group is the recipe
 	atLeast int    // so that a new layout of the help does not hide them
-	script  func(o operator, recipe string) string
+	script  func(o operatorShell, recipe string) string
 }{
 	{"example", `\n\n( {6}(?:[\d*/, -]+ \S*/|\w+=\$\()?dmutex .*(?:\n {6}.*)*)`, 7, scriptOfExample},
 	{"usage", `USAGE:\n +(dmutex [a-z].*)`, 11, scriptOfUsage},
-	{"reference", `see\s+(dmutex\s+[a-z\s-]+)\.`, 2, func(_ operator, command string) string {
+	{"reference", `see\s+(dmutex\s+[a-z\s-]+)\.`, 2, func(_ operatorShell, command string) string {
 		return strings.Join(strings.Fields(command), " ")
 	}},
-	{"query", `\s(\?\w+=\S*\w)`, 1, func(_ operator, query string) string {
+	{"query", `\s(\?\w+=\S*\w)`, 1, func(_ operatorShell, query string) string {
 		return fmt.Sprintf("DMUTEX_BACKEND=$DMUTEX_BACKEND'%s'\n"+
 			"dmutex declare-new; dmutex run a -- job; dmutex acquire --for 1h b; dmutex doctor", query)
 	}},
-	{"times", `TIME\s+is\s+written\s+like\s+((?s).*?)\.\n`, 1, func(_ operator, list string) string {
+	{"times", `TIME\s+is\s+written\s+like\s+((?s).*?)\.\n`, 1, func(_ operatorShell, list string) string {
 		times := regexp.MustCompile(`\d[\w.]*`).FindAllString(list, -1)
 		return "for time in " + strings.Join(times, " ") + "; do dmutex acquire --for 1h -w $time a$time; done"
 	}},
-	{"line of a config file", `((?:export\s+)?\w+\s*=\s*)URL`, 2, func(_ operator, start string) string {
+	{"line of a config file", `((?:export\s+)?\w+\s*=\s*)URL`, 2, func(_ operatorShell, start string) string {
 		return `umask 077; echo "` + strings.Join(strings.Fields(start), " ") + `$DMUTEX_BACKEND # ours" >conf; dmutex run --config conf a -- job`
 	}},
 	{"names in a config file", `NAME\s+=\s+VALUE,\s+with\s+the\s+names\s+((?s).*?)\.`, 1, scriptOfSettings},
@@ -92,16 +92,16 @@ var recipeKinds = []struct {
 
 // The recipes are read from the help, so a new one is run too.
 func TestRecipesOfTheHelpWork(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
 	redistest.NeedsControl(t, redistest.Flavours()[0])
-	help := newOperator(t).do("dmutex help")
+	help := newOperatorShell(t).mustRun("dmutex help")
 	_, commands, _ := strings.Cut(help, "COMMANDS:\n")
 	commands, _, _ = strings.Cut(commands, "\n\n")
 	for line := range strings.Lines(commands) {
-		help += newOperator(t).do("dmutex help " + strings.Fields(line)[0])
+		help += newOperatorShell(t).mustRun("dmutex help " + strings.Fields(line)[0])
 	}
 	for _, kind := range recipeKinds {
 		var recipes []string
@@ -116,8 +116,8 @@ func TestRecipesOfTheHelpWork(t *testing.T) {
 		for _, recipe := range recipes {
 			t.Run(kind.name, func(t *testing.T) {
 				t.Parallel()
-				o := newOperator(t, "DMUTEX_BACKEND=redis://"+server(t).Addr)
-				o.do(kind.script(o, recipe))
+				o := newOperatorShell(t, "DMUTEX_BACKEND=redis://"+startRedis(t).Addr)
+				o.mustRun(kind.script(o, recipe))
 			})
 		}
 	}
@@ -130,7 +130,7 @@ var (
 )
 
 // scriptOfExample gives an example a stub for each of its jobs, and checks that they have all run.
-func scriptOfExample(o operator, example string) string {
+func scriptOfExample(o operatorShell, example string) string {
 	script := cronSchedule.ReplaceAllString(example, "")
 	script = regexp.MustCompile(`\S*/dmutex `).ReplaceAllString(script, "dmutex ")
 	script = absolutePath.ReplaceAllString(script, "$1./")
@@ -140,13 +140,13 @@ func scriptOfExample(o operator, example string) string {
 		if !strings.Contains(path, "/") {
 			path = "bin/" + path
 		}
-		o.stub(path)
+		o.createStub(path)
 	}
 	return fmt.Sprintf(": >ran\n%s\nn=0; while read -r line; do n=$((n+1)); done <ran; [ $n = %d ]", script, len(jobs))
 }
 
 // scriptOfUsage leaves out the optional parts of a command's form, and fills in the others.
-func scriptOfUsage(_ operator, usage string) string {
+func scriptOfUsage(_ operatorShell, usage string) string {
 	script := regexp.MustCompile(` \[.*?\]|\.\.\.`).ReplaceAllString(usage, "")
 	script = strings.NewReplacer("NAME", "a", "COMMAND", "job", "TIME", "30m").Replace(script)
 	script = regexp.MustCompile(`>\S*/`).ReplaceAllString(script, ">") // into the test's folder
@@ -160,10 +160,10 @@ func scriptOfUsage(_ operator, usage string) string {
 }
 
 // scriptOfSettings runs a job with a config file for each name, on a server that needs a certificate and a password.
-func scriptOfSettings(o operator, names string) (script string) {
+func scriptOfSettings(o operatorShell, names string) (script string) {
 	ca := redistest.NewCA(o.t)
 	s, port := redistest.StartTLS(o.t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")
-	administer(o.t, s, "ACL SETUSER app on >secret ~* &* +@all")
+	mustSendCommands(o.t, s, "ACL SETUSER app on >secret ~* &* +@all")
 	files := s.Client().ConfigGet(o.t.Context(), "tls-*-file").Val()
 	certificates := fmt.Sprintf("backend = rediss://app@127.0.0.1:%s\ncacert = %s\ncert = %s\nkey = %s\n",
 		port, ca.File, files["tls-cert-file"], files["tls-key-file"])
@@ -183,8 +183,8 @@ func scriptOfSettings(o operator, names string) (script string) {
 	return script
 }
 
-// administer sends each line to a server as a command.
-func administer(t *testing.T, s *redistest.Server, commands string) {
+// mustSendCommands sends each line to a server as a command.
+func mustSendCommands(t *testing.T, s *redistest.Server, commands string) {
 	t.Helper()
 	for command := range strings.Lines(commands) {
 		var args []any

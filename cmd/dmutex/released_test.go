@@ -16,7 +16,7 @@ import (
 
 // The released dmutex and this one exclude each other on a folder, see each other, and both get their turns.
 func TestFileLocksWithTheReleasedVersion(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	t.Run("last", func(t *testing.T) { testFileLocksWith(t, "last") })
 	for _, commit := range []string{"2d45637", "dd2b8bc"} {
@@ -43,30 +43,30 @@ func testFileLocksWith(t *testing.T, commit string) {
 	begin := func(version string, args ...string) *process {
 		p := &process{Cmd: exec.Command(version, args...), t: t}
 		p.Env = env
-		p.begin()
+		p.mustStart()
 		return p
 	}
-	for _, pair := range [][2]string{{old, program}, {program, old}} {
+	for _, pair := range [][2]string{{old, dmutexPath}, {dmutexPath, old}} {
 		holder := begin(pair[0], "run", "a", "--", "sleep", "600")
 		await(t, "name of the holder", func() bool {
 			p := begin(pair[1], "status", "a")
-			return p.code() == 0 && strings.Contains(p.stdout.String(), "held, by sleep")
+			return p.awaitExitCode() == 0 && strings.Contains(p.stdout.String(), "held, by sleep")
 		})
-		begin(pair[1], "run", "-n", "a", "--", "true").want(75, "")
+		begin(pair[1], "run", "-n", "a", "--", "true").wantExit(75, "")
 		next := begin(pair[1], "run", "a", "--", "true")
 		holder.signal(syscall.SIGTERM)
-		next.want(0, "")
+		next.wantExit(0, "")
 	}
 
 	read := func() *process {
-		return begin(program, "run", "--shared", "a", "--", "sh", "-c", "echo; exec sleep 600")
+		return begin(dmutexPath, "run", "--shared", "a", "--", "sh", "-c", "echo; exec sleep 600")
 	}
 	holds := func(p *process) bool { return p.stdout.String() != "" }
 	reader := read()
 	await(t, "first reader", func() bool { return holds(reader) })
-	begin(old, "run", "-n", "a", "--", "true").want(75, "")
+	begin(old, "run", "-n", "a", "--", "true").wantExit(75, "")
 	if commit != "2d45637" { // it has no list
-		begin(old, "list").want(0, "")
+		begin(old, "list").wantExit(0, "")
 	}
 	writer := begin(old, "run", "a", "--", "sh", "-c", "echo; exec sleep 600")
 
@@ -83,5 +83,5 @@ func testFileLocksWith(t *testing.T, commit string) {
 		await(t, "next holder", func() bool { return holds(next) || holds(writer) })
 		reader = next
 	}
-	begin(program, "run", "--shared", "-n", "a", "--", "true").want(75, "")
+	begin(dmutexPath, "run", "--shared", "-n", "a", "--", "true").wantExit(75, "")
 }

@@ -21,31 +21,33 @@ func TestReadersShareALock(t *testing.T) {
 	var readers []*process
 	for range 2 {
 		file := filepath.Join(t.TempDir(), "token")
-		readers = append(readers, startIn(t, []string{"PATH=/usr/bin:/bin", "DMUTEX_TOKEN=7"},
-			run(flags, "-s", "a", "--", "sh", "-c", "echo ${DMUTEX_TOKEN-none} >"+file+"; exec sleep 600")...))
+		readers = append(readers, startWithEnv(t, []string{"PATH=/usr/bin:/bin", "DMUTEX_TOKEN=7"},
+			runArgs(flags, "-s", "a", "--", "sh", "-c", "echo ${DMUTEX_TOKEN-none} >"+file+"; exec sleep 600")...))
 		if token := awaitFile(t, file); token != "none" {
 			t.Errorf("a reader has the token %s", token)
 		}
 	}
-	says(t, printed(t, append(flags, "status", "a")...), "a  held, by 2 readers")
-	says(t, printed(t, append(flags, "list")...), "a +shared:2 ")
-	says(t, printed(t, append(flags, "list", "--json")...), `.*"readers":2`)
-	start(t, run(flags, "-n", "a", "--", "true")...).want(75, "")
+	wantLines(t, outputOf(t, append(flags, "status", "a")...), "a  held, by 2 readers")
+	wantLines(t, outputOf(t, append(flags, "list")...), "a +shared:2 ")
+	wantLines(t, outputOf(t, append(flags, "list", "--json")...), `.*"readers":2`)
+	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(75, "")
 
-	writer := start(t, run(flags, "a", "--", "sh", "-c", "exit 3")...)
-	await(t, "refusal of a new reader", func() bool { return start(t, run(flags, "-s", "-n", "a", "--", "true")...).code() == 75 })
+	writer := startDmutex(t, runArgs(flags, "a", "--", "sh", "-c", "exit 3")...)
+	await(t, "refusal of a new reader", func() bool {
+		return startDmutex(t, runArgs(flags, "-s", "-n", "a", "--", "true")...).awaitExitCode() == 75
+	})
 	readers[0].signal(syscall.SIGKILL)
-	await(t, "end of a reader", func() bool { return strings.Contains(printed(t, append(flags, "status", "a")...), "by 1 reader") })
+	await(t, "end of a reader", func() bool { return strings.Contains(outputOf(t, append(flags, "status", "a")...), "by 1 reader") })
 	readers[1].signal(syscall.SIGTERM)
-	writer.want(3, "")
+	writer.wantExit(3, "")
 
-	start(t, run(flags, "-s", "--min-hold", "1m", "a", "--", "true")...).want(64, "choose one")
-	start(t, run(flags, "-s", "--slots", "2", "a", "--", "true")...).want(64, "choose one")
+	startDmutex(t, runArgs(flags, "-s", "--min-hold", "1m", "a", "--", "true")...).wantExit(64, "choose one")
+	startDmutex(t, runArgs(flags, "-s", "--slots", "2", "a", "--", "true")...).wantExit(64, "choose one")
 }
 
 // A reader in this process extends the gap by a second at a time, so a stall of the process ends the gap.
 func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
 	dir := t.TempDir()
@@ -77,31 +79,31 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
 		return len(gaps) > 0
 	})
-	patient := start(t, run(flags, "a", "--", "echo", "ran")...)
-	start(t, run(flags, "-n", "a", "--", "true")...).want(0, "")
-	start(t, run(flags, "-n", "a", "--", program, "run", "--backend", "file://"+dir, "-s", "a", "--", "true")...).want(0, "")
+	patient := startDmutex(t, runArgs(flags, "a", "--", "echo", "ran")...)
+	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(0, "")
+	startDmutex(t, runArgs(flags, "-n", "a", "--", dmutexPath, "run", "--backend", "file://"+dir, "-s", "a", "--", "true")...).wantExit(0, "")
 	if !testing.Short() {
-		start(t, run(flags, "-w", "16", "a", "--", "true")...).want(0, "")
+		startDmutex(t, runArgs(flags, "-w", "16", "a", "--", "true")...).wantExit(0, "")
 	}
 	if patient.stdout.String() != "" {
 		t.Error("a reader that can wait has left no gap")
 	}
 	b.Close(t.Context())
-	patient.want(0, "")
+	patient.wantExit(0, "")
 }
 
 func TestNestedReadersNeverWaitForThemselves(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	env := []string{"PATH=/usr/bin:/bin", "DMUTEX_BACKEND=file://" + t.TempDir()}
-	startIn(t, env, "run", "-s", "a", "--", program, "run", "-s", "a", "--", "true").want(0, "")
-	startIn(t, env, "run", "-s", "a", "--", program, "run", "a", "--", "true").want(75, "would wait for itself")
-	startIn(t, env, "run", "a", "--", program, "run", "-s", "a", "--", "true").want(75, "would wait for itself")
+	startWithEnv(t, env, "run", "-s", "a", "--", dmutexPath, "run", "-s", "a", "--", "true").wantExit(0, "")
+	startWithEnv(t, env, "run", "-s", "a", "--", dmutexPath, "run", "a", "--", "true").wantExit(75, "would wait for itself")
+	startWithEnv(t, env, "run", "a", "--", dmutexPath, "run", "-s", "a", "--", "true").wantExit(75, "would wait for itself")
 
 	// A writer comes between the outer reader and an inner one.
 	begun := filepath.Join(t.TempDir(), "begun")
-	outer := startIn(t, env, "run", "-s", "a", "--", "sh", "-c", "echo >"+begun+"; while "+program+" run -s a -- true; do :; done")
+	outer := startWithEnv(t, env, "run", "-s", "a", "--", "sh", "-c", "echo >"+begun+"; while "+dmutexPath+" run -s a -- true; do :; done")
 	awaitFile(t, begun)
-	startIn(t, env, "run", "a", "--", "true").want(0, "")
-	outer.want(0, "would wait for itself")
+	startWithEnv(t, env, "run", "a", "--", "true").wantExit(0, "")
+	outer.wantExit(0, "would wait for itself")
 }

@@ -32,18 +32,18 @@ func filesIn(t *testing.T, dir string) map[string]string {
 	return all
 }
 
-func TestLookingLeavesSQLitesFilesAlone(t *testing.T) {
+func TestStatusAndListLeaveSQLiteFilesUnchanged(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	file := filepath.Join(dir, "locks.db")
 	flags := []string{"--backend", "sqlite:" + file}
 	look := func(flags []string, said, state string) {
 		t.Helper()
-		before, p := filesIn(t, dir), verb(t, "status", flags, "a")
-		if p.want(0, said); !strings.HasPrefix(p.stdout.String(), "a  "+state) {
+		before, p := filesIn(t, dir), startCommand(t, "status", flags, "a")
+		if p.wantExit(0, said); !strings.HasPrefix(p.stdout.String(), "a  "+state) {
 			t.Errorf("got %q, want %s", &p.stdout, state)
 		}
-		verb(t, "list", flags).want(0, said)
+		startCommand(t, "list", flags).wantExit(0, said)
 		if after := filesIn(t, dir); !maps.Equal(before, after) {
 			t.Errorf("looking has changed the files %v, to %v", slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
 		}
@@ -55,7 +55,7 @@ func TestLookingLeavesSQLitesFilesAlone(t *testing.T) {
 	look(flags, "the table distmutex_locks in "+file+" does not exist", "free")
 
 	// The lock of a holder that was killed is only in the file -wal.
-	start(t, run(flags, "--ttl", "10m", "a", "--", "sh", "-c", "kill -9 $PPID")...).code()
+	startDmutex(t, runArgs(flags, "--ttl", "10m", "a", "--", "sh", "-c", "kill -9 $PPID")...).awaitExitCode()
 	look(flags, "", "held")
 	link := filepath.Join(t.TempDir(), "link.db")
 	if err := os.Symlink(file, link); err != nil {
@@ -63,10 +63,10 @@ func TestLookingLeavesSQLitesFilesAlone(t *testing.T) {
 	}
 	look([]string{"--backend", "sqlite:" + link}, "", "held")
 
-	start(t, run(flags, "b", "--", "true")...).want(0, "")
+	startDmutex(t, runArgs(flags, "b", "--", "true")...).wantExit(0, "")
 	if files := filesIn(t, dir); len(files) != 1 {
 		t.Fatalf("got %v, want the database alone", slices.Sorted(maps.Keys(files)))
 	}
 	look(flags, "", "held")
-	verb(t, "status", []string{"--backend", "sqlite:" + filepath.Join(dir, "missing", "locks.db")}, "a").want(69, "the folder of the database")
+	startCommand(t, "status", []string{"--backend", "sqlite:" + filepath.Join(dir, "missing", "locks.db")}, "a").wantExit(69, "the folder of the database")
 }

@@ -11,19 +11,19 @@ import (
 	"time"
 )
 
-// stall is the shortest pause of the machine that can make a test with a term of two seconds fail.
-const stall = 400 * time.Millisecond
+// stallThreshold is the shortest pause of the machine that can make a test with a term of two seconds fail.
+const stallThreshold = 400 * time.Millisecond
 
-var notChecked = regexp.MustCompile(`(?m)not checked.*$`)
+var notCheckedLine = regexp.MustCompile(`(?m)not checked.*$`)
 
-// uneventful matches the lines of go test -v that say nothing about a failure, and would bury it.
-var uneventful = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
+// progressLines matches the lines of go test -v that say nothing about a failure, and would bury it.
+var progressLines = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
 
-// ranApart is for a parallel test that needs real terms, or a command that gives a server only a
+// ranInSubprocess is for a parallel test that needs real terms, or a command that gives a server only a
 // second. A stall of the machine rightly changes what dmutex does there. So the test runs in a
-// process of its own, and again if it fails during a stall. ranApart returns false in that process,
+// process of its own, and again if it fails during a stall. ranInSubprocess returns false in that process,
 // and the caller goes on; otherwise the caller returns.
-func ranApart(t *testing.T) bool {
+func ranInSubprocess(t *testing.T) bool {
 	const variable = "DMUTEX_TEST_APART"
 	if os.Getenv(variable) != "" {
 		return false
@@ -33,7 +33,7 @@ func ranApart(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var out output
+	var out outputFile
 	for range 4 {
 		test := exec.Command(self, "-test.run=^"+t.Name()+"$", "-test.v", "-test.parallel=8", "-test.timeout=10m", fmt.Sprint("-test.short=", testing.Short()))
 		file := out.create(t)
@@ -42,12 +42,12 @@ func ranApart(t *testing.T) bool {
 		file.Close()
 		switch {
 		case test.ProcessState != nil && test.ProcessState.Success():
-			if skipped := notChecked.FindString(out.String()); skipped != "" {
+			if skipped := notCheckedLine.FindString(out.String()); skipped != "" {
 				t.Skipf("%s", skipped)
 			}
 			return true
-		case longest < stall:
-			t.Fatalf("%v\n%s", err, uneventful.ReplaceAllString(out.String(), ""))
+		case longest < stallThreshold:
+			t.Fatalf("%v\n%s", err, progressLines.ReplaceAllString(out.String(), ""))
 		}
 		t.Logf("repeated after a stall of %v", longest)
 	}

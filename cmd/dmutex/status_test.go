@@ -15,17 +15,17 @@ import (
 )
 
 func TestStatusSaysWhoHasALock(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
-	for kind, flags := range map[string][]string{"server": at(s), "files": {"--backend", "file://" + t.TempDir()}} {
+	s := startRedis(t)
+	for kind, flags := range map[string][]string{"server": backendFlags(s), "files": {"--backend", "file://" + t.TempDir()}} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			begun := filepath.Join(t.TempDir(), "begun")
-			watch := start(t, append([]string{"watch"}, append(flags, "a")...)...)
+			watch := startDmutex(t, append([]string{"watch"}, append(flags, "a")...)...)
 			await(t, "first line of watch", func() bool { return watch.stdout.String() != "" })
-			start(t, run(flags, "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 60")...)
+			startDmutex(t, runArgs(flags, "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 60")...)
 			awaitFile(t, begun)
 			var got struct {
 				Name    string
@@ -35,8 +35,8 @@ func TestStatusSaysWhoHasALock(t *testing.T) {
 				Holder  *backend.Holder
 			}
 			await(t, "name of the holder", func() bool {
-				p := start(t, append([]string{"status", "--json"}, append(flags, "a")...)...)
-				p.want(0, "")
+				p := startDmutex(t, append([]string{"status", "--json"}, append(flags, "a")...)...)
+				p.wantExit(0, "")
 				if err := json.Unmarshal([]byte(p.stdout.String()), &got); err != nil {
 					t.Fatalf("%v: %s", err, &p.stdout)
 				}
@@ -45,8 +45,8 @@ func TestStatusSaysWhoHasALock(t *testing.T) {
 			if !got.Held || got.Name != "a" || got.Token == 0 || got.Left_ms < 1 || got.Left_ms > 30000 || got.Holder.Label != "sh" || got.Holder.PID < 2 {
 				t.Errorf("%+v, held by %+v", got, got.Holder)
 			}
-			p := start(t, append([]string{"status"}, append(flags, "a", "b")...)...)
-			p.want(0, "")
+			p := startDmutex(t, append([]string{"status"}, append(flags, "a", "b")...)...)
+			p.wantExit(0, "")
 			if out := p.stdout.String(); !strings.HasPrefix(out, "a  held, by sh (process ") || !strings.HasSuffix(out, "\nb  free\n") {
 				t.Errorf("it says %q", out)
 			}
@@ -56,50 +56,50 @@ func TestStatusSaysWhoHasALock(t *testing.T) {
 			})
 		})
 	}
-	start(t, append([]string{"status"}, at(s)...)...).want(64, "name a lock")
-	start(t, "status", "--backend", "redis://"+redistest.Unused(t), "a").want(69, "refused")
+	startDmutex(t, append([]string{"status"}, backendFlags(s)...)...).wantExit(64, "name a lock")
+	startDmutex(t, "status", "--backend", "redis://"+redistest.Unused(t), "a").wantExit(69, "refused")
 }
 
 func TestRevokedLockStopsTheCommand(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
+	s := startRedis(t)
 	file := filepath.Join(t.TempDir(), "pid")
-	p := start(t, run(at(s), append([]string{"--ttl", "2s", "a"}, tree(file)...)...)...)
-	pids := awaitTree(t, file)
-	revoke := start(t, append([]string{"revoke"}, append(at(s), "a")...)...)
-	revoke.want(0, "")
-	gone(t, pids) // before another can have the lock
+	p := startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "2s", "a"}, nestedShellsJob(file)...)...)...)
+	pids := awaitShellPIDs(t, file)
+	revoke := startDmutex(t, append([]string{"revoke"}, append(backendFlags(s), "a")...)...)
+	revoke.wantExit(0, "")
+	wantProcessesGone(t, pids) // before another can have the lock
 	if out := revoke.stdout.String(); !strings.HasPrefix(out, "a  revoked; it was held") {
 		t.Errorf("it says %q", out)
 	}
-	p.want(76, "was revoked, deleted on the server, or taken over")
-	start(t, run(at(s), "-n", "a", "--", "true")...).want(0, "")
+	p.wantExit(76, "was revoked, deleted on the server, or taken over")
+	startDmutex(t, runArgs(backendFlags(s), "-n", "a", "--", "true")...).wantExit(0, "")
 
 	files := []string{"--backend", "file://" + t.TempDir()}
-	start(t, run(files, append([]string{"a"}, tree(file+"2")...)...)...)
-	awaitTree(t, file+"2")
+	startDmutex(t, runArgs(files, append([]string{"a"}, nestedShellsJob(file+"2")...)...)...)
+	awaitShellPIDs(t, file+"2")
 	await(t, "name of the holder", func() bool {
-		p := start(t, append([]string{"revoke"}, append(files, "a")...)...)
-		return p.code() == 64 && strings.Contains(p.stderr.String(), "ends with its process: kill ")
+		p := startDmutex(t, append([]string{"revoke"}, append(files, "a")...)...)
+		return p.awaitExitCode() == 64 && strings.Contains(p.stderr.String(), "ends with its process: kill ")
 	})
 }
 
 // A program reads each line, also while the server is unavailable.
 func TestRevokeAndWatchPrintJSON(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
+	s := startRedis(t)
 	proxy := redistest.NewProxy(t, s.Addr)
-	watch := start(t, "watch", "--json", "--backend", "redis://"+proxy.Addr, "a")
+	watch := startDmutex(t, "watch", "--json", "--backend", "redis://"+proxy.Addr, "a")
 	file := filepath.Join(t.TempDir(), "pid")
-	start(t, run(at(s), append([]string{"--ttl", "3s", "a"}, tree(file)...)...)...)
-	awaitTree(t, file)
+	startDmutex(t, runArgs(backendFlags(s), append([]string{"--ttl", "3s", "a"}, nestedShellsJob(file)...)...)...)
+	awaitShellPIDs(t, file)
 	for _, want := range []bool{true, false} {
-		p := start(t, append([]string{"revoke", "--json"}, append(at(s), "a")...)...)
-		p.want(0, "")
+		p := startDmutex(t, append([]string{"revoke", "--json"}, append(backendFlags(s), "a")...)...)
+		p.wantExit(0, "")
 		var got struct{ Revoked bool }
 		if err := json.Unmarshal([]byte(p.stdout.String()), &got); err != nil || got.Revoked != want {
 			t.Errorf("got %s (%v), want revoked: %v", &p.stdout, err, want)
@@ -117,8 +117,8 @@ func TestRevokeAndWatchPrintJSON(t *testing.T) {
 	}
 }
 
-func TestTextOfOtherProcessesStaysText(t *testing.T) {
-	long(t)
+func TestOutputEscapesControlCharacters(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const name, escaped = "a\x1b[31m\n\u009b\u202eb", `a\x1b[31m\n\u009b\u202eb`
 	job := filepath.Join(t.TempDir(), name)
@@ -126,20 +126,20 @@ func TestTextOfOtherProcessesStaysText(t *testing.T) {
 		t.Fatal(err)
 	}
 	flags := []string{"--backend", "file://" + t.TempDir()}
-	start(t, run(flags, name, "--", job, "-c", "sleep 600")...)
+	startDmutex(t, runArgs(flags, name, "--", job, "-c", "sleep 600")...)
 	var line string
 	await(t, "name of the holder", func() bool {
-		line = printed(t, append(append([]string{"status"}, flags...), name)...)
+		line = outputOf(t, append(append([]string{"status"}, flags...), name)...)
 		return strings.Contains(line, "process")
 	})
 	if !strings.HasPrefix(line, escaped+"  held, by "+escaped+" (") {
 		t.Errorf("got %q", line)
 	}
 	for _, p := range []*process{
-		verb(t, "status", flags, "--json", name), verb(t, "list", flags), verb(t, "list", flags, "--json"),
-		verb(t, "run", flags, "b", "--", job+"-missing"),
+		startCommand(t, "status", flags, "--json", name), startCommand(t, "list", flags), startCommand(t, "list", flags, "--json"),
+		startCommand(t, "run", flags, "b", "--", job+"-missing"),
 	} {
-		p.code()
+		p.awaitExitCode()
 		if out := p.stdout.String() + p.stderr.String(); !strings.Contains(out, `[31m\n`) || strings.ContainsAny(out, "\x1b\u009b\u202e") {
 			t.Errorf("dmutex %q printed %q", p.Args[1:], out)
 		}
@@ -148,8 +148,8 @@ func TestTextOfOtherProcessesStaysText(t *testing.T) {
 
 func TestWatchEndsWhenItsPipeCloses(t *testing.T) {
 	t.Parallel()
-	p := host{[]string{"PATH=/usr/bin:/bin"}}.cron(t, program+" watch --backend file://"+t.TempDir()+" a | head -n 1")
-	p.want(0, "")
+	p := fakeHost{[]string{"PATH=/usr/bin:/bin"}}.startCronLine(t, dmutexPath+" watch --backend file://"+t.TempDir()+" a | head -n 1")
+	p.wantExit(0, "")
 	if out := p.stdout.String(); !strings.HasSuffix(out, "  a  free\n") {
 		t.Errorf("got %q", out)
 	}

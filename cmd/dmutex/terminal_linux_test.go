@@ -15,15 +15,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// shell is an interactive shell on a terminal of its own, at which a test types.
-type shell struct {
+// terminalShell is an interactive shell on a terminal of its own, at which a test types.
+type terminalShell struct {
 	t      *testing.T
-	keys   *os.File
+	pty    *os.File
 	mu     sync.Mutex
 	screen strings.Builder
 }
 
-func startShell(t *testing.T) *shell {
+func startShell(t *testing.T) *terminalShell {
 	t.Helper()
 	bash, err := exec.LookPath("bash")
 	if err != nil {
@@ -45,14 +45,14 @@ func startShell(t *testing.T) *shell {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(bash, "--norc", "--noprofile", "-i")
-	cmd.Env = []string{"PATH=" + filepath.Dir(program) + ":/usr/bin:/bin", "PS1=ready\\n", "TERM=dumb"}
+	cmd.Env = []string{"PATH=" + filepath.Dir(dmutexPath) + ":/usr/bin:/bin", "PS1=ready\\n", "TERM=dumb"}
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = tty, tty, tty
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
 	tty.Close()
-	s := &shell{t: t, keys: keys}
+	s := &terminalShell{t: t, pty: keys}
 	go func() {
 		for b := make([]byte, 4096); ; {
 			n, err := keys.Read(b)
@@ -73,28 +73,28 @@ func startShell(t *testing.T) *shell {
 		_ = cmd.Wait()
 		keys.Close()
 		if t.Failed() {
-			text := s.text()
+			text := s.screenText()
 			t.Logf("the terminal shows:\n%s", text[:min(len(text), 2000)])
 		}
 	})
 	return s
 }
 
-func (s *shell) text() string {
+func (s *terminalShell) screenText() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.screen.String()
 }
 
-func (s *shell) enter(keys string) {
+func (s *terminalShell) typeKeys(keys string) {
 	s.t.Helper()
-	if _, err := s.keys.WriteString(keys); err != nil {
+	if _, err := s.pty.WriteString(keys); err != nil {
 		s.t.Fatal(err)
 	}
 }
 
-// shows waits until the terminal shows a text, and returns and forgets everything before it.
-func (s *shell) shows(text string) (before string) {
+// awaitText waits until the terminal shows a text, and returns and forgets everything before it.
+func (s *terminalShell) awaitText(text string) (before string) {
 	s.t.Helper()
 	await(s.t, fmt.Sprintf("%q on the terminal", text), func() bool {
 		s.mu.Lock()
@@ -110,12 +110,12 @@ func (s *shell) shows(text string) (before string) {
 	return before
 }
 
-// pidAfter waits until the terminal shows a text, a number and a full stop, and returns the number.
-func (s *shell) pidAfter(text string) (pid string) {
+// awaitPIDAfter waits until the terminal shows a text, a number and a full stop, and returns the number.
+func (s *terminalShell) awaitPIDAfter(text string) (pid string) {
 	s.t.Helper()
-	s.shows(text)
+	s.awaitText(text)
 	await(s.t, "PID on the terminal", func() (whole bool) {
-		pid, _, whole = strings.Cut(s.text(), ".")
+		pid, _, whole = strings.Cut(s.screenText(), ".")
 		return whole
 	})
 	return pid
@@ -124,7 +124,7 @@ func (s *shell) pidAfter(text string) (pid string) {
 // awaitContinued waits until fg has taken effect. A Ctrl-Z before that would be discarded.
 func awaitContinued(t *testing.T, pid string) {
 	t.Helper()
-	await(t, "continued job", func() bool { return stat(pid)[0] != "T" })
+	await(t, "continued job", func() bool { return procStat(pid)[0] != "T" })
 }
 
 // awaitOwnGroups waits until each dmutex above a job has left the job's group, as it does right after
@@ -132,9 +132,9 @@ func awaitContinued(t *testing.T, pid string) {
 func awaitOwnGroups(t *testing.T, job string) {
 	t.Helper()
 	const group, session = 2, 3
-	shell := stat(job)[session]
+	shell := procStat(job)[session]
 	for pid := parentOf(job); pid != shell; pid = parentOf(pid) {
-		await(t, "dmutex in another group", func() bool { return stat(pid)[group] != stat(job)[group] })
+		await(t, "dmutex in another group", func() bool { return procStat(pid)[group] != procStat(job)[group] })
 	}
 }
 
@@ -145,263 +145,265 @@ const (
 
 func TestCommandHasTheTerminal(t *testing.T) {
 	t.Parallel()
-	addr := server(t).Addr
+	addr := startRedis(t).Addr
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + addr + "\n")
-	sh.enter("dmutex run a -- sh -c 'echo na''me?; read x; echo it is $x'; echo co''de $?\n")
-	sh.shows("name?")
-	sh.enter("bob\n")
-	sh.shows("it is bob")
-	sh.shows("code 0")
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + addr + "\n")
+	sh.typeKeys("dmutex run a -- sh -c 'echo na''me?; read x; echo it is $x'; echo co''de $?\n")
+	sh.awaitText("name?")
+	sh.typeKeys("bob\n")
+	sh.awaitText("it is bob")
+	sh.awaitText("code 0")
 
 	// What is typed at the terminal reaches the command, and ends a script as well.
-	sh.enter("sh -c 'dmutex run a -- sh -c \"echo be''gun; exec sleep 60\"; echo went on'\n")
-	sh.shows("begun")
-	sh.enter(ctrlC)
-	after := sh.shows("ready")
-	sh.enter("echo co''de $?\n")
-	if strings.Contains(after+sh.shows("code 130"), "went on") {
+	sh.typeKeys("sh -c 'dmutex run a -- sh -c \"echo be''gun; exec sleep 60\"; echo went on'\n")
+	sh.awaitText("begun")
+	sh.typeKeys(ctrlC)
+	after := sh.awaitText("ready")
+	sh.typeKeys("echo co''de $?\n")
+	if strings.Contains(after+sh.awaitText("code 130"), "went on") {
 		t.Error("the script went on after Ctrl-C")
 	}
 }
 
 func TestCtrlCEndsTheWait(t *testing.T) {
 	t.Parallel()
-	s := server(t)
+	s := startRedis(t)
 	begun := filepath.Join(t.TempDir(), "begun")
-	start(t, run(at(s), "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 60")...)
+	startDmutex(t, runArgs(backendFlags(s), "a", "--", "sh", "-c", "echo >"+begun+"; exec sleep 60")...)
 	awaitFile(t, begun)
 	sh := startShell(t)
-	sh.enter("dmutex run --verbose --backend redis://" + s.Addr + " a -- echo ran\n")
-	sh.shows("waiting")
-	sh.enter(ctrlC)
-	sh.shows("ready")
-	sh.enter("echo co''de $?\n")
-	sh.shows("code 130")
+	sh.typeKeys("dmutex run --verbose --backend redis://" + s.Addr + " a -- echo ran\n")
+	sh.awaitText("waiting")
+	sh.typeKeys(ctrlC)
+	sh.awaitText("ready")
+	sh.typeKeys("echo co''de $?\n")
+	sh.awaitText("code 130")
 }
 
 func TestCtrlZStopsTheCommandAndFgContinuesIt(t *testing.T) {
 	t.Parallel()
-	addr := server(t).Addr
+	addr := startRedis(t).Addr
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + addr + "\n")
-	sh.enter("dmutex run a -- sh -c 'echo be''gun $$.; read x; echo it is $x'\n")
-	job := sh.pidAfter("begun ")
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + addr + "\n")
+	sh.typeKeys("dmutex run a -- sh -c 'echo be''gun $$.; read x; echo it is $x'\n")
+	job := sh.awaitPIDAfter("begun ")
 	for range 2 {
-		sh.enter(ctrlZ)
-		sh.shows("Stopped")
-		sh.enter("echo the shell is ba''ck\n")
-		sh.shows("the shell is back")
-		sh.enter("fg\n")
+		sh.typeKeys(ctrlZ)
+		sh.awaitText("Stopped")
+		sh.typeKeys("echo the shell is ba''ck\n")
+		sh.awaitText("the shell is back")
+		sh.typeKeys("fg\n")
 		awaitContinued(t, job)
 	}
-	sh.enter("bob\n")
-	sh.shows("it is bob")
+	sh.typeKeys("bob\n")
+	sh.awaitText("it is bob")
 }
 
 // A stopped job does not keep the lock for ever, and does nothing more when it has lost it.
 func TestStoppedCommandLosesTheLock(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
+	s := startRedis(t)
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
-	sh.enter("dmutex run --ttl 2s " + lateStop + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo mo''re; done'\n")
-	sh.shows("begun")
-	sh.enter(ctrlZ)
-	sh.shows("Stopped")
-	start(t, run(at(s), "a", "--", "true")...).want(0, "") // after the term
-	sh.enter("fg; echo co''de $?\n")
-	sh.shows("fg; echo")
-	if strings.Contains(sh.shows("code 76")+sh.text(), "more") {
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
+	sh.typeKeys("dmutex run --ttl 2s " + lateStopFlag + " a -- bash -c 'echo be''gun; while sleep 0.01; do echo mo''re; done'\n")
+	sh.awaitText("begun")
+	sh.typeKeys(ctrlZ)
+	sh.awaitText("Stopped")
+	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "") // after the term
+	sh.typeKeys("fg; echo co''de $?\n")
+	sh.awaitText("fg; echo")
+	if strings.Contains(sh.awaitText("code 76")+sh.screenText(), "more") {
 		t.Error("it went on without the lock")
 	}
 }
 
 // The job and the pager both use the terminal, as they would without dmutex.
 func TestPipelineSharesTheTerminal(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
-	const pipeline = `dmutex run --ttl 2s ` + lateStop + ` a -- sh -c 'echo; sleep 3; echo na""me? >&2; read x; echo it is $x' | ` +
+	s := startRedis(t)
+	const pipeline = `dmutex run --ttl 2s ` + lateStopFlag + ` a -- sh -c 'echo; sleep 3; echo na""me? >&2; read x; echo it is $x' | ` +
 		`(read x; echo ke""y?; read key </dev/tty; echo pager got $key; cat)`
 	script := writeConfig(t, pipeline+"\n", 0o600)
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + s.Addr + "\n")
 	for _, line := range []string{pipeline, "sh " + script} {
-		sh.enter(line + "; echo co''de $?\n")
-		sh.shows("key?")
-		sh.enter("q\n")
-		sh.shows("pager got q")
-		sh.shows("name?") // after more than a term
-		start(t, run(at(s), "-n", "a", "--", "true")...).want(75, "")
-		sh.enter("bob\n")
-		sh.shows("it is bob")
-		sh.shows("code 0")
+		sh.typeKeys(line + "; echo co''de $?\n")
+		sh.awaitText("key?")
+		sh.typeKeys("q\n")
+		sh.awaitText("pager got q")
+		sh.awaitText("name?") // after more than a term
+		startDmutex(t, runArgs(backendFlags(s), "-n", "a", "--", "true")...).wantExit(75, "")
+		sh.typeKeys("bob\n")
+		sh.awaitText("it is bob")
+		sh.awaitText("code 0")
 	}
 }
 
-func TestCtrlCAndCtrlZInAPipeline(t *testing.T) {
-	long(t)
+func TestJobInAPipelineGetsCtrlZAndOneCtrlC(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + server(t).Addr + "\n")
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + startRedis(t).Addr + "\n")
 	// Many programs abort without cleaning up if they get a second SIGINT.
-	sh.enter(`dmutex run a -- perl -e '$|=1; $SIG{INT}=sub{$n++}; print "be"."gun $$.\n"; $_=<STDIN>; print "it is $_"; ` +
+	sh.typeKeys(`dmutex run a -- perl -e '$|=1; $SIG{INT}=sub{$n++}; print "be"."gun $$.\n"; $_=<STDIN>; print "it is $_"; ` +
 		`select(undef,undef,undef,.05) until $n; select(undef,undef,undef,.5); print "got $n times\n"' | (trap "" INT; cat)` + "\n")
-	job := sh.pidAfter("begun ")
+	job := sh.awaitPIDAfter("begun ")
 	awaitOwnGroups(t, job)
 	for range 2 {
-		sh.enter(ctrlZ)
-		sh.shows("Stopped")
-		sh.enter("fg\n")
+		sh.typeKeys(ctrlZ)
+		sh.awaitText("Stopped")
+		sh.typeKeys("fg\n")
 		awaitContinued(t, job)
 	}
 	awaitOwnGroups(t, job)
-	sh.enter("bob\n")
-	sh.shows("it is bob")
-	sh.enter(ctrlC)
-	sh.shows("got 1 times")
+	sh.typeKeys("bob\n")
+	sh.awaitText("it is bob")
+	sh.typeKeys(ctrlC)
+	sh.awaitText("got 1 times")
 }
 
 // The terminal stops only one process group, and a shell continues the whole of a pipeline at once.
 func TestSuspendedPipelineDoesNothingWithoutItsLock(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
+	s := startRedis(t)
 	file := filepath.Join(t.TempDir(), "pid")
 	sh := startShell(t)
-	sh.enter("dmutex run --backend redis://" + s.Addr + " --ttl 2s a -- sh -c 'timeout 600 sh -c \"echo \\$\\$ >" + file + "; exec sleep 600\"; true' | cat\n")
+	sh.typeKeys("dmutex run --backend redis://" + s.Addr + " --ttl 2s a -- sh -c 'timeout 600 sh -c \"echo \\$\\$ >" + file + "; exec sleep 600\"; true' | cat\n")
 	step := awaitFile(t, file)
-	sh.enter(ctrlZ)
-	sh.shows("Stopped")
-	await(t, "end of the step", func() bool { return !lives(t, step) })
-	sh.enter("fg\n")
-	sh.shows("sh was stopped")
+	sh.typeKeys(ctrlZ)
+	sh.awaitText("Stopped")
+	await(t, "end of the step", func() bool { return !isAlive(t, step) })
+	sh.typeKeys("fg\n")
+	sh.awaitText("sh was stopped")
 }
 
 func TestTerminalIsToldWhoHasTheLock(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	s := server(t)
-	holder := start(t, run(at(s), "a", "--", "sleep", "600")...)
+	s := startRedis(t)
+	holder := startDmutex(t, runArgs(backendFlags(s), "a", "--", "sleep", "600")...)
 	await(t, "name of the holder", func() bool {
-		return strings.Contains(printed(t, "status", "--backend", "redis://"+s.Addr, "a"), "process")
+		return strings.Contains(outputOf(t, "status", "--backend", "redis://"+s.Addr, "a"), "process")
 	})
 	who := fmt.Sprintf("held, by sleep (process %d)", holder.Process.Pid)
-	cron := start(t, run(at(s), "-w", "2", "a", "--", "true")...)
+	cron := startDmutex(t, runArgs(backendFlags(s), "-w", "2", "a", "--", "true")...)
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=redis://" + s.Addr + "\ndmutex run -n a -- true; dmutex run -w 10min a -- true\n")
-	sh.shows(`did not get "a": ` + who)
-	sh.shows(`waiting for "a" for at most another 9m`)
-	sh.shows(who)
-	sh.enter(ctrlC)
-	cron.want(75, "")
+	sh.typeKeys("export DMUTEX_BACKEND=redis://" + s.Addr + "\ndmutex run -n a -- true; dmutex run -w 10min a -- true\n")
+	sh.awaitText(`did not get "a": ` + who)
+	sh.awaitText(`waiting for "a" for at most another 9m`)
+	sh.awaitText(who)
+	sh.typeKeys(ctrlC)
+	cron.wantExit(75, "")
 }
 
 func TestTerminalIsToldOfAQuarantine(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
 	s := redistest.Start(t, f, 1)[0]
 	sh := startShell(t)
-	sh.enter("dmutex run -w 1h --backend 'redis://" + s.Addr + "?quarantine=true&max_ttl=10m' a -- true\n")
-	sh.shows(`waiting for "a" until a quarantine ends in`)
-	sh.shows("has restarted")
-	sh.enter(ctrlC)
+	sh.typeKeys("dmutex run -w 1h --backend 'redis://" + s.Addr + "?quarantine=true&max_ttl=10m' a -- true\n")
+	sh.awaitText(`waiting for "a" until a quarantine ends in`)
+	sh.awaitText("has restarted")
+	sh.typeKeys(ctrlC)
 }
 
 func TestRevokeSaysAtATerminalWhyItWaits(t *testing.T) {
-	if ranApart(t) {
+	if ranInSubprocess(t) {
 		return
 	}
-	s, file := server(t), filepath.Join(t.TempDir(), "pid")
-	start(t, run(at(s), append([]string{"a"}, tree(file)...)...)...)
-	awaitTree(t, file)
+	s, file := startRedis(t), filepath.Join(t.TempDir(), "pid")
+	startDmutex(t, runArgs(backendFlags(s), append([]string{"a"}, nestedShellsJob(file)...)...)...)
+	awaitShellPIDs(t, file)
 	sh := startShell(t)
-	sh.enter("dmutex revoke " + strings.Join(at(s), " ") + " a\n")
-	sh.shows(`waiting until the term of "a" is over, since its holder may rely on it: about `)
-	sh.enter(ctrlC)
-	sh.shows("ready")
+	sh.typeKeys("dmutex revoke " + strings.Join(backendFlags(s), " ") + " a\n")
+	sh.awaitText(`waiting until the term of "a" is over, since its holder may rely on it: about `)
+	sh.typeKeys(ctrlC)
+	sh.awaitText("ready")
 }
 
-// sleeper returns a shell command that sleeps, and a function that waits for its PID.
-func sleeper(t *testing.T) (command string, pid func() string) {
+// sleepCommand returns a shell command that sleeps, and a function that waits for its PID.
+func sleepCommand(t *testing.T) (command string, pid func() string) {
 	file := filepath.Join(t.TempDir(), "pid")
 	return "sh " + writeConfig(t, "echo $$ >"+file+"; exec sleep 600\n", 0o600), func() string {
 		pid := awaitFile(t, file)
 		t.Cleanup(func() {
 			if t.Failed() {
-				kill(pid, syscall.SIGKILL)
+				signalPID(pid, syscall.SIGKILL)
 			}
 		})
 		return pid
 	}
 }
 
-// script returns a command that runs lines of bash.
-func script(t *testing.T, lines string) string { return "bash " + writeConfig(t, lines+"\n", 0o600) }
+// writeBashScript returns a command that runs lines of bash.
+func writeBashScript(t *testing.T, lines string) string {
+	return "bash " + writeConfig(t, lines+"\n", 0o600)
+}
 
-// shellWithLocks starts a shell whose dmutex uses file locks.
-func shellWithLocks(t *testing.T) *shell {
+// startShellWithFileLocks starts a shell whose dmutex uses file locks.
+func startShellWithFileLocks(t *testing.T) *terminalShell {
 	sh := startShell(t)
-	sh.enter("export DMUTEX_BACKEND=file://" + t.TempDir() + "; echo se''t\n")
-	sh.shows("set\r\nready")
+	sh.typeKeys("export DMUTEX_BACKEND=file://" + t.TempDir() + "; echo se''t\n")
+	sh.awaitText("set\r\nready")
 	return sh
 }
 
 func TestKilledDmutexInAPipelineLeavesNoOrphan(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
-	sh := shellWithLocks(t)
-	orphan, orphanPID := sleeper(t)
-	neighbour, neighbourPID := sleeper(t)
-	sh.enter("dmutex run a -- " + script(t, "sleep 1; ("+orphan+" &); echo parent $PPID. >&2; sleep 600") + " | " + neighbour + "\n")
-	dmutex, pid, other := sh.pidAfter("parent "), orphanPID(), neighbourPID()
-	defer kill(other, syscall.SIGKILL)
-	kill(dmutex, syscall.SIGKILL)
-	await(t, "end of the orphan", func() bool { return !lives(t, pid) })
-	if !lives(t, other) {
+	sh := startShellWithFileLocks(t)
+	orphan, orphanPID := sleepCommand(t)
+	neighbour, neighbourPID := sleepCommand(t)
+	sh.typeKeys("dmutex run a -- " + writeBashScript(t, "sleep 1; ("+orphan+" &); echo parent $PPID. >&2; sleep 600") + " | " + neighbour + "\n")
+	dmutex, pid, other := sh.awaitPIDAfter("parent "), orphanPID(), neighbourPID()
+	defer signalPID(other, syscall.SIGKILL)
+	signalPID(dmutex, syscall.SIGKILL)
+	await(t, "end of the orphan", func() bool { return !isAlive(t, pid) })
+	if !isAlive(t, other) {
 		t.Error("the rest of the pipeline was killed")
 	}
 }
 
 func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	for name, rest := range map[string]string{"script": "", "pipeline": " | cat"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sh := shellWithLocks(t)
+			sh := startShellWithFileLocks(t)
 			// The handler may run after Ctrl-C has ended cat. A write to the pipe would then end the job with SIGPIPE.
 			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print STDERR "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
-			sh.enter(script(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
-			pid := sh.pidAfter("begun ")
+			sh.typeKeys(writeBashScript(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
+			pid := sh.awaitPIDAfter("begun ")
 			dmutex := parentOf(parentOf(pid))
 			await(t, "dmutex that has followed the job to its group", func() bool {
-				kill(dmutex, syscall.SIGWINCH)
-				return strings.Contains(sh.text(), "passed on")
+				signalPID(dmutex, syscall.SIGWINCH)
+				return strings.Contains(sh.screenText(), "passed on")
 			})
-			sh.enter(ctrlZ)
-			sh.shows("Stopped")
-			await(t, "stopped dmutex", func() bool { return stat(pid)[0] == "T" && stat(dmutex)[0] == "T" })
-			sh.enter("fg\n")
+			sh.typeKeys(ctrlZ)
+			sh.awaitText("Stopped")
+			await(t, "stopped dmutex", func() bool { return procStat(pid)[0] == "T" && procStat(dmutex)[0] == "T" })
+			sh.typeKeys("fg\n")
 			awaitContinued(t, pid)
-			sh.enter(ctrlC)
-			await(t, "end of dmutex", func() bool { return !lives(t, pid) && !lives(t, dmutex) })
-			sh.enter("echo do''ne\n")
-			await(t, "prompt", func() bool { return strings.Contains(sh.text(), "done") })
-			if strings.Contains(sh.text(), "went on") {
+			sh.typeKeys(ctrlC)
+			await(t, "end of dmutex", func() bool { return !isAlive(t, pid) && !isAlive(t, dmutex) })
+			sh.typeKeys("echo do''ne\n")
+			await(t, "prompt", func() bool { return strings.Contains(sh.screenText(), "done") })
+			if strings.Contains(sh.screenText(), "went on") {
 				t.Error("the script went on after Ctrl-C")
 			}
 		})
@@ -409,63 +411,63 @@ func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
 }
 
 func TestCtrlCThatTheCommandHandlesStopsItsSteps(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
-	sh := shellWithLocks(t)
-	step, stepPID := sleeper(t)
-	sh.enter("dmutex run a -- " + script(t, "trap 'exit 3' INT; timeout 600 "+step+" & wait") + "; echo co''de $?\n")
+	sh := startShellWithFileLocks(t)
+	step, stepPID := sleepCommand(t)
+	sh.typeKeys("dmutex run a -- " + writeBashScript(t, "trap 'exit 3' INT; timeout 600 "+step+" & wait") + "; echo co''de $?\n")
 	pid := stepPID()
-	sh.enter(ctrlC)
-	sh.shows("code 3")
-	if lives(t, pid) {
+	sh.typeKeys(ctrlC)
+	sh.awaitText("code 3")
+	if isAlive(t, pid) {
 		t.Error("the step runs without the lock")
 	}
 }
 
 func TestInnerLockEndsDuringCtrlZ(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	sh := shellWithLocks(t)
-	job, jobPID := sleeper(t)
-	sh.enter("dmutex run outer -- " + script(t, "dmutex run --backend redis://"+server(t).Addr+" --ttl 2s inner -- "+job+"; echo code $?") + "\n")
+	sh := startShellWithFileLocks(t)
+	job, jobPID := sleepCommand(t)
+	sh.typeKeys("dmutex run outer -- " + writeBashScript(t, "dmutex run --backend redis://"+startRedis(t).Addr+" --ttl 2s inner -- "+job+"; echo code $?") + "\n")
 	pid := jobPID()
-	sh.enter(ctrlZ)
-	sh.shows("Stopped")
-	await(t, "end of the inner job", func() bool { return !lives(t, pid) })
-	sh.enter("fg\n")
-	sh.shows("code 76")
+	sh.typeKeys(ctrlZ)
+	sh.awaitText("Stopped")
+	await(t, "end of the inner job", func() bool { return !isAlive(t, pid) })
+	sh.typeKeys("fg\n")
+	sh.awaitText("code 76")
 }
 
 // Programs such as top restore the screen at Ctrl-Z, and then stop themselves with SIGSTOP.
-func TestCommandThatHandlesCtrlZ(t *testing.T) {
+func TestCtrlZSuspendsACommandThatHandlesIt(t *testing.T) {
 	t.Parallel()
 	if _, err := exec.LookPath("perl"); err != nil {
 		t.Skip("not checked: there is no perl")
 	}
-	sh := shellWithLocks(t)
+	sh := startShellWithFileLocks(t)
 	const likeTop = `exec perl -E '$SIG{TSTP} = sub { kill STOP => $$; say "continued"; exit }; say "begun"; sleep 1 while 1'`
-	sh.enter("dmutex run a -- " + script(t, likeTop) + "\n")
-	sh.shows("begun")
-	sh.enter(ctrlZ)
-	sh.shows("Stopped")
-	sh.enter("fg\n")
-	sh.shows("continued")
+	sh.typeKeys("dmutex run a -- " + writeBashScript(t, likeTop) + "\n")
+	sh.awaitText("begun")
+	sh.typeKeys(ctrlZ)
+	sh.awaitText("Stopped")
+	sh.typeKeys("fg\n")
+	sh.awaitText("continued")
 }
 
 // Nothing would continue a dmutex that took a pause from outside for Ctrl-Z, and its lock would end.
-func TestPauseOfACommandThatHandlesCtrlZ(t *testing.T) {
+func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	t.Parallel()
-	sh := shellWithLocks(t)
+	sh := startShellWithFileLocks(t)
 	const paused = `trap : TSTP; (sleep 0.5; kill -STOP $$; sleep 0.5; kill -CONT $$) & wait; exit 7`
-	sh.enter("dmutex run a -- " + script(t, paused) + "; echo code $?\n")
-	sh.shows("code 7")
+	sh.typeKeys("dmutex run a -- " + writeBashScript(t, paused) + "; echo code $?\n")
+	sh.awaitText("code 7")
 }
 
 // The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run again.
-func TestCtrlZRightAfterFg(t *testing.T) {
-	long(t)
+func TestCtrlZWorksRightAfterFg(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	for name, line := range map[string]string{
 		"alone":              "dmutex run a -- %s",
@@ -475,33 +477,33 @@ func TestCtrlZRightAfterFg(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			sh := shellWithLocks(t)
-			sh.enter(fmt.Sprintf(line, `sh -c 'echo be''gun $$.; read x; echo it is $x'`) + "\n")
-			job := sh.pidAfter("begun ")
+			sh := startShellWithFileLocks(t)
+			sh.typeKeys(fmt.Sprintf(line, `sh -c 'echo be''gun $$.; read x; echo it is $x'`) + "\n")
+			job := sh.awaitPIDAfter("begun ")
 			awaitOwnGroups(t, job)
 			for range 5 {
-				sh.enter(ctrlZ)
-				sh.shows("Stopped")
-				sh.enter("fg\n")
+				sh.typeKeys(ctrlZ)
+				sh.awaitText("Stopped")
+				sh.typeKeys("fg\n")
 				awaitContinued(t, job)
 			}
-			sh.enter("bob\n")
-			sh.shows("it is bob")
+			sh.typeKeys("bob\n")
+			sh.awaitText("it is bob")
 		})
 	}
 }
 
 // No shell continues the job here, although its group has the terminal.
 func TestSignalsToDmutexPauseAJobInAPipeline(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
-	sh := shellWithLocks(t)
-	sh.enter("dmutex run a -- sh -c 'echo be''gun $$.; read x; echo it is $x' | cat\n")
-	job := sh.pidAfter("begun ")
+	sh := startShellWithFileLocks(t)
+	sh.typeKeys("dmutex run a -- sh -c 'echo be''gun $$.; read x; echo it is $x' | cat\n")
+	job := sh.awaitPIDAfter("begun ")
 	dmutex := parentOf(job)
-	kill(dmutex, syscall.SIGTSTP)
-	await(t, "stopped job and dmutex", func() bool { return stat(job)[0] == "T" && stat(dmutex)[0] == "T" })
-	kill(dmutex, syscall.SIGCONT)
-	sh.enter("bob\n")
-	sh.shows("it is bob")
+	signalPID(dmutex, syscall.SIGTSTP)
+	await(t, "stopped job and dmutex", func() bool { return procStat(job)[0] == "T" && procStat(dmutex)[0] == "T" })
+	signalPID(dmutex, syscall.SIGCONT)
+	sh.typeKeys("bob\n")
+	sh.awaitText("it is bob")
 }

@@ -9,11 +9,11 @@ import (
 	"testing"
 )
 
-// stranger is a user who is not in /etc/passwd.
-const stranger = 54321
+// strangerUID is a user who is not in /etc/passwd.
+const strangerUID = 54321
 
 func asStranger(capabilities ...uintptr) *syscall.SysProcAttr {
-	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: stranger, Gid: stranger}, AmbientCaps: capabilities}
+	return &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: strangerUID, Gid: strangerUID}, AmbientCaps: capabilities}
 }
 
 // publicFolder returns a folder that all users can enter, with a copy of dmutex in it.
@@ -27,7 +27,7 @@ func publicFolder(t *testing.T) string {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	if out, err := shellCommand("cp " + program + " " + dir + " && chmod -R 755 " + dir).CombinedOutput(); err != nil {
+	if out, err := shellCommand("cp " + dmutexPath + " " + dir + " && chmod -R 755 " + dir).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	return dir
@@ -38,17 +38,17 @@ func startAsStranger(t *testing.T, dir string, env []string, args ...string) *pr
 	p := &process{Cmd: exec.Command(dir+"/dmutex", args...), t: t}
 	p.SysProcAttr = asStranger()
 	p.Env, p.Dir = append(env, "PATH=/usr/bin:/bin"), dir
-	p.begin()
+	p.mustStart()
 	return p
 }
 
 // As with sudo, the job becomes a user whom dmutex may not signal.
 func TestJobOfAnotherUserIsNeverSaidToBeStopped(t *testing.T) {
-	long(t)
-	if ranApart(t) {
+	skipIfShort(t)
+	if ranInSubprocess(t) {
 		return
 	}
-	dir, s := publicFolder(t), server(t)
+	dir, s := publicFolder(t), startRedis(t)
 	setpriv, err := exec.LookPath("setpriv")
 	if err != nil {
 		t.Skip("not checked: a job that changes its user, for want of setpriv")
@@ -59,21 +59,21 @@ func TestJobOfAnotherUserIsNeverSaidToBeStopped(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := &process{t: t}
-	p.Cmd = exec.Command(dir+"/dmutex", run(at(s), "--ttl", "2s", "a", "--", setpriv, "--reuid", itoa(stranger+1), "sh", "-c", "echo $$ >"+file+"; exec sleep 600")...)
+	p.Cmd = exec.Command(dir+"/dmutex", runArgs(backendFlags(s), "--ttl", "2s", "a", "--", setpriv, "--reuid", itoa(strangerUID+1), "sh", "-c", "echo $$ >"+file+"; exec sleep 600")...)
 	p.Env, p.SysProcAttr = []string{"PATH=/usr/bin:/bin"}, asStranger(capSetuid)
-	p.begin()
+	p.mustStart()
 	pid := awaitFile(t, file)
-	defer kill(pid, syscall.SIGKILL)
+	defer signalPID(pid, syscall.SIGKILL)
 	s.Wipe()
 	await(t, "warning", func() bool { return strings.Contains(p.stderr.String(), "can't stop process "+pid) })
-	kill(pid, syscall.SIGKILL)
-	p.want(76, "could not be stopped, and may have run without the lock")
+	signalPID(pid, syscall.SIGKILL)
+	p.wantExit(76, "could not be stopped, and may have run without the lock")
 	if strings.Contains(p.stderr.String(), "was stopped") {
 		t.Errorf("it said %q", &p.stderr)
 	}
 }
 
-func mustRun(t *testing.T, script string) {
+func mustRunScript(t *testing.T, script string) {
 	t.Helper()
 	if out, err := shellCommand(script).CombinedOutput(); err != nil {
 		t.Fatalf("%s: %v: %s", script, err, out)
@@ -81,39 +81,39 @@ func mustRun(t *testing.T, script string) {
 }
 
 func TestUsersShareAFolder(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	dir := publicFolder(t)
 	for name, setup := range map[string]string{"sticky": "chmod 1777", "group": "chmod 770"} {
 		folder := dir + "/" + name
-		mustRun(t, "mkdir "+folder+" && chgrp "+itoa(stranger)+" "+folder+" && "+setup+" "+folder)
-		mustRun(t, "umask 077; "+program+" run --backend file://"+folder+" a -- true")
-		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").want(0, "")
+		mustRunScript(t, "mkdir "+folder+" && chgrp "+itoa(strangerUID)+" "+folder+" && "+setup+" "+folder)
+		mustRunScript(t, "umask 077; "+dmutexPath+" run --backend file://"+folder+" a -- true")
+		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
 
-		mustRun(t, "chmod 644 "+folder+"/*") // as an older version has created it
-		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").want(69, "use chmod")
-		startAsStranger(t, dir, nil, "status", "--backend", "file://"+folder, "a").want(0, "")
+		mustRunScript(t, "chmod 644 "+folder+"/*") // as an older version has created it
+		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
+		startAsStranger(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
 	}
 }
 
-func TestConfigOfAUserWhoIsNotInPasswd(t *testing.T) {
-	long(t)
+func TestUserNotInPasswdReadsConfigFromHOME(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	dir := publicFolder(t)
-	mustRun(t, "cd "+dir+" && mkdir .config && echo backend = file://$PWD/locks >.config/dmutex.conf && chown -R "+itoa(stranger)+" .")
-	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").want(0, "")
+	mustRunScript(t, "cd "+dir+" && mkdir .config && echo backend = file://$PWD/locks >.config/dmutex.conf && chown -R "+itoa(strangerUID)+" .")
+	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(0, "")
 	if _, err := os.Stat(dir + "/locks"); err != nil {
 		t.Error(err)
 	}
 	p := startAsStranger(t, dir, nil, "status", "a")
-	if p.code(); !strings.Contains(p.stderr.String(), "can't look for ~/.config/dmutex.conf") {
+	if p.awaitExitCode(); !strings.Contains(p.stderr.String(), "can't look for ~/.config/dmutex.conf") {
 		t.Errorf("without a home folder it said %q", &p.stderr)
 	}
-	mustRun(t, "ln -sf missing "+dir+"/.config/dmutex.conf")
-	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").want(64, ".config/dmutex.conf: no such file")
+	mustRunScript(t, "ln -sf missing "+dir+"/.config/dmutex.conf")
+	startAsStranger(t, dir, []string{"HOME=" + dir}, "run", "a", "--", "true").wantExit(64, ".config/dmutex.conf: no such file")
 }
 
-func TestSecretOnAReadOnlyMount(t *testing.T) {
+func TestWorldReadablePasswordIsAllowedOnAReadOnlyMount(t *testing.T) {
 	t.Parallel()
 	config := writeConfig(t, "backend = file://"+t.TempDir()+"\npassword = secret\n", 0o644)
 	mounted := func(command string) ([]byte, error) {
@@ -123,8 +123,8 @@ func TestSecretOnAReadOnlyMount(t *testing.T) {
 	if out, err := mounted("true"); err != nil {
 		t.Skipf("not checked: a read-only mount, since unshare says %v: %s", err, out)
 	}
-	start(t, "run", "--config", config, "a", "--", "true").want(64, "everybody can read it")
-	if out, err := mounted(program + " run --config " + config + " a -- true"); err != nil {
+	startDmutex(t, "run", "--config", config, "a", "--", "true").wantExit(64, "everybody can read it")
+	if out, err := mounted(dmutexPath + " run --config " + config + " a -- true"); err != nil {
 		t.Errorf("%v: %s", err, out)
 	}
 }

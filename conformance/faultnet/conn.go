@@ -15,12 +15,12 @@ type conn struct {
 	client *net.TCPConn
 	server net.Conn
 
-	answered chan struct{} // has a value if the server has sent something since the last chunk
-	ended    chan struct{} // closed when the server has ended the connection
+	answered     chan struct{} // has a value if the server has sent something since the last chunk
+	serverClosed chan struct{} // closed when the server has ended the connection
 
 	// These are guarded by link.mu.
-	asked bool // the server was sent something since its last answer
-	muted bool // nothing more reaches the client
+	answerDue bool // the server was sent something since its last answer
+	muted     bool // nothing more reaches the client
 }
 
 // chunk is what one read has returned of the client's requests.
@@ -32,14 +32,14 @@ type chunk struct {
 const bufferSize = 64 << 10
 
 // serve carries a client's connection until both sides have ended it.
-func (l *Link) serve(client *net.TCPConn, to server) {
-	defer reset(client)
+func (l *Link) serve(client *net.TCPConn, to serverAddr) {
+	defer resetConn(client)
 	remote, err := new(net.Dialer).DialContext(l.ctx, to.network, to.address)
 	if err != nil {
 		return
 	}
 	defer remote.Close()
-	c := &conn{link: l, client: client, server: remote, answered: make(chan struct{}, 1), ended: make(chan struct{})}
+	c := &conn{link: l, client: client, server: remote, answered: make(chan struct{}, 1), serverClosed: make(chan struct{})}
 	l.mu.Lock()
 	if l.disconnected || l.ctx.Err() != nil {
 		l.mu.Unlock()
@@ -49,8 +49,8 @@ func (l *Link) serve(client *net.TCPConn, to server) {
 	l.mu.Unlock()
 
 	var wg sync.WaitGroup
-	wg.Go(c.carryRequests)
-	c.carryAnswers()
+	wg.Go(c.forwardRequests)
+	c.forwardAnswers()
 	wg.Wait()
 
 	l.mu.Lock()
@@ -58,13 +58,13 @@ func (l *Link) serve(client *net.TCPConn, to server) {
 	delete(l.conns, c)
 }
 
-// reset ends a connection as a failure does.
-func reset(c *net.TCPConn) {
+// resetConn ends a connection as a failure does.
+func resetConn(c *net.TCPConn) {
 	c.SetLinger(0)
 	c.Close()
 }
 
-func (c *conn) carryRequests() {
+func (c *conn) forwardRequests() {
 	buf := make([]byte, bufferSize)
 	for {
 		n, err := c.client.Read(buf)
@@ -74,7 +74,7 @@ func (c *conn) carryRequests() {
 		}
 		pass, s := c.link.admit(next)
 		if s != nil {
-			c.keepBack(next.data, s)
+			c.delayRequest(next.data, s)
 			return
 		}
 		if pass {
@@ -88,24 +88,24 @@ func (c *conn) carryRequests() {
 
 // admit decides whether a chunk passes now, or begins a stray request. Otherwise it is dropped or
 // held.
-func (l *Link) admit(next chunk) (pass bool, s *stray) {
+func (l *Link) admit(next chunk) (pass bool, s *delayedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	due := slices.IndexFunc(l.delays, func(s *stray) bool { return s.answers == 0 && !s.hit })
+	due := slices.IndexFunc(l.delays, func(s *delayedRequest) bool { return s.answersToPass == 0 && !s.triggered })
 	switch {
 	case l.isCut():
 		return false, nil
 	case due >= 0 && next.data != nil:
-		l.delays[due].hit, next.conn.muted = true, true
+		l.delays[due].triggered, next.conn.muted = true, true
 		return false, l.delays[due]
-	case l.holds > 0:
-		l.held = append(l.held, next)
+	case l.activeHolds > 0:
+		l.heldChunks = append(l.heldChunks, next)
 		return false, nil
 	}
 	return true, nil
 }
 
-// send passes a chunk to the server. If that fails, carryAnswers notices it too.
+// send passes a chunk to the server. If that fails, forwardAnswers notices it too.
 func (k chunk) send() {
 	c := k.conn
 	if k.data == nil {
@@ -115,7 +115,7 @@ func (k chunk) send() {
 		return
 	}
 	c.link.mu.Lock()
-	c.asked = true
+	c.answerDue = true
 	c.link.mu.Unlock()
 	select {
 	case <-c.answered:
@@ -125,44 +125,44 @@ func (k chunk) send() {
 }
 
 const (
-	// restOfRequest is how long a client has to write the rest of a stray request.
-	restOfRequest = 20 * time.Millisecond
+	// restOfRequestTimeout is how long a client has to write the rest of a stray request.
+	restOfRequestTimeout = 20 * time.Millisecond
 
-	// strayAnswer is how long the server has to answer a stray request, and after that to end the
+	// delayedAnswerTimeout is how long the server has to answer a stray request, and after that to end the
 	// connection. Some servers drop the request of a client that has hung up.
-	strayAnswer = 2 * time.Second
+	delayedAnswerTimeout = 2 * time.Second
 )
 
-// keepBack resets the client's connection, and sends the server the request when s says so.
-func (c *conn) keepBack(request []byte, s *stray) {
+// delayRequest resets the client's connection, and sends the server the request when s says so.
+func (c *conn) delayRequest(request []byte, s *delayedRequest) {
 	defer close(s.arrived)
-	c.client.SetReadDeadline(time.Now().Add(restOfRequest))
+	c.client.SetReadDeadline(time.Now().Add(restOfRequestTimeout))
 	rest, _ := io.ReadAll(c.client)
-	reset(c.client)
+	resetConn(c.client)
 	select {
 	case <-s.send:
 	case <-c.link.ctx.Done():
 		return
 	}
 	chunk{c, append(request, rest...)}.send()
-	c.awaitAnswer(strayAnswer)
+	c.awaitAnswer(delayedAnswerTimeout)
 	chunk{conn: c}.send()
 	select {
-	case <-c.ended:
-	case <-time.After(strayAnswer):
+	case <-c.serverClosed:
+	case <-time.After(delayedAnswerTimeout):
 	}
 }
 
 func (c *conn) awaitAnswer(limit time.Duration) {
 	select {
 	case <-c.answered:
-	case <-c.ended:
+	case <-c.serverClosed:
 	case <-time.After(limit):
 	}
 }
 
-func (c *conn) carryAnswers() {
-	defer close(c.ended)
+func (c *conn) forwardAnswers() {
+	defer close(c.serverClosed)
 	buf := make([]byte, bufferSize)
 	for {
 		n, err := c.server.Read(buf)
@@ -178,7 +178,7 @@ func (c *conn) carryAnswers() {
 			}
 		}
 		if pass && n > 0 {
-			c.client.Write(buf[:n]) // if the client has hung up, carryRequests tells the server
+			c.client.Write(buf[:n]) // if the client has hung up, forwardRequests tells the server
 		}
 		if err != nil {
 			if pass {
@@ -198,30 +198,30 @@ func (c *conn) receive(data bool) (pass bool, wait time.Duration) {
 	if c.muted || l.isCut() {
 		return false, 0
 	}
-	if !c.asked || !data { // the rest of an answer, a greeting or a notification
+	if !c.answerDue || !data { // the rest of an answer, a greeting or a notification
 		return true, 0
 	}
-	c.asked = false
-	if l.cut != nil && l.cut.springs() {
+	c.answerDue = false
+	if l.cut != nil && l.cut.countAnswer() {
 		return false, 0
 	}
-	if slices.ContainsFunc(l.losses, (*trap).springs) {
+	if slices.ContainsFunc(l.replyLosses, (*pendingFault).countAnswer) {
 		c.muted = true
-		reset(c.client)
+		resetConn(c.client)
 		return false, 0
 	}
 	for _, s := range l.delays {
-		s.answers = max(0, s.answers-1)
+		s.answersToPass = max(0, s.answersToPass-1)
 	}
 	return true, l.slowBy
 }
 
-// springs counts an answer, and reports whether it is the one that the trap has waited for.
-func (t *trap) springs() bool {
-	if t.answers > 0 || t.hit {
-		t.answers = max(0, t.answers-1)
+// countAnswer counts an answer, and reports whether it is the one that the trap has waited for.
+func (t *pendingFault) countAnswer() bool {
+	if t.answersToPass > 0 || t.triggered {
+		t.answersToPass = max(0, t.answersToPass-1)
 		return false
 	}
-	t.hit = true
+	t.triggered = true
 	return true
 }

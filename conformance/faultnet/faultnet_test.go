@@ -16,18 +16,18 @@ import (
 	"github.com/distmutex/distmutex/conformance/faultnet"
 )
 
-// echo is a server that greets, and then answers each line with itself.
-type echo struct {
+// echoServer is a server that greets, and then answers each line with itself.
+type echoServer struct {
 	addr    string
 	arrived chan string // each line, and "EOF" when a client hangs up
 }
 
-func newEcho(t *testing.T) *echo {
+func newEchoServer(t *testing.T) *echoServer {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &echo{listener.Addr().String(), make(chan string, 100)}
+	e := &echoServer{listener.Addr().String(), make(chan string, 100)}
 	var wg sync.WaitGroup
 	t.Cleanup(func() { listener.Close(); wg.Wait() })
 	wg.Go(func() {
@@ -45,8 +45,8 @@ func newEcho(t *testing.T) *echo {
 	return e
 }
 
-// saw expects that exactly these lines have arrived since the last call.
-func (e *echo) saw(t *testing.T, want ...string) {
+// wantReceived expects that exactly these lines have arrived since the last call.
+func (e *echoServer) wantReceived(t *testing.T, want ...string) {
 	t.Helper()
 	var got []string
 	for len(got) < len(want) || len(e.arrived) > 0 {
@@ -69,7 +69,7 @@ type client struct {
 }
 
 type rig struct {
-	*echo
+	*echoServer
 	conformance.Harness
 	t *testing.T
 	b backend.Backend
@@ -77,7 +77,7 @@ type rig struct {
 
 func newRig(t *testing.T) *rig {
 	t.Parallel()
-	r := &rig{echo: newEcho(t), t: t}
+	r := &rig{echoServer: newEchoServer(t), t: t}
 	r.Harness = faultnet.Harness(func(_ testing.TB, link *faultnet.Link) backend.Backend { return &client{link: link} })
 	r.b = r.New(t)
 	return r
@@ -98,7 +98,7 @@ func (r *rig) dial(b backend.Backend) connection {
 	}
 	r.t.Cleanup(func() { c.Close() })
 	conn := connection{c, r.t, bufio.NewReader(c)}
-	conn.gets("hello")
+	conn.wantLine("hello")
 	return conn
 }
 
@@ -112,21 +112,21 @@ func (c connection) read(limit time.Duration) (string, error) {
 	return c.in.ReadString('\n')
 }
 
-func (c connection) gets(want string) {
+func (c connection) wantLine(want string) {
 	c.t.Helper()
 	if got, err := c.read(time.Minute); got != want+"\n" {
 		c.t.Fatalf("got %q, %v; want %q", got, err, want)
 	}
 }
 
-func (c connection) breaks() {
+func (c connection) wantBroken() {
 	c.t.Helper()
 	if got, err := c.read(time.Minute); err == nil || errors.Is(err, os.ErrDeadlineExceeded) {
 		c.t.Fatalf("got %q, %v; want a broken connection", got, err)
 	}
 }
 
-func (c connection) isSilent() {
+func (c connection) wantSilence() {
 	c.t.Helper()
 	if got, err := c.read(200 * time.Millisecond); !errors.Is(err, os.ErrDeadlineExceeded) {
 		c.t.Fatalf("got %q, %v; want silence", got, err)
@@ -137,10 +137,10 @@ func TestLoseReplyAfterLosesOnlyThatReply(t *testing.T) {
 	r := newRig(t)
 	lost := r.Faults.LoseReplyAfter(t, r.b, 1)
 	c := r.dial(r.b) // a greeting is no answer
-	c.send("a").gets("a")
-	c.send("b").breaks()
-	r.saw(t, "a", "b", "EOF")
-	r.dial(r.b).send("c").gets("c")
+	c.send("a").wantLine("a")
+	c.send("b").wantBroken()
+	r.wantReceived(t, "a", "b", "EOF")
+	r.dial(r.b).send("c").wantLine("c")
 	if !lost() {
 		t.Error("no reply is reported as lost")
 	}
@@ -152,33 +152,33 @@ func TestFaultsThatHitNothingSaySoAndEnd(t *testing.T) {
 	if r.Faults.LoseReply(t, r.b, backend.Lease{})() || r.Faults.Delay(t, r.b, backend.Lease{})() {
 		t.Error("a fault is reported without a request")
 	}
-	c.send("a").gets("a")
+	c.send("a").wantLine("a")
 }
 
 func TestDelayAfterLetsLaterRequestsOvertake(t *testing.T) {
 	r := newRig(t)
 	deliver := r.Faults.DelayAfter(t, r.b, 1)
 	c := r.dial(r.b)
-	c.send("a").gets("a")
-	c.send("late").breaks()
-	r.dial(r.b).send("b").gets("b")
-	r.saw(t, "a", "b")
+	c.send("a").wantLine("a")
+	c.send("late").wantBroken()
+	r.dial(r.b).send("b").wantLine("b")
+	r.wantReceived(t, "a", "b")
 	if !deliver() {
 		t.Error("no request is reported as late")
 	}
-	r.saw(t, "late", "EOF")
+	r.wantReceived(t, "late", "EOF")
 }
 
 func TestHoldDeliversWhatAClientLeftBehind(t *testing.T) {
 	r := newRig(t)
 	c := r.dial(r.b)
 	deliver := r.Faults.Hold(t, backend.Wrap(r.b, backend.Prefix("a layer")))
-	c.send("held").isSilent()
+	c.send("held").wantSilence()
 	c.Close()
-	r.dial(r.Peer(t, r.b)).send("peer").gets("peer")
-	r.saw(t, "peer")
+	r.dial(r.Peer(t, r.b)).send("peer").wantLine("peer")
+	r.wantReceived(t, "peer")
 	deliver()
-	r.saw(t, "held", "EOF")
+	r.wantReceived(t, "held", "EOF")
 }
 
 func TestPauseHoldsEveryClientAndOutlastsAHold(t *testing.T) {
@@ -186,52 +186,52 @@ func TestPauseHoldsEveryClientAndOutlastsAHold(t *testing.T) {
 	c, peer := r.dial(r.b), r.dial(r.Peer(t, r.b))
 	deliver, resume := r.Faults.Hold(t, r.b), r.Faults.Pause(t, r.b)
 	c.send("a")
-	peer.send("b").isSilent()
+	peer.send("b").wantSilence()
 	deliver()
-	c.isSilent()
-	r.saw(t)
+	c.wantSilence()
+	r.wantReceived(t)
 	resume()
-	c.gets("a")
-	peer.gets("b")
+	c.wantLine("a")
+	peer.wantLine("b")
 }
 
 func TestCutOffTellsNeitherSide(t *testing.T) {
 	r := newRig(t)
 	c, cut := r.dial(r.b), r.Faults.CutOff(t, r.b, 1)
-	c.send("a").gets("a")
+	c.send("a").wantLine("a")
 	if cut() {
 		t.Error("cut off before an answer was kept back")
 	}
 	c.send("b")
-	r.saw(t, "a", "b")
+	r.wantReceived(t, "a", "b")
 	for !cut() {
 		time.Sleep(time.Millisecond)
 	}
-	c.send("c").isSilent()
+	c.send("c").wantSilence()
 	c.Close()
 	time.Sleep(100 * time.Millisecond)
-	r.saw(t)
+	r.wantReceived(t)
 }
 
 func TestSlowDelaysAnswers(t *testing.T) {
 	r := newRig(t)
 	c, restore := r.dial(r.b), r.Faults.Slow(t, r.b, time.Hour)
 	c.send("a")
-	r.saw(t, "a")
-	c.isSilent()
+	r.wantReceived(t, "a")
+	c.wantSilence()
 	restore()
-	r.dial(r.b).send("b").gets("b")
+	r.dial(r.b).send("b").wantLine("b")
 }
 
 func TestDisconnectBreaksOldAndNewConnections(t *testing.T) {
 	r := newRig(t)
 	c := r.dial(r.b)
 	reconnect := r.Faults.Disconnect(t, r.b)
-	c.breaks()
+	c.wantBroken()
 	if next, err := net.Dial("tcp", r.b.(*client).link.Proxy(r.addr)); err == nil {
 		defer next.Close()
-		connection{next, t, bufio.NewReader(next)}.breaks()
+		connection{next, t, bufio.NewReader(next)}.wantBroken()
 	}
 	reconnect()
-	r.dial(r.b).send("a").gets("a")
+	r.dial(r.b).send("a").wantLine("a")
 }

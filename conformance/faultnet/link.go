@@ -18,36 +18,36 @@ type Link struct {
 	wg     sync.WaitGroup
 
 	mu      sync.Mutex
-	proxies map[server]net.Listener
+	proxies map[serverAddr]net.Listener
 	conns   map[*conn]bool
 
-	holds        int     // Holds and Pauses in effect
-	held         []chunk // what they have kept back, in order
-	losses       []*trap
-	delays       []*stray
-	cut          *trap
+	activeHolds  int     // Holds and Pauses in effect
+	heldChunks   []chunk // what they have kept back, in order
+	replyLosses  []*pendingFault
+	delays       []*delayedRequest
+	cut          *pendingFault
 	slowBy       time.Duration
 	disconnected bool
 }
 
-// server is where a proxy leads.
-type server struct{ network, address string }
+// serverAddr is where a proxy leads.
+type serverAddr struct{ network, address string }
 
-// trap is a fault that waits until the client has had a number of answers.
-type trap struct {
-	answers int  // still to pass
-	hit     bool // the fault has happened
+// pendingFault is a fault that waits until the client has had a number of answers.
+type pendingFault struct {
+	answersToPass int  // still to pass
+	triggered     bool // the fault has happened
 }
 
-// stray is a request that is kept back while later ones pass.
-type stray struct {
-	trap
+// delayedRequest is a request that is kept back while later ones pass.
+type delayedRequest struct {
+	pendingFault
 	send    chan struct{} // closed when the request may arrive
 	arrived chan struct{} // closed when the server has dealt with it
 }
 
 func newLink(t testing.TB) *Link {
-	l := &Link{t: t, proxies: make(map[server]net.Listener), conns: make(map[*conn]bool)}
+	l := &Link{t: t, proxies: make(map[serverAddr]net.Listener), conns: make(map[*conn]bool)}
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	return l
 }
@@ -56,7 +56,7 @@ func newLink(t testing.TB) *Link {
 // function. The network may be "unix" too. A server that can't be reached shows as a connection
 // that is reset.
 func (l *Link) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
-	proxy, err := l.proxy(server{network, address})
+	proxy, err := l.proxy(serverAddr{network, address})
 	if err != nil {
 		return nil, err
 	}
@@ -67,14 +67,14 @@ func (l *Link) DialContext(ctx context.Context, network, address string) (net.Co
 // client library that takes only an address or a URL. It fails the test if it can't listen.
 func (l *Link) Proxy(address string) string {
 	l.t.Helper()
-	proxy, err := l.proxy(server{"tcp", address})
+	proxy, err := l.proxy(serverAddr{"tcp", address})
 	if err != nil {
 		l.t.Fatalf("faultnet: no proxy for %s: %v", address, err)
 	}
 	return proxy
 }
 
-func (l *Link) proxy(to server) (string, error) {
+func (l *Link) proxy(to serverAddr) (string, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ctx.Err() != nil {
@@ -114,7 +114,7 @@ func (l *Link) close() {
 // resetAll breaks every connection. l.mu is held.
 func (l *Link) resetAll() {
 	for c := range l.conns {
-		reset(c.client)
+		resetConn(c.client)
 		c.server.Close()
 	}
 }
@@ -122,25 +122,25 @@ func (l *Link) resetAll() {
 func (l *Link) loseReply(answers int) (lost func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	loss := &trap{answers: answers}
-	l.losses = append(l.losses, loss)
+	loss := &pendingFault{answersToPass: answers}
+	l.replyLosses = append(l.replyLosses, loss)
 	return func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.losses = slices.DeleteFunc(l.losses, func(t *trap) bool { return t == loss })
-		return loss.hit
+		l.replyLosses = slices.DeleteFunc(l.replyLosses, func(t *pendingFault) bool { return t == loss })
+		return loss.triggered
 	}
 }
 
 func (l *Link) delay(answers int) (deliver func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	s := &stray{trap{answers: answers}, make(chan struct{}), make(chan struct{})}
+	s := &delayedRequest{pendingFault{answersToPass: answers}, make(chan struct{}), make(chan struct{})}
 	l.delays = append(l.delays, s)
 	return sync.OnceValue(func() bool {
 		l.mu.Lock()
-		l.delays = slices.DeleteFunc(l.delays, func(other *stray) bool { return other == s })
-		hit := s.hit
+		l.delays = slices.DeleteFunc(l.delays, func(other *delayedRequest) bool { return other == s })
+		hit := s.triggered
 		l.mu.Unlock()
 		close(s.send)
 		if hit {
@@ -153,17 +153,17 @@ func (l *Link) delay(answers int) (deliver func() bool) {
 func (l *Link) cutOff(answers int) (cut func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	t := &trap{answers: answers}
+	t := &pendingFault{answersToPass: answers}
 	l.cut = t
 	return func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		return t.hit
+		return t.triggered
 	}
 }
 
 // isCut reports whether the client is cut off. l.mu is held.
-func (l *Link) isCut() bool { return l.cut != nil && l.cut.hit }
+func (l *Link) isCut() bool { return l.cut != nil && l.cut.triggered }
 
 // endCutOff breaks the connections of a client that was cut off, so that it can close.
 func (l *Link) endCutOff() {
@@ -197,12 +197,12 @@ func (l *Link) disconnect() (reconnect func()) {
 func (l *Link) hold() (deliver func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.holds++
+	l.activeHolds++
 	return sync.OnceFunc(func() {
 		var last chunk
 		for next, ok := l.nextHeld(); ok; next, ok = l.nextHeld() {
 			if last.data != nil && last.conn != next.conn {
-				last.conn.awaitAnswer(headStart) // only an answer shows that it has arrived
+				last.conn.awaitAnswer(maxHeadStart) // only an answer shows that it has arrived
 			}
 			next.send()
 			last = next
@@ -210,19 +210,19 @@ func (l *Link) hold() (deliver func()) {
 	})
 }
 
-// headStart is how long a request that gets no answer is ahead of the next on another connection.
-const headStart = 50 * time.Millisecond
+// maxHeadStart is how long a request that gets no answer is ahead of the next on another connection.
+const maxHeadStart = 50 * time.Millisecond
 
 // nextHeld returns the next chunk that the last hold has to deliver. If there is none, it ends the
 // hold: until then new chunks queue behind the old ones.
 func (l *Link) nextHeld() (chunk, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.holds > 1 || len(l.held) == 0 {
-		l.holds--
+	if l.activeHolds > 1 || len(l.heldChunks) == 0 {
+		l.activeHolds--
 		return chunk{}, false
 	}
-	next := l.held[0]
-	l.held = l.held[1:]
+	next := l.heldChunks[0]
+	l.heldChunks = l.heldChunks[1:]
 	return next, true
 }

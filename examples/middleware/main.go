@@ -45,17 +45,17 @@ func main() {
 // run locks on the servers, or in memory if there are none.
 func run(ctx context.Context, out io.Writer, servers string, isNew bool) (err error) {
 	if servers == "" {
-		return show(ctx, out, memory.New(nil))
+		return showLayers(ctx, out, memory.New(nil))
 	}
 	b, closeAll, err := hosts.Open(ctx, servers, isNew)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeAll(ctx)) }()
-	return show(ctx, out, b)
+	return showLayers(ctx, out, b)
 }
 
-func show(ctx context.Context, out io.Writer, b backend.Backend) error {
+func showLayers(ctx context.Context, out io.Writer, b backend.Backend) error {
 	spans := tracetest.NewSpanRecorder() // a real program has an exporter instead
 	provider := sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(spans))
 	tel, err := telemetry.New(&telemetry.Options{TracerProvider: provider})

@@ -11,7 +11,7 @@ import (
 )
 
 // The output without the times. OWN stands for the token of the backend that the flags choose.
-const story = `1. Retry and telemetry, over a backend that has its own tokens
+const wantOutput = `1. Retry and telemetry, over a backend that has its own tokens
    network: loses the store's first reply
    holder:  writes the report with token OWN
    span:    acquire lock: ok, token OWN
@@ -32,16 +32,16 @@ const story = `1. Retry and telemetry, over a backend that has its own tokens
 `
 
 func TestEachLayerActsInMemory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) { checkStory(t, "") })
+	synctest.Test(t, func(t *testing.T) { checkOutput(t, "") })
 }
 
 func TestEachLayerActsOnAQuorum(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		checkStory(t, strings.Join(redistest.Addrs(redistest.Start(t, f, 3)), ","))
+		checkOutput(t, strings.Join(redistest.Addrs(redistest.Start(t, f, 3)), ","))
 	})
 }
 
-func checkStory(t *testing.T, servers string) {
+func checkOutput(t *testing.T, servers string) {
 	t.Helper()
 	var out bytes.Buffer
 	if err := run(t.Context(), &out, servers, true); err != nil {
@@ -52,7 +52,7 @@ func checkStory(t *testing.T, servers string) {
 		t.Fatalf("no holder has a token:\n%s", &out)
 	}
 	got := regexp.MustCompile(` +[\d.]+ ms  `).ReplaceAllString(out.String(), ": ")
-	if want := strings.ReplaceAll(story, "OWN", own[1]); got != want {
+	if want := strings.ReplaceAll(wantOutput, "OWN", own[1]); got != want {
 		t.Errorf("got\n%swant\n%s", got, want)
 	}
 }

@@ -21,15 +21,15 @@ func printSpans(out io.Writer, spans []sdktrace.ReadOnlySpan) {
 				continue
 			}
 			ms := span.EndTime().Sub(span.StartTime()).Seconds() * 1000
-			fmt.Fprintf(out, "   span:    %-18s %6.1f ms  %s\n", indent+span.Name(), ms, result(span))
+			fmt.Fprintf(out, "   span:    %-18s %6.1f ms  %s\n", indent+span.Name(), ms, spanResult(span))
 			printChildren(span.SpanContext().SpanID(), indent+"  ")
 		}
 	}
 	printChildren(trace.SpanID{}, "")
 }
 
-// result returns the error of a span that has failed, and otherwise its outcome and token.
-func result(span sdktrace.ReadOnlySpan) string {
+// spanResult returns the error of a span that has failed, and otherwise its outcome and token.
+func spanResult(span sdktrace.ReadOnlySpan) string {
 	if status := span.Status(); status.Code == codes.Error {
 		return "failed: " + status.Description
 	}

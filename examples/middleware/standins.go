@@ -28,22 +28,22 @@ func loseFirstReply(out io.Writer) backend.Middleware {
 	})
 }
 
-// tokenless stands in for a backend without tokens, such as Redis with Options.Plain. It keeps its
+// tokenlessBackend stands in for a backend without tokens, such as Redis with Options.Plain. It keeps its
 // locks in memory, and drops their tokens.
-type tokenless struct{ store *memory.Backend }
+type tokenlessBackend struct{ store *memory.Backend }
 
-func newTokenless() backend.Backend { return tokenless{memory.New(nil)} }
+func newTokenless() backend.Backend { return tokenlessBackend{memory.New(nil)} }
 
-func (b tokenless) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b tokenlessBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := b.store.Acquire(ctx, want)
 	got.Token, got.First = 0, 0
 	return got, err
 }
 
-func (b tokenless) Renew(ctx context.Context, held backend.Lease) error {
+func (b tokenlessBackend) Renew(ctx context.Context, held backend.Lease) error {
 	return b.store.Renew(ctx, held)
 }
 
-func (b tokenless) Release(ctx context.Context, held backend.Lease) error {
+func (b tokenlessBackend) Release(ctx context.Context, held backend.Lease) error {
 	return b.store.Release(ctx, held)
 }

@@ -27,7 +27,7 @@ func accept(ctx context.Context, h *hosts.Host, order string) error {
 			return err
 		}
 		h.Say("accepts %s", order)
-		return send(order, string(text))
+		return sendMessage(order, string(text))
 	})
 }
 
@@ -38,5 +38,5 @@ func ship(ctx context.Context, h *hosts.Host, message string) error {
 		return err
 	}
 	h.Say("ships %s with token %d", lock.Key(), lock.Token())
-	return errors.Join(book(lock.Key()), lock.Unlock(ctx))
+	return errors.Join(recordShipped(lock.Key()), lock.Unlock(ctx))
 }

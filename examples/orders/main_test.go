@@ -19,7 +19,7 @@ func TestEachOrderIsShippedOnce(t *testing.T) {
 		if err := hosts.Play(t.Context(), &out, serve, nil); err != nil {
 			t.Error(err)
 		}
-		all, err := os.ReadFile(shipped())
+		all, err := os.ReadFile(shippedFile())
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -10,21 +10,21 @@ import (
 )
 
 // The hosts of this machine share a list of the orders that were shipped, and a folder of messages.
-func shipped() string  { return filepath.Join(os.TempDir(), "distmutex-shipped.txt") }
-func messages() string { return filepath.Join(os.TempDir(), "distmutex-messages") }
+func shippedFile() string { return filepath.Join(os.TempDir(), "distmutex-shipped.txt") }
+func messageDir() string  { return filepath.Join(os.TempDir(), "distmutex-messages") }
 
 // nextOrder is the first that was not shipped.
 func nextOrder() (string, error) {
-	text, err := os.ReadFile(shipped())
+	text, err := os.ReadFile(shippedFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	return fmt.Sprintf("order-%d", strings.Count(string(text), "\n")+1), nil
 }
 
-// book notes that an order was shipped, in one write.
-func book(order string) error {
-	f, err := os.OpenFile(shipped(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+// recordShipped notes that an order was shipped, in one write.
+func recordShipped(order string) error {
+	f, err := os.OpenFile(shippedFile(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -32,21 +32,21 @@ func book(order string) error {
 	return errors.Join(err, f.Close())
 }
 
-// send puts a message into the queue, in place of an earlier one for the same order.
-func send(order, text string) error {
-	if err := os.MkdirAll(messages(), 0o700); err != nil {
+// sendMessage puts a message into the queue, in place of an earlier one for the same order.
+func sendMessage(order, text string) error {
+	if err := os.MkdirAll(messageDir(), 0o700); err != nil {
 		return err
 	}
-	draft := filepath.Join(messages(), fmt.Sprintf(".%s-%d", order, os.Getpid()))
+	draft := filepath.Join(messageDir(), fmt.Sprintf(".%s-%d", order, os.Getpid()))
 	if err := os.WriteFile(draft, []byte(text), 0o600); err != nil {
 		return err
 	}
-	return os.Rename(draft, filepath.Join(messages(), order))
+	return os.Rename(draft, filepath.Join(messageDir(), order))
 }
 
-// receive takes all messages out of the queue. Hosts that do so at one time may get the same.
-func receive() (all []string, err error) {
-	files, err := filepath.Glob(filepath.Join(messages(), "order-*"))
+// receiveMessages takes all messages out of the queue. Hosts that do so at one time may get the same.
+func receiveMessages() (all []string, err error) {
+	files, err := filepath.Glob(filepath.Join(messageDir(), "order-*"))
 	for _, file := range files {
 		text, err := os.ReadFile(file)
 		if err == nil {

@@ -13,7 +13,7 @@ import (
 // accept. An order that was not shipped is asked for again.
 func serve(ctx context.Context, h *hosts.Host) error {
 	for range hosts.Every(ctx, 250*time.Millisecond) {
-		messages, err := receive()
+		messages, err := receiveMessages()
 		if err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // Three hosts want to call, and two do at a time.
-func TestTwoCallAtATime(t *testing.T) {
+func TestPoolAllowsTwoCallsAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		if err := hosts.Play(t.Context(), &out, work, nil); err != nil {

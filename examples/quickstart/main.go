@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	term  = time.Second           // of a lease
-	stall = 2 * time.Second       // well past it
-	pause = 20 * time.Millisecond // between reading the counter and writing it
+	leaseTTL   = time.Second           // of a lease
+	stallTime  = 2 * time.Second       // well past it
+	writeDelay = 20 * time.Millisecond // between reading the counter and writing it
 )
 
 func main() {
@@ -46,22 +46,22 @@ func main() {
 // run tells the story on the servers, or in memory if there are none.
 func run(ctx context.Context, out io.Writer, servers string, isNew bool) (err error) {
 	if servers == "" {
-		return tell(ctx, out, memory.New(nil))
+		return runWorkers(ctx, out, memory.New(nil))
 	}
 	b, closeAll, err := hosts.Open(ctx, servers, isNew)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, closeAll(ctx)) }()
-	return tell(ctx, out, b)
+	return runWorkers(ctx, out, b)
 }
 
-func tell(ctx context.Context, out io.Writer, b backend.Backend) error {
+func runWorkers(ctx context.Context, out io.Writer, b backend.Backend) error {
 	var c counter
 	log := &timeline{out: out, begin: time.Now()}
-	ann, err1 := join("ann", true, b, &c, log)
-	bob, err2 := join("bob", false, b, &c, log) // will stall: a paused process renews nothing
-	cid, err3 := join("cid", true, b, &c, log)
+	ann, err1 := newWorker("ann", true, b, &c, log)
+	bob, err2 := newWorker("bob", false, b, &c, log) // will stall: a paused process renews nothing
+	cid, err3 := newWorker("cid", true, b, &c, log)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
@@ -81,12 +81,12 @@ func tell(ctx context.Context, out io.Writer, b backend.Backend) error {
 		for _, w := range []*worker{ann, cid} {
 			others.Go(func() { w.err = w.work(ctx, nil) })
 		}
-		time.Sleep(stall)
+		time.Sleep(stallTime)
 		others.Wait() // a slow machine may take longer
 	})
 	others.Wait()
 	if err := errors.Join(err, ann.err, cid.err); err != nil {
 		return err
 	}
-	return log.verdict(6, c.n)
+	return log.printVerdict(6, c.n)
 }

@@ -12,7 +12,7 @@ import (
 )
 
 // The story, without the times, and without the names of those who may be any.
-const story = `
+const wantOutput = `
 token 1 has the lock, reads 0
 token 1 writes 1
 token 2 has the lock, reads 1
@@ -33,19 +33,19 @@ token 7 writes 6
 verdict: 6 increments, the counter says 6, late writes refused: 1
 `
 
-func TestStoryInMemory(t *testing.T) {
+func TestLateWriteIsRefusedInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer
 		if err := run(t.Context(), &out, "", false); err != nil {
 			t.Error(err)
 		}
-		if got := plain(out.String()); got != story {
-			t.Errorf("the story is\n%swant%s", out.String(), story)
+		if got := withoutTimesAndNames(out.String()); got != wantOutput {
+			t.Errorf("the story is\n%swant%s", out.String(), wantOutput)
 		}
 	})
 }
 
-func TestStoryOnServers(t *testing.T) {
+func TestLateWriteIsRefusedOnServers(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, n := range []int{1, 5} {
 			t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -55,15 +55,15 @@ func TestStoryOnServers(t *testing.T) {
 				if err := run(t.Context(), &out, strings.Join(addrs, ","), true); err != nil {
 					t.Errorf("%v, after\n%s", err, out.String())
 				}
-				checkEnd(t, out.String())
+				wantLateWriteRefused(t, out.String())
 			})
 		}
 	})
 }
 
-// checkEnd checks what is the same however fast the machine is: bob's lease ends
+// wantLateWriteRefused checks what is the same however fast the machine is: bob's lease ends
 // while he sleeps, others write, and his late write is refused.
-func checkEnd(t *testing.T, out string) {
+func wantLateWriteRefused(t *testing.T, out string) {
 	t.Helper()
 	const stalls = `(?s)token (\d+)  bob stalls.*(ann|cid) writes.*token (\d+)  bob wakes up.*token (\d+)  bob writes 4: REFUSED, stale token.*` +
 		`bob writes 6\nverdict: 6 increments, the counter says 6, late writes refused: [1-9]\d*\n$`
@@ -73,8 +73,8 @@ func checkEnd(t *testing.T, out string) {
 	}
 }
 
-// plain leaves out times and names.
-func plain(out string) string {
+// withoutTimesAndNames leaves out times and names.
+func withoutTimesAndNames(out string) string {
 	return "\n" + regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
 }
 

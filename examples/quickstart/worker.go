@@ -41,8 +41,8 @@ type worker struct {
 	err     error
 }
 
-func join(name string, renews bool, b backend.Backend, c *counter, log *timeline) (*worker, error) {
-	o := mutex.Options{TTL: term}
+func newWorker(name string, renews bool, b backend.Backend, c *counter, log *timeline) (*worker, error) {
+	o := mutex.Options{TTL: leaseTTL}
 	if !renews {
 		o.RenewEvery = -1
 	}
@@ -75,7 +75,7 @@ func (w *worker) increment(ctx context.Context, stalls func()) error {
 			return err
 		}
 		w.log.add(w, token, "has the lock, reads %d", n)
-		time.Sleep(pause)
+		time.Sleep(writeDelay)
 		if stalls != nil {
 			w.log.add(w, token, "stalls, and does not see that its lease ends")
 			stalls()
@@ -83,7 +83,7 @@ func (w *worker) increment(ctx context.Context, stalls func()) error {
 		}
 		if err := w.counter.write(token, n+1); err != nil {
 			w.log.add(w, token, "writes %d: REFUSED, %v", n+1, err)
-			w.log.refused.Add(1)
+			w.log.refusedWrites.Add(1)
 			return err
 		}
 		w.log.add(w, token, "writes %d", n+1)
@@ -98,10 +98,10 @@ func (w *worker) increment(ctx context.Context, stalls func()) error {
 
 // timeline prints what happens when, and with which token.
 type timeline struct {
-	mu      sync.Mutex
-	out     io.Writer
-	begin   time.Time
-	refused atomic.Int64
+	mu            sync.Mutex
+	out           io.Writer
+	begin         time.Time
+	refusedWrites atomic.Int64
 }
 
 func (t *timeline) add(w *worker, token fencing.Token, format string, args ...any) {
@@ -111,14 +111,14 @@ func (t *timeline) add(w *worker, token fencing.Token, format string, args ...an
 	fmt.Fprintf(t.out, "%5d ms  token %d  %s %s\n", at, token, w.name, fmt.Sprintf(format, args...))
 }
 
-// verdict is one line: whether every increment counts once, and why.
-func (t *timeline) verdict(want, got int) error {
+// printVerdict is one line: whether every increment counts once, and why.
+func (t *timeline) printVerdict(want, got int) error {
 	switch {
 	case got != want:
 		return fmt.Errorf("verdict: %d increments, but the counter says %d", want, got)
-	case t.refused.Load() == 0:
+	case t.refusedWrites.Load() == 0:
 		return errors.New("verdict: no write came too late, so there was nothing to be seen")
 	}
-	_, err := fmt.Fprintf(t.out, "verdict: %d increments, the counter says %d, late writes refused: %d\n", want, got, t.refused.Load())
+	_, err := fmt.Fprintf(t.out, "verdict: %d increments, the counter says %d, late writes refused: %d\n", want, got, t.refusedWrites.Load())
 	return err
 }

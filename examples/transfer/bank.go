@@ -10,30 +10,30 @@ import (
 	"strings"
 )
 
-// deposit is what each account has before its first transfer.
-const deposit = 100
+// openingBalance is what each account has before its first transfer.
+const openingBalance = 100
 
-// order draws the next transfer.
-func order() (from, to string, amount int) {
+// randomTransfer draws the next transfer.
+func randomTransfer() (from, to string, amount int) {
 	accounts := []string{"ann", "bob", "cid"}
 	rand.Shuffle(len(accounts), func(i, j int) { accounts[i], accounts[j] = accounts[j], accounts[i] })
 	return accounts[0], accounts[1], 50 + rand.N(50)
 }
 
-// ledger has a line for each transfer. All hosts of this machine share it.
-func ledger() string { return filepath.Join(os.TempDir(), "distmutex-ledger.txt") }
+// ledgerFile has a line for each transfer. All hosts of this machine share it.
+func ledgerFile() string { return filepath.Join(os.TempDir(), "distmutex-ledger.txt") }
 
 func balanceOf(account string) (int, error) {
-	text, err := os.ReadFile(ledger())
+	text, err := os.ReadFile(ledgerFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return 0, err
 	}
-	balance := deposit
+	balance := openingBalance
 	for line := range strings.Lines(string(text)) {
 		var from, to string
 		var amount int
 		if _, err := fmt.Sscan(line, &from, &to, &amount); err != nil {
-			return 0, fmt.Errorf("%s: %q: %w", ledger(), line, err)
+			return 0, fmt.Errorf("%s: %q: %w", ledgerFile(), line, err)
 		}
 		switch account {
 		case from:
@@ -45,9 +45,9 @@ func balanceOf(account string) (int, error) {
 	return balance, nil
 }
 
-// book adds a transfer in one write, so a host that dies has done all of it or nothing.
-func book(from, to string, amount int) error {
-	f, err := os.OpenFile(ledger(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+// recordTransfer adds a transfer in one write, so a host that dies has done all of it or nothing.
+func recordTransfer(from, to string, amount int) error {
+	f, err := os.OpenFile(ledgerFile(), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}

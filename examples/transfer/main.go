@@ -17,14 +17,14 @@ func main() { hosts.Main(transfer, nil) }
 // transfer is what each host does.
 func transfer(ctx context.Context, h *hosts.Host) error {
 	for range hosts.Every(ctx, 500*time.Millisecond) {
-		from, to, amount := order()
+		from, to, amount := randomTransfer()
 		err := h.Locks.All(from, to).Do(ctx, func(ctx context.Context, _ *mutex.Holds) error {
 			balance, err := balanceOf(from)
 			if err != nil || balance < amount || ctx.Err() != nil {
 				return err
 			}
 			h.Say("%s had %d, and pays %d to %s", from, balance, amount, to)
-			return book(from, to, amount)
+			return recordTransfer(from, to, amount)
 		})
 		if err != nil {
 			return err

@@ -28,7 +28,7 @@ func TestNoAccountFallsBelowZero(t *testing.T) {
 			}
 			total += balance
 		}
-		if total != 3*deposit {
+		if total != 3*openingBalance {
 			t.Errorf("all have %d", total)
 		}
 	})

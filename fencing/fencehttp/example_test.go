@@ -13,15 +13,15 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// store is an object store with one object. Anyone may read it; to write it, one
+// objectStore is an object store with one object. Anyone may read it; to write it, one
 // needs a token.
-type store struct {
+type objectStore struct {
 	gate fencing.Gate
 	mu   sync.Mutex
 	text []byte
 }
 
-func (s *store) handler() http.Handler {
+func (s *objectStore) handler() http.Handler {
 	gate := func(r *http.Request) *fencing.Gate {
 		switch r.Method {
 		case http.MethodGet, http.MethodHead, http.MethodOptions:
@@ -32,7 +32,7 @@ func (s *store) handler() http.Handler {
 	return fencehttp.Handler(gate, s, nil)
 }
 
-func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (s *objectStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := io.ReadAll(r.Body)
 	s.mu.Lock() // reads do not pass the gate
 	defer s.mu.Unlock()
@@ -44,7 +44,7 @@ func (s *store) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // A fenced write of an object behind HTTP.
 func Example() {
-	server := httptest.NewServer(new(store).handler())
+	server := httptest.NewServer(new(objectStore).handler())
 	defer server.Close()
 	client := &http.Client{Transport: new(fencehttp.Transport)}
 

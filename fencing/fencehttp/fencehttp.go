@@ -30,24 +30,24 @@ func Parse(h http.Header) (fencing.Token, error) {
 	case 0:
 		return 0, nil
 	case 1:
-		return parse(values[0])
+		return parseToken(values[0])
 	}
-	return 0, invalid("was sent %d times", len(values))
+	return 0, invalidHeaderError("was sent %d times", len(values))
 }
 
-func parse(s string) (fencing.Token, error) {
+func parseToken(s string) (fencing.Token, error) {
 	// ParseInt also accepts signs and leading zeros.
 	if s == "" || s[0] < '1' || s[0] > '9' {
-		return 0, invalid("is %.20q, not a positive decimal number", s)
+		return 0, invalidHeaderError("is %.20q, not a positive decimal number", s)
 	}
 	n, err := strconv.ParseInt(s, 10, 64)
 	if err != nil || fencing.Token(n) > backend.MaxToken {
-		return 0, invalid("is %.20q, not a decimal number up to 2^53", s)
+		return 0, invalidHeaderError("is %.20q, not a decimal number up to 2^53", s)
 	}
 	return fencing.Token(n), nil
 }
 
-func invalid(format string, args ...any) error {
+func invalidHeaderError(format string, args ...any) error {
 	return &backend.InvalidError{Field: Header, Reason: fmt.Sprintf(format, args...)}
 }
 
@@ -71,7 +71,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 		if r.Body != nil {
 			r.Body.Close() // as every RoundTripper must
 		}
-		return nil, invalid("is %d, not in 1 to 2^53", token)
+		return nil, invalidHeaderError("is %d, not in 1 to 2^53", token)
 	}
 	r = r.Clone(r.Context()) // a RoundTripper must leave its caller's request alone
 	maps.DeleteFunc(r.Header, func(name string, _ []string) bool { return strings.EqualFold(name, Header) })

@@ -21,7 +21,7 @@ func FuzzHandler(f *testing.F) {
 	f.Add("6\n6", int64(1))
 	f.Add("1", int64(9007199254740992))
 	f.Fuzz(func(t *testing.T, lines string, seen int64) {
-		o := new(object)
+		o := new(fencedObject)
 		if o.gate.Admit(fencing.Token(seen)) != nil {
 			seen = 0
 		}
@@ -29,7 +29,7 @@ func FuzzHandler(f *testing.F) {
 		if lines == "" {
 			values = nil
 		}
-		resp := serve(fencehttp.Handler(o.choose, o, nil), http.MethodPut, strings.NewReader("new"), values...)
+		resp := serveRequest(fencehttp.Handler(o.gateFor, o, nil), http.MethodPut, strings.NewReader("new"), values...)
 
 		var token int64
 		want := http.StatusBadRequest
@@ -68,7 +68,7 @@ func FuzzTransport(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, n int64, before string) {
 		var sent http.Header
-		tr := &fencehttp.Transport{Base: roundTripper(func(r *http.Request) (*http.Response, error) {
+		tr := &fencehttp.Transport{Base: roundTripperFunc(func(r *http.Request) (*http.Response, error) {
 			sent = r.Header
 			return &http.Response{StatusCode: http.StatusOK, Body: http.NoBody}, nil
 		})}

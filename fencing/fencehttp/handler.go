@@ -75,7 +75,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	r = r.WithContext(fencing.NewContext(r.Context(), token))
-	if status := h.read(w, r); status != http.StatusOK {
+	if status := h.bufferBody(w, r); status != http.StatusOK {
 		http.Error(w, http.StatusText(status), status)
 		return
 	}
@@ -90,8 +90,8 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// read buffers the body of r, and returns the status of an error or 200.
-func (h *handler) read(w http.ResponseWriter, r *http.Request) int {
+// bufferBody buffers the body of r, and returns the status of an error or 200.
+func (h *handler) bufferBody(w http.ResponseWriter, r *http.Request) int {
 	if h.maxBody < 0 || r.Body == nil || r.Body == http.NoBody {
 		return http.StatusOK
 	}

@@ -15,22 +15,22 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// object is a handler that stores what is put, behind a gate for writes.
-type object struct {
+// fencedObject is a handler that stores what is put, behind a gate for writes.
+type fencedObject struct {
 	gate  fencing.Gate
 	text  string
 	token fencing.Token // as next finds it
 	puts  int
 }
 
-func (o *object) choose(r *http.Request) *fencing.Gate {
+func (o *fencedObject) gateFor(r *http.Request) *fencing.Gate {
 	if r.Method == http.MethodGet {
 		return nil
 	}
 	return &o.gate
 }
 
-func (o *object) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (o *fencedObject) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.Method == http.MethodGet {
 		io.WriteString(w, o.text)
 		return
@@ -44,7 +44,7 @@ func (o *object) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	o.token, _ = fencing.FromContext(r.Context())
 }
 
-func serve(h http.Handler, method string, body io.Reader, tokens ...string) *http.Response {
+func serveRequest(h http.Handler, method string, body io.Reader, tokens ...string) *http.Response {
 	r := httptest.NewRequest(method, "/object", body)
 	for _, token := range tokens {
 		r.Header.Add(fencehttp.Header, token)
@@ -55,8 +55,8 @@ func serve(h http.Handler, method string, body io.Reader, tokens ...string) *htt
 }
 
 func TestHandlerAnswersByToken(t *testing.T) {
-	o := new(object)
-	h := fencehttp.Handler(o.choose, o, nil)
+	o := new(fencedObject)
+	h := fencehttp.Handler(o.gateFor, o, nil)
 	for _, c := range []struct {
 		name         string
 		method, text string
@@ -76,7 +76,7 @@ func TestHandlerAnswersByToken(t *testing.T) {
 		{"a read", "GET", "", nil, 200, "", "f"},
 		{"a stale read", "GET", "", []string{"1"}, 200, "", "f"},
 	} {
-		resp := serve(h, c.method, strings.NewReader(c.text), c.tokens...)
+		resp := serveRequest(h, c.method, strings.NewReader(c.text), c.tokens...)
 		if resp.StatusCode != c.status || resp.Header.Get(fencehttp.Header) != c.seen || o.text != c.stored {
 			t.Errorf("%s: status %d, seen %q, stored %q; want %d, %q, %q",
 				c.name, resp.StatusCode, resp.Header.Get(fencehttp.Header), o.text, c.status, c.seen, c.stored)
@@ -104,8 +104,8 @@ func TestHandlerBoundsBodies(t *testing.T) {
 		{"over a bound", &fencehttp.Options{MaxBody: 3}, "abcd", 413},
 		{"no bound", &fencehttp.Options{MaxBody: -1}, big + "x", 200},
 	} {
-		o := new(object)
-		resp := serve(fencehttp.Handler(o.choose, o, c.options), "PUT", strings.NewReader(c.body), "1")
+		o := new(fencedObject)
+		resp := serveRequest(fencehttp.Handler(o.gateFor, o, c.options), "PUT", strings.NewReader(c.body), "1")
 		if stored := o.text == c.body; resp.StatusCode != c.status || stored != (c.status == 200) {
 			t.Errorf("%s: status %d, stored: %v; want %d", c.name, resp.StatusCode, stored, c.status)
 		}
@@ -114,16 +114,16 @@ func TestHandlerBoundsBodies(t *testing.T) {
 
 // A holder that stalls while it sends, and wakes up after a later one has
 // written, neither keeps that one out nor gets through.
-func TestAStalledBodyKeepsNobodyOut(t *testing.T) {
+func TestStalledBodyDoesNotBlockOtherRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o := new(object)
-		h := fencehttp.Handler(o.choose, o, nil)
+		o := new(fencedObject)
+		h := fencehttp.Handler(o.gateFor, o, nil)
 		slow, send := io.Pipe()
 		stalled := make(chan *http.Response)
-		go func() { stalled <- serve(h, "PUT", slow, "33") }()
+		go func() { stalled <- serveRequest(h, "PUT", slow, "33") }()
 		io.WriteString(send, "late")
 		synctest.Wait()
-		if resp := serve(h, "PUT", strings.NewReader("in time"), "34"); resp.StatusCode != 200 {
+		if resp := serveRequest(h, "PUT", strings.NewReader("in time"), "34"); resp.StatusCode != 200 {
 			t.Errorf("the later holder: status %d, want 200", resp.StatusCode)
 		}
 		send.Close()
@@ -133,17 +133,17 @@ func TestAStalledBodyKeepsNobodyOut(t *testing.T) {
 	})
 }
 
-func TestACutBodyIsNotServed(t *testing.T) {
-	o := new(object)
-	cut := io.MultiReader(strings.NewReader("half of"), cutReader{})
-	if resp := serve(fencehttp.Handler(o.choose, o, nil), "PUT", cut, "1"); resp.StatusCode != 400 || o.puts != 0 {
+func TestHandlerRefusesATruncatedBody(t *testing.T) {
+	o := new(fencedObject)
+	cut := io.MultiReader(strings.NewReader("half of"), truncatedReader{})
+	if resp := serveRequest(fencehttp.Handler(o.gateFor, o, nil), "PUT", cut, "1"); resp.StatusCode != 400 || o.puts != 0 {
 		t.Errorf("status %d, %d puts; want 400 and none", resp.StatusCode, o.puts)
 	}
 }
 
-type cutReader struct{}
+type truncatedReader struct{}
 
-func (cutReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
+func (truncatedReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
 // Between the check of a token and the end of what next does, no other request
 // for the resource runs; for another resource, they do.
@@ -164,11 +164,11 @@ func TestRequestsForOneResourceRunOneAtATime(t *testing.T) {
 	}), nil)
 	var wg sync.WaitGroup
 	for range 4 {
-		wg.Go(func() { serve(h, "A", nil, "7") })
+		wg.Go(func() { serveRequest(h, "A", nil, "7") })
 	}
 	for range 4 {
 		<-entered
-		if resp := serve(h, "B", nil, "7"); resp.StatusCode != 200 {
+		if resp := serveRequest(h, "B", nil, "7"); resp.StatusCode != 200 {
 			t.Errorf("a request for another resource: status %d, want 200", resp.StatusCode)
 		}
 		time.Sleep(time.Millisecond) // for another to come in, if it could
@@ -178,22 +178,22 @@ func TestRequestsForOneResourceRunOneAtATime(t *testing.T) {
 }
 
 func TestAPanicInNextLeavesTheGateOpen(t *testing.T) {
-	o := new(object)
-	h := fencehttp.Handler(o.choose, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), nil)
+	o := new(fencedObject)
+	h := fencehttp.Handler(o.gateFor, http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }), nil)
 	func() {
 		defer func() { recover() }()
-		serve(h, "PUT", nil, "1")
+		serveRequest(h, "PUT", nil, "1")
 	}()
 	if err := o.gate.Admit(2); err != nil {
 		t.Errorf("Admit: %v", err)
 	}
 }
 
-func TestHandlerOfNothingPanics(t *testing.T) {
-	o := new(object)
+func TestHandlerPanicsOnANilArgument(t *testing.T) {
+	o := new(fencedObject)
 	for name, make := range map[string]func(){
 		"gate": func() { fencehttp.Handler(nil, o, nil) },
-		"next": func() { fencehttp.Handler(o.choose, nil, nil) },
+		"next": func() { fencehttp.Handler(o.gateFor, nil, nil) },
 	} {
 		func() {
 			defer func() {

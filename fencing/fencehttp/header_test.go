@@ -11,11 +11,11 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-func header(values ...string) http.Header { return http.Header{fencehttp.Header: values} }
+func tokenHeader(values ...string) http.Header { return http.Header{fencehttp.Header: values} }
 
-func TestHeaderHoldsOneWayToWriteAToken(t *testing.T) {
+func TestParseAcceptsOnlyCanonicalTokens(t *testing.T) {
 	for s, want := range map[string]fencing.Token{"1": 1, "34": 34, "1795000000123456": 1795000000123456, "9007199254740992": backend.MaxToken} {
-		if got, err := fencehttp.Parse(header(s)); got != want || err != nil {
+		if got, err := fencehttp.Parse(tokenHeader(s)); got != want || err != nil {
 			t.Errorf("Parse(%q) = %d, %v; want %d", s, got, err, want)
 		}
 	}
@@ -23,15 +23,15 @@ func TestHeaderHoldsOneWayToWriteAToken(t *testing.T) {
 		"", "0", "00", "01", "-1", "+1", " 1", "1 ", "1\t", "1\n", "1.0", "1e3", "0x1", "1_000", "1,000", "1, 2", "x", "１", "1x",
 		"9007199254740993", "9223372036854775808", "18446744073709551617", "99999999999999999999999999999999999999999",
 	} {
-		malformed(t, s, header(s))
+		wantMalformed(t, s, tokenHeader(s))
 	}
-	malformed(t, "two", header("1", "1"))
+	wantMalformed(t, "two", tokenHeader("1", "1"))
 	if got, err := fencehttp.Parse(http.Header{}); got != 0 || err != nil {
 		t.Errorf("Parse without a header = %d, %v; want 0, nil", got, err)
 	}
 }
 
-func malformed(t *testing.T, what string, h http.Header) {
+func wantMalformed(t *testing.T, what string, h http.Header) {
 	t.Helper()
 	var invalid *backend.InvalidError
 	if got, err := fencehttp.Parse(h); got != 0 || !errors.As(err, &invalid) || invalid.Field != fencehttp.Header {
@@ -47,7 +47,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, s string) {
 		n, err := strconv.ParseInt(s, 10, 64)
 		good := err == nil && n > 0 && n <= int64(backend.MaxToken) && strconv.FormatInt(n, 10) == s
-		got, err := fencehttp.Parse(header(s))
+		got, err := fencehttp.Parse(tokenHeader(s))
 		switch {
 		case good && (err != nil || int64(got) != n):
 			t.Errorf("Parse(%q) = %d, %v; want %d", s, got, err, n)

@@ -13,13 +13,13 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// roundTripper is an http.RoundTripper.
-type roundTripper func(*http.Request) (*http.Response, error)
+// roundTripperFunc is an http.RoundTripper.
+type roundTripperFunc func(*http.Request) (*http.Response, error)
 
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+func (f roundTripperFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// request is a PUT whose context has a token, if that is not zero.
-func request(t *testing.T, url string, token fencing.Token, body io.Reader) *http.Request {
+// newPutRequest is a PUT whose context has a token, if that is not zero.
+func newPutRequest(t *testing.T, url string, token fencing.Token, body io.Reader) *http.Request {
 	t.Helper()
 	r, err := http.NewRequestWithContext(fencing.NewContext(t.Context(), token), http.MethodPut, url, body)
 	if err != nil {
@@ -30,7 +30,7 @@ func request(t *testing.T, url string, token fencing.Token, body io.Reader) *htt
 
 func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 	var sent *http.Request
-	c := fencehttp.Transport{Base: roundTripper(func(r *http.Request) (*http.Response, error) {
+	c := fencehttp.Transport{Base: roundTripperFunc(func(r *http.Request) (*http.Response, error) {
 		sent = r
 		return &http.Response{}, nil
 	})}
@@ -38,7 +38,7 @@ func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 		token        fencing.Token
 		before, want string
 	}{{34, "", "34"}, {backend.MaxToken, "", "9007199254740992"}, {34, "7", "34"}, {0, "", ""}, {0, "7", "7"}} {
-		r := request(t, "http://object.test/a", s.token, nil)
+		r := newPutRequest(t, "http://object.test/a", s.token, nil)
 		if s.before != "" {
 			r.Header.Set(fencehttp.Header, s.before)
 		}
@@ -56,9 +56,9 @@ func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 
 // A name that was put into the map as it is goes out beside the one that Set writes.
 func TestTransportSendsOneTokenHoweverTheHeaderIsWritten(t *testing.T) {
-	r := request(t, "http://object.test/a", 34, nil)
+	r := newPutRequest(t, "http://object.test/a", 34, nil)
 	r.Header["fencing-token"] = []string{"7"}
-	c := fencehttp.Transport{Base: roundTripper(func(r *http.Request) (*http.Response, error) {
+	c := fencehttp.Transport{Base: roundTripperFunc(func(r *http.Request) (*http.Response, error) {
 		if len(r.Header) != 1 || r.Header.Get(fencehttp.Header) != "34" {
 			t.Errorf("sent %q, want the token 34 alone", r.Header)
 		}
@@ -69,43 +69,43 @@ func TestTransportSendsOneTokenHoweverTheHeaderIsWritten(t *testing.T) {
 	}
 }
 
-// idle counts how often its idle connections are closed.
-type idle struct {
+// closeCountingTransport counts how often its idle connections are closed.
+type closeCountingTransport struct {
 	http.RoundTripper
 	closed int
 }
 
-func (i *idle) CloseIdleConnections() { i.closed++ }
+func (i *closeCountingTransport) CloseIdleConnections() { i.closed++ }
 
 func TestTransportClosesTheIdleConnectionsOfItsBase(t *testing.T) {
-	var base idle
+	var base closeCountingTransport
 	c := http.Client{Transport: &fencehttp.Transport{Base: &base}}
 	if c.CloseIdleConnections(); base.closed != 1 {
 		t.Errorf("closed %d times, want once", base.closed)
 	}
-	c.Transport = &fencehttp.Transport{Base: roundTripper(nil)}
+	c.Transport = &fencehttp.Transport{Base: roundTripperFunc(nil)}
 	c.CloseIdleConnections() // does nothing
 }
 
-type body struct {
+type closeTrackingBody struct {
 	io.Reader
 	closed bool
 }
 
-func (b *body) Close() error { b.closed = true; return nil }
+func (b *closeTrackingBody) Close() error { b.closed = true; return nil }
 
-func TestTransportSendsNoTokenThatIsNone(t *testing.T) {
-	c := fencehttp.Transport{Base: roundTripper(func(r *http.Request) (*http.Response, error) {
+func TestTransportRefusesTokensOutOfRange(t *testing.T) {
+	c := fencehttp.Transport{Base: roundTripperFunc(func(r *http.Request) (*http.Response, error) {
 		t.Errorf("sent with %q", r.Header)
 		return &http.Response{}, nil
 	})}
 	for _, token := range []fencing.Token{-1, backend.MaxToken + 1} {
-		b := &body{Reader: strings.NewReader("text")}
+		b := &closeTrackingBody{Reader: strings.NewReader("text")}
 		var invalid *backend.InvalidError
-		if _, err := c.RoundTrip(request(t, "http://object.test/a", token, b)); !errors.As(err, &invalid) || !b.closed {
+		if _, err := c.RoundTrip(newPutRequest(t, "http://object.test/a", token, b)); !errors.As(err, &invalid) || !b.closed {
 			t.Errorf("token %d: %v, body closed: %v; want an InvalidError and a closed body", token, err, b.closed)
 		}
-		if _, err := c.RoundTrip(request(t, "http://object.test/a", token, nil)); !errors.As(err, &invalid) {
+		if _, err := c.RoundTrip(newPutRequest(t, "http://object.test/a", token, nil)); !errors.As(err, &invalid) {
 			t.Errorf("token %d without a body: %v, want an InvalidError", token, err)
 		}
 	}
@@ -116,7 +116,7 @@ func TestZeroTransportSends(t *testing.T) {
 		io.WriteString(w, r.Header.Get(fencehttp.Header))
 	}))
 	defer s.Close()
-	resp, err := (&http.Client{Transport: &fencehttp.Transport{}}).Do(request(t, s.URL, 34, nil))
+	resp, err := (&http.Client{Transport: &fencehttp.Transport{}}).Do(newPutRequest(t, s.URL, 34, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,18 +126,18 @@ func TestZeroTransportSends(t *testing.T) {
 	}
 }
 
-func TestStaleKnowsOurRefusalsFromOthers(t *testing.T) {
-	sent := &http.Request{Header: header("33")}
+func TestStaleRecognizesOnlyFencingRefusals(t *testing.T) {
+	sent := &http.Request{Header: tokenHeader("33")}
 	for _, c := range []struct {
 		name string
 		resp http.Response
 		want *fencing.StaleError
 	}{
-		{"ours", http.Response{StatusCode: 412, Header: header("34"), Request: sent}, &fencing.StaleError{Token: 33, Seen: 34}},
-		{"without its request", http.Response{StatusCode: 412, Header: header("34")}, &fencing.StaleError{Seen: 34}},
+		{"ours", http.Response{StatusCode: 412, Header: tokenHeader("34"), Request: sent}, &fencing.StaleError{Token: 33, Seen: 34}},
+		{"without its request", http.Response{StatusCode: 412, Header: tokenHeader("34")}, &fencing.StaleError{Seen: 34}},
 		{"another condition", http.Response{StatusCode: 412, Request: sent}, nil},
-		{"no token", http.Response{StatusCode: 412, Header: header("many"), Request: sent}, nil},
-		{"no refusal", http.Response{StatusCode: 200, Header: header("34"), Request: sent}, nil},
+		{"no token", http.Response{StatusCode: 412, Header: tokenHeader("many"), Request: sent}, nil},
+		{"no refusal", http.Response{StatusCode: 200, Header: tokenHeader("34"), Request: sent}, nil},
 	} {
 		err := fencehttp.Stale(&c.resp)
 		var got *fencing.StaleError

@@ -15,20 +15,20 @@ const minSuspension = time.Millisecond
 // Clock gives times as durations since New: a time.Time is three times as large, and slower to
 // compare. Only differences between its readings mean anything.
 type Clock struct {
-	base time.Time
-	wall int64 // of base
-	read func(ahead time.Duration) time.Duration
+	base          time.Time
+	baseUnixNano  int64 // of base
+	readSuspended func(ahead time.Duration) time.Duration
 
-	mu        sync.Mutex // held to change these
-	known     atomic.Bool
-	ahead     atomic.Int64 // WallAhead at the last call of read
-	suspended atomic.Int64 // the result of that call
+	mu         sync.Mutex // held to change these
+	cacheValid atomic.Bool
+	ahead      atomic.Int64 // WallAhead at the last call of read
+	suspended  atomic.Int64 // the result of that call
 }
 
 // New starts a clock.
 func New() *Clock {
 	now := time.Now()
-	c := &Clock{base: now, wall: now.UnixNano(), read: suspendedSinceBoot}
+	c := &Clock{base: now, baseUnixNano: now.UnixNano(), readSuspended: suspendedSinceBoot}
 	c.suspendedFor(0) // before others ask at the same time
 	return c
 }
@@ -64,18 +64,18 @@ func (c *Clock) Moment(now time.Time) Moment {
 
 // WallAhead returns how much the wall clock has gained on the monotonic one since New.
 func (c *Clock) WallAhead(now time.Time) time.Duration {
-	return time.Duration(now.UnixNano()-c.wall) - now.Sub(c.base)
+	return time.Duration(now.UnixNano()-c.baseUnixNano) - now.Sub(c.base)
 }
 
 // suspendedFor returns the suspended time, given how far the wall clock is ahead. Reading the boot
 // clock takes several system calls. Only a suspension or a clock step changes the offset between the
 // wall and monotonic clocks, so it is read only then.
 func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
-	if moved := ahead - time.Duration(c.ahead.Load()); !c.known.Load() || moved.Abs() >= minSuspension {
+	if moved := ahead - time.Duration(c.ahead.Load()); !c.cacheValid.Load() || moved.Abs() >= minSuspension {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.known.Store(true)
-		c.suspended.Store(int64(c.read(ahead)))
+		c.cacheValid.Store(true)
+		c.suspended.Store(int64(c.readSuspended(ahead)))
 		c.ahead.Store(int64(ahead))
 	}
 	return time.Duration(c.suspended.Load())
@@ -85,11 +85,11 @@ func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
 func (c *Clock) Simulate(suspended func() time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.read = func(time.Duration) time.Duration {
-		c.known.Store(false)
+	c.readSuspended = func(time.Duration) time.Duration {
+		c.cacheValid.Store(false)
 		return suspended()
 	}
-	c.known.Store(false)
+	c.cacheValid.Store(false)
 }
 
 // SuspendedBetween estimates the suspended time between two instants from their wall clocks, for

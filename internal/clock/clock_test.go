@@ -5,10 +5,10 @@ import (
 	"time"
 )
 
-func TestSystemIsAskedWhenTheWallClockMovedAway(t *testing.T) {
+func TestSuspensionIsReadOnlyAfterWallClockJump(t *testing.T) {
 	var slept time.Duration
 	asked := 0
-	m := &Clock{read: func(time.Duration) time.Duration {
+	m := &Clock{readSuspended: func(time.Duration) time.Duration {
 		asked++
 		return slept
 	}}

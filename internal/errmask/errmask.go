@@ -8,7 +8,7 @@ import (
 )
 
 // Errors returns an error that matches all that err matches, except the targets.
-func Errors(err error, targets ...error) error { return &masked{err, targets} }
+func Errors(err error, targets ...error) error { return &maskedError{err, targets} }
 
 // Context keeps the time-out of a library or a backend from being taken for the end of the caller's
 // context. It returns any other error unchanged.
@@ -24,12 +24,12 @@ func IsContext(err error) bool {
 	return errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
-type masked struct {
+type maskedError struct {
 	error
 	hidden []error
 }
 
-func (m *masked) As(target any) bool { return errors.As(m.error, target) }
-func (m *masked) Is(target error) bool {
+func (m *maskedError) As(target any) bool { return errors.As(m.error, target) }
+func (m *maskedError) Is(target error) bool {
 	return !slices.Contains(m.hidden, target) && errors.Is(m.error, target)
 }

@@ -12,14 +12,14 @@ import (
 
 // Of returns the nth duration below most for owner. The same arguments give the same result. It
 // returns zero if most is not positive.
-func Of(owner string, n int, most time.Duration) time.Duration {
-	if most <= 0 {
+func Of(owner string, n int, limit time.Duration) time.Duration {
+	if limit <= 0 {
 		return 0
 	}
 	h := fnv.New64a()
 	h.Write([]byte(owner))
 	var random rand.PCG
 	random.Seed(h.Sum64(), uint64(n))
-	part, _ := bits.Mul64(random.Uint64(), uint64(most))
+	part, _ := bits.Mul64(random.Uint64(), uint64(limit))
 	return time.Duration(part)
 }

@@ -16,7 +16,7 @@ func TestSameOwnerAndNumberGiveTheSameTime(t *testing.T) {
 	}
 }
 
-func TestNoTimeBelowNothing(t *testing.T) {
+func TestOfReturnsZeroForNonPositiveLimit(t *testing.T) {
 	if d := jitter.Of("owner", 0, 0) + jitter.Of("owner", 0, -1); d != 0 {
 		t.Errorf("got %v, want 0", d)
 	}

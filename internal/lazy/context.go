@@ -16,10 +16,10 @@ type Context struct {
 	parent   context.Context
 	deadline time.Time // zero: only the parent's
 
-	mu     sync.Mutex
-	cause  error           // of the first Cancel
-	made   context.Context // nil: it was not needed yet
-	cancel context.CancelCauseFunc
+	mu       sync.Mutex
+	cause    error           // of the first Cancel
+	ordinary context.Context // nil: it was not needed yet
+	cancel   context.CancelCauseFunc
 }
 
 // WithCancel is like context.WithCancelCause. The caller must call Cancel.
@@ -38,7 +38,7 @@ func Is(ctx context.Context) bool {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.made == nil
+	return c.ordinary == nil
 }
 
 // Cancel ends the context, as a context.CancelCauseFunc does.
@@ -46,7 +46,7 @@ func (c *Context) Cancel(cause error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cause = cmp.Or(c.cause, cause, context.Canceled)
-	if c.made != nil {
+	if c.ordinary != nil {
 		c.cancel(c.cause)
 	}
 }
@@ -61,22 +61,22 @@ func (c *Context) Deadline() (time.Time, bool) {
 func (c *Context) Done() <-chan struct{} {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.make().Done()
+	return c.ordinaryLocked().Done()
 }
 
 func (c *Context) Err() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.made == nil && c.cause == nil && c.parent.Err() == nil && (c.deadline.IsZero() || time.Until(c.deadline) > 0) {
+	if c.ordinary == nil && c.cause == nil && c.parent.Err() == nil && (c.deadline.IsZero() || time.Until(c.deadline) > 0) {
 		return nil
 	}
-	return c.make().Err()
+	return c.ordinaryLocked().Err()
 }
 
 // Value asks the ordinary context, since context.Cause finds the cause through Value.
 func (c *Context) Value(key any) any {
 	c.mu.Lock()
-	made := c.made
+	made := c.ordinary
 	c.mu.Unlock()
 	if made != nil {
 		return made.Value(key)
@@ -87,19 +87,19 @@ func (c *Context) Value(key any) any {
 // String keeps loggers and mocks that print a context from reading its fields without the mutex.
 func (c *Context) String() string { return "lazy.Context" }
 
-// make returns the ordinary context. c.mu is held.
-func (c *Context) make() context.Context {
-	if c.made != nil {
-		return c.made
+// ordinaryLocked returns the ordinary context. c.mu is held.
+func (c *Context) ordinaryLocked() context.Context {
+	if c.ordinary != nil {
+		return c.ordinary
 	}
 	ctx, cancel := context.WithCancelCause(c.parent)
-	c.made, c.cancel = ctx, cancel
+	c.ordinary, c.cancel = ctx, cancel
 	switch {
 	case c.cause != nil:
 		cancel(c.cause)
 	case !c.deadline.IsZero():
 		timed, stop := context.WithDeadline(ctx, c.deadline)
-		c.made, c.cancel = timed, func(cause error) { cancel(cause); stop() }
+		c.ordinary, c.cancel = timed, func(cause error) { cancel(cause); stop() }
 	}
-	return c.made
+	return c.ordinary
 }

@@ -9,17 +9,17 @@ import (
 	"time"
 )
 
-var errWhy = errors.New("why")
+var errCause = errors.New("why")
 
 // It ends as an ordinary context does, whether or not somebody waited for that.
-func TestContextEnds(t *testing.T) {
+func TestContextEndsLikeAnOrdinaryContext(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end        func(c *Context, parent context.CancelCauseFunc)
 		err, cause error
 	}{
 		"Cancel":       {func(c *Context, _ context.CancelCauseFunc) { c.Cancel(nil) }, context.Canceled, context.Canceled},
-		"first cause":  {func(c *Context, _ context.CancelCauseFunc) { c.Cancel(errWhy); c.Cancel(nil) }, context.Canceled, errWhy},
-		"its parent":   {func(_ *Context, parent context.CancelCauseFunc) { parent(errWhy) }, context.Canceled, errWhy},
+		"first cause":  {func(c *Context, _ context.CancelCauseFunc) { c.Cancel(errCause); c.Cancel(nil) }, context.Canceled, errCause},
+		"its parent":   {func(_ *Context, parent context.CancelCauseFunc) { parent(errCause) }, context.Canceled, errCause},
 		"its deadline": {func(*Context, context.CancelCauseFunc) { time.Sleep(time.Second) }, context.DeadlineExceeded, context.DeadlineExceeded},
 	} {
 		for _, awaited := range []bool{false, true} {
@@ -67,13 +67,13 @@ func TestEarlierDeadlineCounts(t *testing.T) {
 	}
 }
 
-func TestNothingIsMadeUnlessSomebodyWaits(t *testing.T) {
+func TestContextStaysLazyWithoutDone(t *testing.T) {
 	type key struct{}
 	c := WithDeadline(context.WithValue(t.Context(), key{}, 7), time.Now().Add(time.Hour))
 	if c.Err() != nil || c.Value(key{}) != 7 {
 		t.Errorf("error %v, value %v", c.Err(), c.Value(key{}))
 	}
-	if c.Cancel(nil); c.made != nil {
+	if c.Cancel(nil); c.ordinary != nil {
 		t.Error("a context was made")
 	}
 }

@@ -22,15 +22,15 @@ func Keep(parent, child context.Context) context.Context {
 	if !Is(parent) || child == parent {
 		return child
 	}
-	return &kept{Context: child, parent: parent}
+	return &valuesContext{Context: child, parent: parent}
 }
 
-type kept struct {
+type valuesContext struct {
 	context.Context
 	parent context.Context
 }
 
-func (k *kept) EndsWith() context.Context { return k.parent }
+func (k *valuesContext) EndsWith() context.Context { return k.parent }
 
 // String keeps loggers and mocks that print a context from reading its fields.
-func (k *kept) String() string { return "lazy.Context" }
+func (k *valuesContext) String() string { return "lazy.Context" }

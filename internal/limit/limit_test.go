@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	period  = MaxPeriod
-	maxWait = 5 * time.Second
+	testPeriod  = MaxPeriod
+	testMaxWait = 5 * time.Second
 )
 
-// occupy takes n slots, which have to be free.
-func occupy(t *testing.T, l *Limiter, c Class, n int) (last Slot) {
+// mustTakeSlots takes n slots, which have to be free.
+func mustTakeSlots(t *testing.T, l *Limiter, c Class, n int) (last Slot) {
 	t.Helper()
 	for range n {
 		var err error
@@ -36,13 +36,13 @@ func occupy(t *testing.T, l *Limiter, c Class, n int) (last Slot) {
 
 // withWindow returns the limiter of a session whose MaxInFlight is n.
 func withWindow(n int) *Limiter {
-	return NewSetting(n).Apply(Adaptive(period, maxWait, backend.ErrUnavailable))
+	return NewSetting(n).Apply(Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable))
 }
 
 func TestHoldersGoFirstAndTheOthersTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Fixed(1)
-		first := occupy(t, l, Ordinary, 1)
+		first := mustTakeSlots(t, l, Ordinary, 1)
 		var got []int
 		for i, c := range []Class{Poll, Poll, Poll, Ordinary, Ordinary, Release, Renewal, Renewal} {
 			l.Go(c, func() bool {
@@ -62,7 +62,7 @@ func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := Fixed(1)
 		for range 100 {
-			first := occupy(t, l, Ordinary, 1)
+			first := mustTakeSlots(t, l, Ordinary, 1)
 			ctx, cancel := context.WithCancel(t.Context())
 			go func() {
 				slot, err := l.Enter(ctx, Ordinary)
@@ -82,32 +82,32 @@ func TestCallerThatGivesUpAtItsTurnLeavesTheSlot(t *testing.T) {
 
 func TestRequestsThatHangDelayNoHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(period, maxWait, backend.ErrUnavailable)
+		l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 		for _, c := range []Class{Ordinary, Release, Renewal} {
-			occupy(t, l, c, openWindow)
+			mustTakeSlots(t, l, c, minOpenSize)
 		}
 	})
 }
 
 func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
-	const size = 2 * openWindow
+	const size = 2 * minOpenSize
 	for name, c := range map[string]struct {
 		window          window
 		ordinary, polls int
 	}{
-		"open":                        {window{recent: size / openGrowth}, 0, size},
-		"closed":                      {window{state: closed, recent: size}, 0, size / 2},
-		"closed, and small":           {window{state: closed, recent: openWindow / 2}, 0, openWindow / 2},
-		"closed, beside a few others": {window{state: closed, recent: size}, 10, size/2 - 10},
-		"closed, beside many others":  {window{state: closed, recent: size}, size / 2, closedWindow},
+		"open":                        {window{recentAnswers: size / openGrowthFactor}, 0, size},
+		"closed":                      {window{state: stateClosed, recentAnswers: size}, 0, size / 2},
+		"closed, and small":           {window{state: stateClosed, recentAnswers: minOpenSize / 2}, 0, minOpenSize / 2},
+		"closed, beside a few others": {window{state: stateClosed, recentAnswers: size}, 10, size/2 - 10},
+		"closed, beside many others":  {window{state: stateClosed, recentAnswers: size}, size / 2, minClosedSize},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(period, maxWait, backend.ErrUnavailable)
+			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 			l.window = c.window
-			occupy(t, l, Ordinary, c.ordinary)
+			mustTakeSlots(t, l, Ordinary, c.ordinary)
 			polls := 0
 			for ; l.hasRoom(Poll); polls++ {
-				occupy(t, l, Poll, 1)
+				mustTakeSlots(t, l, Poll, 1)
 			}
 			if polls != c.polls {
 				t.Errorf("%s: got room for %d polls, want %d", name, polls, c.polls)
@@ -118,10 +118,10 @@ func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
 
 func TestPollsTakeTurnsInAFullClosedWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := Adaptive(period, maxWait, backend.ErrUnavailable)
-		l.window = window{state: closed, recent: openWindow}
-		occupy(t, l, Poll, openWindow/2)
-		last := occupy(t, l, Ordinary, openWindow/2)
+		l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
+		l.window = window{state: stateClosed, recentAnswers: minOpenSize}
+		mustTakeSlots(t, l, Poll, minOpenSize/2)
+		last := mustTakeSlots(t, l, Ordinary, minOpenSize/2)
 		var got []Class
 		for _, c := range []Class{Ordinary, Ordinary, Poll, Poll} {
 			l.Go(c, func() bool {
@@ -139,10 +139,10 @@ func TestPollsTakeTurnsInAFullClosedWindow(t *testing.T) {
 
 func TestOnlyAPollOutwaitsABusyStore(t *testing.T) {
 	const answersFor = time.Minute
-	for class, want := range map[Class]time.Duration{Ordinary: maxWait, Poll: answersFor + maxWait} {
+	for class, want := range map[Class]time.Duration{Ordinary: testMaxWait, Poll: answersFor + testMaxWait} {
 		synctest.Test(t, func(t *testing.T) {
 			l := withWindow(1)
-			occupy(t, l, Ordinary, 1)
+			mustTakeSlots(t, l, Ordinary, 1)
 			for at := time.Second; at < answersFor; at += time.Second {
 				defer time.AfterFunc(at, func() { l.Go(Renewal, func() bool { return true }) }).Stop()
 			}
@@ -164,13 +164,13 @@ func TestWindowClosesOnlyWhereThatHelpsRenewals(t *testing.T) {
 		renews      bool
 		least, most int64 // in flight
 	}{
-		{"narrow", 1, 10 * time.Millisecond, true, closedWindow, openWindow / 2},
-		{"narrow, without holders", 1, 10 * time.Millisecond, false, openWindow, openWindow},
+		{"narrow", 1, 10 * time.Millisecond, true, minClosedSize, minOpenSize / 2},
+		{"narrow, without holders", 1, 10 * time.Millisecond, false, minOpenSize, minOpenSize},
 		{"far", 2 * callers, 400 * time.Millisecond, true, callers, callers},
-		{"so far that renewals are late", 2 * callers, time.Second, true, openWindow, callers},
+		{"so far that renewals are late", 2 * callers, time.Second, true, minOpenSize, callers},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(period, maxWait, backend.ErrUnavailable)
+			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 			ctx, stop := context.WithCancel(t.Context())
 			connections := make(chan struct{}, store.connections)
 			request := func() bool {
@@ -218,14 +218,14 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 		want    time.Duration
 	}{
 		"when a later one is answered": {true, 0},
-		"when the store is silent":     {false, (lateAfter + 1) * period},
+		"when the store is silent":     {false, (latePeriods + 1) * testPeriod},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			l := Adaptive(period, maxWait, backend.ErrUnavailable)
-			occupy(t, l, Ordinary, openWindow)
+			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
+			mustTakeSlots(t, l, Ordinary, minOpenSize)
 			l.Go(Renewal, func() bool { return c.answers })
 			began := time.Now()
-			occupy(t, l, Ordinary, openWindow)
+			mustTakeSlots(t, l, Ordinary, minOpenSize)
 			if got := time.Since(began); got != c.want {
 				t.Errorf("%s: got room after %v, want %v", name, got, c.want)
 			}
@@ -233,10 +233,10 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 	}
 }
 
-// stream sends requests at a constant rate to a store that serves any number at once. It returns the
+// measureMissedPercent sends requests at a constant rate to a store that serves any number at once. It returns the
 // percentage of those in its second half that have missed their deadline.
-func stream(rate int, length, deadline time.Duration, roundTrip func() time.Duration) int {
-	l := Adaptive(period, maxWait, backend.ErrUnavailable)
+func measureMissedPercent(rate int, length, deadline time.Duration, roundTrip func() time.Duration) int {
+	l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 	request := func(takes time.Duration) bool {
 		ctx, cancel := context.WithTimeout(context.Background(), deadline)
 		defer cancel()
@@ -265,13 +265,13 @@ func stream(rate int, length, deadline time.Duration, roundTrip func() time.Dura
 	return 100 * int(missed.Load()) / half
 }
 
-func TestUnevenAnswersAreNoBacklog(t *testing.T) {
+func TestUnevenLatencyIsNotTakenForABacklog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		random := rand.New(rand.NewPCG(1, 2))
 		uneven := func() time.Duration {
 			return time.Duration(float64(300*time.Millisecond) * min(math.Exp(0.8*random.NormFloat64()), 6))
 		}
-		if missed := stream(200, 10*time.Second, 2*time.Second, uneven); missed > 1 {
+		if missed := measureMissedPercent(200, 10*time.Second, 2*time.Second, uneven); missed > 1 {
 			t.Errorf("%d %% of the requests have failed, want at most 1 %%", missed)
 		}
 	})
@@ -286,7 +286,7 @@ func TestWindowRecoversFromAHiccup(t *testing.T) {
 			}
 			return 100 * time.Millisecond
 		}
-		if missed := stream(400, 12*time.Second, time.Second, hiccup); missed > 0 {
+		if missed := measureMissedPercent(400, 12*time.Second, time.Second, hiccup); missed > 0 {
 			t.Errorf("from three seconds after the hiccup, %d %% of the requests have failed, want none", missed)
 		}
 	})
@@ -295,7 +295,7 @@ func TestWindowRecoversFromAHiccup(t *testing.T) {
 func TestOldestAndNewestTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := withWindow(1)
-		last := occupy(t, l, Ordinary, 1)
+		last := mustTakeSlots(t, l, Ordinary, 1)
 		var got []int
 		for i := range 5 {
 			l.Go(Ordinary, func() bool {
@@ -314,8 +314,8 @@ func TestOldestAndNewestTakeTurns(t *testing.T) {
 func TestWithdrawalsTakeAtMostHalfOfTheRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := withWindow(64)
-		occupy(t, l, Withdrawal, 64)
-		occupy(t, l, Ordinary, 32)
+		mustTakeSlots(t, l, Withdrawal, 64)
+		mustTakeSlots(t, l, Ordinary, 32)
 		for _, c := range []Class{Withdrawal, Ordinary} {
 			if _, err := l.Enter(t.Context(), c); !errors.Is(err, ErrBusy) {
 				t.Errorf("class %d: got %v, want ErrBusy", c, err)

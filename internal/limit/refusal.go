@@ -11,11 +11,11 @@ import (
 // ErrBusy is the cause of the error of a request that has not got its turn.
 var ErrBusy = errors.New("not sent, since earlier requests are still waiting for the store")
 
-// errBehind is ErrBusy while the store answers.
-const errBehind = busyError("not sent, since the store is behind with the requests of this process")
+// errStoreBehind is ErrBusy while the store answers.
+const errStoreBehind = busyError("not sent, since the store is behind with the requests of this process")
 
 // ErrWindowFull is ErrBusy while the store answers, from a limiter that a Setting can widen.
-var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errBehind)
+var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errStoreBehind)
 
 // busyError is ErrBusy with a text that says what was observed.
 type busyError string
@@ -30,14 +30,14 @@ func (l *Limiter) Refusal() error {
 	defer l.mu.Unlock()
 	silence := l.silenceLocked()
 	switch {
-	case l.ofConnections() && l.lastAnswer.IsZero(): // its user may never call Answered
+	case l.limitsConnections() && l.lastAnswer.IsZero(): // its user may never call Answered
 		return ErrBusy
 	case silence > MaxPeriod:
 		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))
 	case !l.lastAnswer.After(l.busySince): // it is too early to tell
 		return ErrBusy
-	case l.ofConnections():
-		return errBehind
+	case l.limitsConnections():
+		return errStoreBehind
 	}
 	return ErrWindowFull
 }

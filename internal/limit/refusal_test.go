@@ -12,7 +12,7 @@ import (
 func TestRefusalBlamesABacklogOnlyWhileAnswersArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		window := NewSetting(1).Apply(Adaptive(MaxPeriod, time.Minute, backend.ErrUnavailable))
-		for l, behind := range map[*Limiter]error{window: ErrWindowFull, Fixed(1): errBehind} {
+		for l, behind := range map[*Limiter]error{window: ErrWindowFull, Fixed(1): errStoreBehind} {
 			wantText := func(want string) {
 				t.Helper()
 				if got := l.Refusal(); !errors.Is(got, ErrBusy) || got.Error() != want {

@@ -33,7 +33,7 @@ func (s *Setting) Apply(adaptive *Limiter) *Limiter {
 	}
 	l, ok := s.replacements.Load(adaptive)
 	if !ok {
-		fixed := &Limiter{fixedSize: s.window, maxWait: adaptive.maxWait, unavailable: adaptive.unavailable}
+		fixed := &Limiter{fixedSize: s.window, maxWait: adaptive.maxWait, errUnavailable: adaptive.errUnavailable}
 		l, _ = s.replacements.LoadOrStore(adaptive, fixed)
 	}
 	return l.(*Limiter)

@@ -12,8 +12,8 @@ func TestSettingGivesEachLimiterItsOwnWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := NewSetting(3)
 		for range 2 {
-			node := Adaptive(period, maxWait, backend.ErrUnavailable)
-			occupy(t, s.Apply(node), Ordinary, 3).Answered()
+			node := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
+			mustTakeSlots(t, s.Apply(node), Ordinary, 3).Answered()
 			if _, err := s.Apply(node).Enter(t.Context(), Ordinary); !errors.Is(err, ErrBusy) {
 				t.Errorf("got %v for a fourth request, want ErrBusy", err)
 			}

@@ -4,30 +4,30 @@ import "slices"
 
 // The sizes of an adaptive window. doc/dev/parts/limiter.md has the reasons.
 const (
-	openWindow   = 128 // the least size while it is open
-	closedWindow = 8   // the least size while it is closed
-	trialWindow  = 4   // the size while it is on trial, which even a small store serves at once
-	openGrowth   = 2   // an open window has room for this many times the recent answers
+	minOpenSize      = 128 // the least size while it is open
+	minClosedSize    = 8   // the least size while it is closed
+	trialSize        = 4   // the size while it is on trial, which even a small store serves at once
+	openGrowthFactor = 2   // an open window has room for this many times the recent answers
 )
 
-// openRenewals is the least room for renewals while the window is open. It is also the most that are sent to a
+// openRenewalSlots is the least room for renewals while the window is open. It is also the most that are sent to a
 // store that does not answer.
-const openRenewals = 2 * openWindow
+const openRenewalSlots = 2 * minOpenSize
 
 // The times of an adaptive window, in periods.
 const (
-	lateAfter   = 2  // a renewal is late, or the store is silent; a slow store gets an allowance on top
-	maxOwnDelay = 3  // bounds that allowance, so that a late renewal still has time for another try
-	calmAfter   = 32 // a closed window at which no request has had to wait opens
+	latePeriods   = 2  // a renewal is late, or the store is silent; a slow store gets an allowance on top
+	maxStoreDelay = 3  // bounds that allowance, so that a late renewal still has time for another try
+	calmPeriods   = 32 // a closed window at which no request has had to wait opens
 )
 
-// maxCohort bounds the requests of a cohort. Within one, no request overtakes another.
-const maxCohort = 16
+// maxCohortSize bounds the requests of a cohort. Within one, no request overtakes another.
+const maxCohortSize = 16
 
-// counts has a number of requests for each class.
-type counts [classes]int
+// classCounts has a number of requests for each class.
+type classCounts [numClasses]int
 
-func (c *counts) total() (n int) {
+func (c *classCounts) total() (n int) {
 	for _, ofClass := range c {
 		n += ofClass
 	}
@@ -37,19 +37,19 @@ func (c *counts) total() (n int) {
 // cohort is some requests in flight that were sent one after another, in one period.
 type cohort struct {
 	period   int
-	requests counts
+	requests classCounts
 	crowded  bool // they were sent with more in flight than a closed window allows
 	isProbe  bool // they were sent on trial, when the earlier requests had ended or stopped counting
 	dropped  bool // they no longer count
 }
 
-// state says how wide a window is.
-type state uint8
+// windowState says how wide a window is.
+type windowState uint8
 
 const (
-	open    state = iota // the usual state
-	onTrial              // a renewal was late, so only a few requests are sent, to see whether those are quick
-	closed               // the trial has not shown that the store is slow by itself, so our requests caused the delay
+	stateOpen    windowState = iota // the usual state
+	stateOnTrial                    // a renewal was late, so only a few requests are sent, to see whether those are quick
+	stateClosed                     // the trial has not shown that the store is slow by itself, so our requests caused the delay
 )
 
 // window decides how many requests an adaptive limiter sends, and which of those in flight count. It reads no
@@ -59,29 +59,29 @@ const (
 // are slow without those too, or when it has held none back for a while. It remembers such slowness, so that
 // the same delay does not close it again.
 type window struct {
-	period  int       // the number of the current one
-	cohorts []*cohort // that count, oldest first
-	counted counts    // the sum of those
+	period  int         // the number of the current one
+	cohorts []*cohort   // that count, oldest first
+	counted classCounts // the sum of those
 
-	recent     int  // the answers so far, halved after each period, or less often on a slow store
-	answeredIn int  // the period of the last answer
-	silent     bool // requests have stopped counting for lack of any answer, and none has come since
+	recentAnswers    int  // the answers so far, halved after each period, or less often on a slow store
+	lastAnswerPeriod int  // the period of the last answer
+	silent           bool // requests have stopped counting for lack of any answer, and none has come since
 
-	state    state
-	busyIn   int // the last period in which a renewal was late, or the window held a request back
-	ownDelay int // the whole periods that the store takes without a backlog; usually zero
+	state          windowState
+	lastBusyPeriod int // the last period in which a renewal was late, or the window held a request back
+	storeDelay     int // the whole periods that the store takes without a backlog; usually zero
 }
 
 // size returns the usual size of the window. Answers widen it, however long they took, so that it does not cap the
 // throughput of a store that has room.
 func (w *window) size() int {
 	switch w.state {
-	case onTrial:
-		return trialWindow
-	case closed:
-		return max(closedWindow, w.recent)
+	case stateOnTrial:
+		return trialSize
+	case stateClosed:
+		return max(minClosedSize, w.recentAnswers)
 	}
-	return max(openWindow, openGrowth*w.recent)
+	return max(minOpenSize, openGrowthFactor*w.recentAnswers)
 }
 
 // sizeFor returns the number of requests that may count when one of class c is sent.
@@ -89,8 +89,8 @@ func (w *window) sizeFor(c Class) int {
 	switch {
 	case c == Withdrawal:
 		return w.size() / 2 // nobody waits for them, and they come in thousands
-	case c == Renewal && w.state == open:
-		return max(w.size(), openRenewals)
+	case c == Renewal && w.state == stateOpen:
+		return max(w.size(), openRenewalSlots)
 	}
 	return w.size()
 }
@@ -99,13 +99,13 @@ func (w *window) sizeFor(c Class) int {
 // closed window keeps the store busy, and a free lock then takes half as long as behind a full window. A few polls
 // are always allowed, so that other requests can't starve them.
 func (w *window) hasEnoughPolls() bool {
-	isHalfFull := w.counted.total() >= max(w.size(), openWindow)/2
-	return w.state == closed && isHalfFull && w.counted[Poll] >= closedWindow
+	isHalfFull := w.counted.total() >= max(w.size(), minOpenSize)/2
+	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedSize
 }
 
 // add counts a request that is sent now. With it, inFlight requests are in flight.
 func (w *window) add(c Class, inFlight int) *cohort {
-	crowded := inFlight > 2*closedWindow // renewals have a window of their own
+	crowded := inFlight > 2*minClosedSize // renewals have a window of their own
 	newest := w.cohortWithRoom(crowded)
 	newest.requests[c]++
 	w.counted[c]++
@@ -116,12 +116,12 @@ func (w *window) add(c Class, inFlight int) *cohort {
 func (w *window) cohortWithRoom(crowded bool) *cohort {
 	if n := len(w.cohorts); n > 0 {
 		newest := w.cohorts[n-1]
-		if newest.period == w.period && newest.crowded == crowded && newest.requests.total() < maxCohort {
+		if newest.period == w.period && newest.crowded == crowded && newest.requests.total() < maxCohortSize {
 			return newest
 		}
 	}
 	begun := &cohort{period: w.period, crowded: crowded}
-	begun.isProbe = w.state == onTrial && w.counted.total() < 2*closedWindow
+	begun.isProbe = w.state == stateOnTrial && w.counted.total() < 2*minClosedSize
 	w.cohorts = append(w.cohorts, begun)
 	return begun
 }
@@ -139,44 +139,46 @@ func (w *window) remove(c Class, from *cohort) {
 func (w *window) noteAnswer(c Class, of *cohort) {
 	took := w.wholePeriodsSince(of.period)
 	if c == Renewal {
-		w.ownDelay = min(w.ownDelay, w.period-of.period) // rounded up, so that one lucky answer does not end it
+		w.storeDelay = min(w.storeDelay, w.period-of.period) // rounded up, so that one lucky answer does not end it
 		// While the store answered nothing, the renewal was not waiting for the requests before it.
-		w.noteOwnDelay(min(took, w.wholePeriodsSince(w.answeredIn)))
+		w.noteStoreDelay(min(took, w.wholePeriodsSince(w.lastAnswerPeriod)))
 	}
 	switch {
 	case w.isSlowProbe(of):
-		w.state = open
-		w.noteOwnDelay(took)
-	case of.isProbe && w.state == onTrial:
-		w.state = closed
-		w.recent = 0 // the answers to the backlog must not bring it back
+		w.state = stateOpen
+		w.noteStoreDelay(took)
+	case of.isProbe && w.state == stateOnTrial:
+		w.state = stateClosed
+		w.recentAnswers = 0 // the answers to the backlog must not bring it back
 	}
 
-	w.recent++
-	w.answeredIn = w.period
+	w.recentAnswers++
+	w.lastAnswerPeriod = w.period
 	w.silent = false
 	for !of.dropped && w.cohorts[0] != of {
 		w.dropOldest()
 	}
 }
 
-// noteOwnDelay notes that a request has taken so many whole periods without waiting for others.
-func (w *window) noteOwnDelay(periods int) { w.ownDelay = min(max(w.ownDelay, periods), maxOwnDelay) }
+// noteStoreDelay notes that a request has taken so many whole periods without waiting for others.
+func (w *window) noteStoreDelay(periods int) {
+	w.storeDelay = min(max(w.storeDelay, periods), maxStoreDelay)
+}
 
 // allowance returns the periods by which a slow store stretches the times of an open window. It is generous,
-// since ownDelay is rounded down and answers vary.
+// since storeDelay is rounded down and answers vary.
 func (w *window) allowance() int {
-	if w.state != open {
+	if w.state != stateOpen {
 		return 0
 	}
-	return 2 * w.ownDelay
+	return 2 * w.storeDelay
 }
 
 // noteFailedRenewal notes that a renewal of the cohort has ended without an answer. If it has run out of time, as
 // at a quorum's NodeTimeout, the store's own delay is no excuse for the next one.
 func (w *window) noteFailedRenewal(of *cohort) {
-	if w.wholePeriodsSince(of.period) >= lateAfter {
-		w.ownDelay = 0
+	if w.wholePeriodsSince(of.period) >= latePeriods {
+		w.storeDelay = 0
 	}
 }
 
@@ -193,16 +195,16 @@ func (w *window) dropOldest() {
 // endPeriod opens or closes the window. holdsBack says whether requests are waiting for it.
 func (w *window) endPeriod(holdsBack bool) {
 	w.period++
-	if w.state != onTrial && w.period%(1+w.allowance()) == 0 {
-		w.recent /= 2
+	if w.state != stateOnTrial && w.period%(1+w.allowance()) == 0 {
+		w.recentAnswers /= 2
 	}
 	if holdsBack {
-		w.busyIn = w.period
+		w.lastBusyPeriod = w.period
 	}
 
 	// A store that is only behind keeps answering. But one silent shard can fill the window, and then
 	// nothing would be sent that could overtake its requests.
-	if w.isLate(w.answeredIn) {
+	if w.isLate(w.lastAnswerPeriod) {
 		for len(w.cohorts) > 0 && w.isLate(w.cohorts[0].period) {
 			w.silent = w.silent || w.cohorts[0].requests.total() > 0
 			w.dropOldest()
@@ -210,16 +212,16 @@ func (w *window) endPeriod(holdsBack bool) {
 	}
 
 	switch {
-	case w.state != open && slices.ContainsFunc(w.cohorts, w.isSlowProbe):
-		w.state = open
-		w.noteOwnDelay(1)
-	case w.state == closed && slices.ContainsFunc(w.cohorts, w.isSlowWithoutCrowd):
-		w.state = onTrial
+	case w.state != stateOpen && slices.ContainsFunc(w.cohorts, w.isSlowProbe):
+		w.state = stateOpen
+		w.noteStoreDelay(1)
+	case w.state == stateClosed && slices.ContainsFunc(w.cohorts, w.isSlowWithoutCrowd):
+		w.state = stateOnTrial
 	case w.keepsAnswering() && slices.ContainsFunc(w.cohorts, w.hasLateRenewal):
-		w.state = onTrial
-		w.busyIn = w.period
-	case w.period-w.busyIn >= calmAfter:
-		w.state = open
+		w.state = stateOnTrial
+		w.lastBusyPeriod = w.period
+	case w.period-w.lastBusyPeriod >= calmPeriods:
+		w.state = stateOpen
 	}
 }
 
@@ -227,10 +229,12 @@ func (w *window) endPeriod(holdsBack bool) {
 func (w *window) wholePeriodsSince(period int) int { return max(w.period-period-1, 0) }
 
 // keepsAnswering reports whether the store has answered in the last period, as one that works off a backlog does.
-func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.answeredIn) == 0 }
+func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.lastAnswerPeriod) == 0 }
 
 // isLate reports whether an answer is overdue that has been awaited since the given period.
-func (w *window) isLate(since int) bool { return w.wholePeriodsSince(since) >= lateAfter+w.allowance() }
+func (w *window) isLate(since int) bool {
+	return w.wholePeriodsSince(since) >= latePeriods+w.allowance()
+}
 
 // hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the cause.
 func (w *window) hasLateRenewal(c *cohort) bool {
@@ -246,4 +250,6 @@ func (w *window) isSlowWithoutCrowd(c *cohort) bool {
 func (w *window) isSlowProbe(c *cohort) bool { return c.isProbe && w.isSlowWithoutCrowd(c) }
 
 // isAtRest reports whether the end of a period would change nothing.
-func (w *window) isAtRest() bool { return w.state == open && w.recent == 0 && w.counted.total() == 0 }
+func (w *window) isAtRest() bool {
+	return w.state == stateOpen && w.recentAnswers == 0 && w.counted.total() == 0
+}

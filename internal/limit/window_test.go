@@ -2,22 +2,22 @@ package limit
 
 import "testing"
 
-// send adds n requests to a window that has no others in flight, and returns the cohort of each.
-func send(w *window, c Class, n int) (cohorts []*cohort) {
+// sendRequests adds n requests to a window that has no others in flight, and returns the cohort of each.
+func sendRequests(w *window, c Class, n int) (cohorts []*cohort) {
 	for range n {
 		cohorts = append(cohorts, w.add(c, w.counted.total()+1))
 	}
 	return cohorts
 }
 
-func pass(w *window, periods int, holdsBack bool) {
+func endPeriods(w *window, periods int, holdsBack bool) {
 	for range periods {
 		w.endPeriod(holdsBack)
 	}
 }
 
-// answer ends a request with an answer.
-func answer(w *window, c Class, of *cohort) {
+// answerRequest ends a request with an answer.
+func answerRequest(w *window, c Class, of *cohort) {
 	w.noteAnswer(c, of)
 	w.remove(c, of)
 }
@@ -26,43 +26,43 @@ func answer(w *window, c Class, of *cohort) {
 // It returns the number of periods after which the window is on trial, or zero if it stays open for long.
 // Then it ends all requests.
 func renewBehindBacklog(w *window) (periods int) {
-	backlog := send(w, Ordinary, openWindow)
-	renewal := send(w, Renewal, 1)[0]
+	backlog := sendRequests(w, Ordinary, minOpenSize)
+	renewal := sendRequests(w, Renewal, 1)[0]
 	defer func() {
 		for _, c := range backlog {
 			w.remove(Ordinary, c)
 		}
 		w.remove(Renewal, renewal)
 	}()
-	for periods = 1; periods < calmAfter; periods++ {
-		answer(w, Ordinary, backlog[0])
+	for periods = 1; periods < calmPeriods; periods++ {
+		answerRequest(w, Ordinary, backlog[0])
 		backlog = backlog[1:]
 		w.endPeriod(true)
-		if w.state == onTrial {
+		if w.state == stateOnTrial {
 			return periods
 		}
 	}
 	return 0
 }
 
-// onTrialByARenewal returns a window on trial, without requests.
-func onTrialByARenewal(t *testing.T) *window {
+// newWindowOnTrial returns a window on trial, without requests.
+func newWindowOnTrial(t *testing.T) *window {
 	t.Helper()
 	w := new(window)
-	if got := renewBehindBacklog(w); got != lateAfter+1 {
-		t.Errorf("got a trial after %d periods, want %d", got, lateAfter+1)
+	if got := renewBehindBacklog(w); got != latePeriods+1 {
+		t.Errorf("got a trial after %d periods, want %d", got, latePeriods+1)
 	}
-	wantSize(t, "when a renewal is late", w, trialWindow)
+	wantSize(t, "when a renewal is late", w, trialSize)
 	return w
 }
 
-// closedByARenewal returns a closed window without requests.
-func closedByARenewal(t *testing.T) *window {
+// newClosedWindow returns a closed window without requests.
+func newClosedWindow(t *testing.T) *window {
 	t.Helper()
-	w := onTrialByARenewal(t)
-	answer(w, Ordinary, send(w, Ordinary, 1)[0])
-	pass(w, 1, true)
-	wantSize(t, "after a quick answer", w, closedWindow)
+	w := newWindowOnTrial(t)
+	answerRequest(w, Ordinary, sendRequests(w, Ordinary, 1)[0])
+	endPeriods(w, 1, true)
+	wantSize(t, "after a quick answer", w, minClosedSize)
 	return w
 }
 
@@ -75,63 +75,63 @@ func wantSize(t *testing.T, when string, w *window, want int) {
 
 func TestWindowStaysOpenUnlessARenewalIsLateInACrowd(t *testing.T) {
 	for name, load := range map[string]func(*window){
-		"late calls": func(w *window) { send(w, Ordinary, openWindow) },
-		"no crowd":   func(w *window) { send(w, Renewal, closedWindow) },
+		"late calls": func(w *window) { sendRequests(w, Ordinary, minOpenSize) },
+		"no crowd":   func(w *window) { sendRequests(w, Renewal, minClosedSize) },
 		"overtaken renewals": func(w *window) {
-			send(w, Renewal, openWindow)
-			w.noteAnswer(Ordinary, send(w, Ordinary, maxCohort)[maxCohort-1])
+			sendRequests(w, Renewal, minOpenSize)
+			w.noteAnswer(Ordinary, sendRequests(w, Ordinary, maxCohortSize)[maxCohortSize-1])
 		},
 	} {
 		w := new(window)
-		slow := send(w, Poll, lateAfter+1)
+		slow := sendRequests(w, Poll, latePeriods+1)
 		load(w)
 		for _, c := range slow {
-			answer(w, Poll, c)
+			answerRequest(w, Poll, c)
 			w.endPeriod(true)
 		}
-		wantSize(t, name, w, openWindow)
+		wantSize(t, name, w, minOpenSize)
 	}
 }
 
 func TestWindowStaysOpenWhileTheStorePauses(t *testing.T) {
 	w := new(window)
-	requests := send(w, Renewal, openWindow)
-	pass(w, 1, true)
-	answer(w, Renewal, requests[0])
-	pass(w, lateAfter+1, true)
-	wantSize(t, "in the pause", w, openWindow)
+	requests := sendRequests(w, Renewal, minOpenSize)
+	endPeriods(w, 1, true)
+	answerRequest(w, Renewal, requests[0])
+	endPeriods(w, latePeriods+1, true)
+	wantSize(t, "in the pause", w, minOpenSize)
 }
 
 func TestWindowOpensIfClosingHasNotHelped(t *testing.T) {
-	w := closedByARenewal(t)
-	send(w, Ordinary, closedWindow)
-	pass(w, 2, true)
-	wantSize(t, "after slow requests", w, trialWindow)
-	send(w, Ordinary, trialWindow)
-	pass(w, 2, true)
-	wantSize(t, "after slow probes", w, openWindow)
+	w := newClosedWindow(t)
+	sendRequests(w, Ordinary, minClosedSize)
+	endPeriods(w, 2, true)
+	wantSize(t, "after slow requests", w, trialSize)
+	sendRequests(w, Ordinary, trialSize)
+	endPeriods(w, 2, true)
+	wantSize(t, "after slow probes", w, minOpenSize)
 }
 
 func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
-	const usual, extended = lateAfter + 1, lateAfter + 3
+	const usual, extended = latePeriods + 1, latePeriods + 3
 	for name, c := range map[string]struct {
 		then func(*window)
 		want int
 	}{
 		"nothing":         {func(*window) {}, extended},
-		"a quick renewal": {func(w *window) { answer(w, Renewal, send(w, Renewal, 1)[0]) }, usual},
+		"a quick renewal": {func(w *window) { answerRequest(w, Renewal, sendRequests(w, Renewal, 1)[0]) }, usual},
 		"a renewal that times out": {func(w *window) {
-			renewal := send(w, Renewal, 1)[0]
-			pass(w, lateAfter+1, false)
+			renewal := sendRequests(w, Renewal, 1)[0]
+			endPeriods(w, latePeriods+1, false)
 			w.noteFailedRenewal(renewal)
 			w.remove(Renewal, renewal)
 		}, usual},
 	} {
-		w := onTrialByARenewal(t)
-		probe := send(w, Ordinary, 1)[0]
-		pass(w, 2, true)
-		answer(w, Ordinary, probe)
-		wantSize(t, "after a slow answer", w, openWindow)
+		w := newWindowOnTrial(t)
+		probe := sendRequests(w, Ordinary, 1)[0]
+		endPeriods(w, 2, true)
+		answerRequest(w, Ordinary, probe)
+		wantSize(t, "after a slow answer", w, minOpenSize)
 		c.then(w)
 		if got := renewBehindBacklog(w); got != c.want {
 			t.Errorf("after %s: got the next trial after %d periods, want %d", name, got, c.want)
@@ -141,20 +141,20 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 
 // Requests that hang keep a crowd in flight, so no request can show that the store is slow by itself.
 func TestTrialEndsBesideRequestsThatHang(t *testing.T) {
-	w := onTrialByARenewal(t)
-	answer(w, Ordinary, w.add(Ordinary, openWindow))
-	if w.state != closed {
+	w := newWindowOnTrial(t)
+	answerRequest(w, Ordinary, w.add(Ordinary, minOpenSize))
+	if w.state != stateClosed {
 		t.Errorf("got the state %d after an answer, want a closed window that answers can widen", w.state)
 	}
 }
 
 func TestWindowOpensWhenTheOverloadIsOver(t *testing.T) {
-	w := closedByARenewal(t)
-	pass(w, 2*calmAfter, true)
-	pass(w, calmAfter-1, false)
-	wantSize(t, "soon after requests have waited", w, closedWindow)
-	pass(w, 1, false)
-	wantSize(t, "later", w, openWindow)
+	w := newClosedWindow(t)
+	endPeriods(w, 2*calmPeriods, true)
+	endPeriods(w, calmPeriods-1, false)
+	wantSize(t, "soon after requests have waited", w, minClosedSize)
+	endPeriods(w, 1, false)
+	wantSize(t, "later", w, minOpenSize)
 	if !w.isAtRest() {
 		t.Error("the window is not at rest")
 	}
@@ -162,13 +162,13 @@ func TestWindowOpensWhenTheOverloadIsOver(t *testing.T) {
 
 func TestAnswersWidenTheWindow(t *testing.T) {
 	const answers = 200
-	for w, want := range map[*window]int{new(window): openGrowth * answers, closedByARenewal(t): answers} {
-		for _, c := range send(w, Ordinary, answers) {
+	for w, want := range map[*window]int{new(window): openGrowthFactor * answers, newClosedWindow(t): answers} {
+		for _, c := range sendRequests(w, Ordinary, answers) {
 			w.noteAnswer(Ordinary, c)
 			w.remove(Ordinary, c)
 		}
 		wantSize(t, "after the answers", w, want)
-		pass(w, 1, false)
+		endPeriods(w, 1, false)
 		wantSize(t, "a period later", w, want/2)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 )
 
-type key struct{}
+type contextKey struct{}
 
 // Receipt is the context of one Release. Its methods may be called concurrently.
 type Receipt struct {
@@ -28,7 +28,7 @@ func New(ctx context.Context) *Receipt { return &Receipt{Context: ctx} }
 
 // Value implements context.Context.
 func (r *Receipt) Value(k any) any {
-	if k == (key{}) {
+	if k == (contextKey{}) {
 		return r
 	}
 	return r.Context.Value(k)
@@ -47,7 +47,7 @@ func (r *Receipt) Gone() bool { return r.gone.Load() && r.calls.Load() == 1 }
 // Begin counts a call of Release. A backend calls it before it sends anything. The result is nil
 // if the caller wants no receipt, or if the call is not the first.
 func Begin(ctx context.Context) *Receipt {
-	r, ok := ctx.Value(key{}).(*Receipt)
+	r, ok := ctx.Value(contextKey{}).(*Receipt)
 	if !ok || r.calls.Add(1) > 1 {
 		return nil
 	}

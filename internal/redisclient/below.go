@@ -23,7 +23,7 @@ func Below(client goredis.Scripter) goredis.UniversalClient {
 		if !v.IsValid() {
 			return nil
 		}
-		if c := ofGoRedis(v); c != nil {
+		if c := asGoRedisClient(v); c != nil {
 			return c
 		}
 		switch v.Kind() {
@@ -38,8 +38,8 @@ func Below(client goredis.Scripter) goredis.UniversalClient {
 	return nil
 }
 
-// ofGoRedis returns nil unless v is a client that go-redis has made. A mock may embed a nil or zero one.
-func ofGoRedis(v reflect.Value) goredis.UniversalClient {
+// asGoRedisClient returns nil unless v is a client that go-redis has made. A mock may embed a nil or zero one.
+func asGoRedisClient(v reflect.Value) goredis.UniversalClient {
 	if v.Kind() != reflect.Pointer || v.IsNil() || !v.CanInterface() {
 		return nil
 	}

@@ -9,28 +9,28 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-type byInterface struct{ goredis.UniversalClient }
+type interfaceWrapper struct{ goredis.UniversalClient }
 
-type byPointer struct{ *goredis.Client }
+type pointerWrapper struct{ *goredis.Client }
 
 // twoClients sends scripts through its first field, and might send anything else through the second.
 type twoClients struct {
 	goredis.Scripter
-	byPointer
+	pointerWrapper
 }
 
-// hidden keeps its client in an unexported field.
-type hidden struct{ scripter }
+// unexportedWrapper keeps its client in an unexported field.
+type unexportedWrapper struct{ scripter }
 
 type scripter interface{ goredis.Scripter }
 
-func TestBelow(t *testing.T) {
+func TestBelowFindsTheOnlyEmbeddedClient(t *testing.T) {
 	client := redistest.NewClient(t, redistest.Unused(t))
 	piped, err := client.AutoPipeline()
 	if err != nil {
 		t.Fatal(err)
 	}
-	endless := new(byInterface)
+	endless := new(interfaceWrapper)
 	endless.UniversalClient = endless
 	for name, c := range map[string]struct {
 		given goredis.Scripter
@@ -38,16 +38,16 @@ func TestBelow(t *testing.T) {
 	}{
 		"a client":            {client, client},
 		"an AutoPipeliner":    {piped, piped},
-		"a wrapper":           {byInterface{client}, client},
-		"nested wrappers":     {&byInterface{&byPointer{client}}, client},
-		"an unexported type":  {struct{ *byPointer }{&byPointer{client}}, client},
+		"a wrapper":           {interfaceWrapper{client}, client},
+		"nested wrappers":     {&interfaceWrapper{&pointerWrapper{client}}, client},
+		"an unexported type":  {struct{ *pointerWrapper }{&pointerWrapper{client}}, client},
 		"nil":                 {nil, nil},
-		"a nil wrapper":       {(*byPointer)(nil), nil},
-		"a mock with nil":     {byInterface{}, nil},
-		"a mock with zero":    {byPointer{new(goredis.Client)}, nil},
+		"a nil wrapper":       {(*pointerWrapper)(nil), nil},
+		"a mock with nil":     {interfaceWrapper{}, nil},
+		"a mock with zero":    {pointerWrapper{new(goredis.Client)}, nil},
 		"a pipeline":          {client.Pipeline(), nil},
-		"two clients":         {twoClients{client, byPointer{client}}, nil},
-		"an unexported field": {hidden{client}, nil},
+		"two clients":         {twoClients{client, pointerWrapper{client}}, nil},
+		"an unexported field": {unexportedWrapper{client}, nil},
 		"a cycle":             {endless, nil},
 	} {
 		if got := redisclient.Below(c.given); got != c.want {
@@ -56,7 +56,7 @@ func TestBelow(t *testing.T) {
 	}
 }
 
-func TestAddress(t *testing.T) {
+func TestAddressIsKnownOnlyForASingleServer(t *testing.T) {
 	addr := redistest.Unused(t)
 	cluster := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: []string{addr}})
 	defer cluster.Close()

@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-type key struct{}
+type contextKey struct{}
 
 // Request is what the backends below one call have asked for. The zero value asks for nothing.
 type Request struct {
@@ -24,7 +24,7 @@ type Request struct {
 
 // Context returns a copy of ctx through which Ask and ReleaseOnTime reach r.
 func (r *Request) Context(ctx context.Context) context.Context {
-	return context.WithValue(ctx, key{}, r)
+	return context.WithValue(ctx, contextKey{}, r)
 }
 
 // After returns the shortest time that was asked for, or zero if no repetition was.
@@ -36,7 +36,7 @@ func (r *Request) Release() bool { return r.release.Load() }
 // ReleaseOnTime asks the caller of a Park to release the lease when its MinHold ends, since the park
 // may end late. Like Ask, it may be called concurrently, and does nothing if the caller is not a session.
 func ReleaseOnTime(ctx context.Context) {
-	if r, ok := ctx.Value(key{}).(*Request); ok {
+	if r, ok := ctx.Value(contextKey{}).(*Request); ok {
 		r.release.Store(true)
 	}
 }
@@ -44,7 +44,7 @@ func ReleaseOnTime(ctx context.Context) {
 // Ask asks the caller of a Park to repeat it after d, which must be positive. It may be called
 // concurrently, and does nothing if the caller is not a session.
 func Ask(ctx context.Context, d time.Duration) {
-	r, ok := ctx.Value(key{}).(*Request)
+	r, ok := ctx.Value(contextKey{}).(*Request)
 	for ok {
 		if old := r.after.Load(); old != 0 && old <= int64(d) || r.after.CompareAndSwap(old, int64(d)) {
 			return

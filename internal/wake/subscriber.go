@@ -28,10 +28,10 @@ type Message struct {
 type Subscriber struct {
 	Config
 
-	ctx    context.Context
-	cancel context.CancelFunc
-	wanted chan struct{} // has an element if there are channels to subscribe to
-	failed atomic.Bool   // the log says that subscribing fails
+	ctx             context.Context
+	cancel          context.CancelFunc
+	subscribeNeeded chan struct{} // has an element if there are channels to subscribe to
+	failureLogged   atomic.Bool   // the log says that subscribing fails
 
 	mu        sync.Mutex
 	channels  map[string]*channel
@@ -70,22 +70,22 @@ type Config struct {
 	SpareBeats int
 }
 
-const heartbeat = 3 * time.Second
+const defaultHeartbeat = 3 * time.Second
 
 // channel is a Pub/Sub channel that has, or had, waiters.
 type channel struct {
-	waiters map[*Waiter]bool
-	asked   bool // a subscription was sent on the current connection
-	live    bool // it was confirmed, and the connection has not failed since
-	idle    bool // there were no waiters at the last heartbeat, nor since
+	waiters       map[*Waiter]bool
+	subscribeSent bool // a subscription was sent on the current connection
+	live          bool // it was confirmed, and the connection has not failed since
+	idle          bool // there were no waiters at the last heartbeat, nor since
 }
 
 // New returns a Subscriber. It connects when the first waiter comes.
 func New(c Config) *Subscriber {
 	if c.Heartbeat == 0 {
-		c.Heartbeat = heartbeat
+		c.Heartbeat = defaultHeartbeat
 	}
-	s := &Subscriber{Config: c, wanted: make(chan struct{}, 1)}
+	s := &Subscriber{Config: c, subscribeNeeded: make(chan struct{}, 1)}
 	s.channels = make(map[string]*channel)
 	s.addresses = make(map[string]*Waiter)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -113,8 +113,8 @@ func (c *channel) wakeAll() {
 func (s *Subscriber) run() {
 	end, again := s.serve(func() {})
 	for again {
-		s.each(func(c *channel) {
-			c.asked = false
+		s.forEachChannel(func(c *channel) {
+			c.subscribeSent = false
 			c.live = false
 		})
 		end, again = s.serve(end)
@@ -128,7 +128,7 @@ func (s *Subscriber) run() {
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	connections := s.ClosedConns()
-	ps := s.Redis.Subscribe(ctx, s.unasked()...) // receive logs and repeats it if it fails
+	ps := s.Redis.Subscribe(ctx, s.takeNewChannels()...) // receive logs and repeats it if it fails
 	endLast()
 	var heard, broken atomic.Bool
 	received := make(chan struct{})
@@ -152,8 +152,8 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 		case <-received:
 			s.stopNow()
 			return end, false
-		case <-s.wanted:
-			if names := s.unasked(); len(names) > 0 {
+		case <-s.subscribeNeeded:
+			if names := s.takeNewChannels(); len(names) > 0 {
 				_ = ps.Subscribe(ctx, names...) // as above
 			}
 		case <-tick.C:
@@ -202,12 +202,12 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 			return
 		}
 		missed := false // log the failure only if somebody is waiting
-		s.each(func(c *channel) {
+		s.forEachChannel(func(c *channel) {
 			c.live = false
 			missed = missed || len(c.waiters) > 0
 		})
 		closedHere := errors.Is(err, net.ErrClosed) // as when the program closes its client
-		if missed && !closedHere && !s.failed.Swap(true) {
+		if missed && !closedHere && !s.failureLogged.Swap(true) {
 			s.Log.WarnContext(ctx, "distmutex: can't subscribe to notifications, so waiters poll", "server", s.Name, "error", err)
 		}
 		sleep.For(ctx, pause)
@@ -217,15 +217,15 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 
 // logRecovery takes back the warning that waiters poll, once the channels of all waiters are confirmed.
 func (s *Subscriber) logRecovery(ctx context.Context) {
-	if !s.failed.Load() {
+	if !s.failureLogged.Load() {
 		return
 	}
 	confirmed, missing := false, false
-	s.each(func(c *channel) {
+	s.forEachChannel(func(c *channel) {
 		confirmed = confirmed || c.live
 		missing = missing || !c.live && len(c.waiters) > 0
 	})
-	if confirmed && !missing && s.failed.Swap(false) {
+	if confirmed && !missing && s.failureLogged.Swap(false) {
 		s.Log.InfoContext(ctx, "distmutex: waiters get notifications again", "server", s.Name)
 	}
 }
@@ -238,7 +238,7 @@ func (s *Subscriber) deliver(received any) {
 		}
 	case *goredis.Message:
 		message := Message{m.Channel, m.Payload}
-		told := s.tell(message)
+		told := s.routeMessage(message)
 		if !told && s.Undelivered != nil {
 			s.Undelivered(message)
 		}
@@ -255,34 +255,34 @@ func (s *Subscriber) confirm(name string) {
 	}
 }
 
-// tell returns false for a message of the inbox whose waiter has left.
-func (s *Subscriber) tell(m Message) bool {
+// routeMessage returns false for a message of the inbox whose waiter has left.
+func (s *Subscriber) routeMessage(m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.Inbox != "" && strings.HasSuffix(m.Channel, s.Inbox) {
 		address, _, _ := strings.Cut(strings.TrimPrefix(m.Text, "?"), " ")
 		w := s.addresses[address]
 		if w != nil {
-			w.tell(m)
+			w.enqueue(m)
 		}
 		return w != nil
 	}
 	if c := s.channels[m.Channel]; c != nil {
 		for w := range c.waiters {
-			w.tell(m)
+			w.enqueue(m)
 		}
 	}
 	return true
 }
 
-// unasked returns the channels to subscribe to, and marks them as asked for.
-func (s *Subscriber) unasked() []string {
+// takeNewChannels returns the channels to subscribe to, and marks them as asked for.
+func (s *Subscriber) takeNewChannels() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var names []string
 	for name, c := range s.channels {
-		if !c.asked {
-			c.asked = true
+		if !c.subscribeSent {
+			c.subscribeSent = true
 			names = append(names, name)
 		}
 	}
@@ -323,7 +323,7 @@ func (s *Subscriber) stopNow() {
 	defer s.mu.Unlock()
 	s.running = false
 	for _, c := range s.channels {
-		c.asked = false
+		c.subscribeSent = false
 		c.live = false
 		c.wakeAll()
 	}
@@ -353,7 +353,7 @@ func (s *Subscriber) Waiters(name string) (n int, live bool) {
 	return 0, false
 }
 
-func (s *Subscriber) each(f func(*channel)) {
+func (s *Subscriber) forEachChannel(f func(*channel)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, c := range s.channels {

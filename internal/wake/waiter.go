@@ -19,8 +19,8 @@ type Waiter struct {
 	messages []Message // since the last Wait; under s.mu
 }
 
-// confirmation limits Listen's wait for the server to confirm a subscription.
-const confirmation = 50 * time.Millisecond
+// confirmTimeout limits Listen's wait for the server to confirm a subscription.
+const confirmTimeout = 50 * time.Millisecond
 
 // Listen subscribes to channels, and waits a moment for the confirmations. Earlier messages are
 // lost, so the caller must read the state that it waits for after Listen, not before. The address
@@ -33,7 +33,7 @@ func (s *Subscriber) Listen(ctx context.Context, address string, channels ...str
 	if err != nil {
 		return nil, err
 	}
-	for end := time.Now().Add(confirmation); !w.Live() && time.Now().Before(end); {
+	for end := time.Now().Add(confirmTimeout); !w.Live() && time.Now().Before(end); {
 		if _, err := w.Wait(ctx, time.Until(end)); err != nil {
 			w.Leave()
 			return nil, err
@@ -62,7 +62,7 @@ func (s *Subscriber) join(address string, channels []string) (*Waiter, error) {
 			c = &channel{waiters: make(map[*Waiter]bool)}
 			s.channels[name] = c
 			select {
-			case s.wanted <- struct{}{}:
+			case s.subscribeNeeded <- struct{}{}:
 			default:
 			}
 		}
@@ -108,8 +108,8 @@ func (w *Waiter) Wait(ctx context.Context, d time.Duration) ([]Message, error) {
 	return told, nil
 }
 
-// tell is called with s.mu held. A message that repeats the last unread one is dropped.
-func (w *Waiter) tell(m Message) {
+// enqueue is called with s.mu held. A message that repeats the last unread one is dropped.
+func (w *Waiter) enqueue(m Message) {
 	if n := len(w.messages); n == 0 || w.messages[n-1] != m {
 		w.messages = append(w.messages, m)
 	}

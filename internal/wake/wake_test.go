@@ -22,8 +22,8 @@ import (
 
 const inbox = "inbox:me"
 
-// subscriber listens to a simulated server, and says what was for waiters that have gone.
-func subscriber(t *testing.T) (*wake.Subscriber, *goredis.Client, <-chan wake.Message) {
+// startSubscriber listens to a simulated server, and says what was for waiters that have gone.
+func startSubscriber(t *testing.T) (*wake.Subscriber, *goredis.Client, <-chan wake.Message) {
 	t.Helper()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
 	undelivered := make(chan wake.Message, 10)
@@ -40,7 +40,7 @@ func subscriber(t *testing.T) (*wake.Subscriber, *goredis.Client, <-chan wake.Me
 	return sub, s.Client(), undelivered
 }
 
-func listen(t *testing.T, s *wake.Subscriber, address string, channels ...string) *wake.Waiter {
+func mustListen(t *testing.T, s *wake.Subscriber, address string, channels ...string) *wake.Waiter {
 	t.Helper()
 	w, err := s.Listen(t.Context(), address, channels...)
 	for err == nil && !w.Live() {
@@ -52,8 +52,8 @@ func listen(t *testing.T, s *wake.Subscriber, address string, channels ...string
 	return w
 }
 
-// next is what a waiter is told next, or nothing in a moment.
-func next(t *testing.T, w *wake.Waiter, within time.Duration) (told []wake.Message) {
+// nextMessages is what a waiter is told next, or nothing in a moment.
+func nextMessages(t *testing.T, w *wake.Waiter, within time.Duration) (told []wake.Message) {
 	t.Helper()
 	for end := time.Now().Add(within); len(told) == 0 && time.Now().Before(end); {
 		var err error
@@ -66,18 +66,18 @@ func next(t *testing.T, w *wake.Waiter, within time.Duration) (told []wake.Messa
 
 func wantOnly(t *testing.T, who string, w *wake.Waiter, want wake.Message) {
 	t.Helper()
-	if told := next(t, w, 10*time.Second); fmt.Sprint(told) != fmt.Sprint([]wake.Message{want}) {
+	if told := nextMessages(t, w, 10*time.Second); fmt.Sprint(told) != fmt.Sprint([]wake.Message{want}) {
 		t.Errorf("%s is told %q, want %q", who, told, want)
 	}
 }
 
 // What is in the inbox is for one waiter, and what is on another channel for all of it.
-func TestMessagesReachThoseTheyAreFor(t *testing.T) {
+func TestMessagesReachOnlyTheirWaiters(t *testing.T) {
 	t.Parallel()
-	s, c, undelivered := subscriber(t)
-	a, b := listen(t, s, "a", inbox, "all"), listen(t, s, "b", inbox, "all")
+	s, c, undelivered := startSubscriber(t)
+	a, b := mustListen(t, s, "a", inbox, "all"), mustListen(t, s, "b", inbox, "all")
 	defer b.Leave()
-	other := listen(t, s, "", "other")
+	other := mustListen(t, s, "", "other")
 	defer other.Leave()
 	for _, text := range []string{"a 1 2", "?b"} {
 		c.Publish(t.Context(), inbox, text)
@@ -92,17 +92,17 @@ func TestMessagesReachThoseTheyAreFor(t *testing.T) {
 	if m := <-undelivered; m.Text != "a 3 4" {
 		t.Errorf("a has gone, and %q was for nobody", m)
 	}
-	if told := next(t, other, 50*time.Millisecond); told != nil {
+	if told := nextMessages(t, other, 50*time.Millisecond); told != nil {
 		t.Errorf("one who listens elsewhere is told %q", told)
 	}
 }
 
 // A waiter sleeps for no longer than it wants, and no longer than its context or the
 // Subscriber lasts.
-func TestWaitEnds(t *testing.T) {
+func TestWaitEndsOnTimeoutContextOrClose(t *testing.T) {
 	t.Parallel()
-	s, _, _ := subscriber(t)
-	w := listen(t, s, "", "all")
+	s, _, _ := startSubscriber(t)
+	w := mustListen(t, s, "", "all")
 	for _, d := range []time.Duration{-time.Second, 0, time.Millisecond} {
 		if told, err := w.Wait(t.Context(), d); told != nil || err != nil {
 			t.Errorf("after %v: %q, %v", d, told, err)
@@ -156,7 +156,7 @@ func (s *pipeServer) serve(conn net.Conn) {
 	s.open--
 }
 
-func (s *pipeServer) want(t *testing.T, when string, dials, open int) {
+func (s *pipeServer) wantConnections(t *testing.T, when string, dials, open int) {
 	t.Helper()
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -181,23 +181,23 @@ func TestConnectionIsKeptBetweenWaits(t *testing.T) {
 			Go: func(f func()) { go f() }, ClosedConns: func() uint32 { return 0 },
 		})
 		defer s.Close()
-		listen(t, s, "a", inbox).Leave()
+		mustListen(t, s, "a", inbox).Leave()
 		time.Sleep(7 * time.Second)
-		server.want(t, "two heartbeats after the first wait", 1, 0)
+		server.wantConnections(t, "two heartbeats after the first wait", 1, 0)
 
 		for range 3 {
-			listen(t, s, "a", inbox).Leave()
+			mustListen(t, s, "a", inbox).Leave()
 			time.Sleep(50 * time.Second)
 		}
-		server.want(t, "after waits that are 50s apart", 2, 1)
+		server.wantConnections(t, "after waits that are 50s apart", 2, 1)
 		time.Sleep(20 * time.Second)
-		server.want(t, "more than a minute after the last wait", 2, 0)
+		server.wantConnections(t, "more than a minute after the last wait", 2, 0)
 
-		listen(t, s, "a", inbox).Leave()
+		mustListen(t, s, "a", inbox).Leave()
 		time.Sleep(10 * time.Second)
 		server.hangUp()
 		time.Sleep(4 * time.Second)
-		server.want(t, "after an unused connection has failed", 4, 0) // go-redis connects again at once
+		server.wantConnections(t, "after an unused connection has failed", 4, 0) // go-redis connects again at once
 	})
 }
 
@@ -210,7 +210,7 @@ func TestSubscriberEndsWithItsClient(t *testing.T) {
 			Go: running.Go, ClosedConns: func() uint32 { return 0 },
 		})
 		defer s.Close()
-		w := listen(t, s, "a", inbox)
+		w := mustListen(t, s, "a", inbox)
 		closed := time.Now()
 		c.Close()
 		_, _ = w.Wait(t.Context(), time.Minute)
@@ -233,7 +233,7 @@ func TestWarningThatWaitersPollIsTakenBackOnce(t *testing.T) {
 			Redis: c, Log: slog.New(slog.NewTextHandler(&log, nil)), Inbox: inbox,
 			Go: running.Go, ClosedConns: func() uint32 { return 0 },
 		})
-		listen(t, s, "a", inbox)
+		mustListen(t, s, "a", inbox)
 		synctest.Wait()
 		server.hangUp()
 		time.Sleep(20 * time.Second)

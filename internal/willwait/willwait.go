@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-type key struct{}
+type contextKey struct{}
 
 // Mark returns the context for such an Acquire.
 func Mark(ctx context.Context) context.Context {
-	return lazy.Keep(ctx, context.WithValue(ctx, key{}, true))
+	return lazy.Keep(ctx, context.WithValue(ctx, contextKey{}, true))
 }
 
 // IsMarked reports whether ctx comes from Mark.
-func IsMarked(ctx context.Context) bool { return ctx.Value(key{}) != nil }
+func IsMarked(ctx context.Context) bool { return ctx.Value(contextKey{}) != nil }

@@ -22,16 +22,16 @@ type Store struct {
 	t     testing.TB
 	locks *memory.Backend
 
-	mu      sync.Mutex
-	outages int             // calls of Down that have not ended
-	uptime  context.Context // ends when an outage begins
-	stop    context.CancelFunc
+	mu        sync.Mutex
+	outages   int             // calls of Down that have not ended
+	uptime    context.Context // ends when an outage begins
+	endUptime context.CancelFunc
 }
 
 // New returns an empty store that is up. In a bubble, t is the bubble's.
 func New(t testing.TB) *Store {
 	s := &Store{t: t, locks: memory.New(nil)}
-	s.uptime, s.stop = context.WithCancel(context.Background())
+	s.uptime, s.endUptime = context.WithCancel(context.Background())
 	return s
 }
 
@@ -65,7 +65,7 @@ func (s *Store) Down() (up func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.outages++
-	s.stop()
+	s.endUptime()
 	up = sync.OnceFunc(s.endOutage)
 	s.t.Cleanup(up)
 	return up
@@ -76,7 +76,7 @@ func (s *Store) endOutage() {
 	defer s.mu.Unlock()
 	s.outages--
 	if s.outages == 0 {
-		s.uptime, s.stop = context.WithCancel(context.Background())
+		s.uptime, s.endUptime = context.WithCancel(context.Background())
 	}
 }
 

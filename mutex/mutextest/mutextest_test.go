@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
-var quiet = &mutex.Options{Report: func(string, error) {}}
+var quietOptions = &mutex.Options{Report: func(string, error) {}}
 
 func workForTenMinutes(ctx context.Context) error {
 	select {
@@ -45,7 +45,7 @@ func TestFaultsReachTheProgram(t *testing.T) {
 			time.AfterFunc(time.Minute, func() { time.AfterFunc(4*time.Second, s.Down()) })
 		}, nil},
 		"down in a wait": {func(t *testing.T, s *mutextest.Store) {
-			if err := s.Session(quiet).Mutex("k").Lock(t.Context()); err != nil {
+			if err := s.Session(quietOptions).Mutex("k").Lock(t.Context()); err != nil {
 				t.Fatal(err)
 			}
 			time.AfterFunc(time.Minute, func() { s.Down() })
@@ -62,7 +62,7 @@ func TestFaultsReachTheProgram(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					store := mutextest.New(t)
 					c.fault(t, store)
-					m := store.Session(quiet).RWMutex("k")
+					m := store.Session(quietOptions).RWMutex("k")
 					do := m.Do
 					if mode == "reader" {
 						do = m.RDo
@@ -76,16 +76,18 @@ func TestFaultsReachTheProgram(t *testing.T) {
 	}
 }
 
-// recorder is a test that notes its failure instead of failing.
-type recorder struct {
+// failureRecorder is a test that notes its failure instead of failing.
+type failureRecorder struct {
 	testing.TB
 	failure string
 }
 
-func (r *recorder) Errorf(format string, args ...any) { r.failure = fmt.Sprintf(format, args...) }
+func (r *failureRecorder) Errorf(format string, args ...any) {
+	r.failure = fmt.Sprintf(format, args...)
+}
 
 func TestLosingAFreeKeyFailsTheTest(t *testing.T) {
-	r := &recorder{TB: t}
+	r := &failureRecorder{TB: t}
 	mutextest.New(r).Lose("k")
 	if want := `mutextest: Lose("k"): nobody holds it`; r.failure != want {
 		t.Errorf("got %q, want %q", r.failure, want)

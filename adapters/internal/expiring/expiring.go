@@ -36,7 +36,7 @@ func (s *Source) Lock(ctx context.Context, keys []string, expiry time.Duration, 
 	case expiry <= 0:
 		return nil, &backend.InvalidError{Field: "expiry", Reason: "is not positive"}
 	}
-	holds, err := hold(ctx, s.group(keys, expiry), next)
+	holds, err := holdWithRetries(ctx, s.group(keys, expiry), next)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +58,7 @@ func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
 	return s.Session.All(keys...).With(mutex.LockOptions{TTL: term, MaxHold: maxHold})
 }
 
-func hold(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {
+func holdWithRetries(ctx context.Context, group *mutex.Group, next Pauses) (*mutex.Holds, error) {
 	holds, refusal := group.TryHold(ctx)
 	if !errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable) {
 		return holds, refusal

@@ -21,7 +21,7 @@ type Lock struct {
 
 	mu        sync.Mutex
 	timer     *time.Timer                                 // nil if the lock has no expiry
-	end       time.Time                                   // of the expiry
+	expiresAt time.Time                                   // of the expiry
 	answered  bool                                        // an Unlock has had a definite answer
 	expiryErr error                                       // set when the timer has ended the lock
 	contexts  map[context.Context]context.CancelCauseFunc // of Context, until they are cancelled
@@ -47,7 +47,7 @@ func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 func (l *Lock) abandon() { _ = l.holds.Unlock(context.Background()) }
 
 func (l *Lock) expireAfter(expiry time.Duration) {
-	l.end = time.Now().Add(expiry)
+	l.expiresAt = time.Now().Add(expiry)
 	l.timer = time.AfterFunc(sleep.Later(expiry), l.expire)
 }
 
@@ -109,8 +109,8 @@ func (l *Lock) Until() time.Time {
 	valid := l.holds.Until()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.timer != nil && l.end.Before(valid) {
-		return l.end
+	if l.timer != nil && l.expiresAt.Before(valid) {
+		return l.expiresAt
 	}
 	return valid
 }
@@ -165,4 +165,4 @@ func (l *Lock) Unlock(ctx context.Context) error {
 	return err
 }
 
-func (l *Lock) expired() bool { return l.timer != nil && !time.Now().Before(l.end) }
+func (l *Lock) expired() bool { return l.timer != nil && !time.Now().Before(l.expiresAt) }

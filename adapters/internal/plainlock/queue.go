@@ -7,8 +7,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// queues is global for the same reason as subscribers, and is empty while nobody waits.
-var queues = queueTable{byKey: make(map[string][]*queue)}
+// waiterQueues is global for the same reason as subscribers, and is empty while nobody waits.
+var waiterQueues = queueTable{byKey: make(map[string][]*queue)}
 
 // queueTable decides which waiter makes an early try. Only one can win, and the tries of all others would
 // delay the holder's requests in the client's pool. So a key has one early try at a time, and that try
@@ -22,34 +22,34 @@ type queueTable struct {
 type hint uint8
 
 const (
-	noHint     hint = iota
-	subscribed      // a release may have come before the subscription
-	released
+	noHint         hint = iota
+	hintSubscribed      // a release may have come before the subscription
+	hintReleased
 )
 
 // queue has this process's waiters for one key on the same servers.
 type queue struct {
 	key     string
 	clients []goredis.UniversalClient
-	watch   *watch
+	watch   *releaseWatch
 
-	members []*member // in the order of arrival
-	hinted  []*member // those for which no try has followed the hint yet
-	hint    hint      // noHint if hinted is empty
-	trying  *member   // whose turn it is, or nil
+	members []*queueMember // in the order of arrival
+	hinted  []*queueMember // those for which no try has followed the hint yet
+	hint    hint           // noHint if hinted is empty
+	trying  *queueMember   // whose turn it is, or nil
 }
 
-// member is a waiter in the queues of its keys.
-type member struct {
+// queueMember is a waiter in the queues of its keys.
+type queueMember struct {
 	queues []*queue
 	ready  bool      // it would take a turn now
 	turn   chan hint // has room for the one turn that follows ready
 }
 
-func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *member {
+func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *queueMember {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	m := &member{turn: make(chan hint, 1)}
+	m := &queueMember{turn: make(chan hint, 1)}
 	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
 		q := t.queueOf(clients, key)
 		q.members = append(q.members, m)
@@ -81,8 +81,8 @@ func (t *queueTable) notify(q *queue, h hint) {
 	q.offerTurn()
 }
 
-// wait ends the turn of m, if it has one, and notes whether m would take another.
-func (t *queueTable) wait(m *member, ready bool) {
+// setReady ends the turn of m, if it has one, and notes whether m would take another.
+func (t *queueTable) setReady(m *queueMember, ready bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	m.ready = ready
@@ -90,11 +90,11 @@ func (t *queueTable) wait(m *member, ready bool) {
 }
 
 // endPause ends the pause of m, which has won the lock or is about to try anyway.
-func (t *queueTable) endPause(m *member, won bool) {
+func (t *queueTable) endPause(m *queueMember, won bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
-		q.dropHint(func(other *member) bool { return won || m.triesFor(other) })
+		q.dropHint(func(other *queueMember) bool { return won || m.triesFor(other) })
 		q.watch.released.reset()
 	}
 	m.ready = false
@@ -102,15 +102,15 @@ func (t *queueTable) endPause(m *member, won bool) {
 }
 
 // leave removes m. If m has not finished its turn, the next waiter gets one.
-func (t *queueTable) leave(m *member) {
+func (t *queueTable) leave(m *queueMember) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, q := range m.queues {
 		if q.trying == m {
-			q.hintAll(released)
+			q.hintAll(hintReleased)
 		}
-		q.dropHint(func(other *member) bool { return other == m })
-		q.members = without(q.members, m)
+		q.dropHint(func(other *queueMember) bool { return other == m })
+		q.members = removeElement(q.members, m)
 		if len(q.members) == 0 {
 			t.remove(q)
 		}
@@ -121,7 +121,7 @@ func (t *queueTable) leave(m *member) {
 // remove ends an empty queue. t.mu is held.
 func (t *queueTable) remove(q *queue) {
 	q.watch.stop()
-	t.byKey[q.key] = without(t.byKey[q.key], q)
+	t.byKey[q.key] = removeElement(t.byKey[q.key], q)
 	if len(t.byKey[q.key]) == 0 {
 		delete(t.byKey, q.key)
 	}
@@ -133,7 +133,7 @@ func (q *queue) hintAll(h hint) {
 }
 
 // dropHint takes the hint from the members for which it is settled.
-func (q *queue) dropHint(settled func(*member) bool) {
+func (q *queue) dropHint(settled func(*queueMember) bool) {
 	q.hinted = slices.DeleteFunc(q.hinted, settled)
 	if len(q.hinted) == 0 {
 		q.hint = noHint
@@ -156,7 +156,7 @@ func (q *queue) offerTurn() {
 func (q *queue) busy() bool { return q.trying != nil }
 
 // triesFor reports whether other needs all keys of m, so that it would be refused if m is.
-func (m *member) triesFor(other *member) bool {
+func (m *queueMember) triesFor(other *queueMember) bool {
 	for _, q := range m.queues {
 		if !slices.Contains(other.queues, q) {
 			return false
@@ -165,7 +165,7 @@ func (m *member) triesFor(other *member) bool {
 	return true
 }
 
-func (m *member) startTurn() {
+func (m *queueMember) startTurn() {
 	reason := noHint
 	for _, q := range m.queues {
 		reason = max(reason, q.hint)
@@ -176,7 +176,7 @@ func (m *member) startTurn() {
 	m.turn <- reason
 }
 
-func (m *member) endTurn() {
+func (m *queueMember) endTurn() {
 	select {
 	case <-m.turn: // it came as the pause ended
 	default:
@@ -191,7 +191,7 @@ func (m *member) endTurn() {
 	}
 }
 
-func without[T comparable](all []T, one T) []T {
+func removeElement[T comparable](all []T, one T) []T {
 	i := slices.Index(all, one)
 	return slices.Delete(all, i, i+1)
 }

@@ -17,8 +17,8 @@ import (
 
 const tryTime = 10 * time.Millisecond
 
-// crowd is the waiters of one client, in a bubble. Their early tries take tryTime, and fail.
-type crowd struct {
+// waiterGroup is the waiters of one client, in a bubble. Their early tries take tryTime, and fail.
+type waiterGroup struct {
 	t      *testing.T
 	server *miniredis.Miniredis
 	client *goredis.Client
@@ -27,7 +27,7 @@ type crowd struct {
 	tried []string
 }
 
-func newCrowd(t *testing.T) *crowd {
+func newWaiterGroup(t *testing.T) *waiterGroup {
 	server := miniredis.NewMiniRedis()
 	client := goredis.NewClient(&goredis.Options{
 		Addr:   "127.0.0.1:0",
@@ -38,11 +38,11 @@ func newCrowd(t *testing.T) *crowd {
 		client.Close()
 		server.Close()
 	})
-	return &crowd{t: t, server: server, client: client}
+	return &waiterGroup{t: t, server: server, client: client}
 }
 
 // add starts a waiter, and lets the tries that follow its subscriptions pass.
-func (c *crowd) add(name string, keys ...string) context.CancelFunc {
+func (c *waiterGroup) add(name string, keys ...string) context.CancelFunc {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	go func() {
 		w := plainlock.Waiter{Keys: keys, Servers: []goredis.Scripter{c.client}}
@@ -60,9 +60,9 @@ func (c *crowd) add(name string, keys ...string) context.CancelFunc {
 	return cancel
 }
 
-func (c *crowd) release(key string) { c.server.Publish(plainlock.ChannelPrefix+key, "") }
+func (c *waiterGroup) release(key string) { c.server.Publish(plainlock.ChannelPrefix+key, "") }
 
-func (c *crowd) takeTries() []string {
+func (c *waiterGroup) takeTries() []string {
 	synctest.Wait()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -71,7 +71,7 @@ func (c *crowd) takeTries() []string {
 	return tried
 }
 
-func (c *crowd) wantTries(want ...string) {
+func (c *waiterGroup) wantTries(want ...string) {
 	c.t.Helper()
 	if got := c.takeTries(); !slices.Equal(got, want) {
 		c.t.Errorf("got tries of %q, want %q", got, want)
@@ -80,7 +80,7 @@ func (c *crowd) wantTries(want ...string) {
 
 func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newWaiterGroup(t)
 		c.add("first", "a", "k", "a")
 		c.add("second", "b", "k")
 		c.add("third", "k")
@@ -104,7 +104,7 @@ func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
 
 func TestRefusalStandsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newWaiterGroup(t)
 		c.add("pair", "a", "k")
 		c.add("same pair", "k", "a")
 		c.add("single", "k")
@@ -118,7 +118,7 @@ func TestRefusalStandsOnlyForWaitersThatNeedTheSameKeys(t *testing.T) {
 
 func TestReleaseDuringATryLeadsToAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newWaiterGroup(t)
 		c.add("first", "k")
 		c.add("second", "k")
 		c.add("third", "k")
@@ -132,7 +132,7 @@ func TestReleaseDuringATryLeadsToAnother(t *testing.T) {
 
 func TestCancelledWaiterPassesItsTurnOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCrowd(t)
+		c := newWaiterGroup(t)
 		cancel := c.add("first", "k")
 		c.add("second", "k")
 		c.release("k")
@@ -145,7 +145,7 @@ func TestCancelledWaiterPassesItsTurnOn(t *testing.T) {
 
 func TestEachClientTriesOnItsOwn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		crowds := []*crowd{newCrowd(t), newCrowd(t)}
+		crowds := []*waiterGroup{newWaiterGroup(t), newWaiterGroup(t)}
 		for _, c := range crowds {
 			c.add("waiter", "k")
 		}

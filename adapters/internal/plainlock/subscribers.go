@@ -15,9 +15,9 @@ import (
 // each lock, and close nothing. It is empty while nobody waits.
 var subscribers = subscriberTable{byClient: make(map[goredis.UniversalClient]*sharedSubscriber)}
 
-// idleLife is the time for which a connection outlives its last waiter. It limits the dials to a few
+// idleConnTimeout is the time for which a connection outlives its last waiter. It limits the dials to a few
 // a second, and ends before a program's test would take the goroutines for a leak.
-const idleLife = 200 * time.Millisecond
+const idleConnTimeout = 200 * time.Millisecond
 
 // subscriberTable gives all waiters of a client one connection.
 type subscriberTable struct {
@@ -44,7 +44,7 @@ func (t *subscriberTable) join(client goredis.UniversalClient) (_ *wake.Subscrib
 		t.byClient[client] = s
 	}
 	s.users++
-	return s.Subscriber, func() { time.AfterFunc(idleLife, func() { t.leave(client) }) }
+	return s.Subscriber, func() { time.AfterFunc(idleConnTimeout, func() { t.leave(client) }) }
 }
 
 func (t *subscriberTable) leave(client goredis.UniversalClient) {
@@ -60,12 +60,14 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 
 // Announces reports whether a release of key through server is published. Only a client whose own waiters
 // subscribe does that, since any other may lead to a cluster.
-func Announces(server goredis.Scripter, key string) bool { return subscribable(server, key) != nil }
+func Announces(server goredis.Scripter, key string) bool {
+	return clientForSubscribing(server, key) != nil
+}
 
-// subscribable returns the client that hears of the releases of key, or nil. That is always a client
+// clientForSubscribing returns the client that hears of the releases of key, or nil. That is always a client
 // of go-redis, and never the program's mock or wrapper, which does not expect calls that the original never
 // made. It leaves out a cluster, which forwards each message to all nodes.
-func subscribable(server goredis.Scripter, key string) goredis.UniversalClient {
+func clientForSubscribing(server goredis.Scripter, key string) goredis.UniversalClient {
 	switch c := redisclient.Below(server).(type) {
 	case *goredis.Client:
 		return c

@@ -21,7 +21,7 @@ type Waiter struct {
 	Keys    []string
 	Servers []goredis.Scripter // nil for a server that another kind of client reaches
 
-	member *member // nil until the first pause, and if no server can be heard
+	member *queueMember // nil until the first pause, and if no server can be heard
 }
 
 // Pause waits for d or the end of ctx. It returns true as soon as a call of early has won the lock.
@@ -45,39 +45,39 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) 
 	defer timer.Stop()
 	ready := true
 	for ctx.Err() == nil {
-		queues.wait(w.member, ready)
+		waiterQueues.setReady(w.member, ready)
 		select {
 		case <-ctx.Done():
 		case <-timer.C:
-			queues.endPause(w.member, false)
+			waiterQueues.endPause(w.member, false)
 			return false
 		case reason := <-w.member.turn:
 			if early() {
-				queues.endPause(w.member, true)
+				waiterQueues.endPause(w.member, true)
 				return true
 			}
-			ready = reason != released
+			ready = reason != hintReleased
 		}
 	}
 	return false
 }
 
 // join returns nil if no server can be heard.
-func (w *Waiter) join() *member {
+func (w *Waiter) join() *queueMember {
 	clients := make([]goredis.UniversalClient, len(w.Servers))
 	for i, server := range w.Servers {
-		clients[i] = subscribable(server, w.Keys[0])
+		clients[i] = clientForSubscribing(server, w.Keys[0])
 	}
 	if !slices.ContainsFunc(clients, func(c goredis.UniversalClient) bool { return c != nil }) {
 		return nil
 	}
-	return queues.join(clients, w.Keys)
+	return waiterQueues.join(clients, w.Keys)
 }
 
 // Close ends the wait.
 func (w *Waiter) Close() {
 	if w.member != nil {
-		queues.leave(w.member)
+		waiterQueues.leave(w.member)
 		w.member = nil
 	}
 }

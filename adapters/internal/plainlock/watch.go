@@ -11,18 +11,18 @@ import (
 // ChannelPrefix and a key together name the channel on which releases of that key are announced.
 const ChannelPrefix = "distmutex:1:wake:freed:"
 
-// watch listens for the releases of a key. A try needs a majority of the servers, so only what a majority says counts.
-type watch struct {
-	subscribed *majority
-	released   *majority
+// releaseWatch listens for the releases of a key. A try needs a majority of the servers, so only what a majority says counts.
+type releaseWatch struct {
+	subscribed *majorityCounter
+	released   *majorityCounter
 	notify     func(hint)
 	stop       context.CancelFunc
 }
 
 // startWatch skips the clients that are nil. It calls notify from other goroutines.
-func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)) *watch {
+func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)) *releaseWatch {
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watch{subscribed: newMajority(len(clients)), released: newMajority(len(clients)), notify: notify, stop: cancel}
+	w := &releaseWatch{subscribed: newMajorityCounter(len(clients)), released: newMajorityCounter(len(clients)), notify: notify, stop: cancel}
 	for i, client := range clients {
 		if client != nil {
 			go w.listen(ctx, i, client, ChannelPrefix+key)
@@ -32,7 +32,7 @@ func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)
 }
 
 // listen notes what one server says, until ctx ends.
-func (w *watch) listen(ctx context.Context, server int, client goredis.UniversalClient, channel string) {
+func (w *releaseWatch) listen(ctx context.Context, server int, client goredis.UniversalClient, channel string) {
 	subscriber, leave := subscribers.join(client)
 	defer leave()
 	listener, err := subscriber.Listen(ctx, "", channel)
@@ -46,7 +46,7 @@ func (w *watch) listen(ctx context.Context, server int, client goredis.Universal
 		}
 	}
 	if w.subscribed.note(server) {
-		w.notify(subscribed)
+		w.notify(hintSubscribed)
 	}
 	for {
 		messages, err := listener.Wait(ctx, time.Hour)
@@ -54,25 +54,25 @@ func (w *watch) listen(ctx context.Context, server int, client goredis.Universal
 			return
 		}
 		if len(messages) > 0 && w.released.note(server) {
-			w.notify(released)
+			w.notify(hintReleased)
 		}
 	}
 }
 
-// majority counts the servers that have said something.
-type majority struct {
+// majorityCounter counts the servers that have said something.
+type majorityCounter struct {
 	servers int
 
 	mu    sync.Mutex
 	noted map[int]bool
 }
 
-func newMajority(servers int) *majority {
-	return &majority{servers: servers, noted: make(map[int]bool)}
+func newMajorityCounter(servers int) *majorityCounter {
+	return &majorityCounter{servers: servers, noted: make(map[int]bool)}
 }
 
 // note reports whether server completes a majority, and then starts a new count.
-func (m *majority) note(server int) bool {
+func (m *majorityCounter) note(server int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.noted[server] = true
@@ -83,7 +83,7 @@ func (m *majority) note(server int) bool {
 	return true
 }
 
-func (m *majority) reset() {
+func (m *majorityCounter) reset() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	clear(m.noted)

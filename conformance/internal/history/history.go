@@ -21,9 +21,9 @@ import (
 //
 // Any goroutine may record. Judge and show only a copy, which [History.Of] makes.
 type History struct {
-	mu    sync.Mutex
-	calls []*Call     // as they began
-	at    []time.Time // of each event; they never go back
+	mu         sync.Mutex
+	calls      []*Call     // as they began
+	eventTimes []time.Time // of each event; they never go back
 
 	settled int // the last result of Settled
 }
@@ -40,21 +40,21 @@ type Call struct {
 	endsHolds  bool // the fault may end the holds of its key early
 }
 
-// now is the next event. h.mu is held. The first is 1.
-func (h *History) now() int {
-	h.at = append(h.at, time.Now())
-	return len(h.at)
+// addEvent is the next event. h.mu is held. The first is 1.
+func (h *History) addEvent() int {
+	h.eventTimes = append(h.eventTimes, time.Now())
+	return len(h.eventTimes)
 }
 
-func (h *History) time(event int) time.Time { return h.at[event-1] }
+func (h *History) timeOf(event int) time.Time { return h.eventTimes[event-1] }
 
 // Begin records the start of a call.
 func (h *History) Begin(client, verb string, asked backend.Lease) *Call {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c := &Call{client: client, verb: verb, asked: asked, began: h.now()}
+	c := &Call{client: client, verb: verb, asked: asked, began: h.addEvent()}
 	if asked.Start.IsZero() {
-		c.asked.Start = h.time(c.began)
+		c.asked.Start = h.timeOf(c.began)
 	}
 	h.calls = append(h.calls, c)
 	return c
@@ -66,7 +66,7 @@ func (h *History) End(c *Call, got backend.Lease, err error) {
 	defer h.mu.Unlock()
 	c.got = got
 	c.err = err
-	c.ended = h.now()
+	c.ended = h.addEvent()
 	if got.Start.IsZero() {
 		c.got.Start = c.asked.Start
 	}
@@ -84,7 +84,7 @@ func (h *History) EndHolds(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	c.endsHolds, c.ended = true, h.now()
+	c.endsHolds, c.ended = true, h.addEvent()
 }
 
 // Empty reports whether nothing was recorded.
@@ -94,7 +94,7 @@ func (h *History) Empty() bool { return len(h.calls) == 0 }
 func (h *History) Of(key string) *History {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	part := &History{at: h.at}
+	part := &History{eventTimes: h.eventTimes}
 	for _, c := range h.calls {
 		if c.asked.Key == key || c.verb == "fault" && c.asked.Key == "" {
 			copied := *c
@@ -135,9 +135,9 @@ func (h *History) LockError() error {
 		if c.verb == "fault" && c.asked.Key == "" {
 			break
 		}
-		failed := c.asks() && c.err != nil && c.unknown()
+		failed := c.isAcquireOrWait() && c.err != nil && c.isOutcomeUnknown()
 		expected := slices.ContainsFunc(expectedErrors, func(e error) bool { return errors.Is(c.err, e) })
-		if failed && !expected && h.time(c.ended).Before(c.asked.Until()) {
+		if failed && !expected && h.timeOf(c.ended).Before(c.asked.Until()) {
 			return c.err
 		}
 	}
@@ -147,24 +147,30 @@ func (h *History) LockError() error {
 // expectedErrors are an outage, a declined batch, and the suite's own cancellations.
 var expectedErrors = []error{backend.ErrUnavailable, errors.ErrUnsupported, context.Canceled, context.DeadlineExceeded}
 
-// asks reports whether the call may end in a grant.
-func (c *Call) asks() bool { return c.verb == "acquire" || c.verb == "wait" }
+// isAcquireOrWait reports whether the call may end in a grant.
+func (c *Call) isAcquireOrWait() bool { return c.verb == "acquire" || c.verb == "wait" }
 
-func (c *Call) granted() bool { return c.asks() && c.ended > 0 && c.err == nil && c.got.TTL > 0 }
+func (c *Call) granted() bool {
+	return c.isAcquireOrWait() && c.ended > 0 && c.err == nil && c.got.TTL > 0
+}
 
-// hint reports whether a Wait ended without a grant.
-func (c *Call) hint() bool { return c.verb == "wait" && c.err == nil && c.ended > 0 && c.got.TTL == 0 }
+// isHint reports whether a Wait ended without a grant.
+func (c *Call) isHint() bool {
+	return c.verb == "wait" && c.err == nil && c.ended > 0 && c.got.TTL == 0
+}
 
-// unknown reports whether the call may have had its effect or not, or may have it yet.
-func (c *Call) unknown() bool { return c.ended == 0 || c.err != nil && !backend.IsDefinite(c.err) }
+// isOutcomeUnknown reports whether the call may have had its effect or not, or may have it yet.
+func (c *Call) isOutcomeUnknown() bool {
+	return c.ended == 0 || c.err != nil && !backend.IsDefinite(c.err)
+}
 
-func (c *Call) invalid() bool { return errors.As(c.err, new(*backend.InvalidError)) }
+func (c *Call) isInvalid() bool { return errors.As(c.err, new(*backend.InvalidError)) }
 
-// question is what was asked.
-func (c *Call) question() string {
+// requestText is what was asked.
+func (c *Call) requestText() string {
 	s := c.verb
 	switch {
-	case c.asks():
+	case c.isAcquireOrWait():
 		s += " for " + c.asked.TTL.String()
 		if c.asked.Token > 0 {
 			s += fmt.Sprintf(", from %d", c.asked.Token)
@@ -175,16 +181,16 @@ func (c *Call) question() string {
 	return s
 }
 
-// answer is what was answered. It gives no owner away.
-func (c *Call) answer() string {
+// answerText is what was answered. It gives no owner away.
+func (c *Call) answerText() string {
 	switch {
 	case c.ended == 0:
 		return "none"
-	case c.err == nil && c.asks() && c.got.TTL == 0:
+	case c.err == nil && c.isAcquireOrWait() && c.got.TTL == 0:
 		return "a hint"
-	case c.err == nil && c.asks() && c.got.Token > 0:
+	case c.err == nil && c.isAcquireOrWait() && c.got.Token > 0:
 		return fmt.Sprintf("granted, token %d", c.got.Token)
-	case c.err == nil && c.asks():
+	case c.err == nil && c.isAcquireOrWait():
 		return "granted"
 	case c.err == nil:
 		return "nil"
@@ -192,7 +198,7 @@ func (c *Call) answer() string {
 		return "held by another"
 	case errors.Is(c.err, backend.ErrLost):
 		return "lease lost"
-	case c.invalid():
+	case c.isInvalid():
 		return "invalid"
 	case errors.Is(c.err, context.Canceled):
 		return "unknown (cancelled)"

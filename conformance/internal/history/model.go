@@ -12,21 +12,21 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// state is a key as the contract has it.
-type state struct {
-	holder string        // empty: nobody
-	token  backend.Token // of the holder; zero: nobody was told of it
-	last   backend.Token // the largest that anybody was told of
-	done   uint64        // the calls of unknown outcome that are over, by their bits
+// keyState is a key as the contract has it.
+type keyState struct {
+	holder   string        // empty: nobody
+	token    backend.Token // of the holder; zero: nobody was told of it
+	maxToken backend.Token // the largest that anybody was told of
+	done     uint64        // the calls of unknown outcome that are over, by their bits
 }
 
-// step is one call in the eyes of the model.
-type step struct {
+// modelStep is one call in the eyes of the model.
+type modelStep struct {
 	*Call
-	lapse bool   // no call: the end of the owner's lease
-	maybe bool   // which may not have happened
-	bit   uint64 // of a call with an unknown outcome
-	after uint64 // which of these come before it: those of its owner
+	isExpiry bool   // no call: the end of the owner's lease
+	optional bool   // which may not have happened
+	bit      uint64 // of a call with an unknown outcome
+	after    uint64 // which of these come before it: those of its owner
 }
 
 // Explain looks for an order of the calls in which each answer is as the
@@ -39,13 +39,13 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	budget := 1_000_000
 	gaveUp := false
 	model := (&porcupine.NondeterministicModel{
-		Init: func() []any { return []any{state{}} },
+		Init: func() []any { return []any{keyState{}} },
 		Step: func(s, in, _ any) []any {
 			if budget--; budget < 0 {
 				gaveUp = true
 				return nil
 			}
-			return in.(step).from(s.(state), unfenced)
+			return in.(modelStep).nextStates(s.(keyState), unfenced)
 		},
 	}).ToModel()
 	result, info := porcupine.CheckOperationsVerbose(model, ops, 0)
@@ -54,7 +54,7 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	}
 	c := firstUnexplained(ops, info.PartialLinearizations())
 	return &Violation{
-		Text:   fmt.Sprintf("no order of the calls explains all answers; this one is left over: %s, %s", c.verb, c.answer()),
+		Text:   fmt.Sprintf("no order of the calls explains all answers; this one is left over: %s, %s", c.verb, c.answerText()),
 		owners: []string{c.asked.Owner},
 		call:   c,
 	}, true
@@ -79,7 +79,7 @@ func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *Call {
 			first = i
 		}
 	}
-	return ops[first].Input.(step).Call
+	return ops[first].Input.(modelStep).Call
 }
 
 // operations returns the calls of the owners that were told of a grant, and the ends of their
@@ -92,32 +92,32 @@ func (h *History) operations() (ops []porcupine.Operation) {
 			told[c.asked.Owner] = true
 		}
 	}
-	unknown := make(map[string]uint64) // by owner
+	unknownByOwner := make(map[string]uint64) // by owner
 	bits := 0
 	for _, c := range h.calls {
-		s := step{Call: c, after: unknown[c.asked.Owner]}
+		s := modelStep{Call: c, after: unknownByOwner[c.asked.Owner]}
 		op := porcupine.Operation{Call: int64(2 * c.began), Return: int64(2 * c.ended)}
 		switch {
-		case c.verb == "fault", !told[c.asked.Owner], c.invalid(), c.hint(), c.verb == "renew" && c.unknown():
+		case c.verb == "fault", !told[c.asked.Owner], c.isInvalid(), c.isHint(), c.verb == "renew" && c.isOutcomeUnknown():
 			continue
-		case c.unknown():
+		case c.isOutcomeUnknown():
 			op.Return = math.MaxInt64
 			if bits < 64 { // the order of what is more than that is not looked at
 				s.bit = 1 << bits
 				bits++
 			}
-			unknown[c.asked.Owner] |= s.bit
+			unknownByOwner[c.asked.Owner] |= s.bit
 		}
 		op.Input = s
 		ops = append(ops, op)
 	}
-	return append(ops, h.lapses(told)...)
+	return append(ops, h.expiries(told)...)
 }
 
-// lapses are the ends of the leases that may have ended by themselves: one for each
+// expiries are the ends of the leases that may have ended by themselves: one for each
 // lease, after all of its terms, and one for each grant that came so late that it
 // may have ended before, until the owner's next term begins.
-func (h *History) lapses(told map[string]bool) (ops []porcupine.Operation) {
+func (h *History) expiries(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
 	from := make(map[string]int) // by owner, the event from which on its lease may end
 	sample := make(map[string]*Call)
@@ -126,15 +126,15 @@ func (h *History) lapses(told map[string]bool) (ops []porcupine.Operation) {
 		owner := c.asked.Owner
 		switch {
 		case c.granted():
-			end := h.atOrAfter(c.got.Until())
+			end := h.firstEventFrom(c.got.Until())
 			from[owner] = max(from[owner], end)
 			if c.ended >= end {
 				ops = append(ops, porcupine.Operation{
-					Input: step{Call: c, lapse: true, maybe: true}, Call: int64(2*end - 1), Return: nextTerm(owner, h.calls[i+1:]),
+					Input: modelStep{Call: c, isExpiry: true, optional: true}, Call: int64(2*end - 1), Return: latestExpiry(owner, h.calls[i+1:]),
 				})
 			}
 		case c.verb == "renew" && c.ended > 0 && c.err == nil && from[owner] > 0:
-			from[owner] = max(from[owner], h.atOrAfter(c.asked.Until()))
+			from[owner] = max(from[owner], h.firstEventFrom(c.asked.Until()))
 		case c.verb == "release" && c.ended > 0 && c.err == nil && released[owner] == 0:
 			released[owner] = c.ended
 		}
@@ -143,19 +143,19 @@ func (h *History) lapses(told map[string]bool) (ops []porcupine.Operation) {
 		}
 	}
 	for _, owner := range owners {
-		if from[owner] > len(h.at) || released[owner] > 0 && from[owner] >= released[owner] {
+		if from[owner] > len(h.eventTimes) || released[owner] > 0 && from[owner] >= released[owner] {
 			continue
 		}
 		ops = append(ops, porcupine.Operation{
-			Input: step{Call: sample[owner], lapse: true}, Call: int64(2*from[owner] - 1), Return: math.MaxInt64,
+			Input: modelStep{Call: sample[owner], isExpiry: true}, Call: int64(2*from[owner] - 1), Return: math.MaxInt64,
 		})
 	}
 	return ops
 }
 
-// nextTerm is until when the owner's lease may have ended before the first of the
+// latestExpiry is until when the owner's lease may have ended before the first of the
 // calls that begins a term: a renewal finds it, another grant need not.
-func nextTerm(owner string, calls []*Call) int64 {
+func latestExpiry(owner string, calls []*Call) int64 {
 	for _, c := range calls {
 		switch {
 		case c.asked.Owner != owner || c.ended == 0 || c.err != nil:
@@ -168,32 +168,32 @@ func nextTerm(owner string, calls []*Call) int64 {
 	return math.MaxInt64
 }
 
-// atOrAfter is the first event at a time or after it.
-func (h *History) atOrAfter(end time.Time) int {
-	return sort.Search(len(h.at), func(i int) bool { return !h.at[i].Before(end) }) + 1
+// firstEventFrom is the first event at a time or after it.
+func (h *History) firstEventFrom(end time.Time) int {
+	return sort.Search(len(h.eventTimes), func(i int) bool { return !h.eventTimes[i].Before(end) }) + 1
 }
 
-// from is the states that the step may lead to; none if its answer is wrong.
-func (s step) from(now state, unfenced bool) []any {
+// nextStates is the states that the step may lead to; none if its answer is wrong.
+func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	owner := s.asked.Owner
 	if now.done&s.after != s.after {
 		return nil
 	}
 	now.done |= s.bit
 	mine, free := now.holder == owner, now.holder == ""
-	without := state{last: now.last, done: now.done}
+	without := keyState{maxToken: now.maxToken, done: now.done}
 	switch {
-	case s.lapse && mine && s.maybe:
+	case s.isExpiry && mine && s.optional:
 		return []any{now, without}
-	case s.lapse && mine:
+	case s.isExpiry && mine:
 		return []any{without}
-	case s.lapse:
+	case s.isExpiry:
 		return []any{now}
-	case s.asks():
-		return s.grants(now, mine, free, unfenced)
-	case s.verb == "release" && s.unknown() && mine:
+	case s.isAcquireOrWait():
+		return s.statesAfterAcquire(now, mine, free, unfenced)
+	case s.verb == "release" && s.isOutcomeUnknown() && mine:
 		return []any{now, without}
-	case s.verb == "release" && s.unknown():
+	case s.verb == "release" && s.isOutcomeUnknown():
 		return []any{now}
 	case errors.Is(s.err, backend.ErrLost) && !mine:
 		return []any{now}
@@ -211,23 +211,23 @@ func (s step) from(now state, unfenced bool) []any {
 	return nil
 }
 
-// grants is what an Acquire or a Wait leads to.
-func (s step) grants(now state, mine, free, unfenced bool) []any {
+// statesAfterAcquire is what an Acquire or a Wait leads to.
+func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) []any {
 	next, floor, got := now, s.asked.Token, s.got.Token
 	next.holder = s.asked.Owner
 	switch {
-	case s.unknown() && free:
+	case s.isOutcomeUnknown() && free:
 		next.token = 0
 		return []any{now, next}
-	case s.unknown() && mine:
+	case s.isOutcomeUnknown() && mine:
 		if floor > now.token {
 			next.token = 0
 		}
 		return []any{now, next}
-	case s.unknown(), !s.granted() && !mine:
+	case s.isOutcomeUnknown(), !s.granted() && !mine:
 		return []any{now}
 	case !s.granted():
-		return []any{state{last: now.last, done: now.done}} // a quorum's vote can be lost anew; its owner is spent
+		return []any{keyState{maxToken: now.maxToken, done: now.done}} // a quorum's vote can be lost anew; its owner is spent
 	case !mine && !free:
 		return nil
 	case unfenced:
@@ -236,9 +236,9 @@ func (s step) grants(now state, mine, free, unfenced bool) []any {
 		return nil
 	case mine && now.token > 0 && floor <= now.token && got != now.token:
 		return nil // a raise may go further than it must, a repeat nowhere
-	case (free || now.token == 0) && got <= now.last:
+	case (free || now.token == 0) && got <= now.maxToken:
 		return nil
 	}
-	next.token, next.last = got, max(now.last, got)
+	next.token, next.maxToken = got, max(now.maxToken, got)
 	return []any{next}
 }

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// said is one call of a history that is made up, in milliseconds.
-type said struct {
+// fakeCall is one call of a history that is made up, in milliseconds.
+type fakeCall struct {
 	owner, verb  string
 	began, ended int
 	token, floor backend.Token
@@ -16,14 +16,14 @@ type said struct {
 }
 
 // historyOf has two events for each call, in order of time.
-func historyOf(calls ...said) *History {
+func historyOf(calls ...fakeCall) *History {
 	h := new(History)
 	zero := time.Now()
 	for ms := range 2000 {
-		h.at = append(h.at, zero.Add(time.Duration(ms)*time.Millisecond))
+		h.eventTimes = append(h.eventTimes, zero.Add(time.Duration(ms)*time.Millisecond))
 	}
 	for _, s := range calls {
-		l := backend.Lease{Key: "k", Owner: s.owner, TTL: 200 * time.Millisecond, Token: s.floor, Start: h.at[s.began]}
+		l := backend.Lease{Key: "k", Owner: s.owner, TTL: 200 * time.Millisecond, Token: s.floor, Start: h.eventTimes[s.began]}
 		c := &Call{client: s.owner, verb: s.verb, asked: l, err: s.err, began: s.began + 1, ended: s.ended + 1}
 		if s.err == nil && s.verb == "acquire" {
 			c.got = l
@@ -34,23 +34,23 @@ func historyOf(calls ...said) *History {
 	return h
 }
 
-func TestModelOfLeasesThatEnd(t *testing.T) {
+func TestExplainLetsOnlyExpiredLeasesEnd(t *testing.T) {
 	for name, c := range map[string]struct {
-		calls []said
+		calls []fakeCall
 		good  bool
 	}{
-		"a grant that came late had ended, and its owner is granted again": {[]said{
+		"a grant that came late had ended, and its owner is granted again": {[]fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 353, token: 7},
 			{owner: "D", verb: "renew", began: 356, ended: 678, err: backend.ErrLost},
 			{owner: "K", verb: "acquire", began: 545, ended: 848, token: 8},
 			{owner: "D", verb: "acquire", began: 678, ended: 885, token: 9},
 			{owner: "K", verb: "acquire", began: 849, ended: 938, err: backend.ErrHeld},
 		}, true},
-		"one that came in time had not": {[]said{
+		"one that came in time had not": {[]fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 40, token: 7},
 			{owner: "D", verb: "renew", began: 50, ended: 90, err: backend.ErrLost},
 		}, false},
-		"nor had one that came late, once it was renewed": {[]said{
+		"nor had one that came late, once it was renewed": {[]fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 353, token: 7},
 			{owner: "D", verb: "renew", began: 356, ended: 400},
 			{owner: "K", verb: "acquire", began: 410, ended: 450, token: 8},

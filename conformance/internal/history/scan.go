@@ -12,13 +12,13 @@ import (
 
 // hold is one owner's hold of a key, as its client saw it.
 type hold struct {
-	owner       string
-	asked       int // the first call for it began
-	told        int // the first grant was answered
-	gave        int // the first Release began; zero: there was none
-	first, last backend.Token
-	until       time.Time // the end of its validity, all renewals included
-	shared      bool
+	owner                 string
+	askedAt               int // the first call for it began
+	grantedAt             int // the first grant was answered
+	releasedAt            int // the first Release began; zero: there was none
+	firstToken, lastToken backend.Token
+	until                 time.Time // the end of its validity, all renewals included
+	shared                bool
 }
 
 // holds are those of the key, in the order in which their owners were told. A
@@ -29,7 +29,7 @@ func (h *History) holds() []*hold {
 	for _, c := range h.calls {
 		owner := c.asked.Owner
 		a := of[owner]
-		if c.asks() && asked[owner] == 0 {
+		if c.isAcquireOrWait() && asked[owner] == 0 {
 			asked[owner] = c.began
 		}
 		switch {
@@ -38,39 +38,39 @@ func (h *History) holds() []*hold {
 				delete(of, owner)
 				asked[owner] = c.began
 			}
-			a = &hold{owner: owner, asked: asked[owner], told: c.ended, first: c.got.Token, last: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
-			if h.time(a.told).Before(a.until) {
+			a = &hold{owner: owner, askedAt: asked[owner], grantedAt: c.ended, firstToken: c.got.Token, lastToken: c.got.Token, until: c.got.Until(), shared: c.got.Shared}
+			if h.timeOf(a.grantedAt).Before(a.until) {
 				of[owner], all = a, append(all, a)
 			}
 		case c.endsHolds:
 			for _, a := range all {
-				a.gave = cmp.Or(a.gave, c.began)
+				a.releasedAt = cmp.Or(a.releasedAt, c.began)
 			}
 		case a == nil:
-		case c.verb == "renew" && !c.invalid() && c.asked.Until().Before(a.until):
+		case c.verb == "renew" && !c.isInvalid() && c.asked.Until().Before(a.until):
 			a.until = c.asked.Until() // a shorter term may replace a longer one
 		case c.granted():
 			a.extend(c.got)
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
 			a.extend(c.asked)
-		case c.verb == "release" && a.gave == 0 && !c.invalid(),
-			c.asks() && a.gave == 0 && errors.Is(c.err, backend.ErrHeld): // which gives up what was granted
-			a.gave = c.began
+		case c.verb == "release" && a.releasedAt == 0 && !c.isInvalid(),
+			c.isAcquireOrWait() && a.releasedAt == 0 && errors.Is(c.err, backend.ErrHeld): // which gives up what was granted
+			a.releasedAt = c.began
 		}
 	}
-	slices.SortFunc(all, func(a, b *hold) int { return cmp.Compare(a.told, b.told) })
+	slices.SortFunc(all, func(a, b *hold) int { return cmp.Compare(a.grantedAt, b.grantedAt) })
 	return all
 }
 
 // mayBeginAnew reports whether others may have had the key between a hold and a later grant to its owner:
 // the answer came after the end of the validity, and no equal token shows that the lease went on.
 func (h *History) mayBeginAnew(grant *Call, a *hold) bool {
-	lapsed := !h.time(grant.ended).Before(a.until)
-	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.last)
+	lapsed := !h.timeOf(grant.ended).Before(a.until)
+	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
 }
 
 func (a *hold) extend(l backend.Lease) {
-	a.last = max(a.last, l.Token)
+	a.lastToken = max(a.lastToken, l.Token)
 	if end := l.Until(); end.After(a.until) {
 		a.until = end
 	}
@@ -89,21 +89,21 @@ type Violation struct {
 // It makes one sweep over the events, so the history may be long.
 func (h *History) Scan(unfenced bool) *Violation {
 	all := h.holds()
-	if v := h.overlap(all); v != nil || unfenced {
+	if v := h.findOverlap(all); v != nil || unfenced {
 		return v
 	}
-	return tokensBack(slices.DeleteFunc(all, func(a *hold) bool { return a.shared }))
+	return findTokenViolation(slices.DeleteFunc(all, func(a *hold) bool { return a.shared }))
 }
 
-// overlap finds two that held the key at once.
-func (h *History) overlap(all []*hold) *Violation {
+// findOverlap finds two that held the key at once.
+func (h *History) findOverlap(all []*hold) *Violation {
 	var current []*hold // one writer, or readers
 	for _, b := range all {
-		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.told, a) })
+		current = slices.DeleteFunc(current, func(a *hold) bool { return !h.beforeEnd(b.grantedAt, a) })
 		if len(current) > 0 && !(b.shared && current[0].shared) {
 			return &Violation{
 				Law:    1,
-				Text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", current[0].first, b.first),
+				Text:   fmt.Sprintf("two held the key at once: one with token %d, the other with %d", current[0].firstToken, b.firstToken),
 				owners: []string{current[0].owner, b.owner},
 			}
 		}
@@ -115,40 +115,40 @@ func (h *History) overlap(all []*hold) *Violation {
 // beforeEnd reports whether an event came before the end of a hold: before its Release
 // began, and within its validity.
 func (h *History) beforeEnd(event int, a *hold) bool {
-	return h.time(event).Before(a.until) && (a.gave == 0 || event < a.gave)
+	return h.timeOf(event).Before(a.until) && (a.releasedAt == 0 || event < a.releasedAt)
 }
 
-// event is one of the three moments of a hold that matter for its token.
-type event struct {
+// holdEvent is one of the three moments of a hold that matter for its token.
+type holdEvent struct {
 	at   int
 	kind byte // 'a'sked, 't'old, 'g'ave
 	hold *hold
 }
 
 // eventsOf returns those of all holds, in their order.
-func eventsOf(all []*hold) []event {
-	var events []event
+func eventsOf(all []*hold) []holdEvent {
+	var events []holdEvent
 	for _, a := range all {
-		events = append(events, event{a.asked, 'a', a}, event{a.told, 't', a})
-		if a.gave > 0 {
-			events = append(events, event{a.gave, 'g', a})
+		events = append(events, holdEvent{a.askedAt, 'a', a}, holdEvent{a.grantedAt, 't', a})
+		if a.releasedAt > 0 {
+			events = append(events, holdEvent{a.releasedAt, 'g', a})
 		}
 	}
-	slices.SortFunc(events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
+	slices.SortFunc(events, func(a, b holdEvent) int { return cmp.Compare(a.at, b.at) })
 	return events
 }
 
-// larger is the one that had the larger token; a may be nil.
-func larger(a, b *hold) *hold {
-	if a == nil || b.last > a.last {
+// withLargerToken is the one that had the larger token; a may be nil.
+func withLargerToken(a, b *hold) *hold {
+	if a == nil || b.lastToken > a.lastToken {
 		return b
 	}
 	return a
 }
 
-// tokensBack finds two holds with one token, or a token that is not above those
+// findTokenViolation finds two holds with one token, or a token that is not above those
 // of the holds that had ended, or were told of, before its own was asked for.
-func tokensBack(all []*hold) *Violation {
+func findTokenViolation(all []*hold) *Violation {
 	var told, gave *hold            // of all so far, the one with the largest token
 	before := make(map[*hold]*hold) // what told was when the hold was asked for
 	of := make(map[backend.Token]*hold)
@@ -158,21 +158,21 @@ func tokensBack(all []*hold) *Violation {
 		case 'a':
 			before[b] = told
 		case 'g':
-			gave = larger(gave, b)
+			gave = withLargerToken(gave, b)
 		default:
-			if a := of[b.first]; a != nil {
-				return &Violation{Law: 5, Text: fmt.Sprintf("two holds share the token %d", b.first), owners: []string{a.owner, b.owner}}
+			if a := of[b.firstToken]; a != nil {
+				return &Violation{Law: 5, Text: fmt.Sprintf("two holds share the token %d", b.firstToken), owners: []string{a.owner, b.owner}}
 			}
 			for _, a := range []*hold{before[b], gave} {
-				if a != nil && a.last >= b.first {
+				if a != nil && a.lastToken >= b.firstToken {
 					return &Violation{
 						Law:    5,
-						Text:   fmt.Sprintf("the token went back: %d, and in a later hold %d", a.last, b.first),
+						Text:   fmt.Sprintf("the token went back: %d, and in a later hold %d", a.lastToken, b.firstToken),
 						owners: []string{a.owner, b.owner},
 					}
 				}
 			}
-			told, of[b.first] = larger(told, b), b
+			told, of[b.firstToken] = withLargerToken(told, b), b
 		}
 	}
 	return nil

@@ -48,8 +48,8 @@ func TestLongTimelineShowsARefusalForEachTerm(t *testing.T) {
 	var h History
 	holder := backend.Lease{Key: "k", Owner: "holder", TTL: time.Minute}
 	h.End(h.Begin("client", "acquire", holder), holder, nil)
-	for i := range 2 * shown {
-		want := backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: time.Duration(1+i/shown) * time.Second}
+	for i := range 2 * maxCallsShown {
+		want := backend.Lease{Key: "k", Owner: fmt.Sprint(i), TTL: time.Duration(1+i/maxCallsShown) * time.Second}
 		h.End(h.Begin("peer", "acquire", want), backend.Lease{}, backend.ErrHeld)
 	}
 	text := h.Of("k").Timeline(nil)

@@ -10,9 +10,9 @@ import (
 
 // The measures of a picture, in pixels.
 const (
-	column = 23 // for each event
-	row    = 30 // for each owner
-	gutter = 190
+	columnWidth = 23 // for each event
+	rowHeight   = 30 // for each owner
+	gutterWidth = 190
 )
 
 // canvas is a picture of a history: a row for each owner, a column for each
@@ -20,25 +20,25 @@ const (
 // be read.
 type canvas struct {
 	*History
-	v       *Violation
-	calls   []*Call
-	columns map[int]int // by event
-	events  []int
-	rows    map[string]int // by owner
-	owners  []string
-	names   map[string]string
-	left    int // calls left out
-	top     int
-	b       strings.Builder
+	v             *Violation
+	calls         []*Call
+	columnByEvent map[int]int // by event
+	events        []int
+	rowByOwner    map[string]int // by owner
+	owners        []string
+	names         map[string]string
+	omittedCalls  int // calls left out
+	top           int
+	b             strings.Builder
 }
 
 // Picture returns the history as SVG, with v marked unless it is nil.
 func (h *History) Picture(heading string, v *Violation, seed uint64) string {
-	c := &canvas{History: h, v: v, columns: make(map[int]int), rows: make(map[string]int), names: h.names()}
-	c.choose()
-	text := wrap(heading, 110)
+	c := &canvas{History: h, v: v, columnByEvent: make(map[int]int), rowByOwner: make(map[string]int), names: h.ownerLabels()}
+	c.chooseCalls()
+	text := wrapText(heading, 110)
 	c.top = 30 + 18*len(text) + 50
-	width, height := gutter+column*(len(c.events)+1), c.top+row*len(c.owners)+60
+	width, height := gutterWidth+columnWidth*(len(c.events)+1), c.top+rowHeight*len(c.owners)+60
 	fmt.Fprintf(&c.b, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="Helvetica, Arial, sans-serif" font-size="12">`+"\n", max(width, 900), height)
 	c.b.WriteString(`<rect width="100%" height="100%" fill="white"/>` + "\n")
 	for i, line := range text {
@@ -47,29 +47,29 @@ func (h *History) Picture(heading string, v *Violation, seed uint64) string {
 	if v != nil {
 		c.text(12, 24+18*len(text), 14, "#c00000", "bold", v.Text)
 	}
-	c.text(12, c.top-28, 12, "#606060", "normal", fmt.Sprintf("Seed %d. A column is an event (acq, wt, ren and rel are short for the verbs); %d other calls are left out.", seed, c.left))
-	c.axis()
-	c.shade()
+	c.text(12, c.top-28, 12, "#606060", "normal", fmt.Sprintf("Seed %d. A column is an event (acq, wt, ren and rel are short for the verbs); %d other calls are left out.", seed, c.omittedCalls))
+	c.drawAxis()
+	c.shadeOverlap()
 	for _, owner := range c.owners {
-		c.lane(owner)
+		c.drawLane(owner)
 	}
 	for _, x := range c.calls {
-		c.box(x)
+		c.drawCall(x)
 	}
-	c.legend(height - 22)
+	c.drawLegend(height - 22)
 	c.b.WriteString("</svg>")
 	return c.b.String()
 }
 
-// choose picks the calls that are drawn.
-func (c *canvas) choose() {
+// chooseCalls picks the calls that are drawn.
+func (c *canvas) chooseCalls() {
 	var calls []*Call
-	calls, c.left = c.window(c.v)
+	calls, c.omittedCalls = c.callsToShow(c.v)
 	for _, x := range calls {
 		switch {
 		case x.verb == "fault":
 		case !slices.Contains(c.owners, x.asked.Owner):
-			c.rows[x.asked.Owner] = len(c.owners)
+			c.rowByOwner[x.asked.Owner] = len(c.owners)
 			c.owners = append(c.owners, x.asked.Owner)
 		}
 		c.calls = append(c.calls, x)
@@ -80,31 +80,31 @@ func (c *canvas) choose() {
 	}
 	slices.Sort(c.events)
 	for i, e := range c.events {
-		c.columns[e] = i
+		c.columnByEvent[e] = i
 	}
 }
 
 // x is where an event is drawn; the next one that is, if it is not.
 func (c *canvas) x(event int) int {
 	i, _ := slices.BinarySearch(c.events, event)
-	return gutter + column*i
+	return gutterWidth + columnWidth*i
 }
 
-func (c *canvas) y(owner string) int { return c.top + row*c.rows[owner] }
+func (c *canvas) y(owner string) int { return c.top + rowHeight*c.rowByOwner[owner] }
 
-func (c *canvas) bottom() int { return c.top + row*len(c.owners) }
+func (c *canvas) bottom() int { return c.top + rowHeight*len(c.owners) }
 
-// axis tells the time, every few columns.
-func (c *canvas) axis() {
+// drawAxis tells the time, every few columns.
+func (c *canvas) drawAxis() {
 	for i := 0; i < len(c.events); i += 5 {
-		x := gutter + column*i
+		x := gutterWidth + columnWidth*i
 		c.line(x, c.top-6, x, c.bottom(), "#e4e4e4")
-		c.text(x-4, c.top-10, 10, "#606060", "normal", c.since(c.events[i])+" ms")
+		c.text(x-4, c.top-10, 10, "#606060", "normal", c.elapsedText(c.events[i])+" ms")
 	}
 }
 
-// shade marks the time in which two held the key.
-func (c *canvas) shade() {
+// shadeOverlap marks the time in which two held the key.
+func (c *canvas) shadeOverlap() {
 	var both []*hold
 	for _, a := range c.holds() {
 		if c.v != nil && c.v.call == nil && slices.Contains(c.v.owners, a.owner) {
@@ -114,26 +114,26 @@ func (c *canvas) shade() {
 	if len(both) != 2 {
 		return
 	}
-	from, to := c.x(both[1].told), min(c.end(both[0]), c.end(both[1]))
+	from, to := c.x(both[1].grantedAt), min(c.holdEndX(both[0]), c.holdEndX(both[1]))
 	if from < to {
 		c.rect(from, c.top-4, to-from, c.bottom()-c.top+8, "#ffd0d0", "none", "two held the key at once")
 	}
 }
 
-// end is where a hold ends: its Release, or the end of its validity.
-func (c *canvas) end(a *hold) int {
+// holdEndX is where a hold ends: its Release, or the end of its validity.
+func (c *canvas) holdEndX(a *hold) int {
 	for i, e := range c.events {
-		if e > a.told && !c.beforeEnd(e, a) {
-			return gutter + column*i
+		if e > a.grantedAt && !c.beforeEnd(e, a) {
+			return gutterWidth + columnWidth*i
 		}
 	}
-	return gutter + column*len(c.events)
+	return gutterWidth + columnWidth*len(c.events)
 }
 
-// lane is the name of an owner, and its hold as a bar.
-func (c *canvas) lane(owner string) {
+// drawLane is the name of an owner, and its hold as a bar.
+func (c *canvas) drawLane(owner string) {
 	y := c.y(owner)
-	c.line(0, y+row, gutter+column*len(c.events), y+row, "#f0f0f0")
+	c.line(0, y+rowHeight, gutterWidth+columnWidth*len(c.events), y+rowHeight, "#f0f0f0")
 	label, client := c.names[owner], ""
 	for _, x := range c.calls {
 		if x.asked.Owner == owner {
@@ -145,48 +145,48 @@ func (c *canvas) lane(owner string) {
 		if a.owner != owner {
 			continue
 		}
-		if a.first > 0 {
-			client += fmt.Sprintf(", token %d", a.first)
+		if a.firstToken > 0 {
+			client += fmt.Sprintf(", token %d", a.firstToken)
 		}
-		x, fill := c.x(a.told), "#c9e7c9"
+		x, fill := c.x(a.grantedAt), "#c9e7c9"
 		if c.v != nil && slices.Contains(c.v.owners, owner) {
 			fill = "#f2a0a0"
 		}
-		c.rect(x, y+3, c.end(a)-x, row-6, fill, "none", c.names[owner]+" holds the key")
+		c.rect(x, y+3, c.holdEndX(a)-x, rowHeight-6, fill, "none", c.names[owner]+" holds the key")
 	}
 	c.text(12, y+19, 13, "black", "bold", label)
 	c.text(40, y+19, 12, "#404040", "normal", client)
 }
 
-// box is a call, from its begin to its end.
-func (c *canvas) box(x *Call) {
+// drawCall is a call, from its begin to its end.
+func (c *canvas) drawCall(x *Call) {
 	if x.verb == "fault" {
 		at := c.x(x.began)
 		c.line(at, c.top-6, at, c.bottom()+4, "#8000c0")
 		c.text(at+2, c.bottom()+14, 11, "#8000c0", "normal", x.client)
 		return
 	}
-	from, to := c.x(x.began), gutter+column*len(c.events)
+	from, to := c.x(x.began), gutterWidth+columnWidth*len(c.events)
 	if x.ended > 0 {
 		to = c.x(x.ended)
 	}
 	fill, stroke := "white", "#808080"
 	switch {
-	case x.unknown():
+	case x.isOutcomeUnknown():
 		fill = "#ffe08a"
 	case x.granted():
 		fill = "#3f9b3f"
 	case x.err != nil:
 		fill = "#b9b9b9"
 	}
-	if c.v.is(x) {
+	if c.v.blames(x) {
 		fill, stroke = "#ff6060", "#c00000"
 	}
 	y := c.y(x.asked.Owner)
-	tip := fmt.Sprintf("%s: %s: %s", c.names[x.asked.Owner], x.question(), x.answer())
-	c.rect(from+1, y+8, max(to-from-2, 8), row-16, fill, stroke, tip)
+	tip := fmt.Sprintf("%s: %s: %s", c.names[x.asked.Owner], x.requestText(), x.answerText())
+	c.rect(from+1, y+8, max(to-from-2, 8), rowHeight-16, fill, stroke, tip)
 	label := x.verb
-	if to-from < 2*column {
+	if to-from < 2*columnWidth {
 		label = shortVerbs[x.verb]
 	}
 	color := "black"
@@ -199,7 +199,7 @@ func (c *canvas) box(x *Call) {
 // shortVerbs are the verbs where there is little room.
 var shortVerbs = map[string]string{"acquire": "acq", "wait": "wt", "renew": "ren", "release": "rel"}
 
-func (c *canvas) legend(y int) {
+func (c *canvas) drawLegend(y int) {
 	x := 12
 	for _, k := range [][2]string{
 		{"#3f9b3f", "granted"}, {"white", "nil"}, {"#b9b9b9", "refused or lost"}, {"#ffe08a", "unknown"},
@@ -224,8 +224,8 @@ func (c *canvas) rect(x, y, w, h int, fill, stroke, tip string) {
 		x, y, max(w, 0), h, fill, cmp.Or(stroke, "none"), html.EscapeString(tip))
 }
 
-// wrap breaks a text into lines.
-func wrap(s string, width int) (lines []string) {
+// wrapText breaks a text into lines.
+func wrapText(s string, width int) (lines []string) {
 	line := ""
 	for word := range strings.FieldsSeq(s) {
 		if line != "" && len(line)+1+len(word) > width {

@@ -23,31 +23,31 @@ func catchDeadlock(link *Link, check func() error) error {
 		select {
 		case err := <-answer:
 			return err
-		case <-time.After(stall.Soon):
+		case <-time.After(stall.PromptCallLimit):
 		}
 		moving := link.used.Swap(false)
-		if !moving && time.Since(began) > budget+stall.Soon {
+		if !moving && time.Since(began) > checkTimeout+stall.PromptCallLimit {
 			return errDeadlock
 		}
-		if time.Since(began) > 4*budget {
+		if time.Since(began) > 4*checkTimeout {
 			return fmt.Errorf("%w, and that it repeats no call after its context has ended", errDeadlock)
 		}
 	}
 }
 
-// crowd yields the numbers below CrowdSize. It stops early for a layer that paces its calls.
-func crowd(yield func(int) bool) {
+// crowdIndexes yields the numbers below CrowdSize. It stops early for a layer that paces its calls.
+func crowdIndexes(yield func(int) bool) {
 	began := time.Now()
 	for n := range CrowdSize {
-		if time.Since(began) >= stall.Soon || !yield(n) {
+		if time.Since(began) >= stall.PromptCallLimit || !yield(n) {
 			return
 		}
 	}
 }
 
-// refusalsBlockNothing finds a layer that loses a slot with each error.
-func refusalsBlockNothing(t *trial) error {
-	for range crowd {
+// checkRefusalsDontBlock finds a layer that loses a slot with each error.
+func checkRefusalsDontBlock(t *trial) error {
+	for range crowdIndexes {
 		_, _ = t.b.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
 	}
 	if t.ctx.Err() != nil {
@@ -56,12 +56,12 @@ func refusalsBlockNothing(t *trial) error {
 	return nil
 }
 
-// queuedCallEnds cancels a call while another waits for a silent store. Behind a sync.Mutex it can't return.
-func queuedCallEnds(t *trial) error {
+// checkQueuedCallCancels cancels a call while another waits for a silent store. Behind a sync.Mutex it can't return.
+func checkQueuedCallCancels(t *trial) error {
 	first, endFirst := context.WithCancel(t.ctx)
 	defer endFirst()
 	pending, arrived := context.WithCancel(first)
-	defer t.link.divert(silence(first.Done(), arrived))()
+	defer t.link.injectFault(neverAnswer(first.Done(), arrived))()
 	ahead := inBackground(func() error {
 		defer arrived()
 		_, err := t.b.Acquire(first, newLease(heldKey))
@@ -71,15 +71,15 @@ func queuedCallEnds(t *trial) error {
 	second, cancel := context.WithTimeout(t.ctx, time.Millisecond)
 	defer cancel()
 	behind := inBackground(func() error { return t.b.Renew(second, t.held) })
-	ended := answered(behind)
+	ended := answersPromptly(behind)
 	endFirst()
 	<-ahead
 	<-behind
 	return require(ended, nil, "it does not return when its context ends while another call is on its way")
 }
 
-// waitsBlockNothing renews a lease while other owners of the same process wait, for its key and for others.
-func waitsBlockNothing(t *trial) error {
+// checkWaitsDontBlock renews a lease while other owners of the same process wait, for its key and for others.
+func checkWaitsDontBlock(t *trial) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	moved := make(chan struct{}, 1) // a Wait has reached the store, or has returned
@@ -89,14 +89,14 @@ func waitsBlockNothing(t *trial) error {
 		default:
 		}
 	}
-	defer t.link.divert(func(own context.Context, c backend.Call) (backend.Reply, error) {
+	defer t.link.injectFault(func(own context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Wait {
-			return silence(ctx.Done(), move)(own, c)
+			return neverAnswer(ctx.Done(), move)(own, c)
 		}
 		return c.Next(own)
 	})()
 	var waits []<-chan error
-	for n := range crowd {
+	for n := range crowdIndexes {
 		want := newLease(heldKey)
 		if n > 0 {
 			want.Key += fmt.Sprint(n)
@@ -109,10 +109,10 @@ func waitsBlockNothing(t *trial) error {
 		defer func() { _ = t.b.Release(t.ctx, want) }()
 		select {
 		case <-moved:
-		case <-time.After(stall.Soon):
+		case <-time.After(stall.PromptCallLimit):
 		}
 	}
-	renewed := answered(inBackground(func() error { return t.b.Renew(ctx, t.held) }))
+	renewed := answersPromptly(inBackground(func() error { return t.b.Renew(ctx, t.held) }))
 	cancel()
 	for _, ended := range waits {
 		<-ended

@@ -12,27 +12,27 @@ import (
 
 // preparedCall is one call through a layer, to be made while the link has a fault.
 type preparedCall struct {
-	send func(context.Context) error
-	done func() bool  // reports whether the store shows its effect
-	undo func() error // of a call that takes a key
+	send       func(context.Context) error
+	tookEffect func() bool  // reports whether the store shows its effect
+	undo       func() error // of a call that takes a key
 }
 
-// underFaults returns the checks of a call under each fault of the link.
-func underFaults(prepare func(*trial) preparedCall) []checkFunc {
+// checksUnderFaults returns the checks of a call under each fault of the link.
+func checksUnderFaults(prepare func(*trial) preparedCall) []checkFunc {
 	return []checkFunc{
-		func(t *trial) error { return failsHonestly(t, "during an outage", shortOutage(), prepare(t)) },
+		func(t *trial) error { return checkOutcomeUnderFault(t, "during an outage", shortOutage(), prepare(t)) },
 		func(t *trial) error {
-			lose, _ := lostReply()
-			return failsHonestly(t, "after a lost reply", lose, prepare(t))
+			lose, _ := loseFirstReply()
+			return checkOutcomeUnderFault(t, "after a lost reply", lose, prepare(t))
 		},
-		func(t *trial) error { return endsWithContext(t, prepare(t)) },
-		func(t *trial) error { return passesDenial(t, prepare(t)) },
+		func(t *trial) error { return checkCancellation(t, prepare(t)) },
+		func(t *trial) error { return checkDenial(t, prepare(t)) },
 	}
 }
 
-// passesDenial checks that an error which somebody has to fix does not become an outage.
-func passesDenial(t *trial, c preparedCall) error {
-	defer t.link.divert(oneDenial())()
+// checkDenial checks that an error which somebody has to fix does not become an outage.
+func checkDenial(t *trial, c preparedCall) error {
+	defer t.link.injectFault(denyFirstCall())()
 	err := c.send(t.ctx)
 	if c.undo != nil {
 		_ = c.undo()
@@ -40,41 +40,41 @@ func passesDenial(t *trial, c preparedCall) error {
 	return require(!errors.Is(err, backend.ErrUnavailable), nil, "it turns %q into ErrUnavailable, so Lock waits and does not report it", errDenied)
 }
 
-// failsHonestly checks that a call either has its effect, or says that its outcome is unknown.
-func failsHonestly(t *trial, when string, fault route, c preparedCall) error {
-	restore := t.link.divert(fault)
+// checkOutcomeUnderFault checks that a call either has its effect, or says that its outcome is unknown.
+func checkOutcomeUnderFault(t *trial, when string, fault callHandler, c preparedCall) error {
+	restore := t.link.injectFault(fault)
 	err := c.send(t.ctx)
 	restore()
 	switch {
-	case err == nil && !c.done():
+	case err == nil && !c.tookEffect():
 		return fmt.Errorf("%s it returns nil, although the store has not carried it out", when)
 	case err == nil, errors.Is(err, errOnlyHint):
 	case backend.IsDefinite(err), !errors.Is(err, backend.ErrUnavailable):
 		return fmt.Errorf("%s it turns the store's ErrUnavailable into %q", when, err)
-	case backend.Unsent(err) && c.done():
+	case backend.Unsent(err) && c.tookEffect():
 		return fmt.Errorf("%s its error says that nothing was sent, although the store has carried it out", when)
 	case strings.Contains(err.Error(), t.held.Owner), strings.Contains(err.Error(), t.other.Owner):
 		return fmt.Errorf("%s its error shows the owner, which is a secret", when)
 	}
-	if c.undo != nil && (c.undo() != nil || c.done()) && t.releaseWorks() {
+	if c.undo != nil && (c.undo() != nil || c.tookEffect()) && t.releaseWorks() {
 		return fmt.Errorf("%s the caller's Release does not undo it, so the key is locked and nobody holds it", when)
 	}
 	return nil
 }
 
-// endsWithContext cancels a call that has reached a silent store.
-func endsWithContext(t *trial, c preparedCall) error {
+// checkCancellation cancels a call that has reached a silent store.
+func checkCancellation(t *trial, c preparedCall) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	over := make(chan struct{})
 	defer close(over)
-	defer t.link.divert(silence(over, cancel))()
+	defer t.link.injectFault(neverAnswer(over, cancel))()
 	answer := inBackground(func() error {
 		defer cancel()
 		return c.send(ctx)
 	})
 	<-ctx.Done()
-	if !answered(answer) {
+	if !answersPromptly(answer) {
 		return errors.New("it does not return when its context ends")
 	}
 	if err := <-answer; !errors.Is(err, errOnlyHint) && (!errors.Is(err, context.Canceled) || backend.IsDefinite(err)) {
@@ -86,8 +86,8 @@ func endsWithContext(t *trial, c preparedCall) error {
 // errOnlyHint stands for a Wait that has returned without a grant, as it always may.
 var errOnlyHint = errors.New("a hint")
 
-// takingCall asks for otherKey, which is free.
-func takingCall(t *trial, take func(context.Context, backend.Lease) (backend.Lease, error)) preparedCall {
+// acquiringCall asks for otherKey, which is free.
+func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.Lease, error)) preparedCall {
 	return preparedCall{
 		send: func(ctx context.Context) error {
 			got, err := take(ctx, t.other)
@@ -96,22 +96,22 @@ func takingCall(t *trial, take func(context.Context, backend.Lease) (backend.Lea
 			}
 			return err
 		},
-		done: func() bool { return len(t.locks()) > 1 },
-		undo: func() error { return t.b.Release(t.ctx, t.other) },
+		tookEffect: func() bool { return len(t.lockedKeys()) > 1 },
+		undo:       func() error { return t.b.Release(t.ctx, t.other) },
 	}
 }
 
 func acquireCall(t *trial) preparedCall {
-	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return acquiringCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		_, err := t.b.Acquire(ctx, want)
 		return want, err // nil is a grant, whatever comes with it
 	})
 }
 
-func waitCall(t *trial) preparedCall { return takingCall(t, backend.Resolve(t.b).Waiter().Wait) }
+func waitCall(t *trial) preparedCall { return acquiringCall(t, backend.Resolve(t.b).Waiter().Wait) }
 
 func batchCall(t *trial) preparedCall {
-	return takingCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return acquiringCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		results, err := backend.Resolve(t.b).AcquireBatch(ctx, []backend.Lease{want})
 		if err == nil {
 			err = results[0].Err
@@ -127,15 +127,15 @@ func renewCall(t *trial) preparedCall {
 	longer := t.held
 	longer.TTL = time.Hour
 	return preparedCall{
-		send: func(ctx context.Context) error { return t.b.Renew(ctx, longer) },
-		done: func() bool { return t.state().Left > t.held.TTL },
+		send:       func(ctx context.Context) error { return t.b.Renew(ctx, longer) },
+		tookEffect: func() bool { return t.inspectStore().Left > t.held.TTL },
 	}
 }
 
 func releaseCall(t *trial) preparedCall {
 	return preparedCall{
-		send: func(ctx context.Context) error { return t.b.Release(ctx, t.held) },
-		done: func() bool { return !t.state().Held },
+		send:       func(ctx context.Context) error { return t.b.Release(ctx, t.held) },
+		tookEffect: func() bool { return !t.inspectStore().Held },
 	}
 }
 
@@ -144,18 +144,18 @@ func parkCall(t *trial) preparedCall {
 		send: func(ctx context.Context) error {
 			return backend.Resolve(t.b).Park(ctx, t.held, time.Hour, backend.Holder{})
 		},
-		done: func() bool { return t.state().Parked },
+		tookEffect: func() bool { return t.inspectStore().Parked },
 	}
 }
 
 func transferCall(t *trial) preparedCall {
-	before := t.state().Token
+	before := t.inspectStore().Token
 	return preparedCall{
 		send: func(ctx context.Context) error {
 			_, err := backend.Resolve(t.b).Transfer(ctx, t.held, newLease(heldKey))
 			return err
 		},
-		done: func() bool { return t.state().Token != before },
+		tookEffect: func() bool { return t.inspectStore().Token != before },
 	}
 }
 
@@ -165,6 +165,6 @@ func revokeCall(t *trial) preparedCall {
 			_, err := backend.Resolve(t.b).Revoke(ctx, heldKey, t.held.Token)
 			return err
 		},
-		done: func() bool { return t.state().Revoked },
+		tookEffect: func() bool { return t.inspectStore().Revoked },
 	}
 }

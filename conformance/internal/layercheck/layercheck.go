@@ -22,12 +22,12 @@ type Fault struct {
 // Run returns at most one fault for each method. No call may get a key that is refused.
 func Run(layer backend.Middleware, refused []string) []Fault {
 	var faults []Fault
-	for _, m := range methods {
+	for _, m := range checkedMethods {
 		err := m.firstFailure(layer, refused)
 		switch {
 		case err == nil:
-		case errors.Is(err, errors.ErrUnsupported) && m.cost != "":
-			faults = append(faults, Fault{m.name, true, m.cost})
+		case errors.Is(err, errors.ErrUnsupported) && m.costIfMissing != "":
+			faults = append(faults, Fault{m.name, true, m.costIfMissing})
 		case m.name == "Acquire", errors.Is(err, errDeadlock): // every later check would meet the same
 			return append(faults, Fault{m.name, false, err.Error()})
 		default:
@@ -40,21 +40,21 @@ func Run(layer backend.Middleware, refused []string) []Fault {
 // WithoutReceipt says what a user loses if no receipt reaches the store.
 const WithoutReceipt = "Unlock and Do return nil if the store has lost the key since the last renewal"
 
-// method is a method of a backend with its checks.
-type method struct {
-	name   string
-	checks []checkFunc
-	call   func(*trial) preparedCall // to be made under faults; nil if the method changes no lock
-	cost   string                    // of the method's absence
+// methodChecks is a method of a backend with its checks.
+type methodChecks struct {
+	name          string
+	checks        []checkFunc
+	call          func(*trial) preparedCall // to be made under faults; nil if the method changes no lock
+	costIfMissing string                    // of the method's absence
 }
 
-var methods = []method{
-	{"Acquire", []checkFunc{checkTokens, checkAcquire, checkRefusal, checkKeysApart, checkReaders, checkOneAttempt, refusalsBlockNothing}, acquireCall, ""},
-	{"Renew", []checkFunc{checkRenew, checkEveryRenewal, queuedCallEnds}, renewCall, ""},
+var checkedMethods = []methodChecks{
+	{"Acquire", []checkFunc{checkTokens, checkAcquire, checkRefusal, checkKeysDistinct, checkReaders, checkOneAttempt, checkRefusalsDontBlock}, acquireCall, ""},
+	{"Renew", []checkFunc{checkRenew, checkEveryRenewal, checkQueuedCallCancels}, renewCall, ""},
 	{"Release", []checkFunc{checkRelease}, releaseCall, ""},
 	{"Receipt", []checkFunc{checkReceipt}, nil, WithoutReceipt + "; pass on each Release once, with the values of its context"},
 	{"Unwrap", []checkFunc{checkUnwrap}, nil, "the backend's largest term, its Close and its observer are hidden"},
-	{"Wait", []checkFunc{checkWait, waitsBlockNothing}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
+	{"Wait", []checkFunc{checkWait, checkWaitsDontBlock}, waitCall, "waiters poll, or bypass the layer and need a Renew for each grant"},
 	{"AcquireBatch", []checkFunc{checkBatch}, batchCall, "groups and semaphores need a request for each key"},
 	{"Probe", []checkFunc{checkProbe}, nil, "large semaphores need a request for each slot"},
 	{"Park", []checkFunc{checkPark}, parkCall, "MinHold and Export end one term after the program does"},
@@ -65,10 +65,10 @@ var methods = []method{
 	{"List", []checkFunc{checkList, checkListsOwnKeys}, nil, "Session.List fails"},
 }
 
-func (m method) firstFailure(layer backend.Middleware, refused []string) error {
+func (m methodChecks) firstFailure(layer backend.Middleware, refused []string) error {
 	all := m.checks
 	if m.call != nil {
-		all = slices.Concat(all, underFaults(m.call))
+		all = slices.Concat(all, checksUnderFaults(m.call))
 	}
 	for _, check := range all {
 		link := new(Link)

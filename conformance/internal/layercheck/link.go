@@ -11,13 +11,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// route is the way of a call from a layer to its store.
-type route func(context.Context, backend.Call) (backend.Reply, error)
+// callHandler is the way of a call from a layer to its store.
+type callHandler func(context.Context, backend.Call) (backend.Reply, error)
 
 // Link lies between a layer and the memory backend, where a network would.
 type Link struct {
-	fault atomic.Pointer[route] // nil: calls pass
-	used  atomic.Bool           // each call sets it
+	fault atomic.Pointer[callHandler] // nil: calls pass
+	used  atomic.Bool                 // each call sets it
 }
 
 // To returns the store as a layer sees it through the link.
@@ -33,29 +33,29 @@ func (l *Link) To(store backend.Backend) backend.Backend {
 
 // LoseReply loses the next reply. lost reports whether there was one.
 func (l *Link) LoseReply() (lost func() bool) {
-	lose, lost := lostReply()
-	l.divert(lose)
+	lose, lost := loseFirstReply()
+	l.injectFault(lose)
 	return lost
 }
 
 // Disconnect fails each call with backend.ErrUnavailable until reconnect is called.
-func (l *Link) Disconnect() (reconnect func()) { return l.divert(failing(errLinkDown)) }
+func (l *Link) Disconnect() (reconnect func()) { return l.injectFault(failEveryCall(errLinkDown)) }
 
 // Deny fails each call with an error that somebody has to fix, until allow is called.
-func (l *Link) Deny() (allow func()) { return l.divert(failing(errDenied)) }
+func (l *Link) Deny() (allow func()) { return l.injectFault(failEveryCall(errDenied)) }
 
 // Pause answers no call until resume is called.
 func (l *Link) Pause() (resume func()) {
 	over := make(chan struct{})
-	restore := l.divert(silence(over, func() {}))
+	restore := l.injectFault(neverAnswer(over, func() {}))
 	return func() {
 		restore()
 		close(over)
 	}
 }
 
-// divert sends all calls by r until restore is called.
-func (l *Link) divert(r route) (restore func()) {
+// injectFault sends all calls by r until restore is called.
+func (l *Link) injectFault(r callHandler) (restore func()) {
 	l.fault.Store(&r)
 	return func() { l.fault.Store(nil) }
 }
@@ -64,17 +64,17 @@ var errLinkDown = backend.Unavailable(errors.New("the connection is broken"))
 
 var errDenied = errors.New("wrong password")
 
-// failing answers each call with err. That takes a moment, or a layer that repeats calls without a
+// failEveryCall answers each call with err. That takes a moment, or a layer that repeats calls without a
 // pause would stop a bubble's clock.
-func failing(err error) route {
+func failEveryCall(err error) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		time.Sleep(time.Millisecond)
 		return backend.Reply{}, cmp.Or(ctx.Err(), err)
 	}
 }
 
-// oneDenial denies the first call, so it ends for a layer that keeps trying.
-func oneDenial() route {
+// denyFirstCall denies the first call, so it ends for a layer that keeps trying.
+func denyFirstCall() callHandler {
 	var done atomic.Bool
 	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if done.CompareAndSwap(false, true) {
@@ -85,7 +85,7 @@ func oneDenial() route {
 }
 
 // shortOutage refuses calls. It outlasts a few quick retries, and ends for a layer that keeps trying.
-func shortOutage() route {
+func shortOutage() callHandler {
 	const refusals, length = 10, 100 * time.Millisecond
 	var calls atomic.Int32
 	began := sync.OnceValue(time.Now)
@@ -99,8 +99,8 @@ func shortOutage() route {
 	}
 }
 
-// lostReply passes calls on, and loses the first reply.
-func lostReply() (r route, lost func() bool) {
+// loseFirstReply passes calls on, and loses the first reply.
+func loseFirstReply() (r callHandler, lost func() bool) {
 	var done atomic.Bool
 	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
@@ -111,8 +111,8 @@ func lostReply() (r route, lost func() bool) {
 	}, done.Load
 }
 
-// silence answers no call until its context ends or over is closed. It tells arrived of each.
-func silence(over <-chan struct{}, arrived func()) route {
+// neverAnswer answers no call until its context ends or over is closed. It tells arrived of each.
+func neverAnswer(over <-chan struct{}, arrived func()) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		arrived()
 		select {

@@ -31,10 +31,10 @@ func checkAcquire(t *trial) error {
 	if err != nil {
 		return fmt.Errorf("%q is not granted while %q is held: %v", otherKey, heldKey, err)
 	}
-	if t.b.Release(t.ctx, other) != nil || len(t.locks()) != 1 {
+	if t.b.Release(t.ctx, other) != nil || len(t.lockedKeys()) != 1 {
 		return nil // the check of Release names that
 	}
-	return t.takes(t.peer.Acquire, t.refused)
+	return t.checkTakesFreeKey(t.peer.Acquire, t.refusedKeys)
 }
 
 func checkTokens(t *trial) error {
@@ -54,13 +54,13 @@ func checkRefusal(t *trial) error {
 			return fmt.Errorf("another owner gets the error %v for a held key, not ErrHeld", err)
 		}
 	}
-	return t.takes(t.peer.Acquire, nil)
+	return t.checkTakesFreeKey(t.peer.Acquire, nil)
 }
 
 // checkOneAttempt checks that a refusal is final. A later grant would count from the first attempt.
 func checkOneAttempt(t *trial) error {
 	var refused, repeated atomic.Bool
-	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpAcquire && refused.Load() {
 			repeated.Store(true)
 		}
@@ -99,7 +99,7 @@ func checkReaders(t *trial) error {
 	return require(errors.Is(err, backend.ErrHeld), nil, "a writer gets the error %v for a key that a reader holds, not ErrHeld", err)
 }
 
-func checkKeysApart(t *trial) error {
+func checkKeysDistinct(t *trial) error {
 	const stem = "conformance/odd"
 	for _, key := range oddkeys.Containing(stem) {
 		if !strings.HasPrefix(key, stem) {
@@ -119,7 +119,7 @@ func checkKeysApart(t *trial) error {
 // checkEveryRenewal checks that each renewal reaches the store, and that none brings a lease back.
 func checkEveryRenewal(t *trial) error {
 	var arrived atomic.Bool
-	defer t.link.divert(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	defer t.link.injectFault(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		arrived.Store(true)
 		return c.Next(ctx)
 	})()
@@ -131,15 +131,15 @@ func checkEveryRenewal(t *trial) error {
 		}
 	}
 	err := t.b.Renew(t.ctx, t.other)
-	return require(errors.Is(err, backend.ErrLost) && len(t.locks()) == 1, nil,
-		"a lease that the store does not have gets the error %v, and %q are locked; want ErrLost and no new lock", err, t.locks())
+	return require(errors.Is(err, backend.ErrLost) && len(t.lockedKeys()) == 1, nil,
+		"a lease that the store does not have gets the error %v, and %q are locked; want ErrLost and no new lock", err, t.lockedKeys())
 }
 
 func checkRenew(t *trial) error {
 	longer := t.held
 	longer.TTL, longer.Start = time.Hour, time.Now()
 	err := t.b.Renew(t.ctx, longer)
-	if err := cmp.Or(require(t.state().Left > t.held.TTL, err, "the store has not renewed the lease"), t.lasts(longer.TTL)); err != nil {
+	if err := cmp.Or(require(t.inspectStore().Left > t.held.TTL, err, "the store has not renewed the lease"), t.checkLockedFor(longer.TTL)); err != nil {
 		return err
 	}
 	err = t.peer.Renew(t.ctx, newLease(heldKey))
@@ -150,11 +150,11 @@ func checkRelease(t *trial) error {
 	stranger := newLease(heldKey)
 	stranger.Token = t.held.Token
 	err := t.peer.Release(t.ctx, stranger)
-	if !t.state().Held {
+	if !t.inspectStore().Held {
 		return errors.New("another owner can free the key")
 	}
-	if released := t.b.Release(t.ctx, t.held); released != nil || t.state().Held {
-		return fmt.Errorf("it leaves %q locked (error: %v)", t.stored, released)
+	if released := t.b.Release(t.ctx, t.held); released != nil || t.inspectStore().Held {
+		return fmt.Errorf("it leaves %q locked (error: %v)", t.storedKey, released)
 	}
 	return require(errors.Is(err, backend.ErrLost), nil, "another owner gets the error %v, not ErrLost", err)
 }
@@ -171,11 +171,11 @@ func checkWait(t *trial) error {
 	if !ok {
 		return errors.ErrUnsupported
 	}
-	refused := t.refused
+	refused := t.refusedKeys
 	if !backend.Resolve(t.peer).MayWaitFirst() {
 		refused = nil // an Acquire comes first
 	}
-	err := t.takes(w.Wait, refused)
+	err := t.checkTakesFreeKey(w.Wait, refused)
 	if _, own := t.peer.(backend.Waiter); err == nil && !own && !bypass.IsSafe(t.peer) {
 		return errors.ErrUnsupported
 	}
@@ -186,7 +186,7 @@ func checkBatch(t *trial) error {
 	if !backend.Resolve(t.peer).CanBatch() {
 		return errors.ErrUnsupported
 	}
-	return t.takes(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	return t.checkTakesFreeKey(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		first := newLease(otherKey) // some layers look only at the first key
 		results, err := t.peer.(backend.Batcher).AcquireBatch(ctx, []backend.Lease{first, want})
 		if err != nil {
@@ -197,7 +197,7 @@ func checkBatch(t *trial) error {
 		}
 		_ = t.peer.Release(ctx, first)
 		return results[1].Lease, results[1].Err
-	}, t.refused)
+	}, t.refusedKeys)
 }
 
 func checkProbe(t *trial) error {
@@ -207,7 +207,7 @@ func checkProbe(t *trial) error {
 
 func checkPark(t *trial) error {
 	err := backend.Resolve(t.b).Park(t.ctx, t.held, time.Hour, backend.Holder{})
-	return cmp.Or(require(t.state().Parked, err, "the store has not parked %q", t.stored), t.lasts(time.Hour))
+	return cmp.Or(require(t.inspectStore().Parked, err, "the store has not parked %q", t.storedKey), t.checkLockedFor(time.Hour))
 }
 
 func checkTransfer(t *trial) error {
@@ -225,12 +225,12 @@ func checkInspect(t *trial) error {
 
 func checkDescribe(t *trial) error {
 	err := backend.Resolve(t.b).Describe(t.ctx, t.held, backend.Holder{Label: "conformance"})
-	return require(t.state().Holder != nil, err, "the store has no description for %q", t.stored)
+	return require(t.inspectStore().Holder != nil, err, "the store has no description for %q", t.storedKey)
 }
 
 func checkRevoke(t *trial) error {
 	_, err := backend.Resolve(t.peer).Revoke(t.ctx, heldKey, t.held.Token)
-	return require(t.state().Revoked, err, "the store has not revoked %q", t.stored)
+	return require(t.inspectStore().Revoked, err, "the store has not revoked %q", t.storedKey)
 }
 
 func checkList(t *trial) error {
@@ -255,7 +255,7 @@ func checkListsOwnKeys(t *trial) error {
 
 // checkReceipt checks that a layer passes on what the store tells of a lost key.
 func checkReceipt(t *trial) error {
-	if t.peer.Release(t.ctx, t.held) != nil || t.state().Held {
+	if t.peer.Release(t.ctx, t.held) != nil || t.inspectStore().Held {
 		return nil // the check of Release names that
 	}
 	ctx, r := backend.WithReceipt(t.ctx)

@@ -14,38 +14,38 @@ import (
 
 const heldKey, otherKey = "conformance/a", "conformance/b"
 
-// budget is the time after which the context of a check ends.
-const budget = 30 * time.Second
+// checkTimeout is the time after which the context of a check ends.
+const checkTimeout = 30 * time.Second
 
 // trial is one check on a store of its own. It begins with heldKey held through b.
 type trial struct {
-	ctx     context.Context
-	begun   time.Time
-	store   *memory.Backend
-	b, peer backend.Backend
-	refused []string
-	link    *Link
+	ctx         context.Context
+	begun       time.Time
+	store       *memory.Backend
+	b, peer     backend.Backend
+	refusedKeys []string
+	link        *Link
 
-	held   backend.Lease
-	stored string        // its key in the store
-	other  backend.Lease // an attempt at otherKey
+	held      backend.Lease
+	storedKey string        // its key in the store
+	other     backend.Lease // an attempt at otherKey
 }
 
 func runCheck(layer backend.Middleware, link *Link, refused []string, check checkFunc) (err error) {
-	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), budget)
+	ctx, cancel := context.WithTimeout(bypass.Trust(context.Background()), checkTimeout)
 	defer cancel()
-	t := &trial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refused: refused, link: link}
+	t := &trial{ctx: ctx, begun: time.Now(), store: memory.New(nil), refusedKeys: refused, link: link}
 	t.other = newLease(otherKey)
 	t.b = layer(t.link.To(t.store))
 	t.peer = layer(t.link.To(t.store))
 	if t.held, err = t.b.Acquire(ctx, newLease(heldKey)); err != nil {
 		return fmt.Errorf("a free key is not granted: %v", err)
 	}
-	locks := t.locks()
+	locks := t.lockedKeys()
 	if len(locks) != 1 || t.held.Key != heldKey || t.held.TTL <= 0 {
 		return fmt.Errorf("a grant of %q has key %q and term %v, and the store has %q", heldKey, t.held.Key, t.held.TTL, locks)
 	}
-	t.stored = locks[0]
+	t.storedKey = locks[0]
 	defer func() { _ = t.b.Release(ctx, t.held) }() // the layer may keep something for it
 	return check(t)
 }
@@ -54,8 +54,8 @@ func newLease(key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: rand.Text(), TTL: 10 * time.Minute, Start: time.Now()}
 }
 
-// locks returns the keys that are locked in the store.
-func (t *trial) locks() (keys []string) {
+// lockedKeys returns the keys that are locked in the store.
+func (t *trial) lockedKeys() (keys []string) {
 	all, _ := t.store.List(context.Background(), "")
 	for _, l := range all {
 		keys = append(keys, l.Key)
@@ -63,18 +63,20 @@ func (t *trial) locks() (keys []string) {
 	return keys
 }
 
-// state returns what the store knows of the held key.
-func (t *trial) state() backend.Inspection {
-	seen, _ := t.store.Inspect(context.Background(), t.stored)
+// inspectStore returns what the store knows of the held key.
+func (t *trial) inspectStore() backend.Inspection {
+	seen, _ := t.store.Inspect(context.Background(), t.storedKey)
 	return seen
 }
 
 // releaseWorks releases t.held. If that fails, the check of Release names it, and no other should.
-func (t *trial) releaseWorks() bool { return t.b.Release(t.ctx, t.held) == nil && !t.state().Held }
+func (t *trial) releaseWorks() bool {
+	return t.b.Release(t.ctx, t.held) == nil && !t.inspectStore().Held
+}
 
-// lasts checks that the store keeps the held key for as long as a call has promised.
-func (t *trial) lasts(d time.Duration) error {
-	left := t.state().Left
+// checkLockedFor checks that the store keeps the held key for as long as a call has promised.
+func (t *trial) checkLockedFor(d time.Duration) error {
+	left := t.inspectStore().Left
 	return require(left >= d-backend.Drift(d)-time.Since(t.begun), nil,
 		"it promises %v, but the store frees the key after %v, so two may hold the lock", d, left.Round(time.Second))
 }
@@ -90,9 +92,9 @@ func require(ok bool, err error, format string, args ...any) error {
 	return nil
 }
 
-// takes checks a call that can take a free key: it locks what Acquire locks, and nothing that the
+// checkTakesFreeKey checks a call that can take a free key: it locks what Acquire locks, and nothing that the
 // layer refuses.
-func (t *trial) takes(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
+func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
 	if !t.releaseWorks() {
 		return nil
 	}
@@ -115,20 +117,20 @@ func (t *trial) takes(take func(context.Context, backend.Lease) (backend.Lease, 
 
 // checkNextGrant checks a grant of heldKey to the peer that has followed t.held.
 func (t *trial) checkNextGrant(got backend.Lease, err error) error {
-	switch locks := t.locks(); {
+	switch locks := t.lockedKeys(); {
 	case err != nil:
 		return require(false, err, "")
-	case len(locks) != 1 || locks[0] != t.stored:
-		return fmt.Errorf("it locks %q where Acquire locks %q, so two may hold the lock", locks, t.stored)
+	case len(locks) != 1 || locks[0] != t.storedKey:
+		return fmt.Errorf("it locks %q where Acquire locks %q, so two may hold the lock", locks, t.storedKey)
 	case got.Key != heldKey:
 		return fmt.Errorf("its grant has the key %q, not the caller's %q", got.Key, heldKey)
 	case got.Token <= t.held.Token:
 		return fmt.Errorf("its token %d follows %d", got.Token, t.held.Token)
 	}
-	if err := t.lasts(got.TTL); err != nil {
+	if err := t.checkLockedFor(got.TTL); err != nil {
 		return err
 	}
-	if err := t.peer.Release(t.ctx, got); err != nil || t.state().Held {
+	if err := t.peer.Release(t.ctx, got); err != nil || t.inspectStore().Held {
 		return fmt.Errorf("a Release through the layer does not free its grant (error: %v)", err)
 	}
 	return nil
@@ -144,8 +146,8 @@ func inBackground(call func() error) <-chan error {
 	return answer
 }
 
-func answered(answer <-chan error) bool {
-	return stall.Eventually(stall.Soon, func() bool { return len(answer) > 0 })
+func answersPromptly(answer <-chan error) bool {
+	return stall.Eventually(stall.PromptCallLimit, func() bool { return len(answer) > 0 })
 }
 
 func catchPanic(call func() error) (err error) {

@@ -28,8 +28,8 @@ func Provenf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Proven: true}
 }
 
-// Passingf returns a fault that counts only if it lasts.
-func Passingf(law int, format string, args ...any) *Fault {
+// Transientf returns a fault that counts only if it lasts.
+func Transientf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Passing: true}
 }
 
@@ -63,10 +63,10 @@ type loggedCall struct {
 }
 
 type keptValue struct {
-	call  int // from 1
-	what  string
-	first string
-	look  func() string
+	call     int // from 1
+	what     string
+	original string
+	current  func() string
 }
 
 // NewLog returns the log of a sequence that begins now.
@@ -92,9 +92,9 @@ func (l *Log) KeepError(err error) {
 // Review sets Fault if there is none yet, and a kept value has changed since its call returned.
 func (l *Log) Review() {
 	for _, k := range l.kept {
-		if now := k.look(); now != k.first && l.Fault == nil {
+		if now := k.current(); now != k.original && l.Fault == nil {
 			l.Fault = Faultf(Errors, "the %s of call %d has changed after the call returned, as if its memory was used again: it was %.200q, and is now %.200q",
-				k.what, k.call, k.first, now)
+				k.what, k.call, k.original, now)
 		}
 	}
 }

@@ -41,7 +41,7 @@ func (s Search[S]) Run(ctx context.Context, n int) (judged int, _ *Failure[S]) {
 func (s Search[S]) Shrink(ctx context.Context, f *Failure[S]) *Failure[S] {
 	law := f.Log.Fault.Law
 	for {
-		smaller := s.smaller(f.Steps)
+		smaller := s.shrinkCandidates(f.Steps)
 		candidate := func(i int) []S { return smaller[i] }
 		_, next := s.firstFailure(ctx, len(smaller), candidate, func(found *Fault) bool { return found.Law == law })
 		if next == nil {
@@ -51,8 +51,8 @@ func (s Search[S]) Shrink(ctx context.Context, f *Failure[S]) *Failure[S] {
 	}
 }
 
-// smaller returns the sequences that lack a run of steps or one option, the shortest first.
-func (s Search[S]) smaller(steps []S) (all [][]S) {
+// shrinkCandidates returns the sequences that lack a run of steps or one option, the shortest first.
+func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 	for size := len(steps) / 2; size > 0; size /= 2 {
 		for from := 0; from+size <= len(steps); from += size {
 			all = append(all, slices.Concat(steps[:from], steps[from+size:]))

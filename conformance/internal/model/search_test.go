@@ -8,9 +8,9 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// numbers is a search whose sequences break law 1 at an odd number that follows a 3, and law 2 at a
+// searchOverInts is a search whose sequences break law 1 at an odd number that follows a 3, and law 2 at a
 // 9 that is their first step.
-func numbers(sequences ...[]int) model.Search[int] {
+func searchOverInts(sequences ...[]int) model.Search[int] {
 	return model.Search[int]{
 		Workers:  1,
 		Generate: func(n int) []int { return sequences[n] },
@@ -35,7 +35,7 @@ func numbers(sequences ...[]int) model.Search[int] {
 }
 
 func TestShrinkKeepsTheLawAndDropsTheRest(t *testing.T) {
-	s := numbers([]int{2, 4}, []int{2, 4, 3, 6, 8, 2, 19, 4, 5}, []int{9})
+	s := searchOverInts([]int{2, 4}, []int{2, 4, 3, 6, 8, 2, 19, 4, 5}, []int{9})
 	judged, f := s.Run(t.Context(), 3)
 	if judged != 9 || f == nil || len(f.Steps) != 7 {
 		t.Fatalf("judged %d answers and found %+v, want 9 and the second sequence up to its fault", judged, f)
@@ -46,7 +46,7 @@ func TestShrinkKeepsTheLawAndDropsTheRest(t *testing.T) {
 }
 
 func TestShrinkReturnsTheFailureWhenTimeIsUp(t *testing.T) {
-	s := numbers([]int{2, 3, 4, 5})
+	s := searchOverInts([]int{2, 3, 4, 5})
 	_, f := s.Run(t.Context(), 1)
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()

@@ -38,13 +38,13 @@ func Without[S comparable](step S, edits ...func(*S)) (variants []S) {
 	return variants
 }
 
-// callLimit is the time after which a call's context ends.
-const callLimit = 10 * time.Second
+// callTimeout is the time after which a call's context ends.
+const callTimeout = 10 * time.Second
 
 // CallContext returns the context for a call, which has the values of ctx but outlasts it. The caller
 // cancels it when the call has returned, so that nothing that has to last can depend on it.
 func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeout(context.WithoutCancel(ctx), callLimit)
+	return context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 }
 
 // Overloaded reports whether err says that the store is full, throttles its clients or can't keep up.

@@ -76,7 +76,7 @@ func (f *File) Mutants(receivers ...string) (all []Mutant) {
 
 // describe returns the first line of the changed statement, with the change as [old => new].
 func (f *File) describe(e edit, parents []ast.Node) string {
-	if _, isStatement := e.node.(ast.Stmt); isStatement && strings.HasPrefix(e.text, neverRuns) {
+	if _, isStatement := e.node.(ast.Stmt); isStatement && strings.HasPrefix(e.text, deadCodePrefix) {
 		return "without " + firstLine(f.text(e.node))
 	}
 	statement := e.node

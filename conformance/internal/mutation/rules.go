@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// neverRuns begins a statement that is left out. Its variables then still count as used.
-const neverRuns = "if false { "
+// deadCodePrefix begins a statement that is left out. Its variables then still count as used.
+const deadCodePrefix = "if false { "
 
 // Each operator, and each name, is replaced by the others of its group.
 var (
@@ -49,7 +49,7 @@ func (f *File) edits(n ast.Node, parents []ast.Node) (all []edit) {
 	}
 	parent := parents[len(parents)-1]
 	if isRemovable(n, parent) {
-		replace(n, neverRuns+f.text(n)+" }")
+		replace(n, deadCodePrefix+f.text(n)+" }")
 	}
 	if isValue(n, parent) {
 		for _, zero := range zeroValues {

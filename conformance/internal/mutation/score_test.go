@@ -39,7 +39,7 @@ func TestTheSuiteNoticesMutants(t *testing.T) {
 			if failure := runSuite(t, binary, ""); failure != "" {
 				t.Fatalf("the suite fails the original: %s", failure)
 			}
-			harmless := s.harmless(t)
+			harmless := s.harmlessMutants(t)
 			var noticed, survived atomic.Int32
 			t.Cleanup(func() { t.Logf("%d mutants were noticed, and %d survived", noticed.Load(), survived.Load()) })
 			for i, m := range mutants {
@@ -68,8 +68,8 @@ func TestTheSuiteNoticesMutants(t *testing.T) {
 	}
 }
 
-// verdict matches the line with which the suite, or the runtime, ends a faulty backend.
-var verdict = regexp.MustCompile(`(broken rule|wrong harness|panic:|fatal error:).*`)
+// failurePattern matches the line with which the suite, or the runtime, ends a faulty backend.
+var failurePattern = regexp.MustCompile(`(broken rule|wrong harness|panic:|fatal error:).*`)
 
 // runSuite returns the first failure of the suite on a mutant, or "" if it passes.
 func runSuite(t *testing.T, binary, mutant string) string {
@@ -80,20 +80,20 @@ func runSuite(t *testing.T, binary, mutant string) string {
 	if err == nil {
 		return ""
 	}
-	failure := verdict.Find(out)
+	failure := failurePattern.Find(out)
 	if failure == nil {
 		t.Fatalf("%s: the run failed without a verdict: %v\n%s", mutant, err, out)
 	}
 	return string(failure)
 }
 
-// compileError matches an error in the code of a mutant.
-var compileError = regexp.MustCompile(`(?m)^\S*mutant(\d+):\d+`)
+// compileErrorPattern matches an error in the code of a mutant.
+var compileErrorPattern = regexp.MustCompile(`(?m)^\S*mutant(\d+):\d+`)
 
 // build compiles one test binary with all mutants that the compiler accepts.
 func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) {
 	t.Helper()
-	source := regexp.MustCompile(`(?m)^package \w+`).ReplaceAllString(read(t, s.file), "package subject_test")
+	source := regexp.MustCompile(`(?m)^package \w+`).ReplaceAllString(mustReadFile(t, s.file), "package subject_test")
 	file, err := mutation.Parse(source)
 	if err != nil {
 		t.Fatal(err)
@@ -107,13 +107,13 @@ func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) 
 		"subject/run_test.go":     "testdata/run_test.go.txt",
 	})
 	for mutants = file.Mutants(s.receivers...); len(mutants) > 0; {
-		write(t, woven, []byte(file.Weave(mutants, "mutant")))
+		mustWriteFile(t, woven, []byte(file.Weave(mutants, "mutant")))
 		out, err := exec.CommandContext(t.Context(), "go", "test", "-c", "-vet=off", "-gcflags=-e", "-overlay", overlay, "-o", binary, "./subject").CombinedOutput()
 		if err == nil {
 			return binary, mutants
 		}
 		rejected := make(map[string]bool)
-		for _, match := range compileError.FindAllSubmatch(out, -1) {
+		for _, match := range compileErrorPattern.FindAllSubmatch(out, -1) {
 			i, _ := strconv.Atoi(string(match[1]))
 			rejected[mutants[i].Name] = true
 		}
@@ -126,13 +126,13 @@ func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) 
 	return "", nil
 }
 
-// harmless returns the reason for each mutant that keeps the contract, by its name. In the file, a
+// harmlessMutants returns the reason for each mutant that keeps the contract, by its name. In the file, a
 // line that begins with # is the reason for the lines below it.
-func (s subject) harmless(t *testing.T) map[string]string {
+func (s subject) harmlessMutants(t *testing.T) map[string]string {
 	t.Helper()
 	reasons := make(map[string]string)
 	var reason string
-	for line := range strings.Lines(read(t, "testdata/"+s.name+"-harmless.txt")) {
+	for line := range strings.Lines(mustReadFile(t, "testdata/"+s.name+"-harmless.txt")) {
 		line = strings.TrimSpace(line)
 		if text, ok := strings.CutPrefix(line, "# "); ok {
 			reason = text
@@ -151,11 +151,11 @@ func writeOverlay(t *testing.T, dir string, replace map[string]string) string {
 		t.Fatal(err)
 	}
 	path := filepath.Join(dir, "overlay.json")
-	write(t, path, text)
+	mustWriteFile(t, path, text)
 	return path
 }
 
-func read(t *testing.T, path string) string {
+func mustReadFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -164,7 +164,7 @@ func read(t *testing.T, path string) string {
 	return strings.ReplaceAll(string(text), "\r\n", "\n")
 }
 
-func write(t *testing.T, path string, text []byte) {
+func mustWriteFile(t *testing.T, path string, text []byte) {
 	t.Helper()
 	if err := os.WriteFile(path, text, 0o600); err != nil {
 		t.Fatal(err)

@@ -14,9 +14,9 @@ type Collision struct {
 	A, B string
 }
 
-// known collide whatever follows them, since these functions carry no more state than their value.
+// knownPairs collide whatever follows them, since these functions carry no more state than their value.
 // The pairs of CRCs, checksums and polynomials also collide after any prefix that a backend adds.
-var known = []Collision{
+var knownPairs = []Collision{
 	{"CRC-32", "plumless", "buckeroo"},
 	{"CRC-32C", "mgdchjo", "ndcbdie"},
 	{"CRC-64 (ISO)", "ckneoaekngcmagdhk", "gkneoaekigcmagdlj"},
@@ -32,7 +32,7 @@ var known = []Collision{
 // KnownCollisions returns pairs of texts that end with unique, and collide under a common hash function.
 func KnownCollisions(unique string) []Collision {
 	var all []Collision
-	for _, c := range known {
+	for _, c := range knownPairs {
 		all = append(all, Collision{c.Hash, c.A + unique, c.B + unique})
 	}
 	return all
@@ -42,15 +42,15 @@ func KnownCollisions(unique string) []Collision {
 // known pair of those survives a unique part, so it searches for them, which takes some 30 ms.
 func Collisions(unique string) []Collision {
 	return append(KnownCollisions(unique),
-		search("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
-		search("the first 32 bits of SHA-1", unique, func(b []byte) [4]byte { sum := sha1.Sum(b); return [4]byte(sum[:]) }),
-		search("the first 32 bits of MD5", unique, func(b []byte) [4]byte { sum := md5.Sum(b); return [4]byte(sum[:]) }),
+		findCollision("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
+		findCollision("the first 32 bits of SHA-1", unique, func(b []byte) [4]byte { sum := sha1.Sum(b); return [4]byte(sum[:]) }),
+		findCollision("the first 32 bits of MD5", unique, func(b []byte) [4]byte { sum := md5.Sum(b); return [4]byte(sum[:]) }),
 	)
 }
 
-// search appends numbers to prefix until two of the texts have one hash. By the birthday bound, that
+// findCollision appends numbers to prefix until two of the texts have one hash. By the birthday bound, that
 // takes about 100,000 numbers.
-func search(name, prefix string, hash func([]byte) [4]byte) Collision {
+func findCollision(name, prefix string, hash func([]byte) [4]byte) Collision {
 	type try struct{ sum, number uint32 }
 	tried := make([]try, 1<<17) // by sum; quicker than a map, although it forgets some
 	text := []byte(prefix)

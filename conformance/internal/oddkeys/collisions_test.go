@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
-// leading returns the first bytes of a text's hash.
-func leading(bytes int, h hash.Hash) func(string) string {
+// truncatedHash returns the first bytes of a text's hash.
+func truncatedHash(bytes int, h hash.Hash) func(string) string {
 	return func(text string) string {
 		h.Reset()
 		h.Write([]byte(text))
@@ -25,7 +25,7 @@ func leading(bytes int, h hash.Hash) func(string) string {
 	}
 }
 
-func polynomial(base uint64) func(string) string {
+func polynomialHash(base uint64) func(string) string {
 	return func(text string) string {
 		var sum uint64
 		for _, b := range []byte(text) {
@@ -37,19 +37,19 @@ func polynomial(base uint64) func(string) string {
 
 func TestCollisionsCollide(t *testing.T) {
 	hashes := map[string]func(string) string{
-		"CRC-32":                         leading(4, crc32.NewIEEE()),
-		"CRC-32C":                        leading(4, crc32.New(crc32.MakeTable(crc32.Castagnoli))),
-		"CRC-64 (ISO)":                   leading(8, crc64.New(crc64.MakeTable(crc64.ISO))),
-		"CRC-64 (ECMA)":                  leading(8, crc64.New(crc64.MakeTable(crc64.ECMA))),
-		"Adler-32":                       leading(4, adler32.New()),
-		"FNV-1 of 32 bits":               leading(4, fnv.New32()),
-		"FNV-1a of 32 bits":              leading(4, fnv.New32a()),
-		"FNV-1a of 64 bits":              leading(8, fnv.New64a()),
-		"a polynomial of 31, as in Java": polynomial(31),
-		"a polynomial of 33, as in djb2": polynomial(33),
-		"the first 32 bits of SHA-256":   leading(4, sha256.New()),
-		"the first 32 bits of SHA-1":     leading(4, sha1.New()),
-		"the first 32 bits of MD5":       leading(4, md5.New()),
+		"CRC-32":                         truncatedHash(4, crc32.NewIEEE()),
+		"CRC-32C":                        truncatedHash(4, crc32.New(crc32.MakeTable(crc32.Castagnoli))),
+		"CRC-64 (ISO)":                   truncatedHash(8, crc64.New(crc64.MakeTable(crc64.ISO))),
+		"CRC-64 (ECMA)":                  truncatedHash(8, crc64.New(crc64.MakeTable(crc64.ECMA))),
+		"Adler-32":                       truncatedHash(4, adler32.New()),
+		"FNV-1 of 32 bits":               truncatedHash(4, fnv.New32()),
+		"FNV-1a of 32 bits":              truncatedHash(4, fnv.New32a()),
+		"FNV-1a of 64 bits":              truncatedHash(8, fnv.New64a()),
+		"a polynomial of 31, as in Java": polynomialHash(31),
+		"a polynomial of 33, as in djb2": polynomialHash(33),
+		"the first 32 bits of SHA-256":   truncatedHash(4, sha256.New()),
+		"the first 32 bits of SHA-1":     truncatedHash(4, sha1.New()),
+		"the first 32 bits of MD5":       truncatedHash(4, md5.New()),
 	}
 	all := oddkeys.Collisions("unique")
 	if len(all) != len(hashes) {

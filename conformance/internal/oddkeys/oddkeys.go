@@ -7,9 +7,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// suffixes are bytes that mean something to some parser, glob, hash-tag rule or
+// oddSuffixes are bytes that mean something to some parser, glob, hash-tag rule or
 // encoding. Each ends a key of its own.
-var suffixes = []string{
+var oddSuffixes = []string{
 	"", " ", "\n", "\r\n", "\t", ":", "::", "/", "//", "/..", ".", "*", "?", "[a]", "%", "%s", "%00", "\\", "\\0", "'", `"`, ";--",
 	"{", "}", "{}", "{a}", "}{", "{{a}}", "$", "#", "|", "_", "-", "+", "%20", "a", "A", "ä", "a\u0308", "\x7f", "\x80", "\xff\xfe", "\u202e", "0", "00", "-1",
 	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
@@ -18,7 +18,7 @@ var suffixes = []string{
 // Containing returns keys that contain key, and differ in little.
 func Containing(key string) []string {
 	var keys []string
-	for _, s := range suffixes {
+	for _, s := range oddSuffixes {
 		keys = append(keys, key+s)
 	}
 	filler := strings.Repeat("k", backend.MaxKey-len(key)-1)

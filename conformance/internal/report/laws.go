@@ -5,14 +5,14 @@ package report
 type law struct {
 	name, text string
 
-	// beyond says who keeps a law that no case can check.
-	beyond string
+	// whyNoCases says who keeps a law that no case can check.
+	whyNoCases string
 
 	// feature is the optional feature without which a backend does not offer the law.
 	feature string
 
-	// unseen is a mistake against the law that passes with every harness.
-	unseen string
+	// blindSpot is a mistake against the law that passes with every harness.
+	blindSpot string
 }
 
 // The features on which a whole law depends.
@@ -35,20 +35,20 @@ var laws = [...]law{
 	{name: "ownership", text: "Only the holder renews or releases a lease."},
 	{name: "repetition", text: "A call sent twice has the effect and the answer of one."},
 	{name: "tokens", text: "Each hold has a larger token than the holds before it.", feature: TokensFeature},
-	{name: "loss in time", text: "A holder learns of a loss before its lease ends.", beyond: "package mutex keeps it, over any backend"},
-	{name: "bounded renewal", text: "Nothing is renewed for ever, or after its end.", beyond: "package mutex keeps it, over any backend"},
+	{name: "loss in time", text: "A holder learns of a loss before its lease ends.", whyNoCases: "package mutex keeps it, over any backend"},
+	{name: "bounded renewal", text: "Nothing is renewed for ever, or after its end.", whyNoCases: "package mutex keeps it, over any backend"},
 	{name: "prompt cancel", text: "A call ends with its context, and leaves nothing."},
 	{name: "late release", text: "A Release whose context had ended can be repeated."},
 	{name: "no orphans", text: "A key that nobody holds is free by the end of its term.", feature: ExpiryFeature},
 	{name: "sick minority", text: "A minority of nodes, however sick, changes nothing."},
 	{name: "errors", text: "Held, lost, unreachable, cancelled and invalid differ."},
-	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature, unseen: "a waiter that hangs if the network loses its wake-up"},
+	{name: "waking", text: "Every waiter gets its turn, and a wake-up is only a hint.", feature: WaiterFeature, blindSpot: "a waiter that hangs if the network loses its wake-up"},
 	{name: "endings", text: "What a client starts ends with the client."},
-	{name: "input", text: "Good input is taken as it is, and bad input is refused.", unseen: "bad input that only the store refuses"},
+	{name: "input", text: "Good input is taken as it is, and bad input is refused.", blindSpot: "bad input that only the store refuses"},
 	{name: "sharing", text: "Readers share a key, and keep no writer out for ever.", feature: ReadersFeature},
-	{name: "no idle lock", text: "A lock for which a live caller waits is free only briefly.", beyond: measuredOnly},
-	{name: "turns", text: "Where waiters have an order, every process gets its turn.", beyond: measuredOnly},
-	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", beyond: measuredOnly},
+	{name: "no idle lock", text: "A lock for which a live caller waits is free only briefly.", whyNoCases: measuredOnlyReason},
+	{name: "turns", text: "Where waiters have an order, every process gets its turn.", whyNoCases: measuredOnlyReason},
+	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", whyNoCases: measuredOnlyReason},
 }
 
 // OnlyFoundBy names the mistake that passes if a case is not checked. Most of these cases need a fault.
@@ -87,7 +87,7 @@ var OnlyFoundBy = map[string]string{
 	"share/lost": "a reader that stays after its grant was lost",
 }
 
-const measuredOnly = "it depends on sessions too; with Harness.Progress the report has figures, but no verdict"
+const measuredOnlyReason = "it depends on sessions too; with Harness.Progress the report has figures, but no verdict"
 
 // LawName returns the name of the law with a number.
 func LawName(number int) string { return laws[number-1].name }

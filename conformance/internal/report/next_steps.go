@@ -33,18 +33,18 @@ func stepFor(field string) nextStep {
 // printNextSteps writes the steps that the harness lacks, each with mistakes that it would find.
 func (r *Report) printNextSteps(p *page) {
 	for _, step := range []nextStep{addPeer, addNetworkFaults, addServerFaults} {
-		cases := slices.DeleteFunc(slices.Clone(r.runs), func(o *Outcome) bool { return stepFor(o.Needs) != step })
+		cases := slices.DeleteFunc(slices.Clone(r.outcomes), func(o *Outcome) bool { return stepFor(o.Needs) != step })
 		slices.SortStableFunc(cases, func(a, b *Outcome) int { return a.Law - b.Law }) // safety first
-		faults := distinct(cases, func(o *Outcome) string { return strings.TrimPrefix(o.Needs, "Faults.") })
-		mistakes := distinct(cases, func(o *Outcome) string { return OnlyFoundBy[o.ID] })
+		faults := distinctTexts(cases, func(o *Outcome) string { return strings.TrimPrefix(o.Needs, "Faults.") })
+		mistakes := distinctTexts(cases, func(o *Outcome) string { return OnlyFoundBy[o.ID] })
 		text := fmt.Sprintf("%s %s.", step, strings.Join(faults, ", "))
 		if len(mistakes) > 0 {
 			text += " They find, for example, " + strings.Join(mistakes[:min(len(mistakes), mistakesPerStep)], "; ") + "."
 		}
 		if step == addPeer && !r.TwoClients {
-			p.fact("next step", string(step)+" It finds a lock that excludes only the goroutines of one process.")
+			p.writeFact("next step", string(step)+" It finds a lock that excludes only the goroutines of one process.")
 		} else if len(cases) > 0 {
-			p.fact("next step", text)
+			p.writeFact("next step", text)
 		}
 	}
 }

@@ -13,8 +13,8 @@ const (
 	Broken        Result = "broken"
 	NotChecked    Result = "not checked"
 	NotApplicable Result = "not applicable" // the backend lacks the feature, or the fault can't happen to it
-	inPart        Result = "held in part"   // of a law: no case failed, and some were not checked
-	elsewhere     Result = "elsewhere"      // of a law: no case of a backend
+	heldInPart    Result = "held in part"   // of a law: no case failed, and some were not checked
+	keptElsewhere Result = "elsewhere"      // of a law: no case of a backend
 )
 
 // Finding is the result of a case, and the reason if it was not judged. The zero value is none.
@@ -48,7 +48,7 @@ const (
 	OutOfTime        = "go test's -timeout left no time"
 	Unfinished       = "the run has not ended: it still goes on, has panicked, or was killed"
 	SkippedByHarness = "skipped by the harness, which claims what it needs"
-	NotMade          = "the harness could not make a client: New or Peer failed"
+	NoClient         = "the harness could not make a client: New or Peer failed"
 	FailedOutside    = "a test failed outside the suite's checks, as in a fault or a cleanup of the harness"
 	CallHangs        = "a call of the backend hangs or spins"
 	AfterHang        = "an earlier case did not end"
@@ -103,9 +103,9 @@ type Observations struct {
 	LostKey      string // what a Release tells of a key that the store has lost
 }
 
-// as returns the outcome of a case for a law, or nil if it has none. A case that saw another law
+// forLaw returns the outcome of a case for a law, or nil if it has none. A case that saw another law
 // broken ended before it had checked its own.
-func (o *Outcome) as(law int) *Outcome {
+func (o *Outcome) forLaw(law int) *Outcome {
 	switch {
 	case o.Result == Broken && o.Broke == law, o.Result != Broken && o.Law == law:
 		return o

@@ -15,8 +15,8 @@ const pageWidth = 92
 // page is a text of rows, each of which has a label and is wrapped at pageWidth.
 type page struct{ strings.Builder }
 
-// row writes the label and the text, unless the text is empty.
-func (p *page) row(label, text string) {
+// writeRow writes the label and the text, unless the text is empty.
+func (p *page) writeRow(label, text string) {
 	indent := strings.Repeat(" ", len(label))
 	for paragraph := range strings.Lines(text) {
 		line := label
@@ -32,7 +32,7 @@ func (p *page) row(label, text string) {
 	}
 }
 
-func (p *page) fact(name, text string) { p.row(fmt.Sprintf("  %-13s", name), text) }
+func (p *page) writeFact(name, text string) { p.writeRow(fmt.Sprintf("  %-13s", name), text) }
 
 // String is the report for one screen.
 func (r *Report) String() string {
@@ -45,19 +45,19 @@ func (r *Report) String() string {
 	if len(headline) > pageWidth { // keep the verdict in one piece
 		headline = strings.Replace(headline, ": ", ":\n", 1)
 	}
-	p.row("", headline)
+	p.writeRow("", headline)
 	if r.Verdict == saysBroken {
-		p.fact("advice", r.Advice)
+		p.writeFact("advice", r.Advice)
 	}
 	p.WriteString("\n")
 	r.printLaws(p)
 	printProgress(p, r.Progress)
 	p.WriteString("\n")
 	for _, s := range r.Warnings {
-		p.fact("WARNING", s)
+		p.writeFact("WARNING", s)
 	}
-	if i := slices.IndexFunc(r.runs, func(o *Outcome) bool { return o.Result == Broken }); r.Broken > 1 {
-		p.fact("begin with", r.runs[i].ID+", the simplest case that failed: the others may follow from it")
+	if i := slices.IndexFunc(r.outcomes, func(o *Outcome) bool { return o.Result == Broken }); r.Broken > 1 {
+		p.writeFact("begin with", r.outcomes[i].ID+", the simplest case that failed: the others may follow from it")
 	}
 	if r.Broken == 0 && r.Held > 0 {
 		r.printNextSteps(p)
@@ -88,15 +88,15 @@ func (r *Report) printLaws(p *page) {
 			says = v.Says
 		case v.Law == exclusionLaw && !r.TwoClients:
 			text += ", with only one client"
-		case len(distinct(v.Cases, seenWouldPass)) > 0:
+		case len(distinctTexts(v.Cases, seenWouldPass)) > 0:
 			text += `; see "would pass"`
 		case v.missed() == 0:
 			says, text = v.Says, v.Text
 		}
-		p.row(fmt.Sprintf("  %-11s  %2d %-13s  ", strings.ToUpper(says), v.Law, v.Name), text)
+		p.writeRow(fmt.Sprintf("  %-11s  %2d %-13s  ", strings.ToUpper(says), v.Law, v.Name), text)
 	}
 	if endedEarly {
-		p.fact("NOT CHECKED", "the other laws")
+		p.writeFact("NOT CHECKED", "the other laws")
 	}
 }
 
@@ -104,19 +104,19 @@ func seenWouldPass(o *Outcome) string { return o.Seen.WouldPass }
 
 // printLimits writes what the backend lacks, and the gaps that no next step names.
 func (r *Report) printLimits(p *page) {
-	p.fact("would pass", strings.Join(distinct(r.runs, seenWouldPass), "; "))
-	p.fact("not checked", strings.Join(distinct(r.runs, func(o *Outcome) string {
+	p.writeFact("would pass", strings.Join(distinctTexts(r.outcomes, seenWouldPass), "; "))
+	p.writeFact("not checked", strings.Join(distinctTexts(r.outcomes, func(o *Outcome) string {
 		inNextStep := stepFor(o.Needs) != "" && o.Finding == NeedsField(o.Needs)
 		if o.Result != NotChecked || o.Aborted || inNextStep {
 			return ""
 		}
 		return o.Why
 	}), "; "))
-	p.fact("not offered", strings.Join(r.Lacks, ", "))
-	p.fact("seen to work", strings.Join(r.Unclaimed, "; "))
-	p.fact("lost key", r.LostKey)
-	if r.has(func(o *Outcome) bool { return o.Seen.ExceedsFloor }) {
-		p.fact("floors", "A token was larger than its floor required. The contract allows that, "+
+	p.writeFact("not offered", strings.Join(r.Lacks, ", "))
+	p.writeFact("seen to work", strings.Join(r.Unclaimed, "; "))
+	p.writeFact("lost key", r.LostKey)
+	if r.hasOutcome(func(o *Outcome) bool { return o.Seen.ExceedsFloor }) {
+		p.writeFact("floors", "A token was larger than its floor required. The contract allows that, "+
 			"but a node of a quorum must reach a floor exactly.")
 	}
 }
@@ -124,10 +124,10 @@ func (r *Report) printLimits(p *page) {
 // appendix follows the stored report. It says what was tested, and how far the checks went.
 func (r *Report) appendix() string {
 	p := new(page)
-	p.fact("backend", strings.TrimSpace(r.Package+" "+r.Version))
-	p.fact("store", strings.TrimSpace(r.StorePackage+" "+r.StoreVersion))
-	p.fact("server", cmp.Or(r.Server, "not named (Harness.Server)"))
-	p.fact("suite", "distmutex "+r.Suite+", run on "+r.Began.UTC().Format(time.DateOnly))
+	p.writeFact("backend", strings.TrimSpace(r.Package+" "+r.Version))
+	p.writeFact("store", strings.TrimSpace(r.StorePackage+" "+r.StoreVersion))
+	p.writeFact("server", cmp.Or(r.Server, "not named (Harness.Server)"))
+	p.writeFact("suite", "distmutex "+r.Suite+", run on "+r.Began.UTC().Format(time.DateOnly))
 	expiry := "checked with a TTL of " + r.Term
 	if r.Observed {
 		expiry += ", counted from when a client first sees the lease"
@@ -136,18 +136,18 @@ func (r *Report) appendix() string {
 		expiry += "; the store may free a key up to " + r.Late + " later"
 	}
 	if !slices.Contains(r.Lacks, ExpiryFeature) {
-		p.fact("expiry", expiry)
+		p.writeFact("expiry", expiry)
 		longest := checkedUpTo("terms", r.LongestTerm)
 		if !slices.Contains(r.Lacks, "Parker") {
 			longest += ", " + checkedUpTo("parks", r.LongestPark)
 		}
-		p.fact("longest", longest)
+		p.writeFact("longest", longest)
 	}
-	p.fact("size", r.Size.String())
-	p.fact("faults", cmp.Or(strings.Join(r.Faults, ", "), "none"))
-	p.fact("can't happen", strings.Join(r.Impossible, ", "))
+	p.writeFact("size", r.Size.String())
+	p.writeFact("faults", cmp.Or(strings.Join(r.Faults, ", "), "none"))
+	p.writeFact("can't happen", strings.Join(r.Impossible, ", "))
 	if d := time.Duration(r.HandOver * float64(time.Second)); d > 0 {
-		p.fact("hand-over", d.Round(time.Microsecond).String()+" from a Release to a waiter")
+		p.writeFact("hand-over", d.Round(time.Microsecond).String()+" from a Release to a waiter")
 	}
 	return strings.TrimRight("\n\n"+p.String()+"\n"+r.Badge, "\n")
 }
@@ -179,7 +179,7 @@ func (r *Report) headline() string {
 func (r *Report) verdictText() string {
 	switch {
 	case r.Verdict == saysKept:
-		return "the contract is " + r.kept()
+		return "the contract is " + r.keptText()
 	case r.Verdict == saysBroken && r.Incomplete == "":
 		return "the contract is BROKEN"
 	case r.Verdict == saysBroken:
@@ -190,8 +190,8 @@ func (r *Report) verdictText() string {
 	return fmt.Sprintf("INCOMPLETE, %s: %s", r.coverage(), r.Incomplete)
 }
 
-// kept is the verdict of a run that passed, with the limits that a user of the backend has to know.
-func (r *Report) kept() string {
+// keptText is the verdict of a run that passed, with the limits that a user of the backend has to know.
+func (r *Report) keptText() string {
 	text := saysKept
 	for _, feature := range []string{TokensFeature, ExpiryFeature} {
 		if slices.Contains(r.Lacks, feature) {
@@ -206,7 +206,7 @@ func (r *Report) kept() string {
 
 // badge is an image for a README that leads to this page.
 func (r *Report) badge() string {
-	says := r.kept()
+	says := r.keptText()
 	color := "brightgreen"
 	switch {
 	case r.Verdict == saysBroken, r.Held == 0:

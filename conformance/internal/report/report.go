@@ -37,14 +37,14 @@ type Report struct {
 	Seconds    float64   `json:"seconds"`
 	Seed       uint64    `json:"seed"`
 	tally
-	Verdict    string    `json:"verdict"`              // kept, broken or incomplete
-	Incomplete string    `json:"incomplete,omitempty"` // the reason why too little was checked
-	Lacks      []string  `json:"features_not_offered"`
-	Needs      []string  `json:"harness_needs"` // the fields with which more would be checked
-	Laws       []verdict `json:"laws"`
-	Unclaimed  []string  `json:"unclaimed"` // works, though the harness says that it does not
-	Warnings   []string  `json:"warnings"`  // of what the contract advises against
-	Badge      string    `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
+	Verdict    string       `json:"verdict"`              // kept, broken or incomplete
+	Incomplete string       `json:"incomplete,omitempty"` // the reason why too little was checked
+	Lacks      []string     `json:"features_not_offered"`
+	Needs      []string     `json:"harness_needs"` // the fields with which more would be checked
+	Laws       []lawVerdict `json:"laws"`
+	Unclaimed  []string     `json:"unclaimed"` // works, though the harness says that it does not
+	Warnings   []string     `json:"warnings"`  // of what the contract advises against
+	Badge      string       `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
 	LongestTerm float64 `json:"longest_term"` // seconds that a lease was seen to last; zero: not checked beyond Term
 	LongestPark float64 `json:"longest_park"` // the same of a park
@@ -60,8 +60,8 @@ type Report struct {
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
-	Advice string `json:"-"` // a likely mistake of the harness
-	runs   []*Outcome
+	Advice   string `json:"-"` // a likely mistake of the harness
+	outcomes []*Outcome
 }
 
 // Case is a case of the suite, whether it has run or not.
@@ -91,24 +91,26 @@ func (r *Report) Identify(b backend.Backend, s cas.Store) {
 	}
 }
 
-func (r *Report) has(match func(*Outcome) bool) bool { return slices.ContainsFunc(r.runs, match) }
+func (r *Report) hasOutcome(match func(*Outcome) bool) bool {
+	return slices.ContainsFunc(r.outcomes, match)
+}
 
 // End prints a report that is summed up, and lets the test pass only if enough was checked.
 func (r *Report) End(t *testing.T) {
 	t.Helper()
 	t.Logf("\n%s", r)
 	var skipped []string
-	for _, o := range r.runs {
+	for _, o := range r.outcomes {
 		if o.Why == SkippedByHarness {
 			skipped = append(skipped, o.ID)
 		}
 	}
 	switch {
-	case len(skipped) > 0 && len(skipped) == len(r.runs):
+	case len(skipped) > 0 && len(skipped) == len(r.outcomes):
 		t.Skip("nothing was checked: the harness skipped every case")
 	case len(skipped) > 0:
 		t.Errorf("%s: %s", SkippedByHarness, strings.Join(skipped, ", "))
-	case r.has(func(o *Outcome) bool { return o.Why == OutOfTime }):
+	case r.hasOutcome(func(o *Outcome) bool { return o.Why == OutOfTime }):
 		t.Errorf("the run was cut off with %s: give go test a longer -timeout", r.coverage())
 	case r.Verdict == saysIncomplete && r.NotRun == 0 && !t.Failed():
 		t.Skip("not checked: " + r.Incomplete)
@@ -120,9 +122,9 @@ const lockErrorWarning = "an error that would end a Lock came without any fault,
 
 // Sum fills in the results. all includes the cases that go test's flags have left out.
 func (r *Report) Sum(runs []*Outcome, all []Case) {
-	r.runs = runs
+	r.outcomes = runs
 	r.Seconds = time.Since(r.Began).Seconds()
-	for _, o := range r.runs {
+	for _, o := range r.outcomes {
 		r.count(o)
 		r.Advice = cmp.Or(r.Advice, o.Seen.Advice)
 		r.HandOver = cmp.Or(r.HandOver, o.Seen.HandOver.Seconds())
@@ -135,18 +137,18 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 			r.Progress = append(r.Progress, *o.Seen.Progress)
 		}
 	}
-	r.NotRun = len(all) - len(r.runs)
+	r.NotRun = len(all) - len(r.outcomes)
 	for i := range laws {
 		r.Laws = append(r.Laws, r.verdictOf(i+1, all))
 	}
-	r.Unclaimed = distinct(r.runs, func(o *Outcome) string { return o.Seen.Works })
-	r.Warnings = distinct(r.runs, func(o *Outcome) string { return o.Seen.Warning })
+	r.Unclaimed = distinctTexts(r.outcomes, func(o *Outcome) string { return o.Seen.Works })
+	r.Warnings = distinctTexts(r.outcomes, func(o *Outcome) string { return o.Seen.Warning })
 	if i := slices.IndexFunc(runs, func(o *Outcome) bool { return o.Seen.LockError != "" }); i >= 0 {
 		r.Warnings = append(r.Warnings, fmt.Sprintf(lockErrorWarning, runs[i].ID, runs[i].Seen.LockError))
 	}
-	r.Lacks = distinct(r.runs, func(o *Outcome) string { return o.Lacks })
-	r.Needs = distinct(r.runs, func(o *Outcome) string { return o.Needs })
-	r.Incomplete = r.shortfall()
+	r.Lacks = distinctTexts(r.outcomes, func(o *Outcome) string { return o.Lacks })
+	r.Needs = distinctTexts(r.outcomes, func(o *Outcome) string { return o.Needs })
+	r.Incomplete = r.whyIncomplete()
 	switch {
 	case r.Broken > 0:
 		r.Verdict = saysBroken
@@ -158,33 +160,33 @@ func (r *Report) Sum(runs []*Outcome, all []Case) {
 	r.Badge = r.badge()
 }
 
-func (r *Report) verdictOf(number int, all []Case) verdict {
+func (r *Report) verdictOf(number int, all []Case) lawVerdict {
 	l := laws[number-1]
-	v := verdict{Law: number, Name: l.name, Text: l.text, Cases: []*Outcome{}}
-	for _, o := range r.runs {
-		if seen := o.as(number); seen != nil {
+	v := lawVerdict{Law: number, Name: l.name, Text: l.text, Cases: []*Outcome{}}
+	for _, o := range r.outcomes {
+		if seen := o.forLaw(number); seen != nil {
 			v.Cases = append(v.Cases, seen)
 		}
 	}
 	for _, c := range all {
-		if c.Law == number && !r.has(func(o *Outcome) bool { return o.ID == c.ID }) {
+		if c.Law == number && !r.hasOutcome(func(o *Outcome) bool { return o.ID == c.ID }) {
 			v.NotRun++
 		}
 	}
-	v.sum(l)
+	v.judge(l)
 	return v
 }
 
-// shortfall returns the reason why the run can't vouch for the contract, or "".
-func (r *Report) shortfall() string {
-	for _, o := range r.runs {
+// whyIncomplete returns the reason why the run can't vouch for the contract, or "".
+func (r *Report) whyIncomplete() string {
+	for _, o := range r.outcomes {
 		if o.Aborted {
 			return o.Why
 		}
 	}
 	switch {
 	case r.NotRun > 0:
-		return leftOut
+		return leftOutReason
 	case r.Broken == 0 && r.mostlyMissed():
 		return "most cases were skipped"
 	}

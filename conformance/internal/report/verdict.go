@@ -54,8 +54,8 @@ func (n tally) coverage() string {
 	return fmt.Sprintf("%d of %d cases checked", checked, checked+n.missed())
 }
 
-// verdict is what was found of one law.
-type verdict struct {
+// lawVerdict is what was found of one law.
+type lawVerdict struct {
 	Law       int        `json:"law"`
 	Name      string     `json:"name"`
 	Text      string     `json:"text"`
@@ -67,18 +67,18 @@ type verdict struct {
 	tally
 }
 
-// sum judges the law by its cases.
-func (v *verdict) sum(l law) {
+// judge judges the law by its cases.
+func (v *lawVerdict) judge(l law) {
 	for _, o := range v.Cases {
 		v.count(o)
 	}
 	v.Result = v.result(l)
-	v.Why = cmp.Or(l.beyond, v.reasons())
-	lacksFeature := slices.Contains(distinct(v.Cases, func(o *Outcome) string { return o.Lacks }), l.feature)
+	v.Why = cmp.Or(l.whyNoCases, v.reasons())
+	lacksFeature := slices.Contains(distinctTexts(v.Cases, func(o *Outcome) string { return o.Lacks }), l.feature)
 	switch {
 	case v.Result == Broken:
 		v.Says = saysBroken
-	case v.Result == elsewhere:
+	case v.Result == keptElsewhere:
 		v.Says = saysElsewhere
 	case lacksFeature:
 		v.Says = saysNotOffered
@@ -96,57 +96,57 @@ func (v *verdict) sum(l law) {
 }
 
 // blindSpots returns the mistakes that the cases could not have found.
-func (v *verdict) blindSpots(l law) []string {
-	all := distinct(v.Cases, func(o *Outcome) string {
+func (v *lawVerdict) blindSpots(l law) []string {
+	all := distinctTexts(v.Cases, func(o *Outcome) string {
 		if o.Result == NotChecked && !o.Aborted {
 			return OnlyFoundBy[o.ID]
 		}
 		return o.Seen.WouldPass
 	})
-	if l.unseen != "" {
-		all = append(all, l.unseen)
+	if l.blindSpot != "" {
+		all = append(all, l.blindSpot)
 	}
 	return all
 }
 
-func (v *verdict) result(l law) Result {
+func (v *lawVerdict) result(l law) Result {
 	switch {
 	case v.Broken > 0:
 		return Broken
-	case l.beyond != "":
-		return elsewhere
+	case l.whyNoCases != "":
+		return keptElsewhere
 	case v.Held == 0 && v.missed() == 0:
 		return NotApplicable
 	case v.Held == 0:
 		return NotChecked
 	case v.missed() > 0:
-		return inPart
+		return heldInPart
 	}
 	return Held
 }
 
 // reasons explains the unchecked cases or, if there are none, the inapplicable ones.
-func (v *verdict) reasons() string {
+func (v *lawVerdict) reasons() string {
 	explained := NotChecked
 	if v.missed() == 0 {
 		explained = NotApplicable
 	}
-	all := distinct(v.Cases, func(o *Outcome) string {
+	all := distinctTexts(v.Cases, func(o *Outcome) string {
 		if o.Result != explained {
 			return ""
 		}
 		return o.Why
 	})
 	if v.NotRun > 0 {
-		all = append(all, leftOut)
+		all = append(all, leftOutReason)
 	}
 	return strings.Join(all, "; ")
 }
 
-const leftOut = "go test's flags left cases out"
+const leftOutReason = "go test's flags left cases out"
 
-// distinct returns each text of the outcomes once, except for the empty one.
-func distinct(outcomes []*Outcome, text func(*Outcome) string) []string {
+// distinctTexts returns each text of the outcomes once, except for the empty one.
+func distinctTexts(outcomes []*Outcome, text func(*Outcome) string) []string {
 	all := []string{}
 	for _, o := range outcomes {
 		if s := text(o); s != "" && !slices.Contains(all, s) {

@@ -9,13 +9,13 @@ import (
 )
 
 func TestGrantThatRunsOutInAStallIsNoFault(t *testing.T) {
-	h := harness(func(f *faulty) {
+	h := faultyHarness(func(f *faultyBackend) {
 		f.release = func(ctx context.Context, held backend.Lease) error {
 			time.Sleep(2 * time.Second)
 			return f.Backend.Release(ctx, held)
 		}
 	})
-	if r := record(t, h, "acquire/grant"); r.failed || r.skipped {
+	if r := recordCase(t, h, "acquire/grant"); r.failed || r.skipped {
 		t.Errorf("a sound backend did not pass\n%s", r)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 // What clients have started for all of them, and what is replaced in time by the
 // next, is nobody's to end.
-func TestWhatClientsShareIsNotLeftBehind(t *testing.T) {
+func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 	for _, around := range []func(*testing.T, func(*testing.T)){nil, synctest.Test} {
 		stop := make(chan struct{})
 		var once sync.Once
@@ -67,7 +67,7 @@ func TestClientsThatEndAreClosedLikeTests(t *testing.T) {
 		}
 		return memory.New(nil)
 	}}
-	if r := record(t, h, "endings/nothing-stays"); r.failed {
+	if r := recordCase(t, h, "endings/nothing-stays"); r.failed {
 		t.Error(r)
 	}
 	for _, order := range closed {
@@ -82,11 +82,11 @@ func TestClientsThatEndAreClosedLikeTests(t *testing.T) {
 
 // A client whose Close takes a while, in a store that others use, has ended.
 func TestSlowCloseIsNoLeak(t *testing.T) {
-	h := harness(func(f *faulty) {
-		f.afterCancel(func() { go time.Sleep(3 * time.Second) })
+	h := faultyHarness(func(f *faultyBackend) {
+		f.onCancelledWait(func() { go time.Sleep(3 * time.Second) })
 		f.close = func() { time.Sleep(20 * time.Second) }
 	})
-	if r := record(t, h, "endings/nothing-stays"); r.failed {
+	if r := recordCase(t, h, "endings/nothing-stays"); r.failed {
 		t.Error(r)
 	}
 }

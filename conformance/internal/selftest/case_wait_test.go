@@ -10,19 +10,19 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// startless leaves Start unset in the grants of Wait.
-type startless struct{ *memory.Backend }
+// noStartWaiter leaves Start unset in the grants of Wait.
+type noStartWaiter struct{ *memory.Backend }
 
-func (s startless) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (s noStartWaiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := s.Backend.Wait(ctx, want)
 	got.Start = time.Time{}
 	return got, err
 }
 
 func TestAGrantOfWaitNeedsNoStart(t *testing.T) {
-	h := suite.Harness{New: func(testing.TB) backend.Backend { return startless{memory.New(nil)} }}
+	h := suite.Harness{New: func(testing.TB) backend.Backend { return noStartWaiter{memory.New(nil)} }}
 	for _, id := range []string{"wait/free", "line/many", "term/default", "longest/term"} {
-		if r := record(t, h, id); r.failed || r.skipped {
+		if r := recordCase(t, h, id); r.failed || r.skipped {
 			t.Errorf("case %s did not hold\n%s", id, r)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // slowWrites makes each grant and each release wait for a disk. Refusals stay instant.
-func slowWrites(f *faulty) {
+func slowWrites(f *faultyBackend) {
 	const disk = 25 * time.Millisecond
 	for _, verb := range []*func(context.Context, backend.Lease) (backend.Lease, error){&f.acquire, &f.wait} {
 		call := *verb
@@ -30,9 +30,9 @@ func slowWrites(f *faulty) {
 	}
 }
 
-// polling is slowWrites with a Wait that nothing wakes.
-func polling(every time.Duration) func(*faulty) {
-	return func(f *faulty) {
+// pollsEvery is slowWrites with a Wait that nothing wakes.
+func pollsEvery(every time.Duration) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			for {
 				if got, err := f.Backend.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
@@ -46,14 +46,14 @@ func polling(every time.Duration) func(*faulty) {
 }
 
 func TestSlowWritesNeitherFailNorEarnCreditForWaking(t *testing.T) {
-	if r := record(t, harness(slowWrites), "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), "writes take so long") {
+	if r := recordCase(t, faultyHarness(slowWrites), "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), "writes take so long") {
 		t.Errorf("want the case skipped for its slow writes\n%s", r)
 	}
 }
 
 func TestPollingIsFoundBehindSlowWrites(t *testing.T) {
 	for _, every := range []time.Duration{100 * time.Millisecond, time.Second} {
-		if r := record(t, harness(polling(every)), "wait/woken"); !r.failed {
+		if r := recordCase(t, faultyHarness(pollsEvery(every)), "wait/woken"); !r.failed {
 			t.Errorf("a backend that only polls every %v did not fail, though its harness says Wakes\n%s", every, r)
 		}
 	}

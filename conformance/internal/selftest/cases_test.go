@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// modest takes terms up to ten seconds, and says so.
-type modest struct {
+// shortTTLBackend takes terms up to ten seconds, and says so.
+type shortTTLBackend struct {
 	backendtest.Waiting
 	backend.Inspector
 	backend.Describer
@@ -23,11 +23,11 @@ type modest struct {
 	backend.Transferrer
 }
 
-func (modest) MaxTTL() time.Duration { return 10 * time.Second }
+func (shortTTLBackend) MaxTTL() time.Duration { return 10 * time.Second }
 
-func newModest(testing.TB) backend.Backend {
+func newShortTTLBackend(testing.TB) backend.Backend {
 	b := memory.New(nil)
-	m := modest{backendtest.WithWait(b, b.Wait), b, b, b, b}
+	m := shortTTLBackend{backendtest.WithWait(b, b.Wait), b, b, b, b}
 	m.OnRequest(func(_ context.Context, c backendtest.Call) error {
 		if l := c.Lease; l.TTL > m.MaxTTL() && l.Validate() == nil {
 			return &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than %v", l.TTL, m.MaxTTL())}
@@ -37,10 +37,10 @@ func newModest(testing.TB) backend.Backend {
 	return m
 }
 
-func TestTheLargestTermOfABackendIsKeptTo(t *testing.T) {
-	h := suite.Harness{New: newModest}
+func TestCasesRespectMaxTTL(t *testing.T) {
+	h := suite.Harness{New: newShortTTLBackend}
 	for _, id := range suite.IDs() {
-		if r := record(t, h, id); r.failed {
+		if r := recordCase(t, h, id); r.failed {
 			t.Errorf("case %s:\n%s", id, r)
 		}
 	}
@@ -50,31 +50,31 @@ func TestTheLargestTermOfABackendIsKeptTo(t *testing.T) {
 // is legal nor one law for another.
 func TestFailuresSayWhatIsWrong(t *testing.T) {
 	nothing := func(testing.TB, backend.Backend) func() { return func() {} }
-	dropped := simulated(defect{})
+	dropped := simHarness(simDefect{})
 	dropped.Faults.Hold = func(t testing.TB, b backend.Backend) func() {
 		t.Cleanup(connOf(b).Hold()) // much too late
 		return func() {}
 	}
-	idle := simulated(defect{})
+	idle := simHarness(simDefect{})
 	idle.Faults.Hold, idle.Faults.Pause = nothing, nothing
 	none := suite.Harness{New: func(testing.TB) backend.Backend { return nil }}
 	for name, tc := range map[string]struct {
 		h        suite.Harness
 		id, says string
 	}{
-		"tokens that go back, with exclusion kept": {harness(func(f *faulty) {
-			f.tokens(func(_, got backend.Lease) backend.Token { return got.Token ^ 3 })
+		"tokens that go back, with exclusion kept": {faultyHarness(func(f *faultyBackend) {
+			f.rewriteTokens(func(_, got backend.Lease) backend.Token { return got.Token ^ 3 })
 		}), "exclusion/contention", "part of law 5, tokens"},
-		"answers that only their tokens keep from an order": {harness(func(f *faulty) {
-			f.repeated(func(ctx context.Context, want, holder backend.Lease) (backend.Lease, error) {
+		"answers that only their tokens keep from an order": {faultyHarness(func(f *faultyBackend) {
+			f.onRepeatedAcquire(func(ctx context.Context, want, holder backend.Lease) (backend.Lease, error) {
 				want.Token = max(want.Token, holder.Token+1)
 				return f.Backend.Acquire(ctx, want)
 			})
 		}), "history/orders", "part of law 5, tokens"},
-		"a lease that ends five seconds late": {harness(func(f *faulty) {
-			f.termOf(func(ttl time.Duration) time.Duration { return ttl + 5*time.Second })
+		"a lease that ends five seconds late": {faultyHarness(func(f *faultyBackend) {
+			f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + 5*time.Second })
 		}), "term/ends", "it is safe to free a key late: then Harness.Late has to say by how much"},
-		"an expiry that a second request sets": {simulated(*badClient(func(c *client) {
+		"an expiry that a second request sets": {simHarness(*clientDefect(func(c *faultyClient) {
 			c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 				endless := l
 				endless.TTL = backend.MaxTTL
@@ -86,7 +86,7 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 				return got, c.Link.Renew(ctx, got)
 			})
 		})), "crash/client", "write a lease and its expiry in one request"},
-		"an owner that is no text": {harness(func(f *faulty) {
+		"an owner that is no text": {faultyHarness(func(f *faultyBackend) {
 			acquire := f.acquire
 			f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 				if strings.Contains(l.Owner, "\xff") {
@@ -102,7 +102,7 @@ func TestFailuresSayWhatIsWrong(t *testing.T) {
 		"no backend":                           {none, "term/lasts", "Harness.New returned nil"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			if r := record(t, tc.h, tc.id); !r.failed || !strings.Contains(r.String(), tc.says) {
+			if r := recordCase(t, tc.h, tc.id); !r.failed || !strings.Contains(r.String(), tc.says) {
 				t.Errorf("case %s does not say %q:\n%s", tc.id, tc.says, r)
 			}
 		})

@@ -21,23 +21,23 @@ func TestMemory(t *testing.T) {
 	suite.Run(t, suite.Harness{New: newMemory})
 }
 
-// identity is a layer that changes nothing, and through which the Waiter below
+// identityLayer is a layer that changes nothing, and through which the Waiter below
 // is found.
-type identity struct{ backend.Backend }
+type identityLayer struct{ backend.Backend }
 
-func (i identity) Unwrap() backend.Backend { return i.Backend }
+func (i identityLayer) Unwrap() backend.Backend { return i.Backend }
 
-func TestThroughAMiddleware(t *testing.T) {
+func TestIdentityLayerPasses(t *testing.T) {
 	effort.Long(t, "the suite through a layer that does nothing")
-	layer := func(b backend.Backend) backend.Backend { return identity{b} }
+	layer := func(b backend.Backend) backend.Backend { return identityLayer{b} }
 	suite.Run(t, suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
 		return backend.Wrap(memory.New(nil), layer, layer)
 	}})
 }
 
-// hinting is a Waiter that never grants: it says every now and then that it may
+// newHintOnlyWaiter is a Waiter that never grants: it says every now and then that it may
 // be worth a try, as one does that polls.
-func hinting(every time.Duration) backend.Backend {
+func newHintOnlyWaiter(every time.Duration) backend.Backend {
 	return backendtest.WithWait(memory.New(nil), func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		if err := want.Validate(); err != nil {
 			return backend.Lease{}, err
@@ -54,9 +54,9 @@ func hinting(every time.Duration) backend.Backend {
 	})
 }
 
-func TestAWaiterThatOnlyHints(t *testing.T) {
+func TestHintOnlyWaiterPasses(t *testing.T) {
 	suite.Run(t, suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
-		return hinting(5 * time.Millisecond)
+		return newHintOnlyWaiter(5 * time.Millisecond)
 	}})
 }
 
@@ -74,11 +74,11 @@ func newUnfenced(testing.TB) backend.Backend {
 }
 
 // What a backend does not have is skipped in words, and the rest is checked.
-func TestExemptionsAreVisible(t *testing.T) {
+func TestMissingFeaturesAreSkippedWithAReason(t *testing.T) {
 	h := suite.Harness{Unfenced: true, NoExpiry: true, New: newUnfenced}
 	skipped := make(map[string]string)
 	for _, id := range suite.IDs() {
-		r := record(t, h, id)
+		r := recordCase(t, h, id)
 		if r.failed {
 			t.Errorf("case %s:\n%s", id, r)
 		}
@@ -100,7 +100,7 @@ func TestExemptionsAreVisible(t *testing.T) {
 }
 
 // Late is safe, and some servers cannot do better.
-func TestServersThatEndLeasesLate(t *testing.T) {
+func TestServersThatEndLeasesLatePass(t *testing.T) {
 	for name, late := range map[string]struct {
 		of      func(time.Duration) time.Duration
 		harness suite.Harness
@@ -125,9 +125,9 @@ func TestServersThatEndLeasesLate(t *testing.T) {
 				effort.Long(t, "the suite on every kind of late server")
 			}
 			h := late.harness
-			h.New = harness(func(f *faulty) { f.termOf(late.of) }).New
+			h.New = faultyHarness(func(f *faultyBackend) { f.rewriteStoredTTL(late.of) }).New
 			for _, id := range suite.IDs() {
-				if r := record(t, h, id); r.failed || r.skipped && !suite.NeedsFaults(id) {
+				if r := recordCase(t, h, id); r.failed || r.skipped && !suite.NeedsFaults(id) {
 					t.Errorf("case %s:\n%s", id, r)
 				}
 			}
@@ -140,9 +140,9 @@ func TestNoFalseAlarm(t *testing.T) {
 		for _, id := range suite.IDs() {
 			h := suite.Harness{New: newMemory}
 			if suite.NeedsFaults(id) {
-				h = sound(id)
+				h = soundHarnessFor(id)
 			}
-			if r := record(t, h, id); r.failed || r.skipped {
+			if r := recordCase(t, h, id); r.failed || r.skipped {
 				t.Fatalf("case %s on a sound backend:\n%s", id, r)
 			}
 		}

@@ -21,51 +21,51 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// mistake is what the author of a casStore got wrong; empty if nothing.
-type mistake string
+// casMistake is what the author of a casStore got wrong; empty if nothing.
+type casMistake string
 
 // casServer has the records of all clients.
 type casServer struct {
-	mu      sync.Mutex
-	rows    map[string]cas.Entry
-	halfway map[string]cas.Entry // what reads see of the records that are being written
-	ahead   time.Duration
-	latency time.Duration // added to each request
-	started time.Time
-	clients []*casStore
+	mu          sync.Mutex
+	rows        map[string]cas.Entry
+	halfWritten map[string]cas.Entry // what reads see of the records that are being written
+	clockOffset time.Duration
+	latency     time.Duration // added to each request
+	started     time.Time
+	clients     []*casStore
 
-	pool  chan struct{} // one connection
-	guard sync.RWMutex
+	pool   chan struct{} // one connection
+	scanMu sync.RWMutex
 }
 
 // casStore is a client with all optional interfaces, a millisecond from its server.
 type casStore struct {
 	*casServer
-	mistake mistake
+	mistake casMistake
 
 	// casServer.mu guards these.
-	cache  map[string]cas.Entry
-	unread *cas.Entry // the reply to a Get that has ended
-	held   bool
-	down   bool
-	slow   time.Duration
+	cache       map[string]cas.Entry
+	unreadReply *cas.Entry // the reply to a Get that has ended
+	held        bool
+	down        bool
+	slow        time.Duration
 }
 
-func (s *casStore) with(f func()) {
+func (s *casStore) withLock(f func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	f()
 }
 
-// sameRequest marks the context of a batch after its first key.
-type sameRequest struct{}
+// sameRequestKey marks the context of a batch after its first key.
+type sameRequestKey struct{}
 
 // send has the server call do.
 func (s *casStore) send(ctx context.Context, method string, do func()) error {
-	if s.mistake == mistake(method+" ignores its context") {
+	if s.mistake == casMistake(method+" ignores its context") {
 		ctx = context.Background()
 	}
-	if s.mistake == mistake(method+" watches only its deadline") {
+	if s.mistake == casMistake(method+" watches only its deadline") {
 		var cancel func()
 		ctx, cancel = deadlineOnly(ctx)
 		defer cancel()
@@ -73,7 +73,7 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	var held, down bool
 	var slow time.Duration
 	way := time.Millisecond
-	if ctx.Value(sameRequest{}) == nil {
+	if ctx.Value(sameRequestKey{}) == nil {
 		way += s.latency
 	}
 	if s.mistake == "has 65,536 versions" { // only a fast store gets that far
@@ -83,22 +83,22 @@ func (s *casStore) send(ctx context.Context, method string, do func()) error {
 		if !sleep.For(ctx, way) {
 			return ctx.Err()
 		}
-		if s.with(func() { held, down, slow = s.held, s.down, s.slow }); held {
+		if s.withLock(func() { held, down, slow = s.held, s.down, s.slow }); held {
 			sleep.For(ctx, 20*time.Millisecond)
 		}
 	}
 	switch {
-	case down && s.mistake == mistake(method+" marks no error"):
+	case down && s.mistake == casMistake(method+" marks no error"):
 		return errors.New("no server")
 	case down:
 		return backend.Unavailable(errors.New("no server"))
 	}
-	s.with(do)
+	s.withLock(do)
 	sleep.For(ctx, slow)
 	return ctx.Err()
 }
 
-func (s *casStore) name(key string) string {
+func (s *casStore) storedName(key string) string {
 	switch s.mistake {
 	case "ignores the case of keys":
 		return strings.ToLower(key)
@@ -113,11 +113,11 @@ func (s *casStore) name(key string) string {
 }
 
 func (s *casStore) entry(key string) cas.Entry {
-	e := s.rows[s.name(key)]
-	if half, ok := s.halfway[key]; ok {
+	e := s.rows[s.storedName(key)]
+	if half, ok := s.halfWritten[key]; ok {
 		e = half
 	}
-	now := time.Now().Add(s.ahead)
+	now := time.Now().Add(s.clockOffset)
 	if s.mistake == "lets records expire" && now.Sub(s.started) > time.Hour {
 		e = cas.Entry{}
 	}
@@ -167,12 +167,12 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 	})
 	switch after := time.Now(); s.mistake {
 	case "reuses a connection":
-		s.with(func() {
+		s.withLock(func() {
 			if err != nil {
-				s.unread = new(s.entry(key))
-			} else if s.unread != nil {
-				e = *s.unread
-				s.unread = nil
+				s.unreadReply = new(s.entry(key))
+			} else if s.unreadReply != nil {
+				e = *s.unreadReply
+				s.unreadReply = nil
 			}
 		})
 	case "fails without a record":
@@ -192,7 +192,7 @@ func (s *casStore) Get(ctx context.Context, key string) (e cas.Entry, err error)
 // sharedGet takes the answer of a Get that is on its way back, if there is one.
 func (s *casStore) sharedGet(ctx context.Context, key string) (e cas.Entry, err error) {
 	var shared bool
-	if s.with(func() { e, shared = s.cache[key] }); shared {
+	if s.withLock(func() { e, shared = s.cache[key] }); shared {
 		return e, nil
 	}
 	err = s.send(ctx, "Get", func() {
@@ -200,7 +200,7 @@ func (s *casStore) sharedGet(ctx context.Context, key string) (e cas.Entry, err 
 		s.cache[key] = e
 	})
 	time.Sleep(time.Millisecond)
-	s.with(func() { delete(s.cache, key) })
+	s.withLock(func() { delete(s.cache, key) })
 	return e, err
 }
 
@@ -214,14 +214,14 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 		s.pool <- struct{}{}
 		<-s.pool
 	case "holds a mutex during Scan":
-		s.guard.Lock()
-		defer s.guard.Unlock()
+		s.scanMu.Lock()
+		defer s.scanMu.Unlock()
 	}
 	var full bool
-	if s.with(func() { full = s.mistake == "has room for 20 records" && len(s.rows) >= 20 }); full && version == "" {
+	if s.withLock(func() { full = s.mistake == "has room for 20 records" && len(s.rows) >= 20 }); full && version == "" {
 		return "", backend.ErrFull
 	}
-	key = s.name(key)
+	key = s.storedName(key)
 	matches := func() bool {
 		present := s.rows[key].Version
 		return present == version || s.mistake == "overwrites on creation" && version == "" ||
@@ -229,7 +229,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 	}
 	var matched bool
 	if s.mistake == "compares before it writes" {
-		s.with(func() { matched = matches() })
+		s.withLock(func() { matched = matches() })
 	}
 	write := func() {
 		if matched || matches() {
@@ -254,7 +254,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 	}
 	defer s.beginWrite(key, version, data)()
 	if s.mistake == "holds a mutex during Scan" { // a bubble allows no sleep under a mutex
-		s.with(write)
+		s.withLock(write)
 	} else if err := s.send(ctx, "Swap", write); err != nil {
 		return "", err
 	}
@@ -273,7 +273,7 @@ func (s *casStore) Swap(ctx context.Context, key, version string, data []byte) (
 // a moment. The Swap calls end when it has written.
 func (s *casStore) beginWrite(key, version string, data []byte) (end func()) {
 	var old, halfway cas.Entry
-	s.with(func() { old = s.rows[key] })
+	s.withLock(func() { old = s.rows[key] })
 	switch matches := old.Version == version; {
 	case s.mistake == "empties a record before it writes" && matches:
 	case s.mistake == "writes the version before the data" && matches:
@@ -282,9 +282,9 @@ func (s *casStore) beginWrite(key, version string, data []byte) (end func()) {
 		halfway = cas.Entry{Data: data, Version: old.Version}
 	case s.mistake == "rewrites one file of all keys" && matches:
 		var file map[string]cas.Entry
-		s.with(func() { file = maps.Clone(s.rows) })
+		s.withLock(func() { file = maps.Clone(s.rows) })
 		return func() {
-			s.with(func() {
+			s.withLock(func() {
 				file[key] = s.rows[key]
 				s.rows = file
 			})
@@ -292,8 +292,8 @@ func (s *casStore) beginWrite(key, version string, data []byte) (end func()) {
 	default:
 		return func() {}
 	}
-	s.with(func() { s.halfway[key] = halfway })
-	return func() { s.with(func() { delete(s.halfway, key) }) }
+	s.withLock(func() { s.halfWritten[key] = halfway })
+	return func() { s.withLock(func() { delete(s.halfWritten, key) }) }
 }
 
 func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
@@ -301,7 +301,7 @@ func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, par
 	err := s.send(ctx, "SwapEntry", func() {
 		e := s.entry(key)
 		now := min(max(time.Now().UnixMicro(), e.Earliest.UnixMicro()), e.Latest.UnixMicro())
-		for m, differs := range map[mistake]bool{
+		for m, differs := range map[casMistake]bool{
 			"SwapEntry ignores the version": e.Version != old.Version,
 			"SwapEntry ignores the data":    !bytes.Equal(e.Data, old.Data),
 			"SwapEntry ignores Earliest":    now < old.Earliest.UnixMicro(),
@@ -318,7 +318,7 @@ func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, par
 			now = old.Latest.UnixMicro()
 		}
 		written = cas.Entry{Data: bytes.Join(parts, strconv.AppendInt(nil, now, 10)), Version: rand.Text()}
-		s.rows[s.name(key)] = written
+		s.rows[s.storedName(key)] = written
 	})
 	if err == nil && written.Version == "" {
 		err = cas.ErrConflict
@@ -328,15 +328,15 @@ func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, par
 
 // remove returns whether the record had the version, and whether there was one.
 func (s *casStore) remove(ctx context.Context, method, key, version string) (matched, found bool, err error) {
-	if s.mistake == mistake(method+" compares before it removes") {
-		s.with(func() { matched = s.rows[key].Version == version })
+	if s.mistake == casMistake(method+" compares before it removes") {
+		s.withLock(func() { matched = s.rows[key].Version == version })
 		time.Sleep(time.Millisecond)
 	}
 	err = s.send(ctx, method, func() {
 		var e cas.Entry
 		e, found = s.rows[key]
-		matched = matched || e.Version == version || s.mistake == mistake(method+" ignores the version")
-		if matched && s.mistake != mistake(method+" removes nothing") {
+		matched = matched || e.Version == version || s.mistake == casMistake(method+" ignores the version")
+		if matched && s.mistake != casMistake(method+" removes nothing") {
 			delete(s.rows, key)
 		}
 	})
@@ -358,7 +358,7 @@ func (s *casStore) DeleteBatch(ctx context.Context, versions map[string]string) 
 	if len(versions) > 1000 && s.mistake == "takes only 1000 keys" {
 		return 0, errors.New("too many parameters")
 	}
-	rest := context.WithValue(ctx, sameRequest{}, true)
+	rest := context.WithValue(ctx, sameRequestKey{}, true)
 	for key, version := range versions {
 		matched, found, err := s.remove(ctx, "DeleteBatch", key, version)
 		ctx = rest
@@ -378,13 +378,13 @@ func (s *casStore) read(ctx context.Context, method, prefix string) (found map[s
 		for key := range s.rows {
 			matches, e := strings.HasPrefix(key, prefix), s.entry(key)
 			switch s.mistake {
-			case mistake(method + " takes the prefix for a pattern"):
+			case casMistake(method + " takes the prefix for a pattern"):
 				matches = strings.HasPrefix(key, strings.TrimSuffix(prefix, "%"))
-			case mistake(method + " ends the range with 0xff"):
+			case casMistake(method + " ends the range with 0xff"):
 				matches = key >= prefix && key < prefix+"\xff"
-			case mistake(method + " has no clock"):
+			case casMistake(method + " has no clock"):
 				e.Earliest, e.Latest = time.Time{}, time.Time{}
-			case mistake(method + " has no version"):
+			case casMistake(method + " has no version"):
 				e.Version = ""
 			}
 			if matches {
@@ -407,8 +407,8 @@ func (s *casStore) Scan(ctx context.Context, prefix string, visit func(string, c
 		s.pool <- struct{}{}
 		defer func() { <-s.pool }()
 	case "holds a mutex during Scan":
-		s.guard.RLock()
-		defer s.guard.RUnlock()
+		s.scanMu.RLock()
+		defer s.scanMu.RUnlock()
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -436,7 +436,7 @@ func (s *casStore) Watch(ctx context.Context, key, version, waiter string) error
 	}
 	for sleep.For(ctx, 5*time.Millisecond) {
 		var e cas.Entry
-		if s.with(func() { e = s.rows[key] }); e.Version != version && cas.Turn(e.Data) == waiter && s.mistake != "Watch wakes nobody" {
+		if s.withLock(func() { e = s.rows[key] }); e.Version != version && cas.Turn(e.Data) == waiter && s.mistake != "Watch wakes nobody" {
 			return nil
 		}
 	}
@@ -467,7 +467,7 @@ func (s casPager) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 		}
 		page.Entries[key] = found[key]
 	}
-	s.with(func() {
+	s.withLock(func() {
 		if _, mine := s.cache[cursor]; cursor != "" && !mine && s.mistake == "Page has cursors of one client" {
 			err = errors.New("unknown cursor")
 		}
@@ -484,10 +484,10 @@ func (s casPager) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 }
 
 // casHarness makes stores with a mistake, and puts a layer over their backends.
-func casHarness(m mistake) suite.Harness {
+func casHarness(m casMistake) suite.Harness {
 	open := func(t testing.TB, server *casServer) backend.Backend {
 		s := &casStore{casServer: server, mistake: m, cache: make(map[string]cas.Entry)}
-		s.with(func() { server.clients = append(server.clients, s) })
+		s.withLock(func() { server.clients = append(server.clients, s) })
 		var store cas.Store = casPager{s}
 		if strings.Contains(string(m), "Scan") {
 			store = s
@@ -507,14 +507,14 @@ func casHarness(m mistake) suite.Harness {
 	during := func(set func(s *casStore, on bool)) func(testing.TB, backend.Backend) func() {
 		return func(_ testing.TB, b backend.Backend) func() {
 			s := of(b)
-			s.with(func() { set(s, true) })
-			return func() { s.with(func() { set(s, false) }) }
+			s.withLock(func() { set(s, true) })
+			return func() { s.withLock(func() { set(s, false) }) }
 		}
 	}
 	return suite.Harness{
 		Around: synctest.Test, Wakes: true,
 		New: func(t testing.TB) backend.Backend {
-			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), halfway: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
+			return open(t, &casServer{started: time.Now(), rows: make(map[string]cas.Entry), halfWritten: make(map[string]cas.Entry), pool: make(chan struct{}, 1)})
 		},
 		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return open(t, of(b).casServer) },
 		Faults: suite.Faults{
@@ -527,12 +527,12 @@ func casHarness(m mistake) suite.Harness {
 			}),
 			Slow: func(_ testing.TB, b backend.Backend, by time.Duration) func() {
 				s := of(b)
-				s.with(func() { s.slow = by })
-				return func() { s.with(func() { s.slow = 0 }) }
+				s.withLock(func() { s.slow = by })
+				return func() { s.withLock(func() { s.slow = 0 }) }
 			},
 			MoveClock: func(_ testing.TB, b backend.Backend, by time.Duration) {
 				s := of(b)
-				s.with(func() { s.ahead += by })
+				s.withLock(func() { s.clockOffset += by })
 			},
 		},
 	}

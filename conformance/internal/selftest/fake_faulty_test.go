@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// faulty is a sound backend of whose verbs some have been replaced by a fault.
-type faulty struct {
+// faultyBackend is a sound backend of whose verbs some have been replaced by a fault.
+type faultyBackend struct {
 	*memory.Backend // the verbs as they should be
 
 	acquire, wait  func(context.Context, backend.Lease) (backend.Lease, error)
@@ -35,8 +35,8 @@ type faulty struct {
 	seen   map[string]backend.Token   // by key, what faults remember
 }
 
-func plant(fault func(*faulty)) *faulty {
-	f := &faulty{Backend: memory.New(nil), grants: make(map[string][]backend.Lease), seen: make(map[string]backend.Token)}
+func newFaultyBackend(fault func(*faultyBackend)) *faultyBackend {
+	f := &faultyBackend{Backend: memory.New(nil), grants: make(map[string][]backend.Lease), seen: make(map[string]backend.Token)}
 	f.acquire, f.wait, f.renew, f.release = f.Backend.Acquire, f.Backend.Wait, f.Backend.Renew, f.Backend.Release
 	f.inspect, f.describe, f.revoke, f.transfer = f.Backend.Inspect, f.Backend.Describe, f.Backend.Revoke, f.Backend.Transfer
 	f.park, f.list = f.Backend.Park, f.Backend.List
@@ -47,44 +47,44 @@ func plant(fault func(*faulty)) *faulty {
 	return f
 }
 
-func (f *faulty) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+func (f *faultyBackend) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 	got, err := f.acquire(ctx, l)
-	return f.granted(got, err), err
+	return f.recordGrant(got, err), err
 }
 
-func (f *faulty) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+func (f *faultyBackend) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 	got, err := f.wait(ctx, l)
-	return f.granted(got, err), err
+	return f.recordGrant(got, err), err
 }
 
-func (f *faulty) Renew(ctx context.Context, l backend.Lease) error   { return f.renew(ctx, l) }
-func (f *faulty) Release(ctx context.Context, l backend.Lease) error { return f.release(ctx, l) }
+func (f *faultyBackend) Renew(ctx context.Context, l backend.Lease) error   { return f.renew(ctx, l) }
+func (f *faultyBackend) Release(ctx context.Context, l backend.Lease) error { return f.release(ctx, l) }
 
-func (f *faulty) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (f *faultyBackend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	return f.inspect(ctx, key)
 }
 
-func (f *faulty) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
+func (f *faultyBackend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	return f.describe(ctx, held, by)
 }
 
-func (f *faulty) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+func (f *faultyBackend) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	return f.revoke(ctx, key, token)
 }
 
-func (f *faulty) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (f *faultyBackend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	return f.transfer(ctx, from, to)
 }
 
-func (f *faulty) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+func (f *faultyBackend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	return f.park(ctx, held, d, by)
 }
 
-func (f *faulty) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+func (f *faultyBackend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	return f.list(ctx, prefix)
 }
 
-func (f *faulty) granted(got backend.Lease, err error) backend.Lease {
+func (f *faultyBackend) recordGrant(got backend.Lease, err error) backend.Lease {
 	if err == nil && got.TTL > 0 {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -93,8 +93,8 @@ func (f *faulty) granted(got backend.Lease, err error) backend.Lease {
 	return got
 }
 
-// grantOf is the first grant of a lease's owner.
-func (f *faulty) grantOf(l backend.Lease) (backend.Lease, bool) {
+// firstGrantOf is the first grant of a lease's owner.
+func (f *faultyBackend) firstGrantOf(l backend.Lease) (backend.Lease, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, g := range f.grants[l.Key] {
@@ -105,8 +105,8 @@ func (f *faulty) grantOf(l backend.Lease) (backend.Lease, bool) {
 	return backend.Lease{}, false
 }
 
-// latest is the latest grant of key.
-func (f *faulty) latest(key string) (l backend.Lease) {
+// latestGrant is the latest grant of key.
+func (f *faultyBackend) latestGrant(key string) (l backend.Lease) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if all := f.grants[key]; len(all) > 0 {
@@ -115,8 +115,8 @@ func (f *faulty) latest(key string) (l backend.Lease) {
 	return l
 }
 
-// held says that owner has been granted key once.
-func (f *faulty) held(l backend.Lease) bool {
+// wasGranted says that owner has been granted key once.
+func (f *faultyBackend) wasGranted(l backend.Lease) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, g := range f.grants[l.Key] {
@@ -127,29 +127,29 @@ func (f *faulty) held(l backend.Lease) bool {
 	return false
 }
 
-// every says true on each n-th call.
-func (f *faulty) every(n int) bool {
+// isNthCall says true on each n-th call.
+func (f *faultyBackend) isNthCall(n int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.calls++
 	return f.calls%n == 0
 }
 
-// tokens replaces the tokens of all grants by next(key, granted).
-func (f *faulty) tokens(next func(want, got backend.Lease) backend.Token) {
-	f.answered(func(want, got backend.Lease) backend.Lease {
+// rewriteTokens replaces the tokens of all grants by next(key, granted).
+func (f *faultyBackend) rewriteTokens(next func(want, got backend.Lease) backend.Token) {
+	f.rewriteGrants(func(want, got backend.Lease) backend.Lease {
 		got.Token = next(want, got)
 		return got
 	})
 }
 
-// answered spoils what Acquire and Wait answer.
-func (f *faulty) answered(out func(want, got backend.Lease) backend.Lease) {
-	f.asked(func(want backend.Lease) backend.Lease { return want }, out)
+// rewriteGrants spoils what Acquire and Wait answer.
+func (f *faultyBackend) rewriteGrants(out func(want, got backend.Lease) backend.Lease) {
+	f.rewriteAcquires(func(want backend.Lease) backend.Lease { return want }, out)
 }
 
-// asked spoils what Acquire and Wait are asked for, and what they answer.
-func (f *faulty) asked(in func(backend.Lease) backend.Lease, out func(want, got backend.Lease) backend.Lease) {
+// rewriteAcquires spoils what Acquire and Wait are asked for, and what they answer.
+func (f *faultyBackend) rewriteAcquires(in func(backend.Lease) backend.Lease, out func(want, got backend.Lease) backend.Lease) {
 	spoil := func(call func(context.Context, backend.Lease) (backend.Lease, error)) func(context.Context, backend.Lease) (backend.Lease, error) {
 		return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := call(ctx, in(want))
@@ -162,9 +162,9 @@ func (f *faulty) asked(in func(backend.Lease) backend.Lease, out func(want, got 
 	f.acquire, f.wait = spoil(f.acquire), spoil(f.wait)
 }
 
-// all spoils what every verb is asked for. The answer is put right.
-func (f *faulty) all(in func(backend.Lease) backend.Lease) {
-	f.asked(in, func(want, got backend.Lease) backend.Lease {
+// rewriteLeases spoils what every verb is asked for. The answer is put right.
+func (f *faultyBackend) rewriteLeases(in func(backend.Lease) backend.Lease) {
+	f.rewriteAcquires(in, func(want, got backend.Lease) backend.Lease {
 		got.Key, got.Owner = want.Key, want.Owner
 		return got
 	})
@@ -173,8 +173,8 @@ func (f *faulty) all(in func(backend.Lease) backend.Lease) {
 	f.release = func(ctx context.Context, l backend.Lease) error { return release(ctx, in(l)) }
 }
 
-// errs spoils the errors of every verb.
-func (f *faulty) errs(spoil func(op string, l backend.Lease, err error) error) {
+// rewriteErrors spoils the errors of every verb.
+func (f *faultyBackend) rewriteErrors(spoil func(op string, l backend.Lease, err error) error) {
 	acquire, wait, renew, release := f.acquire, f.wait, f.renew, f.release
 	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 		got, err := acquire(ctx, l)

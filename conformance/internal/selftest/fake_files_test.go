@@ -43,7 +43,7 @@ func (s fileStore) Get(ctx context.Context, key string) (cas.Entry, error) {
 
 // Swap writes the new record into a file that only one caller can create, and renames that file.
 func (s fileStore) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	draft, err := createAlone(ctx, s.path(key)+".new")
+	draft, err := createExclusive(ctx, s.path(key)+".new")
 	if err != nil {
 		return "", err
 	}
@@ -61,8 +61,8 @@ func (s fileStore) Swap(ctx context.Context, key, version string, data []byte) (
 	return next, os.Rename(draft.Name(), s.path(key))
 }
 
-// createAlone waits until there is no such file, and creates it.
-func createAlone(ctx context.Context, path string) (*os.File, error) {
+// createExclusive waits until there is no such file, and creates it.
+func createExclusive(ctx context.Context, path string) (*os.File, error) {
 	for {
 		f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
 		if !errors.Is(err, fs.ErrExist) {
@@ -74,7 +74,7 @@ func createAlone(ctx context.Context, path string) (*os.File, error) {
 	}
 }
 
-func onFiles(dir string) suite.Harness {
+func fileHarness(dir string) suite.Harness {
 	open := func(t testing.TB) backend.Backend {
 		b, err := cas.New(fileStore{dir}, nil)
 		if err != nil {
@@ -88,12 +88,12 @@ func onFiles(dir string) suite.Harness {
 
 func TestFiles(t *testing.T) {
 	effort.Long(t, "the suite on a store of files in real time")
-	suite.Run(t, onFiles(t.TempDir()))
+	suite.Run(t, fileHarness(t.TempDir()))
 }
 
 func TestFilesInBubbles(t *testing.T) {
 	effort.Long(t, "the suite on a store of files")
-	h := onFiles(t.TempDir())
+	h := fileHarness(t.TempDir())
 	h.Around = synctest.Test
 	suite.Run(t, h)
 }

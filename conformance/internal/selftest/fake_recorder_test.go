@@ -23,8 +23,8 @@ type recorder struct {
 	failed, skipped bool
 }
 
-// record runs one case in a bubble of its own.
-func record(t *testing.T, h suite.Harness, id string) *recorder {
+// recordCase runs one case in a bubble of its own.
+func recordCase(t *testing.T, h suite.Harness, id string) *recorder {
 	r := new(recorder)
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t

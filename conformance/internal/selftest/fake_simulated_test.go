@@ -10,40 +10,40 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
-// conn is a client of a store.
-type conn struct {
+// simConn is a client of a store.
+type simConn struct {
 	*faultlink.Link
-	store *store
+	store *simStore
 }
 
-func connect(t testing.TB, s *store) backend.Backend {
-	c := &conn{faultlink.New(s), s}
+func connectSim(t testing.TB, s *simStore) backend.Backend {
+	c := &simConn{faultlink.New(s), s}
 	if s.defect.client == nil {
 		return c
 	}
 	b := s.defect.client(c)
-	if bad, ok := b.(*client); ok && bad.close != nil {
+	if bad, ok := b.(*faultyClient); ok && bad.close != nil {
 		t.Cleanup(bad.close)
 	}
 	return b
 }
 
 // connOf is the conn below a defective client.
-func connOf(b backend.Backend) *conn {
-	c, _ := backend.As[interface{ below() *conn }](b)
+func connOf(b backend.Backend) *simConn {
+	c, _ := backend.As[interface{ below() *simConn }](b)
 	return c.below()
 }
 
-func (c *conn) below() *conn { return c }
+func (c *simConn) below() *simConn { return c }
 
-// simulated is the harness of a store with a defect.
-func simulated(d defect) suite.Harness {
+// simHarness is the harness of a store with a defect.
+func simHarness(d simDefect) suite.Harness {
 	return suite.Harness{
 		Around: synctest.Test,
 		New: func(t testing.TB) backend.Backend {
-			return connect(t, &store{rows: make(map[string]entry), gone: make(map[string]bool), locked: make(map[string]time.Time), defect: d})
+			return connectSim(t, &simStore{rows: make(map[string]simRow), tombstones: make(map[string]bool), rowLockedUntil: make(map[string]time.Time), defect: d})
 		},
-		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return connect(t, connOf(b).store) },
+		Peer: func(t testing.TB, b backend.Backend) backend.Backend { return connectSim(t, connOf(b).store) },
 		Faults: suite.Faults{
 			LoseReply: func(_ testing.TB, b backend.Backend, l backend.Lease) func() bool {
 				return connOf(b).LoseReply(l.Owner)
@@ -58,21 +58,21 @@ func simulated(d defect) suite.Harness {
 			Slow:       func(_ testing.TB, b backend.Backend, by time.Duration) func() { return connOf(b).Slow(by) },
 			Disconnect: func(_ testing.TB, b backend.Backend) func() { return connOf(b).Disconnect() },
 			Deny:       func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.deny() },
-			Pause:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.sleep() },
-			Minority:   func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.sicken() },
+			Pause:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.pause() },
+			Minority:   func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.failMinority() },
 			Crash:      func(_ testing.TB, b backend.Backend) func() { return connOf(b).store.crash() },
 			Forget:     func(_ testing.TB, b backend.Backend) { connOf(b).store.forget() },
-			MoveClock:  func(_ testing.TB, b backend.Backend, by time.Duration) { connOf(b).store.move(by) },
+			MoveClock:  func(_ testing.TB, b backend.Backend, by time.Duration) { connOf(b).store.moveClock(by) },
 		},
 	}
 }
 
-func (s *store) move(by time.Duration) {
+func (s *simStore) moveClock(by time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.skew += by
 }
 
 func TestSimulatedStore(t *testing.T) {
-	suite.Run(t, simulated(defect{}))
+	suite.Run(t, simHarness(simDefect{}))
 }

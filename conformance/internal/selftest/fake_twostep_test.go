@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// flaw is how a backend that reads a record and then writes it is wrong. The zero value is sound.
-type flaw struct {
+// twoStepFlaw is how a backend that reads a record and then writes it is wrong. The zero value is sound.
+type twoStepFlaw struct {
 	idleRelease     bool // a Release that finds nothing of its owner does not write
 	blindRenew      bool // Renew writes whatever the version is
 	lostWriteIsHeld bool // a write without an answer counts as a conflict that was lost
@@ -26,13 +26,13 @@ type flaw struct {
 	poll      time.Duration // not zero: it has a Waiter that polls
 }
 
-// records is a store with a conditional write.
-type records struct {
+// versionedStore is a store with a conditional write.
+type versionedStore struct {
 	mu   sync.Mutex
-	rows map[string]row
+	rows map[string]versionedRow
 }
 
-type row struct {
+type versionedRow struct {
 	version int
 	owner   string
 	token   backend.Token
@@ -41,49 +41,51 @@ type row struct {
 	ends    time.Time
 }
 
-// twoStep is a client of records. Each of its verbs is a read and a write.
-type twoStep struct {
-	*conn   // only for its link
-	records *records
-	flaw    flaw
+// twoStepBackend is a client of records. Each of its verbs is a read and a write.
+type twoStepBackend struct {
+	*simConn // only for its link
+	records  *versionedStore
+	flaw     twoStepFlaw
 
-	mu   sync.Mutex
-	seen map[sighting]time.Time
+	mu        sync.Mutex
+	firstSeen map[termID]time.Time
 }
 
-type sighting struct {
+type termID struct {
 	key   string
 	stamp int
 }
 
-// twoSteps is the harness of such a backend, with the faults of the network.
-func twoSteps(f flaw) suite.Harness {
-	client := func(t testing.TB, r *records) backend.Backend {
-		b := &twoStep{conn: connect(t, new(store)).(*conn), records: r, flaw: f, seen: make(map[sighting]time.Time)}
+// twoStepHarness is the harness of such a backend, with the faults of the network.
+func twoStepHarness(f twoStepFlaw) suite.Harness {
+	client := func(t testing.TB, r *versionedStore) backend.Backend {
+		b := &twoStepBackend{simConn: connectSim(t, new(simStore)).(*simConn), records: r, flaw: f, firstSeen: make(map[termID]time.Time)}
 		if f.poll > 0 {
-			return poller{b}
+			return pollingTwoStep{b}
 		}
 		return b
 	}
-	h := simulated(defect{})
-	h.New = func(t testing.TB) backend.Backend { return client(t, &records{rows: make(map[string]row)}) }
+	h := simHarness(simDefect{})
+	h.New = func(t testing.TB) backend.Backend {
+		return client(t, &versionedStore{rows: make(map[string]versionedRow)})
+	}
 	h.Peer = func(t testing.TB, b backend.Backend) backend.Backend {
-		return client(t, b.(interface{ store() *records }).store())
+		return client(t, b.(interface{ store() *versionedStore }).store())
 	}
 	h.Faults.Pause, h.Faults.Minority, h.Faults.Crash, h.Faults.Forget, h.Faults.MoveClock = nil, nil, nil, nil, nil
 	h.Faults.Deny = nil
 	return h
 }
 
-func (b *twoStep) store() *records { return b.records }
+func (b *twoStepBackend) store() *versionedStore { return b.records }
 
 var errConflict = errors.New("the version has changed")
 
 // change reads the record, lets step change it, and writes it, until no other write is in between.
 // step gets the store's time of the read, and says whether to write.
-func (b *twoStep) change(ctx context.Context, op string, l backend.Lease, step func(r *row, read time.Time) (write bool, answer error)) error {
+func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease, step func(r *versionedRow, read time.Time) (write bool, answer error)) error {
 	for {
-		got, read := new(row), new(time.Time)
+		got, read := new(versionedRow), new(time.Time)
 		err := b.Send(ctx, op, l, func() error {
 			b.records.mu.Lock()
 			defer b.records.mu.Unlock()
@@ -91,10 +93,10 @@ func (b *twoStep) change(ctx context.Context, op string, l backend.Lease, step f
 			return nil
 		})
 		if err != nil {
-			return b.spoil(err)
+			return b.maybeUnmark(err)
 		}
 		r := *got
-		if b.over(l.Key, r, *read) {
+		if b.isExpired(l.Key, r, *read) {
 			r.owner, r.ends = "", time.Time{}
 		}
 		write, answer := step(&r, *read)
@@ -103,17 +105,17 @@ func (b *twoStep) change(ctx context.Context, op string, l backend.Lease, step f
 		}
 		switch {
 		case err == nil:
-			b.over(l.Key, r, *read) // the writer has seen its term
+			b.isExpired(l.Key, r, *read) // the writer has seen its term
 			return backend.WrapError(ctx, op, l.Key, "", answer)
 		case b.flaw.lostWriteIsHeld && op == "acquire":
 			return backend.ErrHeld
 		case err != errConflict:
-			return b.spoil(err)
+			return b.maybeUnmark(err)
 		}
 	}
 }
 
-func (s *records) swap(key string, r row, blind bool) error {
+func (s *versionedStore) swap(key string, r versionedRow, blind bool) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now := s.rows[key].version
@@ -125,29 +127,29 @@ func (s *records) swap(key string, r row, blind bool) error {
 	return nil
 }
 
-func (b *twoStep) spoil(err error) error {
+func (b *twoStepBackend) maybeUnmark(err error) error {
 	if b.flaw.unmarked && errors.Is(err, backend.ErrUnavailable) {
 		return errors.New("connection refused")
 	}
 	return err
 }
 
-// over reports whether the term of a record has ended.
-func (b *twoStep) over(key string, r row, read time.Time) bool {
+// isExpired reports whether the term of a record has ended.
+func (b *twoStepBackend) isExpired(key string, r versionedRow, read time.Time) bool {
 	if !b.flaw.clockless {
 		return !read.Before(r.ends)
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := sighting{key, r.stamp}
-	if b.seen[s].IsZero() {
-		b.seen[s] = time.Now()
+	s := termID{key, r.stamp}
+	if b.firstSeen[s].IsZero() {
+		b.firstSeen[s] = time.Now()
 	}
-	return time.Since(b.seen[s]) >= r.ttl
+	return time.Since(b.firstSeen[s]) >= r.ttl
 }
 
 // extend keeps the record locked for at least d.
-func (b *twoStep) extend(r *row, read time.Time, d time.Duration) {
+func (b *twoStepBackend) extend(r *versionedRow, read time.Time, d time.Duration) {
 	r.stamp, r.ttl = r.version+1, max(d, r.ends.Sub(read))
 	if b.flaw.recountsRest {
 		r.ttl = max(d, time.Until(r.ends))
@@ -155,9 +157,9 @@ func (b *twoStep) extend(r *row, read time.Time, d time.Duration) {
 	r.ends = read.Add(r.ttl)
 }
 
-func (b *twoStep) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (b *twoStepBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got := want
-	err := b.change(ctx, "acquire", want, func(r *row, read time.Time) (bool, error) {
+	err := b.change(ctx, "acquire", want, func(r *versionedRow, read time.Time) (bool, error) {
 		switch r.owner {
 		case "":
 			r.owner = want.Owner
@@ -180,12 +182,12 @@ func (b *twoStep) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return got, nil
 }
 
-func (b *twoStep) Renew(ctx context.Context, held backend.Lease) error {
-	return b.keep(ctx, "renew", held, held.TTL)
+func (b *twoStepBackend) Renew(ctx context.Context, held backend.Lease) error {
+	return b.extendIfOwner(ctx, "renew", held, held.TTL)
 }
 
-func (b *twoStep) keep(ctx context.Context, op string, held backend.Lease, d time.Duration) error {
-	return b.change(ctx, op, held, func(r *row, read time.Time) (bool, error) {
+func (b *twoStepBackend) extendIfOwner(ctx context.Context, op string, held backend.Lease, d time.Duration) error {
+	return b.change(ctx, op, held, func(r *versionedRow, read time.Time) (bool, error) {
 		if r.owner != held.Owner {
 			return false, backend.ErrLost
 		}
@@ -195,16 +197,16 @@ func (b *twoStep) keep(ctx context.Context, op string, held backend.Lease, d tim
 	})
 }
 
-func (b *twoStep) Park(ctx context.Context, held backend.Lease, d time.Duration, _ backend.Holder) error {
+func (b *twoStepBackend) Park(ctx context.Context, held backend.Lease, d time.Duration, _ backend.Holder) error {
 	if err := backend.ValidatePark(held, d); err != nil {
 		return err
 	}
-	return b.keep(ctx, "park", held, d)
+	return b.extendIfOwner(ctx, "park", held, d)
 }
 
 // Release always writes: the new version makes a late write of the owner fail.
-func (b *twoStep) Release(ctx context.Context, held backend.Lease) error {
-	return b.change(ctx, "release", held, func(r *row, _ time.Time) (bool, error) {
+func (b *twoStepBackend) Release(ctx context.Context, held backend.Lease) error {
+	return b.change(ctx, "release", held, func(r *versionedRow, _ time.Time) (bool, error) {
 		if r.owner != held.Owner {
 			return !b.flaw.idleRelease, backend.ReleaseAnswer(held, r.owner != "")
 		}
@@ -213,10 +215,10 @@ func (b *twoStep) Release(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// poller is a twoStep whose Wait only polls.
-type poller struct{ *twoStep }
+// pollingTwoStep is a twoStepBackend whose Wait only polls.
+type pollingTwoStep struct{ *twoStepBackend }
 
-func (p poller) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (p pollingTwoStep) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	for {
 		want.Start = time.Now()
 		if got, err := p.Acquire(ctx, want); !errors.Is(err, backend.ErrHeld) {
@@ -226,49 +228,49 @@ func (p poller) Wait(ctx context.Context, want backend.Lease) (backend.Lease, er
 	}
 }
 
-var twoStepFaults = []planted{
-	{fault: "no protection against a late write", id: "late/every-request", flaw: &flaw{idleRelease: true}},
-	{fault: "a Renew whose write has no condition", id: "late/every-request", flaw: &flaw{blindRenew: true}},
-	{fault: "a write without an answer taken for contention", id: "lost/every-request", flaw: &flaw{lostWriteIsHeld: true}},
-	{fault: "a rest of the term that lacks the time of the reply", id: "slow/repeat", flaw: &flaw{recountsRest: true}},
-	{fault: "a rest of the park that lacks the time of the reply", id: "slow/park", flaw: &flaw{recountsRest: true}},
-	{fault: "errors without ErrUnavailable", id: "lost/unavailable", flaw: &flaw{unmarked: true}},
+var twoStepFaults = []plantedFault{
+	{fault: "no protection against a late write", id: "late/every-request", flaw: &twoStepFlaw{idleRelease: true}},
+	{fault: "a Renew whose write has no condition", id: "late/every-request", flaw: &twoStepFlaw{blindRenew: true}},
+	{fault: "a write without an answer taken for contention", id: "lost/every-request", flaw: &twoStepFlaw{lostWriteIsHeld: true}},
+	{fault: "a rest of the term that lacks the time of the reply", id: "slow/repeat", flaw: &twoStepFlaw{recountsRest: true}},
+	{fault: "a rest of the park that lacks the time of the reply", id: "slow/park", flaw: &twoStepFlaw{recountsRest: true}},
+	{fault: "errors without ErrUnavailable", id: "lost/unavailable", flaw: &twoStepFlaw{unmarked: true}},
 }
 
 func TestASoundBackendOfTwoStepsPasses(t *testing.T) {
 	if !effort.IsLong() { // the cases that its flaws fail
 		for _, p := range twoStepFaults {
-			if r := record(t, twoSteps(flaw{}), p.id); r.failed || r.skipped {
+			if r := recordCase(t, twoStepHarness(twoStepFlaw{}), p.id); r.failed || r.skipped {
 				t.Errorf("case %s:\n%s", p.id, r)
 			}
 		}
 		return
 	}
-	suite.Run(t, twoSteps(flaw{}))
+	suite.Run(t, twoStepHarness(twoStepFlaw{}))
 }
 
 // A harness that was written before DelayAfter and Disconnect existed fails only for a real breach.
-func TestAHarnessWithTheFirstFaultsOnly(t *testing.T) {
+func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 	for _, c := range []struct {
-		flaw     flaw
+		flaw     twoStepFlaw
 		id, says string
 		fails    bool
 	}{
-		{flaw{idleRelease: true}, "late/every-request", "request 2 of an Acquire", true},
-		{flaw{}, "late/every-request", "not checked: set Faults.DelayAfter", false},
-		{flaw{unmarked: true}, "lost/unavailable", "Lock gives up at the first failed call", false},
+		{twoStepFlaw{idleRelease: true}, "late/every-request", "request 2 of an Acquire", true},
+		{twoStepFlaw{}, "late/every-request", "not checked: set Faults.DelayAfter", false},
+		{twoStepFlaw{unmarked: true}, "lost/unavailable", "Lock gives up at the first failed call", false},
 	} {
-		h := twoSteps(c.flaw)
+		h := twoStepHarness(c.flaw)
 		h.Faults.LoseReplyAfter, h.Faults.DelayAfter, h.Faults.Slow, h.Faults.Disconnect = nil, nil, nil, nil
-		if r := record(t, h, c.id); r.failed != c.fails || !strings.Contains(r.String(), c.says) {
+		if r := recordCase(t, h, c.id); r.failed != c.fails || !strings.Contains(r.String(), c.says) {
 			t.Errorf("case %s with %+v: want failed = %v and %q\n%s", c.id, c.flaw, c.fails, c.says, r)
 		}
 	}
 }
 
 func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
-	h := twoSteps(flaw{clockless: true, poll: 20 * time.Millisecond})
-	if r := record(t, h, "renew/after-another"); !r.failed {
+	h := twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond})
+	if r := recordCase(t, h, "renew/after-another"); !r.failed {
 		t.Errorf("without ObservedExpiry the case passes\n%s", r)
 	}
 	h.ObservedExpiry = true
@@ -279,7 +281,7 @@ func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
 	for _, term := range []time.Duration{0, 4 * time.Second} { // longer than the suite waits for a free key
 		h.Term = term
 		for _, id := range ids {
-			if r := record(t, h, id); r.failed {
+			if r := recordCase(t, h, id); r.failed {
 				t.Errorf("case %s with terms of %v:\n%s", id, term, r)
 			}
 		}
@@ -287,12 +289,12 @@ func TestObservedExpiryPassesOnlyIfTheHarnessSaysSo(t *testing.T) {
 }
 
 func TestFrequentPollsAreNotCreditedAsWaking(t *testing.T) {
-	counted := twoSteps(flaw{poll: 8 * time.Millisecond})
+	counted := twoStepHarness(twoStepFlaw{poll: 8 * time.Millisecond})
 	counted.Wakes = true
-	uncounted := twoSteps(flaw{poll: 8 * time.Millisecond})
+	uncounted := twoStepHarness(twoStepFlaw{poll: 8 * time.Millisecond})
 	uncounted.Faults.CutOff = nil
 	for says, h := range map[string]suite.Harness{"its polls alone explain": counted, "frequent polls may explain": uncounted} {
-		if r := record(t, h, "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), says) {
+		if r := recordCase(t, h, "wait/woken"); r.failed || !r.skipped || !strings.Contains(r.String(), says) {
 			t.Errorf("want the case skipped with %q\n%s", says, r)
 		}
 	}

@@ -120,24 +120,24 @@ var layerMistakes = []struct {
 		}, backendtest.Renew)(b)
 	}},
 	{"Wait is wrong: it does not return when its context ends", func(b backend.Backend) backend.Backend {
-		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if c.Wait {
 				ctx = context.WithoutCancel(ctx)
 			}
 			return c.Next(ctx)
 		})
 	}},
-	{"Wait is wrong: a Renew can't pass", limited(1, func(backend.Call) string { return "" })},
+	{"Wait is wrong: a Renew can't pass", concurrencyLimit(1, func(backend.Call) string { return "" })},
 	{"Renew is wrong: it does not return when its context ends while another", func(b backend.Backend) backend.Backend {
 		turn := make(chan struct{}, 1)
-		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			turn <- struct{}{}
 			defer func() { <-turn }()
 			return c.Next(ctx)
 		})
 	}},
-	{"Wait is wrong: a Renew can't pass while 33 calls wait", limited(32, func(backend.Call) string { return "" })},
-	{"Wait is wrong: a Renew can't pass", limited(1, func(c backend.Call) string { return c.Keys()[0] })},
+	{"Wait is wrong: a Renew can't pass while 33 calls wait", concurrencyLimit(32, func(backend.Call) string { return "" })},
+	{"Wait is wrong: a Renew can't pass", concurrencyLimit(1, func(c backend.Call) string { return c.Keys()[0] })},
 	{"Acquire is wrong: it asks again after ErrHeld", faultyLayer(func(ctx context.Context, l backend.Lease, next backendtest.Grant) (backend.Lease, error) {
 		if got, err := next(ctx, l); !errors.Is(err, backend.ErrHeld) {
 			return got, err
@@ -163,11 +163,11 @@ var layerMistakes = []struct {
 	}, backendtest.Acquire)},
 }
 
-// limited lets n calls of each group pass at a time.
-func limited(n int, group func(backend.Call) string) backend.Middleware {
+// concurrencyLimit lets n calls of each group pass at a time.
+func concurrencyLimit(n int, group func(backend.Call) string) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		var groups sync.Map
-		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			stored, _ := groups.LoadOrStore(group(c), make(chan struct{}, n))
 			slots := stored.(chan struct{})
 			select {
@@ -183,7 +183,7 @@ func limited(n int, group func(backend.Call) string) backend.Middleware {
 
 func TestCheckLayerAcceptsSoundLimits(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
-		"waits have slots of their own": limited(4, func(c backend.Call) string { return fmt.Sprint(c.Wait) }),
+		"waits have slots of their own": concurrencyLimit(4, func(c backend.Call) string { return fmt.Sprint(c.Wait) }),
 		"slow calls": backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			time.Sleep(300 * time.Millisecond)
 			return c.Next(ctx)
@@ -202,7 +202,7 @@ func TestCheckLayerNamesADeadlock(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			faults := conformance.CheckLayer(func(b backend.Backend) backend.Backend {
 				slots := make(chan struct{}, size)
-				return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+				return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 					select {
 					case slots <- struct{}{}:
 					case <-t.Context().Done():
@@ -225,7 +225,7 @@ func TestCheckLayerNamesADeadlock(t *testing.T) {
 func TestCheckLayerAbandonsEndlessRetries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		running, stop := context.WithCancel(t.Context())
-		faults := conformance.CheckLayer(hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		faults := conformance.CheckLayer(hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			reply, err := c.Next(ctx)
 			for err != nil && running.Err() == nil {
 				time.Sleep(time.Second)
@@ -278,7 +278,7 @@ func TestRunLayer(t *testing.T) {
 		"retry layer":    {true, "the contract is kept\n"},
 		"basic layer":    {true, "Wait is missing"},
 	} {
-		if out, passed := guest(t, name); passed != want.passed || !strings.Contains(out, want.says) {
+		if out, passed := runGuest(t, name); passed != want.passed || !strings.Contains(out, want.says) {
 			t.Errorf("%s passed: %v, want %v and %q\n%s", name, passed, want.passed, want.says, out)
 		}
 	}

@@ -17,22 +17,22 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// tenant is written by hand, and has only the three verbs and Unwrap.
-type tenant struct{ inner backend.Backend }
+// tenantLayer is written by hand, and has only the three verbs and Unwrap.
+type tenantLayer struct{ inner backend.Backend }
 
-func (t tenant) Unwrap() backend.Backend { return t.inner }
+func (t tenantLayer) Unwrap() backend.Backend { return t.inner }
 
-func (t tenant) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (t tenantLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := t.inner.Acquire(ctx, inTenant(want))
 	got.Key = want.Key
 	return got, err
 }
 
-func (t tenant) Renew(ctx context.Context, held backend.Lease) error {
+func (t tenantLayer) Renew(ctx context.Context, held backend.Lease) error {
 	return t.inner.Renew(ctx, inTenant(held))
 }
 
-func (t tenant) Release(ctx context.Context, held backend.Lease) error {
+func (t tenantLayer) Release(ctx context.Context, held backend.Lease) error {
 	return t.inner.Release(ctx, inTenant(held))
 }
 
@@ -41,31 +41,31 @@ func inTenant(l backend.Lease) backend.Lease {
 	return l
 }
 
-// layerWith is a complete layer in which a test replaces methods. Batches bypass them.
-type layerWith struct {
+// overridableLayer is a complete layer in which a test replaces methods. Batches bypass them.
+type overridableLayer struct {
 	*backend.Stack
 	backend.Waiter
-	way backendtest.Way
+	way backendtest.Interceptor
 }
 
-func (l *layerWith) Batches(self backend.Backend) bool { return self == l }
+func (l *overridableLayer) Batches(self backend.Backend) bool { return self == l }
 
-func (l *layerWith) call(ctx context.Context, verb string, lease backend.Lease) (backend.Lease, error) {
+func (l *overridableLayer) call(ctx context.Context, verb string, lease backend.Lease) (backend.Lease, error) {
 	return l.way(ctx, backendtest.Call{Verb: verb, Lease: lease}, func(ctx context.Context, lease backend.Lease) (backend.Lease, error) {
 		return backendtest.Call{Verb: verb, Lease: lease}.To(ctx, l.Unwrap())
 	})
 }
 
-func (l *layerWith) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (l *overridableLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	return l.call(ctx, backendtest.Acquire, want)
 }
 
-func (l *layerWith) Renew(ctx context.Context, held backend.Lease) error {
+func (l *overridableLayer) Renew(ctx context.Context, held backend.Lease) error {
 	_, err := l.call(ctx, backendtest.Renew, held)
 	return err
 }
 
-func (l *layerWith) Release(ctx context.Context, held backend.Lease) error {
+func (l *overridableLayer) Release(ctx context.Context, held backend.Lease) error {
 	_, err := l.call(ctx, backendtest.Release, held)
 	return err
 }
@@ -74,7 +74,7 @@ func (l *layerWith) Release(ctx context.Context, held backend.Lease) error {
 func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (backend.Lease, error), verbs ...string) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		s := backend.Resolve(b)
-		return &layerWith{s, s.Waiter(), func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
+		return &overridableLayer{s, s.Waiter(), func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 			if slices.Contains(verbs, c.Verb) {
 				return way(ctx, c.Lease, next)
 			}
@@ -83,9 +83,9 @@ func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (ba
 	}
 }
 
-type halfPark struct{ *backend.Stack }
+type halfParkLayer struct{ *backend.Stack }
 
-func (h halfPark) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+func (h halfParkLayer) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	return h.Stack.Park(ctx, held, d/2, by)
 }
 
@@ -130,7 +130,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 			want:  "-Wait -AcquireBatch -Probe",
 		},
 		"renames keys without Wait": {
-			layer: func(b backend.Backend) backend.Backend { return tenant{b} },
+			layer: func(b backend.Backend) backend.Backend { return tenantLayer{b} },
 			want:  "Wait -AcquireBatch -Probe Park Transfer Inspect Describe Revoke List",
 		},
 		"renames keys and inherits the rest": {
@@ -167,7 +167,7 @@ func TestCheckLayerNamesPlantedFaults(t *testing.T) {
 			layer: faultyLayer(func(c ctx, l lease, n next) (lease, error) { got, err := n(c, l); got.Token = 1; return got, err }, acquire), want: "Acquire",
 		},
 		"shortens a park": {
-			layer: func(b backend.Backend) backend.Backend { return halfPark{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
+			layer: func(b backend.Backend) backend.Backend { return halfParkLayer{backend.Resolve(b)} }, want: "-Wait -AcquireBatch -Probe Park",
 		},
 		"shortens a grant":          {layer: faultyLayer(shortens, acquire), want: "Acquire"},
 		"shortens a renewal":        {layer: faultyLayer(shortens, renew), want: "Renew"},

@@ -17,23 +17,23 @@ type (
 	probeFunc func(context.Context, []string) ([]backend.Stamp, error)
 )
 
-var batchFaults = []planted{
-	{fault: "results in another order", id: "batch/each-key", plant: spoiledResults(func(all []backend.Result) { slices.Reverse(all) })},
-	{fault: "a batch that stops at a refusal", id: "batch/each-key", plant: spoiledResults(func(all []backend.Result) {
+var batchFaults = []plantedFault{
+	{fault: "results in another order", id: "batch/each-key", plant: rewritesBatchResults(func(all []backend.Result) { slices.Reverse(all) })},
+	{fault: "a batch that stops at a refusal", id: "batch/each-key", plant: rewritesBatchResults(func(all []backend.Result) {
 		for i := 1; i < len(all); i++ {
 			all[i].Err = errors.Join(all[i].Err, all[i-1].Err)
 		}
 	})},
-	{fault: "one owner for the whole batch", id: "batch/each-key", plant: spoiledLeases(func(l *backend.Lease, first backend.Lease) { l.Owner = first.Owner })},
-	{fault: "a batch without floors", id: "batch/tokens", plant: spoiledLeases(func(l *backend.Lease, _ backend.Lease) { l.Token = 0 })},
-	{fault: "tokens from the clock alone", id: "batch/tokens", plant: spoiledResults(func(all []backend.Result) {
+	{fault: "one owner for the whole batch", id: "batch/each-key", plant: rewritesBatchLeases(func(l *backend.Lease, first backend.Lease) { l.Owner = first.Owner })},
+	{fault: "a batch without floors", id: "batch/tokens", plant: rewritesBatchLeases(func(l *backend.Lease, _ backend.Lease) { l.Token = 0 })},
+	{fault: "tokens from the clock alone", id: "batch/tokens", plant: rewritesBatchResults(func(all []backend.Result) {
 		for i := range all {
 			all[i].Lease.Token = backend.Token(time.Now().UnixMicro())
 		}
 	})},
-	{fault: "the first term for all leases", id: "batch/term", plant: spoiledLeases(func(l *backend.Lease, first backend.Lease) { l.TTL = first.TTL })},
-	{fault: "the shortest term for all leases", id: "batch/term", plant: spoiledLeases(func(l *backend.Lease, _ backend.Lease) { l.TTL = 200 * time.Millisecond })},
-	{fault: "a batch that takes its own keys for held", id: "batch/repeat", plant: func(f *faulty) {
+	{fault: "the first term for all leases", id: "batch/term", plant: rewritesBatchLeases(func(l *backend.Lease, first backend.Lease) { l.TTL = first.TTL })},
+	{fault: "the shortest term for all leases", id: "batch/term", plant: rewritesBatchLeases(func(l *backend.Lease, _ backend.Lease) { l.TTL = 200 * time.Millisecond })},
+	{fault: "a batch that takes its own keys for held", id: "batch/repeat", plant: func(f *faultyBackend) {
 		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			if seen, _ := f.Backend.Inspect(ctx, l.Key); seen.Held {
 				return backend.Lease{}, backend.ErrHeld
@@ -41,29 +41,29 @@ var batchFaults = []planted{
 			return f.Acquire(ctx, l)
 		})
 	}},
-	{fault: "a bad lease that fails the batch", id: "batch/input", plant: failsAsAWhole(isInvalid)},
-	{fault: "a batch of any size", id: "batch/input", plant: func(f *faulty) {
+	{fault: "a bad lease that fails the batch", id: "batch/input", plant: failsWholeBatchOn(isInvalid)},
+	{fault: "a batch of any size", id: "batch/input", plant: func(f *faultyBackend) {
 		batch := f.batch
 		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			return batch(ctx, wants[:min(len(wants), backend.MaxBatch)])
 		}
 	}},
-	{fault: "batches for any outer type", id: "batch/embedded", plant: func(f *faulty) { f.batchesForAll = true }},
-	{fault: "a context's error in place of results", id: "batch/cancel", plant: failsAsAWhole(func(err error) bool { return errors.Is(err, context.Canceled) })},
-	{fault: "a batch that ignores its context", id: "batch/cancel", plant: func(f *faulty) {
+	{fault: "batches for any outer type", id: "batch/embedded", plant: func(f *faultyBackend) { f.batchesForAll = true }},
+	{fault: "a context's error in place of results", id: "batch/cancel", plant: failsWholeBatchOn(func(err error) bool { return errors.Is(err, context.Canceled) })},
+	{fault: "a batch that ignores its context", id: "batch/cancel", plant: func(f *faultyBackend) {
 		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			return f.Acquire(context.WithoutCancel(ctx), l)
 		})
 	}},
-	{fault: "the same stamp for every holder", id: "batch/probe", plant: spoiledStamps(func(_ *faulty, _ string, s backend.Stamp) backend.Stamp { return min(s, 1) })},
-	{fault: "a stamp that outlives its hold", id: "batch/probe", plant: spoiledStamps(func(f *faulty, key string, _ backend.Stamp) backend.Stamp {
-		return backend.Stamp(f.latest(key).Token)
+	{fault: "the same stamp for every holder", id: "batch/probe", plant: rewritesStamps(func(_ *faultyBackend, _ string, s backend.Stamp) backend.Stamp { return min(s, 1) })},
+	{fault: "a stamp that outlives its hold", id: "batch/probe", plant: rewritesStamps(func(f *faultyBackend, key string, _ backend.Stamp) backend.Stamp {
+		return backend.Stamp(f.latestGrant(key).Token)
 	})},
-	{fault: "a stamp that changes by itself", id: "batch/probe", plant: spoiledStamps(func(f *faulty, _ string, s backend.Stamp) backend.Stamp {
+	{fault: "a stamp that changes by itself", id: "batch/probe", plant: rewritesStamps(func(f *faultyBackend, _ string, s backend.Stamp) backend.Stamp {
 		f.calls++
 		return min(s, 1) * backend.Stamp(f.calls)
 	})},
-	{fault: "a lost reply that is taken for a refusal", id: "batch/lost", defect: batchClient(func(c *conn) batchFunc {
+	{fault: "a lost reply that is taken for a refusal", id: "batch/lost", defect: batchDefect(func(c *simConn) batchFunc {
 		return batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Acquire(ctx, l)
 			if err != nil {
@@ -72,12 +72,12 @@ var batchFaults = []planted{
 			return got, err
 		})
 	})},
-	{fault: "a batch that outlasts its context", id: "batch/late", defect: batchClient(func(c *conn) batchFunc {
+	{fault: "a batch that outlasts its context", id: "batch/late", defect: batchDefect(func(c *simConn) batchFunc {
 		return batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			return c.Acquire(context.WithoutCancel(ctx), l)
 		})
 	})},
-	{fault: "a batch that meets no tombstone", id: "batch/overtaken", defect: &defect{noTombstones: true}},
+	{fault: "a batch that meets no tombstone", id: "batch/overtaken", defect: &simDefect{noTombstones: true}},
 }
 
 // batchOf makes a batch of concurrent single calls.
@@ -96,8 +96,8 @@ func batchOf(acquire func(context.Context, backend.Lease) (backend.Lease, error)
 	}
 }
 
-func spoiledResults(spoil func([]backend.Result)) func(*faulty) {
-	return func(f *faulty) {
+func rewritesBatchResults(spoil func([]backend.Result)) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		batch := f.batch
 		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			results, err := batch(ctx, wants)
@@ -107,9 +107,9 @@ func spoiledResults(spoil func([]backend.Result)) func(*faulty) {
 	}
 }
 
-// spoiledLeases spoils what a batch asks for. The answers are put right.
-func spoiledLeases(spoil func(l *backend.Lease, first backend.Lease)) func(*faulty) {
-	return func(f *faulty) {
+// rewritesBatchLeases spoils what a batch asks for. The answers are put right.
+func rewritesBatchLeases(spoil func(l *backend.Lease, first backend.Lease)) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		batch := f.batch
 		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			sent := slices.Clone(wants)
@@ -125,9 +125,9 @@ func spoiledLeases(spoil func(l *backend.Lease, first backend.Lease)) func(*faul
 	}
 }
 
-// failsAsAWhole returns some errors of a lease as that of the batch.
-func failsAsAWhole(which func(error) bool) func(*faulty) {
-	return func(f *faulty) {
+// failsWholeBatchOn returns some errors of a lease as that of the batch.
+func failsWholeBatchOn(which func(error) bool) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		batch := f.batch
 		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			results, err := batch(ctx, wants)
@@ -139,8 +139,8 @@ func failsAsAWhole(which func(error) bool) func(*faulty) {
 	}
 }
 
-func spoiledStamps(spoil func(f *faulty, key string, s backend.Stamp) backend.Stamp) func(*faulty) {
-	return func(f *faulty) {
+func rewritesStamps(spoil func(f *faultyBackend, key string, s backend.Stamp) backend.Stamp) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		f.probe = func(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 			stamps, err := f.Backend.Probe(ctx, keys)
 			for i := range stamps {
@@ -151,26 +151,26 @@ func spoiledStamps(spoil func(f *faulty, key string, s backend.Stamp) backend.St
 	}
 }
 
-func (f *faulty) Batches(self backend.Backend) bool { return self == f || f.batchesForAll }
+func (f *faultyBackend) Batches(self backend.Backend) bool { return self == f || f.batchesForAll }
 
-func (f *faulty) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (f *faultyBackend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	return f.batch(ctx, wants)
 }
 
-func (f *faulty) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (f *faultyBackend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return f.probe(ctx, keys)
 }
 
-func (c *conn) Batches(self backend.Backend) bool { return self == c }
+func (c *simConn) Batches(self backend.Backend) bool { return self == c }
 
-func (c *conn) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (c *simConn) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	return batchOf(c.Acquire)(ctx, wants)
 }
 
 var stampSeed = maphash.MakeSeed()
 
 // Probe reads the store after a renewal that changes nothing has shown that the link works.
-func (c *conn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (c *simConn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := c.Renew(ctx, backend.Lease{Key: keys[0], Owner: "probe", TTL: time.Second}); !errors.Is(err, backend.ErrLost) {
 		return nil, err
 	}
@@ -187,7 +187,7 @@ func (c *conn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error
 
 // badBatcher is a client whose single calls are sound.
 type badBatcher struct {
-	*conn
+	*simConn
 	batch batchFunc
 }
 
@@ -197,13 +197,13 @@ func (b *badBatcher) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 	return b.batch(ctx, wants)
 }
 
-func batchClient(batch func(*conn) batchFunc) *defect {
-	return &defect{client: func(c *conn) backend.Backend { return &badBatcher{c, batch(c)} }}
+func batchDefect(batch func(*simConn) batchFunc) *simDefect {
+	return &simDefect{client: func(c *simConn) backend.Backend { return &badBatcher{c, batch(c)} }}
 }
 
 // A Delay that knows no protocol hits the client's next request. That must not be its handshake.
 func TestOvertakenBatchIsNotTheHandshake(t *testing.T) {
-	d := batchClient(func(c *conn) batchFunc {
+	d := batchDefect(func(c *simConn) batchFunc {
 		connected := false
 		return func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			if !connected {
@@ -216,9 +216,9 @@ func TestOvertakenBatchIsNotTheHandshake(t *testing.T) {
 		}
 	})
 	for _, d.noTombstones = range []bool{false, true} {
-		h := simulated(*d)
+		h := simHarness(*d)
 		h.Faults.Delay = func(_ testing.TB, b backend.Backend, _ backend.Lease) func() bool { return connOf(b).DelayAfter(0) }
-		if r := record(t, h, "batch/overtaken"); r.failed != d.noTombstones || r.skipped {
+		if r := recordCase(t, h, "batch/overtaken"); r.failed != d.noTombstones || r.skipped {
 			t.Errorf("with noTombstones %v, the case failed: %v\n%s", d.noTombstones, r.failed, r)
 		}
 	}

@@ -23,19 +23,19 @@ func fnv32(text string) string {
 	return fmt.Sprint(h.Sum32())
 }
 
-var edgeFaults = []planted{
-	{fault: "keys named by FNV", id: "keys/collisions", plant: func(f *faulty) { f.keys(fnv32) }},
-	{fault: "keys named by eight digits of SHA-256", id: "keys/collisions", plant: func(f *faulty) {
-		f.keys(func(key string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(key))) })
+var edgeFaults = []plantedFault{
+	{fault: "keys named by FNV", id: "keys/collisions", plant: func(f *faultyBackend) { f.rewriteKeys(fnv32) }},
+	{fault: "keys named by eight digits of SHA-256", id: "keys/collisions", plant: func(f *faultyBackend) {
+		f.rewriteKeys(func(key string) string { return fmt.Sprintf("%.4x", sha256.Sum256([]byte(key))) })
 	}},
-	{fault: "owners stored as their FNV", id: "owners/collisions", plant: func(f *faulty) { f.owners(fnv32) }},
-	{fault: "a term in 32 bits of microseconds", id: "edge/term", plant: func(f *faulty) {
-		f.termOf(func(ttl time.Duration) time.Duration {
+	{fault: "owners stored as their FNV", id: "owners/collisions", plant: func(f *faultyBackend) { f.rewriteOwners(fnv32) }},
+	{fault: "a term in 32 bits of microseconds", id: "edge/term", plant: func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {
 			wrapped := time.Duration(uint32(ttl.Microseconds())) * time.Microsecond
 			return max(wrapped.Truncate(time.Millisecond), backend.MinTTL)
 		})
 	}},
-	{fault: "a Renew that refuses the largest term", id: "edge/term", plant: func(f *faulty) {
+	{fault: "a Renew that refuses the largest term", id: "edge/term", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, held backend.Lease) error {
 			if held.TTL == backend.MaxTTL {
 				return &backend.InvalidError{Field: "TTL", Reason: "is too long"}
@@ -43,33 +43,33 @@ var edgeFaults = []planted{
 			return f.Backend.Renew(ctx, held)
 		}
 	}},
-	{fault: "a largest term that is only claimed", id: "edge/term-beyond", layer: func(b backend.Backend) backend.Backend { return claimsLimit{b} }},
-	{fault: "a token beyond the largest", id: "edge/token", plant: func(f *faulty) {
+	{fault: "a largest term that is only claimed", id: "edge/term-beyond", layer: func(b backend.Backend) backend.Backend { return unenforcedTTLLimit{b} }},
+	{fault: "a token beyond the largest", id: "edge/token", plant: func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			if f.latest(want.Key).Token == backend.MaxToken {
+			if f.latestGrant(want.Key).Token == backend.MaxToken {
 				want.Token = backend.MaxToken + 1
 				return want, nil
 			}
 			return f.Backend.Acquire(ctx, want)
 		}
 	}},
-	{fault: "a floor that stops short of the largest token", id: "edge/token", plant: func(f *faulty) {
-		f.tokens(func(_, got backend.Lease) backend.Token { return min(got.Token, backend.MaxToken-1) })
+	{fault: "a floor that stops short of the largest token", id: "edge/token", plant: func(f *faultyBackend) {
+		f.rewriteTokens(func(_, got backend.Lease) backend.Token { return min(got.Token, backend.MaxToken-1) })
 	}},
-	{fault: "a description under a longer key", id: "edge/key", plant: func(f *faulty) {
+	{fault: "a description under a longer key", id: "edge/key", plant: func(f *faultyBackend) {
 		f.describe = func(ctx context.Context, held backend.Lease, by backend.Holder) error {
 			return errors.Join(backend.ValidateKey(held.Key+":holder"), f.Backend.Describe(ctx, held, by))
 		}
 	}},
-	{fault: "owners of eight bytes or more", id: "edge/owner", plant: func(f *faulty) {
-		f.owners(func(owner string) string { return owner[:len(owner)/8*8] })
+	{fault: "owners of eight bytes or more", id: "edge/owner", plant: func(f *faultyBackend) {
+		f.rewriteOwners(func(owner string) string { return owner[:len(owner)/8*8] })
 	}},
 }
 
-// claimsLimit is a TTLLimiter that accepts longer terms all the same.
-type claimsLimit struct{ backend.Backend }
+// unenforcedTTLLimit is a TTLLimiter that accepts longer terms all the same.
+type unenforcedTTLLimit struct{ backend.Backend }
 
-func (claimsLimit) MaxTTL() time.Duration { return time.Minute }
+func (unenforcedTTLLimit) MaxTTL() time.Duration { return time.Minute }
 
 func TestLargestTokenSparesAStoreThatOutlivesTheCase(t *testing.T) {
 	for name, view := range map[string]func(b backend.Backend, client int) backend.Backend{
@@ -79,12 +79,12 @@ func TestLargestTokenSparesAStoreThatOutlivesTheCase(t *testing.T) {
 		},
 	} {
 		var largest backend.Token
-		r := recordOf(t, func(t testing.TB) {
+		r := recordRun(t, func(t testing.TB) {
 			store := memory.New(nil)
 			clients := 0
 			suite.Check(t, suite.Harness{New: func(testing.TB) backend.Backend {
 				clients++
-				return view(oneCounter{store, &largest}, clients)
+				return view(sharedCounterBackend{store, &largest}, clients)
 			}}, "edge/token")
 		})
 		if r.failed || !strings.HasPrefix(r.String(), "not applicable") || largest > backend.MaxToken/8*7 {
@@ -93,13 +93,13 @@ func TestLargestTokenSparesAStoreThatOutlivesTheCase(t *testing.T) {
 	}
 }
 
-// oneCounter takes the tokens of all keys from one counter.
-type oneCounter struct {
+// sharedCounterBackend takes the tokens of all keys from one counter.
+type sharedCounterBackend struct {
 	backend.Backend
 	last *backend.Token
 }
 
-func (c oneCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (c sharedCounterBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	want.Token = max(want.Token, *c.last+1)
 	got, err := c.Backend.Acquire(ctx, want)
 	if err == nil {
@@ -109,7 +109,7 @@ func (c oneCounter) Acquire(ctx context.Context, want backend.Lease) (backend.Le
 }
 
 func TestLargestTokenPassesSilently(t *testing.T) {
-	if r := record(t, harness(nil), "edge/token"); r.String() != "" {
+	if r := recordCase(t, faultyHarness(nil), "edge/token"); r.String() != "" {
 		t.Error(r)
 	}
 }

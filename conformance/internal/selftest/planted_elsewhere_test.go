@@ -7,12 +7,12 @@ import (
 	"testing"
 )
 
-// elsewhere are mistakes that no backend can make alone, or none that one sees from
+// faultsTestedElsewhere are mistakes that no backend can make alone, or none that one sees from
 // outside, and the tests that notice them. The others are planted in faults.
-var elsewhere = map[string]string{
+var faultsTestedElsewhere = map[string]string{
 	"a quorum of half":                        "backend/quorum TestMajorityIsOfAllConfiguredNodes",
-	"validity computed before a raise":        "mutex TestAcquisitionThatTookLongerThanItsTermIsNone",
-	"no allowance for drift":                  "backend TestUntilAndEnded",
+	"validity computed before a raise":        "mutex TestLockFailsIfItsGrantTakesLongerThanTheTerm",
+	"no allowance for drift":                  "backend TestLeaseValidityEndsBeforeItsTerm",
 	"an owner used for two attempts":          "mutex TestOwnersAreRandomAndForOneAttempt",
 	"the token of one node":                   "backend/quorum TestTokenNeedsAMajorityOfTheConfiguredNodes",
 	"a largest token that no majority has":    "backend/quorum TestTokenIsRaisedOnAMajority",
@@ -20,15 +20,15 @@ var elsewhere = map[string]string{
 	"a late grant counted":                    "backend/quorum TestLateGrantAboveTheTokenDoesNotCount",
 	"a loss that is told late, or never":      "mutex TestHoldIsLostInTimeThoughNoServerAnswers",
 	"a cancel after Lock that ends the lease": "mutex TestCancelAfterLockChangesNothing",
-	"waiting without a rest":                  "mutex TestPolicyThatDoesNotRestIsNoBusyLoop",
-	"a restart judged by uptime alone":        "backend/redis/internal/guard TestJudgementOfWhatAServerForgot",
+	"waiting without a rest":                  "mutex TestWaitPolicyWithoutPausesCausesNoBusyLoop",
+	"a restart judged by uptime alone":        "backend/redis/internal/guard TestJudgeFindsTheRemainingQuarantine",
 	"a node that counts since it has data":    "backend/redis TestForgetfulNodeDoesNotCount",
 	"a race on a handle (with -race)":         "mutex TestManyUnlocksOfOneHoldSendOneRelease",
 	"no longest hold":                         "mutex TestMaxHoldBoundsAHoldThatIsRenewed",
 }
 
 func TestMistakesThatNoBackendShowsHaveTheirTests(t *testing.T) {
-	for fault, test := range elsewhere {
+	for fault, test := range faultsTestedElsewhere {
 		dir, name, _ := strings.Cut(test, " ")
 		files, err := filepath.Glob(filepath.Join("../../..", filepath.FromSlash(dir), "*_test.go"))
 		if err != nil {

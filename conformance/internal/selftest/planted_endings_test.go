@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// afterCancel has then called for each Wait that was cancelled.
-func (f *faulty) afterCancel(then func()) {
+// onCancelledWait has then called for each Wait that was cancelled.
+func (f *faultyBackend) onCancelledWait(then func()) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 		got, err := wait(ctx, l)
@@ -20,11 +20,11 @@ func (f *faulty) afterCancel(then func()) {
 	}
 }
 
-var endingFaults = []planted{
-	{fault: "a goroutine that stays for each cancelled Wait", id: "endings/nothing-stays", plant: func(f *faulty) {
-		f.afterCancel(func() { go time.Sleep(time.Hour) })
+var endingFaults = []plantedFault{
+	{fault: "a goroutine that stays for each cancelled Wait", id: "endings/nothing-stays", plant: func(f *faultyBackend) {
+		f.onCancelledWait(func() { go time.Sleep(time.Hour) })
 	}},
-	{fault: "a goroutine that asks on after a refusal", id: "endings/nothing-stays", plant: func(f *faulty) {
+	{fault: "a goroutine that asks on after a refusal", id: "endings/nothing-stays", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := acquire(ctx, l)
@@ -39,9 +39,9 @@ var endingFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a Close that does not wait for what it ends", id: "endings/nothing-stays", plant: func(f *faulty) {
+	{fault: "a Close that does not wait for what it ends", id: "endings/nothing-stays", plant: func(f *faultyBackend) {
 		closed := make(chan struct{})
-		f.afterCancel(func() {
+		f.onCancelledWait(func() {
 			go func() {
 				<-closed
 				time.Sleep(time.Minute)
@@ -49,12 +49,12 @@ var endingFaults = []planted{
 		})
 		f.close = func() { close(closed) }
 	}},
-	{fault: "a Close that waits for what nothing ends", id: "endings/nothing-stays", plant: func(f *faulty) {
+	{fault: "a Close that waits for what nothing ends", id: "endings/nothing-stays", plant: func(f *faultyBackend) {
 		var left sync.WaitGroup
-		f.afterCancel(func() { left.Go(func() { time.Sleep(time.Hour) }) })
+		f.onCancelledWait(func() { left.Go(func() { time.Sleep(time.Hour) }) })
 		f.close = left.Wait
 	}},
-	{fault: "a goroutine that stays for each call that got no answer", id: "endings/cut-off", defect: badClient(func(c *client) {
+	{fault: "a goroutine that stays for each call that got no answer", id: "endings/cut-off", defect: clientDefect(func(c *faultyClient) {
 		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := c.Link.Renew(ctx, l)
 			if ctx.Err() != nil {
@@ -63,7 +63,7 @@ var endingFaults = []planted{
 			return err
 		})
 	})},
-	{fault: "a Close that waits for a call that has returned", id: "endings/cut-off", defect: badClient(func(c *client) {
+	{fault: "a Close that waits for a call that has returned", id: "endings/cut-off", defect: clientDefect(func(c *faultyClient) {
 		open := 0
 		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := c.Link.Renew(ctx, l)

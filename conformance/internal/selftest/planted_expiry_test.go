@@ -18,126 +18,130 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// oneWay lets a message cross a quick network.
-func oneWay() { time.Sleep(100*time.Microsecond + rand.N(300*time.Microsecond)) }
+// networkDelay lets a message cross a quick network.
+func networkDelay() { time.Sleep(100*time.Microsecond + rand.N(300*time.Microsecond)) }
 
-// remote puts a network before the three verbs.
-func (f *faulty) remote() {
+// addLatency puts a network before the three verbs.
+func (f *faultyBackend) addLatency() {
 	acquire, renew, release := f.acquire, f.renew, f.release
 	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-		oneWay()
-		defer oneWay()
+		networkDelay()
+		defer networkDelay()
 		got, err := acquire(ctx, l)
-		return f.granted(got, err), err // so that latest knows of it before the reply has arrived
+		return f.recordGrant(got, err), err // so that latest knows of it before the reply has arrived
 	}
 	over := func(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 		return func(ctx context.Context, l backend.Lease) error {
-			oneWay()
-			defer oneWay()
+			networkDelay()
+			defer networkDelay()
 			return call(ctx, l)
 		}
 	}
 	f.renew, f.release = over(renew), over(release)
 }
 
-// readThen reads whether a lease holds its key, and returns the lease that holds the key a round trip later.
+// holderAfterRead reads whether a lease holds its key, and returns the lease that holds the key a round trip later.
 // If the first does not hold it, or nobody else has it by then, that is the same lease.
-func (f *faulty) readThen(ctx context.Context, l backend.Lease) backend.Lease {
+func (f *faultyBackend) holderAfterRead(ctx context.Context, l backend.Lease) backend.Lease {
 	seen, err := f.Backend.Inspect(ctx, l.Key)
-	if err != nil || !seen.Held || f.latest(l.Key).Owner != l.Owner {
+	if err != nil || !seen.Held || f.latestGrant(l.Key).Owner != l.Owner {
 		return l
 	}
-	oneWay()
-	oneWay()
-	if next := f.latest(l.Key); next.Owner != l.Owner {
+	networkDelay()
+	networkDelay()
+	if next := f.latestGrant(l.Key); next.Owner != l.Owner {
 		return next
 	}
 	return l
 }
 
-// inTwoSteps plants a fault, and puts the network before it.
-func inTwoSteps(fault func(*faulty)) func(*faulty) {
-	return func(f *faulty) {
+// withLatency plants a fault, and puts the network before it.
+func withLatency(fault func(*faultyBackend)) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		fault(f)
-		f.remote()
+		f.addLatency()
 	}
 }
 
-func releasesInTwoSteps(f *faulty) {
-	f.release = func(ctx context.Context, l backend.Lease) error { return f.Backend.Release(ctx, f.readThen(ctx, l)) }
+func releasesInTwoSteps(f *faultyBackend) {
+	f.release = func(ctx context.Context, l backend.Lease) error {
+		return f.Backend.Release(ctx, f.holderAfterRead(ctx, l))
+	}
 }
 
 // readersInTwoSteps returns the call with a read before it, if the lease is a reader's.
-func (f *faulty) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
+func (f *faultyBackend) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 	return func(ctx context.Context, l backend.Lease) error {
 		if l.Reader {
-			l = f.readThen(ctx, l)
+			l = f.holderAfterRead(ctx, l)
 		}
 		return call(ctx, l)
 	}
 }
 
-var expiryFaults = []planted{
-	{fault: "a Release that reads the owner and then deletes", id: "expiry/calls", plant: inTwoSteps(releasesInTwoSteps)},
-	{fault: "a Release that finds the last reader and then deletes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+var expiryFaults = []plantedFault{
+	{fault: "a Release that reads the owner and then deletes", id: "expiry/calls", plant: withLatency(releasesInTwoSteps)},
+	{fault: "a Release that finds the last reader and then deletes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.release = f.readersInTwoSteps(f.release)
 	})},
-	{fault: "a Renew that finds the reader and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a Renew that finds the reader and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.renew = f.readersInTwoSteps(f.renew)
 	})},
-	{fault: "a Renew that reads the owner and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
-		f.renew = func(ctx context.Context, l backend.Lease) error { return f.Backend.Renew(ctx, f.readThen(ctx, l)) }
+	{fault: "a Renew that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
+		f.renew = func(ctx context.Context, l backend.Lease) error {
+			return f.Backend.Renew(ctx, f.holderAfterRead(ctx, l))
+		}
 	})},
-	{fault: "a repeated Acquire that reads the owner and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a repeated Acquire that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			if f.readThen(ctx, l).Owner != l.Owner {
+			if f.holderAfterRead(ctx, l).Owner != l.Owner {
 				return l, nil
 			}
 			return f.Backend.Acquire(ctx, l)
 		}
 	})},
-	{fault: "a batch that reads the owner and then sets the expiry", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a batch that reads the owner and then sets the expiry", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.batch = batchOf(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			oneWay()
-			if f.readThen(ctx, l).Owner != l.Owner {
+			networkDelay()
+			if f.holderAfterRead(ctx, l).Owner != l.Owner {
 				return l, nil
 			}
 			return f.Backend.Acquire(ctx, l)
 		})
 	})},
-	{fault: "a Transfer that reads the owner and then writes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a Transfer that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-			oneWay()
-			return f.Backend.Transfer(ctx, f.readThen(ctx, from), to)
+			networkDelay()
+			return f.Backend.Transfer(ctx, f.holderAfterRead(ctx, from), to)
 		}
 	})},
-	{fault: "a Park that reads the owner and then writes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a Park that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.park = func(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
-			oneWay()
-			return f.Backend.Park(ctx, f.readThen(ctx, l), d, by)
+			networkDelay()
+			return f.Backend.Park(ctx, f.holderAfterRead(ctx, l), d, by)
 		}
 	})},
-	{fault: "a Revoke that reads the token and then writes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a Revoke that reads the token and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.revoke = func(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-			oneWay()
-			if l := f.latest(key); l.Token == token {
-				token = f.readThen(ctx, l).Token
+			networkDelay()
+			if l := f.latestGrant(key); l.Token == token {
+				token = f.holderAfterRead(ctx, l).Token
 			}
 			return f.Backend.Revoke(ctx, key, token)
 		}
 	})},
-	{fault: "a Describe that reads the owner and then writes", id: "expiry/calls", plant: inTwoSteps(func(f *faulty) {
+	{fault: "a Describe that reads the owner and then writes", id: "expiry/calls", plant: withLatency(func(f *faultyBackend) {
 		f.describe = func(ctx context.Context, l backend.Lease, by backend.Holder) error {
-			oneWay()
-			return f.Backend.Describe(ctx, f.readThen(ctx, l), by)
+			networkDelay()
+			return f.Backend.Describe(ctx, f.holderAfterRead(ctx, l), by)
 		}
 	})},
-	{fault: "a cleaner that does not look again", id: "expiry/retaken", plant: inTwoSteps(cleansEvery(10*time.Second, 1))},
-	{fault: "a cleaner that deletes in one batch", id: "expiry/retaken", plant: inTwoSteps(cleansEvery(10*time.Second, 1000))},
+	{fault: "a cleaner that does not look again", id: "expiry/retaken", plant: withLatency(cleansEvery(10*time.Second, 1))},
+	{fault: "a cleaner that deletes in one batch", id: "expiry/retaken", plant: withLatency(cleansEvery(10*time.Second, 1000))},
 	{fault: "a refused Acquire that arms a timer", id: "acquire/refused-term", plant: armsTimerOnRefusal},
-	{fault: "a cancelled call that keeps its connection", id: "churn/cancels", plant: func(f *faulty) {
-		f.remote()
-		pool := make(pool, 160)
+	{fault: "a cancelled call that keeps its connection", id: "churn/cancels", plant: func(f *faultyBackend) {
+		f.addLatency()
+		pool := make(connPool, 160)
 		renew, acquire := f.renew, f.acquire
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			return pool.leakOnCancel(ctx, func() error { return renew(ctx, l) })
@@ -150,10 +154,10 @@ var expiryFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a table of waiters that evicts a lease", id: "size/waits", plant: func(f *faulty) {
+	{fault: "a table of waiters that evicts a lease", id: "size/waits", plant: func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
-			if f.every(256) {
-				_ = f.Backend.Release(ctx, f.latest(l.Key))
+			if f.isNthCall(256) {
+				_ = f.Backend.Release(ctx, f.latestGrant(l.Key))
 			}
 			return f.Backend.Wait(ctx, l)
 		}
@@ -161,8 +165,8 @@ var expiryFaults = []planted{
 }
 
 // cleansEvery lists the keys whose leases have expired since its last run, and then frees them in batches of a size.
-func cleansEvery(period time.Duration, size int) func(*faulty) {
-	return func(f *faulty) {
+func cleansEvery(period time.Duration, size int) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		expired := func() (keys []string) {
 			f.mu.Lock()
 			defer f.mu.Unlock()
@@ -178,10 +182,10 @@ func cleansEvery(period time.Duration, size int) func(*faulty) {
 		cleaner.Go(func() {
 			for sleep.For(ctx, period) {
 				for batch := range slices.Chunk(expired(), size) {
-					oneWay()
-					oneWay()
+					networkDelay()
+					networkDelay()
 					for _, key := range batch {
-						_ = f.Backend.Release(ctx, f.latest(key))
+						_ = f.Backend.Release(ctx, f.latestGrant(key))
 					}
 				}
 			}
@@ -193,21 +197,21 @@ func cleansEvery(period time.Duration, size int) func(*faulty) {
 	}
 }
 
-func armsTimerOnRefusal(f *faulty) {
+func armsTimerOnRefusal(f *faultyBackend) {
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		got, err := f.Backend.Acquire(ctx, want)
 		if errors.Is(err, backend.ErrHeld) {
-			holder := f.latest(want.Key)
+			holder := f.latestGrant(want.Key)
 			time.AfterFunc(want.TTL, func() { _ = f.Backend.Release(context.Background(), holder) })
 		}
 		return got, err
 	}
 }
 
-// pool has a value for each connection that is in use.
-type pool chan struct{}
+// connPool has a value for each connection that is in use.
+type connPool chan struct{}
 
-func (p pool) use(ctx context.Context, call func() error) error {
+func (p connPool) use(ctx context.Context, call func() error) error {
 	select {
 	case p <- struct{}{}:
 	case <-ctx.Done():
@@ -218,14 +222,14 @@ func (p pool) use(ctx context.Context, call func() error) error {
 }
 
 // useFor is use for a verb, which names the key in its errors.
-func (p pool) useFor(ctx context.Context, op string, l backend.Lease, call func() error) error {
+func (p connPool) useFor(ctx context.Context, op string, l backend.Lease, call func() error) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
 	return backend.WrapError(ctx, op, l.Key, "", p.use(ctx, call))
 }
 
-func (p pool) leakOnCancel(ctx context.Context, call func() error) error {
+func (p connPool) leakOnCancel(ctx context.Context, call func() error) error {
 	select {
 	case p <- struct{}{}:
 	case <-ctx.Done():
@@ -240,8 +244,8 @@ func (p pool) leakOnCancel(ctx context.Context, call func() error) error {
 }
 
 // waitsInPool lets each Wait keep one of the connections that Renew needs.
-func waitsInPool(f *faulty) {
-	pool := make(pool, 160)
+func waitsInPool(f *faultyBackend) {
+	pool := make(connPool, 160)
 	f.renew = func(ctx context.Context, l backend.Lease) error {
 		return pool.useFor(ctx, "renew", l, func() error { return f.Backend.Renew(ctx, l) })
 	}
@@ -255,11 +259,11 @@ func waitsInPool(f *faulty) {
 }
 
 func init() {
-	guests["remote"] = harness((*faulty).remote)
-	guests["waits in its pool"] = harness(waitsInPool)
-	deaf := harness(nil)
+	guestHarnesses["remote"] = faultyHarness((*faultyBackend).addLatency)
+	guestHarnesses["waits in its pool"] = faultyHarness(waitsInPool)
+	deaf := faultyHarness(nil)
 	deaf.Faults.MoveClock = func(testing.TB, backend.Backend, time.Duration) {}
-	guests["ignores the clock"] = deaf
+	guestHarnesses["ignores the clock"] = deaf
 }
 
 // The laws have a verdict only after a whole run.
@@ -279,7 +283,7 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			out, passed := guest(t, name)
+			out, passed := runGuest(t, name)
 			for _, text := range want.says {
 				if !containsWords(out, text) {
 					t.Errorf("it does not say %q", text)
@@ -298,18 +302,18 @@ func TestReportSaysWhatWouldPass(t *testing.T) {
 }
 
 func TestReleaseInTwoStepsOnALateStoreIsFoundOrNamed(t *testing.T) {
-	h := harness(inTwoSteps(releasesInTwoSteps))
+	h := faultyHarness(withLatency(releasesInTwoSteps))
 	h.Term, h.Late = time.Second, 2*time.Second
-	if r := record(t, h, "expiry/calls"); !r.failed {
+	if r := recordCase(t, h, "expiry/calls"); !r.failed {
 		t.Errorf("it passes in virtual time\n%s", r)
 	}
 
 	// In real time the rounds run out before they have found the end of a term.
-	h = slowly(5*time.Millisecond, 10)
+	h = slowHarness(5*time.Millisecond, 10)
 	h.Term, h.Late = time.Second, 2*time.Second
 	var wouldPass string
-	r := recordOf(t, func(t testing.TB) {
-		leaveFirstYear()
+	r := recordRun(t, func(t testing.TB) {
+		simulateRealTime()
 		wouldPass = suite.Check(t, suite.WithStalls(h, func() time.Duration { return 0 }), "expiry/calls")
 	})
 	if r.failed || !strings.Contains(wouldPass, "a write in Release, Renew, ") {
@@ -317,13 +321,13 @@ func TestReleaseInTwoStepsOnALateStoreIsFoundOrNamed(t *testing.T) {
 	}
 }
 
-// breaksCircuit fails all calls for an hour once half of the last hundred have timed out.
-func breaksCircuit() backend.Backend {
+// newCircuitBreaker fails all calls for an hour once half of the last hundred have timed out.
+func newCircuitBreaker() backend.Backend {
 	var mu sync.Mutex
 	var timeouts []int // the numbers of those calls
 	var calls int
 	var openUntil time.Time
-	return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		sleep.For(ctx, time.Millisecond)
 		mu.Lock()
 		defer mu.Unlock()
@@ -342,20 +346,20 @@ func breaksCircuit() backend.Backend {
 }
 
 func TestCancelledCallsOpenNoCircuitBreaker(t *testing.T) {
-	h := suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { return breaksCircuit() }}
-	if r := record(t, h, "churn/cancels"); r.failed || r.skipped || r.wouldPass != "" {
+	h := suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { return newCircuitBreaker() }}
+	if r := recordCase(t, h, "churn/cancels"); r.failed || r.skipped || r.wouldPass != "" {
 		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
 	}
 }
 
 func TestCallsThatTakeNoTimeAreNotCancelledInFlight(t *testing.T) {
-	if r := record(t, harness(nil), "churn/cancels"); !strings.Contains(r.wouldPass, "no call was cut off in flight") {
+	if r := recordCase(t, faultyHarness(nil), "churn/cancels"); !strings.Contains(r.wouldPass, "no call was cut off in flight") {
 		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
 	}
 }
 
 func TestStoreThatSweepsLateFollowsItsClock(t *testing.T) {
-	h := simulated(defect{})
+	h := simHarness(simDefect{})
 	h.Late = 2 * time.Second
 	move := h.Faults.MoveClock
 	h.Faults.MoveClock = func(t testing.TB, b backend.Backend, by time.Duration) {
@@ -365,16 +369,16 @@ func TestStoreThatSweepsLateFollowsItsClock(t *testing.T) {
 		}
 		move(t, b, by)
 	}
-	if r := record(t, h, "clock/back"); r.failed || r.skipped || r.wouldPass != "" {
+	if r := recordCase(t, h, "clock/back"); r.failed || r.skipped || r.wouldPass != "" {
 		t.Errorf("this would pass: %q\n%s", r.wouldPass, r)
 	}
 }
 
-// slowly is a sound backend whose calls take up to latency each way, on a client with that many connections.
-func slowly(latency time.Duration, connections int) suite.Harness {
+// slowHarness is a sound backend whose calls take up to latency each way, on a client with that many connections.
+func slowHarness(latency time.Duration, connections int) suite.Harness {
 	return suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
-		pool := make(pool, connections)
-		return around(memory.New(nil), func(ctx context.Context, c backend.Call) (r backend.Reply, err error) {
+		pool := make(connPool, connections)
+		return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (r backend.Reply, err error) {
 			if c.Wait {
 				return c.Next(ctx)
 			}
@@ -391,22 +395,22 @@ func slowly(latency time.Duration, connections int) suite.Harness {
 
 func TestLoadsOnManyKeysPassSlowStores(t *testing.T) {
 	effort.Full(t, "the loads on slow stores")
-	inSeconds := harness(func(f *faulty) {
-		f.termOf(func(ttl time.Duration) time.Duration {
+	inSeconds := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration {
 			return min(time.Until(time.Now().Add(ttl).Truncate(time.Second).Add(time.Second)).Round(time.Millisecond), backend.MaxTTL)
 		})
-		f.remote()
+		f.addLatency()
 	})
 	inSeconds.Late = time.Second
 	for name, h := range map[string]suite.Harness{
-		"quick":          slowly(time.Millisecond, 10),
-		"one connection": slowly(10*time.Millisecond, 1),
-		"far":            slowly(300*time.Millisecond, 10),
+		"quick":          slowHarness(time.Millisecond, 10),
+		"one connection": slowHarness(10*time.Millisecond, 1),
+		"far":            slowHarness(300*time.Millisecond, 10),
 		"in seconds":     inSeconds,
 	} {
 		for range effort.Rounds(10) {
 			for _, id := range []string{"expiry/calls", "expiry/retaken", "churn/cancels", "size/waits"} {
-				if r := record(t, h, id); r.failed || r.skipped {
+				if r := recordCase(t, h, id); r.failed || r.skipped {
 					t.Errorf("case %s on a store that is %s:\n%s", id, name, r)
 				}
 			}

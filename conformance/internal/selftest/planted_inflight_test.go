@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-func hook(f func(context.Context, backend.Call) (backend.Reply, error)) backend.Middleware {
+func hookLayer(f func(context.Context, backend.Call) (backend.Reply, error)) backend.Middleware {
 	return backend.NewLayer(backend.Hooks{Around: f})
 }
 
@@ -25,7 +25,7 @@ func deadlineOnly(ctx context.Context) (context.Context, context.CancelFunc) {
 }
 
 func ignoresCancel(op backend.Op) backend.Middleware {
-	return hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	return hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op != op {
 			return c.Next(ctx)
 		}
@@ -37,8 +37,8 @@ func ignoresCancel(op backend.Op) backend.Middleware {
 }
 
 // reusesConnection takes the grant of a call that has ended with cause for the answer to the next.
-func reusesConnection(cause error) *defect {
-	return badClient(func(c *client) {
+func reusesConnection(cause error) *simDefect {
+	return clientDefect(func(c *faultyClient) {
 		unread := false
 		c.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, want)
@@ -52,21 +52,21 @@ func reusesConnection(cause error) *defect {
 	})
 }
 
-var inFlightFaults = []planted{
-	{fault: "a Renew that watches only its deadline", id: "late/cancel", defect: &defect{client: func(c *conn) backend.Backend {
+var inFlightFaults = []plantedFault{
+	{fault: "a Renew that watches only its deadline", id: "late/cancel", defect: &simDefect{client: func(c *simConn) backend.Backend {
 		return ignoresCancel(backend.OpRenew)(c)
 	}}},
 	{fault: "an Acquire that watches only its deadline", id: "pause/cancel", layer: ignoresCancel(backend.OpAcquire)},
 	{fault: "a Park that watches only its deadline", id: "pause/cancel", layer: ignoresCancel(backend.OpPark)},
 	{fault: "a List that watches only its deadline", id: "pause/cancel", layer: ignoresCancel(backend.OpList)},
-	{fault: "a cancel that is called an outage", id: "pause/cancel", layer: hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	{fault: "a cancel that is called an outage", id: "pause/cancel", layer: hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		reply, err := c.Next(ctx)
 		if errors.Is(err, context.Canceled) {
 			err = backend.ErrUnavailable
 		}
 		return reply, err
 	})},
-	{fault: "a retry that sleeps without its context", id: "disconnect/cancel", layer: hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	{fault: "a retry that sleeps without its context", id: "disconnect/cancel", layer: hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if reply, err := c.Next(ctx); !errors.Is(err, backend.ErrUnavailable) {
 			return reply, err
 		}
@@ -77,13 +77,13 @@ var inFlightFaults = []planted{
 	{fault: "a connection that is reused after a cancel", id: "pause/own-reply", defect: reusesConnection(context.Canceled)},
 }
 
-// breaker refuses the calls of one kind for a while after that many have failed in a row.
-func breaker(op backend.Op, failures int, pause time.Duration) backend.Middleware {
+// breakerLayer refuses the calls of one kind for a while after that many have failed in a row.
+func breakerLayer(op backend.Op, failures int, pause time.Duration) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		var mu sync.Mutex // the cases that use it make one call at a time
 		var inRow int
 		var openUntil time.Time
-		return around(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		return withAroundHook(b, func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if c.Op != op {
 				return c.Next(ctx)
 			}
@@ -105,7 +105,7 @@ func breaker(op backend.Op, failures int, pause time.Duration) backend.Middlewar
 	}
 }
 
-var marksEveryFailure = hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+var marksEveryFailure = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	reply, err := c.Next(ctx)
 	if !backend.IsDefinite(err) {
 		err = backend.Unavailable(err)
@@ -113,19 +113,19 @@ var marksEveryFailure = hook(func(ctx context.Context, c backend.Call) (backend.
 	return reply, err
 })
 
-var recoveryFaults = []planted{
-	{fault: "a breaker that never closes", id: "disconnect/recovers", layer: breaker(backend.OpAcquire, 100, backend.MaxTTL)},
-	{fault: "renewals that stop after one has failed", id: "pause/cancel", layer: breaker(backend.OpRenew, 1, backend.MaxTTL)},
+var recoveryFaults = []plantedFault{
+	{fault: "a breaker that never closes", id: "disconnect/recovers", layer: breakerLayer(backend.OpAcquire, 100, backend.MaxTTL)},
+	{fault: "renewals that stop after one has failed", id: "pause/cancel", layer: breakerLayer(backend.OpRenew, 1, backend.MaxTTL)},
 	{fault: "every failure called an outage", id: "denied/unmarked", layer: marksEveryFailure},
-	{fault: "every answer called an outage", id: "errors/kinds", plant: func(f *faulty) {
-		f.errs(func(_ string, _ backend.Lease, err error) error { return backend.Unavailable(err) })
+	{fault: "every answer called an outage", id: "errors/kinds", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(_ string, _ backend.Lease, err error) error { return backend.Unavailable(err) })
 	}},
 }
 
 func TestSoundWaysToHandleAnOutagePass(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
-		"a breaker that closes": breaker(backend.OpAcquire, 5, 2*time.Minute),
-		"retries without a pause": hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		"a breaker that closes": breakerLayer(backend.OpAcquire, 5, 2*time.Minute),
+		"retries without a pause": hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			for {
 				if reply, err := c.Next(ctx); !errors.Is(err, backend.ErrUnavailable) {
 					return reply, err
@@ -134,7 +134,7 @@ func TestSoundWaysToHandleAnOutagePass(t *testing.T) {
 		}),
 	} {
 		for _, id := range []string{"disconnect/recovers", "disconnect/cancel", "pause/cancel", "denied/unmarked"} {
-			if r := record(t, suite.LayerHarness(layer), id); r.failed || r.skipped {
+			if r := recordCase(t, suite.LayerHarness(layer), id); r.failed || r.skipped {
 				t.Errorf("%s: case %s did not hold\n%s", name, id, r)
 			}
 		}

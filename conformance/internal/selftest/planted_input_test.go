@@ -9,91 +9,91 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var inputFaults = []planted{
-	{fault: "any key taken", id: "input/key", plant: func(f *faulty) {
-		f.keys(func(key string) string {
+var inputFaults = []plantedFault{
+	{fault: "any key taken", id: "input/key", plant: func(f *faultyBackend) {
+		f.rewriteKeys(func(key string) string {
 			if backend.ValidateKey(key) != nil {
 				return "some key"
 			}
 			return key
 		})
 	}},
-	{fault: "no owner taken for one", id: "input/owner", plant: func(f *faulty) {
-		f.owners(func(owner string) string {
+	{fault: "no owner taken for one", id: "input/owner", plant: func(f *faultyBackend) {
+		f.rewriteOwners(func(owner string) string {
 			if owner == "" {
 				return "nobody"
 			}
 			return owner
 		})
 	}},
-	{fault: "no term taken for no end", id: "input/ttl", plant: func(f *faulty) {
-		f.all(func(l backend.Lease) backend.Lease {
+	{fault: "no term taken for no end", id: "input/ttl", plant: func(f *faultyBackend) {
+		f.rewriteLeases(func(l backend.Lease) backend.Lease {
 			if l.TTL <= 0 {
 				l.TTL = backend.MaxTTL
 			}
 			return l
 		})
 	}},
-	{fault: "a term rounded to milliseconds", id: "input/ttl", plant: func(f *faulty) {
-		f.all(func(l backend.Lease) backend.Lease {
+	{fault: "a term rounded to milliseconds", id: "input/ttl", plant: func(f *faultyBackend) {
+		f.rewriteLeases(func(l backend.Lease) backend.Lease {
 			l.TTL = l.TTL.Truncate(time.Millisecond)
 			return l
 		})
 	}},
-	{fault: "bad input taken for contention", id: "input/ttl", plant: func(f *faulty) {
-		f.errs(func(op string, l backend.Lease, err error) error {
+	{fault: "bad input taken for contention", id: "input/ttl", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(op string, l backend.Lease, err error) error {
 			if isInvalid(err) {
 				return &backend.Error{Op: op, Key: l.Key, Err: errors.Join(backend.ErrHeld, err)}
 			}
 			return err
 		})
 	}},
-	{fault: "a negative token taken for none", id: "input/token", plant: func(f *faulty) {
-		f.all(func(l backend.Lease) backend.Lease {
+	{fault: "a negative token taken for none", id: "input/token", plant: func(f *faultyBackend) {
+		f.rewriteLeases(func(l backend.Lease) backend.Lease {
 			l.Token = max(l.Token, 0)
 			return l
 		})
 	}},
-	{fault: "a token too large cut down", id: "input/token", plant: func(f *faulty) {
-		f.all(func(l backend.Lease) backend.Lease {
+	{fault: "a token too large cut down", id: "input/token", plant: func(f *faultyBackend) {
+		f.rewriteLeases(func(l backend.Lease) backend.Lease {
 			l.Token = min(l.Token, backend.MaxToken)
 			return l
 		})
 	}},
-	{fault: "every failure called already taken", id: "errors/kinds", plant: func(f *faulty) {
-		f.errs(func(op string, l backend.Lease, err error) error {
+	{fault: "every failure called already taken", id: "errors/kinds", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(op string, l backend.Lease, err error) error {
 			if errors.Is(err, backend.ErrLost) {
 				return &backend.Error{Op: op, Key: l.Key, Err: backend.ErrHeld}
 			}
 			return err
 		})
 	}},
-	{fault: "the context's error hidden", id: "errors/kinds", plant: func(f *faulty) {
-		f.errs(func(op string, l backend.Lease, err error) error {
+	{fault: "the context's error hidden", id: "errors/kinds", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(op string, l backend.Lease, err error) error {
 			if errors.Is(err, context.DeadlineExceeded) {
 				return &backend.Error{Op: op, Key: l.Key, Err: errors.New("i/o timeout")}
 			}
 			return err
 		})
 	}},
-	{fault: "an error taken for contention", id: "errors/kinds", plant: func(f *faulty) {
-		f.errs(func(op string, l backend.Lease, err error) error {
+	{fault: "an error taken for contention", id: "errors/kinds", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(op string, l backend.Lease, err error) error {
 			if errors.Is(err, context.Canceled) {
 				return &backend.Error{Op: op, Key: l.Key, Err: backend.ErrHeld}
 			}
 			return err
 		})
 	}},
-	{fault: "the owner in the error", id: "errors/text", plant: func(f *faulty) {
-		f.errs(func(_ string, l backend.Lease, err error) error {
+	{fault: "the owner in the error", id: "errors/text", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(_ string, l backend.Lease, err error) error {
 			if err != nil {
 				err = fmt.Errorf("for %s: %w", l.Owner, err)
 			}
 			return err
 		})
 	}},
-	{fault: "no key in the error", id: "errors/text", plant: func(f *faulty) {
-		f.errs(func(_ string, _ backend.Lease, err error) error {
+	{fault: "no key in the error", id: "errors/text", plant: func(f *faultyBackend) {
+		f.rewriteErrors(func(_ string, _ backend.Lease, err error) error {
 			if errors.Is(err, backend.ErrHeld) {
 				return backend.ErrHeld
 			}
@@ -102,14 +102,14 @@ var inputFaults = []planted{
 	}},
 }
 
-var cancelFaults = []planted{
-	{fault: "an expiry that a second request sets", id: "cancel/abandoned", plant: func(f *faulty) {
+var cancelFaults = []plantedFault{
+	{fault: "an expiry that a second request sets", id: "cancel/abandoned", plant: func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			oneWay()
+			networkDelay()
 			if ctx.Err() != nil {
 				return backend.Lease{}, ctx.Err()
 			}
-			oneWay()
+			networkDelay()
 			if ctx.Err() != nil { // between the two requests
 				want.TTL = backend.MaxTTL
 			}
@@ -117,11 +117,11 @@ var cancelFaults = []planted{
 			return got, errors.Join(err, ctx.Err())
 		}
 	}},
-	{fault: "a context that nobody looks at", id: "cancel/dead-context", plant: func(f *faulty) {
+	{fault: "a context that nobody looks at", id: "cancel/dead-context", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error { return renew(context.WithoutCancel(ctx), l) }
 	}},
-	{fault: "a grant kept after the cancel", id: "cancel/undone", plant: func(f *faulty) {
+	{fault: "a grant kept after the cancel", id: "cancel/undone", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := acquire(context.WithoutCancel(ctx), want)
@@ -130,9 +130,9 @@ var cancelFaults = []planted{
 			}
 			return got, err
 		}
-		skipUnknown(f)
+		ignoresTokenlessRelease(f)
 	}},
-	{fault: "a Renew that ends the lease when cancelled", id: "cancel/renew", plant: func(f *faulty) {
+	{fault: "a Renew that ends the lease when cancelled", id: "cancel/renew", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			if ctx.Err() != nil {
@@ -141,7 +141,7 @@ var cancelFaults = []planted{
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a failed Release that forgets its lease", id: "cancel/release", plant: func(f *faulty) {
+	{fault: "a failed Release that forgets its lease", id: "cancel/release", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			if f.seen[l.Owner] > 0 {
@@ -151,7 +151,7 @@ var cancelFaults = []planted{
 			return release(ctx, l)
 		}
 	}},
-	{fault: "a Release that overtakes its Acquire", id: "cancel/race", plant: func(f *faulty) {
+	{fault: "a Release that overtakes its Acquire", id: "cancel/race", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			done := make(chan error, 1)

@@ -17,7 +17,7 @@ import (
 )
 
 // renewsInTwoSteps makes Renew take a moment, and returns whether one is between its steps.
-func (f *faulty) renewsInTwoSteps() (between func() bool) {
+func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	var renewing atomic.Int32
 	f.renew = func(ctx context.Context, held backend.Lease) error {
 		err := f.Backend.Renew(ctx, held)
@@ -31,8 +31,8 @@ func (f *faulty) renewsInTwoSteps() (between func() bool) {
 	return func() bool { return renewing.Load() > 0 }
 }
 
-// afterKeys calls full with the first grant of the oldest key, for each new key after the first n.
-func (f *faulty) afterKeys(n int, full func(ctx context.Context, oldest backend.Lease)) {
+// evictBeyond calls full with the first grant of the oldest key, for each new key after the first n.
+func (f *faultyBackend) evictBeyond(n int, full func(ctx context.Context, oldest backend.Lease)) {
 	var mu sync.Mutex
 	var order []backend.Lease
 	known := make(map[string]bool)
@@ -53,8 +53,8 @@ func (f *faulty) afterKeys(n int, full func(ctx context.Context, oldest backend.
 	}
 }
 
-var loadFaults = []planted{
-	{fault: "a Renew that deletes the key and sets it again", id: "busy/refusals", plant: func(f *faulty) {
+var loadFaults = []plantedFault{
+	{fault: "a Renew that deletes the key and sets it again", id: "busy/refusals", plant: func(f *faultyBackend) {
 		between := f.renewsInTwoSteps()
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := f.Backend.Acquire(ctx, want)
@@ -64,7 +64,7 @@ var loadFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a Release that finds no key during a Renew", id: "busy/refusals", plant: func(f *faulty) {
+	{fault: "a Release that finds no key during a Renew", id: "busy/refusals", plant: func(f *faultyBackend) {
 		between := f.renewsInTwoSteps()
 		f.release = func(ctx context.Context, held backend.Lease) error {
 			if err := f.Backend.Release(ctx, held); !between() {
@@ -73,25 +73,25 @@ var loadFaults = []planted{
 			return nil
 		}
 	}},
-	{fault: "an Inspect that sees half a description", id: "busy/inspect", plant: func(f *faulty) {
+	{fault: "an Inspect that sees half a description", id: "busy/inspect", plant: func(f *faultyBackend) {
 		f.describe = func(ctx context.Context, held backend.Lease, by backend.Holder) error {
 			_ = f.Backend.Describe(ctx, held, backend.Holder{Host: by.Host})
 			time.Sleep(time.Millisecond)
 			return f.Backend.Describe(ctx, held, by)
 		}
 	}},
-	{fault: "a List that misses a key during its Renew", id: "busy/list", plant: func(f *faulty) {
+	{fault: "a List that misses a key during its Renew", id: "busy/list", plant: func(f *faultyBackend) {
 		between := f.renewsInTwoSteps()
 		f.list = func(ctx context.Context, prefix string) ([]backend.Listing, error) {
 			all, err := f.Backend.List(ctx, prefix)
 			return slices.DeleteFunc(all, func(l backend.Listing) bool { return l.Key == prefix && between() }), err
 		}
 	}},
-	{fault: "a counter of 11 bits", id: "churn/holds", plant: func(f *faulty) {
+	{fault: "a counter of 11 bits", id: "churn/holds", plant: func(f *faultyBackend) {
 		var counter atomic.Int64
-		f.tokens(func(_, _ backend.Lease) backend.Token { return backend.Token(counter.Add(1)%2048 + 1) })
+		f.rewriteTokens(func(_, _ backend.Lease) backend.Token { return backend.Token(counter.Add(1)%2048 + 1) })
 	}},
-	{fault: "a record that grows with each hold", id: "churn/holds", plant: func(f *faulty) {
+	{fault: "a record that grows with each hold", id: "churn/holds", plant: func(f *faultyBackend) {
 		var releases atomic.Int64
 		f.release = func(ctx context.Context, held backend.Lease) error {
 			if releases.Add(1) > 2000 {
@@ -100,35 +100,35 @@ var loadFaults = []planted{
 			return f.Backend.Release(ctx, held)
 		}
 	}},
-	{fault: "a compaction that loses the lease", id: "churn/renewals", plant: func(f *faulty) {
+	{fault: "a compaction that loses the lease", id: "churn/renewals", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, held backend.Lease) error {
-			if f.every(4096) {
+			if f.isNthCall(4096) {
 				return f.Backend.Release(ctx, held)
 			}
 			return f.Backend.Renew(ctx, held)
 		}
 	}},
-	{fault: "a cache that evicts held keys", id: "size/keys", plant: func(f *faulty) {
-		f.afterKeys(5000, func(ctx context.Context, oldest backend.Lease) { _ = f.Backend.Release(ctx, oldest) })
+	{fault: "a cache that evicts held keys", id: "size/keys", plant: func(f *faultyBackend) {
+		f.evictBeyond(5000, func(ctx context.Context, oldest backend.Lease) { _ = f.Backend.Release(ctx, oldest) })
 	}},
-	{fault: "a cache that evicts the tokens of free keys", id: "size/keys", plant: func(f *faulty) {
+	{fault: "a cache that evicts the tokens of free keys", id: "size/keys", plant: func(f *faultyBackend) {
 		var evicted sync.Map
-		f.afterKeys(1000, func(_ context.Context, oldest backend.Lease) { evicted.Store(oldest.Key, true) })
-		f.tokens(func(_, got backend.Lease) backend.Token {
+		f.evictBeyond(1000, func(_ context.Context, oldest backend.Lease) { evicted.Store(oldest.Key, true) })
+		f.rewriteTokens(func(_, got backend.Lease) backend.Token {
 			if _, gone := evicted.Load(got.Key); gone {
 				return 1
 			}
 			return got.Token
 		})
 	}},
-	{fault: "a table of 65,536 locks", id: "size/keys", plant: func(f *faulty) {
-		f.keys(func(key string) string { return fmt.Sprint(uint16(crc32.ChecksumIEEE([]byte(key + key)))) })
+	{fault: "a table of 65,536 locks", id: "size/keys", plant: func(f *faultyBackend) {
+		f.rewriteKeys(func(key string) string { return fmt.Sprint(uint16(crc32.ChecksumIEEE([]byte(key + key)))) })
 	}},
 }
 
-// roomFor refuses new leases with err while n are held, and counts those that are.
-func roomFor(n int64, err error, held *atomic.Int64) func(*faulty) {
-	return func(f *faulty) {
+// limitsLeases refuses new leases with err while n are held, and counts those that are.
+func limitsLeases(n int64, err error, held *atomic.Int64) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		var holders sync.Map
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if held.Load() >= n {
@@ -153,16 +153,16 @@ func roomFor(n int64, err error, held *atomic.Int64) func(*faulty) {
 func TestStoreMayHaveALimitAndKeepsNoKeyOfTheLoad(t *testing.T) {
 	for _, limit := range []error{backend.ErrFull, backend.ErrUnavailable, errors.New("too many locks"), &backend.InvalidError{Field: "Key"}} {
 		var held atomic.Int64
-		r := record(t, harness(roomFor(300, limit, &held)), "size/keys")
+		r := recordCase(t, faultyHarness(limitsLeases(300, limit, &held)), "size/keys")
 		if r.failed || r.skipped || !strings.Contains(r.String(), "the load ended early") || held.Load() != 0 {
 			t.Errorf("a store that answers %q beyond its limit has %d keys left:\n%s", limit, held.Load(), r)
 		}
 	}
 }
 
-// rowsFor refuses every new key after the first n, like a store that keeps the row of a free key.
-func rowsFor(n int) func(*faulty) {
-	return func(f *faulty) {
+// limitsRows refuses every new key after the first n, like a store that keeps the row of a free key.
+func limitsRows(n int) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		var mu sync.Mutex
 		rows := make(map[string]bool)
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -179,16 +179,16 @@ func rowsFor(n int) func(*faulty) {
 
 func TestStoreThatStaysFullPasses(t *testing.T) {
 	for _, id := range []string{"churn/cancels", "size/waits"} {
-		if r := record(t, harness(rowsFor(100)), id); r.failed || r.skipped {
+		if r := recordCase(t, faultyHarness(limitsRows(100)), id); r.failed || r.skipped {
 			t.Errorf("case %s:\n%s", id, r)
 		}
 	}
 
 	var store backend.Backend // of both cases
-	h := harness(nil)
+	h := faultyHarness(nil)
 	h.New = func(testing.TB) backend.Backend { return store }
-	r := recordOf(t, func(t testing.TB) {
-		store = plant(rowsFor(256))
+	r := recordRun(t, func(t testing.TB) {
+		store = newFaultyBackend(limitsRows(256))
 		for _, id := range suite.IDs() {
 			if strings.HasPrefix(id, "size/") {
 				suite.Check(t, h, id)
@@ -201,10 +201,10 @@ func TestStoreThatStaysFullPasses(t *testing.T) {
 }
 
 func TestThrottledStorePasses(t *testing.T) {
-	throttles := func(f *faulty) {
+	throttles := func(f *faultyBackend) {
 		var pausedUntil atomic.Int64
 		throttle := func() error {
-			if f.every(200) {
+			if f.isNthCall(200) {
 				pausedUntil.Store(time.Now().Add(time.Second).UnixNano())
 			}
 			if time.Now().UnixNano() < pausedUntil.Load() {
@@ -226,7 +226,7 @@ func TestThrottledStorePasses(t *testing.T) {
 		}
 	}
 	for _, id := range []string{"busy/refusals", "busy/inspect", "busy/list", "churn/holds", "churn/renewals", "size/keys"} {
-		if r := record(t, harness(throttles), id); r.failed || r.skipped || !strings.Contains(r.String(), "the load ended early") {
+		if r := recordCase(t, faultyHarness(throttles), id); r.failed || r.skipped || !strings.Contains(r.String(), "the load ended early") {
 			t.Errorf("case %s:\n%s", id, r)
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// capped stores at most a term of limit, and says that it has granted all.
-func capped(limit time.Duration, grant backendtest.Grant) backendtest.Grant {
+// withTTLCap stores at most a term of limit, and says that it has granted all.
+func withTTLCap(limit time.Duration, grant backendtest.Grant) backendtest.Grant {
 	return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		asked := want.TTL
 		want.TTL = min(asked, limit)
@@ -22,47 +22,47 @@ func capped(limit time.Duration, grant backendtest.Grant) backendtest.Grant {
 	}
 }
 
-var longTermFaults = []planted{
-	{fault: "leases that end after 2 s", id: "term/default", plant: func(f *faulty) { f.acquire = capped(2*time.Second, f.acquire) }},
-	{fault: "a Wait that grants 2 s", id: "term/default", plant: func(f *faulty) { f.wait = capped(2*time.Second, f.wait) }},
-	{fault: "a batch that grants 2 s", id: "term/default", plant: func(f *faulty) { f.batch = batchOf(capped(2*time.Second, f.acquire)) }},
-	{fault: "a Renew that grants 2 s", id: "term/default", plant: func(f *faulty) {
+var longTermFaults = []plantedFault{
+	{fault: "leases that end after 2 s", id: "term/default", plant: func(f *faultyBackend) { f.acquire = withTTLCap(2*time.Second, f.acquire) }},
+	{fault: "a Wait that grants 2 s", id: "term/default", plant: func(f *faultyBackend) { f.wait = withTTLCap(2*time.Second, f.wait) }},
+	{fault: "a batch that grants 2 s", id: "term/default", plant: func(f *faultyBackend) { f.batch = batchOf(withTTLCap(2*time.Second, f.acquire)) }},
+	{fault: "a Renew that grants 2 s", id: "term/default", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, held backend.Lease) error {
 			held.TTL = min(held.TTL, 2*time.Second)
 			return f.Backend.Renew(ctx, held)
 		}
 	}},
-	{fault: "a Transfer that grants 2 s", id: "term/default", plant: func(f *faulty) {
+	{fault: "a Transfer that grants 2 s", id: "term/default", plant: func(f *faultyBackend) {
 		f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
-			return capped(2*time.Second, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
+			return withTTLCap(2*time.Second, func(ctx context.Context, to backend.Lease) (backend.Lease, error) {
 				return f.Backend.Transfer(ctx, from, to)
 			})(ctx, to)
 		}
 	}},
-	{fault: "readers that end after 2 s", id: "term/default", plant: func(f *faulty) {
+	{fault: "readers that end after 2 s", id: "term/default", plant: func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if want.Reader {
-				return capped(2*time.Second, f.Backend.Acquire)(ctx, want)
+				return withTTLCap(2*time.Second, f.Backend.Acquire)(ctx, want)
 			}
 			return f.Backend.Acquire(ctx, want)
 		}
 	}},
-	{fault: "leases that end after 23 hours", id: "longest/term", plant: func(f *faulty) { f.acquire = capped(23*time.Hour, f.acquire) }},
-	{fault: "rows that expire after an hour", id: "longest/term", defect: &defect{rowLife: time.Hour}},
-	{fault: "parks that end after 30 days", id: "longest/park", plant: func(f *faulty) {
+	{fault: "leases that end after 23 hours", id: "longest/term", plant: func(f *faultyBackend) { f.acquire = withTTLCap(23*time.Hour, f.acquire) }},
+	{fault: "rows that expire after an hour", id: "longest/term", defect: &simDefect{rowLife: time.Hour}},
+	{fault: "parks that end after 30 days", id: "longest/park", plant: func(f *faultyBackend) {
 		f.park = func(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 			return f.Backend.Park(ctx, held, min(d, 30*24*time.Hour), by)
 		}
 	}},
-	{fault: "a janitor that drops holds after 60 days", id: "longest/hold", plant: func(f *faulty) {
+	{fault: "a janitor that drops holds after 60 days", id: "longest/hold", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, held backend.Lease) error {
-			if time.Since(f.latest(held.Key).Start) > 60*24*time.Hour {
+			if time.Since(f.latestGrant(held.Key).Start) > 60*24*time.Hour {
 				_ = f.Backend.Release(ctx, held)
 			}
 			return f.Backend.Renew(ctx, held)
 		}
 	}},
-	{fault: "a counter that expires after a week", id: "longest/idle", defect: &defect{rowLife: 7 * 24 * time.Hour, countsFromOne: true}},
+	{fault: "a counter that expires after a week", id: "longest/idle", defect: &simDefect{rowLife: 7 * 24 * time.Hour, tokensFromOne: true}},
 }
 
 func TestLongTermsPassByTheStoresClock(t *testing.T) {
@@ -76,8 +76,8 @@ func TestLongTermsPassByTheStoresClock(t *testing.T) {
 		"no fault":       {suite.Harness{New: newMemory}, "not checked: set Faults.MoveClock"},
 	} {
 		for _, id := range []string{"longest/term", "longest/park", "longest/hold"} {
-			r := recordOf(t, func(t testing.TB) {
-				leaveFirstYear()
+			r := recordRun(t, func(t testing.TB) {
+				simulateRealTime()
 				suite.Check(t, suite.WithStalls(c.h, func() time.Duration { return 0 }), id)
 			})
 			held := !r.failed && !r.skipped
@@ -89,8 +89,8 @@ func TestLongTermsPassByTheStoresClock(t *testing.T) {
 }
 
 func TestARecordMustNotExpireByItsAge(t *testing.T) {
-	for name, begin := range map[string]func(){"virtual time": func() {}, "MoveClock": leaveFirstYear} {
-		r := recordOf(t, func(t testing.TB) {
+	for name, begin := range map[string]func(){"virtual time": func() {}, "MoveClock": simulateRealTime} {
+		r := recordRun(t, func(t testing.TB) {
 			begin()
 			suite.Check(t, suite.WithStalls(casHarness("drops records at 30 days"), func() time.Duration { return 0 }), "longest/hold")
 		})
@@ -100,5 +100,5 @@ func TestARecordMustNotExpireByItsAge(t *testing.T) {
 	}
 }
 
-// leaveFirstYear makes the suite take the time of a bubble for real.
-func leaveFirstYear() { time.Sleep(400 * 24 * time.Hour) }
+// simulateRealTime makes the suite take the time of a bubble for real.
+func simulateRealTime() { time.Sleep(400 * 24 * time.Hour) }

@@ -18,33 +18,33 @@ import (
 const modelCase = "model/leases"
 
 // skipsEarlyRenewals writes nothing while more than half of the term is left.
-func skipsEarlyRenewals(f *faulty) {
+func skipsEarlyRenewals(f *faultyBackend) {
 	f.renew = func(ctx context.Context, held backend.Lease) error {
 		seen, err := f.Backend.Inspect(ctx, held.Key)
 		early := err == nil && !seen.Revoked && seen.Token == held.Token && seen.Left > held.TTL/2 && seen.Left < held.TTL
-		if early && !held.Reader && f.latest(held.Key).Owner == held.Owner {
+		if early && !held.Reader && f.latestGrant(held.Key).Owner == held.Owner {
 			return nil
 		}
 		return f.Backend.Renew(ctx, held)
 	}
 }
 
-var modelFaults = []planted{
+var modelFaults = []plantedFault{
 	{fault: "a Renew that skips early writes", id: modelCase, plant: skipsEarlyRenewals},
-	{fault: "a refusal with the holder's secret", id: modelCase, plant: func(f *faulty) {
-		f.refused(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
-			return backend.Lease{Key: want.Key, Owner: f.latest(want.Key).Owner}, err
+	{fault: "a refusal with the holder's secret", id: modelCase, plant: func(f *faultyBackend) {
+		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
+			return backend.Lease{Key: want.Key, Owner: f.latestGrant(want.Key).Owner}, err
 		})
 	}},
-	{fault: "a receipt that is begun only for a free key", id: modelCase, plant: func(f *faulty) {
+	{fault: "a receipt that is begun only for a free key", id: modelCase, plant: func(f *faultyBackend) {
 		f.release = func(ctx context.Context, held backend.Lease) error {
 			if seen, _ := f.Backend.Inspect(ctx, held.Key); seen.Held {
-				ctx = valueless{ctx}
+				ctx = valuelessContext{ctx}
 			}
 			return f.Backend.Release(ctx, held)
 		}
 	}},
-	{fault: "a lease that ends with the context of its Acquire", id: modelCase, plant: func(f *faulty) {
+	{fault: "a lease that ends with the context of its Acquire", id: modelCase, plant: func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := f.Backend.Acquire(ctx, want)
 			if err == nil {
@@ -53,15 +53,15 @@ var modelFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "one error value for all refusals of a key", id: modelCase, plant: func(f *faulty) {
+	{fault: "one error value for all refusals of a key", id: modelCase, plant: func(f *faultyBackend) {
 		var byKey sync.Map
-		f.refused(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
+		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
 			shared, _ := byKey.LoadOrStore(want.Key, new(backend.Error))
 			*shared.(*backend.Error) = backend.Error{Op: "acquire", Key: want.Key, Node: time.Now().String(), Err: backend.ErrHeld}
 			return backend.Lease{}, shared.(*backend.Error)
 		})
 	}},
-	{fault: "a batch that writes to the caller's leases", id: modelCase, plant: func(f *faulty) {
+	{fault: "a batch that writes to the caller's leases", id: modelCase, plant: func(f *faultyBackend) {
 		batch := f.batch
 		f.batch = func(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 			defer func() { wants[0].Token++ }()
@@ -72,9 +72,9 @@ var modelFaults = []planted{
 
 func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
 	for seed := range uint64(effort.Rounds(20)) {
-		h := harness(skipsEarlyRenewals)
+		h := faultyHarness(skipsEarlyRenewals)
 		h.Seed = seed + 1
-		out := record(t, h, modelCase).String()
+		out := recordCase(t, h, modelCase).String()
 		calls := regexp.MustCompile(`(?m)^ +\d+\. at `).FindAllString(out, -1)
 		renews := strings.Contains(out, "Renew by") && strings.Contains(out, "part of law 1, exclusion")
 		if len(calls) < 3 || len(calls) > 5 || !renews {
@@ -87,30 +87,30 @@ func TestAFailedSequenceIsShrunkToAFewCalls(t *testing.T) {
 func TestTheModelAllowsWhatTheContractAllows(t *testing.T) {
 	effort.Full(t, "the model on unusual backends")
 	const fixed = 700 * time.Millisecond
-	stalling := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	stalling := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		pause := func() { time.Sleep(time.Duration(rand.N(5)/4) * rand.N(2*time.Second)) }
 		pause()
 		defer pause()
 		return c.Next(ctx)
 	})
-	stalls := harness(nil)
+	stalls := faultyHarness(nil)
 	stalls.New = func(t testing.TB) backend.Backend { return stalling(newMemory(t)) }
-	late := harness(func(f *faulty) {
-		f.termOf(func(ttl time.Duration) time.Duration { return ttl + ttl/4 + 5*time.Second })
+	late := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + ttl/4 + 5*time.Second })
 	})
 	late.Late = 5 * time.Second
-	clockless := twoSteps(flaw{clockless: true, poll: 20 * time.Millisecond})
+	clockless := twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond})
 	clockless.ObservedExpiry = true
 	for name, h := range map[string]suite.Harness{
 		"stalls before and after calls": stalls,
 		"frees keys late":               late,
 		"has no tokens":                 {Around: stalls.Around, New: newUnfenced, Unfenced: true},
 		"has no clock":                  clockless,
-		"takes only short terms":        {Around: stalls.Around, New: newModest},
+		"takes only short terms":        {Around: stalls.Around, New: newShortTTLBackend},
 		"is a cas store":                casHarness(""),
 		"is a cas store without clock":  withObservedExpiry(casHarness("has no clock")),
-		"grants shorter, fixed terms": harness(func(f *faulty) {
-			f.asked(func(want backend.Lease) backend.Lease {
+		"grants shorter, fixed terms": faultyHarness(func(f *faultyBackend) {
+			f.rewriteAcquires(func(want backend.Lease) backend.Lease {
 				want.TTL = min(want.TTL, fixed)
 				return want
 			}, func(_, got backend.Lease) backend.Lease { return got })
@@ -128,7 +128,7 @@ func TestTheModelAllowsWhatTheContractAllows(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for range effort.Rounds(10) {
-				if r := record(t, h, modelCase); r.failed || r.skipped {
+				if r := recordCase(t, h, modelCase); r.failed || r.skipped {
 					t.Fatal(r)
 				}
 			}
@@ -143,7 +143,7 @@ func withObservedExpiry(h suite.Harness) suite.Harness {
 
 func TestTheModelsAllowAFullStore(t *testing.T) {
 	for _, id := range []string{modelCase, "store/model"} {
-		r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness("has room for 20 records"), id) })
+		r := recordRun(t, func(t testing.TB) { suite.Check(t, casHarness("has room for 20 records"), id) })
 		if r.failed || r.skipped {
 			t.Errorf("case %s:\n%s", id, r)
 		}
@@ -151,21 +151,21 @@ func TestTheModelsAllowAFullStore(t *testing.T) {
 }
 
 func TestALongTermMayEndAnyTimeLate(t *testing.T) {
-	h := harness(func(f *faulty) {
-		f.termOf(func(ttl time.Duration) time.Duration { return 10 * ttl })
+	h := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return 10 * ttl })
 	})
-	if r := record(t, h, modelCase); r.failed || r.skipped {
+	if r := recordCase(t, h, modelCase); r.failed || r.skipped {
 		t.Error(r)
 	}
 }
 
-func TestAFaultOfALateKeyNamesLate(t *testing.T) {
-	h := harness(func(f *faulty) {
-		f.termOf(func(ttl time.Duration) time.Duration { return ttl + time.Minute })
+func TestLateExpiryFailureSuggestsHarnessLate(t *testing.T) {
+	h := faultyHarness(func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(ttl time.Duration) time.Duration { return ttl + time.Minute })
 	})
 	for seed := range uint64(effort.Rounds(10)) {
 		h.Seed = seed + 1
-		if r := record(t, h, modelCase); !r.failed || !strings.Contains(r.String(), "Harness.Late") {
+		if r := recordCase(t, h, modelCase); !r.failed || !strings.Contains(r.String(), "Harness.Late") {
 			t.Errorf("seed %d:\n%s", h.Seed, r)
 		}
 	}

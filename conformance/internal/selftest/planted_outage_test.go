@@ -10,36 +10,36 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
-// client is a client of a store that is not as it should be.
-type client struct {
+// faultyClient is a client of a store that is not as it should be.
+type faultyClient struct {
 	*backendtest.Double // in front of the conn
-	*conn
+	*simConn
 	close func()
 }
 
-// badClient is the defect of a client.
-func badClient(spoil func(*client)) *defect {
-	return &defect{client: func(c *conn) backend.Backend {
-		bad := &client{Double: backendtest.New(c), conn: c}
+// clientDefect is the defect of a client.
+func clientDefect(spoil func(*faultyClient)) *simDefect {
+	return &simDefect{client: func(c *simConn) backend.Backend {
+		bad := &faultyClient{Double: backendtest.New(c), simConn: c}
 		spoil(bad)
 		return bad
 	}}
 }
 
-var lostFaults = []planted{
-	{fault: "its own value taken for another's", id: "lost/acquire", defect: &defect{ownIsAnothers: true}},
-	{fault: "a silent Renew taken for a loss", id: "lost/renew", defect: badClient(func(c *client) {
+var lostFaults = []plantedFault{
+	{fault: "its own value taken for another's", id: "lost/acquire", defect: &simDefect{refusesRepeat: true}},
+	{fault: "a silent Renew taken for a loss", id: "lost/renew", defect: clientDefect(func(c *faultyClient) {
 		lostBefore := make(map[string]bool)
 		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			err := c.Link.Renew(ctx, l)
 			if lostBefore[l.Owner] = lostBefore[l.Owner] || errors.Is(err, faultlink.ErrReply); lostBefore[l.Owner] {
-				return lost("renew", l)
+				return lostError("renew", l)
 			}
 			return err
 		})
 	})},
-	{fault: "a repeated Release taken for a loss", id: "lost/release", defect: &defect{freeIsLost: true}},
-	{fault: "no answer counted as a grant", id: "lost/refusal", defect: badClient(func(c *client) {
+	{fault: "a repeated Release taken for a loss", id: "lost/release", defect: &simDefect{freeIsLost: true}},
+	{fault: "no answer counted as a grant", id: "lost/refusal", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if errors.Is(err, faultlink.ErrReply) {
@@ -49,7 +49,7 @@ var lostFaults = []planted{
 			return got, err
 		})
 	})},
-	{fault: "no answer counted as contention", id: "lost/acquire", defect: badClient(func(c *client) {
+	{fault: "no answer counted as contention", id: "lost/acquire", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if errors.Is(err, faultlink.ErrReply) {
@@ -58,7 +58,7 @@ var lostFaults = []planted{
 			return got, err
 		})
 	})},
-	{fault: "a Release only where a grant was told", id: "lost/undone", defect: badClient(func(c *client) {
+	{fault: "a Release only where a grant was told", id: "lost/undone", defect: clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			if l.Token == 0 {
 				return nil
@@ -66,7 +66,7 @@ var lostFaults = []planted{
 			return c.Link.Release(ctx, l)
 		})
 	})},
-	{fault: "a new token for a client's own retry", id: "history/lossy", defect: badClient(func(c *client) {
+	{fault: "a new token for a client's own retry", id: "history/lossy", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if errors.Is(err, faultlink.ErrReply) {
@@ -78,9 +78,9 @@ var lostFaults = []planted{
 	})},
 }
 
-// overtaking is a client whose releases are there first, and a store that forgets them.
-func overtaking() *defect {
-	d := badClient(func(c *client) {
+// overtakingRelease is a client whose releases are there first, and a store that forgets them.
+func overtakingRelease() *simDefect {
+	d := clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			return c.store.Release(context.WithoutCancel(ctx), l)
 		})
@@ -89,11 +89,11 @@ func overtaking() *defect {
 	return d
 }
 
-var lateFaults = []planted{
-	{fault: "no tombstones", id: "late/overtaken", defect: &defect{noTombstones: true}},
-	{fault: "a tombstone only where nothing was granted", id: "late/overtaken", defect: &defect{fewTombstones: true}},
-	{fault: "a tombstone that the first Acquire of a key does not look at", id: "late/overtaken", defect: &defect{lateTombstones: true}},
-	{fault: "a call that waits for its answer", id: "late/prompt", defect: badClient(func(c *client) {
+var lateFaults = []plantedFault{
+	{fault: "no tombstones", id: "late/overtaken", defect: &simDefect{noTombstones: true}},
+	{fault: "a tombstone only where nothing was granted", id: "late/overtaken", defect: &simDefect{fewTombstones: true}},
+	{fault: "a tombstone that the first Acquire of a key does not look at", id: "late/overtaken", defect: &simDefect{lateTombstones: true}},
+	{fault: "a call that waits for its answer", id: "late/prompt", defect: clientDefect(func(c *faultyClient) {
 		c.OnRenew(func(ctx context.Context, l backend.Lease) error {
 			if ctx.Err() != nil {
 				return ctx.Err()
@@ -101,9 +101,9 @@ var lateFaults = []planted{
 			return c.Link.Renew(context.WithoutCancel(ctx), l)
 		})
 	})},
-	{fault: "a Release that overtakes its Acquire", id: "late/undone", defect: overtaking()},
-	{fault: "the owner compared by the client, then a Renew by name", id: "late/renew", defect: &defect{byName: true}},
-	{fault: "a Release by GET and then DEL", id: "late/release", defect: badClient(func(c *client) {
+	{fault: "a Release that overtakes its Acquire", id: "late/undone", defect: overtakingRelease()},
+	{fault: "the owner compared by the client, then a Renew by name", id: "late/renew", defect: &simDefect{ignoresOwner: true}},
+	{fault: "a Release by GET and then DEL", id: "late/release", defect: clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
 			c.store.mu.Lock()
 			looked := c.store.rows[l.Key].owner == l.Owner
@@ -124,7 +124,7 @@ var lateFaults = []planted{
 			}
 		})
 	})},
-	{fault: "a term counted from the reply", id: "late/grant", defect: badClient(func(c *client) {
+	{fault: "a term counted from the reply", id: "late/grant", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			got.Start = time.Now()
@@ -134,7 +134,7 @@ var lateFaults = []planted{
 }
 
 // delete frees a key, whoever has it.
-func (s *store) delete(key string) {
+func (s *simStore) delete(key string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.rows[key]
@@ -142,17 +142,17 @@ func (s *store) delete(key string) {
 	s.rows[key] = e
 }
 
-var outageFaults = []planted{
-	{fault: "a row that stays locked", id: "crash/client", defect: badClient(func(c *client) {
+var outageFaults = []plantedFault{
+	{fault: "a row that stays locked", id: "crash/client", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if ctx.Err() != nil {
-				c.store.lock(l.Key, time.Hour) // until the connection is given up: no COMMIT comes
+				c.store.lockRow(l.Key, time.Hour) // until the connection is given up: no COMMIT comes
 			}
 			return got, err
 		})
 	})},
-	{fault: "silence taken for contention", id: "pause/prompt", defect: badClient(func(c *client) {
+	{fault: "silence taken for contention", id: "pause/prompt", defect: clientDefect(func(c *faultyClient) {
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if errors.Is(err, context.DeadlineExceeded) {
@@ -161,14 +161,14 @@ var outageFaults = []planted{
 			return got, err
 		})
 	})},
-	{fault: "an end that nobody notices who slept", id: "pause/term", defect: &defect{sleepsForever: true}},
-	{fault: "a minority that everybody waits for", id: "minority/verbs", defect: &defect{minority: true}},
-	{fault: "a minority that brings back what was released", id: "minority/after", defect: &defect{healBringsBack: true}},
-	{fault: "leases that a crash forgets", id: "crash/holds", defect: &defect{crashForgets: true}},
-	{fault: "releases that a crash forgets", id: "crash/released", defect: &defect{crashBringsBack: true}},
-	{fault: "a counter that a crash sets back", id: "crash/tokens", defect: &defect{crashResets: true, countsFromOne: true}},
-	{fault: "a counter that begins anew", id: "forget/tokens", defect: &defect{countsFromOne: true}},
-	{fault: "a Renew that re-creates what was lost", id: "forget/loss", defect: &defect{recreates: true}},
-	{fault: "tokens that are the clock", id: "clock/tokens", defect: &defect{clockTokens: true}},
-	{fault: "a term that any step of the clock ends", id: "clock/back", defect: &defect{endsFromBegin: true}},
+	{fault: "an end that nobody notices who slept", id: "pause/term", defect: &simDefect{pauseStopsExpiry: true}},
+	{fault: "a minority that everybody waits for", id: "minority/verbs", defect: &simDefect{waitsForMinority: true}},
+	{fault: "a minority that brings back what was released", id: "minority/after", defect: &simDefect{healRevivesLeases: true}},
+	{fault: "leases that a crash forgets", id: "crash/holds", defect: &simDefect{crashLosesLeases: true}},
+	{fault: "releases that a crash forgets", id: "crash/released", defect: &simDefect{crashRevivesLeases: true}},
+	{fault: "a counter that a crash sets back", id: "crash/tokens", defect: &simDefect{crashResetsTokens: true, tokensFromOne: true}},
+	{fault: "a counter that begins anew", id: "forget/tokens", defect: &simDefect{tokensFromOne: true}},
+	{fault: "a Renew that re-creates what was lost", id: "forget/loss", defect: &simDefect{renewRecreates: true}},
+	{fault: "tokens that are the clock", id: "clock/tokens", defect: &simDefect{clockTokens: true}},
+	{fault: "a term that any step of the clock ends", id: "clock/back", defect: &simDefect{expiresOnClockStep: true}},
 }

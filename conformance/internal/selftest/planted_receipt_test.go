@@ -9,23 +9,23 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// valueless ends with its context, and hides its values.
-type valueless struct{ context.Context }
+// valuelessContext ends with its context, and hides its values.
+type valuelessContext struct{ context.Context }
 
-func (valueless) Value(any) any { return nil }
+func (valuelessContext) Value(any) any { return nil }
 
-var dropsValues = hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(valueless{ctx}) })
+var dropsValues = hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) { return c.Next(valuelessContext{ctx}) })
 
-var receiptFaults = []planted{
-	{fault: "a look at the key after it was freed", id: "receipt/gone", plant: func(f *faulty) {
+var receiptFaults = []plantedFault{
+	{fault: "a look at the key after it was freed", id: "receipt/gone", plant: func(f *faultyBackend) {
 		f.release = func(ctx context.Context, held backend.Lease) error {
-			_ = f.Backend.Release(valueless{ctx}, held)
+			_ = f.Backend.Release(valuelessContext{ctx}, held)
 			return f.Backend.Release(ctx, held)
 		}
 	}},
-	{fault: "a client library's retry that is not counted", id: "receipt/lost-reply", layer: hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	{fault: "a client library's retry that is not counted", id: "receipt/lost-reply", layer: hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Op == backend.OpRelease && c.Token() != 0 {
-			if reply, err := c.Next(valueless{ctx}); err == nil {
+			if reply, err := c.Next(valuelessContext{ctx}); err == nil {
 				return reply, nil
 			}
 		}
@@ -38,7 +38,7 @@ func newHidingReceipts(testing.TB) backend.Backend {
 }
 
 func TestReportNamesTheLayerThatHidesALostKey(t *testing.T) {
-	out, passed := guestCases(t, "/^receipt$/^gone$", "hides receipts")
+	out, passed := runGuestCases(t, "/^receipt$/^gone$", "hides receipts")
 	if want := "lost key     hidden by layer 2 from the outside"; !passed || !strings.Contains(out, want) {
 		t.Errorf("passed: %v; it should say %q\n%s", passed, want, out)
 	}

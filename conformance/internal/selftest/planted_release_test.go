@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// renewLost replaces what happens when a Renew was refused.
-func (f *faulty) renewLost(then func(context.Context, backend.Lease, error) error) {
+// onRenewLost replaces what happens when a Renew was refused.
+func (f *faultyBackend) onRenewLost(then func(context.Context, backend.Lease, error) error) {
 	renew := f.renew
 	f.renew = func(ctx context.Context, l backend.Lease) error {
 		err := renew(ctx, l)
@@ -20,9 +20,9 @@ func (f *faulty) renewLost(then func(context.Context, backend.Lease, error) erro
 	}
 }
 
-// recreate is a Renew by way of SET NX.
-func recreate(f *faulty) {
-	f.renewLost(func(ctx context.Context, l backend.Lease, err error) error {
+// renewRecreatesKey is a Renew by way of SET NX.
+func renewRecreatesKey(f *faultyBackend) {
+	f.onRenewLost(func(ctx context.Context, l backend.Lease, err error) error {
 		if _, taken := f.Backend.Acquire(ctx, l); taken != nil {
 			return err
 		}
@@ -30,12 +30,12 @@ func recreate(f *faulty) {
 	})
 }
 
-func lost(op string, l backend.Lease) error {
+func lostError(op string, l backend.Lease) error {
 	return &backend.Error{Op: op, Key: l.Key, Err: backend.ErrLost}
 }
 
-// skipUnknown is a Release that only looks where a grant was told of.
-func skipUnknown(f *faulty) {
+// ignoresTokenlessRelease is a Release that only looks where a grant was told of.
+func ignoresTokenlessRelease(f *faultyBackend) {
 	release := f.release
 	f.release = func(ctx context.Context, l backend.Lease) error {
 		if l.Token == 0 {
@@ -45,98 +45,98 @@ func skipUnknown(f *faulty) {
 	}
 }
 
-var endFaults = []planted{
-	{fault: "a Renew that is believed, not done", id: "renew/extends", plant: func(f *faulty) {
+var renewAndReleaseFaults = []plantedFault{
+	{fault: "a Renew that is believed, not done", id: "renew/extends", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			if f.latest(l.Key).Owner == l.Owner {
+			if f.latestGrant(l.Key).Owner == l.Owner {
 				return nil
 			}
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that keeps to the first term", id: "renew/longer", plant: func(f *faulty) {
+	{fault: "a Renew that keeps to the first term", id: "renew/longer", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			l.TTL = min(l.TTL, f.latest(l.Key).TTL)
+			l.TTL = min(l.TTL, f.latestGrant(l.Key).TTL)
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that works once", id: "renew/repeat", plant: func(f *faulty) {
+	{fault: "a Renew that works once", id: "renew/repeat", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			if f.seen[l.Owner]++; f.seen[l.Owner] > 1 {
-				return lost("renew", l)
+				return lostError("renew", l)
 			}
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that moves the token", id: "renew/keeps-token", plant: func(f *faulty) {
+	{fault: "a Renew that moves the token", id: "renew/keeps-token", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			l.Token++
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that asserts no token", id: "renew/asserts-token", plant: func(f *faulty) {
+	{fault: "a Renew that asserts no token", id: "renew/asserts-token", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			l.Token = 0
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew of whoever holds", id: "renew/foreign", plant: func(f *faulty) {
+	{fault: "a Renew of whoever holds", id: "renew/foreign", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			if holder := f.latest(l.Key); holder.Owner != "" {
+			if holder := f.latestGrant(l.Key); holder.Owner != "" {
 				l.Owner = holder.Owner
 			}
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Renew that re-creates", id: "renew/after-release", plant: recreate},
-	{fault: "a Renew that re-creates", id: "renew/after-expiry", plant: recreate},
-	{fault: "a Renew that takes the key back", id: "renew/after-another", plant: func(f *faulty) {
-		f.renewLost(func(ctx context.Context, l backend.Lease, err error) error {
-			if !f.held(l) || f.latest(l.Key).Owner == l.Owner {
+	{fault: "a Renew that re-creates", id: "renew/after-release", plant: renewRecreatesKey},
+	{fault: "a Renew that re-creates", id: "renew/after-expiry", plant: renewRecreatesKey},
+	{fault: "a Renew that takes the key back", id: "renew/after-another", plant: func(f *faultyBackend) {
+		f.onRenewLost(func(ctx context.Context, l backend.Lease, err error) error {
+			if !f.wasGranted(l) || f.latestGrant(l.Key).Owner == l.Owner {
 				return err
 			}
-			_ = f.Backend.Release(ctx, f.latest(l.Key))
+			_ = f.Backend.Release(ctx, f.latestGrant(l.Key))
 			_, err = f.Backend.Acquire(ctx, l)
 			return err
 		})
 	}},
-	{fault: "a Release that is believed, not done", id: "release/frees", plant: func(f *faulty) {
+	{fault: "a Release that is believed, not done", id: "release/frees", plant: func(f *faultyBackend) {
 		f.release = func(context.Context, backend.Lease) error { return nil }
 	}},
-	{fault: "a Release that always says lost and sent again", id: "release/repeat", plant: func(f *faulty) {
+	{fault: "a Release that always says lost and sent again", id: "release/repeat", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			if err := release(ctx, l); err != nil || l.Token == 0 {
 				return err
 			}
-			return backend.Repeated(lost("release", l))
+			return backend.Repeated(lostError("release", l))
 		}
 	}},
-	{fault: "a Release that says lost when repeated", id: "release/repeat", plant: func(f *faulty) {
+	{fault: "a Release that says lost when repeated", id: "release/repeat", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			if f.seen[l.Owner]++; f.seen[l.Owner] > 1 {
-				return lost("release", l)
+				return lostError("release", l)
 			}
 			return release(ctx, l)
 		}
 	}},
-	{fault: "a Release by name", id: "release/spares-next", plant: func(f *faulty) {
+	{fault: "a Release by name", id: "release/spares-next", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if f.held(l) { // by this client, whoever holds now
-				l.Owner = f.latest(l.Key).Owner
+			if f.wasGranted(l) { // by this client, whoever holds now
+				l.Owner = f.latestGrant(l.Key).Owner
 			}
 			return release(ctx, l)
 		}
 	}},
-	{fault: "a Renew that adds a term to what is left of the last", id: "renew/ends", plant: func(f *faulty) {
+	{fault: "a Renew that adds a term to what is left of the last", id: "renew/ends", plant: func(f *faultyBackend) {
 		renew := f.renew
 		f.renew = func(ctx context.Context, l backend.Lease) error {
 			f.seen[l.Owner]++
@@ -144,16 +144,16 @@ var endFaults = []planted{
 			return renew(ctx, l)
 		}
 	}},
-	{fault: "a Release without a look at the owner", id: "release/foreign", plant: func(f *faulty) {
+	{fault: "a Release without a look at the owner", id: "release/foreign", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if holder := f.latest(l.Key); holder.Owner != "" {
+			if holder := f.latestGrant(l.Key); holder.Owner != "" {
 				l.Owner = holder.Owner
 			}
 			return release(ctx, l)
 		}
 	}},
-	{fault: "every loss said to be sent again", id: "release/foreign", plant: func(f *faulty) {
+	{fault: "every loss said to be sent again", id: "release/foreign", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			err := release(ctx, l)
@@ -163,7 +163,7 @@ var endFaults = []planted{
 			return err
 		}
 	}},
-	{fault: "a loss that is not told", id: "release/after-expiry", plant: func(f *faulty) {
+	{fault: "a loss that is not told", id: "release/after-expiry", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			if err := release(ctx, l); !errors.Is(err, backend.ErrLost) {
@@ -172,39 +172,39 @@ var endFaults = []planted{
 			return nil
 		}
 	}},
-	{fault: "a loss to another that is not told", id: "release/taken", plant: func(f *faulty) {
+	{fault: "a loss to another that is not told", id: "release/taken", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			err := release(ctx, l)
-			if errors.Is(err, backend.ErrLost) && f.latest(l.Key).Owner != l.Owner {
+			if errors.Is(err, backend.ErrLost) && f.latestGrant(l.Key).Owner != l.Owner {
 				return nil
 			}
 			return err
 		}
 	}},
-	{fault: "an end of the term that no Renew moves", id: "release/after-renewal", plant: func(f *faulty) {
+	{fault: "an end of the term that no Renew moves", id: "release/after-renewal", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if first := f.latest(l.Key); first.Owner == l.Owner {
+			if first := f.latestGrant(l.Key); first.Owner == l.Owner {
 				l.TTL, l.Start = first.TTL, first.Start
 			}
 			return release(ctx, l)
 		}
 	}},
-	{fault: "a Release only where a grant was told", id: "release/never-granted", plant: skipUnknown},
-	{fault: "a loss told to one who had nothing", id: "release/never-granted", plant: func(f *faulty) {
+	{fault: "a Release only where a grant was told", id: "release/never-granted", plant: ignoresTokenlessRelease},
+	{fault: "a loss told to one who had nothing", id: "release/never-granted", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if f.latest(l.Key).Owner != l.Owner {
-				return lost("release", l)
+			if f.latestGrant(l.Key).Owner != l.Owner {
+				return lostError("release", l)
 			}
 			return release(ctx, l)
 		}
 	}},
-	{fault: "a Release of the holder by one who got nothing", id: "release/never-granted", plant: func(f *faulty) {
+	{fault: "a Release of the holder by one who got nothing", id: "release/never-granted", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if holder := f.latest(l.Key); l.Token == 0 && holder.Owner != "" {
+			if holder := f.latestGrant(l.Key); l.Token == 0 && holder.Owner != "" {
 				l.Owner = holder.Owner
 			}
 			return release(ctx, l)

@@ -10,17 +10,17 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-var shareFaults = []planted{
-	{fault: "readers with a key of their own", id: "share/writer", plant: readElsewhere},
-	{fault: "a writer among readers", id: "share/many", plant: readElsewhere},
-	{fault: "sharing that the grant does not admit", id: "share/writer", plant: func(f *faulty) {
-		f.answered(func(_, got backend.Lease) backend.Lease {
+var shareFaults = []plantedFault{
+	{fault: "readers with a key of their own", id: "share/writer", plant: readersUseOtherKey},
+	{fault: "a writer among readers", id: "share/many", plant: readersUseOtherKey},
+	{fault: "sharing that the grant does not admit", id: "share/writer", plant: func(f *faultyBackend) {
+		f.rewriteGrants(func(_, got backend.Lease) backend.Lease {
 			got.Shared = false
 			return got
 		})
 	}},
-	{fault: "an exclusive lease that is called shared", id: "share/together", plant: func(f *faulty) {
-		f.asked(func(want backend.Lease) backend.Lease {
+	{fault: "an exclusive lease that is called shared", id: "share/together", plant: func(f *faultyBackend) {
+		f.rewriteAcquires(func(want backend.Lease) backend.Lease {
 			want.Reader = false
 			return want
 		}, func(want, got backend.Lease) backend.Lease {
@@ -28,15 +28,15 @@ var shareFaults = []planted{
 			return got
 		})
 	}},
-	{fault: "a reader that frees the key of all", id: "share/together", plant: func(f *faulty) {
+	{fault: "a reader that frees the key of all", id: "share/together", plant: func(f *faultyBackend) {
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			for _, r := range f.readers(l.Key) {
+			for _, r := range f.sharedGrants(l.Key) {
 				_ = f.Backend.Release(ctx, r)
 			}
 			return f.Backend.Release(ctx, l)
 		}
 	}},
-	{fault: "a refusal that does not tell of the readers", id: "share/together", plant: func(f *faulty) {
+	{fault: "a refusal that does not tell of the readers", id: "share/together", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := acquire(ctx, want)
@@ -44,8 +44,8 @@ var shareFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "readers that are only counted", id: "share/own-lease", plant: countReaders},
-	{fault: "a Release only for readers that were told", id: "share/lost", plant: func(f *faulty) {
+	{fault: "readers that are only counted", id: "share/own-lease", plant: onlyCountsReaders},
+	{fault: "a Release only for readers that were told", id: "share/lost", plant: func(f *faultyBackend) {
 		f.release = func(ctx context.Context, l backend.Lease) error {
 			if l.Reader && !l.Shared {
 				return nil
@@ -53,65 +53,65 @@ var shareFaults = []planted{
 			return f.Backend.Release(ctx, l)
 		}
 	}},
-	{fault: "readers' tokens that the counter does not know", id: "share/tokens", plant: func(f *faulty) {
-		f.tokens(func(want, got backend.Lease) backend.Token {
+	{fault: "readers' tokens that the counter does not know", id: "share/tokens", plant: func(f *faultyBackend) {
+		f.rewriteTokens(func(want, got backend.Lease) backend.Token {
 			if want.Reader {
 				return got.Token + 10
 			}
 			return got.Token
 		})
 	}},
-	{fault: "one term for all readers", id: "share/dead-reader", plant: func(f *faulty) {
+	{fault: "one term for all readers", id: "share/dead-reader", plant: func(f *faultyBackend) {
 		f.renew = func(ctx context.Context, l backend.Lease) error {
-			for _, r := range f.readers(l.Key) {
+			for _, r := range f.sharedGrants(l.Key) {
 				r.TTL = l.TTL
 				_ = f.Backend.Renew(ctx, r)
 			}
 			return f.Backend.Renew(ctx, l)
 		}
 	}},
-	{fault: "a key that ends with its last reader's term", id: "share/live-reader", plant: func(f *faulty) {
+	{fault: "a key that ends with its last reader's term", id: "share/live-reader", plant: func(f *faultyBackend) {
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			if last := f.latest(want.Key); last.Shared && last.Ended(time.Now()) {
-				for _, r := range f.readers(want.Key) {
+			if last := f.latestGrant(want.Key); last.Shared && last.Ended(time.Now()) {
+				for _, r := range f.sharedGrants(want.Key) {
 					_ = f.Backend.Release(ctx, r)
 				}
 			}
 			return acquire(ctx, want)
 		}
 	}},
-	{fault: "a writer that readers don't see", id: "share/writer-waits", plant: func(f *faulty) {
+	{fault: "a writer that readers don't see", id: "share/writer-waits", plant: func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			time.Sleep(10 * time.Millisecond)
 			return backend.Lease{}, ctx.Err()
 		}
 	}},
-	{fault: "a writer's queue entry that outlives it", id: "share/writer-leaves", plant: func(f *faulty) {
-		leaveGhost(f, func(l backend.Lease) backend.Lease {
+	{fault: "a writer's queue entry that outlives it", id: "share/writer-leaves", plant: func(f *faultyBackend) {
+		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
 			if !l.Reader {
 				l.Owner += "'"
 			}
 			return l
 		})
 	}},
-	{fault: "readers that wait one after the other", id: "share/after-writer", plant: func(f *faulty) {
+	{fault: "readers that wait one after the other", id: "share/after-writer", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			want.Reader = false
 			return wait(ctx, want)
 		}
 	}},
-	{fault: "readers that are shown as one", id: "share/inspect", plant: func(f *faulty) {
+	{fault: "readers that are shown as one", id: "share/inspect", plant: func(f *faultyBackend) {
 		f.inspect = func(ctx context.Context, key string) (backend.Inspection, error) {
 			seen, err := f.Backend.Inspect(ctx, key)
 			seen.Readers = min(seen.Readers, 1)
 			return seen, err
 		}
 	}},
-	{fault: "a Revoke of the first reader alone", id: "share/revoke", plant: func(f *faulty) {
+	{fault: "a Revoke of the first reader alone", id: "share/revoke", plant: func(f *faultyBackend) {
 		f.revoke = func(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-			if all := f.readers(key); len(all) > 0 && all[0].Token == token {
+			if all := f.sharedGrants(key); len(all) > 0 && all[0].Token == token {
 				return all[0].TTL, f.Backend.Release(ctx, all[0])
 			}
 			return 0, backend.ErrLost
@@ -119,8 +119,8 @@ var shareFaults = []planted{
 	}},
 }
 
-// readers returns all shared grants of key so far.
-func (f *faulty) readers(key string) (all []backend.Lease) {
+// sharedGrants returns all shared grants of key so far.
+func (f *faultyBackend) sharedGrants(key string) (all []backend.Lease) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, g := range f.grants[key] {
@@ -131,8 +131,8 @@ func (f *faulty) readers(key string) (all []backend.Lease) {
 	return all
 }
 
-func readElsewhere(f *faulty) {
-	f.all(func(l backend.Lease) backend.Lease {
+func readersUseOtherKey(f *faultyBackend) {
+	f.rewriteLeases(func(l backend.Lease) backend.Lease {
 		if l.Reader {
 			l.Key += "#read"
 		}
@@ -140,21 +140,21 @@ func readElsewhere(f *faulty) {
 	})
 }
 
-// countReaders lets a reader's Release take another's lease if it has none itself.
-func countReaders(f *faulty) {
+// onlyCountsReaders lets a reader's Release take another's lease if it has none itself.
+func onlyCountsReaders(f *faultyBackend) {
 	f.release = func(ctx context.Context, l backend.Lease) error {
-		if all := f.readers(l.Key); l.Reader && len(all) > 0 && errors.Is(f.Backend.Renew(ctx, l), backend.ErrLost) {
+		if all := f.sharedGrants(l.Key); l.Reader && len(all) > 0 && errors.Is(f.Backend.Renew(ctx, l), backend.ErrLost) {
 			l = all[0]
 		}
 		return f.Backend.Release(ctx, l)
 	}
 }
 
-// losingGrants is a harness that can lose the reply of an Acquire.
-func losingGrants(fault func(*faulty)) suite.Harness {
-	h := harness(fault)
+// lostGrantHarness is a harness that can lose the reply of an Acquire.
+func lostGrantHarness(fault func(*faultyBackend)) suite.Harness {
+	h := faultyHarness(fault)
 	h.Faults.LoseReply = func(_ testing.TB, b backend.Backend, _ backend.Lease) func() bool {
-		f, lost := b.(*faulty), false
+		f, lost := b.(*faultyBackend), false
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			f.acquire, lost = acquire, true

@@ -24,14 +24,14 @@ func loadIDs() []string {
 // stallsOnce makes a sound backend whose nth call arrives only when the leases of a case have run out.
 func stallsOnce(n int64) suite.Harness {
 	var calls atomic.Int64
-	stalling := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	stalling := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		time.Sleep(50 * time.Millisecond) // so that a load has few rounds
 		if calls.Add(1) == n {
 			time.Sleep(21 * time.Second)
 		}
 		return c.Next(ctx)
 	})
-	h := harness(nil)
+	h := faultyHarness(nil)
 	h.New = func(t testing.TB) backend.Backend { return stalling(newMemory(t)) }
 	return suite.WithStalls(h, func() time.Duration { return 0 })
 }
@@ -54,13 +54,13 @@ func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 		{10 * ms, time.Second}, // as if the store served one request at a time
 	} {
 		h := suite.WithStalls(distantStore(c.measured), func() time.Duration { return 0 })
-		recordOf(t, func(t testing.TB) {
-			leaveFirstYear()
+		recordRun(t, func(t testing.TB) {
+			simulateRealTime()
 			h, _ = suite.Forecast(t, h)
 		})
 		h.New = distantStore(c.latency).New
 		var took time.Duration
-		for _, id := range suite.RationedIDs() {
+		for _, id := range suite.AllowanceIDs() {
 			d, r := timedRecord(t, h, id)
 			took += d
 			if c.latency <= 100*ms && r.skipped {

@@ -16,7 +16,7 @@ import (
 )
 
 // storeMistakes are the mistakes that each case must find.
-var storeMistakes = map[string][]mistake{
+var storeMistakes = map[string][]casMistake{
 	"store/absent":        {"fails without a record"},
 	"store/newest":        {"has a cache", "returns the old version"},
 	"store/create":        {"overwrites on creation", "returns the database's error for a duplicate"},
@@ -59,8 +59,8 @@ var storeMistakes = map[string][]mistake{
 	"store/scan-all":       {"Scan reads one page", "Page counts an offset", "Page has cursors of one client", "Page has long cursors"},
 }
 
-// recordOf runs a case in a bubble of its own.
-func recordOf(t *testing.T, run func(testing.TB)) *recorder {
+// recordRun runs a case in a bubble of its own.
+func recordRun(t *testing.T, run func(testing.TB)) *recorder {
 	r := new(recorder)
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t
@@ -81,7 +81,7 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 			t.Errorf("no mistake is planted that case %s must find", id)
 		}
 		for _, m := range storeMistakes[id] {
-			r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness(m), id) })
+			r := recordRun(t, func(t testing.TB) { suite.Check(t, casHarness(m), id) })
 			if !strings.HasPrefix(r.firstFailure, "broken rule "+id+": "+rule) {
 				t.Errorf("case %s does not name its rule for the mistake %q\n%s", id, m, r)
 			}
@@ -91,22 +91,22 @@ func TestPlantedMistakesOfStores(t *testing.T) {
 
 func TestVersionsOf16BitsFailOnAFastStore(t *testing.T) {
 	effort.Full(t, "65,537 writes")
-	r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness("has 65,536 versions"), "store/many-writes") })
+	r := recordRun(t, func(t testing.TB) { suite.Check(t, casHarness("has 65,536 versions"), "store/many-writes") })
 	if !strings.Contains(r.String(), "write 65537 has the version") {
 		t.Error(r)
 	}
 }
 
 func TestStoreThatHashesKeysFails(t *testing.T) {
-	if r := record(t, casHarness("names records by CRC-32"), "keys/collisions"); !strings.Contains(r.String(), "These keys collide under CRC-32") {
+	if r := recordCase(t, casHarness("names records by CRC-32"), "keys/collisions"); !strings.Contains(r.String(), "These keys collide under CRC-32") {
 		t.Errorf("it does not name the hash\n%s", r)
 	}
 }
 
 func TestSoundStoresPass(t *testing.T) {
-	for _, kind := range []mistake{"", "is no Pager, and uses Scan", "has a coarse clock", "has no clock"} {
+	for _, kind := range []casMistake{"", "is no Pager, and uses Scan", "has a coarse clock", "has no clock"} {
 		for id := range suite.StoreRules() {
-			r := recordOf(t, func(t testing.TB) { suite.Check(t, casHarness(kind), id) })
+			r := recordRun(t, func(t testing.TB) { suite.Check(t, casHarness(kind), id) })
 			if r.failed || r.skipped && (kind == "" || !strings.HasPrefix(r.String(), "not offered")) {
 				t.Errorf("case %s on a store that %q:\n%s", id, kind, r)
 			}
@@ -119,7 +119,7 @@ const storeGuestEnv = "DISTMUTEX_CONFORMANCE_STORE"
 func TestRunOfABrokenStore(t *testing.T) {
 	if m, ok := os.LookupEnv(storeGuestEnv); ok {
 		m, checks := strings.CutSuffix(m, " and New checks")
-		h := casHarness(mistake(m))
+		h := casHarness(casMistake(m))
 		if open := h.New; checks {
 			h.New = func(t testing.TB) backend.Backend {
 				b := open(t)

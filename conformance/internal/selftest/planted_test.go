@@ -13,42 +13,42 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// planted is a fault and the case that must find it.
-type planted struct {
+// plantedFault is a fault and the case that must find it.
+type plantedFault struct {
 	fault string
 	id    string
-	plant func(*faulty)
+	plant func(*faultyBackend)
 
-	defect *defect            // in place of plant, of a simulated store
-	flaw   *flaw              // in place of plant, of a backend that reads and then writes
+	defect *simDefect         // in place of plant, of a simulated store
+	flaw   *twoStepFlaw       // in place of plant, of a backend that reads and then writes
 	layer  backend.Middleware // in place of plant, over a store behind a faulty link
 }
 
-func (p planted) harness() suite.Harness {
+func (p plantedFault) harness() suite.Harness {
 	if p.layer != nil {
 		return suite.LayerHarness(p.layer)
 	}
 	if p.flaw != nil {
-		return twoSteps(*p.flaw)
+		return twoStepHarness(*p.flaw)
 	}
 	if p.defect != nil {
-		return simulated(*p.defect)
+		return simHarness(*p.defect)
 	}
 	if p.id == "share/lost" {
-		return losingGrants(p.plant)
+		return lostGrantHarness(p.plant)
 	}
-	return harness(p.plant)
+	return faultyHarness(p.plant)
 }
 
-func faults() []planted {
-	return slices.Concat(holdFaults, termFaults, endFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
+func allPlantedFaults() []plantedFault {
+	return slices.Concat(holdFaults, termFaults, renewAndReleaseFaults, tokenFaults, inputFaults, cancelFaults, waitFaults,
 		historyFaults, inspectFaults, transferFaults, parkFaults, listFaults, batchFaults, shareFaults, twoStepFaults, lostFaults, lateFaults, endingFaults, outageFaults,
 		longTermFaults, inFlightFaults, recoveryFaults, receiptFaults, modelFaults, loadFaults, edgeFaults, expiryFaults)
 }
 
-func harness(fault func(*faulty)) suite.Harness {
+func faultyHarness(fault func(*faultyBackend)) suite.Harness {
 	open := func(t testing.TB) backend.Backend {
-		f := plant(fault)
+		f := newFaultyBackend(fault)
 		if f.close != nil {
 			t.Cleanup(f.close)
 		}
@@ -59,9 +59,9 @@ func harness(fault func(*faulty)) suite.Harness {
 
 func TestPlantedFaults(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
-	for _, p := range faults() {
+	for _, p := range allPlantedFaults() {
 		t.Run(strings.ReplaceAll(p.id, "/", "-")+" finds "+p.fault, func(t *testing.T) {
-			r := record(t, p.harness(), p.id)
+			r := recordCase(t, p.harness(), p.id)
 			if !r.failed || r.skipped {
 				t.Fatalf("case %s did not fail\n%s", p.id, r)
 			}
@@ -72,36 +72,36 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// sound is a harness with faults on which a case can pass.
-func sound(id string) suite.Harness {
+// soundHarnessFor is a harness with faults on which a case can pass.
+func soundHarnessFor(id string) suite.Harness {
 	if id == "slow/park" { // the simulated store can't park
-		return twoSteps(flaw{})
+		return twoStepHarness(twoStepFlaw{})
 	}
 	if id == "share/lost" { // nor share
-		return losingGrants(nil)
+		return lostGrantHarness(nil)
 	}
 	if id == "receipt/lost-reply" { // nor give receipts
 		return suite.LayerHarness(backend.NewLayer(backend.Hooks{}))
 	}
-	return simulated(defect{})
+	return simHarness(simDefect{})
 }
 
 // The same backend without a fault passes: so it was the fault that was found.
 func TestNoFaultPlanted(t *testing.T) {
 	for _, id := range suite.IDs() {
-		h := harness(nil)
+		h := faultyHarness(nil)
 		if suite.NeedsFaults(id) {
-			h = sound(id)
+			h = soundHarnessFor(id)
 		}
-		if r := record(t, h, id); r.failed || r.skipped {
+		if r := recordCase(t, h, id); r.failed || r.skipped {
 			t.Errorf("case %s:\n%s", id, r)
 		}
 	}
 }
 
 // A harness whose faults do nothing shows nothing, and is told so where that can be seen.
-func TestFaultsWithoutEffect(t *testing.T) {
-	h := simulated(defect{})
+func TestHarnessFaultsWithoutEffectFail(t *testing.T) {
+	h := simHarness(simDefect{})
 	nothing := func(testing.TB, backend.Backend) func() { return func() {} }
 	h.Faults.LoseReply = func(testing.TB, backend.Backend, backend.Lease) func() bool { return func() bool { return false } }
 	h.Faults.LoseReplyAfter = func(testing.TB, backend.Backend, int) func() bool { return func() bool { return false } }
@@ -116,7 +116,7 @@ func TestFaultsWithoutEffect(t *testing.T) {
 		if !strings.HasPrefix(id, "lost/") && !slices.Contains(others, id) {
 			continue
 		}
-		if r := record(t, h, id); !r.failed {
+		if r := recordCase(t, h, id); !r.failed {
 			t.Errorf("case %s passes\n%s", id, r)
 		}
 	}
@@ -128,7 +128,7 @@ func TestOddKeysFailTheirOwnCasesAlone(t *testing.T) {
 		if suite.NeedsFaults(id) {
 			continue
 		}
-		r := record(t, harness(func(f *faulty) {
+		r := recordCase(t, faultyHarness(func(f *faultyBackend) {
 			acquire := f.acquire
 			f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 				if strings.Contains(l.Key, "/") {
@@ -145,7 +145,7 @@ func TestOddKeysFailTheirOwnCasesAlone(t *testing.T) {
 
 func TestEveryCaseFindsAFault(t *testing.T) {
 	for _, id := range suite.IDs() {
-		if !slices.ContainsFunc(faults(), func(p planted) bool { return p.id == id }) {
+		if !slices.ContainsFunc(allPlantedFaults(), func(p plantedFault) bool { return p.id == id }) {
 			t.Errorf("no fault is planted that case %s must find", id)
 		}
 	}

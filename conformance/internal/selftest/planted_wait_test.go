@@ -8,32 +8,32 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-var waitFaults = []planted{
-	{fault: "a Wait that does not look first", id: "wait/free", plant: func(f *faulty) {
+var waitFaults = []plantedFault{
+	{fault: "a Wait that does not look first", id: "wait/free", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			time.Sleep(5 * time.Second)
 			return wait(ctx, want)
 		}
 	}},
-	{fault: "a holder that waits behind itself", id: "wait/own", plant: func(f *faulty) {
+	{fault: "a holder that waits behind itself", id: "wait/own", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			if f.held(want) {
+			if f.wasGranted(want) {
 				want.Owner += "'"
 			}
 			return wait(ctx, want)
 		}
 	}},
-	{fault: "a waiter not woken by a Release", id: "wait/release", plant: func(f *faulty) {
+	{fault: "a waiter not woken by a Release", id: "wait/release", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			holder := f.latest(want.Key)
+			holder := f.latestGrant(want.Key)
 			time.Sleep(time.Until(holder.Start.Add(holder.TTL)))
 			return wait(ctx, want)
 		}
 	}},
-	{fault: "a notification that nobody gets", id: "wait/woken", plant: func(f *faulty) {
+	{fault: "a notification that nobody gets", id: "wait/woken", plant: func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			for {
 				got, err := f.Backend.Acquire(ctx, want)
@@ -44,33 +44,33 @@ var waitFaults = []planted{
 			}
 		}
 	}},
-	{fault: "expiry seen only by those who ask", id: "wait/expiry", plant: func(f *faulty) {
-		f.termOf(func(time.Duration) time.Duration { return backend.MaxTTL })
+	{fault: "expiry seen only by those who ask", id: "wait/expiry", plant: func(f *faultyBackend) {
+		f.rewriteStoredTTL(func(time.Duration) time.Duration { return backend.MaxTTL })
 		acquire := f.acquire
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			if holder := f.latest(want.Key); holder.Owner != "" && holder.Ended(time.Now()) {
+			if holder := f.latestGrant(want.Key); holder.Owner != "" && holder.Ended(time.Now()) {
 				_ = f.Backend.Release(ctx, holder)
 			}
 			return acquire(ctx, want)
 		}
 	}},
-	{fault: "a hand-over without a token of its own", id: "wait/grant", plant: func(f *faulty) {
+	{fault: "a hand-over without a token of its own", id: "wait/grant", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-			before := f.latest(want.Key)
+			before := f.latestGrant(want.Key)
 			got, err := wait(ctx, want)
 			got.Token = before.Token
 			return got, err
 		}
 	}},
-	{fault: "a waiter's floor that is ignored", id: "wait/floor", plant: func(f *faulty) {
+	{fault: "a waiter's floor that is ignored", id: "wait/floor", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			want.Token = 0
 			return wait(ctx, want)
 		}
 	}},
-	{fault: "a hand-over beyond the term", id: "wait/term", plant: func(f *faulty) {
+	{fault: "a hand-over beyond the term", id: "wait/term", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			came := time.Now()
@@ -81,7 +81,7 @@ var waitFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a hand-over without an end", id: "wait/term", plant: func(f *faulty) {
+	{fault: "a hand-over without an end", id: "wait/term", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			long := want
@@ -91,13 +91,13 @@ var waitFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a Wait that no cancel ends", id: "wait/cancel", plant: func(f *faulty) {
+	{fault: "a Wait that no cancel ends", id: "wait/cancel", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			return wait(context.WithoutCancel(ctx), want)
 		}
 	}},
-	{fault: "a holder that nobody saw", id: "wait/seen", plant: func(f *faulty) {
+	{fault: "a holder that nobody saw", id: "wait/seen", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := wait(ctx, want)
@@ -107,44 +107,44 @@ var waitFaults = []planted{
 			return got, err
 		}
 	}},
-	{fault: "a Release only where a grant was told", id: "wait/cancel-race", plant: skipUnknown},
-	{fault: "a grant told to two", id: "line/many", plant: func(f *faulty) {
+	{fault: "a Release only where a grant was told", id: "wait/cancel-race", plant: ignoresTokenlessRelease},
+	{fault: "a grant told to two", id: "line/many", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := wait(ctx, want)
-			if err == nil && f.every(9) {
+			if err == nil && f.isNthCall(9) {
 				_ = f.Backend.Release(ctx, got)
 			}
 			return got, err
 		}
 	}},
-	{fault: "a grant told to nobody", id: "line/hand-over", plant: func(f *faulty) {
+	{fault: "a grant told to nobody", id: "line/hand-over", plant: func(f *faultyBackend) {
 		wait := f.wait
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := wait(ctx, want)
-			if err == nil && f.every(5) {
+			if err == nil && f.isNthCall(5) {
 				want.Owner += "'" // comes once more, behind its own grant
 				return wait(ctx, want)
 			}
 			return got, err
 		}
 	}},
-	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faulty) {
-		leaveGhost(f, func(l backend.Lease) backend.Lease {
+	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faultyBackend) {
+		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
 			l.Owner += "'" // out of reach of the Release
 			return l
 		})
 	}},
-	{fault: "a dead waiter that holds for ever", id: "line/dead-head", plant: func(f *faulty) {
-		leaveGhost(f, func(l backend.Lease) backend.Lease {
+	{fault: "a dead waiter that holds for ever", id: "line/dead-head", plant: func(f *faultyBackend) {
+		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
 			l.TTL = backend.MaxTTL
 			return l
 		})
 	}},
 }
 
-// leaveGhost leaves a queue entry behind for each Wait that was cancelled.
-func leaveGhost(f *faulty, ghost func(backend.Lease) backend.Lease) {
+// leaveQueueEntry leaves a queue entry behind for each Wait that was cancelled.
+func leaveQueueEntry(f *faultyBackend, ghost func(backend.Lease) backend.Lease) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		type answer struct {

@@ -25,50 +25,50 @@ import (
 
 const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 
-// guests are harnesses of others, some of which fail: TestGuest runs one in a
+// guestHarnesses are harnesses of others, some of which fail: TestGuest runs one in a
 // process of its own.
-var guests = map[string]suite.Harness{
+var guestHarnesses = map[string]suite.Harness{
 	"sound":          {New: newMemory},
 	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
 	"hides receipts": {New: newHidingReceipts},
 	"modest":         {New: newMemory, Unfenced: true},
-	"broken":         harness(skipUnknown),
+	"broken":         faultyHarness(ignoresTokenlessRelease),
 	"busy":           {New: newMemory, Progress: true},
 	"idle":           {New: newSlowToGrant, Progress: true},
 	"stranger":       {New: newMemory, Progress: true, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return newMemory(t) }},
 	"its own peer":   {New: newMemory, Peer: func(_ testing.TB, b backend.Backend) backend.Backend { return b }},
 	"other store":    {New: emptyStore{}.open, Peer: emptyStore{}.peer},
-	"times 30":       timesTerms(30),
-	"times 1000":     timesTerms(1000),
-	"prolongs":       harness(prolonging),
-	"stalls":         stalling(),
+	"times 30":       withScaledTerms(30),
+	"times 1000":     withScaledTerms(1000),
+	"prolongs":       faultyHarness(refusalRenewsHolder),
+	"stalls":         stallingHarness(),
 	"bad cleanup":    {New: failingCleanup},
 	"cut off":        {New: newMemory},
-	"frank":          {New: harness(endless).New, NoExpiry: true},
-	"whole":          whole(),
-	"polls":          {New: func(testing.TB) backend.Backend { return hinting(300 * time.Millisecond) }},
+	"frank":          {New: faultyHarness(neverExpires).New, NoExpiry: true},
+	"whole":          fullHarness(),
+	"polls":          {New: func(testing.TB) backend.Backend { return newHintOnlyWaiter(300 * time.Millisecond) }},
 	"no server":      {New: func(t testing.TB) backend.Backend { t.Fatal("connection refused"); return nil }},
-	"skips some":     {New: skipping(func(id string) bool { return strings.Contains(id, "/tokens/") })},
+	"skips some":     {New: newSkippingIf(func(id string) bool { return strings.Contains(id, "/tokens/") })},
 	"panics":         {New: func(testing.TB) backend.Backend { panic("oops") }},
-	"skips all":      {New: skipping(func(string) bool { return true })},
+	"skips all":      {New: newSkippingIf(func(string) bool { return true })},
 }
 
-// endless has leases that end by Release alone.
-func endless(f *faulty) {
-	f.all(func(l backend.Lease) backend.Lease {
+// neverExpires has leases that end by Release alone.
+func neverExpires(f *faultyBackend) {
+	f.rewriteLeases(func(l backend.Lease) backend.Lease {
 		if l.Validate() == nil {
 			l.TTL = backend.MaxTTL
 		}
 		return l
 	})
-	f.answered(func(want, got backend.Lease) backend.Lease {
+	f.rewriteGrants(func(want, got backend.Lease) backend.Lease {
 		got.TTL = want.TTL
 		return got
 	})
 }
 
-// prolonging starts the holder's term anew with each refusal.
-func prolonging(f *faulty) {
+// refusalRenewsHolder starts the holder's term anew with each refusal.
+func refusalRenewsHolder(f *faultyBackend) {
 	var holders sync.Map
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		got, err := f.Backend.Acquire(ctx, want)
@@ -83,10 +83,10 @@ func prolonging(f *faulty) {
 	}
 }
 
-// stalling is a machine that stalls, on which only the cases about keys get an answer.
-func stalling() suite.Harness {
+// stallingHarness is a machine that stalls, on which only the cases about keys get an answer.
+func stallingHarness() suite.Harness {
 	open := func(t testing.TB) backend.Backend {
-		return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+		return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if !strings.Contains(t.Name(), "/keys/") {
 				time.Sleep(time.Second)
 				return backend.Reply{}, backend.ErrUnavailable
@@ -97,7 +97,7 @@ func stalling() suite.Harness {
 	return suite.WithStalls(suite.Harness{New: open}, func() time.Duration { return time.Minute })
 }
 
-func around(b backend.Backend, f func(context.Context, backend.Call) (backend.Reply, error)) backend.Backend {
+func withAroundHook(b backend.Backend, f func(context.Context, backend.Call) (backend.Reply, error)) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: f})(b)
 }
 
@@ -108,15 +108,15 @@ func failingCleanup(t testing.TB) backend.Backend {
 	return memory.New(nil)
 }
 
-// whole is the harness of one server, to which all can happen that can happen to one.
-func whole() suite.Harness {
-	h := simulated(defect{})
+// fullHarness is the harness of one server, to which all can happen that can happen to one.
+func fullHarness() suite.Harness {
+	h := simHarness(simDefect{})
 	h.Server = "a simulated store"
 	h.Faults.Minority, h.Faults.NotApplicable = nil, []string{"Minority"}
 	return h
 }
 
-func skipping(which func(id string) bool) func(testing.TB) backend.Backend {
+func newSkippingIf(which func(id string) bool) func(testing.TB) backend.Backend {
 	return func(t testing.TB) backend.Backend {
 		if which(t.Name()) {
 			t.Skip("no server")
@@ -134,13 +134,13 @@ func TestGuest(t *testing.T) {
 		conformance.RunLayer(t, layer)
 		return
 	}
-	h, ok := guests[name]
+	h, ok := guestHarnesses[name]
 	if !ok {
-		h = misfitGuest(name)
+		h = misconfiguredGuest(name)
 	}
 	h.Around = synctest.Test
 	if name == "stopped" {
-		h = refusing(1, stopProcess)
+		h = refusingHarness(1, stopProcess)
 		h.Around = nil
 	}
 	if name == "cut off" {
@@ -150,14 +150,14 @@ func TestGuest(t *testing.T) {
 	suite.Run(t, h)
 }
 
-// guest runs a guest as its author would.
-func guest(t *testing.T, name string, env ...string) (output string, passed bool) {
+// runGuest runs a guest as its author would.
+func runGuest(t *testing.T, name string, env ...string) (output string, passed bool) {
 	t.Helper()
-	return guestCases(t, "", name, env...)
+	return runGuestCases(t, "", name, env...)
 }
 
-// guestCases runs some of its cases.
-func guestCases(t *testing.T, run, name string, env ...string) (output string, passed bool) {
+// runGuestCases runs some of its cases.
+func runGuestCases(t *testing.T, run, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$"+run, "-test.v")
 	cmd.Env = append(append(os.Environ(), guestEnv+"="+name), env...)
@@ -172,7 +172,7 @@ func containsWords(text, words string) bool {
 
 func TestReportFitsOneScreen(t *testing.T) {
 	effort.Full(t, "the suite's report")
-	out, _ := guest(t, "sound")
+	out, _ := runGuest(t, "sound")
 	page := regexp.MustCompile(`(?s) *conformance of .*seed \d+`).FindString(out)
 	if page == "" || strings.Count(page, "\n") >= 40 || regexp.MustCompile(`.{101}`).MatchString(page) {
 		t.Errorf("want at most 40 lines of 100 columns\n%s", page)
@@ -241,7 +241,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir := t.TempDir()
-			out, passed := guest(t, name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
+			out, passed := runGuest(t, name, "DISTMUTEX_CONFORMANCE_DIR="+dir)
 			stored, err := os.ReadFile(filepath.Join(dir, "TestGuest.txt"))
 			if err != nil {
 				t.Fatal(err)
@@ -263,7 +263,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 }
 
 func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
-	out, passed := guestCases(t, "/^renew$/^extends$", "sound")
+	out, passed := runGuestCases(t, "/^renew$/^extends$", "sound")
 	for _, line := range []string{
 		"INCOMPLETE, 1 of ", "NOT CHECKED   2 validity", "1 of 18 cases checked", "NOT CHECKED   1 exclusion", "  1 cases kept, 0 broken, ",
 	} {
@@ -275,7 +275,7 @@ func TestReportOfOneCaseVouchesForNoLaw(t *testing.T) {
 
 func TestOutputEndsWithTheVerdict(t *testing.T) {
 	effort.Full(t, "the suite's report")
-	out, _ := guest(t, "sound")
+	out, _ := runGuest(t, "sound")
 	if last := regexp.MustCompile(`--- PASS: TestGuest/the_contract_is_kept.*report_is_above.*\nPASS\n`); !last.MatchString(out) {
 		t.Errorf("want the verdict as the last subtest\n%s", out)
 	}
@@ -302,7 +302,7 @@ func TestMistakesThatWouldPassBelongToCases(t *testing.T) {
 }
 
 func TestLawIsNotKeptIfFlagsLeaveACaseOut(t *testing.T) {
-	out, _ := guestCases(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
+	out, _ := runGuestCases(t, "/^share$/^(together|own-lease|tokens|.*-reader|writer-.*)$", "sound")
 	if !strings.Contains(out, "NOT CHECKED  16 sharing") || !strings.Contains(out, "7 of 12 cases checked") {
 		t.Errorf("want law 16 not checked, with 7 of 12 cases\n%s", out)
 	}
@@ -314,7 +314,7 @@ func TestPanicLeavesNoEarlierReport(t *testing.T) {
 	if err := os.WriteFile(path, []byte("the contract is kept"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	guest(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
+	runGuest(t, "panics", "DISTMUTEX_CONFORMANCE_DIR="+dir)
 	if text, err := os.ReadFile(path); !strings.Contains(string(text), "INCOMPLETE, nothing was checked: the run has not ended") {
 		t.Errorf("got the report %q (error: %v), want that of an unfinished run", text, err)
 	}
@@ -322,7 +322,7 @@ func TestPanicLeavesNoEarlierReport(t *testing.T) {
 
 func TestReportAndPicturesAreKept(t *testing.T) {
 	dir := t.TempDir()
-	guest(t, "broken", "DISTMUTEX_CONFORMANCE_DIR="+dir, "DISTMUTEX_CONFORMANCE_SEED=7")
+	runGuest(t, "broken", "DISTMUTEX_CONFORMANCE_DIR="+dir, "DISTMUTEX_CONFORMANCE_SEED=7")
 	picture, err := os.Open(filepath.Join(dir, "TestGuest-release-never-granted.svg"))
 	if err != nil {
 		t.Fatal(err)
@@ -369,7 +369,7 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 func TestReportSaysWhetherTwoClientsWereChecked(t *testing.T) {
 	const one = "Set Harness.Peer to a second client"
 	for name, want := range map[string]bool{"sound": true, "its own peer": true, "whole": false} {
-		if out, passed := guestCases(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
+		if out, passed := runGuestCases(t, "/^exclusion$/^one-holder$", name); !passed || strings.Contains(out, one) != want {
 			t.Errorf("%s passed: %v; it should ask for a peer: %v\n%s", name, passed, want, out)
 		}
 	}

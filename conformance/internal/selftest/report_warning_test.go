@@ -9,10 +9,10 @@ import (
 )
 
 // failsFirstRefusal returns err in place of the first ErrHeld.
-func failsFirstRefusal(err error) func(*faulty) {
-	return func(f *faulty) {
+func failsFirstRefusal(err error) func(*faultyBackend) {
+	return func(f *faultyBackend) {
 		refusals := 0
-		f.refused(func(_ context.Context, _ backend.Lease, held error) (backend.Lease, error) {
+		f.onRefusal(func(_ context.Context, _ backend.Lease, held error) (backend.Lease, error) {
 			if refusals++; refusals == 1 {
 				return backend.Lease{}, err
 			}
@@ -22,9 +22,9 @@ func failsFirstRefusal(err error) func(*faulty) {
 }
 
 // exceedsFloors raises a token further than it has to.
-func exceedsFloors(f *faulty) {
+func exceedsFloors(f *faultyBackend) {
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-		if want.Token > f.latest(want.Key).Token {
+		if want.Token > f.latestGrant(want.Key).Token {
 			want.Token += 7
 		}
 		return f.Backend.Acquire(ctx, want)
@@ -32,14 +32,14 @@ func exceedsFloors(f *faulty) {
 }
 
 func init() {
-	guests["raw error"] = harness(failsFirstRefusal(errors.New("duplicate key")))
-	guests["marked error"] = harness(failsFirstRefusal(backend.Unavailable(errors.New("duplicate key"))))
-	guests["exceeds floors"] = harness(exceedsFloors)
+	guestHarnesses["raw error"] = faultyHarness(failsFirstRefusal(errors.New("duplicate key")))
+	guestHarnesses["marked error"] = faultyHarness(failsFirstRefusal(backend.Unavailable(errors.New("duplicate key"))))
+	guestHarnesses["exceeds floors"] = faultyHarness(exceedsFloors)
 }
 
 func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
 	for name, want := range map[string]bool{"raw error": true, "marked error": false} {
-		out, passed := guestCases(t, "/^exclusion$/^one-holder$", name)
+		out, passed := runGuestCases(t, "/^exclusion$/^one-holder$", name)
 		for _, words := range []string{"with 1 WARNING", "duplicate key"} {
 			if !passed || containsWords(reportText(out), words) != want {
 				t.Errorf("%s passed: %v; it should say %q: %v\n%s", name, passed, words, want, out)
@@ -50,7 +50,7 @@ func TestReportWarnsOfAnErrorThatWouldEndALock(t *testing.T) {
 
 func TestBackendThatExceedsFloorsPassesButIsNoNode(t *testing.T) {
 	for name, want := range map[string]bool{"exceeds floors": true, "sound": false} {
-		out, passed := guestCases(t, "/^(raise|tokens)$", name)
+		out, passed := runGuestCases(t, "/^(raise|tokens)$", name)
 		if !passed || containsWords(out, "must reach a floor exactly") != want {
 			t.Errorf("%s passed: %v; it should speak of floors: %v\n%s", name, passed, want, out)
 		}

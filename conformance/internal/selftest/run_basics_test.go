@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// slips are the mistakes of a first backend, in the order in which the suite should name them.
-var slips = []struct {
-	slip       mistake
+// beginnerMistakes are the mistakes of a first backend, in the order in which the suite should name them.
+var beginnerMistakes = []struct {
+	slip       casMistake
 	rule, says string
 }{
 	{"returns only a token", "acquire/grant", "return its argument want"},
@@ -29,22 +29,22 @@ var slips = []struct {
 	{"returns bare errors", "errors/text", "backend.WrapError"},
 }
 
-// hasty is a backend of three verbs that has the slips from a given one on.
-type hasty struct {
-	from int
+// beginnerBackend is a backend of three verbs that has the slips from a given one on.
+type beginnerBackend struct {
+	mended int
 
 	mu      sync.Mutex
-	records map[string]hastyRecord
+	records map[string]beginnerRecord
 }
 
-type hastyRecord struct {
+type beginnerRecord struct {
 	owner string
 	token backend.Token
 	end   time.Time
 }
 
-func (b *hasty) has(m mistake) bool {
-	for _, s := range slips[b.from:] {
+func (b *beginnerBackend) has(m casMistake) bool {
+	for _, s := range beginnerMistakes[b.mended:] {
 		if s.slip == m {
 			return true
 		}
@@ -52,8 +52,8 @@ func (b *hasty) has(m mistake) bool {
 	return false
 }
 
-func (b *hasty) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	err := b.update(ctx, "acquire", want, func(r *hastyRecord) error {
+func (b *beginnerBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+	err := b.update(ctx, "acquire", want, func(r *beginnerRecord) error {
 		switch {
 		case r.owner == "" && r.token == backend.MaxToken:
 			return errNoToken
@@ -78,8 +78,8 @@ func (b *hasty) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 	return want, nil
 }
 
-func (b *hasty) Renew(ctx context.Context, held backend.Lease) error {
-	return b.update(ctx, "renew", held, func(r *hastyRecord) error {
+func (b *beginnerBackend) Renew(ctx context.Context, held backend.Lease) error {
+	return b.update(ctx, "renew", held, func(r *beginnerRecord) error {
 		if r.owner != held.Owner {
 			return backend.ErrLost
 		}
@@ -88,13 +88,13 @@ func (b *hasty) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-func (b *hasty) Release(ctx context.Context, held backend.Lease) error {
-	return b.update(ctx, "release", held, func(r *hastyRecord) error {
+func (b *beginnerBackend) Release(ctx context.Context, held backend.Lease) error {
+	return b.update(ctx, "release", held, func(r *beginnerRecord) error {
 		switch {
 		case r.owner == held.Owner && b.has("forgets a free key's token"):
-			*r = hastyRecord{}
+			*r = beginnerRecord{}
 		case r.owner == held.Owner:
-			*r = hastyRecord{token: r.token}
+			*r = beginnerRecord{token: r.token}
 		case b.has("calls every Release of a free key a loss"):
 			return backend.ErrLost
 		default:
@@ -104,14 +104,14 @@ func (b *hasty) Release(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-func (r *hastyRecord) extend(l backend.Lease) {
+func (r *beginnerRecord) extend(l backend.Lease) {
 	r.token = max(r.token, l.Token)
 	if end := time.Now().Add(l.TTL); end.After(r.end) {
 		r.end = end
 	}
 }
 
-func (b *hasty) update(ctx context.Context, op string, l backend.Lease, change func(*hastyRecord) error) error {
+func (b *beginnerBackend) update(ctx context.Context, op string, l backend.Lease, change func(*beginnerRecord) error) error {
 	if err := l.Validate(); err != nil && !b.has("validates nothing") {
 		return err
 	}
@@ -131,7 +131,7 @@ func (b *hasty) update(ctx context.Context, op string, l backend.Lease, change f
 	return nil
 }
 
-func (b *hasty) wrap(ctx context.Context, op, key string, err error) error {
+func (b *beginnerBackend) wrap(ctx context.Context, op, key string, err error) error {
 	switch {
 	case b.has("formats errors with %v"):
 		return fmt.Errorf("%s %s: %v", op, key, err)
@@ -141,20 +141,20 @@ func (b *hasty) wrap(ctx context.Context, op, key string, err error) error {
 	return backend.WrapError(ctx, op, key, "", err)
 }
 
-func hastyGuest(mended int) string { return fmt.Sprint("hasty, with slips mended: ", mended) }
+func beginnerGuest(mended int) string { return fmt.Sprint("hasty, with slips mended: ", mended) }
 
 func init() {
-	for mended := range len(slips) + 1 {
-		guests[hastyGuest(mended)] = suite.Harness{New: func(testing.TB) backend.Backend {
-			return &hasty{from: mended, records: make(map[string]hastyRecord)}
+	for mended := range len(beginnerMistakes) + 1 {
+		guestHarnesses[beginnerGuest(mended)] = suite.Harness{New: func(testing.TB) backend.Backend {
+			return &beginnerBackend{mended: mended, records: make(map[string]beginnerRecord)}
 		}}
 	}
 }
 
 // An author who mends what the suite says, and runs it again, hears of one mistake at a time.
 func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
-	for mended, s := range slips {
-		out, passed := guest(t, hastyGuest(mended))
+	for mended, s := range beginnerMistakes {
+		out, passed := runGuest(t, beginnerGuest(mended))
 		_, failure, _ := strings.Cut(out, "broken rule ")
 		failure, _, _ = strings.Cut(failure, "=== RUN")
 		if passed || strings.Count(out, "broken rule") != 1 || !strings.HasPrefix(failure, s.rule+": ") || !strings.Contains(failure, s.says) {
@@ -165,13 +165,13 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 			t.Errorf("a backend that %s: the run ended at %s: %v, want %v\n%s", s.slip, s.rule, halted, basic, reportText(out))
 		}
 	}
-	if out, passed := guest(t, hastyGuest(len(slips))); !passed {
+	if out, passed := runGuest(t, beginnerGuest(len(beginnerMistakes))); !passed {
 		t.Errorf("the mended backend fails\n%s", out)
 	}
 }
 
 // renewsOnlyToAnotherSecond counts changed rows, in a store that keeps whole seconds.
-func renewsOnlyToAnotherSecond(f *faulty) {
+func renewsOnlyToAnotherSecond(f *faultyBackend) {
 	var ends sync.Map
 	f.renew = func(ctx context.Context, held backend.Lease) error {
 		err := f.Backend.Renew(ctx, held)
@@ -184,7 +184,7 @@ func renewsOnlyToAnotherSecond(f *faulty) {
 }
 
 // queuesReadersAsWriters lets a reader that has to wait in only when the key is free.
-func queuesReadersAsWriters(f *faulty) {
+func queuesReadersAsWriters(f *faultyBackend) {
 	f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		reader := want.Reader
 		want.Reader = false
@@ -196,7 +196,7 @@ func queuesReadersAsWriters(f *faulty) {
 
 // subtleMistakes fail several cases, of which only one explains them.
 var subtleMistakes = map[string]struct {
-	plant     func(*faulty)
+	plant     func(*faultyBackend)
 	run, says string
 }{
 	"arms a timer on refusal":   {armsTimerOnRefusal, "", "a refused Acquire must start no timer"},
@@ -206,14 +206,14 @@ var subtleMistakes = map[string]struct {
 
 func init() {
 	for name, m := range subtleMistakes {
-		guests[name] = harness(m.plant)
+		guestHarnesses[name] = faultyHarness(m.plant)
 	}
 }
 
 func TestSimplestFailureComesFirst(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	for name, m := range subtleMistakes {
-		out, _ := guestCases(t, m.run, name)
+		out, _ := runGuestCases(t, m.run, name)
 		failure := out[max(strings.Index(out, "broken rule "), 0):]
 		if failure, _, _ = strings.Cut(failure, "=== RUN"); !strings.Contains(failure, m.says) {
 			t.Errorf("the first failure of a backend that %s does not say %q\n%s", name, m.says, failure)

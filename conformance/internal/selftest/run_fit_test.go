@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// misfits are sound backends whose harnesses lack a field.
-var misfits = map[string]struct {
+// misconfiguredHarnesses are sound backends whose harnesses lack a field.
+var misconfiguredHarnesses = map[string]struct {
 	h     suite.Harness
 	says  string
 	fails bool                 // without the field; otherwise less is checked
@@ -25,11 +25,11 @@ var misfits = map[string]struct {
 		mend: func(h *suite.Harness) { h.Unfenced = true },
 	},
 	"NoExpiry": {
-		h: harness(endless), says: "set Harness.NoExpiry", fails: true,
+		h: faultyHarness(neverExpires), says: "set Harness.NoExpiry", fails: true,
 		mend: func(h *suite.Harness) { h.NoExpiry = true },
 	},
 	"ObservedExpiry": {
-		h: twoSteps(flaw{clockless: true, poll: 20 * time.Millisecond}), says: "set Harness.ObservedExpiry", fails: true,
+		h: twoStepHarness(twoStepFlaw{clockless: true, poll: 20 * time.Millisecond}), says: "set Harness.ObservedExpiry", fails: true,
 		mend: func(h *suite.Harness) { h.ObservedExpiry = true },
 	},
 	"Late": {
@@ -41,15 +41,15 @@ var misfits = map[string]struct {
 		mend: func(h *suite.Harness) { h.Term = 5 * time.Second },
 	},
 	"Peer": {
-		h: edited(whole(), func(h *suite.Harness) { h.Peer = nil }), says: "Harness.Peer",
-		mend: func(h *suite.Harness) { h.Peer = whole().Peer },
+		h: editedHarness(fullHarness(), func(h *suite.Harness) { h.Peer = nil }), says: "Harness.Peer",
+		mend: func(h *suite.Harness) { h.Peer = fullHarness().Peer },
 	},
 	"Wakes": {
 		h: suite.Harness{New: newSlowToWake}, says: "Harness.Wakes",
 		mend: func(h *suite.Harness) { h.Wakes = true },
 	},
 	"NotApplicable": {
-		h: edited(whole(), func(h *suite.Harness) { h.Faults.NotApplicable = nil }), says: "Faults.NotApplicable",
+		h: editedHarness(fullHarness(), func(h *suite.Harness) { h.Faults.NotApplicable = nil }), says: "Faults.NotApplicable",
 		mend: func(h *suite.Harness) { h.Faults.NotApplicable = []string{"Minority"} },
 	},
 	"Term without a unit": {
@@ -62,29 +62,29 @@ var misfits = map[string]struct {
 	"unreachable backend": {h: suite.Harness{New: newUnreachable}, says: "check that the server runs", fails: true},
 	"unreachable store":   {h: suite.Harness{New: emptyStore{backend.ErrUnavailable}.open}, says: "check that the server runs", fails: true},
 	"Disconnect": {
-		h: edited(whole(), func(h *suite.Harness) {
+		h: editedHarness(fullHarness(), func(h *suite.Harness) {
 			h.Faults.Disconnect = func(testing.TB, backend.Backend) func() { return func() {} }
 		}), says: "Faults.Disconnect does nothing", fails: true,
 	},
 	"Pause": {
-		h: edited(whole(), func(h *suite.Harness) {
+		h: editedHarness(fullHarness(), func(h *suite.Harness) {
 			h.Faults.Pause = func(testing.TB, backend.Backend) func() { return func() {} }
 		}), says: "Faults.Pause does nothing", fails: true,
-		mend: func(h *suite.Harness) { h.Faults.Pause = whole().Faults.Pause },
+		mend: func(h *suite.Harness) { h.Faults.Pause = fullHarness().Faults.Pause },
 	},
 }
 
 func withTerms(of func(time.Duration) time.Duration) suite.Harness {
-	return harness(func(f *faulty) { f.termOf(of) })
+	return faultyHarness(func(f *faultyBackend) { f.rewriteStoredTTL(of) })
 }
 
-func edited(h suite.Harness, edit func(*suite.Harness)) suite.Harness {
+func editedHarness(h suite.Harness, edit func(*suite.Harness)) suite.Harness {
 	edit(&h)
 	return h
 }
 
 func newUnreachable(testing.TB) backend.Backend {
-	return around(memory.New(nil), func(context.Context, backend.Call) (backend.Reply, error) {
+	return withAroundHook(memory.New(nil), func(context.Context, backend.Call) (backend.Reply, error) {
 		return backend.Reply{}, backend.ErrUnavailable
 	})
 }
@@ -106,14 +106,14 @@ func (s emptyStore) open(t testing.TB) backend.Backend {
 
 func (s emptyStore) peer(t testing.TB, _ backend.Backend) backend.Backend { return s.open(t) }
 
-// timesTerms has a store that multiplies each term.
-func timesTerms(factor time.Duration) suite.Harness {
+// withScaledTerms has a store that multiplies each term.
+func withScaledTerms(factor time.Duration) suite.Harness {
 	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }
 
 // newSlowToWake has hand-overs that frequent polls could explain.
 func newSlowToWake(testing.TB) backend.Backend {
-	return around(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if c.Wait {
 			defer time.Sleep(2 * time.Millisecond)
 		}
@@ -121,13 +121,13 @@ func newSlowToWake(testing.TB) backend.Backend {
 	})
 }
 
-// misfitGuest returns the harness of the guest "FIELD" or "FIELD mended".
-func misfitGuest(name string) suite.Harness {
+// misconfiguredGuest returns the harness of the guest "FIELD" or "FIELD mended".
+func misconfiguredGuest(name string) suite.Harness {
 	field, mended := strings.CutSuffix(name, " mended")
 	if mended {
-		return edited(misfits[field].h, misfits[field].mend)
+		return editedHarness(misconfiguredHarnesses[field].h, misconfiguredHarnesses[field].mend)
 	}
-	return misfits[field].h
+	return misconfiguredHarnesses[field].h
 }
 
 // reportText returns the report in the output of a guest, as one line.
@@ -139,16 +139,16 @@ func reportText(output string) string {
 
 func TestReportNamesTheFieldToSet(t *testing.T) {
 	effort.Full(t, "the suite with harnesses that lack a field")
-	for field, m := range misfits {
+	for field, m := range misconfiguredHarnesses {
 		t.Run(field, func(t *testing.T) {
-			out, passed := guest(t, field)
+			out, passed := runGuest(t, field)
 			if passed == m.fails || !strings.Contains(reportText(out), m.says) || strings.Contains(out, "broken rule") {
 				t.Errorf("passed: %v, want %v, %q in the report, and no broken rule\n%s", passed, !m.fails, m.says, out)
 			}
 			if m.mend == nil {
 				return
 			}
-			out, passed = guest(t, field+" mended")
+			out, passed = runGuest(t, field+" mended")
 			if head := reportText(out); !passed || strings.Contains(head, m.says) || !strings.Contains(head, "the contract is kept") {
 				t.Errorf("the advice does not help\n%s", out)
 			}
@@ -158,7 +158,7 @@ func TestReportNamesTheFieldToSet(t *testing.T) {
 
 func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
 	for _, name := range []string{"stranger", "other store"} {
-		out, _ := guestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
+		out, _ := runGuestCases(t, "/^(harness|exclusion|store)$/^(one-holder|newest)$", name)
 		if want := "check that Harness.Peer returns a client of the same store"; !strings.Contains(reportText(out), want) {
 			t.Errorf("it does not say %q\n%s", want, out)
 		}
@@ -167,7 +167,7 @@ func TestPeerOfAnotherStoreIsSuspected(t *testing.T) {
 
 func TestWrongUnitIsTheBackendsMistake(t *testing.T) {
 	for _, name := range []string{"times 30", "times 1000"} {
-		out, passed := guestCases(t, "/^(harness|term)$/^ends$", name)
+		out, passed := runGuestCases(t, "/^(harness|term)$/^ends$", name)
 		if head := reportText(out); passed || !strings.Contains(head, "BROKEN") || !strings.Contains(head, "check the unit") {
 			t.Errorf("%s passed: %v, want a broken contract and advice on the unit\n%s", name, passed, out)
 		}

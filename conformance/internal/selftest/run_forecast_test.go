@@ -27,8 +27,8 @@ func distantStore(latency time.Duration) suite.Harness {
 }
 
 func distantBackend(latency time.Duration) suite.Harness {
-	return simulated(defect{client: func(c *conn) backend.Backend {
-		return around(c, func(ctx context.Context, call backend.Call) (backend.Reply, error) {
+	return simHarness(simDefect{client: func(c *simConn) backend.Backend {
+		return withAroundHook(c, func(ctx context.Context, call backend.Call) (backend.Reply, error) {
 			sleep.For(ctx, latency)
 			return call.Next(ctx)
 		})
@@ -51,8 +51,8 @@ func TestForecastIsTrue(t *testing.T) {
 			h := suite.WithStalls(c.h, func() time.Duration { return 0 })
 			h.Around = nil
 			var announced, took time.Duration
-			recordOf(t, func(t testing.TB) {
-				leaveFirstYear()
+			recordRun(t, func(t testing.TB) {
+				simulateRealTime()
 				h, announced = suite.Forecast(t, h)
 			})
 			for _, id := range slices.AppendSeq(suite.IDs(), maps.Keys(suite.StoreRules())) {
@@ -69,8 +69,8 @@ func TestForecastIsTrue(t *testing.T) {
 func TestForecastIncludesTheRoundsOnALateStore(t *testing.T) {
 	h := suite.WithStalls(distantBackend(time.Millisecond), func() time.Duration { return 0 })
 	h.Around, h.Late = nil, 500*time.Millisecond
-	recordOf(t, func(t testing.TB) {
-		leaveFirstYear()
+	recordRun(t, func(t testing.TB) {
+		simulateRealTime()
 		h, _ = suite.Forecast(t, h)
 	})
 	announced, took := suite.TimeOf(h, "expiry/calls"), timeOfCase(t, h, "expiry/calls")
@@ -86,8 +86,8 @@ func timeOfCase(t *testing.T, h suite.Harness, id string) time.Duration {
 
 // timedRecord runs a case that must not fail, in a bubble whose time the suite takes for real.
 func timedRecord(t *testing.T, h suite.Harness, id string) (took time.Duration, r *recorder) {
-	r = recordOf(t, func(t testing.TB) {
-		leaveFirstYear()
+	r = recordRun(t, func(t testing.TB) {
+		simulateRealTime()
 		began := time.Now()
 		defer func() { took = time.Since(began) }()
 		suite.Check(t, h, id)
@@ -99,14 +99,14 @@ func timedRecord(t *testing.T, h suite.Harness, id string) (took time.Duration, 
 }
 
 func TestAnnouncedCasesIncludeThoseOfTheStore(t *testing.T) {
-	out, _ := guestCases(t, "/^setup$", "other store")
+	out, _ := runGuestCases(t, "/^setup$", "other store")
 	if want := fmt.Sprint(len(suite.IDs())+len(suite.StoreRules()), " cases take "); !strings.Contains(out, want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}
 }
 
 func TestVirtualForecastIncludesTheLongestCases(t *testing.T) {
-	out, _ := guestCases(t, "/^setup$", "sound")
+	out, _ := runGuestCases(t, "/^setup$", "sound")
 	if want := "plus up to 40s if the backend has a ticker"; !strings.Contains(out, want) {
 		t.Errorf("it does not say %q\n%s", want, out)
 	}

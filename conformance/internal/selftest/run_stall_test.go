@@ -20,10 +20,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusing has a backend that refuses a free key in its first trials, and calls before then.
-func refusing(trials int, before func()) suite.Harness {
+// refusingHarness has a backend that refuses a free key in its first trials, and calls before then.
+func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
-	return harness(func(f *faulty) {
+	return faultyHarness(func(f *faultyBackend) {
 		if made++; made <= trials {
 			f.acquire = func(context.Context, backend.Lease) (backend.Lease, error) {
 				before()
@@ -49,10 +49,10 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 		"failures on a machine that stops": {3, []time.Duration{major, minor, minor}, "not checked"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			h, trials := refusing(tc.failures, func() {}), 0
+			h, trials := refusingHarness(tc.failures, func() {}), 0
 			open := h.New
 			h.New = func(t testing.TB) backend.Backend { trials++; return open(t) }
-			r := record(t, suite.WithStalls(h, func() time.Duration { return tc.stalls[trials-1] }), "release/frees")
+			r := recordCase(t, suite.WithStalls(h, func() time.Duration { return tc.stalls[trials-1] }), "release/frees")
 			got := "held"
 			if r.failed {
 				got = "broken"
@@ -68,7 +68,7 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 
 // A backend may give up a lease whose term has passed before the grant. The case then takes a longer term.
 func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
-	h := harness(func(f *faulty) {
+	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if want.Reader && want.TTL <= 200*time.Millisecond {
 				time.Sleep(want.TTL)
@@ -78,7 +78,7 @@ func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 		}
 	})
 	for _, id := range []string{"share/dead-reader", "share/live-reader"} {
-		if r := record(t, h, id); r.failed || r.skipped {
+		if r := recordCase(t, h, id); r.failed || r.skipped {
 			t.Errorf("%s did not hold\n%s", id, r)
 		}
 	}
@@ -86,43 +86,43 @@ func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 
 // The answer to a repeated Acquire may be the first event after the end of its own term.
 func TestTermsThatEndDuringCallsBreakNoRule(t *testing.T) {
-	slow := hook(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+	slow := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		sleep.For(ctx, 100*time.Millisecond)
 		return c.Next(ctx)
 	})
 	h := suite.Harness{New: func(t testing.TB) backend.Backend { return slow(newMemory(t)) }}
 	for range effort.Rounds(40) {
-		if r := record(t, h, "history/lapses"); r.failed {
+		if r := recordCase(t, h, "history/lapses"); r.failed {
 			t.Fatal(r)
 		}
 	}
 }
 
-// proofs matches the failures that no stall can cause.
-var proofs = regexp.MustCompile(`two held the key at once|part of law 5|want more than the \d+ before|` +
+// provenFailurePattern matches the failures that no stall can cause.
+var provenFailurePattern = regexp.MustCompile(`two held the key at once|part of law 5|want more than the \d+ before|` +
 	`(granted|got|Renew) .* before the end of |a rival was granted the key|granted a key that is held|<nil>, want ErrLost`)
 
-func TestStallExcusesNoProof(t *testing.T) {
+func TestStallDoesNotExcuseProvenFailure(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "exclusion/simultaneous", "term/lasts", "expiry/calls", "tokens/over-release", "raise/larger",
 		"batch/each-key", "clock/back", "raise/smaller", "renew/foreign",
 	} {
-		all := faults()
-		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]
-		if r := record(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), id); !r.failed {
+		all := allPlantedFaults()
+		p := all[slices.IndexFunc(all, func(p plantedFault) bool { return p.id == id })]
+		if r := recordCase(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), id); !r.failed {
 			t.Errorf("%s has excused %s\n%s", id, p.fault, r)
 		}
 	}
 }
 
 func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
-	h := harness(func(f *faulty) {
+	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			want.Token = 0
 			return f.Backend.Acquire(ctx, want)
 		}
 	})
-	if r := record(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), "model/leases"); !r.failed {
+	if r := recordCase(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), "model/leases"); !r.failed {
 		t.Errorf("the model has excused a backend that ignores floors\n%s", r)
 	}
 }
@@ -134,7 +134,7 @@ func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 		"batch/each-key", "owners/whole", "raise/smaller", "renew/foreign",
 	} {
 		for nth := range int64(12) {
-			h := harness(func(f *faulty) {
+			h := faultyHarness(func(f *faultyBackend) {
 				var calls atomic.Int64
 				f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 					if calls.Add(1) == nth+1 {
@@ -143,7 +143,7 @@ func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 					return f.Backend.Acquire(ctx, want)
 				}
 			})
-			if r := record(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), id); r.failed {
+			if r := recordCase(t, suite.WithStalls(h, func() time.Duration { return time.Minute }), id); r.failed {
 				t.Errorf("%s fails after a stall in Acquire %d\n%s", id, nth+1, r)
 			}
 		}
@@ -154,14 +154,14 @@ func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 func TestEveryCaseAllowsForStalls(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	final, seen := 0, make(map[string]bool)
-	for _, p := range faults() {
+	for _, p := range allPlantedFaults() {
 		if seen[p.id] && !effort.IsLong() {
 			continue
 		}
 		seen[p.id] = true
-		r := record(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), p.id)
+		r := recordCase(t, suite.WithStalls(p.harness(), func() time.Duration { return time.Minute }), p.id)
 		switch {
-		case r.failed && proofs.MatchString(r.String()):
+		case r.failed && provenFailurePattern.MatchString(r.String()):
 			final++
 		case r.failed:
 			t.Errorf("%s: case %s failed on a machine that stalls\n%s", p.fault, p.id, r)
@@ -181,7 +181,7 @@ func TestStoppedProcessIsNoticed(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("not checked: Windows has no SIGSTOP")
 	}
-	out, passed := guestCases(t, "/^release$/^frees$", "stopped")
+	out, passed := runGuestCases(t, "/^release$/^frees$", "stopped")
 	for _, line := range []string{" cases take about ", "give go test -timeout ", "not counted (longest stall of the machine: ", "1 cases kept, 0 broken"} {
 		if !passed || !strings.Contains(out, line) {
 			t.Errorf("passed: %v; it should say %q\n%s", passed, line, out)
@@ -190,7 +190,7 @@ func TestStoppedProcessIsNoticed(t *testing.T) {
 }
 
 func TestSuiteEndsBeforeGoTestsTimeOut(t *testing.T) {
-	h := suite.WithDeadline(harness(func(f *faulty) {
+	h := suite.WithDeadline(faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 			<-ctx.Done()
 			return backend.Lease{}, ctx.Err()

@@ -20,9 +20,9 @@ import (
 
 const hangEnv = "DISTMUTEX_CONFORMANCE_HANG"
 
-// hanging has a Release that calls hang.
-func hanging(hang func()) suite.Harness {
-	return harness(func(f *faulty) {
+// hangingHarness has a Release that calls hang.
+func hangingHarness(hang func()) suite.Harness {
+	return faultyHarness(func(f *faultyBackend) {
 		f.release = func(context.Context, backend.Lease) error {
 			hang()
 			return nil
@@ -45,10 +45,10 @@ func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
 		h    suite.Harness
 		says string
 	}{
-		"blocks":              {hanging(block), blamesBackend},
-		"blocks in real time": {edited(hanging(block), func(h *suite.Harness) { h.Around = nil }), blamesBackend},
-		"waits for a mutex":   {hanging(taken.Lock), blamesBackend},
-		"spins":               {hanging(spin), blamesBackend},
+		"blocks":              {hangingHarness(block), blamesBackend},
+		"blocks in real time": {editedHarness(hangingHarness(block), func(h *suite.Harness) { h.Around = nil }), blamesBackend},
+		"waits for a mutex":   {hangingHarness(taken.Lock), blamesBackend},
+		"spins":               {hangingHarness(spin), blamesBackend},
 		"harness blocks": {
 			suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend { select {} }},
 			"wrong harness or backend: case release/frees does not end",

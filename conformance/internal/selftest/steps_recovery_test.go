@@ -10,18 +10,18 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// wary sends no renewal for a while after one has failed, as a quorum that has set a node aside.
-type wary struct {
-	*conn
+// backoffClient sends no renewal for a while after one has failed, as a quorum that has set a node aside.
+type backoffClient struct {
+	*simConn
 	pause time.Duration
 	until time.Time
 }
 
-func (w *wary) Renew(ctx context.Context, held backend.Lease) error {
+func (w *backoffClient) Renew(ctx context.Context, held backend.Lease) error {
 	if time.Now().Before(w.until) {
 		return backend.ErrUnavailable
 	}
-	err := w.conn.Renew(ctx, held)
+	err := w.simConn.Renew(ctx, held)
 	if errors.Is(err, backend.ErrUnavailable) {
 		w.until = time.Now().Add(w.pause)
 	}
@@ -30,28 +30,28 @@ func (w *wary) Renew(ctx context.Context, held backend.Lease) error {
 
 func TestRenewalsMayResumeAMomentAfterAFault(t *testing.T) {
 	for pause, fails := range map[time.Duration]bool{time.Second: false, 10 * time.Second: true} {
-		h := simulated(defect{client: func(c *conn) backend.Backend { return &wary{conn: c, pause: pause} }})
-		if r := record(t, h, "lost/unavailable"); r.failed != fails || r.skipped {
+		h := simHarness(simDefect{client: func(c *simConn) backend.Backend { return &backoffClient{simConn: c, pause: pause} }})
+		if r := recordCase(t, h, "lost/unavailable"); r.failed != fails || r.skipped {
 			t.Errorf("with a pause of %v, the case failed: %v\n%s", pause, r.failed, r)
 		}
 	}
 }
 
-// rationed keeps a slot for each Acquire with an unknown outcome, until its owner asks again or releases.
-func rationed(slots int) backend.Middleware {
+// slotLimitLayer keeps a slot for each Acquire with an unknown outcome, until its owner asks again or releases.
+func slotLimitLayer(slots int) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
-		return &rationedClient{Backend: b, slots: slots, open: make(map[string]bool)}
+		return &slotLimitClient{Backend: b, slots: slots, open: make(map[string]bool)}
 	}
 }
 
-// rationedClient serves one call at a time.
-type rationedClient struct {
+// slotLimitClient serves one call at a time.
+type slotLimitClient struct {
 	backend.Backend
 	slots int
 	open  map[string]bool
 }
 
-func (r *rationedClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (r *slotLimitClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	delete(r.open, want.Owner)
 	if len(r.open) == r.slots {
 		return backend.Lease{}, backend.ErrUnavailable
@@ -63,19 +63,19 @@ func (r *rationedClient) Acquire(ctx context.Context, want backend.Lease) (backe
 	return got, err
 }
 
-func (r *rationedClient) Release(ctx context.Context, held backend.Lease) error {
+func (r *slotLimitClient) Release(ctx context.Context, held backend.Lease) error {
 	delete(r.open, held.Owner)
 	return r.Backend.Release(ctx, held)
 }
 
 func TestAClientMayRelyOnTheReleaseOfFailedAttempts(t *testing.T) {
 	for name, layer := range map[string]backend.Middleware{
-		"in the outage": rationed(10),
+		"in the outage": slotLimitLayer(10),
 		"after it too": func(b backend.Backend) backend.Backend {
-			return rationed(10)(breaker(backend.OpAcquire, 5, time.Minute)(b))
+			return slotLimitLayer(10)(breakerLayer(backend.OpAcquire, 5, time.Minute)(b))
 		},
 	} {
-		if r := record(t, suite.LayerHarness(layer), "disconnect/recovers"); r.failed || r.skipped {
+		if r := recordCase(t, suite.LayerHarness(layer), "disconnect/recovers"); r.failed || r.skipped {
 			t.Errorf("with attempts that fail %s, the case did not hold\n%s", name, r)
 		}
 	}

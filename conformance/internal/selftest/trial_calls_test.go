@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// releasingTwice sends a Release again if the first copy has worked, as after a slow answer.
-type releasingTwice struct{ *backend.Stack }
+// doubleReleaseLayer sends a Release again if the first copy has worked, as after a slow answer.
+type doubleReleaseLayer struct{ *backend.Stack }
 
-func (b releasingTwice) Release(ctx context.Context, held backend.Lease) error {
+func (b doubleReleaseLayer) Release(ctx context.Context, held backend.Lease) error {
 	if err := b.Stack.Release(ctx, held); err != nil {
 		return err
 	}
@@ -29,6 +29,6 @@ func (b releasingTwice) Release(ctx context.Context, held backend.Lease) error {
 func TestRepeatedReleaseMayFindTheNextOwner(t *testing.T) {
 	effort.Long(t, "the suite with calls that are repeated")
 	suite.Run(t, suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
-		return releasingTwice{backend.Resolve(memory.New(nil))}
+		return doubleReleaseLayer{backend.Resolve(memory.New(nil))}
 	}})
 }

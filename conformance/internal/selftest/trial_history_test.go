@@ -14,9 +14,9 @@ func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
 		"release/foreign": `client B +release +nil +A\n.*client C`,
 		"cancel/race":     `client (\S+) +acquire for 20s +unknown \(deadline\) *\n.*client \S+ +release +nil *\n.*acquire for 20s +held by another *$`,
 	} {
-		all := faults()
-		p := all[slices.IndexFunc(all, func(p planted) bool { return p.id == id })]
-		r := record(t, p.harness(), id)
+		all := allPlantedFaults()
+		p := all[slices.IndexFunc(all, func(p plantedFault) bool { return p.id == id })]
+		r := recordCase(t, p.harness(), id)
 		if !regexp.MustCompile(harm).MatchString(r.log[len(r.log)-1]) {
 			t.Errorf("%s finds %s, but its history does not show %s\n%s", id, p.fault, harm, r)
 		}
@@ -24,8 +24,8 @@ func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
 }
 
 func TestKeysThatCollideAreNamed(t *testing.T) {
-	h := harness(func(f *faulty) { f.keys(strings.ToLower) })
-	if r := record(t, h, "keys/apart"); !regexp.MustCompile(`two keys are one lock: "(.*)a" and "(.*)A"`).MatchString(r.String()) {
+	h := faultyHarness(func(f *faultyBackend) { f.rewriteKeys(strings.ToLower) })
+	if r := recordCase(t, h, "keys/apart"); !regexp.MustCompile(`two keys are one lock: "(.*)a" and "(.*)A"`).MatchString(r.String()) {
 		t.Errorf("keys a and A are one, and it says\n%s", r)
 	}
 }

@@ -12,37 +12,37 @@ import (
 const (
 	maxTrials = 3
 
-	// Minor is the shortest stall that leads to another trial: the shortest limit of any case.
-	Minor = 50 * time.Millisecond
+	// MinorStall is the shortest stall that leads to another trial: the shortest limit of any case.
+	MinorStall = 50 * time.Millisecond
 
-	// major is the shortest stall that may explain a failure in every trial. The cases allow
+	// majorStall is the shortest stall that may explain a failure in every trial. The cases allow
 	// several times as much for whatever has to happen, so a machine that is only busy hides no fault.
-	major = time.Second
+	majorStall = time.Second
 
-	// Soon is a time within which a prompt call returns, even on a very busy machine.
-	Soon = 3 * time.Second
+	// PromptCallLimit is a time within which a prompt call returns, even on a very busy machine.
+	PromptCallLimit = 3 * time.Second
 )
 
 // Excuse is what becomes of a trial's failure.
 type Excuse int
 
 const (
-	NoExcuse   Excuse = iota // the rule is broken
-	RepeatCase               // the case gets another trial
-	TooOften                 // the case is not checked
-	TimeIsUp                 // the case is not checked
+	NoExcuse        Excuse = iota // the rule is broken
+	RepeatCase                    // the case gets another trial
+	StalledTooOften               // the case is not checked
+	TimeIsUp                      // the case is not checked
 )
 
 // ExcuseFor judges a failure in the nth trial of a case, from 1. stall is the longest stall of this
 // trial, and earlier that of the trials before it.
 func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
 	switch {
-	case stall < Minor:
+	case stall < MinorStall:
 		return NoExcuse
 	case n < maxTrials:
 		return RepeatCase
-	case max(stall, earlier) >= major:
-		return TooOften
+	case max(stall, earlier) >= majorStall:
+		return StalledTooOften
 	}
 	return NoExcuse
 }

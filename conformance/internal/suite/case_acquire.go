@@ -11,19 +11,19 @@ var acquireChecks = []check{
 	{"acquire/grant", 2, "A grant is the lease asked for, with a term no longer than asked and, if fenced, a token above zero.", 0, acquireGrant},
 	{"acquire/start", 2, "The term of a grant counts from the instant that the caller gave, never from a later one; a repeat does not move it.", 0, acquireStart},
 	{"acquire/repeat", 4, "The same Acquire sent twice, as after a lost reply, is granted twice with one token, and is one hold to release.", 0, acquireRepeat},
-	{"acquire/repeat-renews", 4, "A repeated Acquire starts the term anew.", expiry, acquireRepeatRenews},
-	{"acquire/repeat-never-shortens", 4, "A repeated Acquire never shortens the term.", expiry, acquireRepeatNeverShortens},
+	{"acquire/repeat-renews", 4, "A repeated Acquire starts the term anew.", needExpiry, acquireRepeatRenews},
+	{"acquire/repeat-never-shortens", 4, "A repeated Acquire never shortens the term.", needExpiry, acquireRepeatNeverShortens},
 	{"acquire/refusal-is-prompt", 12, "Acquire never waits for a holder.", 0, acquireRefusalIsPrompt},
 	{"acquire/refusal-leaves-nothing", 10, "An attempt that was refused never gets the key later.", 0, acquireRefusalLeavesNothing},
 	{"acquire/refusal-changes-nothing", 3, "A refused attempt changes neither the holder's lease nor its token.", 0, acquireRefusalChangesNothing},
-	{"acquire/refused-term", 3, "The holder's lease outlasts the term that a refused attempt asked for.", expiry, acquireRefusedTerm},
+	{"acquire/refused-term", 3, "The holder's lease outlasts the term that a refused attempt asked for.", needExpiry, acquireRefusedTerm},
 }
 
 func acquireGrant(t *trial) {
-	for _, ttl := range []time.Duration{long, 7777 * time.Millisecond, time.Second} {
+	for _, ttl := range []time.Duration{longTTL, 7777 * time.Millisecond, time.Second} {
 		t.key += "'" // release/frees judges whether the last one is free again
-		want := t.lease(ttl)
-		got := t.acquire(t.b, want)
+		want := t.newLease(ttl)
+		got := t.mustAcquire(t.b, want)
 		if got.Key != want.Key || got.Owner != want.Owner {
 			t.Fatalf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
 		}
@@ -42,29 +42,29 @@ func acquireGrant(t *trial) {
 }
 
 func acquireStart(t *trial) {
-	want := t.lease(long)
+	want := t.newLease(longTTL)
 	for range 2 {
 		time.Sleep(20 * time.Millisecond)
-		switch got := t.acquire(t.b, want); {
+		switch got := t.mustAcquire(t.b, want); {
 		case got.Start.IsZero():
 			t.Fatalf("the grant has no Start, want the Start that the caller gave")
 		case !got.Start.Equal(want.Start):
 			t.Fatalf("the grant's Start is %v after the Start that the caller gave, want it unchanged", got.Start.Sub(want.Start))
 		}
 	}
-	want = t.lease(long)
+	want = t.newLease(longTTL)
 	want.Key += "'"
 	want.Start = time.Time{}
 	before := time.Now()
-	got := t.acquire(t.b, want)
+	got := t.mustAcquire(t.b, want)
 	if !got.Start.IsZero() && (got.Start.Before(before) || got.Start.After(time.Now())) {
 		t.Errorf("without an instant given, the term counts from %v, want none or the moment of the call, %v", got.Start, before)
 	}
 }
 
 func acquireRepeat(t *trial) {
-	want := t.lease(long)
-	first := t.acquire(t.b, want)
+	want := t.newLease(longTTL)
+	first := t.mustAcquire(t.b, want)
 	want.Owner = first.Owner // another one, after a split vote
 	for range 3 {
 		switch again, err := t.tryAcquire(t.b, want); {
@@ -74,7 +74,7 @@ func acquireRepeat(t *trial) {
 			t.Fatalf("repeated: token %d, want %d as the first time", again.Token, first.Token)
 		}
 	}
-	t.refused(t.peer)
+	t.wantErrHeld(t.peer)
 	t.wantReleaseFrees(t.b, first)
 }
 
@@ -85,19 +85,19 @@ func acquireRepeatRenews(t *trial) {
 		began := time.Now()
 		_, err := t.tryAcquire(t.b, first)
 		if !time.Now().Before(first.Until()) {
-			return stalled
+			return machineStalled
 		}
 		if err != nil {
 			t.Fatalf("Acquire repeated %v before the end of validity: %v, want a grant", time.Until(first.Until()), err)
 		}
-		sleepUntil(surelyOver(granted, term))
-		return t.terms.refusedUntil(began.Add(term - backend.Drift(term)))
+		sleepUntil(latestTermEnd(granted, term))
+		return t.terms.wantRefusedBefore(began.Add(term - backend.Drift(term)))
 	})
 }
 
 func acquireRepeatNeverShortens(t *trial) {
-	want := t.lease(long)
-	first := t.acquire(t.b, want)
+	want := t.newLease(longTTL)
+	first := t.mustAcquire(t.b, want)
 	want.TTL = 50 * time.Millisecond
 	again, err := t.tryAcquire(t.b, want)
 	// An answer may come too late to be of use for the short term: it is the
@@ -106,30 +106,30 @@ func acquireRepeatNeverShortens(t *trial) {
 		t.Errorf("repeated with a shorter term: token %d, want %d as the first time", again.Token, first.Token)
 	}
 	time.Sleep(2 * want.TTL)
-	t.holds(first)
+	t.wantStillHeld(first)
 }
 
 func acquireRefusalIsPrompt(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	t.promptly("refusing an attempt", func() { t.refused(t.peer) })
-	t.release(t.b, held)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	t.wantPromptReturn("refusing an attempt", func() { t.wantErrHeld(t.peer) })
+	t.mustRelease(t.b, held)
 }
 
 func acquireRefusalLeavesNothing(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for range 3 {
-		t.refused(t.peer)
-		t.refused(t.b)
+		t.wantErrHeld(t.peer)
+		t.wantErrHeld(t.b)
 	}
 	time.Sleep(50 * time.Millisecond) // for what is still on its way
 	t.wantReleaseFrees(t.b, held)
 }
 
 func acquireRefusalChangesNothing(t *trial) {
-	want := t.lease(long)
-	held := t.acquire(t.b, want)
+	want := t.newLease(longTTL)
+	held := t.mustAcquire(t.b, want)
 	for _, b := range []backend.Backend{t.peer, t.b} {
-		greedy := t.lease(long)
+		greedy := t.newLease(longTTL)
 		if !t.unfenced {
 			greedy.Token = held.Token + 1000
 		}
@@ -138,21 +138,21 @@ func acquireRefusalChangesNothing(t *trial) {
 		}
 		t.wantSameToken(want, held)
 	}
-	t.release(t.b, held)
+	t.mustRelease(t.b, held)
 }
 
 func acquireRefusedTerm(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.relyOn(held)
 	for _, b := range []backend.Backend{t.peer, t.b} {
-		if _, err := take(t, b, t.key, t.short); err == nil { // so short a term may end in any error
+		if _, err := acquireOnce(t, b, t.key, t.shortTTL); err == nil { // so short a term may end in any error
 			t.Fatalf("Acquire of a key that another holds: granted, want ErrHeld")
 		}
 	}
-	sleepUntil(surelyOver(time.Now(), t.short).Add(t.late))
-	if time.Until(held.Until()) < soon {
+	sleepUntil(latestTermEnd(time.Now(), t.shortTTL).Add(t.allowedLate))
+	if time.Until(held.Until()) < promptCallLimit {
 		t.notChecked("too little of the holder's term is left after Harness.Term and Harness.Late")
 	}
-	t.holds(held)
-	t.release(t.b, held)
+	t.wantStillHeld(held)
+	t.mustRelease(t.b, held)
 }

@@ -11,85 +11,85 @@ import (
 )
 
 var batchChecks = []check{
-	{"batch/each-key", 1, "A batch grants its free keys and refuses the held ones, and each grant is a hold like any other.", batching, batchEachKey},
-	{"batch/tokens", 5, "Each grant of a batch has a larger token than the holds before it, and reaches its own floor.", batching | fencing, batchTokens},
-	{"batch/term", 2, "Each lease of a batch lasts for its own term.", batching | expiry, batchTerm},
-	{"batch/repeat", 4, "A lease that is asked for again, alone or in a batch, is the same hold.", batching, batchRepeat},
-	{"batch/input", 15, "A bad lease fails alone, a batch of the largest size works, and a bad batch has no effect.", batching, batchInput},
-	{"batch/embedded", 1, "A type that embeds the backend does not offer its batches, which would bypass that type.", batching, batchEmbedded},
-	{"batch/cancel", 8, "If the context has ended, each lease of a batch has its error, and Release undoes it.", batching, batchCancel},
-	{"batch/probe", 3, "Probe tells free keys from held ones, shows when a key has another holder, and changes nothing.", batching, batchProbe},
-	{"batch/lost", 4, "A batch whose reply was lost is repeated or released like single calls.", batching | losing, batchLost},
-	{"batch/late", 8, "A batch that does not arrive returns when its context ends, with an unknown outcome for each lease.", batching | holding, batchLate},
-	{"batch/overtaken", 10, "A batch that arrives after the Release of its leases leaves nothing.", batching | delaying, batchOvertaken},
+	{"batch/each-key", 1, "A batch grants its free keys and refuses the held ones, and each grant is a hold like any other.", needBatcher, batchEachKey},
+	{"batch/tokens", 5, "Each grant of a batch has a larger token than the holds before it, and reaches its own floor.", needBatcher | needTokens, batchTokens},
+	{"batch/term", 2, "Each lease of a batch lasts for its own term.", needBatcher | needExpiry, batchTerm},
+	{"batch/repeat", 4, "A lease that is asked for again, alone or in a batch, is the same hold.", needBatcher, batchRepeat},
+	{"batch/input", 15, "A bad lease fails alone, a batch of the largest size works, and a bad batch has no effect.", needBatcher, batchInput},
+	{"batch/embedded", 1, "A type that embeds the backend does not offer its batches, which would bypass that type.", needBatcher, batchEmbedded},
+	{"batch/cancel", 8, "If the context has ended, each lease of a batch has its error, and Release undoes it.", needBatcher, batchCancel},
+	{"batch/probe", 3, "Probe tells free keys from held ones, shows when a key has another holder, and changes nothing.", needBatcher, batchProbe},
+	{"batch/lost", 4, "A batch whose reply was lost is repeated or released like single calls.", needBatcher | needLoseReply, batchLost},
+	{"batch/late", 8, "A batch that does not arrive returns when its context ends, with an unknown outcome for each lease.", needBatcher | needHold, batchLate},
+	{"batch/overtaken", 10, "A batch that arrives after the Release of its leases leaves nothing.", needBatcher | needDelay, batchOvertaken},
 }
 
 func batchEachKey(t *trial) {
-	wants := t.batches.leases(6)
+	wants := t.batches.newLeases(6)
 	others := make(map[int]backend.Lease)
 	for _, i := range []int{0, 3} {
-		others[i] = t.acquire(t.peer, t.batches.rival(wants[i]))
+		others[i] = t.mustAcquire(t.peer, t.batches.rivalLease(wants[i]))
 	}
 	for i, r := range t.batches.results(wants...) {
 		other, taken := others[i]
 		if !taken {
-			t.batches.holdsAndFrees(t.batches.grantOf(wants[i], r))
+			t.batches.wantHeldThenFree(t.batches.wantGrant(wants[i], r))
 			continue
 		}
 		if !errors.Is(r.Err, backend.ErrHeld) {
 			t.key = other.Key
 			t.Fatalf("a key of a batch that another holds: %v, want ErrHeld", r.Err)
 		}
-		t.renew(t.peer, other)
-		t.release(t.peer, other)
-		t.batches.about(other, t.free)
+		t.mustRenew(t.peer, other)
+		t.mustRelease(t.peer, other)
+		t.batches.withKeyOf(other, t.wantKeyFree)
 	}
 }
 
 func batchTokens(t *trial) {
-	wants := t.batches.leases(4)
+	wants := t.batches.newLeases(4)
 	last := make([]backend.Token, len(wants))
 	for round := range 3 {
 		for i := range wants {
-			earlier := t.acquire(t.peer, t.batches.rival(wants[i]))
+			earlier := t.mustAcquire(t.peer, t.batches.rivalLease(wants[i]))
 			t.wantLaterToken(earlier.Token, last[i])
 			if i == 1 { // far ahead of any clock, so that only the counter can exceed it
 				earlier.Token += 1e9
-				earlier = t.acquire(t.peer, earlier)
+				earlier = t.mustAcquire(t.peer, earlier)
 			}
-			t.release(t.peer, earlier)
-			last[i], wants[i] = earlier.Token, t.batches.rival(wants[i])
+			t.mustRelease(t.peer, earlier)
+			last[i], wants[i] = earlier.Token, t.batches.rivalLease(wants[i])
 		}
 		wants[round].Token = last[round] + 1e10
-		for i, held := range t.batches.acquireAll(wants...) {
+		for i, held := range t.batches.mustAcquireAll(wants...) {
 			if held.Token <= last[i] || held.Token < wants[i].Token || held.First != 0 && held.First <= last[i] {
-				t.provenf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
+				t.provenFatalf("tokens %d to %d after a hold with %d and for a floor of %d, want larger ones", held.First, held.Token, last[i], wants[i].Token)
 			}
 			last[i] = held.Token
-			t.release(t.b, held)
+			t.mustRelease(t.b, held)
 		}
 	}
 }
 
 func batchTerm(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		wants := t.batches.leases(3)
+	t.terms.runTimed(func(term time.Duration) string {
+		wants := t.batches.newLeases(3)
 		wants[1].TTL = term
 		results := t.batches.results(wants...)
 		answered := time.Now()
 		if answered.Sub(wants[1].Start) > term/2 {
-			return stalled
+			return machineStalled
 		}
-		brief, verdict := t.batches.grantOf(wants[1], results[1]), judged
-		t.batches.about(brief, func() {
-			if verdict = t.terms.lockedUntil(brief.Until(), term); verdict == judged {
-				sleepUntil(surelyOver(answered, term).Add(t.late + t.slack))
-				t.free()
+		brief, verdict := t.batches.wantGrant(wants[1], results[1]), scenarioJudged
+		t.batches.withKeyOf(brief, func() {
+			if verdict = t.terms.wantLockedUntil(brief.Until(), term); verdict == scenarioJudged {
+				sleepUntil(latestTermEnd(answered, term).Add(t.allowedLate + t.slack))
+				t.wantKeyFree()
 			}
 		})
 		for _, i := range []int{0, 2} {
-			if held := t.batches.grantOf(wants[i], results[i]); verdict == judged {
-				t.batches.about(held, func() { verdict = t.terms.refusedUntil(held.Until()) })
+			if held := t.batches.wantGrant(wants[i], results[i]); verdict == scenarioJudged {
+				t.batches.withKeyOf(held, func() { verdict = t.terms.wantRefusedBefore(held.Until()) })
 			}
 		}
 		return verdict
@@ -97,43 +97,43 @@ func batchTerm(t *trial) {
 }
 
 func batchRepeat(t *trial) {
-	wants := t.batches.leases(3)
-	alone := t.acquire(t.b, wants[1])
+	wants := t.batches.newLeases(3)
+	alone := t.mustAcquire(t.b, wants[1])
 	wants[1].Owner = alone.Owner
-	first := t.batches.acquireAll(wants...)
+	first := t.batches.mustAcquireAll(wants...)
 	if first[1].Token != alone.Token {
 		t.Errorf("repeated in a batch: token %d, want %d as the first time", first[1].Token, alone.Token)
 	}
-	for i, again := range t.batches.acquireAll(wants...) {
-		if single := t.acquire(t.b, wants[i]); again.Token != first[i].Token || single.Token != first[i].Token {
+	for i, again := range t.batches.mustAcquireAll(wants...) {
+		if single := t.mustAcquire(t.b, wants[i]); again.Token != first[i].Token || single.Token != first[i].Token {
 			t.Errorf("repeated in a batch and alone: tokens %d and %d, want %d as the first time", again.Token, single.Token, first[i].Token)
 		}
-		t.batches.holdsAndFrees(first[i])
+		t.batches.wantHeldThenFree(first[i])
 	}
 }
 
 func batchInput(t *trial) {
-	wants := t.batches.leases(backend.MaxBatch + 1)
+	wants := t.batches.newLeases(backend.MaxBatch + 1)
 	for what, bad := range map[string][]backend.Lease{
-		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.batches.rival(wants[0])},
+		"no lease": nil, "too many leases": wants, "a key twice": {wants[0], wants[1], t.batches.rivalLease(wants[0])},
 	} {
-		if _, err := raw(t.b).(backend.Batcher).AcquireBatch(t.ctx, bad); !errors.As(err, new(*backend.InvalidError)) {
+		if _, err := unrecorded(t.b).(backend.Batcher).AcquireBatch(t.ctx, bad); !errors.As(err, new(*backend.InvalidError)) {
 			t.Fatalf("AcquireBatch of %s: %v, want an *InvalidError", what, err)
 		}
 	}
-	t.batches.about(wants[0], t.free)
+	t.batches.withKeyOf(wants[0], t.wantKeyFree)
 
-	wants = t.batches.leases(backend.MaxBatch)
+	wants = t.batches.newLeases(backend.MaxBatch)
 	wants[0].Key, wants[2].Owner, wants[4].TTL = "", "", 0
 	results := t.batches.results(wants...)
 	for i, r := range results {
 		if i != 0 && i != 2 && i != 4 {
-			t.batches.grantOf(wants[i], r)
+			t.batches.wantGrant(wants[i], r)
 		} else if !errors.As(r.Err, new(*backend.InvalidError)) {
 			t.Errorf("a lease of a batch that is not valid: %v, want an *InvalidError", r.Err)
 		}
 	}
-	t.batches.about(wants[len(wants)-1], func() { t.refused(t.peer) })
+	t.batches.withKeyOf(wants[len(wants)-1], func() { t.wantErrHeld(t.peer) })
 }
 
 func batchEmbedded(t *trial) {
@@ -141,14 +141,14 @@ func batchEmbedded(t *trial) {
 		backend.Backend
 		backend.Batcher
 	}
-	if layer := (&struct{ both }{raw(t.b).(both)}); backend.Resolve(layer).CanBatch() {
+	if layer := (&struct{ both }{unrecorded(t.b).(both)}); backend.Resolve(layer).CanBatch() {
 		t.Errorf("Batches returns true for a type that embeds the backend, want true only if self is the receiver")
 	}
 }
 
 func batchCancel(t *trial) {
-	for want, ctx := range deadContexts(t) {
-		wants := t.batches.leases(3)
+	for want, ctx := range endedContexts(t) {
+		wants := t.batches.newLeases(3)
 		results, err := t.batches.send(ctx, wants)
 		t.batches.wantResults(err)
 		for i, r := range results {
@@ -156,9 +156,9 @@ func batchCancel(t *trial) {
 				t.Errorf("a lease of a batch: %v, want %v", r.Err, want)
 			}
 			t.undo(t.b, wants[i])
-			t.batches.about(wants[i], t.free)
+			t.batches.withKeyOf(wants[i], t.wantKeyFree)
 		}
-		if _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
+		if _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); !errors.Is(err, want) && !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("Probe: %v, want %v", err, want)
 		}
 	}
@@ -180,7 +180,9 @@ func batchProbe(t *trial) {
 			return true
 		}
 	}
-	take := func(i int) backend.Lease { return t.acquire(t.b, t.batches.rival(backend.Lease{Key: keys[i]})) }
+	take := func(i int) backend.Lease {
+		return t.mustAcquire(t.b, t.batches.rivalLease(backend.Lease{Key: keys[i]}))
+	}
 
 	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
 	kept, passed := take(1), take(last)
@@ -190,28 +192,28 @@ func batchProbe(t *trial) {
 		before = slices.Clone(now)
 		return settled && heldAre(1, last)(now)
 	})
-	t.renew(t.b, kept)
-	t.release(t.b, passed)
+	t.mustRenew(t.b, kept)
+	t.mustRelease(t.b, passed)
 	t.batches.probeUntil(keys, "zero for the last key, which was released", heldAre(1))
 	passed = take(last)
 	t.batches.probeUntil(keys, "the second stamp as before its renewal, and a new one for the next holder of the last key", func(now []backend.Stamp) bool {
 		return heldAre(1, last)(now) && now[1] == before[1] && now[last] != before[last]
 	})
-	t.batches.holdsAndFrees(kept)
-	t.batches.holdsAndFrees(passed)
-	t.batches.about(backend.Lease{Key: keys[0]}, t.free)
+	t.batches.wantHeldThenFree(kept)
+	t.batches.wantHeldThenFree(passed)
+	t.batches.withKeyOf(backend.Lease{Key: keys[0]}, t.wantKeyFree)
 }
 
 func batchLost(t *trial) {
 	t.batches.warmUp()
-	wants := t.batches.leases(3)
+	wants := t.batches.newLeases(3)
 	t.faults.loseReply(t.b, wants[1])
-	for i, held := range t.batches.acquireAll(wants...) {
+	for i, held := range t.batches.mustAcquireAll(wants...) {
 		t.wantSameToken(wants[i], held)
-		t.batches.holdsAndFrees(held)
+		t.batches.wantHeldThenFree(held)
 	}
 
-	wants = t.batches.leases(3)
+	wants = t.batches.newLeases(3)
 	t.faults.loseReply(t.b, wants[1])
 	results, err := t.batches.send(t.ctx, wants)
 	t.batches.wantResults(err)
@@ -220,57 +222,57 @@ func batchLost(t *trial) {
 			t.Errorf("a free key of a batch whose reply was lost: %v, want a grant or an unknown outcome that is not Unsent", r.Err)
 		}
 		t.undo(t.b, wants[i])
-		t.batches.about(wants[i], t.free)
+		t.batches.withKeyOf(wants[i], t.wantKeyFree)
 	}
 }
 
 func batchLate(t *trial) {
 	t.batches.warmUp()
-	wants := t.batches.leases(3)
+	wants := t.batches.newLeases(3)
 	deliver := t.faults.holdBack(t.b)
-	ctx, cancel := context.WithTimeout(t.ctx, briefly)
+	ctx, cancel := context.WithTimeout(t.ctx, briefWait)
 	defer cancel()
 	var results []backend.Result
-	t.batches.wantResults(t.faults.returns("AcquireBatch", func() (err error) {
+	t.batches.wantResults(t.faults.wantReturn("AcquireBatch", func() (err error) {
 		results, err = t.batches.send(ctx, wants)
 		return err
 	}, deliver))
 	for _, r := range results {
-		t.faults.answersNothing("a lease of a batch that nobody answers", t.b, r.Err)
+		t.faults.wantTimedOut("a lease of a batch that nobody answers", t.b, r.Err)
 	}
-	ctx, cancel = context.WithTimeout(t.ctx, briefly)
+	ctx, cancel = context.WithTimeout(t.ctx, briefWait)
 	defer cancel()
-	err := t.faults.returns("Probe", func() error { _, err := backend.Resolve(raw(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
+	err := t.faults.wantReturn("Probe", func() error { _, err := backend.Resolve(unrecorded(t.b)).Probe(ctx, []string{t.key}); return err }, deliver)
 	if !errors.Is(err, errors.ErrUnsupported) {
-		t.faults.answersNothing("Probe that nobody answers", t.b, err)
+		t.faults.wantTimedOut("Probe that nobody answers", t.b, err)
 	}
 	deliver()
 	for _, want := range wants {
 		t.undo(t.b, want)
 	}
-	time.Sleep(briefly) // for what is still on its way
-	t.faults.recovered()
+	time.Sleep(briefWait) // for what is still on its way
+	t.faults.awaitRecovery()
 	for _, want := range wants {
-		t.batches.about(want, t.free)
+		t.batches.withKeyOf(want, t.wantKeyFree)
 	}
 }
 
 func batchOvertaken(t *trial) {
 	t.batches.warmUp()
-	wants := t.batches.leases(3)
+	wants := t.batches.newLeases(3)
 	t.faults.recordOf("a request is late, of", wants[1].Owner)
-	deliver := t.h.Faults.Delay(t.TB, raw(t.b), wants[1])
-	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly)
+	deliver := t.h.Faults.Delay(t.TB, unrecorded(t.b), wants[1])
+	ctx, cancel := context.WithTimeout(t.ctx, 10*briefWait)
 	defer cancel()
 	_, err := t.batches.send(ctx, wants)
 
 	// A backend whose Release waits until the batch has arrived is correct too.
-	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
 	unreleased := slices.Clone(wants)
-	for ; err == nil && len(unreleased) > 0 && patient.Err() == nil; time.Sleep(briefly) {
+	for ; err == nil && len(unreleased) > 0 && patient.Err() == nil; time.Sleep(briefWait) {
 		unreleased = slices.DeleteFunc(unreleased, func(want backend.Lease) bool {
-			ctx, cancel := context.WithTimeout(patient, soon)
+			ctx, cancel := context.WithTimeout(patient, promptCallLimit)
 			defer cancel()
 			return t.b.Release(ctx, want) == nil
 		})
@@ -283,11 +285,11 @@ func batchOvertaken(t *trial) {
 	for _, want := range unreleased {
 		t.undo(t.b, want)
 	}
-	time.Sleep(briefly)
+	time.Sleep(briefWait)
 	for _, want := range wants {
-		t.batches.about(want, t.free)
+		t.batches.withKeyOf(want, t.wantKeyFree)
 	}
 	if len(unreleased) == len(wants) {
-		t.notChecked(fmt.Sprintf("no Release returned nil for %v while the batch was on its way", waitLimit))
+		t.notChecked(fmt.Sprintf("no Release returned nil for %v while the batch was on its way", wakeUpTimeout))
 	}
 }

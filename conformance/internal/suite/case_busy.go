@@ -13,9 +13,9 @@ import (
 // A backend that changes a lease in several steps, such as a delete and an insert, looks right after
 // each call. Only a call that comes between the steps shows the mistake.
 var busyChecks = []check{
-	{"busy/refusals", 1, "No other owner gets, renews or releases a key at any moment while its holder renews it or repeats its Acquire.", rationed, busyRefusals},
-	{"busy/inspect", 3, "Inspect reports a hold and one whole description at any moment while its holder renews and describes it.", inspecting | describing | rationed, busyInspect},
-	{"busy/list", 3, "List returns each described hold once while its holder renews it, and while other keys come and go.", listing | describing | rationed, busyList},
+	{"busy/refusals", 1, "No other owner gets, renews or releases a key at any moment while its holder renews it or repeats its Acquire.", runWithinAllowance, busyRefusals},
+	{"busy/inspect", 3, "Inspect reports a hold and one whole description at any moment while its holder renews and describes it.", needInspector | needDescriber | runWithinAllowance, busyInspect},
+	{"busy/list", 3, "List returns each described hold once while its holder renews it, and while other keys come and go.", needLister | needDescriber | runWithinAllowance, busyList},
 }
 
 // The size of a load in which some callers read while others write.
@@ -26,16 +26,16 @@ const (
 
 // busyHolder keeps writing to its lease, in each way that does not change its token.
 type busyHolder struct {
-	*load
+	*loadLoop
 	held  backend.Lease // as it was granted
 	reads atomic.Int64
 
-	neighbours int // how many other keys were locked
+	otherKeyCycles int // how many other keys were locked
 }
 
 func newBusyHolder(t *trial, held backend.Lease) *busyHolder {
 	t.relyOn(held)
-	return &busyHolder{load: newLoad(t, busyRounds, busyTime), held: held}
+	return &busyHolder{loadLoop: newLoad(t, busyRounds, busyTime), held: held}
 }
 
 func (h *busyHolder) write(round int) {
@@ -43,13 +43,13 @@ func (h *busyHolder) write(round int) {
 	if round%2 == 0 {
 		renewed := h.held
 		renewed.Start = time.Now()
-		h.succeeds("Renew by the holder, while others ask for the key", round, func() error { return t.b.Renew(t.ctx, renewed) })
+		h.mustSucceed("Renew by the holder, while others ask for the key", round, func() error { return t.b.Renew(t.ctx, renewed) })
 		return
 	}
 	again := h.held
 	again.Token = 0
 	var got backend.Lease
-	granted := h.succeeds("Acquire by the holder, while others ask for the key", round, func() (err error) {
+	granted := h.mustSucceed("Acquire by the holder, while others ask for the key", round, func() (err error) {
 		got, err = t.b.Acquire(t.ctx, again)
 		return err
 	})
@@ -58,21 +58,21 @@ func (h *busyHolder) write(round int) {
 	}
 }
 
-// neighbour locks and unlocks another key, since a store may keep several keys in one file or table.
-func (h *busyHolder) neighbour() {
+// cycleOtherKey locks and unlocks another key, since a store may keep several keys in one file or table.
+func (h *busyHolder) cycleOtherKey() {
 	t := h.t
-	h.neighbours++
-	want := t.lease(long)
-	want.Key += fmt.Sprint(":", h.neighbours%8, "'")
+	h.otherKeyCycles++
+	want := t.newLease(longTTL)
+	want.Key += fmt.Sprint(":", h.otherKeyCycles%8, "'")
 	got, err := t.peer.Acquire(t.ctx, want)
 	if err != nil || t.peer.Release(t.ctx, got) != nil { // other cases judge these answers
-		t.note(want)
+		t.releaseAtEnd(want)
 	}
 }
 
-// judges counts a read, and reports whether it has an answer from within the holder's validity.
-func (h *busyHolder) judges(err error) bool {
-	if h.overloads(err) || !time.Now().Before(h.held.Until()) {
+// countRead counts a read, and reports whether it has an answer from within the holder's validity.
+func (h *busyHolder) countRead(err error) bool {
+	if h.stopIfOverloaded(err) || !time.Now().Before(h.held.Until()) {
 		return false
 	}
 	h.reads.Add(1)
@@ -82,27 +82,27 @@ func (h *busyHolder) judges(err error) bool {
 // run has the holder and its neighbour write while the readers read.
 func (h *busyHolder) run(write func(round int), readers ...func()) {
 	h.t.Helper()
-	h.overlap(write, append(readers, h.neighbour)...)
+	h.overlap(write, append(readers, h.cycleOtherKey)...)
 	h.finish()
 	h.t.seen.Size.Reads = int(h.reads.Load())
 }
 
 func busyRefusals(t *trial) {
-	h := newBusyHolder(t, t.acquire(t.b, t.lease(long)))
+	h := newBusyHolder(t, t.mustAcquire(t.b, t.newLease(longTTL)))
 	asks := func(b backend.Backend) func() {
 		return func() {
-			if h.refuses(b, h.held, "while the holder renewed the key and repeated its Acquire") {
+			if h.wantRefused(b, h.held, "while the holder renewed the key and repeated its Acquire") {
 				h.reads.Add(1)
 			}
 		}
 	}
 	pretends := func() {
-		other := t.batches.rival(h.held)
+		other := t.batches.rivalLease(h.held)
 		other.Token = max(h.held.Token, 1)
-		if err := t.persist(func() error { return t.peer.Renew(t.ctx, other) }); h.judges(err) && !errors.Is(err, backend.ErrLost) {
+		if err := t.retryUnknown(func() error { return t.peer.Renew(t.ctx, other) }); h.countRead(err) && !errors.Is(err, backend.ErrLost) {
 			t.Fatalf("Renew by another owner, while the holder renewed the key: %v, want ErrLost", err)
 		}
-		if err := t.persist(func() error { return t.peer.Release(t.ctx, other) }); h.judges(err) && !errors.Is(err, backend.ErrLost) {
+		if err := t.retryUnknown(func() error { return t.peer.Release(t.ctx, other) }); h.countRead(err) && !errors.Is(err, backend.ErrLost) {
 			t.Fatalf("Release by another owner, while the holder renewed the key: %v, want ErrLost", err)
 		}
 	}
@@ -110,23 +110,23 @@ func busyRefusals(t *trial) {
 }
 
 func busyInspect(t *trial) {
-	h := newBusyHolder(t, t.operator.described("")[0])
-	descriptions := []backend.Holder{holderOf(h.held), parker}
+	h := newBusyHolder(t, t.operator.acquireDescribed("")[0])
+	descriptions := []backend.Holder{holderOf(h.held), parkingHolder}
 	write := func(round int) {
 		h.write(round)
-		h.succeeds("Describe by the holder", round, func() error {
+		h.mustSucceed("Describe by the holder", round, func() error {
 			by := descriptions[round/2%2]
-			return backend.Resolve(raw(t.b)).Describe(t.ctx, h.held, by)
+			return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, h.held, by)
 		})
 	}
 	inspects := func(b backend.Backend) func() {
 		return func() {
 			var seen backend.Inspection
-			err := t.persist(func() (err error) {
-				seen, err = backend.Resolve(raw(b)).Inspect(t.ctx, t.key)
+			err := t.retryUnknown(func() (err error) {
+				seen, err = backend.Resolve(unrecorded(b)).Inspect(t.ctx, t.key)
 				return err
 			})
-			if h.judges(err) && (err != nil || !shows(seen, h.held, descriptions...)) {
+			if h.countRead(err) && (err != nil || !inspectionMatches(seen, h.held, descriptions...)) {
 				t.Fatalf("Inspect, while the holder renewed and described the key: %+v by %+v, and the error %v; want it held with token %d by one of %+v",
 					seen, seen.Holder, err, h.held.Token, descriptions)
 			}
@@ -136,16 +136,16 @@ func busyInspect(t *trial) {
 }
 
 func busyList(t *trial) {
-	holds := t.operator.described("", ":3", ":6") // the neighbour's keys come between these
+	holds := t.operator.acquireDescribed("", ":3", ":6") // the neighbour's keys come between these
 	h := newBusyHolder(t, holds[0])
 	h.run(h.write, func() {
 		all, err := t.operator.tryList(t.key)
-		if !h.judges(err) {
+		if !h.countRead(err) {
 			return
 		}
 		listed := t.operator.byKey(t.key, all, err)
 		for _, held := range holds {
-			if seen := listed[held.Key]; !shows(seen, held, holderOf(held)) {
+			if seen := listed[held.Key]; !inspectionMatches(seen, held, holderOf(held)) {
 				t.Fatalf("List, while a key was renewed and others came and went: %+v by %+v for %q, want it held with token %d by %+v",
 					seen, seen.Holder, held.Key, held.Token, holderOf(held))
 			}
@@ -153,8 +153,8 @@ func busyList(t *trial) {
 	})
 }
 
-// shows reports whether seen is the state of a lease that is held, with one of the descriptions.
-func shows(seen backend.Inspection, held backend.Lease, descriptions ...backend.Holder) bool {
+// inspectionMatches reports whether seen is the state of a lease that is held, with one of the descriptions.
+func inspectionMatches(seen backend.Inspection, held backend.Lease, descriptions ...backend.Holder) bool {
 	described := seen.Holder != nil && slices.Contains(descriptions, *seen.Holder)
 	return seen.Held && !seen.Revoked && !seen.Parked && seen.Token == held.Token && described
 }

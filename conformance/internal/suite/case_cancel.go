@@ -19,15 +19,15 @@ var cancelChecks = []check{
 	{"cancel/renew", 8, "A Renew whose context had ended loses nothing.", 0, cancelRenew},
 	{"cancel/release", 9, "A Release whose context had ended can be repeated under another.", 0, cancelRelease},
 	{"cancel/race", 10, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", 0, cancelRace},
-	{"cancel/abandoned", 10, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", expiry, cancelAbandoned},
+	{"cancel/abandoned", 10, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", needExpiry, cancelAbandoned},
 }
 
 func cancelDeadContext(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	for want, ctx := range deadContexts(t) {
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	for want, ctx := range endedContexts(t) {
 		for verb, call := range verbsOf(t.b) {
-			t.promptly(verb+" with a context that has ended", func() {
-				other := t.lease(long)
+			t.wantPromptReturn(verb+" with a context that has ended", func() {
+				other := t.newLease(longTTL)
 				if err := call(ctx, other); !errors.Is(err, want) {
 					t.Errorf("%s: %v, want %v", verb, err, want)
 				}
@@ -35,40 +35,40 @@ func cancelDeadContext(t *trial) {
 			})
 		}
 	}
-	t.holds(held)
+	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)
 }
 
 func cancelUndone(t *trial) {
-	for want, ctx := range deadContexts(t) {
+	for want, ctx := range endedContexts(t) {
 		for verb, call := range verbsOf(t.b) {
 			if verb != "Acquire" && verb != "Wait" {
 				continue
 			}
-			other := t.lease(long)
+			other := t.newLease(longTTL)
 			if err := call(ctx, other); !errors.Is(err, want) {
 				t.Errorf("%s: %v, want %v", verb, err, want)
 			}
 			t.undo(t.b, other)
-			t.free()
+			t.wantKeyFree()
 		}
 	}
 }
 
 func cancelRenew(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	for want, ctx := range deadContexts(t) {
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	for want, ctx := range endedContexts(t) {
 		if err := t.b.Renew(ctx, held); !errors.Is(err, want) || errors.Is(err, backend.ErrLost) {
 			t.Errorf("Renew: %v, want %v and not ErrLost", err, want)
 		}
-		t.holds(held)
+		t.wantStillHeld(held)
 	}
-	t.release(t.b, held)
+	t.mustRelease(t.b, held)
 }
 
 func cancelRelease(t *trial) {
-	for want, ctx := range deadContexts(t) {
-		held := t.acquire(t.b, t.lease(long))
+	for want, ctx := range endedContexts(t) {
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
 		if err := t.b.Release(ctx, held); !errors.Is(err, want) {
 			t.Errorf("Release: %v, want %v", err, want)
 		}
@@ -78,7 +78,7 @@ func cancelRelease(t *trial) {
 
 func cancelRace(t *trial) {
 	for range 30 {
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		ctx, cancel := context.WithTimeout(t.ctx, rand.N(2*time.Millisecond))
 		_, err := t.b.Acquire(ctx, want)
 		cancel()
@@ -86,37 +86,37 @@ func cancelRace(t *trial) {
 			t.Fatalf("Acquire of a free key: %v, want a grant or an unknown outcome", err)
 		}
 		t.undo(t.b, want)
-		t.free()
+		t.wantKeyFree()
 	}
 	// Nothing is still on its way.
 	time.Sleep(50 * time.Millisecond)
-	t.free()
+	t.wantKeyFree()
 }
 
 // cancelAbandoned spreads its cancels over the time of a grant, so that some come between two of
 // its requests. Only a lasting refusal fails the case, since a cancelled request may arrive late.
 func cancelAbandoned(t *trial) {
-	abandoned := t.batches.leases(16)
-	grantTime := soon
+	abandoned := t.batches.newLeases(16)
+	grantTime := promptCallLimit
 	for i, want := range abandoned {
 		// An ordinary hold replaces the connection that the last cancel may have closed.
 		began := time.Now()
-		if held, err := take(t, t.b, t.key, long); err == nil {
+		if held, err := acquireOnce(t, t.b, t.key, longTTL); err == nil {
 			grantTime = min(grantTime, time.Since(began))
-			giveUp(t.ctx, t.b, held)
+			releaseQuietly(t.ctx, t.b, held)
 		}
-		want.TTL, want.Start = t.short, time.Now()
-		t.note(want)
+		want.TTL, want.Start = t.shortTTL, time.Now()
+		t.releaseAtEnd(want)
 		cancelAcquireAt(t, want, want.Start.Add(grantTime*time.Duration(i+1)/time.Duration(len(abandoned))))
 	}
-	time.Sleep(t.short + t.late)
+	time.Sleep(t.shortTTL + t.allowedLate)
 	isFree := func(l backend.Lease) bool { return peerGets(t, strings.TrimPrefix(l.Key, t.key)) }
-	if !stall.Eventually(waitLimit+t.short+t.late, func() bool {
+	if !stall.Eventually(wakeUpTimeout+t.shortTTL+t.allowedLate, func() bool {
 		abandoned = slices.DeleteFunc(abandoned, isFree)
 		return len(abandoned) == 0
 	}) {
 		t.key = abandoned[0].Key
-		t.Fatalf("the key of a cancelled Acquire is still held %v after its term", waitLimit)
+		t.Fatalf("the key of a cancelled Acquire is still held %v after its term", wakeUpTimeout)
 	}
 }
 

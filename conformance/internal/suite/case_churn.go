@@ -11,8 +11,8 @@ import (
 // These cases find a counter that wraps, a record that grows with each write, a log whose
 // compaction loses a lease, and a pool that loses its connections.
 var churnChecks = []check{
-	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", rationed, churnHolds},
-	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", rationed, churnRenewals},
+	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", runWithinAllowance, churnHolds},
+	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", runWithinAllowance, churnRenewals},
 	{"churn/cancels", 8, "A client still works after hundreds of its calls were cancelled in flight.", 0, churnCancels},
 }
 
@@ -20,14 +20,14 @@ var churnChecks = []check{
 const churnTime = 2 * time.Second
 
 func churnHolds(t *trial) {
-	l := newLoad(t, thousands/2, churnTime) // a hold is two writes
+	l := newLoad(t, largeLoadSize/2, churnTime) // a hold is two writes
 	clients := []backend.Backend{t.b, t.peer}
 	var last backend.Token
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		turn := round / 8 // a client may remember its last holds
 		mine, other := clients[turn%2], clients[(turn+1)%2]
-		held, err := t.trySoon(mine, t.key)
-		if l.overloads(err) {
+		held, err := t.acquireWhenFree(mine, t.key)
+		if l.stopIfOverloaded(err) {
 			break
 		}
 		if err != nil {
@@ -36,57 +36,57 @@ func churnHolds(t *trial) {
 		t.wantLaterToken(held.Token, last)
 		last = held.Token
 		t.relyOn(held)
-		if !l.refuses(other, held, fmt.Sprint("in hold ", round+1, " of one key")) {
+		if !l.wantRefused(other, held, fmt.Sprint("in hold ", round+1, " of one key")) {
 			break
 		}
-		if !l.succeeds("Release by the holder", round, func() error { return t.tryRelease(mine, held) }) {
+		if !l.mustSucceed("Release by the holder", round, func() error { return t.tryRelease(mine, held) }) {
 			break
 		}
-		t.allReleased()
+		t.markAllReleased()
 		t.seen.Size.Holds++
 	}
 	l.finish()
 }
 
 func churnRenewals(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.relyOn(held)
-	l := newLoad(t, thousands, churnTime)
+	l := newLoad(t, largeLoadSize, churnTime)
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		held.Start = time.Now()
-		if !l.succeeds("Renew by the holder", round, func() error { return t.b.Renew(t.ctx, held) }) {
+		if !l.mustSucceed("Renew by the holder", round, func() error { return t.b.Renew(t.ctx, held) }) {
 			break
 		}
 		t.relyOn(held)
 		t.seen.Size.Renewals++
 		if round%50 == 0 {
-			l.refuses(t.peer, held, fmt.Sprint("after renewal ", round+1))
+			l.wantRefused(t.peer, held, fmt.Sprint("after renewal ", round+1))
 		}
 	}
 	l.finish()
 	if l.stopped.Load() { // the lease may have run out meanwhile
 		return
 	}
-	t.holds(held)
-	t.release(t.b, held)
-	if next, err := t.soonFree(); err != nil || !t.unfenced && next <= held.Token {
+	t.wantStillHeld(held)
+	t.mustRelease(t.b, held)
+	if next, err := t.cycleWhenFree(); err != nil || !t.unfenced && next <= held.Token {
 		t.Fatalf("Acquire after %d renewals and a Release: token %d and the error %v, want a grant with a token above %d",
 			t.seen.Size.Renewals, next, err, held.Token)
 	}
-	t.allReleased()
+	t.markAllReleased()
 }
 
 // The size of churn/cancels.
 const (
-	cancelKeys    = 16 // few, since a store may be full after hundreds
-	plainRenewals = 4  // of each hold, so that only a third of the calls are cut off, and a circuit breaker stays closed
+	cancelKeys          = 16 // few, since a store may be full after hundreds
+	uncancelledRenewals = 4  // of each hold, so that only a third of the calls are cut off, and a circuit breaker stays closed
 )
 
 func churnCancels(t *trial) {
 	trip := roundTrip(t)
 	cancelled := 0
 	cutOff := func(call func(context.Context) error) {
-		ctx, cancel := context.WithTimeout(t.ctx, upTo(trip))
+		ctx, cancel := context.WithTimeout(t.ctx, randomUpTo(trip))
 		defer cancel()
 		inTime := ctx.Err() == nil
 		if err := call(ctx); inTime && ctx.Err() != nil && err != nil && !backend.IsDefinite(err) {
@@ -94,14 +94,14 @@ func churnCancels(t *trial) {
 		}
 	}
 	answers := func(call func(context.Context) error) bool {
-		ctx, cancel := context.WithTimeout(t.ctx, soon+20*trip)
+		ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit+20*trip)
 		defer cancel()
 		err := call(ctx)
 		return err == nil || backend.IsDefinite(err)
 	}
 	// cancelsIn cuts off each call of a hold, and reports whether the client still answers.
 	cancelsIn := func(key string) bool {
-		held := t.lease(long)
+		held := t.newLease(longTTL)
 		held.Key = key
 		acquire := func(ctx context.Context) error {
 			got, err := t.b.Acquire(ctx, held)
@@ -114,13 +114,13 @@ func churnCancels(t *trial) {
 		release := func(ctx context.Context) error { return t.b.Release(ctx, held) }
 		cutOff(acquire)
 		if !answers(acquire) {
-			t.note(held)
+			t.releaseAtEnd(held)
 			return false
 		}
 		cutOff(renew)
-		for range plainRenewals {
+		for range uncancelledRenewals {
 			if !answers(renew) {
-				t.note(held)
+				t.releaseAtEnd(held)
 				return false
 			}
 		}
@@ -128,7 +128,7 @@ func churnCancels(t *trial) {
 		return answers(release)
 	}
 
-	l := newLoad(t, hundreds/2, churnTime)
+	l := newLoad(t, waitingCallers/2, churnTime)
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		if !cancelsIn(fmt.Sprint(t.key, ":", round%cancelKeys)) {
 			break
@@ -139,7 +139,7 @@ func churnCancels(t *trial) {
 		t.seen.WouldPass = "a pool that loses the connection of a cancelled call, since no call was cut off in flight"
 	}
 	// A client may need a while, as after an outage: a circuit breaker takes time-outs for one.
-	if err := t.faults.recovers(t.b); err != nil {
+	if err := t.faults.awaitClient(t.b); err != nil {
 		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
 	}
 }

@@ -3,30 +3,30 @@ package suite
 import "time"
 
 var clockChecks = []check{
-	{"clock/tokens", 5, "Tokens rise though the store's clock is moved ahead and set back.", clock | fencing, clockTokens},
-	{"clock/back", 1, "No lease ends early because the store's clock is set back.", clock | expiry, clockBack},
+	{"clock/tokens", 5, "Tokens rise though the store's clock is moved ahead and set back.", needMoveClock | needTokens, clockTokens},
+	{"clock/back", 1, "No lease ends early because the store's clock is set back.", needMoveClock | needExpiry, clockBack},
 }
 
 func clockTokens(t *trial) {
-	last := soonRising(t, t.b, 0)
+	last := wantHigherTokenWhenFree(t, t.b, 0)
 	for _, by := range []time.Duration{time.Hour, -time.Hour, -time.Hour, time.Hour} {
 		t.faults.moveClock(by)
-		t.faults.recovered()
-		last = soonRising(t, t.b, last)
-		last = soonRising(t, t.peer, last)
+		t.faults.awaitRecovery()
+		last = wantHigherTokenWhenFree(t, t.b, last)
+		last = wantHigherTokenWhenFree(t, t.peer, last)
 	}
 }
 
 func clockBack(t *trial) {
-	if c := (movedClock{t: t}); !c.endsTerms(t.late) {
+	if c := (movedClock{t: t}); !c.endsTerms(t.allowedLate) {
 		t.seen.WouldPass = "expiry by a client's clock, since leases did not follow the clock that Faults.MoveClock moves"
 	}
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.faults.moveClock(-time.Hour)
 	defer t.faults.moveClock(time.Hour)
-	if t.faults.recovered(held) {
-		t.faults.survived(held)
-		t.release(t.b, held)
+	if t.faults.awaitRecovery(held) {
+		t.faults.wantSurvived(held)
+		t.mustRelease(t.b, held)
 	}
-	t.free()
+	t.wantKeyFree()
 }

@@ -9,12 +9,12 @@ import (
 )
 
 var deniedChecks = []check{
-	{"denied/unmarked", 12, "An error that somebody has to fix is neither ErrUnavailable nor ErrHeld, so Lock returns it.", denying, deniedUnmarked},
+	{"denied/unmarked", 12, "An error that somebody has to fix is neither ErrUnavailable nor ErrHeld, so Lock returns it.", needDeny, deniedUnmarked},
 }
 
 func deniedUnmarked(t *trial) {
-	t.faults.worksAgain() // so that no earlier outage is still remembered
-	t.faults.during("the store denies the client's requests", t.h.Faults.Deny, t.b)
+	t.faults.wantClientsRecover() // so that no earlier outage is still remembered
+	t.faults.start("the store denies the client's requests", t.h.Faults.Deny, t.b)
 	for _, verb := range []string{"Acquire", "Wait"} {
 		call := verbsOf(t.b)[verb]
 		if call == nil {
@@ -22,13 +22,13 @@ func deniedUnmarked(t *trial) {
 		}
 		err := deniedCall(t, call)
 		// A client may doubt a sudden denial for a while, since some servers deny everything while they start.
-		for end := time.Now().Add(recovery); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
-			time.Sleep(10 * briefly)
+		for end := time.Now().Add(recoveryTimeout); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
+			time.Sleep(10 * briefWait)
 			err = deniedCall(t, call)
 		}
 		switch {
 		case err == nil && verb == "Acquire":
-			t.eitherFailed("Faults.Deny does nothing, or its error is dropped: an Acquire was granted")
+			t.harnessOrBackendFailed("Faults.Deny does nothing, or its error is dropped: an Acquire was granted")
 		case errors.Is(err, backend.ErrUnavailable), errors.Is(err, backend.ErrHeld):
 			t.Fatalf("%s that the store denies: %v. Lock would wait for ever; mark only errors that pass by themselves", verb, err)
 		}
@@ -37,9 +37,9 @@ func deniedUnmarked(t *trial) {
 
 // deniedCall has a deadline, since a layer may repeat the call.
 func deniedCall(t *trial, call func(context.Context, backend.Lease) error) error {
-	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()
-	want := t.lease(long)
-	t.note(want)
+	want := t.newLease(longTTL)
+	t.releaseAtEnd(want)
 	return call(ctx, want)
 }

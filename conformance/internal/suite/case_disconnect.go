@@ -9,28 +9,28 @@ import (
 )
 
 var disconnectChecks = []check{
-	{"disconnect/cancel", 8, "Every call of a disconnected client returns when it is cancelled, even between two attempts.", disconnecting, disconnectCancel},
-	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", disconnecting, disconnectRecovers},
+	{"disconnect/cancel", 8, "Every call of a disconnected client returns when it is cancelled, even between two attempts.", needDisconnect, disconnectCancel},
+	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", needDisconnect, disconnectRecovers},
 }
 
-// disconnectRecovers leaves the verdict to worksAgain, which follows every case with a fault.
+// disconnectRecovers leaves the verdict to wantClientsRecover, which follows every case with a fault.
 func disconnectRecovers(t *trial) {
-	reconnect := disconnected(t)
+	reconnect := disconnectClient(t)
 	length := time.Second
 	if t.virtual {
-		length = waitLimit
+		length = wakeUpTimeout
 	}
 	end := time.Now().Add(length)
 	var asked []backend.Lease
 	for len(asked) < layercheck.CrowdSize && time.Now().Before(end) {
-		want := t.lease(t.short) // so that it ends soon if its Release fails
+		want := t.newLease(t.shortTTL) // so that it ends soon if its Release fails
 		asked = append(asked, want)
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		_ = t.faults.returns("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)
+		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
+		_ = t.faults.wantReturn("Acquire", func() error { return errorOf(t.b.Acquire(ctx, want)) }, reconnect)
 		cancel()
 	}
 	reconnect()
-	giveUp(t.ctx, t.b, asked...)
+	releaseQuietly(t.ctx, t.b, asked...)
 }
 
-func disconnectCancel(t *trial) { cancelsAll(t, disconnected) }
+func disconnectCancel(t *trial) { wantAllCancellable(t, disconnectClient) }

@@ -12,11 +12,11 @@ import (
 // These cases go to the bounds of the contract. The cases input/…, batch/input and park/input go one
 // beyond the bounds that are constants.
 var edgeChecks = []check{
-	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", rationed, edgeTerm},
-	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", rationed, edgeTermBeyond},
-	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", fencing | exhausting, edgeToken},
-	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", rationed, edgeKey},
-	{"edge/owner", 15, "An owner may be very short.", rationed, edgeOwner},
+	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
+	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},
+	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", needTokens | exhaustsTokens, edgeToken},
+	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", runWithinAllowance, edgeKey},
+	{"edge/owner", 15, "An owner may be very short.", runWithinAllowance, edgeOwner},
 }
 
 // overflowingTerms returns the terms from long to a limit that just exceed a signed or unsigned integer
@@ -24,7 +24,7 @@ var edgeChecks = []check{
 func overflowingTerms(limit time.Duration) (all []time.Duration) {
 	for _, unit := range []time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second} {
 		for _, bits := range []int{7, 8, 15, 16, 31, 32} {
-			if term := unit << bits; term > long && term < limit {
+			if term := unit << bits; term > longTTL && term < limit {
 				all = append(all, (term + time.Millisecond - 1).Truncate(time.Millisecond))
 			}
 		}
@@ -37,22 +37,22 @@ func edgeTerm(t *trial) {
 	key := t.key
 	for term := range asFarAsTimeAllows(t, append([]time.Duration{largest}, overflowingTerms(largest)...)) {
 		t.key = key + ":" + term.String()
-		held := t.acquire(t.b, t.lease(term))
-		outlivesOverflow(t, "Acquire", held)
+		held := t.mustAcquire(t.b, t.newLease(term))
+		wantNoOverflow(t, "Acquire", held)
 		renewed := held
 		renewed.Start = time.Now()
-		succeedsInTime(t, "Renew for "+held.TTL.String(), held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
-		outlivesOverflow(t, "Renew", renewed)
-		succeedsInTime(t, "Release", renewed, t.tryRelease(t.b, renewed))
-		t.allReleased()
+		wantNilWhileValid(t, "Renew for "+held.TTL.String(), held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
+		wantNoOverflow(t, "Renew", renewed)
+		wantNilWhileValid(t, "Release", renewed, t.tryRelease(t.b, renewed))
+		t.markAllReleased()
 	}
 }
 
-// outlivesOverflow checks that a lease still holds when a term that had wrapped around would be over.
-func outlivesOverflow(t *trial, verb string, held backend.Lease) {
+// wantNoOverflow checks that a lease still holds when a term that had wrapped around would be over.
+func wantNoOverflow(t *trial, verb string, held backend.Lease) {
 	t.Helper()
 	time.Sleep(backend.MinTTL)
-	_, err := t.tryAcquire(t.peer, t.lease(long))
+	_, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 	if !errors.Is(err, backend.ErrHeld) && time.Now().Before(held.Until()) {
 		t.Fatalf("another owner's Acquire, just after the holder's %s for %v: %v, want ErrHeld. Check the type in which the store keeps a term", verb, held.TTL, err)
 	}
@@ -67,93 +67,93 @@ func edgeTermBeyond(t *trial) {
 			return
 		}
 		l.TTL = beyond
-		t.note(l)
-		err := t.persist(func() error { return call(t.ctx, l) })
+		t.releaseAtEnd(l)
+		err := t.retryUnknown(func() error { return call(t.ctx, l) })
 		if invalid, ok := errors.AsType[*backend.InvalidError](err); !ok || invalid.Field != "TTL" {
 			t.Fatalf("%s for %v, which is a millisecond more than backend.MaxTTLOf: %v, want an InvalidError of TTL", verb, beyond, err)
 		}
 	}
-	refuses("Acquire", t.lease(long))
-	refuses("Wait", t.lease(long))
-	held := t.soonAcquired(t.b)
+	refuses("Acquire", t.newLease(longTTL))
+	refuses("Wait", t.newLease(longTTL))
+	held := t.mustAcquireWhenFree(t.b)
 	t.relyOn(held)
 	refuses("Renew", held)
-	t.holds(held)
+	t.wantStillHeld(held)
 }
 
 func edgeToken(t *trial) {
-	if !t.virtual || !ownsTokens(t) {
+	if !t.virtual || !hasPrivateTokens(t) {
 		t.end(report.Finding{Result: report.NotApplicable, Why: "the largest token could use up a store that outlives the case"})
 	}
-	want := t.lease(long)
+	want := t.newLease(longTTL)
 	want.Token = backend.MaxToken - 1
-	last := rising(t, t.b, want, want.Token-1)
+	last := wantHigherToken(t, t.b, want, want.Token-1)
 	if last < backend.MaxToken {
-		want = t.lease(long)
+		want = t.newLease(longTTL)
 		want.Token = backend.MaxToken
-		last = rising(t, t.peer, want, last)
+		last = wantHigherToken(t, t.peer, want, last)
 	}
 	if last != backend.MaxToken {
 		t.Fatalf("token %d, want at most MaxToken (%d)", last, backend.MaxToken)
 	}
-	want = t.lease(long)
-	t.note(want)
+	want = t.newLease(longTTL)
+	t.releaseAtEnd(want)
 	if got, err := t.b.Acquire(t.ctx, want); err == nil { // an error is the right answer, so the call is not repeated
 		t.Fatalf("Acquire of a key whose last token was MaxToken (%d): granted with token %d, want an error, since no valid token is larger", last, got.Token)
 	}
 	t.seen.Size.MaxToken = true
 }
 
-// ownsTokens reports whether Harness.New makes a new store with tokens of its own each time.
-func ownsTokens(t *trial) bool {
+// hasPrivateTokens reports whether Harness.New makes a new store with tokens of its own each time.
+func hasPrivateTokens(t *trial) bool {
 	other := newShortLived(t)
-	want := t.lease(long)
+	want := t.newLease(longTTL)
 	want.Token = backend.MaxToken / 4 * 3 // above all that other cases and clocks reach
-	held := t.acquire(t.b, want)
-	defer t.release(t.b, held)
-	rival := t.lease(long)
-	got, err := raw(other.b).Acquire(t.ctx, rival) // the history is that of one store
-	giveUp(t.ctx, other.b, rival)
+	held := t.mustAcquire(t.b, want)
+	defer t.mustRelease(t.b, held)
+	rival := t.newLease(longTTL)
+	got, err := unrecorded(other.b).Acquire(t.ctx, rival) // the history is that of one store
+	releaseQuietly(t.ctx, other.b, rival)
 	return err == nil && got.Token < want.Token
 }
 
 // edgeKey finds a backend that appends to the key for its queue, its park or a description.
 func edgeKey(t *trial) {
 	t.key += strings.Repeat("k", backend.MaxKey-len(t.key))
-	t.relyOn(t.lease(long)) // the attempt may run out too
+	t.relyOn(t.newLease(longTTL)) // the attempt may run out too
 	var held backend.Lease
-	if waiting.met(t) {
-		held = t.waiters.locked(t.b, long, 0)
+	if needWaiter.met(t) {
+		held = t.waiters.mustLock(t.b, longTTL, 0)
 	} else {
-		held = t.acquire(t.b, t.lease(long))
+		held = t.mustAcquire(t.b, t.newLease(longTTL))
 	}
 	t.relyOn(held)
-	if (inspecting | describing).met(t) {
-		succeedsInTime(t, "Describe", held, t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker) }))
-		if seen := t.operator.inspect(); !shows(seen, held, parker) {
-			t.Fatalf("Inspect of the longest key: %+v by %+v, want it held with token %d by %+v", seen, seen.Holder, held.Token, parker)
+	if (needInspector | needDescriber).met(t) {
+		wantNilWhileValid(t, "Describe", held, t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, parkingHolder) }))
+		if seen := t.operator.inspect(); !inspectionMatches(seen, held, parkingHolder) {
+			t.Fatalf("Inspect of the longest key: %+v by %+v, want it held with token %d by %+v", seen, seen.Holder, held.Token, parkingHolder)
 		}
 	}
-	if parking.met(t) {
-		t.parks.park(held, held.Until(), t.long)
+	if needParker.met(t) {
+		t.parks.mustPark(held, held.Until(), t.longTTL)
 	}
-	t.holds(held)
+	t.wantStillHeld(held)
 	holder := t.b
-	if transferring.met(t) {
-		held = transferFor(t, held, long)
+	if needTransferrer.met(t) {
+		held = transferFor(t, held, longTTL)
 		holder = t.peer
 	}
 	t.wantReleaseFrees(holder, held)
-	t.allReleased()
+	t.markAllReleased()
 }
 
 // edgeOwner uses six random letters: on a store that remembers owners, a shorter one might have been used before.
 func edgeOwner(t *trial) {
-	want := t.lease(long)
+	want := t.newLease(longTTL)
 	want.Owner = want.Owner[:6]
-	held := t.acquire(t.b, want)
+	held := t.mustAcquire(t.b, want)
 	t.relyOn(held)
-	t.holds(held)
-	t.release(t.b, held)
-	t.allReleased()
+	t.wantStillHeld(held)
+	t.mustRelease(t.b, held)
+	t.markAllReleased()
 }

@@ -14,27 +14,27 @@ var errorsChecks = []check{
 	{"errors/text", 12, "An error names the key and never an owner.", 0, errorsText},
 }
 
-// kind is one error of each kind that can be had from outside, and what
+// errorSample is one error of each kind that can be had from outside, and what
 // errors.Is must find in it.
-type kind struct {
-	what string
-	err  error
-	is   error // nil: an InvalidError
+type errorSample struct {
+	what   string
+	err    error
+	target error // nil: an InvalidError
 }
 
-func kinds(t *trial) []kind {
+func collectErrors(t *trial) []errorSample {
 	cancelled, cancel := context.WithCancel(t.ctx)
 	cancel()
 	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
 	defer cancel()
 
-	held := t.acquire(t.b, t.lease(long))
-	other := t.lease(long)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	other := t.newLease(longTTL)
 	bad := other
 	bad.TTL = 1
 	other.Token = max(held.Token, 1)
-	_, refused := t.tryAcquire(t.b, t.lease(long))
-	kinds := []kind{{"Acquire of a key that another holds", refused, backend.ErrHeld}}
+	_, refused := t.tryAcquire(t.b, t.newLease(longTTL))
+	kinds := []errorSample{{"Acquire of a key that another holds", refused, backend.ErrHeld}}
 	add := func(what string, ctx context.Context, l backend.Lease, is error, verbs ...string) {
 		for _, verb := range verbs {
 			call := verbsOf(t.b)[verb]
@@ -42,50 +42,50 @@ func kinds(t *trial) []kind {
 				continue // no Waiter
 			}
 			l := l
-			l.Owner = t.lease(long).Owner // none is used for two attempts
+			l.Owner = t.newLease(longTTL).Owner // none is used for two attempts
 			if verb == "Acquire" || verb == "Wait" {
 				l.Token = 0 // a backend without tokens refuses a floor
 			}
 			err := call(ctx, l)
-			if ctx == t.ctx && t.unknown(err) {
-				err = t.persist(func() error { return call(ctx, l) })
+			if ctx == t.ctx && t.isOutcomeUnknown(err) {
+				err = t.retryUnknown(func() error { return call(ctx, l) })
 			}
-			kinds = append(kinds, kind{verb + " " + what, err, is})
+			kinds = append(kinds, errorSample{verb + " " + what, err, is})
 		}
 	}
 	add("of another's lease", t.ctx, other, backend.ErrLost, "Renew", "Release")
 	add("under a cancelled context", cancelled, other, context.Canceled, "Acquire", "Renew", "Release", "Wait")
 	add("after the deadline", late, other, context.DeadlineExceeded, "Acquire", "Renew", "Release", "Wait")
 	add("with a term of 1 ns", t.ctx, bad, nil, "Acquire", "Renew", "Release", "Wait")
-	t.holds(held)
-	t.release(t.b, held)
+	t.wantStillHeld(held)
+	t.mustRelease(t.b, held)
 	return kinds
 }
 
 func errorsKinds(t *trial) {
-	for _, k := range kinds(t) {
+	for _, k := range collectErrors(t) {
 		var invalid *backend.InvalidError
-		if got := errors.As(k.err, &invalid); got != (k.is == nil) {
-			t.Errorf("%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.is == nil)
+		if got := errors.As(k.err, &invalid); got != (k.target == nil) {
+			t.Errorf("%s: %v: is it an InvalidError: %v, want %v", k.what, k.err, got, k.target == nil)
 		}
 		if backend.IsDefinite(k.err) && errors.Is(k.err, backend.ErrUnavailable) {
 			t.Errorf("%s: %v: an answer is marked as ErrUnavailable", k.what, k.err)
 		}
 		for _, is := range []error{backend.ErrHeld, backend.ErrLost, context.Canceled, context.DeadlineExceeded} {
-			if got := errors.Is(k.err, is); got != (is == k.is) {
-				t.Errorf("%s: %v: errors.Is(%q) is %v, want %v", k.what, k.err, is, got, is == k.is)
+			if got := errors.Is(k.err, is); got != (is == k.target) {
+				t.Errorf("%s: %v: errors.Is(%q) is %v, want %v", k.what, k.err, is, got, is == k.target)
 			}
 		}
 	}
 }
 
 func errorsText(t *trial) {
-	for _, k := range kinds(t) {
+	for _, k := range collectErrors(t) {
 		if k.err == nil {
 			t.Errorf("%s: nil, want an error", k.what)
 			continue
 		}
-		if k.is != nil && !strings.Contains(k.err.Error(), t.key) {
+		if k.target != nil && !strings.Contains(k.err.Error(), t.key) {
 			t.Errorf("%s: %q does not name the key %q", k.what, k.err, t.key)
 		}
 		for _, owner := range t.owners {

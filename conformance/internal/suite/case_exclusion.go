@@ -15,16 +15,16 @@ var exclusionChecks = []check{
 	{"exclusion/simultaneous", 1, "Of many callers that ask for a free key at the same time, at most one is granted it.", 0, exclusionSimultaneous},
 	{"exclusion/somebody", 10, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", 0, exclusionSomebody},
 	{"exclusion/contention", 1, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", 0, exclusionContention},
-	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", expiry, exclusionAbandoned},
+	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", needExpiry, exclusionAbandoned},
 	{"exclusion/many-keys", 1, "Holders of different keys do not disturb each other, whatever goes on at the same time.", 0, exclusionManyKeys},
 }
 
 func exclusionOneHolder(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	t.refused(t.b)
-	t.refused(t.peer)
-	t.refused(t.peer) // a refusal opens nothing
-	t.renew(t.b, held)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	t.wantErrHeld(t.b)
+	t.wantErrHeld(t.peer)
+	t.wantErrHeld(t.peer) // a refusal opens nothing
+	t.mustRenew(t.b, held)
 }
 
 func exclusionSimultaneous(t *trial) {
@@ -35,7 +35,7 @@ func exclusionSimultaneous(t *trial) {
 		for i := range cap(grants) {
 			b := []backend.Backend{t.b, t.peer}[i%2]
 			wg.Go(func() {
-				if got, err := t.tryAcquire(b, t.lease(long)); err == nil {
+				if got, err := t.tryAcquire(b, t.newLease(longTTL)); err == nil {
 					grants <- got
 				} else if !errors.Is(err, backend.ErrHeld) {
 					t.Errorf("Acquire among many: %v, want a grant or ErrHeld", err)
@@ -49,21 +49,21 @@ func exclusionSimultaneous(t *trial) {
 	}
 }
 
-// most is how often callers that ask at the same time may get in each other's way.
-const most = 6
+// maxCollisions is how often callers that ask at the same time may get in each other's way.
+const maxCollisions = 6
 
 // Each is right to refuse where another asks as well, if nobody has the key then.
 func exclusionSomebody(t *trial) {
-	for range often(t, 10) {
+	for range scaledRounds(t, 10) {
 		t.key += "'"
 		var won atomic.Bool
 		var wg sync.WaitGroup
 		for i := range 8 {
 			b := []backend.Backend{t.b, t.peer}[i%2]
 			wg.Go(func() {
-				for n := range most {
+				for n := range maxCollisions {
 					began := time.Now()
-					_, err := t.tryAcquire(b, t.lease(long))
+					_, err := t.tryAcquire(b, t.newLease(longTTL))
 					if err == nil {
 						won.Store(true)
 					}
@@ -91,7 +91,7 @@ func exclusionContention(t *trial) {
 			for n := 0; n < 5 && t.ctx.Err() == nil; {
 				// With a wait and without one, as callers mix.
 				time.Sleep(rand.N(3 * time.Millisecond))
-				got, err := t.tryAcquire(b, t.lease(long))
+				got, err := t.tryAcquire(b, t.newLease(longTTL))
 				switch {
 				case err == nil:
 					time.Sleep(rand.N(time.Millisecond))
@@ -120,7 +120,7 @@ func exclusionAbandoned(t *trial) {
 		wg.Go(func() {
 			for n := 0; n < 4 && t.ctx.Err() == nil; {
 				time.Sleep(rand.N(3 * time.Millisecond))
-				want := t.lease(t.short)
+				want := t.newLease(t.shortTTL)
 				got, err := t.tryAcquire(b, want)
 				if err != nil {
 					if !errors.Is(err, backend.ErrHeld) {
@@ -131,7 +131,7 @@ func exclusionAbandoned(t *trial) {
 				if n++; n%2 == 0 {
 					continue // not heard of again
 				}
-				time.Sleep(rand.N(t.short / 4))
+				time.Sleep(rand.N(t.shortTTL / 4))
 				_ = b.Release(t.ctx, got) // lost, if the machine stalled
 			}
 		})
@@ -146,7 +146,7 @@ func exclusionAbandoned(t *trial) {
 func exclusionManyKeys(t *trial) {
 	var wg sync.WaitGroup
 	for range 8 {
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		want.Key += want.Owner
 		wg.Go(func() {
 			for range 10 {
@@ -155,7 +155,7 @@ func exclusionManyKeys(t *trial) {
 				got, err := t.tryAcquire(t.b, want)
 				time.Sleep(rand.N(time.Millisecond))
 				if err == nil {
-					err = t.persist(func() error { return t.b.Renew(t.ctx, got) })
+					err = t.retryUnknown(func() error { return t.b.Renew(t.ctx, got) })
 				}
 				if err == nil {
 					err = t.tryRelease(t.b, got)

@@ -14,61 +14,61 @@ import (
 // A backend that reads a lease and then writes it looks right, unless the lease expires between the two steps.
 // These cases judge only what no delay explains. An error of the store ends their work on a key, and fails nothing.
 var expiryChecks = []check{
-	{"expiry/calls", 3, "A call that meets the end of its lease's term takes nothing from the next holder.", expiry | lengthy, expiryCalls},
-	{"expiry/retaken", 1, "A key that is taken again after its lease has expired stays locked for the new term.", expiry | simulating, expiryRetaken},
+	{"expiry/calls", 3, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
+	{"expiry/retaken", 1, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
 }
 
 // The size of expiry/calls.
 const (
-	aimLanes  = 64               // at most; each lane has one key at a time
-	aimRounds = 10               // of each lane, once it has found the moment at which the store ends a term
-	aimTime   = 30 * time.Second // in real time; only a store that is slow, or frees keys seconds late, takes that long
-	nearTries = 5                // of each call, for the report to count it as checked
-	rivalAsks = 32               // at most, in one round
+	maxRaceLanes     = 64               // at most; each lane has one key at a time
+	raceRounds       = 10               // of each lane, once it has found the moment at which the store ends a term
+	raceTimeLimit    = 30 * time.Second // in real time; only a store that is slow, or frees keys seconds late, takes that long
+	minNearCalls     = 5                // of each call, for the report to count it as checked
+	maxRivalAttempts = 32               // at most, in one round
 )
 
-// shooter makes one kind of call at about the moments at which the store ends terms.
-type shooter struct {
+// racingCall makes one kind of call at about the moments at which the store ends terms.
+type racingCall struct {
 	leaseCall
-	near atomic.Int64 // how many calls were seen to come just before that moment, where two steps do harm
+	nearCalls atomic.Int64 // how many calls were seen to come just before that moment, where two steps do harm
 }
 
-// aiming is the plan of expiry/calls.
-type aiming struct {
+// racePlan is the plan of expiry/calls.
+type racePlan struct {
 	*trial
-	suspects
-	roundTrip time.Duration
-	term      time.Duration
-	period    time.Duration // from one round of a lane to the next
-	lanes     int           // for each call
-	rounds    int
+	failedKeyTracker
+	roundTrip    time.Duration
+	term         time.Duration
+	period       time.Duration // from one round of a lane to the next
+	lanesPerCall int           // for each call
+	rounds       int
 }
 
 func expiryCalls(t *trial) {
 	calls := leaseCalls(t)
-	a := planAiming(t, len(calls))
+	a := planRaces(t, len(calls))
 	if a.rounds == 0 {
 		t.notChecked("the store is too slow for calls at the end of a term")
 	}
-	defer a.blame(t)
+	defer a.showFailedKey(t)
 
-	l := newLoad(t, 0, aimTime)
+	l := newLoad(t, 0, raceTimeLimit)
 	begin := time.Now()
-	shooters := make([]shooter, len(calls))
+	racers := make([]racingCall, len(calls))
 	var lanes []func()
 	for i, call := range calls {
-		shooters[i].leaseCall = call
+		racers[i].leaseCall = call
 	}
-	for i := range a.lanes * len(calls) {
+	for i := range a.lanesPerCall * len(calls) {
 		// The lanes take turns, so that their calls don't wait for each other.
-		first := begin.Add(a.term * time.Duration(i) / time.Duration(a.lanes*len(calls)))
-		lanes = append(lanes, func() { a.lane(l, &shooters[i%len(calls)], first) })
+		first := begin.Add(a.term * time.Duration(i) / time.Duration(a.lanesPerCall*len(calls)))
+		lanes = append(lanes, func() { a.runLane(l, &racers[i%len(calls)], first) })
 	}
-	l.together(lanes...)
+	l.runAll(lanes...)
 
 	var missed []string
-	for i := range shooters {
-		if s := &shooters[i]; s.near.Load() < nearTries {
+	for i := range racers {
+		if s := &racers[i]; s.nearCalls.Load() < minNearCalls {
 			missed = append(missed, s.String())
 		}
 	}
@@ -77,18 +77,18 @@ func expiryCalls(t *trial) {
 	}
 }
 
-func planAiming(t *trial, calls int) *aiming {
-	a := &aiming{trial: t, roundTrip: roundTrip(t)}
+func planRaces(t *trial, calls int) *racePlan {
+	a := &racePlan{trial: t, roundTrip: roundTrip(t)}
 	a.term = termFor(t, a.roundTrip)
-	limit := aimTime
+	limit := raceTimeLimit
 	if t.virtual { // waiting costs nothing
-		limit = t.h.caseBudget() * 9 / 10
+		limit = t.h.trialTimeout() * 9 / 10
 	}
-	a.rounds, a.period = roundsOfLane(a.term, t.late, a.roundTrip, limit)
-	a.lanes = 1
+	a.rounds, a.period = roundsOfLane(a.term, t.allowedLate, a.roundTrip, limit)
+	a.lanesPerCall = 1
 	if a.roundTrip > 0 {
 		// A round takes about ten calls, so this many lanes keep two calls in flight.
-		a.lanes = max(min(int(a.term/(5*a.roundTrip)), aimLanes)/calls, 2)
+		a.lanesPerCall = max(min(int(a.term/(5*a.roundTrip)), maxRaceLanes)/calls, 2)
 	}
 	return a
 }
@@ -104,67 +104,67 @@ func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, perio
 	if roundTrip == 0 { // nothing can come between two steps, so more would show no more
 		return 2, period
 	}
-	return min(aimRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
+	return min(raceRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
 }
 
-// lane finds the moment at which the store ends a term, and keeps aiming at it. It aims later after a call that
+// runLane finds the moment at which the store ends a term, and keeps aiming at it. It aims later after a call that
 // came in time, and earlier after one that came too late.
-func (a *aiming) lane(l *load, s *shooter, first time.Time) {
-	aim := a.late / 2                     // after the end of the term
-	step := a.late/4 + time.Millisecond/2 // a real timer may be a millisecond late
+func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
+	offset := a.allowedLate / 2                  // after the end of the term
+	step := a.allowedLate/4 + time.Millisecond/2 // a real timer may be a millisecond late
 	end := first.Add(time.Duration(a.rounds) * a.period)
-	var previous *duel
+	var previous *expiryRace
 	for at := first; at.Before(end); at = at.Add(a.period) {
 		if l.stopped.Load() || l.outOfTime() || time.Now().After(end) {
 			return
 		}
 		sleepUntil(at)
-		d := newDuel(a.trial, s.leaseCall, a.term, a.roundTrip)
-		a.about(d.key, func() { d.play(aim) })
+		d := newExpiryRace(a.trial, s.leaseCall, a.term, a.roundTrip)
+		a.track(d.key, func() { d.play(offset) })
 		if d.unanswered {
 			return
 		}
 		if previous != nil && (d.justBefore(previous) || previous.justBefore(d)) {
-			s.near.Add(1)
+			s.nearCalls.Add(1)
 		}
 		previous = d
-		move := step + upTo(a.roundTrip)
+		move := step + randomUpTo(a.roundTrip)
 		if d.cameLate() {
 			move = -move
 		}
-		aim += move
+		offset += move
 		step /= 2
 	}
 }
 
-// duel is one round of expiry/calls: the holder makes a call at the end of its term, while a rival keeps asking.
-type duel struct {
+// expiryRace is one round of expiry/calls: the holder makes a call at the end of its term, while a rival keeps asking.
+type expiryRace struct {
 	t         *trial
 	call      leaseCall
 	key       string
 	term      time.Duration
 	roundTrip time.Duration
 
-	aim    time.Duration // how long after the end of its term the holder meant to call
-	called time.Time     // when the holder's call began
-	answer error         // of that call
-	kept   backend.Lease // what that call says is still locked for the holder, if anything
+	offset   time.Duration // how long after the end of its term the holder meant to call
+	calledAt time.Time     // when the holder's call began
+	callErr  error         // of that call
+	kept     backend.Lease // what that call says is still locked for the holder, if anything
 
-	refused time.Time     // when the rival was last refused
-	rival   backend.Lease // its grant, if any
+	rivalRefusedAt time.Time     // when the rival was last refused
+	rivalGrant     backend.Lease // its grant, if any
 
 	unanswered bool // a call had no definite answer
 }
 
-func newDuel(t *trial, call leaseCall, term, roundTrip time.Duration) *duel {
-	return &duel{t: t, call: call, key: newKey(t), term: term, roundTrip: roundTrip}
+func newExpiryRace(t *trial, call leaseCall, term, roundTrip time.Duration) *expiryRace {
+	return &expiryRace{t: t, call: call, key: newKey(t), term: term, roundTrip: roundTrip}
 }
 
 // play makes the holder's call that long after the end of its term.
-func (d *duel) play(aim time.Duration) {
+func (d *expiryRace) play(offset time.Duration) {
 	t := d.t
-	d.aim = aim
-	want := t.lease(d.term)
+	d.offset = offset
+	want := t.newLease(d.term)
 	want.Key, want.Reader = d.key, d.call.reader
 	held, err := attemptOnce(t, t.b, want)
 	if err != nil {
@@ -172,101 +172,101 @@ func (d *duel) play(aim time.Duration) {
 		return
 	}
 	if t.h.ObservedExpiry {
-		d.ask()
+		d.askAsRival()
 	}
-	at := held.Start.Add(held.TTL + aim)
+	at := held.Start.Add(held.TTL + offset)
 	returned := make(chan struct{})
 	go func() {
 		defer close(returned)
 		sleepUntil(at)
-		d.called = time.Now()
-		d.kept, d.answer = d.call.make(t, held)
+		d.calledAt = time.Now()
+		d.kept, d.callErr = d.call.make(t, held)
 	}()
-	sleepUntil(at.Add(-d.roundTrip - upTo(d.roundTrip)))
+	sleepUntil(at.Add(-d.roundTrip - randomUpTo(d.roundTrip)))
 	d.keepAsking(returned)
 	<-returned
 
-	defer giveUp(t.ctx, t.b, held)
+	defer releaseQuietly(t.ctx, t.b, held)
 	if d.kept.Owner != "" && d.kept.Owner != held.Owner {
-		defer giveUp(t.ctx, t.b, d.kept)
+		defer releaseQuietly(t.ctx, t.b, d.kept)
 	}
-	if d.answer != nil && !backend.IsDefinite(d.answer) {
+	if d.callErr != nil && !backend.IsDefinite(d.callErr) {
 		d.unanswered = true
 	}
 	if d.rivalWon() {
-		defer giveUp(t.ctx, t.peer, d.rival)
+		defer releaseQuietly(t.ctx, t.peer, d.rivalGrant)
 		d.judge()
 	}
 }
 
 // keepAsking has the rival ask until it has the key, or was refused after the holder's call had returned.
-func (d *duel) keepAsking(returned <-chan struct{}) {
+func (d *expiryRace) keepAsking(returned <-chan struct{}) {
 	pause := max(d.roundTrip/8, 50*time.Microsecond) // so that a virtual clock moves
 	last := false
-	for n := 0; n < rivalAsks && !last && !d.rivalWon() && !d.unanswered; n++ {
+	for n := 0; n < maxRivalAttempts && !last && !d.rivalWon() && !d.unanswered; n++ {
 		select {
 		case <-returned:
 			last = true
 		default:
 		}
 		began := time.Now()
-		d.ask()
+		d.askAsRival()
 		sleepUntil(began.Add(pause))
 	}
 }
 
-func (d *duel) ask() {
-	switch got, err := take(d.t, d.t.peer, d.key, long); {
+func (d *expiryRace) askAsRival() {
+	switch got, err := acquireOnce(d.t, d.t.peer, d.key, longTTL); {
 	case err == nil:
-		d.rival = got
+		d.rivalGrant = got
 	case errors.Is(err, backend.ErrHeld):
-		d.refused = time.Now()
+		d.rivalRefusedAt = time.Now()
 	default:
 		d.unanswered = true
 	}
 }
 
-func (d *duel) rivalWon() bool { return d.rival.TTL > 0 }
+func (d *expiryRace) rivalWon() bool { return d.rivalGrant.TTL > 0 }
 
 // cameLate reports whether the term was over when the holder's call arrived. Its answer alone may not tell, since
 // a Release without a token is always nil.
-func (d *duel) cameLate() bool {
-	return d.answer != nil || d.rivalWon() && d.rival.Start.Before(d.called)
+func (d *expiryRace) cameLate() bool {
+	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
 }
 
 // cameNear reports whether the term was seen to end shortly before the holder's call arrived.
-func (d *duel) cameNear() bool {
-	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.called.Sub(d.refused) < 2*d.roundTrip
+func (d *expiryRace) cameNear() bool {
+	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
 // justBefore reports whether the holder's call came in time, but at most a round trip before the term ended. A call
 // that comes in time hides that moment, so it takes another round, whose call only just missed it.
-func (d *duel) justBefore(other *duel) bool {
-	return !d.cameLate() && other.cameNear() && other.aim-d.aim <= d.roundTrip
+func (d *expiryRace) justBefore(other *expiryRace) bool {
+	return !d.cameLate() && other.cameNear() && other.offset-d.offset <= d.roundTrip
 }
 
 // judge checks that the rival's lease is whole.
-func (d *duel) judge() {
+func (d *expiryRace) judge() {
 	t := d.t
 	fail := func(harm string) {
-		if time.Now().Before(d.rival.Until()) {
-			t.provenf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call, harm)
+		if time.Now().Before(d.rivalGrant.Until()) {
+			t.provenFatalf("the holder called %s as its term ended, and a rival was granted the key. Then %s", d.call, harm)
 		}
 	}
-	if d.answer == nil && d.kept.TTL > 0 && time.Now().Before(d.kept.Until()) {
+	if d.callErr == nil && d.kept.TTL > 0 && time.Now().Before(d.kept.Until()) {
 		fail("both had it, since the holder's call succeeded too")
 	}
-	if third, err := take(t, t.peer, d.key, long); err == nil {
-		defer giveUp(t.ctx, t.peer, third)
+	if third, err := acquireOnce(t, t.peer, d.key, longTTL); err == nil {
+		defer releaseQuietly(t.ctx, t.peer, third)
 		fail("a third owner was granted it too")
 	}
 	if d.call.verb == "Describe" {
-		seen, err := backend.Resolve(raw(t.peer)).Inspect(t.ctx, d.key)
-		if err == nil && seen.Holder != nil && *seen.Holder == parker {
+		seen, err := backend.Resolve(unrecorded(t.peer)).Inspect(t.ctx, d.key)
+		if err == nil && seen.Holder != nil && *seen.Holder == parkingHolder {
 			fail("Inspect described the rival's lease as the previous holder's")
 		}
 	}
-	renewed := d.rival
+	renewed := d.rivalGrant
 	renewed.Start = time.Now()
 	if errors.Is(t.peer.Renew(t.ctx, renewed), backend.ErrLost) {
 		fail("the rival's Renew returned ErrLost")
@@ -276,9 +276,9 @@ func (d *duel) judge() {
 // The size of expiry/retaken. A cleaner needs a round trip for each expired key, so with many keys it is still at
 // work when one of them is taken again.
 const (
-	retakenKeys  = 200
-	retakenPause = 6 * time.Second  // at most, between two leases of a key
-	retakenTime  = 65 * time.Second // so that a cleaner which runs once a minute is seen
+	retakenKeys     = 200
+	maxRetakenPause = 6 * time.Second  // at most, between two leases of a key
+	retakenTime     = 65 * time.Second // so that a cleaner which runs once a minute is seen
 )
 
 func expiryRetaken(t *trial) {
@@ -287,8 +287,8 @@ func expiryRetaken(t *trial) {
 	if trip == 0 { // only a cleaner that pauses between its steps can do harm
 		keys /= 20
 	}
-	var s suspects
-	defer s.blame(t)
+	var s failedKeyTracker
+	defer s.showFailedKey(t)
 	l := newLoad(t, 0, retakenTime/2)
 	began := time.Now()
 	goesOn := func() bool { return time.Since(began) < retakenTime && !l.stopped.Load() && !l.outOfTime() }
@@ -297,14 +297,14 @@ func expiryRetaken(t *trial) {
 	for i := range keys {
 		key := newKey(t)
 		pause := func(atLeast time.Duration) {
-			time.Sleep(atLeast + upTo(retakenPause))
+			time.Sleep(atLeast + randomUpTo(maxRetakenPause))
 			if i%3 == 0 {
 				sleepUntilTick(t, trip)
 			}
 		}
 		lanes = append(lanes, func() {
-			for pause(0); goesOn(); pause(t.late) {
-				s.about(key, func() {
+			for pause(0); goesOn(); pause(t.allowedLate) {
+				s.track(key, func() {
 					if staysLocked(t, key, termFor(t, trip)) {
 						watched.Store(int64(time.Since(began)))
 					}
@@ -312,7 +312,7 @@ func expiryRetaken(t *trial) {
 			}
 		})
 	}
-	l.together(lanes...)
+	l.runAll(lanes...)
 	t.seen.WouldPass = "a cleaner that frees a new holder, since calls take no time"
 	if trip > 0 {
 		t.seen.WouldPass = fmt.Sprintf("a cleaner that frees a new holder, if it runs less often than every %v, or deletes in one batch between whole seconds",
@@ -324,19 +324,19 @@ func expiryRetaken(t *trial) {
 // cleaners fires. One that deletes in one batch does harm only for a round trip, which a random time hardly ever hits.
 func sleepUntilTick(t *trial, roundTrip time.Duration) {
 	tick := t.began.Add(time.Since(t.began).Truncate(time.Second) + time.Second)
-	sleepUntil(tick.Add(upTo(4*roundTrip) - roundTrip))
+	sleepUntil(tick.Add(randomUpTo(4*roundTrip) - roundTrip))
 }
 
 // staysLocked takes a key, checks it late in its term, and lets it expire. It reports whether a rival was refused.
 func staysLocked(t *trial, key string, term time.Duration) bool {
-	held, err := take(t, t.b, key, term)
+	held, err := acquireOnce(t, t.b, key, term)
 	if err != nil {
 		return false
 	}
 	sleepUntil(held.Start.Add(held.TTL * 2 / 3))
-	_, err = take(t, t.peer, key, term)
+	_, err = acquireOnce(t, t.peer, key, term)
 	if err == nil && time.Now().Before(held.Until()) {
-		t.provenf("a key whose earlier leases had expired was granted to another owner %v before the end of its holder's validity",
+		t.provenFatalf("a key whose earlier leases had expired was granted to another owner %v before the end of its holder's validity",
 			time.Until(held.Until()).Round(time.Millisecond))
 	}
 	sleepUntil(held.Start.Add(held.TTL))
@@ -345,9 +345,9 @@ func staysLocked(t *trial, key string, term time.Duration) bool {
 
 // termFor returns a term that is short, but long enough for several calls.
 func termFor(t *trial, roundTrip time.Duration) time.Duration {
-	return min(roomyTerm(t.short, roundTrip), t.long)
+	return min(termForRoundTrip(t.shortTTL, roundTrip), t.longTTL)
 }
 
-func roomyTerm(shortest, roundTrip time.Duration) time.Duration {
+func termForRoundTrip(shortest, roundTrip time.Duration) time.Duration {
 	return max(shortest, (10 * roundTrip).Round(time.Millisecond))
 }

@@ -12,24 +12,26 @@ import (
 
 var historyChecks = []check{
 	{"history/orders", 1, "Whatever clients do at the same time, one order of their calls explains all answers.", 0, historyOrders},
-	{"history/lapses", 1, "One order of the calls explains all answers where leases run out too, none before the end of its validity.", expiry, historyLapses},
-	{"history/lossy", 4, "One order of the calls explains all answers where replies get lost.", losing, historyLossy},
+	{"history/lapses", 1, "One order of the calls explains all answers where leases run out too, none before the end of its validity.", needExpiry, historyLapses},
+	{"history/lossy", 4, "One order of the calls explains all answers where replies get lost.", needLoseReply, historyLossy},
 	{"history/long", 1, "In a long history too no two holds overlap, and tokens rise.", 0, historyLong},
 }
 
-func historyOrders(t *trial) { histories(t, player{rounds: 8, term: long}) }
+func historyOrders(t *trial) { playHistories(t, randomClient{rounds: 8, term: longTTL}) }
 
-func historyLapses(t *trial) { histories(t, player{rounds: 4, term: t.short, forgets: true}) }
+func historyLapses(t *trial) {
+	playHistories(t, randomClient{rounds: 4, term: t.shortTTL, abandons: true})
+}
 
-func historyLossy(t *trial) { histories(t, player{rounds: 10, term: long, lossy: true}) }
+func historyLossy(t *trial) { playHistories(t, randomClient{rounds: 10, term: longTTL, lossy: true}) }
 
-// histories judges what four such players do, each time with a new key.
-func histories(t *trial, p player) {
+// playHistories judges what four such players do, each time with a new key.
+func playHistories(t *trial, p randomClient) {
 	t.Helper()
-	for round := range often(t, 3) {
+	for round := range scaledRounds(t, 3) {
 		t.key += "'"
 		playAll(t, round, 4, p)
-		explained(t)
+		wantLinearizable(t)
 	}
 }
 
@@ -38,13 +40,13 @@ func historyLong(t *trial) {
 	if t.h.Around == nil {
 		rounds = 9 // each takes real time
 	}
-	playAll(t, 0, 8, player{rounds: rounds, term: long})
+	playAll(t, 0, 8, randomClient{rounds: rounds, term: longTTL})
 	judgeHistory(t)
 }
 
-// explained judges a history that is short enough to look for an order of its
+// wantLinearizable judges a history that is short enough to look for an order of its
 // calls.
-func explained(t *trial) {
+func wantLinearizable(t *trial) {
 	t.Helper()
 	judgeHistory(t)
 	h := t.history.Of(t.key)
@@ -53,7 +55,7 @@ func explained(t *trial) {
 		if other, done := h.Explain(true); done && other == nil {
 			v.Law, v.Text = 5, v.Text+"; but for the tokens, one does"
 		}
-		t.found = v
+		t.violation = v
 		t.Fatalf("%s", v.Text)
 	}
 	if !done {
@@ -61,11 +63,11 @@ func explained(t *trial) {
 	}
 }
 
-// player is a client that makes random calls.
-type player struct {
-	rounds  int // grants that it has in all, if it gets them soon
-	term    time.Duration
-	forgets bool // releases only every other hold
+// randomClient is a client that makes random calls.
+type randomClient struct {
+	rounds   int // grants that it has in all, if it gets them soon
+	term     time.Duration
+	abandons bool // releases only every other hold
 
 	lossy bool // some replies get lost
 
@@ -79,44 +81,44 @@ type player struct {
 }
 
 // playAll has players play at the same time. Each round has random numbers of its own.
-func playAll(t *trial, round, players int, p player) {
+func playAll(t *trial, round, players int, p randomClient) {
 	var wg sync.WaitGroup
-	p.stop = time.Now().Add(soon + 10*t.short)
+	p.stop = time.Now().Add(promptCallLimit + 10*t.shortTTL)
 	if t.h.Around != nil {
-		p.stop = p.stop.Add(10 * soon)
+		p.stop = p.stop.Add(10 * promptCallLimit)
 	}
-	p.outOfTime = t.realTimeLimit(soon)
+	p.outOfTime = t.realTimeLimit(promptCallLimit)
 	for i := range players {
 		p := p
-		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.randomly(round*players+i)
+		p.t, p.b, p.Rand = t, []backend.Backend{t.b, t.peer}[i%2], t.newRand(round*players+i)
 		wg.Go(p.play)
 	}
 	wg.Wait()
 }
 
-func (p *player) play() {
+func (p *randomClient) play() {
 	for n := 0; n < p.rounds && time.Now().Before(p.stop) && !p.outOfTime(); {
 		p.pause(3 * time.Millisecond)
-		want := p.t.lease(p.term)
-		got, err := p.ask(&want)
+		want := p.t.newLease(p.term)
+		got, err := p.acquireRandomly(&want)
 		switch {
 		case err == nil:
 			n++
-			p.hold(want, got, p.forgets && n%2 == 0)
+			p.useAndRelease(want, got, p.abandons && n%2 == 0)
 		case !errors.Is(err, backend.ErrHeld), want.Ticket != "": // a queue entry has to be released too
 			p.t.undo(p.b, want)
 		}
 	}
 }
 
-// ask tries to get the key in one way or another.
-func (p *player) ask(want *backend.Lease) (got backend.Lease, err error) {
+// acquireRandomly tries to get the key in one way or another.
+func (p *randomClient) acquireRandomly(want *backend.Lease) (got backend.Lease, err error) {
 	ctx, cancel := p.t.ctx, context.CancelFunc(func() {})
 	if p.IntN(6) == 0 {
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(p.Int64N(int64(2*time.Millisecond))))
 	}
 	defer cancel()
-	p.t.note(*want)
+	p.t.releaseAtEnd(*want)
 	if p.lossy && p.IntN(2) == 0 {
 		p.t.faults.loseReply(p.b, *want)
 	}
@@ -130,14 +132,14 @@ func (p *player) ask(want *backend.Lease) (got backend.Lease, err error) {
 		want.Ticket, want.Start = got.Ticket, time.Now()
 	}
 	got, err = p.b.Acquire(ctx, *want)
-	if p.t.unknown(err) && p.IntN(2) == 0 {
+	if p.t.isOutcomeUnknown(err) && p.IntN(2) == 0 {
 		return p.b.Acquire(p.t.ctx, *want)
 	}
 	return got, err
 }
 
-// hold does something with the key, and ends the hold.
-func (p *player) hold(want, got backend.Lease, forgets bool) {
+// useAndRelease does something with the key, and ends the hold.
+func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 	p.pause(time.Millisecond)
 	for range 1 + p.IntN(3) {
 		switch p.IntN(4) {
@@ -164,11 +166,11 @@ func (p *player) hold(want, got backend.Lease, forgets bool) {
 		}
 	}
 	if forgets {
-		sleepUntil(got.Start.Add(got.TTL + p.t.late + briefly)) // by then another has it
+		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // by then another has it
 		_ = p.b.Renew(p.t.ctx, got)
 		return
 	}
-	_ = p.t.persist(func() error { return p.b.Release(p.t.ctx, got) })
+	_ = p.t.retryUnknown(func() error { return p.b.Release(p.t.ctx, got) })
 	switch p.IntN(3) {
 	case 0:
 		_ = p.b.Release(p.t.ctx, got)
@@ -177,4 +179,4 @@ func (p *player) hold(want, got backend.Lease, forgets bool) {
 	}
 }
 
-func (p *player) pause(upTo time.Duration) { time.Sleep(time.Duration(p.Int64N(int64(upTo)))) }
+func (p *randomClient) pause(upTo time.Duration) { time.Sleep(time.Duration(p.Int64N(int64(upTo)))) }

@@ -21,7 +21,7 @@ var inputChecks = []check{
 // wantInvalid checks that every verb refuses l for its field.
 func wantInvalid(t *trial, l backend.Lease, field, value string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()
 	for verb, call := range verbsOf(t.b) {
 		err := call(ctx, l)
@@ -39,26 +39,26 @@ func wantInvalid(t *trial, l backend.Lease, field, value string) {
 
 func inputKey(t *trial) {
 	for _, key := range []string{"", "\x00", t.key + "\x00", t.key + "\x00a", strings.Repeat("k", backend.MaxKey+1), strings.Repeat("k", 10_000)} {
-		l := t.lease(long)
+		l := t.newLease(longTTL)
 		l.Key = key
 		wantInvalid(t, l, "Key", key[:min(len(key), 100)])
 	}
-	t.free()
+	t.wantKeyFree()
 }
 
 // wantInvalidOf spoils an attempt at a free key, then the holder's lease.
 func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
 	t.Helper()
-	bad := t.lease(long)
+	bad := t.newLease(longTTL)
 	spoil(&bad)
 	wantInvalid(t, bad, field, value)
-	t.free()
+	t.wantKeyFree()
 
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	bad = held
 	spoil(&bad)
 	wantInvalid(t, bad, field, value)
-	t.holds(held)
+	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)
 }
 

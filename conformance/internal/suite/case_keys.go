@@ -13,30 +13,30 @@ import (
 var keysChecks = []check{
 	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
 	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
-	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", rationed, keysCollisions},
+	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", runWithinAllowance, keysCollisions},
 }
 
 func keysAnyBytes(t *trial) {
 	for _, key := range oddkeys.Containing(t.key) {
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		want.Key = key
-		got := t.acquire(t.b, want)
+		got := t.mustAcquire(t.b, want)
 		if got.Key != key || got.Owner != want.Owner {
 			t.Errorf("Acquire of %q: key %q and owner, want both as asked", key, got.Key)
 		}
-		t.renew(t.b, got)
-		t.release(t.b, got)
+		t.mustRenew(t.b, got)
+		t.mustRelease(t.b, got)
 	}
 }
 
 func keysApart(t *trial) {
 	var all []backend.Lease
 	for _, key := range oddkeys.Containing(t.key) {
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		want.Key = key
 		got, err := t.tryAcquire(t.b, want)
 		if errors.Is(err, backend.ErrHeld) {
-			t.Fatalf("two keys are one lock: %s", collision(t, key, all))
+			t.Fatalf("two keys are one lock: %s", describeCollision(t, key, all))
 		}
 		if err != nil {
 			t.Fatalf("Acquire of %q beside %d other keys: %v, want a grant", key, len(all), err)
@@ -57,7 +57,7 @@ func keysApart(t *trial) {
 		if i > 0 { // the last Release has not harmed it
 			renewed := held
 			renewed.Start = time.Now()
-			judge("Renew", held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+			judge("Renew", held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
 			held = renewed
 		}
 		judge("Release", held, t.tryRelease(t.b, held))
@@ -67,24 +67,24 @@ func keysApart(t *trial) {
 func keysCollisions(t *trial) {
 	for c := range asFarAsTimeAllows(t, oddkeys.Collisions(t.key)) {
 		t.key = c.A
-		held := t.acquire(t.b, t.lease(long))
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
 		t.relyOn(held)
 		t.key = c.B
-		other, err := t.trySoon(t.b, c.B)
+		other, err := t.acquireWhenFree(t.b, c.B)
 		switch {
 		case errors.Is(err, backend.ErrHeld):
 			t.Fatalf("%q is refused while %q is held. These keys collide under %s", c.B, c.A, c.Hash)
 		case err != nil:
 			t.Fatalf("Acquire of %q while %q is held: %v, want a grant", c.B, c.A, err)
 		}
-		t.release(t.b, held)
-		t.release(t.b, other)
-		t.allReleased()
+		t.mustRelease(t.b, held)
+		t.mustRelease(t.b, other)
+		t.markAllReleased()
 	}
 }
 
-// collision names a key that was refused, and the one by whose release it can be had.
-func collision(t *trial, key string, all []backend.Lease) string {
+// describeCollision names a key that was refused, and the one by whose release it can be had.
+func describeCollision(t *trial, key string, all []backend.Lease) string {
 	name := func(key string) string {
 		if len(key) > 200 {
 			return fmt.Sprintf("%d bytes that end with %q", len(key), key[len(key)-5:])
@@ -93,7 +93,7 @@ func collision(t *trial, key string, all []backend.Lease) string {
 	}
 	for _, held := range all {
 		_ = t.tryRelease(t.b, held)
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		want.Key = key
 		if _, err := t.tryAcquire(t.b, want); err == nil {
 			return name(held.Key) + " and " + name(key)

@@ -9,62 +9,62 @@ import (
 )
 
 var lateChecks = []check{
-	{"late/prompt", 8, "A call whose request does not arrive returns when its context ends, with an unknown outcome.", holding, latePrompt},
-	{"late/undone", 10, "An Acquire that arrives after its Release was called leaves nothing.", holding, lateUndone},
-	{"late/renew", 3, "A Renew that arrives when another has the key takes nothing from it.", holding | expiry, lateRenew},
-	{"late/release", 3, "A Release that arrives when another has the key takes nothing from it.", holding | expiry, lateRelease},
-	{"late/grant", 2, "A grant that was a long time on its way counts from before its request.", holding | expiry, lateGrant},
-	{"late/overtaken", 10, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", delaying, lateOvertaken},
-	{"late/every-request", 10, "Whichever request of a verb arrives after its owner's Release was answered, it changes nothing.", delaying, lateEveryRequest},
-	{"late/cancel", 8, "Every call whose request does not arrive returns when it is cancelled, long before its deadline.", holding, lateCancel},
-	{"late/own-reply", 1, "The reply to a request that arrives after its call has ended answers no later call.", holding, lateOwnReply},
+	{"late/prompt", 8, "A call whose request does not arrive returns when its context ends, with an unknown outcome.", needHold, latePrompt},
+	{"late/undone", 10, "An Acquire that arrives after its Release was called leaves nothing.", needHold, lateUndone},
+	{"late/renew", 3, "A Renew that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRenew},
+	{"late/release", 3, "A Release that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRelease},
+	{"late/grant", 2, "A grant that was a long time on its way counts from before its request.", needHold | needExpiry, lateGrant},
+	{"late/overtaken", 10, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", needDelay, lateOvertaken},
+	{"late/every-request", 10, "Whichever request of a verb arrives after its owner's Release was answered, it changes nothing.", needDelay, lateEveryRequest},
+	{"late/cancel", 8, "Every call whose request does not arrive returns when it is cancelled, long before its deadline.", needHold, lateCancel},
+	{"late/own-reply", 1, "The reply to a request that arrives after its call has ended answers no later call.", needHold, lateOwnReply},
 }
 
 func latePrompt(t *trial) {
 	deliver := t.faults.holdBack(t.b)
-	asked := t.faults.unanswered(t.b, deliver)
+	asked := t.faults.wantAllTimeOut(t.b, deliver)
 	deliver()
 	for _, l := range asked {
 		t.undo(t.b, l)
 	}
-	t.faults.recovered()
-	t.free()
+	t.faults.awaitRecovery()
+	t.wantKeyFree()
 }
 
 func lateUndone(t *trial) {
 	for range 3 {
-		want := t.lease(long)
-		t.note(want)
+		want := t.newLease(longTTL)
+		t.releaseAtEnd(want)
 		deliver := t.faults.holdBack(t.b)
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		err := t.faults.returns("Acquire", func() error { _, err := t.b.Acquire(ctx, want); return err }, deliver)
+		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
+		err := t.faults.wantReturn("Acquire", func() error { _, err := t.b.Acquire(ctx, want); return err }, deliver)
 		cancel()
-		t.faults.answersNothing("Acquire that nobody answers", t.b, err)
-		ctx, cancel = context.WithTimeout(t.ctx, briefly)
-		err = t.faults.returns("Release", func() error { return t.b.Release(ctx, want) }, deliver)
+		t.faults.wantTimedOut("Acquire that nobody answers", t.b, err)
+		ctx, cancel = context.WithTimeout(t.ctx, briefWait)
+		err = t.faults.wantReturn("Release", func() error { return t.b.Release(ctx, want) }, deliver)
 		cancel()
 		deliver()
 		if err != nil {
 			t.undo(t.b, want)
 		}
-		time.Sleep(briefly) // for what is still on its way
-		t.faults.recovered()
-		t.free()
-		next := t.acquire(t.peer, t.lease(long))
-		time.Sleep(briefly)
-		t.refused(t.b)
-		t.renew(t.peer, next)
-		t.release(t.peer, next)
+		time.Sleep(briefWait) // for what is still on its way
+		t.faults.awaitRecovery()
+		t.wantKeyFree()
+		next := t.mustAcquire(t.peer, t.newLease(longTTL))
+		time.Sleep(briefWait)
+		t.wantErrHeld(t.b)
+		t.mustRenew(t.peer, next)
+		t.mustRelease(t.peer, next)
 	}
 }
 
-func lateRenew(t *trial) { overdue(t, "Renew", t.b.Renew) }
+func lateRenew(t *trial) { deliverAfterExpiry(t, "Renew", t.b.Renew) }
 
-func lateRelease(t *trial) { overdue(t, "Release", t.b.Release) }
+func lateRelease(t *trial) { deliverAfterExpiry(t, "Release", t.b.Release) }
 
-// overdue has a call of a holder arrive when its lease has run out and another
+// deliverAfterExpiry has a call of a holder arrive when its lease has run out and another
 // has the key.
-func overdue(t *trial, verb string, call func(context.Context, backend.Lease) error) {
+func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backend.Lease) error) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
@@ -72,35 +72,35 @@ func overdue(t *trial, verb string, call func(context.Context, backend.Lease) er
 		defer cancel()
 		late := held
 		late.Start = time.Now()
-		err := t.faults.returns(verb, func() error { return call(ctx, late) }, deliver)
+		err := t.faults.wantReturn(verb, func() error { return call(ctx, late) }, deliver)
 		if !time.Now().Before(held.Until()) {
-			return stalled
+			return machineStalled
 		}
-		t.faults.answersNothing(verb+" that nobody answers", t.b, err)
-		if !t.terms.lookBy(t.peer) {
-			return stalled
+		t.faults.wantTimedOut(verb+" that nobody answers", t.b, err)
+		if !t.terms.observeBy(t.peer) {
+			return machineStalled
 		}
-		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.slack))
-		next, ok := t.terms.next(t.peer)
+		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
+		next, ok := t.terms.acquireLapsed(t.peer)
 		if !ok {
-			return stalled
+			return machineStalled
 		}
 		deliver()
-		time.Sleep(briefly)
-		t.faults.recovered()
-		t.refused(t.b)
-		t.renew(t.peer, next)
-		t.release(t.peer, next)
-		t.lost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
-		t.free()
-		return judged
+		time.Sleep(briefWait)
+		t.faults.awaitRecovery()
+		t.wantErrHeld(t.b)
+		t.mustRenew(t.peer, next)
+		t.mustRelease(t.peer, next)
+		t.wantErrLost("Renew after another held", func() error { return t.b.Renew(t.ctx, held) })
+		t.wantKeyFree()
+		return scenarioJudged
 	})
 }
 
 func lateGrant(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		want := t.lease(term)
-		t.note(want)
+	t.terms.runTimed(func(term time.Duration) string {
+		want := t.newLease(term)
+		t.releaseAtEnd(want)
 		deliver := t.faults.holdBack(t.b)
 		defer deliver()
 		var got backend.Lease
@@ -112,14 +112,14 @@ func lateGrant(t *trial) {
 		}()
 		time.Sleep(term / 2)
 		if len(answer) > 0 {
-			t.faults.silences(t.b)
+			t.faults.wantSilenced(t.b)
 		}
 		deliver()
 		var err error
 		select {
 		case err = <-answer:
-		case <-time.After(waitLimit):
-			t.harnessFailed("what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", waitLimit)
+		case <-time.After(wakeUpTimeout):
+			t.harnessFailed("what Faults.Hold has kept back did not arrive within %v after deliver was called, or was not answered", wakeUpTimeout)
 		}
 		switch {
 		case err == nil && got.Start.After(want.Start):
@@ -128,20 +128,20 @@ func lateGrant(t *trial) {
 			t.Fatalf("Acquire of a free key that took %v: %v", term/2, err)
 		case err != nil:
 			t.undo(t.b, want)
-			return refused
+			return clientGaveUp
 		}
 		refusals := 0
-		for t.terms.refusedUntil(got.Until()) == judged {
+		for t.terms.wantRefusedBefore(got.Until()) == scenarioJudged {
 			refusals++
 			time.Sleep(term / 20)
 		}
 		if refusals == 0 {
-			return stalled
+			return machineStalled
 		}
-		return judged
+		return scenarioJudged
 	})
 }
 
-func lateCancel(t *trial) { cancelsAll(t, heldBack) }
+func lateCancel(t *trial) { wantAllCancellable(t, holdRequests) }
 
-func lateOwnReply(t *trial) { ownReply(t, heldBack) }
+func lateOwnReply(t *trial) { wantNoStaleReply(t, holdRequests) }

@@ -12,11 +12,11 @@ import (
 
 // lateAcquire is an Acquire that arrives last.
 type lateAcquire struct {
-	what    string
-	want    backend.Lease
-	repeat  bool // it is sent again, and granted, before the Release
-	told    bool // the Release returned nil before it arrived
-	deliver func() bool
+	what          string
+	want          backend.Lease
+	repeat        bool // it is sent again, and granted, before the Release
+	releasedFirst bool // the Release returned nil before it arrived
+	deliver       func() bool
 }
 
 // An Acquire can be late by as long as a connection takes to notice that it is dead. By then its
@@ -32,21 +32,21 @@ func lateOvertaken(t *trial) {
 		// A Delay that knows no protocol hits the client's next request. That has to be the Acquire,
 		// and not the handshake of a new connection.
 		t.key = key + "-connect"
-		t.release(t.b, t.acquire(t.b, t.lease(long)))
+		t.mustRelease(t.b, t.mustAcquire(t.b, t.newLease(longTTL)))
 
 		t.key = key + []string{"", "'", "''"}[i]
 		if i == 1 {
-			t.release(t.peer, t.acquire(t.peer, t.lease(long)))
+			t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
 		}
-		s.want = t.lease(long)
-		t.note(s.want)
+		s.want = t.newLease(longTTL)
+		t.releaseAtEnd(s.want)
 		t.faults.recordOf("a request is late, of", s.want.Owner)
-		s.deliver = t.h.Faults.Delay(t.TB, raw(t.b), s.want)
+		s.deliver = t.h.Faults.Delay(t.TB, unrecorded(t.b), s.want)
 		overtook := make(chan struct{})
-		wg.Go(func() { defer close(overtook); overtakes(t, s) })
+		wg.Go(func() { defer close(overtook); releaseBeforeArrival(t, s) })
 		select {
 		case <-overtook:
-		case <-time.After(soon): // its Release waits for the late request
+		case <-time.After(promptCallLimit): // its Release waits for the late request
 		}
 	}
 	wg.Wait()
@@ -55,44 +55,44 @@ func lateOvertaken(t *trial) {
 			t.harnessFailed("Faults.Delay has kept no request back")
 		}
 		t.faults.record("what was late arrives")
-		if !s.told {
+		if !s.releasedFirst {
 			t.undo(t.b, s.want)
 		}
 	}
-	time.Sleep(briefly)
+	time.Sleep(briefWait)
 	for _, s := range all {
 		t.key = s.want.Key
-		if _, err := t.soonFree(); err != nil {
+		if _, err := t.cycleWhenFree(); err != nil {
 			t.Fatalf("a Release returned nil, then an Acquire of its owner arrived late, for %s: now the key is not free (%v). "+
 				"A Release has to leave a mark of its owner, which every Acquire looks at in the step in which it takes the key", s.what, err)
 		}
 	}
-	if !slices.ContainsFunc(all, func(s *lateAcquire) bool { return s.told }) {
-		t.notChecked(fmt.Sprintf("no Release returned nil for %v while an Acquire of its owner was on its way", waitLimit))
+	if !slices.ContainsFunc(all, func(s *lateAcquire) bool { return s.releasedFirst }) {
+		t.notChecked(fmt.Sprintf("no Release returned nil for %v while an Acquire of its owner was on its way", wakeUpTimeout))
 	}
 }
 
-// overtakes releases the attempt after its first request got no answer. A backend whose Release
+// releaseBeforeArrival releases the attempt after its first request got no answer. A backend whose Release
 // waits until that request has arrived is correct too.
-func overtakes(t *trial, s *lateAcquire) {
-	ctx, cancel := context.WithTimeout(t.ctx, 10*briefly) // it may have to connect first
+func releaseBeforeArrival(t *trial, s *lateAcquire) {
+	ctx, cancel := context.WithTimeout(t.ctx, 10*briefWait) // it may have to connect first
 	defer cancel()
 	held := s.want
 	got, err := t.b.Acquire(ctx, s.want)
 	if err == nil { // by a repeat of the client's own, if the first was kept back
 		held = got
 	}
-	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
 	if s.repeat && err != nil {
 		if got, err := t.b.Acquire(patient, s.want); err == nil {
 			held = got
 		}
 	}
-	for !s.told && patient.Err() == nil {
-		ctx, cancel := context.WithTimeout(patient, soon)
-		s.told = t.b.Release(ctx, held) == nil
+	for !s.releasedFirst && patient.Err() == nil {
+		ctx, cancel := context.WithTimeout(patient, promptCallLimit)
+		s.releasedFirst = t.b.Release(ctx, held) == nil
 		cancel()
-		time.Sleep(briefly)
+		time.Sleep(briefWait)
 	}
 }

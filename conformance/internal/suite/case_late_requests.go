@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// lateScene is a verb and the Release after it, of which one request is late.
-type lateScene struct {
+// lateScenario is a verb and the Release after it, of which one request is late.
+type lateScenario struct {
 	what   string
 	used   bool // another owner has held the key before
 	renew  bool // the verb is a Renew, not an Acquire
@@ -20,7 +20,7 @@ type lateScene struct {
 	taken  bool // another owner holds the key when the request arrives
 }
 
-var lateScenes = []lateScene{
+var lateScenarios = []lateScenario{
 	{what: "an Acquire of a new key"},
 	{what: "a repeated Acquire", used: true, repeat: true},
 	{what: "an Acquire", used: true, taken: true},
@@ -30,14 +30,14 @@ var lateScenes = []lateScene{
 
 // lateEveryRequest delays the first request of a verb, then the second, and so on until it hits none.
 func lateEveryRequest(t *trial) {
-	reach := mostAnswers
+	reach := maxAnswersPerCall
 	if t.h.Faults.DelayAfter == nil {
 		if reach = 1; t.h.Faults.Hold != nil {
 			reach = 2
 		}
 	}
 	key := t.key
-	for i, scene := range lateScenes {
+	for i, scene := range lateScenarios {
 		for answers := range reach {
 			t.key = fmt.Sprint(key, ".", i, ".", answers)
 			hit := playLate(t, scene, answers)
@@ -56,19 +56,19 @@ func lateEveryRequest(t *trial) {
 
 // playLate plays a scene in which the request after that many answers is late, and reports whether
 // there was one.
-func playLate(t *trial, scene lateScene, answers int) (hit bool) {
+func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
 	if scene.used {
-		t.release(t.peer, t.acquire(t.peer, t.lease(long)))
+		t.mustRelease(t.peer, t.mustAcquire(t.peer, t.newLease(longTTL)))
 	}
-	held := t.lease(long)
-	t.note(held)
+	held := t.newLease(longTTL)
+	t.releaseAtEnd(held)
 	if scene.renew {
-		held = t.acquire(t.b, held)
+		held = t.mustAcquire(t.b, held)
 	}
 	var err error
 	verb := func() {
-		ctx, cancel := context.WithTimeout(t.ctx, 10*briefly)
+		ctx, cancel := context.WithTimeout(t.ctx, 10*briefWait)
 		defer cancel()
 		if scene.renew {
 			err = t.b.Renew(ctx, held)
@@ -80,32 +80,32 @@ func playLate(t *trial, scene lateScene, answers int) (hit bool) {
 		}
 	}
 	deliver := delayDuring(t, verb, held, answers)
-	if scene.repeat && t.unknown(err) {
+	if scene.repeat && t.isOutcomeUnknown(err) {
 		verb()
 	}
 	if !releaseAnswered(t, held) { // it may wait for the late request, which is right too
 		deliver()
-		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", waitLimit))
+		t.notChecked(fmt.Sprintf("no Release was answered for %v while a request of its owner was on its way", wakeUpTimeout))
 	}
 	var next backend.Lease
 	if scene.taken {
-		next = t.soonAcquired(t.peer)
+		next = t.mustAcquireWhenFree(t.peer)
 	}
 	hit = deliver()
 	t.faults.record("the late request arrives")
-	time.Sleep(briefly)
+	time.Sleep(briefWait)
 
 	harm := fmt.Sprintf("request %d of %s and its Release arrived after the Release was answered", answers+1, scene.what)
 	if scene.taken {
-		if err := t.persist(func() error { return t.peer.Renew(t.ctx, next) }); err != nil {
+		if err := t.retryUnknown(func() error { return t.peer.Renew(t.ctx, next) }); err != nil {
 			t.Fatalf("%s: now the next holder's Renew fails (%v). Each write has to be conditional on what was read", harm, err)
 		}
-		t.release(t.peer, next)
+		t.mustRelease(t.peer, next)
 	}
-	if _, err := t.soonFree(); err != nil {
+	if _, err := t.cycleWhenFree(); err != nil {
 		t.Fatalf("%s: now the key is not free (%v). Before it answers, a Release has to make every write of its owner fail that may still arrive", harm, err)
 	}
-	t.faults.recovered()
+	t.faults.awaitRecovery()
 	return hit
 }
 
@@ -114,17 +114,17 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 	t.faults.recordOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
 	switch f := t.h.Faults; {
 	case f.DelayAfter != nil:
-		deliver = f.DelayAfter(t.TB, raw(t.b), answers)
+		deliver = f.DelayAfter(t.TB, unrecorded(t.b), answers)
 		verb()
 	case answers == 0:
-		deliver = f.Delay(t.TB, raw(t.b), l)
+		deliver = f.Delay(t.TB, unrecorded(t.b), l)
 		verb()
 	default: // Delay hits the second request if it begins while the first is held back
 		pass := t.faults.holdBack(t.b)
 		returned := make(chan struct{})
 		go func() { defer close(returned); verb() }()
-		time.Sleep(briefly)
-		deliver = f.Delay(t.TB, raw(t.b), l)
+		time.Sleep(briefWait)
+		deliver = f.Delay(t.TB, unrecorded(t.b), l)
 		pass()
 		<-returned
 	}
@@ -135,9 +135,9 @@ func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver f
 
 // releaseAnswered repeats a Release until it is answered, and reports whether it was in time.
 func releaseAnswered(t *trial, held backend.Lease) bool {
-	patient, cancel := context.WithTimeout(t.ctx, waitLimit)
+	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
-	for limit := 10 * briefly; patient.Err() == nil; limit = min(2*limit, soon) {
+	for limit := 10 * briefWait; patient.Err() == nil; limit = min(2*limit, promptCallLimit) {
 		ctx, cancel := context.WithTimeout(patient, limit)
 		err := t.b.Release(ctx, held)
 		cancel()

@@ -10,10 +10,10 @@ import (
 
 // The cases of the queue of waiters. Their ids call it a line, and ids never change.
 var queueChecks = []check{
-	{"line/many", 13, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", waiting, queueMany},
-	{"line/hand-over", 13, "A key goes back and forth between two waiters without either being forgotten.", waiting, queueHandOver},
-	{"line/cancelled-head", 13, "A waiter that gave up does not keep the key from those behind it.", waiting, queueCancelledHead},
-	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", waiting | expiry, queueDeadHead},
+	{"line/many", 13, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", needWaiter, queueMany},
+	{"line/hand-over", 13, "A key goes back and forth between two waiters without either being forgotten.", needWaiter, queueHandOver},
+	{"line/cancelled-head", 13, "A waiter that gave up does not keep the key from those behind it.", needWaiter, queueCancelledHead},
+	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", needWaiter | needExpiry, queueDeadHead},
 }
 
 func queueMany(t *trial) { takeTurns(t, 8, 3) }
@@ -21,15 +21,15 @@ func queueMany(t *trial) { takeTurns(t, 8, 3) }
 func queueHandOver(t *trial) { takeTurns(t, 2, 20) }
 
 // takeTurns has some waiters take turns.
-func takeTurns(t *trial, waiters, each int) {
+func takeTurns(t *trial, waiters, turns int) {
 	var wg sync.WaitGroup
 	for i := range waiters {
 		b := []backend.Backend{t.b, t.peer}[i%2]
 		wg.Go(func() {
-			for n := range each {
-				got, err := t.waiters.lock(t.ctx, b, long, 0)
+			for n := range turns {
+				got, err := t.waiters.lock(t.ctx, b, longTTL, 0)
 				if err != nil {
-					t.Errorf("a waiter had held the key %d times of %d when the time was up: %v", n, each, err)
+					t.Errorf("a waiter had held the key %d times of %d when the time was up: %v", n, turns, err)
 					return
 				}
 				time.Sleep(time.Millisecond)
@@ -44,28 +44,28 @@ func takeTurns(t *trial, waiters, each int) {
 }
 
 func queueCancelledHead(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	ctx, cancel := context.WithCancel(t.ctx)
 	var wg sync.WaitGroup
-	wg.Go(func() { _, _ = t.waiters.lock(ctx, t.peer, long, 0) })
+	wg.Go(func() { _, _ = t.waiters.lock(ctx, t.peer, longTTL, 0) })
 	time.Sleep(50 * time.Millisecond)
-	second := t.waiters.queue(t.b, long, 0)
+	second := t.waiters.enqueue(t.b, longTTL, 0)
 	cancel()
 	wg.Wait() // gone, and its queue entry released
-	t.release(t.b, held)
-	t.wantReleaseFrees(t.b, t.waiters.served(second, waitLimit))
+	t.mustRelease(t.b, held)
+	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, wakeUpTimeout))
 }
 
 func queueDeadHead(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	ctx, cancel := context.WithCancel(t.ctx)
-	dead := t.lease(time.Second)
+	dead := t.newLease(time.Second)
 	var wg sync.WaitGroup
 	wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
 	time.Sleep(50 * time.Millisecond)
-	second := t.waiters.queue(t.b, long, 0)
+	second := t.waiters.enqueue(t.b, longTTL, 0)
 	cancel() // and no Release follows, as if its process had died
-	t.release(t.b, held)
+	t.mustRelease(t.b, held)
 	wg.Wait()
-	t.wantReleaseFrees(t.b, t.waiters.served(second, dead.TTL+t.late+waitLimit))
+	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, dead.TTL+t.allowedLate+wakeUpTimeout))
 }

@@ -10,25 +10,25 @@ import (
 // A store may end a lease early because of a limit of its own, such as a largest lease or a table
 // whose rows expire. Short terms don't show that.
 var longestChecks = []check{
-	{"longest/term", 2, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", expiry | skipping, longestTerm},
-	{"longest/park", 2, "A key that is parked for MaxPark stays locked that long, so no record expires before.", parking | expiry | skipping, longestPark},
-	{"longest/hold", 2, "A lease that is renewed in time lasts for many weeks, so nothing expires by the age of a hold or a record.", expiry | skipping | rationed, longestHold},
-	{"longest/idle", 5, "Tokens rise although a key was not used for longer than MaxPark.", fencing | skipping, longestIdle},
+	{"longest/term", 2, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", needExpiry | needTimeJump, longestTerm},
+	{"longest/park", 2, "A key that is parked for MaxPark stays locked that long, so no record expires before.", needParker | needExpiry | needTimeJump, longestPark},
+	{"longest/hold", 2, "A lease that is renewed in time lasts for many weeks, so nothing expires by the age of a hold or a record.", needExpiry | needTimeJump | runWithinAllowance, longestHold},
+	{"longest/idle", 5, "Tokens rise although a key was not used for longer than MaxPark.", needTokens | needTimeJump, longestIdle},
 }
 
 func longestTerm(t *trial) {
 	c := fastClock(t)
-	t.seen.Term = keepsPromises(t, c, beginTerms(t, backend.MaxTTL))
+	t.seen.Term = wantPromisesKept(t, c, beginTerms(t, backend.MaxTTL))
 }
 
 func longestPark(t *trial) {
 	c := fastClock(t)
-	held := t.acquire(t.b, t.lease(long))
-	until, ok := t.parks.park(held, held.Until(), backend.MaxPark)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	until, ok := t.parks.mustPark(held, held.Until(), backend.MaxPark)
 	if !ok {
-		t.notChecked(stalled)
+		t.notChecked(machineStalled)
 	}
-	t.seen.Park = keepsPromises(t, c, []promise{{"Park", t.key, backend.MaxPark, until}})
+	t.seen.Park = wantPromisesKept(t, c, []lockPromise{{"Park", t.key, backend.MaxPark, until}})
 }
 
 // How far longestHold goes. A backend with short terms runs out of renewals first, and a slow one out of time.
@@ -44,19 +44,19 @@ func longestHold(t *trial) {
 		lastAge *= 2
 	}
 	began := c.now()
-	held := t.acquire(t.b, t.lease(backend.MaxTTL))
+	held := t.mustAcquire(t.b, t.newLease(backend.MaxTTL))
 	validity := held.Until().Sub(held.Start)
 	renewedAt := began
-	due := time.Now().Add(t.share(longestHoldTime))
+	due := time.Now().Add(t.capByAllowance(longestHoldTime))
 	outOfTime := t.realTimeLimit(2 * longestHoldTime)
 	for range longestHoldRenewals {
 		c.advanceTo(renewedAt.Add(validity * 3 / 4))
 		until := renewedAt.Add(validity)
 		renewedAt = c.now()
 		age := renewedAt.Sub(began).Round(time.Second)
-		_, rivalErr := t.tryAcquire(t.peer, t.lease(long))
+		_, rivalErr := t.tryAcquire(t.peer, t.newLease(longTTL))
 		held.Start = time.Now()
-		err := t.persist(func() error { return t.b.Renew(t.ctx, held) })
+		err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, held) })
 		switch {
 		case !c.now().Before(until):
 			t.notChecked("the answers came too late to judge a term of " + held.TTL.String())
@@ -64,18 +64,18 @@ func longestHold(t *trial) {
 			t.Fatalf("%v after the grant of a lease that was always renewed in time, another owner's Acquire: %v, and the holder's Renew: %v; want ErrHeld and nil. "+
 				"Check whether the store removes holds or records by their age", age, rivalErr, err)
 		}
-		t.allReleased()
-		t.note(held)
+		t.markAllReleased()
+		t.releaseAtEnd(held)
 		if age > lastAge || outOfTime() || !t.virtual && time.Now().After(due) {
 			break
 		}
 	}
-	t.release(t.b, held)
+	t.mustRelease(t.b, held)
 }
 
 func longestIdle(t *trial) {
 	c := fastClock(t)
-	last := soonRising(t, t.b, 0)
+	last := wantHigherTokenWhenFree(t, t.b, 0)
 	c.advanceTo(c.now().Add(backend.MaxPark + backend.MaxTTL))
-	soonRising(t, t.peer, last)
+	wantHigherTokenWhenFree(t, t.peer, last)
 }

@@ -9,21 +9,21 @@ import (
 )
 
 var modelChecks = []check{
-	{"model/leases", 1, "In random sequences of calls and pauses, the contract allows every answer, and no answer changes later.", lengthy | rationed, modelLeases},
+	{"model/leases", 1, "In random sequences of calls and pauses, the contract allows every answer, and no answer changes later.", runInBackground | runWithinAllowance, modelLeases},
 }
 
 func modelLeases(t *trial) {
 	c := leases.Config{
 		Limits: leases.Limits{
 			Unfenced: t.unfenced,
-			Endless:  t.h.NoExpiry || t.h.ObservedExpiry || t.h.endless,
-			Term:     t.short,
-			Late:     2*t.short + t.late + soon,
+			Endless:  t.h.NoExpiry || t.h.ObservedExpiry || t.h.sawEndlessLease,
+			Term:     t.shortTTL,
+			Late:     2*t.shortTTL + t.allowedLate + promptCallLimit,
 		},
-		Client:       leases.Client{Basic: t.b, Optional: backend.Resolve(raw(t.b))},
-		Peer:         leases.Client{Basic: t.peer, Optional: backend.Resolve(raw(t.peer))},
+		Client:       leases.Client{Basic: t.b, Optional: backend.Resolve(unrecorded(t.b))},
+		Peer:         leases.Client{Basic: t.peer, Optional: backend.Resolve(unrecorded(t.peer))},
 		KeyPrefix:    t.key + ":",
-		ShortestTerm: max(t.short, 20*t.h.pace.call).Truncate(time.Millisecond),
+		ShortestTerm: max(t.shortTTL, 20*t.h.pace.callTime).Truncate(time.Millisecond),
 		LongestTerm:  backend.MaxTTLOf(t.b),
 	}
 	c.LongestPause = 5 * c.ShortestTerm
@@ -33,7 +33,7 @@ func modelLeases(t *trial) {
 		size = searchSize{sequences: 256, workers: 64, time: time.Hour}
 	}
 	compareWithModel(t, size, model.Search[leases.Step]{
-		Generate: func(n int) []leases.Step { return c.Generate(t.randomly(n)) },
+		Generate: func(n int) []leases.Step { return c.Generate(t.newRand(n)) },
 		Play:     c.Play,
 		Simplify: leases.Simplify,
 	})

@@ -10,40 +10,40 @@ import (
 
 var ownersChecks = []check{
 	{"owners/whole", 3, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", 0, ownersWhole},
-	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", rationed, ownersCollisions},
+	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", runWithinAllowance, ownersCollisions},
 }
 
 func ownersWhole(t *trial) {
-	for i := range alike {
+	for i := range similarOwners {
 		// Each with the first, and with the next.
-		unlike(t, alike[i], alike[(i+1)%len(alike)])
+		wantDistinctOwners(t, similarOwners[i], similarOwners[(i+1)%len(similarOwners)])
 		if i > 1 {
-			unlike(t, alike[0], alike[i])
-			unlike(t, alike[i], alike[0])
+			wantDistinctOwners(t, similarOwners[0], similarOwners[i])
+			wantDistinctOwners(t, similarOwners[i], similarOwners[0])
 		}
 	}
 }
 
 func ownersCollisions(t *trial) {
 	for c := range asFarAsTimeAllows(t, oddkeys.KnownCollisions("#")) {
-		unlike(t, c.A, c.B)
-		t.allReleased()
+		wantDistinctOwners(t, c.A, c.B)
+		t.markAllReleased()
 	}
 }
 
-// alike are owners that some comparison may take for each other. The # stands
+// similarOwners are owners that some comparison may take for each other. The # stands
 // for what makes the owners of one attempt unique.
-var alike = []string{
+var similarOwners = []string{
 	"#worker-1", "#worker-10", "#worker-", "#WORKER-1", "#worker-1 ", "#worker-1\n", "#worker-1\x00", "#worker-1\x00a",
 	"#worker-*", "#worker-?", "#.*", "#%", "1#", "01#", "1.0#", " 1#", "#\xff", "#\xfe", "#\xc3\xa4",
 	"#" + strings.Repeat("x", 300), "#" + strings.Repeat("x", 301),
 }
 
-// unlike checks that other is not taken for the holder.
-func unlike(t *trial, owner, other string) {
+// wantDistinctOwners checks that other is not taken for the holder.
+func wantDistinctOwners(t *trial, owner, other string) {
 	t.Helper()
 	t.key += "'"
-	mine := t.lease(long)
+	mine := t.newLease(longTTL)
 	unique := strings.NewReplacer("#", mine.Owner)
 	mine.Owner = unique.Replace(owner)
 	mine, err := t.tryAcquire(t.b, mine)
@@ -56,8 +56,8 @@ func unlike(t *trial, owner, other string) {
 	if _, err := t.tryAcquire(t.peer, theirs); !errors.Is(err, backend.ErrHeld) {
 		t.Fatalf("Acquire by the owner %q while %q holds: %v, want ErrHeld", other, owner, err)
 	}
-	t.lost("Renew by a similar owner", func() error { return t.peer.Renew(t.ctx, theirs) })
-	t.lostRelease("by a similar owner", t.peer, theirs)
-	t.renew(t.b, mine)
-	t.release(t.b, mine)
+	t.wantErrLost("Renew by a similar owner", func() error { return t.peer.Renew(t.ctx, theirs) })
+	t.wantReleaseLost("by a similar owner", t.peer, theirs)
+	t.mustRenew(t.b, mine)
+	t.mustRelease(t.b, mine)
 }

@@ -37,7 +37,7 @@ func measureProgress(t *trial, load progress.Load) {
 		return c.Next(ctx)
 	}})
 	figures, err := progress.Run(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
-		client := raw(t.b)
+		client := unrecorded(t.b)
 		if t.h.Peer != nil {
 			client = t.h.Peer(t.TB, client)
 		}

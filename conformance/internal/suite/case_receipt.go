@@ -14,29 +14,29 @@ import (
 // store had lost the key, so that another process may have had the lock.
 var receiptChecks = []check{
 	{"receipt/gone", 12, "The receipt of a Release tells of a key that the store had lost, and never of one that the call has freed.", 0, receiptGone},
-	{"receipt/lost-reply", 4, "The receipt of a Release whose reply was lost tells of no loss.", losing, receiptLostReply},
+	{"receipt/lost-reply", 4, "The receipt of a Release whose reply was lost tells of no loss.", needLoseReply, receiptLostReply},
 }
 
 const (
 	receiptsFeature = "receipts"
-	falseLoss       = "its receipt says that the lease was gone, so Unlock reports a loss that has not happened"
+	falseLossText   = "its receipt says that the lease was gone, so Unlock reports a loss that has not happened"
 )
 
 func receiptGone(t *trial) {
-	needReceipts(t)
-	if foundGone(t, t.acquire(t.b, t.lease(long))) {
-		t.Fatalf("Release by the holder: %s", falseLoss)
+	requireReceipts(t)
+	if releaseReportsGone(t, t.mustAcquire(t.b, t.newLease(longTTL))) {
+		t.Fatalf("Release by the holder: %s", falseLossText)
 	}
 	// A backend tells nothing when in doubt, as after a repeated request or while a node lags.
-	for pause := quick; pause < time.Second; pause *= 4 {
+	for pause := handOverSlack; pause < time.Second; pause *= 4 {
 		t.key += "'"
-		held := t.acquire(t.b, t.lease(long))
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
 		time.Sleep(pause)
 		if t.tryRelease(t.peer, held) != nil { // a lease may be bound to its client
-			t.release(t.b, held)
+			t.mustRelease(t.b, held)
 		}
 		time.Sleep(pause)
-		if foundGone(t, held) {
+		if releaseReportsGone(t, held) {
 			t.seen.LostKey = "Unlock reports it if the store has lost the key"
 			return
 		}
@@ -44,32 +44,32 @@ func receiptGone(t *trial) {
 	if t.h.Peer == nil { // the client may remember that it has freed the key itself
 		t.end(report.NeedsField("Harness.Peer"))
 	}
-	if storeOf(raw(t.b)) != nil {
+	if storeOf(unrecorded(t.b)) != nil {
 		endWithoutReceipts(t, "not offered unless the store returns cas.Conflict")
 	}
 	endWithoutReceipts(t, "not offered, or a layer sends each Release twice")
 }
 
 func receiptLostReply(t *trial) {
-	needReceipts(t)
-	held := t.acquire(t.b, t.lease(long))
+	requireReceipts(t)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.faults.loseReply(t.b, held)
-	if foundGone(t, held) {
-		t.Fatalf("Release whose reply was lost: %s. Note no loss if the client library may have sent the request again", falseLoss)
+	if releaseReportsGone(t, held) {
+		t.Fatalf("Release whose reply was lost: %s. Note no loss if the client library may have sent the request again", falseLossText)
 	}
 }
 
-// foundGone releases a lease, and reports whether the receipt tells of a loss within its validity.
-func foundGone(t *trial, held backend.Lease) bool {
+// releaseReportsGone releases a lease, and reports whether the receipt tells of a loss within its validity.
+func releaseReportsGone(t *trial, held backend.Lease) bool {
 	ctx, r := backend.WithReceipt(t.ctx)
-	_ = t.persist(func() error { return t.b.Release(ctx, held) }) // the cases of Release judge that
+	_ = t.retryUnknown(func() error { return t.b.Release(ctx, held) }) // the cases of Release judge that
 	return r.Gone() && time.Now().Before(held.Until())
 }
 
-// needReceipts ends the case unless a receipt reaches the backend, and names a layer that hides it.
-func needReceipts(t *trial) {
-	layer := raw(t.b)
-	if takesReceipt(t.ctx, layer, t.lease(long)) {
+// requireReceipts ends the case unless a receipt reaches the backend, and names a layer that hides it.
+func requireReceipts(t *trial) {
+	layer := unrecorded(t.b)
+	if takesReceipt(t.ctx, layer, t.newLease(longTTL)) {
 		return
 	}
 	for depth := 1; ; depth++ {
@@ -77,7 +77,7 @@ func needReceipts(t *trial) {
 		if !ok || outer.Unwrap() == nil {
 			endWithoutReceipts(t, "not offered")
 		}
-		if takesReceipt(t.ctx, outer.Unwrap(), t.lease(long)) {
+		if takesReceipt(t.ctx, outer.Unwrap(), t.newLease(longTTL)) {
 			endWithoutReceipts(t, fmt.Sprintf("hidden by layer %d from the outside (%T), which has to pass on the values of its context", depth, layer))
 		}
 		layer = outer.Unwrap()

@@ -8,53 +8,53 @@ import (
 )
 
 var revokeChecks = []check{
-	{"revoke/holder", 3, "A holder whose key was revoked loses it, and can't get it back.", revoking | fencing, revokeHolder},
-	{"revoke/term", 1, "A revoked key stays locked until the holder can't rely on it any more, and free for others after that.", revoking | fencing | expiry, revokeTerm},
-	{"revoke/other", 3, "A Revoke that is for another hold changes nothing.", revoking | fencing, revokeOther},
+	{"revoke/holder", 3, "A holder whose key was revoked loses it, and can't get it back.", needRevoker | needTokens, revokeHolder},
+	{"revoke/term", 1, "A revoked key stays locked until the holder can't rely on it any more, and free for others after that.", needRevoker | needTokens | needExpiry, revokeTerm},
+	{"revoke/other", 3, "A Revoke that is for another hold changes nothing.", needRevoker | needTokens, revokeOther},
 }
 
 func revokeHolder(t *trial) {
-	want := t.lease(long)
-	held := t.acquire(t.b, want)
+	want := t.newLease(longTTL)
+	held := t.mustAcquire(t.b, want)
 	for range 2 { // as after a lost reply
 		if _, err := t.operator.revoke(held.Token); err != nil {
 			t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
 		}
 	}
-	t.lost("Renew after a Revoke", func() error { return t.b.Renew(t.ctx, held) })
+	t.wantErrLost("Renew after a Revoke", func() error { return t.b.Renew(t.ctx, held) })
 	if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("Acquire by the holder after a Revoke: %v, want ErrHeld", err)
 	}
-	t.lostRelease("after a Revoke", t.b, held)
-	t.refused(t.peer)
+	t.wantReleaseLost("after a Revoke", t.b, held)
+	t.wantErrHeld(t.peer)
 }
 
 func revokeTerm(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		want := t.lease(term)
+	t.terms.runTimed(func(term time.Duration) string {
+		want := t.newLease(term)
 		held, ok := t.terms.acquireShort(t.b, want)
-		if !ok || t.operator.revokeWithinTerm(held, term) != judged {
-			return stalled
+		if !ok || t.operator.revokeWithinTerm(held, term) != scenarioJudged {
+			return machineStalled
 		}
 		if _, err := t.tryAcquire(t.b, want); !errors.Is(err, backend.ErrHeld) {
 			t.Errorf("Acquire by the holder after the end of the revoked term: %v, want ErrHeld", err)
 		}
-		return judged
+		return scenarioJudged
 	})
 }
 
 func revokeOther(t *trial) {
-	first := t.acquire(t.b, t.lease(long))
-	t.release(t.b, first)
+	first := t.mustAcquire(t.b, t.newLease(longTTL))
+	t.mustRelease(t.b, first)
 	if _, err := t.operator.revoke(first.Token); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("Revoke of a hold that is over: %v, want ErrLost", err)
 	}
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for _, token := range []backend.Token{first.Token, held.Token + 1} {
 		if _, err := t.operator.revoke(token); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Revoke of token %d, which is not the holder's: %v, want ErrLost", token, err)
 		}
 	}
-	t.holds(held)
-	t.release(t.b, held)
+	t.wantStillHeld(held)
+	t.mustRelease(t.b, held)
 }

@@ -16,37 +16,37 @@ import (
 // A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
 // It may stay full after size/keys, so size/waits relies on no grant.
 var sizeChecks = []check{
-	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", alone | rationed, sizeKeys},
-	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", waiting | alone, sizeWaits},
+	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", runExclusively | runWithinAllowance, sizeKeys},
+	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
 }
 
 // fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as long.
 const fillTime = 3 * time.Second
 
-// sampled is the number of keys whose tokens are compared, of those that were free and of those that were held.
-const sampled = 3
+// sampledKeys is the number of keys whose tokens are compared, of those that were free and of those that were held.
+const sampledKeys = 3
 
 const noKeyGranted = "the store granted no key of the load"
 
 func sizeKeys(t *trial) {
-	c := &crowd{t: t}
-	defer c.blame(t)
+	c := &manyLeases{t: t}
+	defer c.showFailedKey(t)
 	idle := c.idleKeys()
 	defer c.release() // also after a failure
 	c.fill()
 	c.verify()
 	c.release()
-	c.filling.noteRefusal()
+	c.filling.reportOverload()
 	c.compareTokens(idle, "was free while")
-	c.compareTokens(sample(c.held), "was released after")
+	c.compareTokens(sampleLeases(c.held), "was released after")
 	t.seen.Size.Keys = int(c.verified.Load())
 }
 
-// crowd is the many leases of one client.
-type crowd struct {
-	suspects
+// manyLeases is the many leases of one client.
+type manyLeases struct {
+	failedKeyTracker
 	t       *trial
-	filling *load // the acquiring of the keys
+	filling *loadLoop // the acquiring of the keys
 
 	mu   sync.Mutex
 	held []backend.Lease // in the order of their grants
@@ -56,29 +56,29 @@ type crowd struct {
 }
 
 // idleKeys returns the released leases of a few keys.
-func (c *crowd) idleKeys() []backend.Lease {
+func (c *manyLeases) idleKeys() []backend.Lease {
 	t := c.t
-	idle := make([]backend.Lease, sampled)
-	c.atOnce(sampled, func(i int) {
-		want := t.lease(long)
+	idle := make([]backend.Lease, sampledKeys)
+	c.runConcurrently(sampledKeys, func(i int) {
+		want := t.newLease(longTTL)
 		want.Key += ":idle:" + strconv.Itoa(i)
-		held := t.acquire(t.b, want)
-		succeedsInTime(t, "Release", held, t.tryRelease(t.b, held))
+		held := t.mustAcquire(t.b, want)
+		wantNilWhileValid(t, "Release", held, t.tryRelease(t.b, held))
 		idle[i] = held
 	})
-	t.allReleased()
+	t.markAllReleased()
 	return idle
 }
 
 // fill acquires new keys. Any error but ErrHeld may be the store's limit, so it only ends the filling.
-func (c *crowd) fill() {
+func (c *manyLeases) fill() {
 	t := c.t
-	c.filling = newLoad(t, thousands, fillTime)
-	c.filling.each(func(round int) {
-		want := t.lease(long)
+	c.filling = newLoad(t, largeLoadSize, fillTime)
+	c.filling.forEachRound(func(round int) {
+		want := t.newLease(longTTL)
 		want.Key += ":" + strconv.Itoa(round)
 		var got backend.Lease
-		err := t.persist(func() (err error) {
+		err := t.retryUnknown(func() (err error) {
 			got, err = t.b.Acquire(t.ctx, want)
 			return err
 		})
@@ -89,12 +89,12 @@ func (c *crowd) fill() {
 			c.held = append(c.held, got)
 		case errors.Is(err, backend.ErrSplit): // a node was slow
 		case errors.Is(err, backend.ErrHeld):
-			c.about(want.Key, func() {
+			c.track(want.Key, func() {
 				t.Fatalf("Acquire of a new key, beside about %d others that are held: %v, want a grant. "+
 					"If the store is full, return an error that wraps backend.ErrFull", round, err)
 			})
 		default:
-			t.note(want)
+			t.releaseAtEnd(want)
 			c.filling.stopAt(err)
 		}
 	})
@@ -104,30 +104,30 @@ func (c *crowd) fill() {
 }
 
 // verify asks for each key, the oldest first, since a cache drops those.
-func (c *crowd) verify() {
+func (c *manyLeases) verify() {
 	t := c.t
 	when := fmt.Sprintf("with %d keys held", len(c.held))
 	l := newLoad(t, len(c.held), fillTime)
-	l.each(func(i int) {
+	l.forEachRound(func(i int) {
 		held := c.held[i]
-		c.about(held.Key, func() {
-			got, err := t.tryAcquire(t.peer, t.batches.rival(held))
+		c.track(held.Key, func() {
+			got, err := t.tryAcquire(t.peer, t.batches.rivalLease(held))
 			switch {
 			case errors.Is(err, backend.ErrHeld):
 				c.verified.Add(1)
 			case err != nil: // a store at its limit may fail every Acquire, so the holder has to tell
-				c.renews(held, when)
+				c.verifyByRenew(held, when)
 			case time.Now().Before(held.Until()):
-				t.provenf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
+				t.provenFatalf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
 					when, i+1, time.Until(held.Until()).Round(time.Millisecond))
 			default: // the lease has run out, and compareTokens needs the key free
-				giveUp(t.ctx, t.peer, got)
+				releaseQuietly(t.ctx, t.peer, got)
 			}
 		})
 	})
 }
 
-func (c *crowd) renews(held backend.Lease, when string) {
+func (c *manyLeases) verifyByRenew(held backend.Lease, when string) {
 	t := c.t
 	renewed := held
 	renewed.Start = time.Now()
@@ -140,7 +140,7 @@ func (c *crowd) renews(held backend.Lease, when string) {
 }
 
 // release frees all keys, once. It waits for a store that throttles its clients.
-func (c *crowd) release() {
+func (c *manyLeases) release() {
 	if c.released {
 		return
 	}
@@ -148,53 +148,53 @@ func (c *crowd) release() {
 	t := c.t
 	var lost atomic.Pointer[backend.Lease]
 	var wg sync.WaitGroup
-	for w := range writers {
+	for w := range loadWorkers {
 		wg.Go(func() {
-			for i := w; i < len(c.held) && t.ctx.Err() == nil; i += writers {
+			for i := w; i < len(c.held) && t.ctx.Err() == nil; i += loadWorkers {
 				held := &c.held[i]
 				err := t.tryRelease(t.b, *held)
 				if errors.Is(err, backend.ErrLost) && time.Now().Before(held.Until()) {
 					lost.CompareAndSwap(nil, held)
 				}
-				stall.Eventually(soon, func() bool { return !t.unknown(err) || !t.unknown(t.b.Release(t.ctx, *held)) })
+				stall.Eventually(promptCallLimit, func() bool { return !t.isOutcomeUnknown(err) || !t.isOutcomeUnknown(t.b.Release(t.ctx, *held)) })
 			}
 		})
 	}
 	wg.Wait()
 	if held := lost.Load(); held != nil && c.first.Load() == nil {
-		c.about(held.Key, func() { t.Fatalf("Release of one of %d held keys by its holder: ErrLost, want nil", len(c.held)) })
+		c.track(held.Key, func() { t.Fatalf("Release of one of %d held keys by its holder: ErrLost, want nil", len(c.held)) })
 	}
 }
 
 // compareTokens acquires the keys of released leases again.
-func (c *crowd) compareTokens(released []backend.Lease, when string) {
+func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 	t := c.t
-	c.atOnce(len(released), func(i int) {
+	c.runConcurrently(len(released), func(i int) {
 		last := released[i]
-		c.about(last.Key, func() {
-			switch next, err := t.trySoon(t.peer, last.Key); {
+		c.track(last.Key, func() {
+			switch next, err := t.acquireWhenFree(t.peer, last.Key); {
 			case errors.Is(err, backend.ErrHeld):
 				t.Fatalf("Acquire of a key that %s %d keys were held: %v, want a grant", when, len(c.held), err)
 			case err == nil && !t.unfenced && next.Token <= last.Token:
-				t.provenf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
+				t.provenFatalf("a key that %s %d keys were held has token %d, want more than the %d before. Check whether the store forgets the tokens of free keys",
 					when, len(c.held), next.Token, last.Token)
 			}
 		})
 	})
 }
 
-// atOnce runs n steps at the same time, which leaves a slow store more time for the load.
-func (c *crowd) atOnce(n int, step func(i int)) {
+// runConcurrently runs n steps at the same time, which leaves a slow store more time for the load.
+func (c *manyLeases) runConcurrently(n int, step func(i int)) {
 	var steps []func()
 	for i := range n {
 		steps = append(steps, func() { step(i) })
 	}
-	(&load{t: c.t}).together(steps...)
+	(&loadLoop{t: c.t}).runAll(steps...)
 }
 
-// sample returns a few leases, from the first to nearly the last.
-func sample(all []backend.Lease) (some []backend.Lease) {
-	for part := range slices.Chunk(all, len(all)/sampled+1) {
+// sampleLeases returns a few leases, from the first to nearly the last.
+func sampleLeases(all []backend.Lease) (some []backend.Lease) {
+	for part := range slices.Chunk(all, len(all)/sampledKeys+1) {
 		some = append(some, part[0])
 	}
 	return some

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// hundreds exceeds the usual sizes of pools. That of go-redis has ten connections for each core.
-const hundreds = 300
+// waitingCallers exceeds the usual sizes of pools. That of go-redis has ten connections for each core.
+const waitingCallers = 300
 
 // waitsTime limits the acquiring of the keys for which size/waits waits.
 const waitsTime = time.Second
@@ -23,23 +23,23 @@ const waitsPause = 200 * time.Millisecond
 // sizeWaits only warns if Waits keep a renewal from the store, since the contract allows that.
 func sizeWaits(t *trial) {
 	trip := roundTrip(t)
-	mine, err := t.trySoon(t.b, t.key)
+	mine, err := t.acquireWhenFree(t.b, t.key)
 	if err != nil {
 		t.notChecked(noKeyGranted)
 	}
-	l := newLoad(t, hundreds, waitsTime)
+	l := newLoad(t, waitingCallers, waitsTime)
 	theirs := takeMany(l, t.peer)
 	defer releaseMany(t, t.peer, theirs)
-	l.noteRefusal()
+	l.reportOverload()
 	if len(theirs) == 0 {
 		t.notChecked(noKeyGranted)
 	}
 
-	var s suspects
-	defer s.blame(t)
+	var s failedKeyTracker
+	defer s.showFailedKey(t)
 	ctx, stopWaiting := context.WithCancel(t.ctx)
 	defer stopWaiting()
-	patience := min(soon+20*trip, t.long/2)
+	patience := min(promptCallLimit+20*trip, t.longTTL/2)
 	answered := true
 	all := []func(){func() {
 		defer stopWaiting()
@@ -49,9 +49,9 @@ func sizeWaits(t *trial) {
 		}
 	}}
 	for _, held := range theirs {
-		all = append(all, func() { s.about(held.Key, func() { waitInVain(ctx, t, held) }) })
+		all = append(all, func() { s.track(held.Key, func() { waitForHeldKey(ctx, t, held) }) })
 	}
-	l.together(all...)
+	l.runAll(all...)
 	t.seen.Size.Waits = len(theirs)
 
 	// The Waits are not to blame if the machine stalled, or if the store does not answer without them either.
@@ -62,10 +62,10 @@ func sizeWaits(t *trial) {
 }
 
 // takeMany acquires a new key in each round of a load.
-func takeMany(l *load, b backend.Backend) (all []backend.Lease) {
+func takeMany(l *loadLoop, b backend.Backend) (all []backend.Lease) {
 	var mu sync.Mutex
-	l.each(func(int) {
-		got, err := take(l.t, b, newKey(l.t), long)
+	l.forEachRound(func(int) {
+		got, err := acquireOnce(l.t, b, newKey(l.t), longTTL)
 		switch {
 		case err == nil:
 			mu.Lock()
@@ -80,10 +80,10 @@ func takeMany(l *load, b backend.Backend) (all []backend.Lease) {
 
 func releaseMany(t *trial, b backend.Backend, all []backend.Lease) {
 	var wg sync.WaitGroup
-	for w := range writers {
+	for w := range loadWorkers {
 		wg.Go(func() {
-			for i := w; i < len(all); i += writers {
-				giveUp(t.ctx, b, all[i])
+			for i := w; i < len(all); i += loadWorkers {
+				releaseQuietly(t.ctx, b, all[i])
 			}
 		})
 	}
@@ -94,7 +94,7 @@ func releaseMany(t *trial, b backend.Backend, all []backend.Lease) {
 func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
 	ctx, cancel := context.WithTimeout(t.ctx, limit)
 	defer cancel()
-	for ; ctx.Err() == nil; time.Sleep(briefly) {
+	for ; ctx.Err() == nil; time.Sleep(briefWait) {
 		renewed := *held
 		renewed.Start = time.Now()
 		switch err := t.b.Renew(ctx, renewed); {
@@ -108,10 +108,10 @@ func renewsWithin(t *trial, held *backend.Lease, limit time.Duration) bool {
 	return false
 }
 
-// waitInVain waits for the key of another's lease until ctx ends, or a call fails.
-func waitInVain(ctx context.Context, t *trial, held backend.Lease) {
-	want := t.batches.rival(held)
-	defer func() { giveUp(t.ctx, t.b, want) }()
+// waitForHeldKey waits for the key of another's lease until ctx ends, or a call fails.
+func waitForHeldKey(ctx context.Context, t *trial, held backend.Lease) {
+	want := t.batches.rivalLease(held)
+	defer func() { releaseQuietly(t.ctx, t.b, want) }()
 	for {
 		got, err := waiterOf(t.b).Wait(ctx, want)
 		if err == nil && got.TTL == 0 { // a hint
@@ -125,7 +125,7 @@ func waitInVain(ctx context.Context, t *trial, held backend.Lease) {
 			return
 		}
 		ticket := want.Ticket
-		want = t.batches.rival(held)
+		want = t.batches.rivalLease(held)
 		want.Ticket = ticket
 	}
 }

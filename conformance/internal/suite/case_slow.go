@@ -10,43 +10,43 @@ import (
 // A backend that reads a lease, works out the rest of its term and writes that back loses the time
 // that the reply took.
 var slowChecks = []check{
-	{"slow/repeat", 1, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", slowing | expiry, slowRepeat},
-	{"slow/park", 1, "A Renew never shortens a park, however slow its replies are.", slowing | parking | expiry, slowPark},
+	{"slow/repeat", 1, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", needSlow | needExpiry, slowRepeat},
+	{"slow/park", 1, "A Renew never shortens a park, however slow its replies are.", needSlow | needParker | needExpiry, slowPark},
 }
 
 func slowRepeat(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, ok := t.terms.acquireShort(t.b, t.lease(4*term))
+	t.terms.runTimed(func(term time.Duration) string {
+		held, ok := t.terms.acquireShort(t.b, t.newLease(4*term))
 		if !ok {
-			return stalled
+			return machineStalled
 		}
 		again := held
 		again.TTL = (held.TTL / 8).Truncate(time.Millisecond)
-		slowly(t, held.TTL/8, func() {
+		withSlowReplies(t, held.TTL/8, func() {
 			again.Start = time.Now()
 			_, _ = t.b.Acquire(t.ctx, again) // the answer may come too late for so short a term
 		})
-		return t.terms.lockedUntil(held.Until(), term)
+		return t.terms.wantLockedUntil(held.Until(), term)
 	})
 }
 
 func slowPark(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held, until, ok := t.parks.parked(term, 4*term)
+	t.terms.runTimed(func(term time.Duration) string {
+		held, until, ok := t.parks.acquireAndPark(term, 4*term)
 		if !ok {
-			return stalled
+			return machineStalled
 		}
-		slowly(t, term/2, func() {
+		withSlowReplies(t, term/2, func() {
 			held.Start = time.Now()
 			_ = t.b.Renew(t.ctx, held)
 		})
-		return t.terms.lockedUntil(until, term)
+		return t.terms.wantLockedUntil(until, term)
 	})
 }
 
-// slowly makes a call whose first replies are each late by a time.
-func slowly(t *trial, by time.Duration, call func()) {
-	restore := t.faults.during("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
+// withSlowReplies makes a call whose first replies are each late by a time.
+func withSlowReplies(t *trial, by time.Duration, call func()) {
+	restore := t.faults.start("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
 		return t.h.Faults.Slow(tb, b, by)
 	}, t.b)
 	returned := make(chan struct{})

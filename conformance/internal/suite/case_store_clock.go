@@ -7,29 +7,29 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// reading is the store's clock, with the local times between which it was read. A stall only moves
+// clockReading is the store's clock, with the local times between which it was read. A stall only moves
 // those apart, so it can't make a sound clock look wrong.
-type reading struct {
+type clockReading struct {
 	cas.Entry
 	asked, answered time.Time
 }
 
-func (t *storeTrial) readClock(s cas.Store, key string) reading {
+func (t *storeTrial) readClock(s cas.Store, key string) clockReading {
 	t.Helper()
 	asked := time.Now()
-	return reading{t.get(s, key), asked, time.Now()}
+	return clockReading{t.mustGet(s, key), asked, time.Now()}
 }
 
-func (r reading) width() time.Duration { return r.Latest.Sub(r.Earliest) }
+func (r clockReading) width() time.Duration { return r.Latest.Sub(r.Earliest) }
 
 // since returns the least and the most that the store's clock has advanced from an earlier reading.
-func (r reading) since(earlier reading) (least, most time.Duration) {
+func (r clockReading) since(earlier clockReading) (least, most time.Duration) {
 	return r.Earliest.Sub(earlier.Latest), r.Latest.Sub(earlier.Earliest)
 }
 
 func storeClockBounds(t *storeTrial) {
-	t.create(t.key)
-	var all []reading
+	t.mustCreate(t.key)
+	var all []clockReading
 	for i := range 12 { // for longer than a second, the tick of a coarse clock
 		r := t.readClock([]cas.Store{t.mine, t.other}[i%2], []string{t.key, t.key, t.key + "'"}[i%3])
 		all = append(all, r)
@@ -57,13 +57,13 @@ func storeClockBounds(t *storeTrial) {
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond
-	if before.width() < soon { // a coarse clock shows a short delay only by chance
+	if before.width() < promptCallLimit { // a coarse clock shows a short delay only by chance
 		delay += before.width().Truncate(time.Millisecond)
 	}
 	const own = "as if the client's clock was read"
 
-	deliver := t.faults.during("the client's requests are held", t.h.Faults.Hold, t.b)
-	var held reading
+	deliver := t.faults.start("the client's requests are held", t.h.Faults.Hold, t.b)
+	var held clockReading
 	var err error
 	answered := make(chan struct{})
 	go func() {
@@ -89,8 +89,8 @@ func storeClockSource(t *storeTrial) {
 		t.Fatalf("a Get whose request was held for %v has bounds that are %v apart, and the Get before %v, %s", delay, held.width(), before.width(), own)
 	}
 
-	restore := t.h.Faults.Slow(t.TB, raw(t.b), delay)
-	slow := func() reading {
+	restore := t.h.Faults.Slow(t.TB, unrecorded(t.b), delay)
+	slow := func() clockReading {
 		defer restore()
 		return t.readClock(t.mine, t.key)
 	}()
@@ -105,8 +105,8 @@ func storeClockSource(t *storeTrial) {
 func storeClockMoves(t *storeTrial) {
 	const by = 30 * time.Second // less than any Retain, so no sweep sees it
 	before := t.readClock(t.mine, t.key)
-	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
-	defer t.h.Faults.MoveClock(t.TB, raw(t.b), -by)
+	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
+	defer t.h.Faults.MoveClock(t.TB, unrecorded(t.b), -by)
 	if _, most := t.readClock(t.mine, t.key).since(before); most < by-backend.Drift(by) {
 		t.Fatalf("the store's clock was set ahead by %v, but the bounds of Get advanced by at most %v", by, most)
 	}

@@ -9,25 +9,25 @@ import (
 func storeDelete(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		key := t.key + r.name
-		old, neighbour := t.create(key), t.create(key+"'")
+		old, neighbour := t.mustCreate(key), t.mustCreate(key+"'")
 		for _, when := range []string{"with the present version", "of a record that is gone"} {
 			if _, err := r.remove(key, old.Version); err != nil {
 				t.Fatalf("%s %s: %v, want no error", r.name, when, err)
 			}
-			t.expect("after "+r.name+" "+when, key, cas.Entry{})
+			t.wantEntry("after "+r.name+" "+when, key, cas.Entry{})
 		}
-		t.expect("after "+r.name+" of another key", key+"'", neighbour)
-		t.conflicts("with the version of a deleted record", key, old.Version, cas.Entry{})
+		t.wantEntry("after "+r.name+" of another key", key+"'", neighbour)
+		t.wantConflict("with the version of a deleted record", key, old.Version, cas.Entry{})
 	}
 }
 
 func storeDeleteVersion(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		key := t.key + r.name
-		old := t.create(key)
-		present := t.put(t.other, key, old, t.record(""))
+		old := t.mustCreate(key)
+		present := t.mustPut(t.other, key, old, t.newRecord(""))
 		claimed, err := r.remove(key, old.Version)
-		t.expect("after "+r.name+" with a version that is out of date", key, present)
+		t.wantEntry("after "+r.name+" with a version that is out of date", key, present)
 		if claimed || err != nil {
 			t.Fatalf("%s with a version that is out of date: error %v, removal reported: %v; want cas.ErrConflict of Delete, and 0 of DeleteBatch", r.name, err, claimed)
 		}
@@ -38,9 +38,9 @@ func storeDeleteAtomic(t *storeTrial) {
 	for _, r := range t.removers(t.mine) {
 		for round := range 20 {
 			key := t.key + r.name + strconv.Itoa(round)
-			old, written := t.create(key), cas.Entry{Data: t.record("")}
+			old, written := t.mustCreate(key), cas.Entry{Data: t.newRecord("")}
 			var err error
-			t.together(2, func(i int, _ cas.Store) {
+			t.runConcurrently(2, func(i int, _ cas.Store) {
 				if i == round%2 {
 					_, _ = r.remove(key, old.Version)
 				} else {
@@ -48,7 +48,7 @@ func storeDeleteAtomic(t *storeTrial) {
 				}
 			})
 			if err == nil {
-				t.expect("after a Swap that succeeded beside a "+r.name+" with the same version", key, written)
+				t.wantEntry("after a Swap that succeeded beside a "+r.name+" with the same version", key, written)
 			}
 		}
 	}
@@ -57,16 +57,16 @@ func storeDeleteAtomic(t *storeTrial) {
 func storeDeleteBatch(t *storeTrial) {
 	const size, every = 1024, 100
 	versions, want, removed := make(map[string]string), make(map[string]cas.Entry), 0
-	gone := t.create(t.key)
-	t.put(t.mine, t.key, gone, t.record(""))
+	gone := t.mustCreate(t.key)
+	t.mustPut(t.mine, t.key, gone, t.newRecord(""))
 	for i := range size {
 		switch key := t.key + "\xff" + strconv.Itoa(i); i % every {
 		case 0:
-			versions[key], want[key] = t.create(key).Version, cas.Entry{}
+			versions[key], want[key] = t.mustCreate(key).Version, cas.Entry{}
 			removed++
 		case 1:
-			old := t.create(key)
-			versions[key], want[key] = old.Version, t.put(t.mine, key, old, t.record(""))
+			old := t.mustCreate(key)
+			versions[key], want[key] = old.Version, t.mustPut(t.mine, key, old, t.newRecord(""))
 		default: // as if another sweep had removed the record
 			versions[key] = gone.Version
 		}
@@ -76,6 +76,6 @@ func storeDeleteBatch(t *storeTrial) {
 		t.Fatalf("DeleteBatch of %d keys, of which %d have their versions: %d and %v", size, removed, deleted, err)
 	}
 	for key, e := range want {
-		t.expect("after DeleteBatch", key, e)
+		t.wantEntry("after DeleteBatch", key, e)
 	}
 }

@@ -12,7 +12,7 @@ import (
 )
 
 func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (written cas.Entry, repeated bool, err error) {
-	repeated, err = t.request(func() (err error) {
+	repeated, err = t.retryOutage(func() (err error) {
 		written, err = t.mine.(cas.EntrySwapper).SwapEntry(t.ctx, key, old, parts)
 		return err
 	})
@@ -20,41 +20,41 @@ func (t *storeTrial) swapEntry(key string, old cas.Entry, parts [][]byte) (writt
 }
 
 func storeEntryWrites(t *storeTrial) {
-	t.create(t.key + "'") // a store may leave it to Swap to set itself up
+	t.mustCreate(t.key + "'") // a store may leave it to Swap to set itself up
 	for _, key := range oddkeys.Containing(t.key) {
 		for range 2 { // without a record, and with one
-			old, parts := t.possible(key), t.parts(`,"retired":["' \\ ? ä 🔒"]`)
-			before := t.get(t.mine, key).Earliest.UnixMicro()
+			old, parts := t.getWithWideBounds(key), t.recordParts(`,"retired":["' \\ ? ä 🔒"]`)
+			before := t.mustGet(t.mine, key).Earliest.UnixMicro()
 			written, repeated, err := t.swapEntry(key, old, parts)
 			if repeated && errors.Is(err, cas.ErrConflict) {
 				continue
 			}
 			if err != nil || written.Version == "" {
-				t.Fatalf("SwapEntry at %s, with the version %q that Get has returned: %q and %v, want the new version", t.named(key), old.Version, written.Version, err)
+				t.Fatalf("SwapEntry at %s, with the version %q that Get has returned: %q and %v, want the new version", t.keyLabel(key), old.Version, written.Version, err)
 			}
-			after := t.get(t.mine, key).Latest.UnixMicro()
+			after := t.mustGet(t.mine, key).Latest.UnixMicro()
 			var r struct{ Token int64 }
 			err = json.Unmarshal(written.Data, &r)
 			if err != nil || r.Token < before || r.Token > after || !bytes.Equal(written.Data, bytes.Join(parts, strconv.AppendInt(nil, r.Token, 10))) {
-				t.Fatalf("SwapEntry at %s returned %q, want the parts %q joined by one time from %d to %d", t.named(key), written.Data, parts, before, after)
+				t.Fatalf("SwapEntry at %s returned %q, want the parts %q joined by one time from %d to %d", t.keyLabel(key), written.Data, parts, before, after)
 			}
-			t.expect("after a SwapEntry", key, written)
+			t.wantEntry("after a SwapEntry", key, written)
 		}
 	}
 }
 
 func storeEntryRefuses(t *storeTrial) {
-	first := t.create(t.key)
-	t.put(t.other, t.key, first, t.record(""))
+	first := t.mustCreate(t.key)
+	t.mustPut(t.other, t.key, first, t.newRecord(""))
 	for _, key := range []string{t.key, t.key + "'"} {
-		present := t.possible(key)
+		present := t.getWithWideBounds(key)
 		refuses := func(what string, change func(*cas.Entry)) {
 			old := present
 			change(&old)
-			if _, _, err := t.swapEntry(key, old, t.parts("")); !errors.Is(err, cas.ErrConflict) {
-				t.Fatalf("SwapEntry at %s with %s: %v, want cas.ErrConflict", t.named(key), what, err)
+			if _, _, err := t.swapEntry(key, old, t.recordParts("")); !errors.Is(err, cas.ErrConflict) {
+				t.Fatalf("SwapEntry at %s with %s: %v, want cas.ErrConflict", t.keyLabel(key), what, err)
 			}
-			t.expect("after a SwapEntry with "+what, key, present)
+			t.wantEntry("after a SwapEntry with "+what, key, present)
 		}
 		refuses("bounds that the clock has passed", func(e *cas.Entry) { e.Earliest, e.Latest = e.Earliest.Add(-time.Hour), e.Earliest })
 		refuses("bounds that the clock has not reached", func(e *cas.Entry) { e.Earliest, e.Latest = e.Latest, e.Latest.Add(time.Hour) })

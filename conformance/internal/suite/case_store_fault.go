@@ -8,36 +8,36 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// methods returns a call of each method except Watch. Each that writes has a record of its own.
-func (t *storeTrial) methods() []method {
-	swapped, deleted, batched := t.create(t.key+"s"), t.create(t.key+"d"), t.create(t.key+"b")
-	all := []method{
+// methodCalls returns a call of each method except Watch. Each that writes has a record of its own.
+func (t *storeTrial) methodCalls() []namedCall {
+	swapped, deleted, batched := t.mustCreate(t.key+"s"), t.mustCreate(t.key+"d"), t.mustCreate(t.key+"b")
+	all := []namedCall{
 		{"Get", func(ctx context.Context) error { _, err := t.mine.Get(ctx, t.key); return err }},
 		{"Swap", func(ctx context.Context) error {
-			_, err := t.mine.Swap(ctx, t.key+"s", swapped.Version, t.record(""))
+			_, err := t.mine.Swap(ctx, t.key+"s", swapped.Version, t.newRecord(""))
 			return err
 		}},
 	}
 	if s, ok := t.mine.(cas.EntrySwapper); ok {
-		absent := t.possible(t.key + "e")
-		all = append(all, method{"SwapEntry", func(ctx context.Context) error {
-			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.parts(""))
+		absent := t.getWithWideBounds(t.key + "e")
+		all = append(all, namedCall{"SwapEntry", func(ctx context.Context) error {
+			_, err := s.SwapEntry(ctx, t.key+"e", absent, t.recordParts(""))
 			return err
 		}})
 	}
 	if s, ok := t.mine.(cas.Scanner); ok {
-		all = append(all, method{"Scan", func(ctx context.Context) error {
+		all = append(all, namedCall{"Scan", func(ctx context.Context) error {
 			return s.Scan(ctx, t.key, func(string, cas.Entry) error { return nil })
 		}})
 	}
 	if s, ok := t.mine.(cas.Pager); ok {
-		all = append(all, method{"Page", func(ctx context.Context) error { _, err := s.Page(ctx, cas.PageQuery{Prefix: t.key}); return err }})
+		all = append(all, namedCall{"Page", func(ctx context.Context) error { _, err := s.Page(ctx, cas.PageQuery{Prefix: t.key}); return err }})
 	}
 	if s, ok := t.mine.(cas.Deleter); ok {
-		all = append(all, method{"Delete", func(ctx context.Context) error { return s.Delete(ctx, t.key+"d", deleted.Version) }})
+		all = append(all, namedCall{"Delete", func(ctx context.Context) error { return s.Delete(ctx, t.key+"d", deleted.Version) }})
 	}
 	if s, ok := t.mine.(cas.BatchDeleter); ok {
-		all = append(all, method{"DeleteBatch", func(ctx context.Context) error {
+		all = append(all, namedCall{"DeleteBatch", func(ctx context.Context) error {
 			_, err := s.DeleteBatch(ctx, map[string]string{t.key + "b": batched.Version})
 			return err
 		}})
@@ -46,15 +46,15 @@ func (t *storeTrial) methods() []method {
 }
 
 func storeContext(t *storeTrial) {
-	methods := t.methods()
-	t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+	methods := t.methodCalls()
+	t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
 	for _, m := range methods {
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		running, err := outlasts(soon, func() error { return m.call(ctx) })
+		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
+		running, err := stillRunningAfter(promptCallLimit, func() error { return m.call(ctx) })
 		cancel()
 		switch {
 		case running:
-			t.Fatalf("%s did not return with its context, nor for %v", m.name, soon)
+			t.Fatalf("%s did not return with its context, nor for %v", m.name, promptCallLimit)
 		case err == nil && m.name == "Get":
 			t.harnessFailed("Faults.Pause does nothing, as a Get was answered")
 		case err == nil, errors.Is(err, cas.ErrConflict):
@@ -64,40 +64,40 @@ func storeContext(t *storeTrial) {
 }
 
 func storeCancel(t *storeTrial) {
-	methods := t.methods()
-	paused(t.trial)
+	methods := t.methodCalls()
+	pauseStore(t.trial)
 	for _, m := range methods {
-		_ = t.faults.cancelled(m) // store/context judges the errors
+		_ = t.faults.cancelInFlight(m) // store/context judges the errors
 	}
 }
 
 // storeOwnReply abandons the read of one record, and then reads another.
 func storeOwnReply(t *storeTrial) {
-	t.create(t.key + "a")
-	want := t.create(t.key)
-	for _, e := range endings {
-		resume := paused(t.trial)
+	t.mustCreate(t.key + "a")
+	want := t.mustCreate(t.key)
+	for _, e := range contextEndings {
+		resume := pauseStore(t.trial)
 		ctx, cancel := e.begin(t.ctx)
-		_ = t.faults.returns("Get", func() error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
+		_ = t.faults.wantReturn("Get", func() error { return errorOf(t.mine.Get(ctx, t.key+"a")) }, resume)
 		cancel()
 		resume()
-		for range reuses {
-			if d := difference(t.get(t.mine, t.key), want); d != "" {
-				t.Fatalf("Get, after that of another key had ended by %s: %s; %s", e.name, d, staleReply)
+		for range callsUntilReuse {
+			if d := diffEntries(t.mustGet(t.mine, t.key), want); d != "" {
+				t.Fatalf("Get, after that of another key had ended by %s: %s; %s", e.name, d, staleReplyAdvice)
 			}
 		}
 	}
 }
 
 func storeUnavailable(t *storeTrial) {
-	methods := t.methods()
-	reconnect := t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+	methods := t.methodCalls()
+	reconnect := t.faults.start("the client is disconnected", t.h.Faults.Disconnect, t.b)
 	for _, m := range methods {
 		ctx, cancel := context.WithTimeout(t.ctx, time.Second)
-		err := t.faults.returns(m.name, func() error { return m.call(ctx) }, reconnect)
+		err := t.faults.wantReturn(m.name, func() error { return m.call(ctx) }, reconnect)
 		waitedOut := ctx.Err() != nil && err != nil // a store may wait for its server itself
 		cancel()
-		if !waitedOut && !t.passes(err) {
+		if !waitedOut && !t.isOutage(err) {
 			t.Errorf("%s of a client that is disconnected: %v, want an error that backend.Unavailable has marked", m.name, err)
 		}
 	}

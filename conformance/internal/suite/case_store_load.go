@@ -13,27 +13,27 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// beyond16Bits is a number of writes after which a version of 16 bits has come round again.
-const beyond16Bits = 1<<16 + 100
+// writesToWrap16Bits is a number of writes after which a version of 16 bits has come round again.
+const writesToWrap16Bits = 1<<16 + 100
 
 // longChurnTime limits the writes that follow the first thousands.
 const longChurnTime = 2 * churnTime
 
 func storeManyWrites(t *storeTrial) {
-	r := newRewritten(t, newLoad(t.trial, thousands, churnTime), t.key)
+	r := newBusyRecord(t, newLoad(t.trial, largeLoadSize, churnTime), t.key)
 	began := time.Now()
 	r.churn()
 	took := max(time.Since(began), t.h.watchdog.elapsed())
-	if fastEnough := took*beyond16Bits/thousands < longChurnTime; fastEnough && r.confirmed() == thousands {
-		r.load = newLoad(t.trial, beyond16Bits-thousands, longChurnTime)
-		r.load.outOfTime = t.realTimeLimit(bubbleShare * longChurnTime) // half of these writes would show nothing
+	if fastEnough := took*writesToWrap16Bits/largeLoadSize < longChurnTime; fastEnough && r.confirmed() == largeLoadSize {
+		r.load = newLoad(t.trial, writesToWrap16Bits-largeLoadSize, longChurnTime)
+		r.load.outOfTime = t.realTimeLimit(bubbleTimeDivisor * longChurnTime) // half of these writes would show nothing
 		r.churn()
 	}
 	t.seen.Size.Writes = r.confirmed() + 1
 }
 
 // churn writes the record in each round of its load, and reads it now and then.
-func (r *rewritten) churn() {
+func (r *busyRecord) churn() {
 	t, l := r.t, r.load
 	for round, ok := l.next(); ok; round, ok = l.next() {
 		r.write([]cas.Store{t.mine, t.other}[round/8%2])
@@ -48,7 +48,7 @@ func (r *rewritten) churn() {
 
 func storeBusyGet(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTime)
-	a, b := newRewritten(t, l, t.key+"a"), newRewritten(t, l, t.key+"b") // a store may keep both in one file
+	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b") // a store may keep both in one file
 	// A Get that begins during another Get of its client and key must not share the answer of that one.
 	staggered := func(s cas.Store) func() {
 		return func() {
@@ -78,12 +78,12 @@ func pauseBriefly() { time.Sleep(rand.N(time.Millisecond)) }
 
 func storeBusyScan(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTime)
-	a, b := newRewritten(t, l, t.key+"a"), newRewritten(t, l, t.key+"b")
+	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b")
 	var readers []func()
 	for _, e := range t.enumerators() {
 		readers = append(readers, func() {
 			found, err := t.tryCollect(e, t.key)
-			if l.overloads(err) {
+			if l.stopIfOverloaded(err) {
 				return
 			}
 			if err != nil || len(found) > 2 {
@@ -98,71 +98,71 @@ func storeBusyScan(t *storeTrial) {
 	t.seen.Size.Reads = int(a.reads.Load() + b.reads.Load())
 }
 
-// rewritten is a record that one goroutine keeps replacing, while others may read it.
-type rewritten struct {
+// busyRecord is a record that one goroutine keeps replacing, while others may read it.
+type busyRecord struct {
 	t     *storeTrial
-	load  *load
+	load  *loadLoop
 	key   string
 	reads atomic.Int64
 
-	mu       sync.Mutex
-	writes   []cas.Entry    // in order; the last has no Version while it is on its way
-	numbers  map[string]int // of the writes, by their data
-	versions map[string]int // the numbers of the writes, by the versions that Swap or a read has shown
-	newest   int            // the latest write that was confirmed, or that a Get has returned
+	mu             sync.Mutex
+	writes         []cas.Entry    // in order; the last has no Version while it is on its way
+	writeByData    map[string]int // of the writes, by their data
+	writeByVersion map[string]int // the numbers of the writes, by the versions that Swap or a read has shown
+	newest         int            // the latest write that was confirmed, or that a Get has returned
 }
 
-func newRewritten(t *storeTrial, l *load, key string) *rewritten {
-	first := t.create(key)
-	return &rewritten{
+func newBusyRecord(t *storeTrial, l *loadLoop, key string) *busyRecord {
+	first := t.mustCreate(key)
+	return &busyRecord{
 		t: t, load: l, key: key,
-		writes:   []cas.Entry{first},
-		numbers:  map[string]int{string(first.Data): 0},
-		versions: map[string]int{first.Version: 0},
+		writes:         []cas.Entry{first},
+		writeByData:    map[string]int{string(first.Data): 0},
+		writeByVersion: map[string]int{first.Version: 0},
 	}
 }
 
 // confirmed returns the number of the latest write that a Get has to show, from 0.
-func (r *rewritten) confirmed() int {
+func (r *busyRecord) confirmed() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.newest
 }
 
 // write replaces the record by one of another length.
-func (r *rewritten) write(s cas.Store) {
+func (r *busyRecord) write(s cas.Store) {
 	t := r.t
 	t.Helper()
 	r.mu.Lock()
 	n := len(r.writes)
 	last := r.writes[n-1]
-	data := t.record(fmt.Sprintf(`,"retired":["%s"]`, strings.Repeat("x", n%7*30)))
+	data := t.newRecord(fmt.Sprintf(`,"retired":["%s"]`, strings.Repeat("x", n%7*30)))
 	r.writes = append(r.writes, cas.Entry{Data: data})
-	r.numbers[string(data)] = n
+	r.writeByData[string(data)] = n
 	r.mu.Unlock()
 
 	var next string
 	var err error
-	stall.Eventually(soon, func() bool { // a store may refuse all Swaps that collide, also with a stale one
+	stall.Eventually(promptCallLimit, func() bool { // a store may refuse all Swaps that collide, also with a stale one
 		next, err = t.swap(s, r.key, last.Version, data)
 		return !errors.Is(err, cas.ErrConflict) || !r.get(s)
 	})
 	t.loadCalls.Add(1)
-	if r.load.overloads(err) || err != nil && r.load.refusal.Load() != nil {
+	if r.load.stopIfOverloaded(err) || err != nil && r.load.overloadErr.Load() != nil {
 		return
 	}
 	if err != nil || next == "" {
-		t.Fatalf("write %d of %s, with the version that the last one returned: %q and %v, want the new version", n+1, t.named(r.key), next, err)
+		t.Fatalf("write %d of %s, with the version that the last one returned: %q and %v, want the new version", n+1, t.keyLabel(r.key), next, err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.writes[n].Version = next
 	r.newest = n
-	r.pair("Swap", n, next)
+	r.checkVersion("Swap", n, next)
 }
 
 // swapStale sends a Swap whose version is out of date. No read may show its data, even for a moment.
-func (r *rewritten) swapStale(s cas.Store) {
+func (r *busyRecord) swapStale(s cas.Store) {
 	t := r.t
 	t.Helper()
 	r.mu.Lock()
@@ -172,23 +172,23 @@ func (r *rewritten) swapStale(s cas.Store) {
 	if !outOfDate {
 		return
 	}
-	_, err := s.Swap(t.ctx, r.key, stale, t.record(""))
-	if !errors.Is(err, cas.ErrConflict) && !r.load.overloads(err) {
-		t.failureFor(err)("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.named(r.key), old+1, err)
+	_, err := s.Swap(t.ctx, r.key, stale, t.newRecord(""))
+	if !errors.Is(err, cas.ErrConflict) && !r.load.stopIfOverloaded(err) {
+		t.failureFor(err)("Swap of %s with the version of write %d, which a later write has replaced: %v, want cas.ErrConflict", t.keyLabel(r.key), old+1, err)
 	}
 }
 
 // get reads the record and judges it. It returns false if the store is overloaded.
-func (r *rewritten) get(s cas.Store) bool {
+func (r *busyRecord) get(s cas.Store) bool {
 	t := r.t
 	t.Helper()
 	least := r.confirmed()
 	e, err := s.Get(t.ctx, r.key)
-	if r.load.overloads(err) {
+	if r.load.stopIfOverloaded(err) {
 		return false
 	}
 	if err != nil {
-		t.Fatalf("Get of %s, which others keep replacing: %v, want no error", t.named(r.key), err)
+		t.Fatalf("Get of %s, which others keep replacing: %v, want no error", t.keyLabel(r.key), err)
 	}
 	n := r.judge("Get", e, least)
 	r.mu.Lock()
@@ -199,7 +199,7 @@ func (r *rewritten) get(s cas.Store) bool {
 
 // judge checks that a read has returned all of one write, and none before the write least. It returns
 // the number of that write.
-func (r *rewritten) judge(method string, e cas.Entry, least int) int {
+func (r *busyRecord) judge(method string, e cas.Entry, least int) int {
 	t := r.t
 	t.Helper()
 	t.loadCalls.Add(1)
@@ -207,32 +207,32 @@ func (r *rewritten) judge(method string, e cas.Entry, least int) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	const atomically = "A store has to replace a record in one step: write a new file and rename it, or use one statement or transaction"
-	n, written := r.numbers[string(e.Data)]
+	n, written := r.writeByData[string(e.Data)]
 	switch {
 	case e.Version == "":
-		t.Fatalf("%s of %s after write %d: no record, although nobody has deleted it. %s", method, t.named(r.key), r.newest+1, atomically)
+		t.Fatalf("%s of %s after write %d: no record, although nobody has deleted it. %s", method, t.keyLabel(r.key), r.newest+1, atomically)
 	case !written:
 		t.Fatalf("%s of %s after write %d: %d bytes that no successful Swap has written, ending with %q. %s",
-			method, t.named(r.key), r.newest+1, len(e.Data), e.Data[max(len(e.Data)-20, 0):], atomically)
+			method, t.keyLabel(r.key), r.newest+1, len(e.Data), e.Data[max(len(e.Data)-20, 0):], atomically)
 	case n < least:
-		t.provenf("%s of %s: write %d, although write %d was confirmed or read before the call", method, t.named(r.key), n+1, least+1)
+		t.provenFatalf("%s of %s: write %d, although write %d was confirmed or read before the call", method, t.keyLabel(r.key), n+1, least+1)
 	}
-	r.pair(method, n, e.Version)
+	r.checkVersion(method, n, e.Version)
 	return n
 }
 
-// pair checks that a write has one version, and that no other write has that version. r.mu is held.
-func (r *rewritten) pair(method string, n int, version string) {
+// checkVersion checks that a write has one version, and that no other write has that version. r.mu is held.
+func (r *busyRecord) checkVersion(method string, n int, version string) {
 	t := r.t
 	t.Helper()
-	if other, ok := r.versions[version]; ok && other != n {
-		t.provenf("%s of %s: write %d has the version %.200q, which write %d had too. "+
+	if other, ok := r.writeByVersion[version]; ok && other != n {
+		t.provenFatalf("%s of %s: write %d has the version %.200q, which write %d had too. "+
 			"Check that versions never repeat, and that a record and its version are read and written in one step",
-			method, t.named(r.key), n+1, version, other+1)
+			method, t.keyLabel(r.key), n+1, version, other+1)
 	}
 	if known := r.writes[n].Version; known != "" && known != version {
 		t.Fatalf("%s of %s: write %d has the version %.200q, want the %.200q that its Swap returned. "+
-			"Check that a record and its version are read and written in one step", method, t.named(r.key), n+1, version, known)
+			"Check that a record and its version are read and written in one step", method, t.keyLabel(r.key), n+1, version, known)
 	}
-	r.versions[version] = n
+	r.writeByVersion[version] = n
 }

@@ -10,36 +10,36 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
-func storeAbsent(t *storeTrial) { t.expect("before any Swap", t.key, cas.Entry{}) }
+func storeAbsent(t *storeTrial) { t.wantEntry("before any Swap", t.key, cas.Entry{}) }
 
 func storeNewest(t *storeTrial) {
 	var last cas.Entry
 	for i := range 10 {
-		t.get(t.other, t.key) // for a cache to keep
-		last = t.put([]cas.Store{t.mine, t.mine, t.other}[i%3], t.key, last, t.record(""))
-		seen := t.get(t.other, t.key)
+		t.mustGet(t.other, t.key) // for a cache to keep
+		last = t.mustPut([]cas.Store{t.mine, t.mine, t.other}[i%3], t.key, last, t.newRecord(""))
+		seen := t.mustGet(t.other, t.key)
 		if seen.Version == "" && t.h.Peer != nil {
-			t.seen.Advice = checkPeer + ": it does not find a new record"
+			t.seen.Advice = checkPeerAdvice + ": it does not find a new record"
 		}
-		if d := difference(seen, last); d != "" {
-			t.Fatalf("Get of %s after a Swap: %s", t.named(t.key), d)
+		if d := diffEntries(seen, last); d != "" {
+			t.Fatalf("Get of %s after a Swap: %s", t.keyLabel(t.key), d)
 		}
 	}
 }
 
 func storeCreate(t *storeTrial) {
-	t.conflicts("with the empty version, of a key that has a record", t.key, "", t.create(t.key))
+	t.wantConflict("with the empty version, of a key that has a record", t.key, "", t.mustCreate(t.key))
 }
 
 func storeReplace(t *storeTrial) {
-	old := t.create(t.key)
-	present := t.put(t.mine, t.key, old, t.record(""))
-	t.conflicts("with a version that is out of date", t.key, old.Version, present)
+	old := t.mustCreate(t.key)
+	present := t.mustPut(t.mine, t.key, old, t.newRecord(""))
+	t.wantConflict("with a version that is out of date", t.key, old.Version, present)
 }
 
 func storeSelfTest(t *storeTrial) {
-	c, _ := backend.As[casBackend](raw(t.b))
-	if _, err := t.request(func() error { return c.Check(t.ctx) }); err != nil {
+	c, _ := backend.As[casBackend](unrecorded(t.b))
+	if _, err := t.retryOutage(func() error { return c.Check(t.ctx) }); err != nil {
 		t.Fatalf("%v", err)
 	}
 }
@@ -47,27 +47,27 @@ func storeSelfTest(t *storeTrial) {
 func storeAtomic(t *storeTrial) {
 	for round := range 10 {
 		key := t.key + strconv.Itoa(round/2) // so every other round creates the record
-		before := t.get(t.mine, key)
+		before := t.mustGet(t.mine, key)
 		var written [6]cas.Entry
 		var errs [len(written)]error
-		t.together(len(written), func(i int, s cas.Store) {
-			written[i].Data = t.record("")
+		t.runConcurrently(len(written), func(i int, s cas.Store) {
+			written[i].Data = t.newRecord("")
 			written[i].Version, errs[i] = t.swap(s, key, before.Version, written[i].Data)
 		})
 		var won []cas.Entry
 		for i, err := range errs {
 			if err == nil {
 				won = append(won, written[i])
-			} else if !errors.Is(err, cas.ErrConflict) && !t.passes(err) {
+			} else if !errors.Is(err, cas.ErrConflict) && !t.isOutage(err) {
 				t.Fatalf("a Swap among others with the version %q: %v, want nil or cas.ErrConflict", before.Version, err)
 			}
 		}
 		switch len(won) {
 		case 0: // a store may refuse all that collide
 		case 1:
-			t.expect("after one of several Swaps succeeded", key, won[0])
+			t.wantEntry("after one of several Swaps succeeded", key, won[0])
 		default:
-			t.provenf("%d Swaps with the version %q succeeded, want one", len(won), before.Version)
+			t.provenFatalf("%d Swaps with the version %q succeeded, want one", len(won), before.Version)
 		}
 	}
 }
@@ -76,14 +76,14 @@ func storeVersions(t *storeTrial) {
 	written := make(map[string]int)
 	var last cas.Entry
 	for n := 1; n <= 12; n++ {
-		last = t.put(t.mine, t.key, last, t.record(""))
+		last = t.mustPut(t.mine, t.key, last, t.newRecord(""))
 		if earlier, ok := written[last.Version]; ok {
-			t.provenf("writes %d and %d both got the version %q; a store that can delete has the record deleted after every fourth", earlier, n, last.Version)
+			t.provenFatalf("writes %d and %d both got the version %q; a store that can delete has the record deleted after every fourth", earlier, n, last.Version)
 		}
 		written[last.Version] = n
 		if removers := t.removers(t.mine); n%4 == 0 && len(removers) > 0 {
 			_, _ = removers[0].remove(t.key, last.Version) // store/delete judges that
-			last = t.get(t.mine, t.key)
+			last = t.mustGet(t.mine, t.key)
 		}
 	}
 }
@@ -92,18 +92,18 @@ func storeKeys(t *storeTrial) {
 	written := make(map[string]cas.Entry)
 	for _, key := range oddkeys.Containing(t.key) {
 		if _, again := written[key]; !again {
-			t.expect("after Swaps of similar keys only", key, cas.Entry{})
-			written[key] = t.create(key)
+			t.wantEntry("after Swaps of similar keys only", key, cas.Entry{})
+			written[key] = t.mustCreate(key)
 		}
 	}
 	for key, want := range written {
-		t.expect("after Swaps of similar keys", key, want)
+		t.wantEntry("after Swaps of similar keys", key, want)
 	}
 }
 
 func storeRecords(t *storeTrial) {
 	// The text is in a JSON string, where some characters have to be escaped.
-	withText := func(text string) []byte { return t.record(`,"retired":["` + text + `"]`) }
+	withText := func(text string) []byte { return t.newRecord(`,"retired":["` + text + `"]`) }
 	room := cas.MaxRecord - len(withText(""))
 	var last cas.Entry
 	for _, text := range []string{
@@ -113,16 +113,16 @@ func storeRecords(t *storeTrial) {
 		strings.Repeat("\U0001F512", room/4),
 		"", // a short record after a long one
 	} {
-		last = t.put(t.mine, t.key, last, withText(text))
-		t.expect("after a Swap", t.key, last)
+		last = t.mustPut(t.mine, t.key, last, withText(text))
+		t.wantEntry("after a Swap", t.key, last)
 	}
 }
 
 func storeForeign(t *storeTrial) {
 	var last cas.Entry
-	for _, data := range [][]byte{t.record(""), t.ownedRecord(), t.record("")} {
-		last = t.put(t.mine, t.key, last, data)
-		if f := t.get(t.other, t.key).Foreign; f != nil && f.Holder != "" {
+	for _, data := range [][]byte{t.newRecord(""), t.ownedRecord(), t.newRecord("")} {
+		last = t.mustPut(t.mine, t.key, last, data)
+		if f := t.mustGet(t.other, t.key).Foreign; f != nil && f.Holder != "" {
 			t.Fatalf("Get of a record that only Swap has written: the foreign holder %q, want none", f.Holder)
 		}
 	}

@@ -23,9 +23,9 @@ type enumerator struct {
 }
 
 func (t *storeTrial) enumerators() (all []enumerator) {
-	if has[cas.Pager](t.mine) {
+	if storeImplements[cas.Pager](t.mine) {
 		all = append(all, enumerator{"Page", func(prefix string, visit func(map[string]cas.Entry) error) error {
-			return t.pages(cas.PageQuery{Prefix: prefix}, visit)
+			return t.readPages(cas.PageQuery{Prefix: prefix}, visit)
 		}})
 	}
 	if s, ok := t.mine.(cas.Scanner); ok {
@@ -41,8 +41,8 @@ func (t *storeTrial) enumerators() (all []enumerator) {
 	return all
 }
 
-// pages reads the pages of q through the two clients in turn.
-func (t *storeTrial) pages(q cas.PageQuery, visit func(map[string]cas.Entry) error) error {
+// readPages reads the pages of q through the two clients in turn.
+func (t *storeTrial) readPages(q cas.PageQuery, visit func(map[string]cas.Entry) error) error {
 	seen := make(map[string]bool)
 	for n := 0; ; n++ {
 		pager, ok := t.other.(cas.Pager)
@@ -70,7 +70,7 @@ func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 	t.Helper()
 	found, err := t.tryCollect(e, prefix)
 	if err != nil && !errors.Is(err, cas.ErrBadRecord) { // a store that others use too may have damaged records
-		t.Fatalf("%s of the prefix %s: %v", e.name, t.named(prefix), err)
+		t.Fatalf("%s of the prefix %s: %v", e.name, t.keyLabel(prefix), err)
 	}
 	return found
 }
@@ -78,7 +78,7 @@ func (t *storeTrial) collect(e enumerator, prefix string) map[string]cas.Entry {
 // tryCollect reads the records with a prefix. Without a prefix it keeps only the trial's.
 func (t *storeTrial) tryCollect(e enumerator, prefix string) (map[string]cas.Entry, error) {
 	found := make(map[string]cas.Entry)
-	_, err := t.request(func() error {
+	_, err := t.retryOutage(func() error {
 		return e.read(prefix, func(some map[string]cas.Entry) error {
 			for key, entry := range some {
 				if prefix != "" || strings.HasPrefix(key, t.key) {
@@ -98,19 +98,19 @@ func storeScanPrefix(t *storeTrial) {
 	}
 	keys = append(keys, "a"+t.key)
 	for _, key := range keys {
-		t.create(key)
+		t.mustCreate(key)
 	}
 	for _, e := range t.enumerators() {
 		for _, prefix := range []string{"", t.key, t.key + "a", t.key + "%", t.key + "_", t.key + ".", t.key + "*", t.key + "/", t.key + "\xc3", t.key + "\xff"} {
 			found := t.collect(e, prefix)
 			for key := range found {
 				if !strings.HasPrefix(key, prefix) {
-					t.Fatalf("%s of the prefix %s returned %s", e.name, t.named(prefix), t.named(key))
+					t.Fatalf("%s of the prefix %s returned %s", e.name, t.keyLabel(prefix), t.keyLabel(key))
 				}
 			}
 			for _, key := range keys {
 				if _, ok := found[key]; !ok && strings.HasPrefix(key, prefix) && strings.HasPrefix(key, t.key) {
-					t.Fatalf("%s of the prefix %s left out %s", e.name, t.named(prefix), t.named(key))
+					t.Fatalf("%s of the prefix %s left out %s", e.name, t.keyLabel(prefix), t.keyLabel(key))
 				}
 			}
 		}
@@ -118,21 +118,21 @@ func storeScanPrefix(t *storeTrial) {
 }
 
 func storeScanEntries(t *storeTrial) {
-	long := t.record(`,"retired":["` + strings.Repeat("x", cas.MaxRecord-200) + `"]`)
+	long := t.newRecord(`,"retired":["` + strings.Repeat("x", cas.MaxRecord-200) + `"]`)
 	want := map[string]cas.Entry{
-		t.key + "a": t.put(t.mine, t.key+"a", t.create(t.key+"a"), t.ownedRecord()),
-		t.key + "b": t.put(t.mine, t.key+"b", cas.Entry{}, long),
+		t.key + "a": t.mustPut(t.mine, t.key+"a", t.mustCreate(t.key+"a"), t.ownedRecord()),
+		t.key + "b": t.mustPut(t.mine, t.key+"b", cas.Entry{}, long),
 	}
 	for _, e := range t.enumerators() {
-		before, found, after := t.get(t.mine, t.key), t.collect(e, t.key), t.get(t.mine, t.key)
+		before, found, after := t.mustGet(t.mine, t.key), t.collect(e, t.key), t.mustGet(t.mine, t.key)
 		for key := range want {
 			got := found[key]
-			if d := difference(got, want[key]); d != "" {
-				t.Fatalf("%s of %s: %s", e.name, t.named(key), d)
+			if d := diffEntries(got, want[key]); d != "" {
+				t.Fatalf("%s of %s: %s", e.name, t.keyLabel(key), d)
 			}
 			if got.Earliest.IsZero() != before.Earliest.IsZero() || got.Earliest.After(got.Latest) ||
 				got.Latest.Before(before.Earliest) || got.Earliest.After(after.Latest) {
-				t.Fatalf("%s of %s: a clock from %v to %v, between Gets with one from %v to %v", e.name, t.named(key), got.Earliest, got.Latest, before.Earliest, after.Latest)
+				t.Fatalf("%s of %s: a clock from %v to %v, between Gets with one from %v to %v", e.name, t.keyLabel(key), got.Earliest, got.Latest, before.Earliest, after.Latest)
 			}
 		}
 	}
@@ -142,14 +142,14 @@ func storeScanEntries(t *storeTrial) {
 func (t *storeTrial) scanFew(visit func(string, cas.Entry) error) error {
 	t.Helper()
 	for _, end := range "abcd" {
-		t.create(t.key + string(end))
+		t.mustCreate(t.key + string(end))
 	}
 	return t.mine.(cas.Scanner).Scan(t.ctx, t.key, visit)
 }
 
-func (t *storeTrial) scanned(err error) {
+func (t *storeTrial) wantScanSucceeded(err error) {
 	t.Helper()
-	if t.passes(err) {
+	if t.isOutage(err) {
 		t.notChecked("the store was unavailable")
 	}
 	if err != nil {
@@ -159,12 +159,12 @@ func (t *storeTrial) scanned(err error) {
 
 func storeScanSerial(t *storeTrial) {
 	var running atomic.Int32
-	t.scanned(t.scanFew(func(string, cas.Entry) error {
+	t.wantScanSucceeded(t.scanFew(func(string, cas.Entry) error {
 		defer running.Add(-1)
 		if running.Add(1) > 1 {
 			t.Errorf("visit was called while another call of it was running")
 		}
-		time.Sleep(briefly)
+		time.Sleep(briefWait)
 		return nil
 	}))
 }
@@ -174,7 +174,7 @@ func storeScanStops(t *storeTrial) {
 	stop := errors.New("the error of visit")
 	err := t.scanFew(func(string, cas.Entry) error { calls.Add(1); return stop })
 	if calls.Load() == 0 {
-		t.scanned(err)
+		t.wantScanSucceeded(err)
 	}
 	if calls.Load() != 1 || !errors.Is(err, stop) {
 		t.Fatalf("Scan with a visit that fails: %d calls of visit and %v, want one call and its error", calls.Load(), err)
@@ -186,12 +186,12 @@ func storeScanReentrant(t *storeTrial) {
 	err := t.scanFew(func(key string, e cas.Entry) error {
 		goroutine, answer := make(chan []byte, 1), make(chan error, 1)
 		t.background.Go(func() {
-			name, _, _ := bytes.Cut(stacks(false), []byte("["))
+			name, _, _ := bytes.Cut(stackDump(false), []byte("["))
 			goroutine <- name
-			_, err := t.swap(t.mine, key, e.Version, t.record(""))
+			_, err := t.swap(t.mine, key, e.Version, t.newRecord(""))
 			answer <- err
 		})
-		if t.virtual && waitsForMutex(<-goroutine) || !stall.Eventually(waitLimit, func() bool { return len(answer) > 0 }) {
+		if t.virtual && waitsForMutex(<-goroutine) || !stall.Eventually(wakeUpTimeout, func() bool { return len(answer) > 0 }) {
 			return blocked
 		}
 		return <-answer
@@ -199,10 +199,10 @@ func storeScanReentrant(t *storeTrial) {
 	if errors.Is(err, blocked) {
 		t.Fatalf("a Swap that visit called did not return during the Scan, which must hold no lock or connection that others need")
 	}
-	t.scanned(err)
+	t.wantScanSucceeded(err)
 }
 
-func stacks(all bool) []byte {
+func stackDump(all bool) []byte {
 	text := make([]byte, 1<<20)
 	return text[:runtime.Stack(text, all)]
 }
@@ -211,7 +211,7 @@ func stacks(all bool) []byte {
 // stops the clock of a bubble, so no time-out would end the case.
 func waitsForMutex(goroutine []byte) bool {
 	for seen := 0; seen < 100; runtime.Gosched() {
-		_, rest, found := bytes.Cut(stacks(true), append(goroutine, '['))
+		_, rest, found := bytes.Cut(stackDump(true), append(goroutine, '['))
 		state, _, _ := bytes.Cut(rest, []byte("]"))
 		switch {
 		case bytes.Contains(state, []byte("Mutex.")):
@@ -224,10 +224,10 @@ func waitsForMutex(goroutine []byte) bool {
 }
 
 func storeScanLimit(t *storeTrial) {
-	t.create(t.key)
-	t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
-	const limit = budget - waitLimit
-	running, err := outlasts(limit, func() error {
+	t.mustCreate(t.key)
+	t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
+	const limit = caseTimeout - wakeUpTimeout
+	running, err := stillRunningAfter(limit, func() error {
 		return t.mine.(cas.Scanner).Scan(t.ctx, t.key, func(string, cas.Entry) error { return nil })
 	})
 	if running {
@@ -239,13 +239,13 @@ func storeScanLimit(t *storeTrial) {
 }
 
 func storePageOwned(t *storeTrial) {
-	t.create(t.key + "a")
-	want := t.put(t.mine, t.key+"b", cas.Entry{}, t.ownedRecord())
-	t.create(t.key + "c")
+	t.mustCreate(t.key + "a")
+	want := t.mustPut(t.mine, t.key+"b", cas.Entry{}, t.ownedRecord())
+	t.mustCreate(t.key + "c")
 	found := t.collect(enumerator{"Page", func(prefix string, visit func(map[string]cas.Entry) error) error {
-		return t.pages(cas.PageQuery{Prefix: prefix, Owned: true}, visit)
+		return t.readPages(cas.PageQuery{Prefix: prefix, Owned: true}, visit)
 	}}, t.key)
-	if d := difference(found[t.key+"b"], want); d != "" {
+	if d := diffEntries(found[t.key+"b"], want); d != "" {
 		t.Fatalf("Page with Owned, of a key that is held: %s", d)
 	}
 }
@@ -254,7 +254,7 @@ func storeScanAll(t *storeTrial) {
 	e := t.enumerators()[0] // the one that the backend uses
 	written := t.fill()
 	left, removers := maps.Clone(written), t.removers(t.mine)
-	_, err := t.request(func() error {
+	_, err := t.retryOutage(func() error {
 		return e.read(t.key, func(some map[string]cas.Entry) error {
 			for key := range some {
 				version, unread := left[key]
@@ -271,24 +271,24 @@ func storeScanAll(t *storeTrial) {
 	t.discard(written)
 }
 
-// writers is the number of requests that fill and discard send at once.
-const writers = 8
+// loadWorkers is the number of requests that fill and discard send at once.
+const loadWorkers = 8
 
 // fill creates more records than the usual page holds, and returns their versions.
 func (t *storeTrial) fill() map[string]string {
 	t.Helper()
 	const records, limit = 1010, 5 * time.Second
-	var made [writers]map[string]string
-	var errs [writers]error
+	var made [loadWorkers]map[string]string
+	var errs [loadWorkers]error
 	end := time.Now().Add(limit)
-	t.together(writers, func(w int, s cas.Store) {
+	t.runConcurrently(loadWorkers, func(w int, s cas.Store) {
 		made[w] = make(map[string]string)
-		for i := w; i < records && errs[w] == nil && (t.virtual || time.Now().Before(end)); i += writers {
+		for i := w; i < records && errs[w] == nil && (t.virtual || time.Now().Before(end)); i += loadWorkers {
 			key := fmt.Sprintf("%s%04d", t.key, i)
-			made[w][key], errs[w] = t.swap(s, key, "", t.record(""))
+			made[w][key], errs[w] = t.swap(s, key, "", t.newRecord(""))
 		}
 	})
-	for w := range writers {
+	for w := range loadWorkers {
 		if errs[w] != nil {
 			t.Fatalf("Swap of a new key: %v, want the new version", errs[w])
 		}
@@ -306,8 +306,8 @@ func (t *storeTrial) discard(versions map[string]string) {
 		_, _ = d.DeleteBatch(t.ctx, versions)
 	} else if d, ok := t.mine.(cas.Deleter); ok {
 		keys := slices.Collect(maps.Keys(versions))
-		t.together(writers, func(w int, _ cas.Store) {
-			for i := w; i < len(keys); i += writers {
+		t.runConcurrently(loadWorkers, func(w int, _ cas.Store) {
+			for i := w; i < len(keys); i += loadWorkers {
 				_ = d.Delete(t.ctx, keys[i], versions[keys[i]])
 			}
 		})

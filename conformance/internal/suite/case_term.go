@@ -7,11 +7,11 @@ import (
 )
 
 var termChecks = []check{
-	{"term/lasts", 2, "A lease lasts to the end of its validity, though nobody renews it.", expiry, termLasts},
-	{"term/ends", 10, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", expiry, termEnds},
-	{"term/shortest", 2, "The shortest valid term is granted, and ends.", expiry, termShortest},
-	{"term/again", 10, "A key whose lease ran out can be held again, by the same client too.", expiry, termAgain},
-	{"term/default", 2, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", expiry | lengthy, termDefault},
+	{"term/lasts", 2, "A lease lasts to the end of its validity, though nobody renews it.", needExpiry, termLasts},
+	{"term/ends", 10, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", needExpiry, termEnds},
+	{"term/shortest", 2, "The shortest valid term is granted, and ends.", needExpiry, termShortest},
+	{"term/again", 10, "A key whose lease ran out can be held again, by the same client too.", needExpiry, termAgain},
+	{"term/default", 2, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
 }
 
 // termLasts begins terms at two points of a second, and one of them has a fraction, since a store
@@ -21,44 +21,44 @@ func termLasts(t *trial) {
 		begin   time.Duration
 		percent time.Duration
 	}{{lateInSecond, 100}, {lateInSecond - time.Second/2, 145}} {
-		t.terms.timed(func(term time.Duration) string {
+		t.terms.runTimed(func(term time.Duration) string {
 			sleepUntilFraction(c.begin)
-			held, ok := t.terms.acquireShort(t.b, t.lease((term * c.percent / 100).Truncate(time.Millisecond)))
+			held, ok := t.terms.acquireShort(t.b, t.newLease((term * c.percent / 100).Truncate(time.Millisecond)))
 			if !ok {
-				return stalled
+				return machineStalled
 			}
-			return t.terms.lockedUntil(held.Until(), term)
+			return t.terms.wantLockedUntil(held.Until(), term)
 		})
 	}
 }
 
 func termEnds(t *trial) {
 	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
-		t.terms.ends(term)
-		return judged
+		t.terms.wantExpiry(term)
+		return scenarioJudged
 	})
 }
 
 func termShortest(t *trial) {
 	// On a busy machine so short a term may be over before the answer comes,
 	// which is reported as an error: the outcome is unknown, the input valid.
-	_, err := t.b.Acquire(t.ctx, t.lease(backend.MinTTL))
-	if err != nil && !t.unknown(err) {
+	_, err := t.b.Acquire(t.ctx, t.newLease(backend.MinTTL))
+	if err != nil && !t.isOutcomeUnknown(err) {
 		t.Errorf("Acquire for %v: %v, want a grant", backend.MinTTL, err)
 	}
-	time.Sleep(t.short + t.late) // the store may know no term below Harness.Term
-	t.free()
+	time.Sleep(t.shortTTL + t.allowedLate) // the store may know no term below Harness.Term
+	t.wantKeyFree()
 }
 
 func termAgain(t *trial) {
 	t.terms.withLapsedLease(func(backend.Lease) string {
-		next, ok := t.terms.next(t.b)
+		next, ok := t.terms.acquireLapsed(t.b)
 		if !ok {
-			return late
+			return keyFreedLate
 		}
-		t.holds(next)
-		t.release(t.b, next)
-		return judged
+		t.wantStillHeld(next)
+		t.mustRelease(t.b, next)
+		return scenarioJudged
 	})
 }
 
@@ -66,6 +66,6 @@ func termAgain(t *trial) {
 const defaultTerm = 10 * time.Second
 
 func termDefault(t *trial) {
-	term := max(defaultTerm, (80 * t.h.pace.call).Truncate(time.Second)) // so that a slow store can answer in time
-	t.seen.Term = keepsPromises(t, localClock{t}, beginTerms(t, term))
+	term := max(defaultTerm, (80 * t.h.pace.callTime).Truncate(time.Second)) // so that a slow store can answer in time
+	t.seen.Term = wantPromisesKept(t, localClock{t}, beginTerms(t, term))
 }

@@ -10,30 +10,30 @@ import (
 )
 
 var waitChecks = []check{
-	{"wait/free", 13, "Wait for a free key does not wait.", waiting, waitFree},
-	{"wait/own", 4, "Wait by the holder, as after a lost reply, does not wait, and the hold keeps its token.", waiting, waitOwn},
-	{"wait/release", 13, "A waiter gets the key when it is released, by whichever client it waits.", waiting, waitRelease},
-	{"wait/woken", 13, "A Release wakes the waiters: a Waiter need not poll.", waiting | counting, waitWoken},
-	{"wait/expiry", 13, "A waiter gets the key when the holder's lease runs out.", waiting | expiry, waitExpiry},
-	{"wait/grant", 13, "What a waiter gets is a hold like any other: its own, exclusive, renewable, with a larger token.", waiting, waitGrant},
-	{"wait/floor", 5, "What a waiter gets is at least the floor it asked for.", waiting | fencing, waitFloor},
-	{"wait/term", 2, "The term of what a waiter gets lasts to the end of its validity, and ends.", waiting | expiry, waitTerm},
-	{"wait/cancel", 8, "A cancelled Wait returns at once with the context's error, and harms nobody.", waiting, waitCancel},
-	{"wait/seen", 12, "A Wait returns a Key with its error only if another owner held the key.", waiting, waitSeen},
-	{"wait/cancel-race", 10, "If a grant races with the cancel of its Wait, the caller's Release undoes it.", waiting, waitCancelRace},
+	{"wait/free", 13, "Wait for a free key does not wait.", needWaiter, waitFree},
+	{"wait/own", 4, "Wait by the holder, as after a lost reply, does not wait, and the hold keeps its token.", needWaiter, waitOwn},
+	{"wait/release", 13, "A waiter gets the key when it is released, by whichever client it waits.", needWaiter, waitRelease},
+	{"wait/woken", 13, "A Release wakes the waiters: a Waiter need not poll.", needWaiter | mayUseCutOff, waitWoken},
+	{"wait/expiry", 13, "A waiter gets the key when the holder's lease runs out.", needWaiter | needExpiry, waitExpiry},
+	{"wait/grant", 13, "What a waiter gets is a hold like any other: its own, exclusive, renewable, with a larger token.", needWaiter, waitGrant},
+	{"wait/floor", 5, "What a waiter gets is at least the floor it asked for.", needWaiter | needTokens, waitFloor},
+	{"wait/term", 2, "The term of what a waiter gets lasts to the end of its validity, and ends.", needWaiter | needExpiry, waitTerm},
+	{"wait/cancel", 8, "A cancelled Wait returns at once with the context's error, and harms nobody.", needWaiter, waitCancel},
+	{"wait/seen", 12, "A Wait returns a Key with its error only if another owner held the key.", needWaiter, waitSeen},
+	{"wait/cancel-race", 10, "If a grant races with the cancel of its Wait, the caller's Release undoes it.", needWaiter, waitCancelRace},
 }
 
 func waitFree(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		t.promptly("Wait for a free key", func() { t.release(b, t.waiters.locked(b, long, 0)) })
+		t.wantPromptReturn("Wait for a free key", func() { t.mustRelease(b, t.waiters.mustLock(b, longTTL, 0)) })
 	}
-	t.free()
+	t.wantKeyFree()
 }
 
 func waitOwn(t *trial) {
-	want := t.lease(long)
-	held := t.acquire(t.b, want)
-	t.promptly("Wait by the holder", func() {
+	want := t.newLease(longTTL)
+	held := t.mustAcquire(t.b, want)
+	t.wantPromptReturn("Wait by the holder", func() {
 		got, err := waiterOf(t.b).Wait(t.ctx, want)
 		switch {
 		case err != nil:
@@ -43,77 +43,77 @@ func waitOwn(t *trial) {
 		}
 	})
 	t.wantSameToken(want, held)
-	t.holds(held)
+	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)
 }
 
 func waitRelease(t *trial) {
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		held := t.acquire(t.b, t.lease(long))
-		w := t.waiters.queue(b, long, 0)
-		t.release(t.b, held)
-		t.wantReleaseFrees(b, t.waiters.served(w, waitLimit))
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
+		w := t.waiters.enqueue(b, longTTL, 0)
+		t.mustRelease(t.b, held)
+		t.wantReleaseFrees(b, t.waiters.wantServed(w, wakeUpTimeout))
 	}
 }
 
 func waitExpiry(t *trial) {
 	t.terms.withShortLease(func(_ backend.Lease, term time.Duration) string {
-		w := t.waiters.queue(t.peer, long, 0)
-		t.release(t.peer, t.waiters.served(w, term+t.late+waitLimit))
-		return judged
+		w := t.waiters.enqueue(t.peer, longTTL, 0)
+		t.mustRelease(t.peer, t.waiters.wantServed(w, term+t.allowedLate+wakeUpTimeout))
+		return scenarioJudged
 	})
 }
 
 func waitGrant(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	w := t.waiters.queue(t.b, long, 0)
-	t.release(t.b, held)
-	got := t.waiters.served(w, waitLimit)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	w := t.waiters.enqueue(t.b, longTTL, 0)
+	t.mustRelease(t.b, held)
+	got := t.waiters.wantServed(w, wakeUpTimeout)
 	t.wantLaterToken(got.Token, held.Token)
 	t.wantSameToken(got, got)
-	t.holds(got)
-	t.lostRelease("repeated after another got the key", t.b, held)
-	t.holds(got)
+	t.wantStillHeld(got)
+	t.wantReleaseLost("repeated after another got the key", t.b, held)
+	t.wantStillHeld(got)
 	t.wantReleaseFrees(t.b, got)
 }
 
 func waitFloor(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
-	w := t.waiters.queue(t.b, long, held.Token+1000)
-	t.release(t.b, held)
-	got := t.waiters.served(w, waitLimit) // lock has looked at its token
-	t.release(t.b, got)
-	rising(t, t.peer, t.lease(long), got.Token)
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
+	w := t.waiters.enqueue(t.b, longTTL, held.Token+1000)
+	t.mustRelease(t.b, held)
+	got := t.waiters.wantServed(w, wakeUpTimeout) // lock has looked at its token
+	t.mustRelease(t.b, got)
+	wantHigherToken(t, t.peer, t.newLease(longTTL), got.Token)
 }
 
 func waitTerm(t *trial) {
-	t.terms.timed(func(term time.Duration) string {
-		held := t.acquire(t.b, t.lease(long))
-		w := t.waiters.queue(t.b, term, 0)
-		t.release(t.b, held)
-		got := t.waiters.served(w, waitLimit)
+	t.terms.runTimed(func(term time.Duration) string {
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
+		w := t.waiters.enqueue(t.b, term, 0)
+		t.mustRelease(t.b, held)
+		got := t.waiters.wantServed(w, wakeUpTimeout)
 		if time.Until(got.Until()) < term/2 {
-			return stalled
+			return machineStalled
 		}
-		missed := t.terms.lockedUntil(got.Until(), term)
-		time.Sleep(t.late)
-		t.free()
+		missed := t.terms.wantLockedUntil(got.Until(), term)
+		time.Sleep(t.allowedLate)
+		t.wantKeyFree()
 		return missed
 	})
 }
 
 func waitCancel(t *trial) {
-	held := t.acquire(t.b, t.lease(long))
+	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		t.promptly("cancelling a Wait", func() { t.waiters.cancelled(b) })
+		t.wantPromptReturn("cancelling a Wait", func() { t.waiters.waitAndCancel(b) })
 	}
-	t.holds(held)
+	t.wantStillHeld(held)
 	t.wantReleaseFrees(t.b, held)
 }
 
 func waitSeen(t *trial) {
-	for because, ctx := range deadContexts(t) {
-		want := t.lease(long)
+	for because, ctx := range endedContexts(t) {
+		want := t.newLease(longTTL)
 		got, err := waiterOf(t.b).Wait(ctx, want)
 		switch {
 		case err == nil:
@@ -122,22 +122,22 @@ func waitSeen(t *trial) {
 			t.Errorf("a Wait for a free key, beside %v: the key %q, want none, as nobody held it", err, got.Key)
 		}
 		t.undo(t.b, want)
-		t.free()
+		t.wantKeyFree()
 	}
 }
 
 func waitCancelRace(t *trial) {
 	for range 30 {
-		held := t.acquire(t.b, t.lease(long))
-		want := t.lease(long)
+		held := t.mustAcquire(t.b, t.newLease(longTTL))
+		want := t.newLease(longTTL)
 		ctx, cancel := context.WithCancel(t.ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, want) })
 		wg.Go(func() { time.Sleep(rand.N(3 * time.Millisecond)); cancel() })
 		time.Sleep(rand.N(3 * time.Millisecond))
-		t.release(t.b, held)
+		t.mustRelease(t.b, held)
 		wg.Wait()
 		t.undo(t.peer, want)
-		t.free()
+		t.wantKeyFree()
 	}
 }

@@ -2,9 +2,9 @@ package suite
 
 import "slices"
 
-// checks returns the cases of every backend, in the order in which they run. Cases with a few calls on one key come
+// backendChecks returns the cases of every backend, in the order in which they run. Cases with a few calls on one key come
 // before those with many keys, callers or faults, so that the simplest failure is printed first.
-func checks() []check {
+func backendChecks() []check {
 	return slices.Concat(
 		termChecks, // first: if no term ends, the other cases that need that are skipped
 		acquireChecks, renewChecks, releaseChecks, tokensChecks, raiseChecks, inputChecks, errorsChecks, cancelChecks,
@@ -21,7 +21,7 @@ func checks() []check {
 // cases returns the table, with the cases that the harness asks for.
 func (h Harness) cases() []check {
 	if h.Progress {
-		return append(checks(), progressChecks()...)
+		return append(backendChecks(), progressChecks()...)
 	}
-	return checks()
+	return backendChecks()
 }

@@ -11,7 +11,7 @@ import (
 // The package's doc promises that an id leads to its source.
 func TestCasesAreInTheFilesOfTheirGroups(t *testing.T) {
 	spelling := strings.NewReplacer("line/", "queue", "/", "", "-", "")
-	for _, g := range groupsOf(append(storeChecks(), checks()...)) {
+	for _, g := range groupsOf(append(storeChecks(), backendChecks()...)) {
 		stem := "case_" + g.name
 		table := sourceOf(t, stem+".go")
 		functions := table + sourceOf(t, stem+"_*.go")

@@ -26,48 +26,48 @@ func (c check) heading(law int, seed uint64) string {
 type needs uint64
 
 const (
-	fencing needs = 1 << iota
-	expiry
-	waiting
-	inspecting
-	describing
-	revoking
-	transferring
-	parking
-	listing
-	batching
-	sharing
-	counting   // it uses CutOff if the harness has that
-	skipping   // it lets days pass, in virtual time or by MoveClock
-	simulating // it runs only in virtual time
-	lengthy    // it waits for many seconds, so in real time it runs beside the following groups
-	alone      // it loads the store so much that no other case runs beside it
-	rationed   // it adds depth to the other cases, so in real time it shares an allowance with its like
-	exhausting // it uses up the tokens of a key, so an error is a right answer
-	storing    // the backend is one of package cas; the next ones are of its store
-	basic      // all later cases rely on the rule
-	storeClock
-	watching
-	scanning
-	paging
-	enumerating // scanning or paging
-	deleting    // singly or in batches
-	batchDeleting
-	entrySwapping
-	losing
-	losingAny
-	holding
-	delaying
-	delayingAny
-	slowing
-	disconnecting
-	denying
-	cutting
-	pausing
-	sickness
-	crashing
-	forgetting
-	clock
-	faults = losing | losingAny | holding | delaying | delayingAny | slowing | disconnecting | denying | cutting |
-		pausing | sickness | crashing | forgetting | clock
+	needTokens needs = 1 << iota
+	needExpiry
+	needWaiter
+	needInspector
+	needDescriber
+	needRevoker
+	needTransferrer
+	needParker
+	needLister
+	needBatcher
+	needReaders
+	mayUseCutOff       // it uses CutOff if the harness has that
+	needTimeJump       // it lets days pass, in virtual time or by MoveClock
+	needVirtualTime    // it runs only in virtual time
+	runInBackground    // it waits for many seconds, so in real time it runs beside the following groups
+	runExclusively     // it loads the store so much that no other case runs beside it
+	runWithinAllowance // it adds depth to the other cases, so in real time it shares an allowance with its like
+	exhaustsTokens     // it uses up the tokens of a key, so an error is a right answer
+	needCASStore       // the backend is one of package cas; the next ones are of its store
+	runFirst           // all later cases rely on the rule
+	needStoreClock
+	needWatcher
+	needScanner
+	needPager
+	needScannerOrPager // scanning or paging
+	needDeleter        // singly or in batches
+	needBatchDeleter
+	needEntrySwapper
+	needLoseReply
+	needLoseReplyAfter
+	needHold
+	needDelay
+	needDelayAfter
+	needSlow
+	needDisconnect
+	needDeny
+	needCutOff
+	needPause
+	needMinority
+	needCrash
+	needForget
+	needMoveClock
+	needAnyFault = needLoseReply | needLoseReplyAfter | needHold | needDelay | needDelayAfter | needSlow | needDisconnect | needDeny | needCutOff |
+		needPause | needMinority | needCrash | needForget | needMoveClock
 )

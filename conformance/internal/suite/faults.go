@@ -28,37 +28,37 @@ type Faults struct {
 	Deny           func(t testing.TB, b backend.Backend) (allow func())
 }
 
-// offer is a fault by its name, and whether the harness has it.
-type offer struct {
+// faultOffer is a fault by its name, and whether the harness has it.
+type faultOffer struct {
 	needs
-	name    string
-	offered bool
-	peer    bool   // it requires a Peer
-	with    string // the fault that includes it in NotApplicable
+	name         string
+	offered      bool
+	requiresPeer bool   // it requires a Peer
+	impliedBy    string // the fault that includes it in NotApplicable
 }
 
-func (f *Faults) offers() []offer {
-	return []offer{
-		{losing, "LoseReply", f.LoseReply != nil, false, ""},
-		{losingAny, "LoseReplyAfter", f.LoseReplyAfter != nil, false, "LoseReply"},
-		{holding, "Hold", f.Hold != nil, true, ""},
-		{delaying, "Delay", f.Delay != nil, true, ""},
-		{delayingAny, "DelayAfter", f.DelayAfter != nil, true, "Delay"},
-		{slowing, "Slow", f.Slow != nil, true, "Hold"},
-		{disconnecting, "Disconnect", f.Disconnect != nil, false, "LoseReply"},
-		{denying, "Deny", f.Deny != nil, false, ""},
-		{cutting, "CutOff", f.CutOff != nil, true, ""},
-		{pausing, "Pause", f.Pause != nil, false, ""},
-		{sickness, "Minority", f.Minority != nil, false, ""},
-		{crashing, "Crash", f.Crash != nil, false, ""},
-		{forgetting, "Forget", f.Forget != nil, false, ""},
-		{clock, "MoveClock", f.MoveClock != nil, false, ""},
+func (f *Faults) offers() []faultOffer {
+	return []faultOffer{
+		{needLoseReply, "LoseReply", f.LoseReply != nil, false, ""},
+		{needLoseReplyAfter, "LoseReplyAfter", f.LoseReplyAfter != nil, false, "LoseReply"},
+		{needHold, "Hold", f.Hold != nil, true, ""},
+		{needDelay, "Delay", f.Delay != nil, true, ""},
+		{needDelayAfter, "DelayAfter", f.DelayAfter != nil, true, "Delay"},
+		{needSlow, "Slow", f.Slow != nil, true, "Hold"},
+		{needDisconnect, "Disconnect", f.Disconnect != nil, false, "LoseReply"},
+		{needDeny, "Deny", f.Deny != nil, false, ""},
+		{needCutOff, "CutOff", f.CutOff != nil, true, ""},
+		{needPause, "Pause", f.Pause != nil, false, ""},
+		{needMinority, "Minority", f.Minority != nil, false, ""},
+		{needCrash, "Crash", f.Crash != nil, false, ""},
+		{needForget, "Forget", f.Forget != nil, false, ""},
+		{needMoveClock, "MoveClock", f.MoveClock != nil, false, ""},
 	}
 }
 
-// impossible reports whether the harness says that a fault can't happen to the backend.
-func (f *Faults) impossible(o offer) bool {
-	return slices.Contains(f.NotApplicable, o.name) || !o.offered && o.with != "" && slices.Contains(f.NotApplicable, o.with)
+// isImpossible reports whether the harness says that a fault can't happen to the backend.
+func (f *Faults) isImpossible(o faultOffer) bool {
+	return slices.Contains(f.NotApplicable, o.name) || !o.offered && o.impliedBy != "" && slices.Contains(f.NotApplicable, o.impliedBy)
 }
 
 // missing returns the reason why the harness can't cause the faults of a case, or the zero finding.
@@ -66,11 +66,11 @@ func (f *Faults) missing(n needs, peer bool) report.Finding {
 	for _, k := range f.offers() {
 		switch {
 		case n&k.needs == 0:
-		case f.impossible(k):
+		case f.isImpossible(k):
 			return report.Finding{Result: report.NotApplicable, Why: "Faults." + k.name + " can't happen to the backend"}
 		case !k.offered:
 			return report.NeedsField("Faults." + k.name)
-		case k.peer && !peer:
+		case k.requiresPeer && !peer:
 			return report.NeedsField("Harness.Peer")
 		}
 	}

@@ -27,17 +27,17 @@ type Harness struct {
 	ObservedExpiry bool
 	Progress       bool
 
-	terse    bool                 // a skipped case leaves its reason to the report
-	endless  bool                 // an earlier group has seen leases that do not end with their terms
-	deadline time.Time            // no case is judged after it; zero: none
-	stall    func() time.Duration // replaces the measurement of stalls, in tests
+	terse           bool                 // a skipped case leaves its reason to the report
+	sawEndlessLease bool                 // an earlier group has seen leases that do not end with their terms
+	deadline        time.Time            // no case is judged after it; zero: none
+	stall           func() time.Duration // replaces the measurement of stalls, in tests
 
 	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
-	pace      pace          // zero if it was not measured
+	pace      measuredPace  // zero if it was not measured
 	watchdog  *watchdog     // of the case that runs
 
-	allowance *allowance // of the run
-	due       time.Time  // when the allowance is used up; zero unless a rationed case runs in real time
+	allowance    *timeAllowance // of the run
+	allowanceEnd time.Time      // when the allowance is used up; zero unless a rationed case runs in real time
 }
 
 // withDefaults returns the harness with its defaults filled in.
@@ -47,20 +47,20 @@ func (h Harness) withDefaults() Harness {
 		h.Seed, _ = strconv.ParseUint(os.Getenv("DISTMUTEX_CONFORMANCE_SEED"), 10, 64)
 	}
 	h.Seed = cmp.Or(h.Seed, rand.Uint64N(1_000_000_000)+1)
-	h.Term = cmp.Or(h.Term, short)
+	h.Term = cmp.Or(h.Term, shortTTL)
 	h.watchdog = new(watchdog)
-	h.allowance = cmp.Or(h.allowance, new(allowance))
+	h.allowance = cmp.Or(h.allowance, new(timeAllowance))
 	return h
 }
 
-// pace is what the time of a run depends on, besides the harness.
-type pace struct {
-	call    time.Duration // the usual time of a call
-	clients time.Duration // to make the clients of a case, and for their first use
-	lacks   needs         // the cases that need one of these end at once
+// measuredPace is what the time of a run depends on, besides the harness.
+type measuredPace struct {
+	callTime  time.Duration // the usual time of a call
+	setupTime time.Duration // to make the clients of a case, and for their first use
+	lacks     needs         // the cases that need one of these end at once
 }
 
 func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
 
-// caseBudget returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
-func (h Harness) caseBudget() time.Duration { return budget + 100*h.Term + 1000*h.pace.call }
+// trialTimeout returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
+func (h Harness) trialTimeout() time.Duration { return caseTimeout + 100*h.Term + 1000*h.pace.callTime }

@@ -11,17 +11,17 @@ import (
 // IDs returns the ids of the cases of every backend, in the order of the table.
 func IDs() []string {
 	var ids []string
-	for _, c := range checks() {
+	for _, c := range backendChecks() {
 		ids = append(ids, c.id)
 	}
 	return ids
 }
 
-// RationedIDs returns the ids of the cases that share the allowance, in the order in which they run.
-func RationedIDs() []string {
+// AllowanceIDs returns the ids of the cases that share the allowance, in the order in which they run.
+func AllowanceIDs() []string {
 	var ids []string
-	for _, c := range append(storeChecks(), checks()...) {
-		if c.needs&rationed != 0 {
+	for _, c := range append(storeChecks(), backendChecks()...) {
+		if c.needs&runWithinAllowance != 0 {
 			ids = append(ids, c.id)
 		}
 	}
@@ -29,18 +29,18 @@ func RationedIDs() []string {
 }
 
 // Rule returns the rule of a case.
-func Rule(id string) string { return find(id).rule }
+func Rule(id string) string { return checkByID(id).rule }
 
 // Check runs one case, of a backend or of a store, against tb, which may be a recorder.
 // It returns the mistake that the report would say the case could not have found.
 func Check(tb testing.TB, h Harness, id string) (wouldPass string) {
 	var o outcome
-	find(id).on(tb, h.withDefaults(), &o)
+	checkByID(id).runTrials(tb, h.withDefaults(), &o)
 	return o.Seen.WouldPass
 }
 
-func find(id string) check {
-	for _, c := range append(storeChecks(), checks()...) {
+func checkByID(id string) check {
+	for _, c := range append(storeChecks(), backendChecks()...) {
 		if c.id == id {
 			return c
 		}
@@ -49,10 +49,10 @@ func find(id string) check {
 }
 
 // Law returns the number of the law that a case is a part of.
-func Law(id string) int { return find(id).law }
+func Law(id string) int { return checkByID(id).law }
 
 // NeedsFaults reports whether a case needs faults of the harness.
-func NeedsFaults(id string) bool { return find(id).needs&faults != 0 }
+func NeedsFaults(id string) bool { return checkByID(id).needs&needAnyFault != 0 }
 
 // WithStalls replaces the measurement of the machine's stalls.
 func WithStalls(h Harness, longest func() time.Duration) Harness {
@@ -77,13 +77,13 @@ func WithHangLimit(h Harness, limit time.Duration) Harness {
 func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 	h = h.withDefaults()
 	var o outcome
-	paceCheck.on(tb, h, &o)
+	paceCheck.runTrials(tb, h, &o)
 	h.pace = o.pace
-	return h, h.estimate(append(storeChecks(), checks()...), 1)
+	return h, h.estimate(append(storeChecks(), backendChecks()...), 1)
 }
 
 // TimeOf returns the forecast of one case. The harness is one that Forecast has returned.
-func TimeOf(h Harness, id string) time.Duration { return h.timeOf(find(id)) }
+func TimeOf(h Harness, id string) time.Duration { return h.timeOf(checkByID(id)) }
 
 // RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
 func RunCutOff(t *testing.T, h Harness, last string) {

@@ -13,56 +13,56 @@ import (
 
 // runner runs the cases as subtests, and passes their outcomes to the report.
 type runner struct {
-	h      Harness
-	report *report.Report
-	halted string // the reason why no further case is run
+	h          Harness
+	report     *report.Report
+	haltReason string // the reason why no further case is run
 
-	outcomes []*outcome      // in the order of the table, whichever ends first
-	beside   []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
+	outcomes        []*outcome      // in the order of the table, whichever ends first
+	backgroundCases []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
 }
 
 func (r *runner) runAll(t *testing.T) {
 	mayHaveStore := r.setUp(t)
-	if r.halted == "" {
+	if r.haltReason == "" {
 		r.announce(t)
 	}
 	if mayHaveStore {
 		t.Run("store", func(t *testing.T) { r.runGroup(t, storeChecks()) })
-		if r.has(func(o *outcome) bool { return o.Result == report.Broken }) {
-			r.halted = report.BrokenStore
+		if r.hasOutcome(func(o *outcome) bool { return o.Result == report.Broken }) {
+			r.haltReason = report.BrokenStore
 		}
 	}
-	if r.halted == "" {
+	if r.haltReason == "" {
 		r.checkHarness(t)
 	}
 	others := r.runBasics(t, r.h.cases())
 	// The groups run one after the other, so runAll returns after the last case although the cases
 	// of a group run in parallel.
 	for _, g := range groupsOf(others) {
-		if r.halted != "" {
+		if r.haltReason != "" {
 			r.omit(g.cases...)
 			continue
 		}
-		own := r.startLengthy(t, g.cases)
+		own := r.startBackgroundCases(t, g.cases)
 		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
 		// Within a group, the order of the goroutines would decide which cases learn of it.
-		r.h.endless = r.has(func(o *outcome) bool { return o.endless })
-		if r.has(func(o *outcome) bool { return o.hung }) {
-			r.halted = report.AfterHang
+		r.h.sawEndlessLease = r.hasOutcome(func(o *outcome) bool { return o.sawEndlessLease })
+		if r.hasOutcome(func(o *outcome) bool { return o.hung }) {
+			r.haltReason = report.AfterHang
 		}
 	}
-	r.awaitLengthy()
+	r.awaitBackgroundCases()
 }
 
-// startLengthy starts the cases that run in the background, and returns the others.
-func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
+// startBackgroundCases starts the cases that run in the background, and returns the others.
+func (r *runner) startBackgroundCases(t *testing.T, cases []check) (others []check) {
 	for _, c := range cases {
-		if !r.h.runsBeside(c) {
+		if !r.h.runsInBackground(c) {
 			others = append(others, c)
 			continue
 		}
 		ended := make(chan *outcome, 1)
-		r.beside = append(r.beside, ended)
+		r.backgroundCases = append(r.backgroundCases, ended)
 		own := &runner{h: r.h}
 		go func() {
 			var o *outcome
@@ -76,13 +76,13 @@ func (r *runner) startLengthy(t *testing.T, cases []check) (others []check) {
 	return others
 }
 
-func (r *runner) awaitLengthy() {
-	for _, ended := range r.beside {
+func (r *runner) awaitBackgroundCases() {
+	for _, ended := range r.backgroundCases {
 		if o := <-ended; o != nil {
 			r.add(o)
 		}
 	}
-	r.beside = nil
+	r.backgroundCases = nil
 }
 
 func (h Harness) around(t *testing.T, run func(*testing.T)) {
@@ -106,7 +106,7 @@ func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 		mayHaveStore = storeOf(b) != nil
 	}
 	if !t.Run("setup", func(t *testing.T) { r.h.around(t, look) }) {
-		r.halted = report.NotMade
+		r.haltReason = report.NoClient
 		return false
 	}
 	return mayHaveStore
@@ -124,7 +124,7 @@ func (r *runner) announce(t *testing.T) {
 	}
 	var o outcome
 	if !t.Run(paceCheck.id, func(t *testing.T) { r.runCase(t, paceCheck, &o) }) {
-		r.halted = cmp.Or(o.Why, report.CallHangs)
+		r.haltReason = cmp.Or(o.Why, report.CallHangs)
 		return
 	}
 	r.h.pace = o.pace
@@ -135,7 +135,7 @@ func (r *runner) announce(t *testing.T) {
 func (r *runner) checkHarness(t *testing.T) {
 	var o outcome
 	if !t.Run(fitCheck.id, func(t *testing.T) { r.runCase(t, fitCheck, &o) }) {
-		r.halted = cmp.Or(o.Why, report.CallHangs)
+		r.haltReason = cmp.Or(o.Why, report.CallHangs)
 	}
 	if o.Seen.Advice != "" {
 		t.Log(o.Seen.Advice)
@@ -145,27 +145,27 @@ func (r *runner) checkHarness(t *testing.T) {
 
 func (r *runner) runGroup(t *testing.T, cases []check) {
 	for _, c := range cases {
-		if r.halted != "" {
+		if r.haltReason != "" {
 			r.omit(c)
 			continue
 		}
 		if r.h.runsAlone(c) && r.h.Faults.missing(c.needs, r.h.Peer != nil) == (report.Finding{}) {
-			r.awaitLengthy()
+			r.awaitBackgroundCases()
 		}
 		o := newOutcome(c)
 		_, name, _ := strings.Cut(c.id, "/")
 		passed := t.Run(name, func(t *testing.T) {
 			r.add(o)
-			if !r.h.runsAlone(c) && c.needs&storing == 0 {
+			if !r.h.runsAlone(c) && c.needs&needCASStore == 0 {
 				t.Parallel()
 			}
 			r.runCase(t, c, o)
 		})
 		if !passed && o.hung { // its faults may still be on
-			r.halted = report.AfterHang
+			r.haltReason = report.AfterHang
 		}
-		if !passed && c.needs&basic != 0 {
-			r.halted = cmp.Or(o.Why, report.BrokenStore)
+		if !passed && c.needs&runFirst != 0 {
+			r.haltReason = cmp.Or(o.Why, report.BrokenStore)
 		}
 	}
 }
@@ -177,7 +177,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 		o.Seconds = time.Since(began).Seconds()
 		switch {
 		case o.Result == "" && t.Failed():
-			o.Finding = report.Aborted(report.NotMade)
+			o.Finding = report.Aborted(report.NoClient)
 		case o.Result == "":
 			o.Finding = report.Aborted(report.SkippedByHarness)
 		case t.Failed() && o.Result != report.Broken && !o.Aborted:
@@ -192,7 +192,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 	h.watchdog = new(watchdog)
 	found := *o // an abandoned case may still write to it
 	why := h.watchdog.run(t, h, func() {
-		h.around(t, func(t *testing.T) { c.on(t, h, &found) })
+		h.around(t, func(t *testing.T) { c.runTrials(t, h, &found) })
 	})
 	if why != "" {
 		h.watchdog.judge(t, c, why, o)
@@ -208,14 +208,14 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 func (r *runner) omit(cases ...check) {
 	for _, c := range cases {
 		o := newOutcome(c)
-		o.Finding = report.Aborted(r.halted)
+		o.Finding = report.Aborted(r.haltReason)
 		r.add(o)
 	}
 }
 
 func (r *runner) add(o *outcome) { r.outcomes = append(r.outcomes, o) }
 
-func (r *runner) has(match func(*outcome) bool) bool {
+func (r *runner) hasOutcome(match func(*outcome) bool) bool {
 	return slices.ContainsFunc(r.outcomes, match)
 }
 

@@ -7,9 +7,9 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// basics are the cases whose rules the other cases use as tools. Each relies only on those before
+// basicCaseIDs are the cases whose rules the other cases use as tools. Each relies only on those before
 // it, so the first that fails names the mistake.
-var basics = []string{
+var basicCaseIDs = []string{
 	"acquire/grant",
 	"release/frees",
 	"exclusion/one-holder",
@@ -28,9 +28,9 @@ var basics = []string{
 // runBasics runs the basic cases one at a time, and halts the run when one finds its rule broken. It
 // returns the other cases.
 func (r *runner) runBasics(t *testing.T, all []check) (others []check) {
-	for _, id := range basics {
+	for _, id := range basicCaseIDs {
 		c := all[slices.IndexFunc(all, func(c check) bool { return c.id == id })]
-		if r.halted != "" {
+		if r.haltReason != "" {
 			r.omit(c)
 			continue
 		}
@@ -41,10 +41,10 @@ func (r *runner) runBasics(t *testing.T, all []check) (others []check) {
 		})
 		switch {
 		case o.hung:
-			r.halted = report.AfterHang
+			r.haltReason = report.AfterHang
 		case o.Result == report.Broken:
-			r.halted = report.BrokenBasic(c.id)
+			r.haltReason = report.BrokenBasic(c.id)
 		}
 	}
-	return slices.DeleteFunc(slices.Clone(all), func(c check) bool { return slices.Contains(basics, c.id) })
+	return slices.DeleteFunc(slices.Clone(all), func(c check) bool { return slices.Contains(basicCaseIDs, c.id) })
 }

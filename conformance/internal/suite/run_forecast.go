@@ -13,7 +13,7 @@ import (
 var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
 
 func measurePace(t *trial) {
-	ctx, cancel := context.WithTimeout(t.ctx, recovery)
+	ctx, cancel := context.WithTimeout(t.ctx, recoveryTimeout)
 	defer cancel()
 	t.ctx = ctx
 	if t.faults.cycle(ctx, t.b) != nil || t.faults.cycle(ctx, t.peer) != nil {
@@ -30,22 +30,22 @@ func measurePace(t *trial) {
 	}
 	slices.Sort(cycles)
 	median := cycles[1]
-	t.pace = pace{call: median / callsInCycle, clients: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
+	t.pace = measuredPace{callTime: median / callsInCycle, setupTime: max(firstTwo-2*median, 0), lacks: lackedFeatures(t)}
 }
 
 func lackedFeatures(t *trial) (lacks needs) {
-	for _, n := range []needs{fencing, expiry, waiting, inspecting, describing, revoking, transferring, parking, listing, batching, skipping, simulating} {
+	for _, n := range []needs{needTokens, needExpiry, needWaiter, needInspector, needDescriber, needRevoker, needTransferrer, needParker, needLister, needBatcher, needTimeJump, needVirtualTime} {
 		if !n.met(t) {
 			lacks |= n
 		}
 	}
-	for _, n := range []needs{storing, storeClock, watching, scanning, paging, enumerating, deleting, batchDeleting, entrySwapping} {
-		if (n | storing).missingInStore(t) != "" {
+	for _, n := range []needs{needCASStore, needStoreClock, needWatcher, needScanner, needPager, needScannerOrPager, needDeleter, needBatchDeleter, needEntrySwapper} {
+		if (n | needCASStore).missingInStore(t) != "" {
 			lacks |= n
 		}
 	}
-	if got, _ := t.tryAcquire(t.b, t.readers.attempt(long)); !got.Shared {
-		lacks |= sharing
+	if got, _ := t.tryAcquire(t.b, t.readers.newAttempt(longTTL)); !got.Shared {
+		lacks |= needReaders
 	}
 	return lacks
 }
@@ -54,8 +54,8 @@ func lackedFeatures(t *trial) (lacks needs) {
 func (h Harness) forecast(all []check) string {
 	estimate := h.estimate(all, parallelism())
 	store := "on a quick store"
-	if h.pace.call > 0 {
-		store = fmt.Sprintf("at %v for a call", h.pace.call.Round(time.Microsecond))
+	if h.pace.callTime > 0 {
+		store = fmt.Sprintf("at %v for a call", h.pace.callTime.Round(time.Microsecond))
 	}
 	text := fmt.Sprintf("%d cases take about %v %s with -parallel %d", len(all), estimate.Round(5*time.Second), store, parallelism())
 	if h.Faults.Crash != nil || h.Faults.Forget != nil {
@@ -70,9 +70,9 @@ func (h Harness) forecast(all []check) string {
 }
 
 // virtualForecast says how long the cases will take in virtual time. Each timer that fires costs real
-// time there, so localClock ends a case that lets days pass after waitLimit.
+// time there, so localClock ends a case that lets days pass after wakeUpTimeout.
 func virtualForecast(all []check) string {
-	limit := time.Duration(len(longestChecks)) * waitLimit
+	limit := time.Duration(len(longestChecks)) * wakeUpTimeout
 	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
 		"plus up to %v if the backend has a ticker or polls, since the cases longest/… let weeks pass", len(all), limit)
 }
@@ -84,11 +84,11 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 		var together, longest time.Duration
 		for _, c := range g.cases {
 			switch d := h.timeOf(c); {
-			case c.needs&lengthy != 0 && parallel > 1:
+			case c.needs&runInBackground != 0 && parallel > 1:
 				lengthyEnd = total + d
 			case h.runsAlone(c):
 				total = max(total, lengthyEnd) + d
-			case c.needs&storing != 0:
+			case c.needs&needCASStore != 0:
 				total += d
 			default:
 				together += d
@@ -103,53 +103,53 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 // timeOf estimates one case. Only the sum over many cases is accurate.
 func (h Harness) timeOf(c check) time.Duration {
 	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
-		return h.pace.clients / 2 // they are hardly used
+		return h.pace.setupTime / 2 // they are hardly used
 	}
 	if c.id == "expiry/calls" {
-		rounds, period := roundsOfLane(roomyTerm(h.Term, h.pace.call), h.Late, h.pace.call, aimTime)
-		return h.pace.clients + time.Duration(rounds)*period
+		rounds, period := roundsOfLane(termForRoundTrip(h.Term, h.pace.callTime), h.Late, h.pace.callTime, raceTimeLimit)
+		return h.pace.setupTime + time.Duration(rounds)*period
 	}
 	calls := 20
 	waits := 30 * time.Millisecond
-	if c.needs&faults != 0 {
+	if c.needs&needAnyFault != 0 {
 		calls = 35
 		waits = 150 * time.Millisecond
 	}
-	if c.needs&expiry != 0 {
+	if c.needs&needExpiry != 0 {
 		waits += 2*h.Term + h.Late
 	}
-	waits = max(waits, longWaits[c.id])
-	calls = max(calls, manyCalls[c.id])
-	if l, ok := loads[c.id]; ok {
-		waits += min(l.limit, time.Duration(l.calls)*h.pace.call)
+	waits = max(waits, waitTimeByCase[c.id])
+	calls = max(calls, callCountByCase[c.id])
+	if l, ok := timeLimitedLoads[c.id]; ok {
+		waits += min(l.limit, time.Duration(l.calls)*h.pace.callTime)
 	}
-	return h.pace.clients + waits + time.Duration(calls)*h.pace.call
+	return h.pace.setupTime + waits + time.Duration(calls)*h.pace.callTime
 }
 
-// loads has the cases that end after a time if the store is too slow for all their calls in a row.
-var loads = map[string]struct {
+// timeLimitedLoads has the cases that end after a time if the store is too slow for all their calls in a row.
+var timeLimitedLoads = map[string]struct {
 	calls int
 	limit time.Duration
 }{
 	"store/busy-get":    {busyRounds, busyTime},
 	"store/busy-scan":   {busyRounds, busyTime},
-	"store/many-writes": {beyond16Bits, churnTime},
+	"store/many-writes": {writesToWrap16Bits, churnTime},
 	"keys/collisions":   {50, tableTime},
 	"owners/collisions": {60, tableTime},
 	"edge/term":         {50, tableTime},
 	"busy/refusals":     {busyRounds, busyTime},
 	"busy/inspect":      {2 * busyRounds, busyTime},
 	"busy/list":         {busyRounds, busyTime},
-	"churn/holds":       {3 * thousands / 2, churnTime},
-	"churn/renewals":    {thousands, churnTime},
-	"churn/cancels":     {4 * hundreds, churnTime},
-	"size/waits":        {2 * hundreds / writers, 2 * waitsTime},
+	"churn/holds":       {3 * largeLoadSize / 2, churnTime},
+	"churn/renewals":    {largeLoadSize, churnTime},
+	"churn/cancels":     {4 * waitingCallers, churnTime},
+	"size/waits":        {2 * waitingCallers / loadWorkers, 2 * waitsTime},
 	"longest/hold":      {500, longestHoldTime},
-	"size/keys":         {3 * thousands / writers, 3 * fillTime},
+	"size/keys":         {3 * largeLoadSize / loadWorkers, 3 * fillTime},
 }
 
-// longWaits has the cases that wait for seconds, however quick the store is.
-var longWaits = map[string]time.Duration{
+// waitTimeByCase has the cases that wait for seconds, however quick the store is.
+var waitTimeByCase = map[string]time.Duration{
 	"store/clock-bounds":  1500 * time.Millisecond,
 	"store/scan-limit":    5 * time.Second,
 	"term/default":        defaultTerm,
@@ -162,8 +162,8 @@ var longWaits = map[string]time.Duration{
 	"share/writer-leaves": 2 * time.Second,
 }
 
-// manyCalls has the cases that take the time of more than about 80 calls in a row.
-var manyCalls = map[string]int{
+// callCountByCase has the cases that take the time of more than about 80 calls in a row.
+var callCountByCase = map[string]int{
 	"store/delete-atomic":   80,
 	"store/entry-writes":    500,
 	"store/model":           250,

@@ -17,7 +17,7 @@ func newReport(t *testing.T, h Harness) *report.Report {
 	r.Observed = h.ObservedExpiry
 	for _, o := range h.Faults.offers() {
 		switch {
-		case h.Faults.impossible(o):
+		case h.Faults.isImpossible(o):
 			r.Impossible = append(r.Impossible, o.name)
 		case o.offered:
 			r.Faults = append(r.Faults, o.name)
@@ -29,7 +29,7 @@ func newReport(t *testing.T, h Harness) *report.Report {
 // writeUnfinished replaces the report of an earlier run, which would outlive a panic of this one.
 func writeUnfinished(t *testing.T, h Harness) {
 	t.Helper()
-	r := &runner{h: h, report: newReport(t, h), halted: report.Unfinished}
+	r := &runner{h: h, report: newReport(t, h), haltReason: report.Unfinished}
 	r.omit(h.cases()...)
 	r.sum()
 	r.report.Write(t, h.Dir)
@@ -65,7 +65,7 @@ func (r *runner) sum() {
 		}
 	}
 	table := r.h.cases()
-	if r.report.Store != "" || r.has(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
+	if r.report.Store != "" || r.hasOutcome(func(o *outcome) bool { return strings.HasPrefix(o.ID, "store/") }) {
 		table = append(storeChecks(), table...)
 	}
 	var all []report.Case

@@ -21,7 +21,7 @@ func deadlineOf(t *testing.T) time.Time {
 
 // runsAlone reports whether no other case may run at the same time as c.
 func (h Harness) runsAlone(c check) bool {
-	return h.Around != nil || c.needs&(faults|skipping|alone) != 0 || c.needs&counting != 0 && h.Faults.CutOff != nil
+	return h.Around != nil || c.needs&(needAnyFault|needTimeJump|runExclusively) != 0 || c.needs&mayUseCutOff != 0 && h.Faults.CutOff != nil
 }
 
 // parallelism returns the value of go test's -parallel.
@@ -33,23 +33,23 @@ func parallelism() int {
 	return max(n, 1)
 }
 
-// runsBeside reports whether c runs in the background of the following groups.
-func (h Harness) runsBeside(c check) bool {
-	return c.needs&lengthy != 0 && h.Around == nil && parallelism() > 1
+// runsInBackground reports whether c runs in the background of the following groups.
+func (h Harness) runsInBackground(c check) bool {
+	return c.needs&runInBackground != 0 && h.Around == nil && parallelism() > 1
 }
 
-// group is the cases whose ids begin with its name.
-type group struct {
+// caseGroup is the cases whose ids begin with its name.
+type caseGroup struct {
 	name  string
 	cases []check
 }
 
-func groupsOf(cases []check) (all []group) {
+func groupsOf(cases []check) (all []caseGroup) {
 	for _, c := range cases {
 		name, _, _ := strings.Cut(c.id, "/")
-		i := slices.IndexFunc(all, func(g group) bool { return g.name == name })
+		i := slices.IndexFunc(all, func(g caseGroup) bool { return g.name == name })
 		if i < 0 {
-			i, all = len(all), append(all, group{name: name})
+			i, all = len(all), append(all, caseGroup{name: name})
 		}
 		all[i].cases = append(all[i].cases, c)
 	}

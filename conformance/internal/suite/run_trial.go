@@ -18,31 +18,31 @@ import (
 // outcome is what a case has found for the report, and what the runner learns from it.
 type outcome struct {
 	report.Outcome
-	backend backend.Backend
-	hung    bool // the case did not end
-	endless bool // a lease did not end with its term
-	pace    pace
+	backend         backend.Backend
+	hung            bool // the case did not end
+	sawEndlessLease bool // a lease did not end with its term
+	pace            measuredPace
 }
 
 func newOutcome(c check) *outcome {
 	return &outcome{Outcome: report.Outcome{ID: c.id, Rule: c.rule, Law: c.law}}
 }
 
-// on runs the case against the backend of h, again after a stall, and stores the result in o.
-func (c check) on(tb testing.TB, h Harness, o *outcome) {
+// runTrials runs the case against the backend of h, again after a stall, and stores the result in o.
+func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 	tb.Helper()
-	if c.needs&rationed != 0 && !inVirtualTime() {
-		h.due = h.allowance.enter()
+	if c.needs&runWithinAllowance != 0 && !inVirtualTime() {
+		h.allowanceEnd = h.allowance.enter()
 		defer h.allowance.leave()
 	}
 	t := newTrial(tb, h, c)
-	o.backend = raw(t.b)
+	o.backend = unrecorded(t.b)
 	t.play()
 	for t.excuse == stall.RepeatCase && !h.watchdog.abandoned.Load() && !tb.Failed() {
 		previous := t
 		longest := max(t.stall(), t.earlierStall)
 		t = newTrial(tb, h, c)
-		t.number = previous.number + 1
+		t.trialNumber = previous.trialNumber + 1
 		t.earlierStall = longest
 		t.seen.LockError = previous.seen.LockError
 		t.play()
@@ -50,10 +50,10 @@ func (c check) on(tb testing.TB, h Harness, o *outcome) {
 	if h.watchdog.abandoned.Load() {
 		return
 	}
-	o.Finding = t.ruling()
-	o.Broke = t.breaks()
+	o.Finding = t.finalFinding()
+	o.Broke = t.brokenLaw()
 	o.Seen = t.seen
-	o.endless = t.endless
+	o.sawEndlessLease = t.sawEndlessLease
 	o.pace = t.pace
 	if o.Result != report.Held && !tb.Failed() && !tb.Skipped() {
 		if h.terse && o.InReport() {
@@ -70,11 +70,11 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		tb.Fatalf("Harness.New returned nil, want a client of the backend")
 	}
 	t := &trial{
-		referee:  &referee{TB: tb, check: c, h: h, out: newOutput(tb), number: 1},
-		key:      "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
-		began:    began,
-		unfenced: h.Unfenced,
-		late:     h.Late,
+		referee:     &referee{TB: tb, check: c, h: h, out: newOutput(tb), trialNumber: 1},
+		key:         "conformance:" + strings.ReplaceAll(c.id, "/", "-") + ":" + crand.Text(),
+		began:       began,
+		unfenced:    h.Unfenced,
+		allowedLate: h.Late,
 	}
 	t.terms = termSteps{t}
 	t.faults = &faultSteps{trial: t}
@@ -83,8 +83,8 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 	t.batches = batchSteps{t}
 	t.parks = parkSteps{t}
 	t.operator = operatorSteps{t}
-	t.long = min(long, backend.MaxTTLOf(raw))
-	t.short = min(h.Term, t.long)
+	t.longTTL = min(longTTL, backend.MaxTTLOf(raw))
+	t.shortTTL = min(h.Term, t.longTTL)
 	t.b = t.history.Record("client", raw)
 	t.peer = t.b
 	if h.Peer != nil {
@@ -104,8 +104,8 @@ func newTrial(tb testing.TB, h Harness, c check) *trial {
 		t.stall, stop = stall.Watch()
 		t.atEnd = append(t.atEnd, stop)
 	}
-	t.startBudget()
-	h.watchdog.follow(t)
+	t.startTimeout()
+	h.watchdog.setTrial(t)
 	return t
 }
 
@@ -125,23 +125,23 @@ func (t *trial) play() {
 	wg.Go(func() {
 		defer t.cleanUp()
 		defer t.conclude()
-		t.ration()
+		t.applyAllowance()
 		if f := t.missing(t); f != (report.Finding{}) {
-			if try := unclaimed[t.id]; try != nil {
+			if try := unclaimedProbes[t.id]; try != nil {
 				t.seen.Works = try(t)
 			}
 			t.end(f)
 		}
 		t.run(t)
-		t.faults.tookEffect()
-		if t.needs&faults != 0 && !t.out.failed() {
-			t.faults.worksAgain()
+		t.faults.wantReplyLost()
+		if t.needs&needAnyFault != 0 && !t.out.failed() {
+			t.faults.wantClientsRecover()
 		}
 		if !t.virtual && t.h.pastDeadline() { // a loop of the case may have ended early
 			t.end(report.Aborted(report.OutOfTime))
 		}
-		if t.h.pastDue() { // its last calls may have been cut off
-			t.notChecked(noAllowance)
+		if t.h.allowanceUsedUp() { // its last calls may have been cut off
+			t.notChecked(noAllowanceReason)
 		}
 	})
 	wg.Wait()
@@ -154,7 +154,7 @@ func (t *trial) conclude() {
 	}
 	t.cancel()
 	t.background.Wait()
-	if err := t.history.LockError(); err != nil && t.needs&(faults|exhausting) == 0 {
+	if err := t.history.LockError(); err != nil && t.needs&(needAnyFault|exhaustsTokens) == 0 {
 		t.seen.LockError = strings.ReplaceAll(err.Error(), t.key, "…")
 	}
 	if t.hasExcuse() && !t.out.failed() {
@@ -167,11 +167,11 @@ func (t *trial) cleanUp() {
 	if t.out.failed() {
 		showHistory(t)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), soon)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), promptCallLimit)
 	defer cancel()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, l := range t.asked {
+	for _, l := range t.toRelease {
 		_ = t.b.Release(ctx, l)
 	}
 }

@@ -2,17 +2,17 @@ package suite
 
 import "time"
 
-// unclaimed has probes that run in place of a skipped case. Each tries what the harness says the
+// unclaimedProbes has probes that run in place of a skipped case. Each tries what the harness says the
 // backend lacks, and returns what it saw working, for the report.
-var unclaimed = map[string]func(*trial) string{
-	"tokens/over-release": seesTokens,
-	"term/ends":           seesExpiry,
+var unclaimedProbes = map[string]func(*trial) string{
+	"tokens/over-release": probeTokens,
+	"term/ends":           probeExpiry,
 }
 
-func seesTokens(t *trial) string {
+func probeTokens(t *trial) string {
 	var last int64
 	for range 3 {
-		got, err := t.tryAcquire(t.b, t.lease(long))
+		got, err := t.tryAcquire(t.b, t.newLease(longTTL))
 		if err != nil || int64(got.Token) <= last {
 			return ""
 		}
@@ -24,12 +24,12 @@ func seesTokens(t *trial) string {
 	return "tokens that rise (the harness says Unfenced)"
 }
 
-func seesExpiry(t *trial) string {
-	if _, err := t.tryAcquire(t.b, t.lease(t.short)); err != nil {
+func probeExpiry(t *trial) string {
+	if _, err := t.tryAcquire(t.b, t.newLease(t.shortTTL)); err != nil {
 		return ""
 	}
-	time.Sleep(t.short + t.late + 50*time.Millisecond)
-	if _, err := t.tryAcquire(t.peer, t.lease(long)); err != nil {
+	time.Sleep(t.shortTTL + t.allowedLate + 50*time.Millisecond)
+	if _, err := t.tryAcquire(t.peer, t.newLease(longTTL)); err != nil {
 		return ""
 	}
 	return "leases that end by themselves (the harness says NoExpiry)"

@@ -40,8 +40,8 @@ const (
 	caseLabel    = "conformance case"
 )
 
-// follow makes t the trial that runs.
-func (w *watchdog) follow(t *trial) {
+// setTrial makes t the trial that runs.
+func (w *watchdog) setTrial(t *trial) {
 	w.trial.Store(t)
 	w.ticks.Store(0)
 }
@@ -62,7 +62,7 @@ func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 	w.name = crand.Text()
 	go pprof.Do(context.Background(), pprof.Labels(caseLabel, w.name), func(context.Context) {
 		defer close(ended)
-		deadlock = bubbleDeadlock(play)
+		deadlock = catchBubbleDeadlock(play)
 	})
 	tick := time.NewTicker(watchdogTick)
 	defer tick.Stop()
@@ -72,7 +72,7 @@ func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 			return deadlock
 		case <-tick.C:
 			w.tick()
-			why = w.overdue(t, h)
+			why = w.abandonReason(t, h)
 		}
 	}
 	w.abandoned.Store(true)
@@ -94,9 +94,9 @@ func (w *watchdog) tick() {
 	w.stuckTicks++
 }
 
-// overdue returns the reason for abandoning the case now, or "".
-func (w *watchdog) overdue(t *testing.T, h Harness) string {
-	limit := cmp.Or(h.hangLimit, h.caseBudget()+3*recovery)
+// abandonReason returns the reason for abandoning the case now, or "".
+func (w *watchdog) abandonReason(t *testing.T, h Harness) string {
+	limit := cmp.Or(h.hangLimit, h.trialTimeout()+3*recoveryTimeout)
 	if time.Duration(w.stuckTicks)*watchdogTick > limit {
 		return fmt.Sprintf("it has been stuck for %v of real time", limit.Round(time.Second))
 	}
@@ -107,8 +107,8 @@ func (w *watchdog) overdue(t *testing.T, h Harness) string {
 	return ""
 }
 
-// bubbleDeadlock calls play, and returns the panic of testing/synctest about blocked goroutines, or "".
-func bubbleDeadlock(play func()) (text string) {
+// catchBubbleDeadlock calls play, and returns the panic of testing/synctest about blocked goroutines, or "".
+func catchBubbleDeadlock(play func()) (text string) {
 	defer func() {
 		p := recover()
 		if p == nil {
@@ -145,7 +145,7 @@ func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	default:
 		o.Finding = report.Aborted("wrong harness or backend: case " + c.id + " does not end")
 	}
-	t.Errorf("the case does not end (%s). Its goroutines:\n%.*s", why, maxMessage, w.stacks())
+	t.Errorf("the case does not end (%s). Its goroutines:\n%.*s", why, maxMessageBytes, w.stacks())
 }
 
 func (w *watchdog) stacks() string {

@@ -11,7 +11,7 @@ func TestWatchdogTellsASlowCaseFromOneThatHangs(t *testing.T) {
 	h := Harness{hangLimit: limit * watchdogTick}
 	running := new(trial)
 	var w watchdog
-	w.follow(running)
+	w.setTrial(running)
 	callSlowly := func() {
 		for range 2 * limit {
 			call := running.history.Begin("client", "release", backend.Lease{})
@@ -21,13 +21,13 @@ func TestWatchdogTellsASlowCaseFromOneThatHangs(t *testing.T) {
 	}
 
 	callSlowly()
-	if why := w.overdue(t, h); why != "" {
+	if why := w.abandonReason(t, h); why != "" {
 		t.Errorf("a case whose calls return was abandoned: %s", why)
 	}
 
 	running.history.Begin("peer", "acquire", backend.Lease{})
 	callSlowly()
-	if w.overdue(t, h) == "" {
+	if w.abandonReason(t, h) == "" {
 		t.Error("a call that hangs beside others was not noticed")
 	}
 }

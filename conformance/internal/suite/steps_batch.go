@@ -14,25 +14,25 @@ import (
 // batchSteps call the Batcher of a backend.
 type batchSteps struct{ *trial }
 
-// leases returns attempts at n keys that the case has not used yet.
-func (t batchSteps) leases(n int) []backend.Lease {
+// newLeases returns attempts at n keys that the case has not used yet.
+func (t batchSteps) newLeases(n int) []backend.Lease {
 	wants := make([]backend.Lease, n)
 	for i := range wants {
-		wants[i] = t.lease(long)
+		wants[i] = t.newLease(longTTL)
 		wants[i].Key += fmt.Sprint(":", len(t.owners))
 	}
 	return wants
 }
 
-// rival returns another owner's attempt at the key of l.
-func (t batchSteps) rival(l backend.Lease) backend.Lease {
-	want := t.lease(long)
+// rivalLease returns another owner's attempt at the key of l.
+func (t batchSteps) rivalLease(l backend.Lease) backend.Lease {
+	want := t.newLease(longTTL)
 	want.Key = l.Key
 	return want
 }
 
-// about runs checks with the key of l as the trial's.
-func (t batchSteps) about(l backend.Lease, checks func()) {
+// withKeyOf runs checks with the key of l as the trial's.
+func (t batchSteps) withKeyOf(l backend.Lease, checks func()) {
 	key := t.key
 	t.key = l.Key
 	checks() // if they end the case, the timeline shows this key
@@ -43,10 +43,10 @@ func (t batchSteps) about(l backend.Lease, checks func()) {
 func (t batchSteps) send(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	calls := make([]*history.Call, len(wants))
 	for i, want := range wants {
-		t.note(want)
+		t.releaseAtEnd(want)
 		calls[i] = t.history.Begin("client", "acquire", want)
 	}
-	results, err := raw(t.b).(backend.Batcher).AcquireBatch(ctx, slices.Clone(wants))
+	results, err := unrecorded(t.b).(backend.Batcher).AcquireBatch(ctx, slices.Clone(wants))
 	if err == nil && len(results) != len(wants) {
 		err = fmt.Errorf("%d results for %d leases", len(results), len(wants))
 	}
@@ -75,7 +75,7 @@ func (t batchSteps) wantResults(err error) {
 func (t batchSteps) results(wants ...backend.Lease) []backend.Result {
 	t.Helper()
 	results, answered := make([]backend.Result, len(wants)), make([]bool, len(wants))
-	_ = t.persist(func() (unknown error) {
+	_ = t.retryUnknown(func() (unknown error) {
 		var open []int
 		var again []backend.Lease
 		for i, want := range wants {
@@ -86,7 +86,7 @@ func (t batchSteps) results(wants ...backend.Lease) []backend.Result {
 		got, err := t.send(t.ctx, again)
 		t.wantResults(err)
 		for j, i := range open {
-			if results[i], answered[i] = got[j], !t.unknown(got[j].Err); !answered[i] {
+			if results[i], answered[i] = got[j], !t.isOutcomeUnknown(got[j].Err); !answered[i] {
 				unknown = got[j].Err
 			}
 		}
@@ -95,13 +95,13 @@ func (t batchSteps) results(wants ...backend.Lease) []backend.Result {
 	return results
 }
 
-// grantOf checks that r is a grant of want, and returns it.
-func (t batchSteps) grantOf(want backend.Lease, r backend.Result) backend.Lease {
+// wantGrant checks that r is a grant of want, and returns it.
+func (t batchSteps) wantGrant(want backend.Lease, r backend.Result) backend.Lease {
 	t.Helper()
 	switch got := r.Lease; {
 	case errors.Is(r.Err, backend.ErrSplit): // a release has not reached all nodes yet
-		want.Owner = t.lease(long).Owner
-		return t.acquire(t.b, want)
+		want.Owner = t.newLease(longTTL).Owner
+		return t.mustAcquire(t.b, want)
 	case r.Err != nil:
 		t.Fatalf("a key of a batch that nobody else holds: %v, want a grant", r.Err)
 	case got.Key != want.Key || got.Owner != want.Owner:
@@ -112,21 +112,21 @@ func (t batchSteps) grantOf(want backend.Lease, r backend.Result) backend.Lease 
 	return r.Lease
 }
 
-// acquireAll takes keys that are free or already the owners' in one batch.
-func (t batchSteps) acquireAll(wants ...backend.Lease) []backend.Lease {
+// mustAcquireAll takes keys that are free or already the owners' in one batch.
+func (t batchSteps) mustAcquireAll(wants ...backend.Lease) []backend.Lease {
 	t.Helper()
 	holds := make([]backend.Lease, len(wants))
 	for i, r := range t.results(wants...) {
-		holds[i] = t.grantOf(wants[i], r)
+		holds[i] = t.wantGrant(wants[i], r)
 	}
 	return holds
 }
 
-// holdsAndFrees checks that held excludes others, and that single calls renew and release it.
-func (t batchSteps) holdsAndFrees(held backend.Lease) {
+// wantHeldThenFree checks that held excludes others, and that single calls renew and release it.
+func (t batchSteps) wantHeldThenFree(held backend.Lease) {
 	t.Helper()
-	t.about(held, func() {
-		t.holds(held)
+	t.withKeyOf(held, func() {
+		t.wantStillHeld(held)
 		t.wantReleaseFrees(t.b, held)
 	})
 }
@@ -135,19 +135,19 @@ func (t batchSteps) holdsAndFrees(held backend.Lease) {
 // handshake of a connection or a request that prepares the first batch.
 func (t batchSteps) warmUp() {
 	t.Helper()
-	for _, held := range t.acquireAll(t.leases(2)...) {
-		t.release(t.b, held)
+	for _, held := range t.mustAcquireAll(t.newLeases(2)...) {
+		t.mustRelease(t.b, held)
 	}
 }
 
 // probeUntil returns as soon as the stamps are right. A quorum takes a moment to settle.
 func (t batchSteps) probeUntil(keys []string, want string, right func([]backend.Stamp) bool) {
 	t.Helper()
-	for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {
 		began := time.Now()
 		var stamps []backend.Stamp
-		err := t.persist(func() (err error) {
-			stamps, err = backend.Resolve(raw(t.peer)).Probe(t.ctx, keys)
+		err := t.retryUnknown(func() (err error) {
+			stamps, err = backend.Resolve(unrecorded(t.peer)).Probe(t.ctx, keys)
 			return err
 		})
 		switch {

@@ -32,7 +32,7 @@ func (localClock) now() time.Time { return time.Now() }
 
 func (c localClock) advanceTo(at time.Time) {
 	for c.t.virtual && time.Now().Before(at) {
-		if c.t.h.watchdog.elapsed() > waitLimit {
+		if c.t.h.watchdog.elapsed() > wakeUpTimeout {
 			c.t.notChecked("timers fire so often that days of virtual time take too long")
 		}
 		c.t.terms.skipAhead(min(time.Until(at), time.Hour))
@@ -53,7 +53,7 @@ func (c *movedClock) advanceTo(at time.Time) {
 	if by := at.Sub(c.now()).Truncate(time.Second); by > 0 {
 		c.t.faults.moveClock(by)
 		c.ahead += by
-		c.t.faults.recovered()
+		c.t.faults.awaitRecovery()
 	}
 }
 
@@ -68,13 +68,13 @@ func (c *movedClock) restore() {
 // monotonic clock, or if the fault hits only a minority of its nodes. It waits that long for the store's next sweep.
 func (c *movedClock) endsTerms(sweep time.Duration) bool {
 	t := c.t
-	t.faults.recovered()
-	want := t.lease(long)
+	t.faults.awaitRecovery()
+	want := t.newLease(longTTL)
 	want.Key += ":clock"
-	held := t.acquire(t.b, want)
-	defer t.faults.recovered()
+	held := t.mustAcquire(t.b, want)
+	defer t.faults.awaitRecovery()
 	defer c.restore()
-	c.advanceTo(c.now().Add(held.TTL + t.late + soon))
-	ended := stall.Eventually(sweep+10*briefly, func() bool { return peerGets(t, ":clock") })
+	c.advanceTo(c.now().Add(held.TTL + t.allowedLate + promptCallLimit))
+	ended := stall.Eventually(sweep+10*briefWait, func() bool { return peerGets(t, ":clock") })
 	return ended && time.Now().Before(held.Until())
 }

@@ -15,8 +15,8 @@ import (
 // faultSteps cause the faults of the harness, and check what must hold during and after them.
 type faultSteps struct {
 	*trial
-	silence string   // the fault that lets no answer through
-	ends    []func() // of the lasting faults
+	silencingFault string   // the fault that lets no answer through
+	endFuncs       []func() // of the lasting faults
 
 	lossMu sync.Mutex
 	losses []func() bool // report whether LoseReply has lost a reply
@@ -29,7 +29,7 @@ func (t *faultSteps) recordOf(what, owner string) { t.history.Fault(what, "", ow
 
 func (t *faultSteps) loseReply(b backend.Backend, l backend.Lease) {
 	t.recordOf("a reply is lost, to", l.Owner)
-	lost := t.h.Faults.LoseReply(t.TB, raw(b), l)
+	lost := t.h.Faults.LoseReply(t.TB, unrecorded(b), l)
 	t.lossMu.Lock()
 	defer t.lossMu.Unlock()
 	t.losses = append(t.losses, lost)
@@ -43,19 +43,19 @@ func (t *faultSteps) lossesArmed() int {
 	return len(t.losses)
 }
 
-// tookEffect fails a case that was to lose replies and lost none: it has shown nothing.
-func (t *faultSteps) tookEffect() {
+// wantReplyLost fails a case that was to lose replies and lost none: it has shown nothing.
+func (t *faultSteps) wantReplyLost() {
 	t.Helper()
 	if len(t.losses) > 0 && !slices.ContainsFunc(t.losses, func(lost func() bool) bool { return lost() }) {
 		t.harnessFailed("Faults.LoseReply lost no reply")
 	}
 }
 
-// during begins a lasting fault, and returns the function that ends it. If the case does not call
+// start begins a lasting fault, and returns the function that ends it. If the case does not call
 // that, its clean-up does.
-func (t *faultSteps) during(what string, begin func(testing.TB, backend.Backend) func(), b backend.Backend) (end func()) {
+func (t *faultSteps) start(what string, begin func(testing.TB, backend.Backend) func(), b backend.Backend) (end func()) {
 	t.record(what)
-	stop, ended := begin(t.TB, raw(b)), false
+	stop, ended := begin(t.TB, unrecorded(b)), false
 	end = func() {
 		if !ended {
 			ended = true
@@ -63,38 +63,38 @@ func (t *faultSteps) during(what string, begin func(testing.TB, backend.Backend)
 			t.record("it is over")
 		}
 	}
-	t.ends = append(t.ends, end)
+	t.endFuncs = append(t.endFuncs, end)
 	t.atEnd = append(t.atEnd, end)
 	return end
 }
 
-// recovered waits until the store serves both clients again after a fault. It returns false if one
+// awaitRecovery waits until the store serves both clients again after a fault. It returns false if one
 // of the given leases may have run out by then.
-func (t *faultSteps) recovered(before ...backend.Lease) bool {
+func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	t.Helper()
-	deadline := time.Now().Add(recovery)
+	deadline := time.Now().Add(recoveryTimeout)
 	for _, b := range []backend.Backend{t.b, t.peer} {
 		for {
-			probe := t.lease(long)
+			probe := t.newLease(longTTL)
 			probe.Key += "~"
 			got, err := b.Acquire(t.ctx, probe)
 			if err == nil {
 				err = b.Release(t.ctx, got)
 			} else {
-				t.note(probe)
+				t.releaseAtEnd(probe)
 				_ = b.Release(t.ctx, probe)
 			}
 			if err == nil {
 				break
 			}
 			if time.Now().After(deadline) {
-				t.Fatalf("the store does not serve %v after the fault was over: %v", recovery, err)
+				t.Fatalf("the store does not serve %v after the fault was over: %v", recoveryTimeout, err)
 			}
 			time.Sleep(20 * time.Millisecond)
 		}
 	}
 	for _, l := range before {
-		if time.Until(l.Until()) < soon {
+		if time.Until(l.Until()) < promptCallLimit {
 			t.unjudged = report.Unchecked("the store took so long to serve again that a lease may have run out")
 			return false
 		}
@@ -102,77 +102,77 @@ func (t *faultSteps) recovered(before ...backend.Lease) bool {
 	return true
 }
 
-// survived checks that a lease from before a fault still holds its key. Its renewal may go unanswered
+// wantSurvived checks that a lease from before a fault still holds its key. Its renewal may go unanswered
 // for a moment: a quorum that grants new leases again may still have set aside a node that it needs.
-func (t *faultSteps) survived(held backend.Lease) {
+func (t *faultSteps) wantSurvived(held backend.Lease) {
 	t.Helper()
-	t.refused(t.peer)
-	for deadline := time.Now().Add(soon); ; time.Sleep(20 * time.Millisecond) {
+	t.wantErrHeld(t.peer)
+	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(20 * time.Millisecond) {
 		held.Start = time.Now()
-		err := t.persist(func() error { return t.b.Renew(t.ctx, held) })
+		err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, held) })
 		if err == nil {
 			return
 		}
-		if !t.unknown(err) || held.Start.After(deadline) {
+		if !t.isOutcomeUnknown(err) || held.Start.After(deadline) {
 			t.Fatalf("Renew by the holder after the fault: %v, want nil", err)
 		}
 	}
 }
 
-// returns makes a call that has to end with its context despite a fault. If it does not, returns
+// wantReturn makes a call that has to end with its context despite a fault. If it does not, returns
 // fails the case, ends the fault and waits for the call.
-func (t *faultSteps) returns(what string, call func() error, end func()) error {
+func (t *faultSteps) wantReturn(what string, call func() error, end func()) error {
 	t.Helper()
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()
 	select {
 	case err := <-answer:
 		return err
-	case <-time.After(soon):
-		t.Errorf("%s did not return with its context, nor for %v", what, soon)
+	case <-time.After(promptCallLimit):
+		t.Errorf("%s did not return with its context, nor for %v", what, promptCallLimit)
 		end()
 		return <-answer
 	}
 }
 
-// answersNothing expects that a call which ended with its context, under a fault that
+// wantTimedOut expects that a call which ended with its context, under a fault that
 // lets no answer through, had an unknown outcome.
-func (t *faultSteps) answersNothing(what string, b backend.Backend, err error) {
+func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	t.Helper()
 	if !errors.Is(err, context.DeadlineExceeded) {
-		t.silences(b)
+		t.wantSilenced(b)
 	}
 	if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, backend.ErrHeld) || errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s: %v, want context.DeadlineExceeded and no answer", what, err)
 	}
 }
 
-// silences fails a case whose fault lets requests through, since it would show nothing. A grant
+// wantSilenced fails a case whose fault lets requests through, since it would show nothing. A grant
 // that the peer sees proves that a request reached the store.
-func (t *faultSteps) silences(b backend.Backend) {
+func (t *faultSteps) wantSilenced(b backend.Backend) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, soon)
+	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()
-	probe, other := t.lease(long), t.lease(long)
+	probe, other := t.newLease(longTTL), t.newLease(longTTL)
 	probe.Key += "?"
 	other.Key = probe.Key
-	t.note(probe)
-	t.note(other)
+	t.releaseAtEnd(probe)
+	t.releaseAtEnd(other)
 	if _, err := b.Acquire(ctx, probe); err != nil {
 		return
 	}
 	if _, err := t.peer.Acquire(ctx, other); errors.Is(err, backend.ErrHeld) {
-		t.harnessFailed("Faults.%s does nothing, as requests still arrive and are answered", t.silence)
+		t.harnessFailed("Faults.%s does nothing, as requests still arrive and are answered", t.silencingFault)
 	}
 }
 
 func (t *faultSteps) holdBack(b backend.Backend) (deliver func()) {
-	t.silence = "Hold"
-	return t.during("requests of a client are held back", t.h.Faults.Hold, b)
+	t.silencingFault = "Hold"
+	return t.start("requests of a client are held back", t.h.Faults.Hold, b)
 }
 
-// unanswered makes each call once while nothing is answered.
-func (t *faultSteps) unanswered(b backend.Backend, end func()) (asked []backend.Lease) {
+// wantAllTimeOut makes each call once while nothing is answered.
+func (t *faultSteps) wantAllTimeOut(b backend.Backend, end func()) (asked []backend.Lease) {
 	t.Helper()
 	calls := verbsOf(b)
 	if w := waiterOf(b); w != nil {
@@ -186,25 +186,25 @@ func (t *faultSteps) unanswered(b backend.Backend, end func()) (asked []backend.
 		}
 	}
 	for verb, call := range calls {
-		l := t.lease(long)
+		l := t.newLease(longTTL)
 		asked = append(asked, l)
-		t.note(l)
-		ctx, cancel := context.WithTimeout(t.ctx, briefly)
-		err := t.returns(verb, func() error { return call(ctx, l) }, end)
+		t.releaseAtEnd(l)
+		ctx, cancel := context.WithTimeout(t.ctx, briefWait)
+		err := t.wantReturn(verb, func() error { return call(ctx, l) }, end)
 		cancel()
-		t.answersNothing(verb+" that nobody answers", b, err)
+		t.wantTimedOut(verb+" that nobody answers", b, err)
 	}
 	return asked
 }
 
 func (t *faultSteps) crash() (restart func()) {
-	return t.during("the store crashes", t.h.Faults.Crash, t.b)
+	return t.start("the store crashes", t.h.Faults.Crash, t.b)
 }
 
 func (t *faultSteps) forget() {
 	t.history.EndHolds("the store loses its data", "", "")
-	t.h.Faults.Forget(t.TB, raw(t.b))
-	t.recovered()
+	t.h.Faults.Forget(t.TB, unrecorded(t.b))
+	t.awaitRecovery()
 }
 
 func (t *faultSteps) moveClock(by time.Duration) {
@@ -213,20 +213,20 @@ func (t *faultSteps) moveClock(by time.Duration) {
 		record = t.history.EndHolds
 	}
 	record("the store's clock moves by "+by.String(), "", "")
-	t.h.Faults.MoveClock(t.TB, raw(t.b), by)
+	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 }
 
-// mostAnswers is more than any verb takes of a store.
-const mostAnswers = 20
+// maxAnswersPerCall is more than any verb takes of a store.
+const maxAnswersPerCall = 20
 
-func heldBack(t *trial) func() { return t.faults.holdBack(t.b) }
+func holdRequests(t *trial) func() { return t.faults.holdBack(t.b) }
 
-func paused(t *trial) func() {
-	t.faults.silence = "Pause"
-	return t.faults.during("the store is paused", t.h.Faults.Pause, t.b)
+func pauseStore(t *trial) func() {
+	t.faults.silencingFault = "Pause"
+	return t.faults.start("the store is paused", t.h.Faults.Pause, t.b)
 }
 
-func disconnected(t *trial) func() {
-	t.faults.silence = "Disconnect"
-	return t.faults.during("the client is disconnected", t.h.Faults.Disconnect, t.b)
+func disconnectClient(t *trial) func() {
+	t.faults.silencingFault = "Disconnect"
+	return t.faults.start("the client is disconnected", t.h.Faults.Disconnect, t.b)
 }

@@ -32,11 +32,11 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 		{0, leaseCall{verb: "Release", make: callRelease}},
 		{0, leaseCall{verb: "Renew", make: callRenew}},
 		{0, leaseCall{verb: "Acquire", make: callAcquire}},
-		{batching, leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
-		{transferring, leaseCall{verb: "Transfer", make: callTransfer}},
-		{parking, leaseCall{verb: "Park", make: callPark}},
-		{revoking | fencing, leaseCall{verb: "Revoke", make: callRevoke}},
-		{describing, leaseCall{verb: "Describe", make: callDescribe}},
+		{needBatcher, leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
+		{needTransferrer, leaseCall{verb: "Transfer", make: callTransfer}},
+		{needParker, leaseCall{verb: "Park", make: callPark}},
+		{needRevoker | needTokens, leaseCall{verb: "Revoke", make: callRevoke}},
+		{needDescriber, leaseCall{verb: "Describe", make: callDescribe}},
 	} {
 		if c.needs.met(t) {
 			offered = append(offered, c.leaseCall)
@@ -50,13 +50,13 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 
 // mayShare is like shares, but an error of the store fails nothing. Every backend takes a reader's calls.
 func mayShare(t *trial) bool {
-	want := t.readers.attempt(long)
+	want := t.readers.newAttempt(longTTL)
 	want.Key = newKey(t)
 	got, err := attemptOnce(t, t.b, want)
 	if err != nil {
 		return true
 	}
-	giveUp(t.ctx, t.b, got)
+	releaseQuietly(t.ctx, t.b, got)
 	return got.Shared
 }
 
@@ -65,21 +65,21 @@ func callRelease(t *trial, held backend.Lease) (backend.Lease, error) {
 }
 
 func callRenew(t *trial, held backend.Lease) (backend.Lease, error) {
-	held.Start, held.TTL = time.Now(), t.long
+	held.Start, held.TTL = time.Now(), t.longTTL
 	return held, t.b.Renew(t.ctx, held)
 }
 
-// askAgain is the holder's Acquire, for a long term.
-func askAgain(t *trial, held backend.Lease) backend.Lease {
-	return backend.Lease{Key: held.Key, Owner: held.Owner, Start: held.Start, TTL: t.long}
+// repeatLease is the holder's Acquire, for a long term.
+func repeatLease(t *trial, held backend.Lease) backend.Lease {
+	return backend.Lease{Key: held.Key, Owner: held.Owner, Start: held.Start, TTL: t.longTTL}
 }
 
 func callAcquire(t *trial, held backend.Lease) (backend.Lease, error) {
-	return t.b.Acquire(t.ctx, askAgain(t, held))
+	return t.b.Acquire(t.ctx, repeatLease(t, held))
 }
 
 func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
-	results, err := backend.Resolve(raw(t.b)).AcquireBatch(t.ctx, []backend.Lease{askAgain(t, held)})
+	results, err := backend.Resolve(unrecorded(t.b)).AcquireBatch(t.ctx, []backend.Lease{repeatLease(t, held)})
 	if err != nil || len(results) != 1 { // the cases of batches judge that
 		return backend.Lease{}, errors.ErrUnsupported
 	}
@@ -87,9 +87,9 @@ func callAcquireBatch(t *trial, held backend.Lease) (backend.Lease, error) {
 }
 
 func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
-	to := t.batches.rival(held)
+	to := t.batches.rivalLease(held)
 	t.history.EndHolds("a Transfer is asked for by", held.Key, held.Owner)
-	got, err := backend.Resolve(raw(t.b)).Transfer(t.ctx, held, to)
+	got, err := backend.Resolve(unrecorded(t.b)).Transfer(t.ctx, held, to)
 	if err != nil {
 		return to, err
 	}
@@ -99,18 +99,18 @@ func callTransfer(t *trial, held backend.Lease) (backend.Lease, error) {
 func callPark(t *trial, held backend.Lease) (backend.Lease, error) {
 	held.Start = time.Now()
 	t.history.Fault("a park is asked for by", held.Key, held.Owner)
-	err := backend.Resolve(raw(t.b)).Park(t.ctx, held, t.long, parker)
-	held.TTL = t.long
+	err := backend.Resolve(unrecorded(t.b)).Park(t.ctx, held, t.longTTL, parkingHolder)
+	held.TTL = t.longTTL
 	return held, err
 }
 
 func callRevoke(t *trial, held backend.Lease) (backend.Lease, error) {
 	t.history.Fault("a Revoke is asked for, of", held.Key, held.Owner)
-	_, err := backend.Resolve(raw(t.b)).Revoke(t.ctx, held.Key, held.Token)
+	_, err := backend.Resolve(unrecorded(t.b)).Revoke(t.ctx, held.Key, held.Token)
 	return backend.Lease{}, err
 }
 
 func callDescribe(t *trial, held backend.Lease) (backend.Lease, error) {
 	t.history.Fault("a Describe is asked for by", held.Key, held.Owner)
-	return backend.Lease{}, backend.Resolve(raw(t.b)).Describe(t.ctx, held, parker)
+	return backend.Lease{}, backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, parkingHolder)
 }

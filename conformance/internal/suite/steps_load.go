@@ -15,31 +15,31 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// thousands is the number of keys or writes of a large load. It exceeds the usual sizes of caches,
+// largeLoadSize is the number of keys or writes of a large load. It exceeds the usual sizes of caches,
 // tables and logs: 1000, 1024, 4096 and 5000.
-const thousands = 5200
+const largeLoadSize = 5200
 
-// load is a loop that goes as far as the store's speed allows. It ends after a number of rounds, after
+// loadLoop is a loop that goes as far as the store's speed allows. It ends after a number of rounds, after
 // a time, or when the store says that it takes no more. Several goroutines may share its rounds.
-type load struct {
+type loadLoop struct {
 	t         *trial
 	rounds    int64
 	end       time.Time
 	outOfTime func() bool
 
-	taken   atomic.Int64
-	stopped atomic.Bool
-	refusal atomic.Pointer[error] // why the store took no more
+	roundsStarted atomic.Int64
+	stopped       atomic.Bool
+	overloadErr   atomic.Pointer[error] // why the store took no more
 }
 
 // newLoad begins a load that takes up to limit of real time. It ends well within the long term, so
 // that a lease from before it still holds.
-func newLoad(t *trial, rounds int, limit time.Duration) *load {
-	lasts := t.long / 4
+func newLoad(t *trial, rounds int, limit time.Duration) *loadLoop {
+	lasts := t.longTTL / 4
 	if !t.virtual {
-		lasts = min(lasts, t.share(limit))
+		lasts = min(lasts, t.capByAllowance(limit))
 	}
-	return &load{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
+	return &loadLoop{t: t, rounds: int64(rounds), end: time.Now().Add(lasts), outOfTime: t.realTimeLimit(limit)}
 }
 
 // tableTime limits a case that goes through a table of values.
@@ -48,7 +48,7 @@ const tableTime = 1500 * time.Millisecond
 // asFarAsTimeAllows yields the first values of a table: all of them, unless the store is slow.
 func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
 	return func(yield func(T) bool) {
-		end := time.Now().Add(t.share(tableTime))
+		end := time.Now().Add(t.capByAllowance(tableTime))
 		for i, value := range table {
 			if !t.virtual && i > 0 && time.Now().After(end) {
 				t.Logf("the store is so slow that only %d of %d values were tried", i, len(table))
@@ -64,23 +64,23 @@ func asFarAsTimeAllows[T any](t *trial, table []T) iter.Seq[T] {
 
 // next returns the number of the next round, from 0, or false if the load is over. However slow the
 // store is, there is a first round.
-func (l *load) next() (round int, ok bool) {
+func (l *loadLoop) next() (round int, ok bool) {
 	late := time.Now().After(l.end) || l.outOfTime()
-	if l.stopped.Load() || late && l.taken.Load() > 0 {
+	if l.stopped.Load() || late && l.roundsStarted.Load() > 0 {
 		return 0, false
 	}
-	n := l.taken.Add(1) - 1
+	n := l.roundsStarted.Add(1) - 1
 	return int(n), n < l.rounds
 }
 
 // stopAt ends the load at an error with which the store says that it takes no more.
-func (l *load) stopAt(err error) {
-	l.refusal.CompareAndSwap(nil, &err)
+func (l *loadLoop) stopAt(err error) {
+	l.overloadErr.CompareAndSwap(nil, &err)
 	l.stopped.Store(true)
 }
 
-// overloads ends the load if err says that the store takes no more, and reports whether it does.
-func (l *load) overloads(err error) bool {
+// stopIfOverloaded ends the load if err says that the store takes no more, and reports whether it does.
+func (l *loadLoop) stopIfOverloaded(err error) bool {
 	if !model.Overloaded(l.t.ctx, err) {
 		return false
 	}
@@ -88,31 +88,31 @@ func (l *load) overloads(err error) bool {
 	return true
 }
 
-// succeeds makes a call that has to succeed. It returns false if the store is overloaded.
-func (l *load) succeeds(what string, round int, call func() error) bool {
+// mustSucceed makes a call that has to succeed. It returns false if the store is overloaded.
+func (l *loadLoop) mustSucceed(what string, round int, call func() error) bool {
 	l.t.Helper()
-	err := l.t.persist(call)
-	if err != nil && !l.overloads(err) {
+	err := l.t.retryUnknown(call)
+	if err != nil && !l.stopIfOverloaded(err) {
 		l.t.Fatalf("%s, in round %d: %v, want nil", what, round+1, err)
 	}
 	return err == nil
 }
 
-// refuses has b ask for the key of a lease that is held. It returns false if the store is overloaded.
-func (l *load) refuses(b backend.Backend, held backend.Lease, when string) bool {
+// wantRefused has b ask for the key of a lease that is held. It returns false if the store is overloaded.
+func (l *loadLoop) wantRefused(b backend.Backend, held backend.Lease, when string) bool {
 	t := l.t
 	t.Helper()
-	rival := t.batches.rival(held)
+	rival := t.batches.rivalLease(held)
 	got, err := t.tryAcquire(b, rival)
 	switch {
 	case errors.Is(err, backend.ErrHeld):
 	case err == nil && time.Now().Before(held.Until()):
-		t.provenf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
+		t.provenFatalf("%s, another owner got the key %v before the end of the holder's validity (token %d after %d)",
 			when, time.Until(held.Until()).Round(time.Millisecond), got.Token, held.Token)
 	case err == nil: // the lease has run out, so no more can be judged
 		l.stopped.Store(true)
 		return false
-	case l.overloads(err):
+	case l.stopIfOverloaded(err):
 		return false
 	default:
 		t.Fatalf("%s, Acquire of a key that another holds: %v, want ErrHeld", when, err)
@@ -120,19 +120,19 @@ func (l *load) refuses(b backend.Backend, held backend.Lease, when string) bool 
 	return true
 }
 
-// each shares the rounds of the load among several goroutines.
-func (l *load) each(step func(round int)) {
+// forEachRound shares the rounds of the load among several goroutines.
+func (l *loadLoop) forEachRound(step func(round int)) {
 	worker := func() {
 		for round, ok := l.next(); ok; round, ok = l.next() {
 			step(round)
 		}
 	}
-	l.together(slices.Repeat([]func(){worker}, writers)...)
+	l.runAll(slices.Repeat([]func(){worker}, loadWorkers)...)
 }
 
-// together runs the functions at the same time. If one of them ends the case, it stops the load, and
+// runAll runs the functions at the same time. If one of them ends the case, it stops the load, and
 // ends the case when the others have returned.
-func (l *load) together(all ...func()) {
+func (l *loadLoop) runAll(all ...func()) {
 	var ended atomic.Bool
 	var wg sync.WaitGroup
 	for _, f := range all {
@@ -156,7 +156,7 @@ func (l *load) together(all ...func()) {
 
 // overlap calls write in each round of the load, while the others are called again and again. Each
 // round allows them a few calls, since a goroutine that never waits would stop the clock of a bubble.
-func (l *load) overlap(write func(round int), others ...func()) {
+func (l *loadLoop) overlap(write func(round int), others ...func()) {
 	callsPerRound := 2 * len(others)
 	turns := make(chan struct{}, 4*callsPerRound)
 	all := []func(){func() {
@@ -177,7 +177,7 @@ func (l *load) overlap(write func(round int), others ...func()) {
 			}
 		})
 	}
-	l.together(all...)
+	l.runAll(all...)
 }
 
 // topUp adds n turns, as far as there is room for them.
@@ -190,10 +190,10 @@ func topUp(turns chan<- struct{}, n int) {
 	}
 }
 
-// noteRefusal tells the report if the store took no more, and reports whether it did so.
-func (l *load) noteRefusal() bool {
+// reportOverload tells the report if the store took no more, and reports whether it did so.
+func (l *loadLoop) reportOverload() bool {
 	l.t.Helper()
-	err := l.refusal.Load()
+	err := l.overloadErr.Load()
 	if err != nil {
 		l.t.Logf("the load ended early, since the store answered: %v", *err)
 		l.t.seen.Size.Refused = true
@@ -202,26 +202,26 @@ func (l *load) noteRefusal() bool {
 }
 
 // finish waits until an overloaded store serves again, so that the load fails no later case.
-func (l *load) finish() {
+func (l *loadLoop) finish() {
 	l.t.Helper()
-	if l.noteRefusal() {
-		l.t.faults.recovered()
+	if l.reportOverload() {
+		l.t.faults.awaitRecovery()
 	}
 }
 
-// suspects remembers the key at which a case with many keys has failed first.
-type suspects struct{ first atomic.Pointer[string] }
+// failedKeyTracker remembers the key at which a case with many keys has failed first.
+type failedKeyTracker struct{ first atomic.Pointer[string] }
 
-// about runs a step, and remembers its key if the step ends the case.
-func (s *suspects) about(key string, step func()) {
+// track runs a step, and remembers its key if the step ends the case.
+func (s *failedKeyTracker) track(key string, step func()) {
 	suspect := &key
 	defer func() { s.first.CompareAndSwap(nil, suspect) }()
 	step()
 	suspect = nil
 }
 
-// blame makes a failed trial show the history of the key that failed.
-func (s *suspects) blame(t *trial) {
+// showFailedKey makes a failed trial show the history of the key that failed.
+func (s *failedKeyTracker) showFailedKey(t *trial) {
 	if key := s.first.Load(); key != nil {
 		t.key = *key
 	}
@@ -230,9 +230,9 @@ func (s *suspects) blame(t *trial) {
 // newKey returns a key that was never used.
 func newKey(t *trial) string { return t.key + ":" + crand.Text()[:12] }
 
-// take makes one attempt for a new owner.
-func take(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
-	want := t.lease(ttl)
+// acquireOnce makes one attempt for a new owner.
+func acquireOnce(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.Lease, error) {
+	want := t.newLease(ttl)
 	want.Key = key
 	return attemptOnce(t, b, want)
 }
@@ -241,15 +241,15 @@ func take(t *trial, b backend.Backend, key string, ttl time.Duration) (backend.L
 func attemptOnce(t *trial, b backend.Backend, want backend.Lease) (backend.Lease, error) {
 	got, err := b.Acquire(t.ctx, want)
 	if err != nil && !backend.IsDefinite(err) {
-		giveUp(t.ctx, b, want)
+		releaseQuietly(t.ctx, b, want)
 	}
 	return got, err
 }
 
 // roundTrip returns the usual time of a call. In virtual time it is zero, unless the harness delays requests.
 func roundTrip(t *trial) time.Duration {
-	if t.h.pace.call > 0 {
-		return t.h.pace.call
+	if t.h.pace.callTime > 0 {
+		return t.h.pace.callTime
 	}
 	var cycles []time.Duration
 	for range 3 {
@@ -261,5 +261,5 @@ func roundTrip(t *trial) time.Duration {
 	return cycles[1] / callsInCycle
 }
 
-// upTo returns a random time from zero to d.
-func upTo(d time.Duration) time.Duration { return rand.N(d + 1) }
+// randomUpTo returns a random time from zero to d.
+func randomUpTo(d time.Duration) time.Duration { return rand.N(d + 1) }

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// promise is a backend's word that a key stays locked.
-type promise struct {
+// lockPromise is a backend's word that a key stays locked.
+type lockPromise struct {
 	call   string
 	key    string
 	length time.Duration
@@ -19,11 +19,11 @@ type promise struct {
 }
 
 // beginTerms begins a term in each way that the backend offers, each on a key of its own.
-func beginTerms(t *trial, term time.Duration) (all []promise) {
+func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
 	term = min(term, backend.MaxTTLOf(t.b))
 	// A term that begins anew has to outlast the one before it, or that would hide its end.
 	halfTerm := func() backend.Lease {
-		return t.acquire(t.b, t.lease(max((term/2).Truncate(time.Millisecond), backend.MinTTL)))
+		return t.mustAcquire(t.b, t.newLease(max((term/2).Truncate(time.Millisecond), backend.MinTTL)))
 	}
 	key := t.key
 	for i, way := range []struct {
@@ -31,23 +31,23 @@ func beginTerms(t *trial, term time.Duration) (all []promise) {
 		needs
 		begin func() backend.Lease
 	}{
-		{"Acquire", 0, func() backend.Lease { return t.acquire(t.b, t.lease(term)) }},
+		{"Acquire", 0, func() backend.Lease { return t.mustAcquire(t.b, t.newLease(term)) }},
 		{"Renew", 0, func() backend.Lease { return renewFor(t, halfTerm(), term) }},
 		{"a repeated Acquire", 0, func() backend.Lease {
 			again := halfTerm()
 			again.TTL = term
 			again.Token = 0
-			return t.acquire(t.b, again)
+			return t.mustAcquire(t.b, again)
 		}},
-		{"Wait", waiting, func() backend.Lease { return t.waiters.locked(t.b, term, 0) }},
-		{"a reader's Acquire", sharing, func() backend.Lease { return t.acquire(t.b, t.readers.attempt(term)) }},
-		{"Transfer", transferring, func() backend.Lease { return transferFor(t, halfTerm(), term) }},
-		{"AcquireBatch", batching, func() backend.Lease { return acquireInBatch(t, t.lease(term)) }},
+		{"Wait", needWaiter, func() backend.Lease { return t.waiters.mustLock(t.b, term, 0) }},
+		{"a reader's Acquire", needReaders, func() backend.Lease { return t.mustAcquire(t.b, t.readers.newAttempt(term)) }},
+		{"Transfer", needTransferrer, func() backend.Lease { return transferFor(t, halfTerm(), term) }},
+		{"AcquireBatch", needBatcher, func() backend.Lease { return acquireInBatch(t, t.newLease(term)) }},
 	} {
 		t.key = fmt.Sprint(key, ":", i)
 		if way.missing(t) == (report.Finding{}) {
 			held := way.begin()
-			all = append(all, promise{way.call, t.key, min(held.TTL, term), held.Until()})
+			all = append(all, lockPromise{way.call, t.key, min(held.TTL, term), held.Until()})
 		}
 	}
 	return all
@@ -63,46 +63,46 @@ func renewFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
 		return renewed
 	}
 	renewed.TTL = held.TTL
-	succeedsInTime(t, "Renew", held, t.persist(func() error { return t.b.Renew(t.ctx, renewed) }))
+	wantNilWhileValid(t, "Renew", held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
 	return renewed
 }
 
 func transferFor(t *trial, held backend.Lease, term time.Duration) backend.Lease {
 	t.Helper()
-	got, err := transfer(t, held, t.lease(term))
-	succeedsInTime(t, "Transfer", held, err)
+	got, err := tryTransfer(t, held, t.newLease(term))
+	wantNilWhileValid(t, "Transfer", held, err)
 	return got
 }
 
-// succeedsInTime ends the case after an error, and fails it if the lease was still valid.
-func succeedsInTime(t *trial, verb string, held backend.Lease, err error) {
+// wantNilWhileValid ends the case after an error, and fails it if the lease was still valid.
+func wantNilWhileValid(t *trial, verb string, held backend.Lease, err error) {
 	t.Helper()
 	switch {
 	case err == nil:
 	case time.Now().Before(held.Until()):
 		t.Fatalf("%s of a valid lease: %v, want nil", verb, err)
 	default:
-		t.notChecked(stalled)
+		t.notChecked(machineStalled)
 	}
 }
 
 // acquireInBatch takes a free key in a batch or, if that does not grant it, alone.
 func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
 	t.Helper()
-	results, err := t.batches.send(t.ctx, append(t.batches.leases(1), want))
+	results, err := t.batches.send(t.ctx, append(t.batches.newLeases(1), want))
 	if err == nil && results[1].Err == nil {
 		return results[1].Lease
 	}
 	t.undo(t.b, want)
-	return t.acquire(t.b, t.lease(want.TTL))
+	return t.mustAcquire(t.b, t.newLease(want.TTL))
 }
 
-// keepsPromises has the peer ask for each key a few times until the end of its validity. It asks
+// wantPromisesKept has the peer ask for each key a few times until the end of its validity. It asks
 // rarely, since a request may prolong the life of a record. It returns the longest promise.
-func keepsPromises(t *trial, c caseClock, all []promise) (longest time.Duration) {
+func wantPromisesKept(t *trial, c caseClock, all []lockPromise) (longest time.Duration) {
 	t.Helper()
 	type probe struct {
-		promise
+		lockPromise
 		at       time.Time
 		required bool // in real time, the last answers may come too late to be judged
 	}
@@ -117,7 +117,7 @@ func keepsPromises(t *trial, c caseClock, all []promise) (longest time.Duration)
 	for _, p := range probes {
 		c.advanceTo(p.at)
 		t.key = p.key
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		_, err := t.tryAcquire(t.peer, want)
 		switch left := p.until.Sub(c.now()); {
 		case left <= 0 && p.required:
@@ -126,7 +126,7 @@ func keepsPromises(t *trial, c caseClock, all []promise) (longest time.Duration)
 			t.undo(t.peer, want)
 		case left <= 0:
 		case err == nil:
-			t.provenf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
+			t.provenFatalf("%s promised the key for %v, but another owner got it %v before the end of its validity. "+
 				"Check whether the store has a longest lease (see backend.TTLLimiter), or lets records expire",
 				p.call, p.length, left.Round(time.Millisecond))
 		case !errors.Is(err, backend.ErrHeld):

@@ -13,8 +13,8 @@ type searchSize struct {
 	time               time.Duration
 }
 
-// busyLimit is the real time after which a search in virtual time begins no more sequences.
-const busyLimit = 3 * time.Second
+// searchRealTimeLimit is the real time after which a search in virtual time begins no more sequences.
+const searchRealTimeLimit = 3 * time.Second
 
 // compareWithModel plays random sequences. If one fails, it takes some more time to shrink it, and
 // prints its calls.
@@ -22,11 +22,11 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 	t.Helper()
 	if t.virtual {
 		// A sequence may end with a cancelled call whose work goes on. A bubble's time stops when the case ends.
-		defer time.Sleep(soon)
+		defer time.Sleep(promptCallLimit)
 	}
 	search.Workers = size.workers
 	play := search.Play
-	realEnd := t.h.watchdog.elapsed() + busyLimit
+	realEnd := t.h.watchdog.elapsed() + searchRealTimeLimit
 	search.Play = func(ctx context.Context, steps []S) *model.Log {
 		defer t.loadCalls.Add(1)
 		if t.virtual && t.h.watchdog.elapsed() > realEnd {
@@ -35,7 +35,7 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 		return play(ctx, steps)
 	}
 
-	ctx, cancel := searchContext(t, t.share(size.time))
+	ctx, cancel := searchContext(t, t.capByAllowance(size.time))
 	defer cancel()
 	judged, failure := search.Run(ctx, size.sequences)
 	if failure == nil && judged == 0 {
@@ -48,12 +48,12 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 	t.law = failure.Log.Fault.Law
 	fail := t.Fatalf
 	if failure.Log.Fault.Proven {
-		fail = t.provenf
+		fail = t.provenFatalf
 	}
 	if failure.Log.Fault.Proven || !t.excused() {
 		ctx, cancel := searchContext(t, 2*size.time)
 		defer cancel()
-		realEnd = t.h.watchdog.elapsed() + 5*busyLimit
+		realEnd = t.h.watchdog.elapsed() + 5*searchRealTimeLimit
 		failure = search.Shrink(ctx, failure)
 	}
 	fail("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)

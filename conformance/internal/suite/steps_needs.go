@@ -15,35 +15,35 @@ func (n needs) missing(t *trial) report.Finding {
 		return report.NotOffered(feature)
 	}
 	switch {
-	case n&fencing != 0 && t.h.Unfenced:
+	case n&needTokens != 0 && t.h.Unfenced:
 		return report.NotOffered(report.TokensFeature)
-	case n&waiting != 0 && waiterOf(t.b) == nil:
+	case n&needWaiter != 0 && waiterOf(t.b) == nil:
 		return report.NotOffered(report.WaiterFeature)
-	case n&inspecting != 0 && !inspects(t):
+	case n&needInspector != 0 && !offersInspect(t):
 		return report.NotOffered("Inspector")
-	case n&describing != 0 && !describes(t):
+	case n&needDescriber != 0 && !offersDescribe(t):
 		return report.NotOffered("Describer")
-	case n&revoking != 0 && !revokes(t):
+	case n&needRevoker != 0 && !offersRevoke(t):
 		return report.NotOffered("Revoker")
-	case n&transferring != 0 && !backend.Resolve(raw(t.b)).CanTransfer():
+	case n&needTransferrer != 0 && !backend.Resolve(unrecorded(t.b)).CanTransfer():
 		return report.NotOffered("Transferrer")
-	case n&parking != 0 && !parks(t):
+	case n&needParker != 0 && !offersPark(t):
 		return report.NotOffered("Parker")
-	case n&listing != 0 && !lists(t):
+	case n&needLister != 0 && !offersList(t):
 		return report.NotOffered("Lister")
-	case n&batching != 0 && !backend.Resolve(raw(t.b)).CanBatch():
+	case n&needBatcher != 0 && !backend.Resolve(unrecorded(t.b)).CanBatch():
 		return report.NotOffered("Batcher")
-	case n&sharing != 0 && !shares(t):
+	case n&needReaders != 0 && !offersReaders(t):
 		return report.NotOffered(report.ReadersFeature)
-	case n&expiry != 0 && t.h.NoExpiry:
+	case n&needExpiry != 0 && t.h.NoExpiry:
 		return report.NotOffered(report.ExpiryFeature)
-	case n&expiry != 0 && t.h.endless:
+	case n&needExpiry != 0 && t.h.sawEndlessLease:
 		return report.Unchecked("leases do not end with their terms")
-	case n&simulating != 0 && !t.virtual:
+	case n&needVirtualTime != 0 && !t.virtual:
 		return report.Unchecked("set Harness.Around, if the backend can run in virtual time")
 	}
-	if n&skipping != 0 && !t.virtual {
-		n |= clock
+	if n&needTimeJump != 0 && !t.virtual {
+		n |= needMoveClock
 	}
 	return t.h.Faults.missing(n, t.h.Peer != nil)
 }
@@ -53,25 +53,25 @@ func (n needs) met(t *trial) bool { return n.missing(t) == report.Finding{} }
 
 // missingInStore returns the feature that a case needs and the store lacks, or "".
 func (n needs) missingInStore(t *trial) string {
-	switch s := storeOf(raw(t.b)); {
-	case n&storing == 0:
+	switch s := storeOf(unrecorded(t.b)); {
+	case n&needCASStore == 0:
 	case s == nil:
 		return "cas.Store"
-	case n&watching != 0 && !has[cas.Watcher](s):
+	case n&needWatcher != 0 && !storeImplements[cas.Watcher](s):
 		return "cas.Watcher"
-	case n&scanning != 0 && !has[cas.Scanner](s):
+	case n&needScanner != 0 && !storeImplements[cas.Scanner](s):
 		return "cas.Scanner"
-	case n&paging != 0 && !has[cas.Pager](s):
+	case n&needPager != 0 && !storeImplements[cas.Pager](s):
 		return "cas.Pager"
-	case n&enumerating != 0 && !has[cas.Scanner](s) && !has[cas.Pager](s):
+	case n&needScannerOrPager != 0 && !storeImplements[cas.Scanner](s) && !storeImplements[cas.Pager](s):
 		return "cas.Scanner"
-	case n&deleting != 0 && !has[cas.Deleter](s) && !has[cas.BatchDeleter](s):
+	case n&needDeleter != 0 && !storeImplements[cas.Deleter](s) && !storeImplements[cas.BatchDeleter](s):
 		return "cas.Deleter"
-	case n&batchDeleting != 0 && !has[cas.BatchDeleter](s):
+	case n&needBatchDeleter != 0 && !storeImplements[cas.BatchDeleter](s):
 		return "cas.BatchDeleter"
-	case n&entrySwapping != 0 && !has[cas.EntrySwapper](s):
+	case n&needEntrySwapper != 0 && !storeImplements[cas.EntrySwapper](s):
 		return "cas.EntrySwapper"
-	case n&storeClock != 0:
+	case n&needStoreClock != 0:
 		if e, err := s.Get(t.ctx, t.key); err == nil && e.Earliest.IsZero() && e.Latest.IsZero() {
 			return "clock in its store"
 		}
@@ -79,39 +79,39 @@ func (n needs) missingInStore(t *trial) string {
 	return ""
 }
 
-// inspects reports whether the backend offers Inspect, and describes the same of Describe.
-func inspects(t *trial) bool {
-	_, err := backend.Resolve(raw(t.b)).Inspect(t.ctx, t.key)
+// offersInspect reports whether the backend offers Inspect, and describes the same of Describe.
+func offersInspect(t *trial) bool {
+	_, err := backend.Resolve(unrecorded(t.b)).Inspect(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-func describes(t *trial) bool {
-	err := backend.Resolve(raw(t.b)).Describe(t.ctx, t.lease(long), backend.Holder{})
+func offersDescribe(t *trial) bool {
+	err := backend.Resolve(unrecorded(t.b)).Describe(t.ctx, t.newLease(longTTL), backend.Holder{})
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// revokes reports whether the backend offers Revoke.
-func revokes(t *trial) bool {
-	_, err := backend.Resolve(raw(t.b)).Revoke(t.ctx, t.key, 1)
+// offersRevoke reports whether the backend offers Revoke.
+func offersRevoke(t *trial) bool {
+	_, err := backend.Resolve(unrecorded(t.b)).Revoke(t.ctx, t.key, 1)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// parks reports whether the backend offers Park.
-func parks(t *trial) bool {
-	return !errors.Is(backend.Resolve(raw(t.b)).Park(t.ctx, t.lease(long), backend.MinTTL, parker), errors.ErrUnsupported)
+// offersPark reports whether the backend offers Park.
+func offersPark(t *trial) bool {
+	return !errors.Is(backend.Resolve(unrecorded(t.b)).Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder), errors.ErrUnsupported)
 }
 
-// lists reports whether the backend offers List.
-func lists(t *trial) bool {
-	_, err := backend.Resolve(raw(t.b)).List(t.ctx, t.key)
+// offersList reports whether the backend offers List.
+func offersList(t *trial) bool {
+	_, err := backend.Resolve(unrecorded(t.b)).List(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// shares reports whether the backend grants shared leases.
-func shares(t *trial) bool {
-	want := t.readers.attempt(long)
+// offersReaders reports whether the backend grants shared leases.
+func offersReaders(t *trial) bool {
+	want := t.readers.newAttempt(longTTL)
 	want.Key += ":shares"
-	got := t.acquire(t.b, want)
+	got := t.mustAcquire(t.b, want)
 	t.undo(t.b, got)
 	return got.Shared
 }
@@ -130,7 +130,7 @@ func storeOf(b backend.Backend) cas.Store {
 	return nil
 }
 
-func has[T any](s cas.Store) bool {
+func storeImplements[T any](s cas.Store) bool {
 	_, ok := s.(T)
 	return ok
 }

@@ -16,8 +16,8 @@ type operatorSteps struct{ *trial }
 // inspect asks another client than the holder's.
 func (t operatorSteps) inspect() (seen backend.Inspection) {
 	t.Helper()
-	err := t.persist(func() (err error) {
-		seen, err = backend.Resolve(raw(t.peer)).Inspect(t.ctx, t.key)
+	err := t.retryUnknown(func() (err error) {
+		seen, err = backend.Resolve(unrecorded(t.peer)).Inspect(t.ctx, t.key)
 		return err
 	})
 	if err != nil {
@@ -26,10 +26,10 @@ func (t operatorSteps) inspect() (seen backend.Inspection) {
 	return seen
 }
 
-// countsWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
-func (t operatorSteps) countsWaiters(want int, when string) {
+// wantWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
+func (t operatorSteps) wantWaiters(want int, when string) {
 	t.Helper()
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(10 * time.Millisecond) {
 		got := t.inspect().Waiting
 		if got == want || got == -1 {
 			return
@@ -48,8 +48,8 @@ func (t operatorSteps) list(prefix string) map[string]backend.Inspection {
 }
 
 func (t operatorSteps) tryList(prefix string) (all []backend.Listing, err error) {
-	err = t.persist(func() (err error) {
-		all, err = backend.Resolve(raw(t.peer)).List(t.ctx, prefix)
+	err = t.retryUnknown(func() (err error) {
+		all, err = backend.Resolve(unrecorded(t.peer)).List(t.ctx, prefix)
 		return err
 	})
 	return all, err
@@ -76,24 +76,24 @@ func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) ma
 
 // describe describes a hold with its key as the label, so that a result shows whose it is.
 func (t operatorSteps) describe(held backend.Lease) error {
-	return t.persist(func() error { return backend.Resolve(raw(t.b)).Describe(t.ctx, held, holderOf(held)) })
+	return t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, holderOf(held)) })
 }
 
-// described takes and describes the keys that are the trial's key with each suffix.
-func (t operatorSteps) described(suffixes ...string) (all []backend.Lease) {
+// acquireDescribed takes and describes the keys that are the trial's key with each suffix.
+func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease) {
 	t.Helper()
 	for _, suffix := range suffixes {
-		want := t.lease(long)
+		want := t.newLease(longTTL)
 		want.Key += suffix
-		held := t.acquire(t.b, want)
-		succeedsInTime(t.trial, "Describe", held, t.describe(held))
+		held := t.mustAcquire(t.b, want)
+		wantNilWhileValid(t.trial, "Describe", held, t.describe(held))
 		all = append(all, held)
 	}
 	return all
 }
 
-// listsAll checks that List returns those of the described holds that begin with prefix.
-func (t operatorSteps) listsAll(prefix string, holds []backend.Lease) {
+// wantListed checks that List returns those of the described holds that begin with prefix.
+func (t operatorSteps) wantListed(prefix string, holds []backend.Lease) {
 	t.Helper()
 	got := t.list(prefix)
 	for _, held := range holds {
@@ -110,10 +110,10 @@ func (t operatorSteps) listsAll(prefix string, holds []backend.Lease) {
 	}
 }
 
-// listsNothing checks that List soon returns no key that begins with the trial's.
-func (t operatorSteps) listsNothing(when string) {
+// wantNoneListed checks that List soon returns no key that begins with the trial's.
+func (t operatorSteps) wantNoneListed(when string) {
 	t.Helper()
-	for deadline := time.Now().Add(soon); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(10 * time.Millisecond) {
 		began, got := time.Now(), t.list(t.key)
 		if len(got) == 0 {
 			return
@@ -126,8 +126,8 @@ func (t operatorSteps) listsNothing(when string) {
 
 // revoke has another client than the holder's take the key from the hold with a token.
 func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err error) {
-	err = t.persist(func() (err error) {
-		left, err = backend.Resolve(raw(t.peer)).Revoke(t.ctx, t.key, token)
+	err = t.retryUnknown(func() (err error) {
+		left, err = backend.Resolve(unrecorded(t.peer)).Revoke(t.ctx, t.key, token)
 		return err
 	})
 	return left, err
@@ -142,13 +142,13 @@ func (t operatorSteps) revokeWithinTerm(held backend.Lease, term time.Duration) 
 	left, err := t.revoke(held.Token)
 	switch relies := time.Until(held.Until()); {
 	case relies <= 0:
-		return stalled
+		return machineStalled
 	case err != nil:
 		t.Fatalf("Revoke of a hold that lasts: %v, want nil", err)
 	case left < relies:
 		t.Errorf("Revoke says that the term ends in %v, but the holder may rely on it for %v", left, relies)
 	}
-	missed := t.terms.lockedUntil(held.Until(), term)
-	t.terms.ends(term)
+	missed := t.terms.wantLockedUntil(held.Until(), term)
+	t.terms.wantExpiry(term)
 	return missed
 }

@@ -9,24 +9,24 @@ import (
 // longPark is a park that does not end while a case runs.
 const longPark = time.Hour
 
-// parker is the holder that the cases park with.
-var parker = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
+// parkingHolder is the holder that the cases park with.
+var parkingHolder = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
 
 // parkSteps call the Parker of a backend.
 type parkSteps struct{ *trial }
 
-// try parks a lease, and returns until when the key is certain to stay locked.
-func (t parkSteps) try(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
+// tryPark parks a lease, and returns until when the key is certain to stay locked.
+func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duration) (until time.Time, err error) {
 	held.Start = time.Now()
 	t.faults.recordOf("a park for "+d.String()+" is asked for by", held.Owner)
-	err = t.persist(func() error { return backend.Resolve(raw(b)).Park(t.ctx, held, d, parker) })
+	err = t.retryUnknown(func() error { return backend.Resolve(unrecorded(b)).Park(t.ctx, held, d, parkingHolder) })
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 
-// park parks a lease that is valid until a time. It returns false if the answer came after that.
-func (t parkSteps) park(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
+// mustPark parks a lease that is valid until a time. It returns false if the answer came after that.
+func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
 	t.Helper()
-	until, err := t.try(t.b, held, d)
+	until, err := t.tryPark(t.b, held, d)
 	if !time.Now().Before(valid) {
 		return until, false
 	}
@@ -36,11 +36,11 @@ func (t parkSteps) park(held backend.Lease, valid time.Time, d time.Duration) (u
 	return until, true
 }
 
-// parked takes the key for a term and parks it for d. It returns false if the machine stalled.
-func (t parkSteps) parked(term, d time.Duration) (held backend.Lease, until time.Time, ok bool) {
+// acquireAndPark takes the key for a term and parks it for d. It returns false if the machine stalled.
+func (t parkSteps) acquireAndPark(term, d time.Duration) (held backend.Lease, until time.Time, ok bool) {
 	t.Helper()
-	if held, ok = t.terms.acquireShort(t.b, t.lease(term)); ok {
-		until, ok = t.park(held, held.Until(), d)
+	if held, ok = t.terms.acquireShort(t.b, t.newLease(term)); ok {
+		until, ok = t.mustPark(held, held.Until(), d)
 	}
 	return held, until, ok
 }
@@ -49,24 +49,24 @@ func (t parkSteps) parked(term, d time.Duration) (held backend.Lease, until time
 func (t parkSteps) afterTerm(d time.Duration, scenario func(held backend.Lease, term time.Duration) string) {
 	t.Helper()
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
-		if _, ok := t.park(held, held.Until(), d); !ok {
-			return stalled
+		if _, ok := t.mustPark(held, held.Until(), d); !ok {
+			return machineStalled
 		}
-		t.outlasts(term)
+		t.wantLockedAfter(term)
 		return scenario(held, term)
 	})
 }
 
-// outlasts checks that a key with a park of at least longPark is still locked after a term.
-func (t parkSteps) outlasts(term time.Duration) {
+// wantLockedAfter checks that a key with a park of at least longPark is still locked after a term.
+func (t parkSteps) wantLockedAfter(term time.Duration) {
 	t.Helper()
 	until := time.Now().Add(longPark / 2)
 	t.terms.letPass(term)
-	t.terms.refusedUntil(until)
+	t.terms.wantRefusedBefore(until)
 }
 
-// restarted starts the term of a parked lease anew. It returns false if the machine stalled.
-func (t parkSteps) restarted(r restart, held backend.Lease) (backend.Lease, bool) {
+// mustRestartTerm starts the term of a parked lease anew. It returns false if the machine stalled.
+func (t parkSteps) mustRestartTerm(r termRestart, held backend.Lease) (backend.Lease, bool) {
 	t.Helper()
 	began := time.Now()
 	got, err := r.call(t.trial, held)
@@ -81,8 +81,8 @@ func (t parkSteps) restarted(r restart, held backend.Lease) (backend.Lease, bool
 	return got, true
 }
 
-// restart is a verb that starts the holder's term anew. It returns the lease with that term.
-type restart struct {
+// termRestart is a verb that starts the holder's term anew. It returns the lease with that term.
+type termRestart struct {
 	verb string
 	call func(t *trial, held backend.Lease) (backend.Lease, error)
 }
@@ -90,5 +90,5 @@ type restart struct {
 // isParked reports whether seen describes held, parked for longPark some minutes ago at most.
 func isParked(seen backend.Inspection, held backend.Lease) bool {
 	return seen.Held && seen.Parked && !seen.Revoked && !seen.Endless && (seen.Left-longPark).Abs() < 10*time.Minute &&
-		seen.Token == held.Token && seen.Holder != nil && *seen.Holder == parker
+		seen.Token == held.Token && seen.Holder != nil && *seen.Holder == parkingHolder
 }

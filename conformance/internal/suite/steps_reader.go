@@ -10,16 +10,16 @@ import (
 // readerSteps ask for shared leases.
 type readerSteps struct{ *trial }
 
-// attempt is a new attempt to read the key of the trial.
-func (t readerSteps) attempt(ttl time.Duration) backend.Lease {
-	want := t.lease(ttl)
+// newAttempt is a new attempt to read the key of the trial.
+func (t readerSteps) newAttempt(ttl time.Duration) backend.Lease {
+	want := t.newLease(ttl)
 	want.Reader = true
 	return want
 }
 
-// read gets a shared lease of a key that no writer holds or wants. It outlasts a gap that the
+// mustRead gets a shared lease of a key that no writer holds or wants. It outlasts a gap that the
 // backend leaves for writers.
-func (t readerSteps) read(b backend.Backend, ttl time.Duration) backend.Lease {
+func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
 	got, _ := t.readShort(b, ttl)
 	return got
@@ -29,15 +29,15 @@ func (t readerSteps) read(b backend.Backend, ttl time.Duration) backend.Lease {
 // had taken half of that term, which a backend may find too little.
 func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
 	t.Helper()
-	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) {
-		want := t.attempt(ttl)
+	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {
+		want := t.newAttempt(ttl)
 		switch got, err := t.tryAcquire(b, want); {
 		case err == nil && (!got.Shared || !got.Reader):
 			t.Fatalf("a reader's grant has Reader %v and Shared %v, want both", got.Reader, got.Shared)
 		case err == nil:
-			t.fits(want, got)
+			t.wantMatchingGrant(want, got)
 			return got, true
-		case ttl < t.long && t.unknown(err) && time.Since(want.Start) > ttl/2:
+		case ttl < t.longTTL && t.isOutcomeUnknown(err) && time.Since(want.Start) > ttl/2:
 			return got, false
 		case !errors.Is(err, backend.ErrHeld) || want.Start.After(deadline):
 			t.Fatalf("Acquire by a reader of a key that no writer holds or wants: %v, want a grant", err)
@@ -45,32 +45,32 @@ func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Le
 	}
 }
 
-// keptOut asks to read a key that another holds exclusively.
-func (t readerSteps) keptOut(holder string) {
+// wantKeptOut asks to read a key that another holds exclusively.
+func (t readerSteps) wantKeptOut(holder string) {
 	t.Helper()
-	if _, err := t.tryAcquire(t.peer, t.attempt(long)); !errors.Is(err, backend.ErrHeld) {
+	if _, err := t.tryAcquire(t.peer, t.newAttempt(longTTL)); !errors.Is(err, backend.ErrHeld) {
 		t.Fatalf("Acquire by a reader of a key that %s: %v, want ErrHeld", holder, err)
 	}
 }
 
-// stopped waits until a writer that has begun to wait keeps new readers out. A gap for writers
+// awaitKeptOut waits until a writer that has begun to wait keeps new readers out. A gap for writers
 // is no proof of that, so they have to stay out for a while.
-func (t readerSteps) stopped() {
+func (t readerSteps) awaitKeptOut() {
 	t.Helper()
 	const stay = 1500 * time.Millisecond
 	began := time.Now()
 	for since := began; time.Since(since) < stay; time.Sleep(stay / 20) {
-		want := t.attempt(long)
+		want := t.newAttempt(longTTL)
 		got, err := t.tryAcquire(t.peer, want)
 		if err != nil {
 			continue
 		}
-		t.release(t.peer, got)
-		if since = time.Now(); want.Start.Sub(began) > waitLimit {
+		t.mustRelease(t.peer, got)
+		if since = time.Now(); want.Start.Sub(began) > wakeUpTimeout {
 			if !t.h.Wakes {
 				t.end(needsWakes("readers overtake a writer, whose Wait may only poll"))
 			}
-			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", waitLimit)
+			t.Fatalf("a reader got the key although a writer had waited for %v, want ErrHeld", wakeUpTimeout)
 		}
 	}
 }

@@ -10,24 +10,24 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// giveUp releases attempts that have failed, as the contract asks of a caller: a client may keep
+// releaseQuietly releases attempts that have failed, as the contract asks of a caller: a client may keep
 // something for each until then. It judges no answer, since the client may not have recovered yet.
-func giveUp(ctx context.Context, b backend.Backend, attempts ...backend.Lease) {
-	ctx, cancel := context.WithTimeout(ctx, soon)
+func releaseQuietly(ctx context.Context, b backend.Backend, attempts ...backend.Lease) {
+	ctx, cancel := context.WithTimeout(ctx, promptCallLimit)
 	defer cancel()
 	for _, l := range attempts {
 		_ = b.Release(ctx, l)
 	}
 }
 
-// worksAgain ends the faults, and checks that both clients come to give the right answers again.
-func (t *faultSteps) worksAgain() {
+// wantClientsRecover ends the faults, and checks that both clients come to give the right answers again.
+func (t *faultSteps) wantClientsRecover() {
 	t.Helper()
-	for _, end := range t.ends {
+	for _, end := range t.endFuncs {
 		end()
 	}
 	for _, b := range []backend.Backend{t.b, t.peer} {
-		if err := t.recovers(b); err != nil {
+		if err := t.awaitClient(b); err != nil {
 			t.Fatalf("a client does not work again within %v after the fault: %v", t.recoveryLimit(), err)
 		}
 	}
@@ -35,20 +35,20 @@ func (t *faultSteps) worksAgain() {
 
 func (t *faultSteps) recoveryLimit() time.Duration {
 	if t.virtual {
-		return virtualRecovery
+		return virtualRecoveryTimeout
 	}
-	return recovery
+	return recoveryTimeout
 }
 
-// recovers waits until a client gives the right answers. If it never does, recovers returns the first wrong one.
-func (t *faultSteps) recovers(b backend.Backend) error {
+// awaitClient waits until a client gives the right answers. If it never does, recovers returns the first wrong one.
+func (t *faultSteps) awaitClient(b backend.Backend) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // the case may have used up its budget
 	defer cancel()
-	mayLoseLeases := t.needs&(crashing|forgetting|clock) != 0 // such a fault may still be taking effect
+	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0 // such a fault may still be taking effect
 	first := t.cycle(ctx, b)
 	for err, pause := first, 10*time.Millisecond; err != nil; pause = min(2*pause, time.Second) {
 		if errors.Is(err, errTwoHolders) && !mayLoseLeases {
-			t.provenf("while a client recovered, %v", err)
+			t.provenFatalf("while a client recovered, %v", err)
 		}
 		if ctx.Err() != nil || !t.virtual && t.h.pastDeadline() {
 			return first
@@ -65,19 +65,19 @@ var errTwoHolders = errors.New("two held the key at once")
 
 // cycle makes each call of a hold on a new key, and returns the first answer that is not the right one.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
-	want := t.lease(long)
+	want := t.newLease(longTTL)
 	want.Key += "~" + crand.Text()[:8]
 	held, err := b.Acquire(ctx, want)
 	if err != nil {
-		t.note(want)
-		giveUp(ctx, b, want)
+		t.releaseAtEnd(want)
+		releaseQuietly(ctx, b, want)
 		return fmt.Errorf("a free key is not granted: %w", err)
 	}
-	rival := t.batches.rival(want)
+	rival := t.batches.rivalLease(want)
 	if _, err := b.Acquire(ctx, rival); !errors.Is(err, backend.ErrHeld) {
-		t.note(want)
-		t.note(rival)
-		defer giveUp(ctx, b, rival, held)
+		t.releaseAtEnd(want)
+		t.releaseAtEnd(rival)
+		defer releaseQuietly(ctx, b, rival, held)
 		if err == nil && time.Now().Before(held.Until()) {
 			return errTwoHolders
 		}
@@ -85,7 +85,7 @@ func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	}
 	held.Start = time.Now()
 	if err := errors.Join(b.Renew(ctx, held), b.Release(ctx, held)); err != nil {
-		t.note(want)
+		t.releaseAtEnd(want)
 		return fmt.Errorf("the holder can't renew and release: %w", err)
 	}
 	return nil

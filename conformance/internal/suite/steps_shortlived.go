@@ -15,12 +15,12 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// shortLived is a client that ends before its case does. It is also the testing.TB that the client
+// shortLivedClient is a client that ends before its case does. It is also the testing.TB that the client
 // is made with, and runs the client's cleanups when end is called.
 //
 // The client's goroutines have a pprof label, which their children inherit. That distinguishes them
 // from the goroutines of tests that run in parallel.
-type shortLived struct {
+type shortLivedClient struct {
 	testing.TB
 	b     *history.Client
 	trial *trial
@@ -35,33 +35,33 @@ type shortLived struct {
 }
 
 // newShortLived makes a client, for a key of its own.
-func newShortLived(t *trial) *shortLived {
+func newShortLived(t *trial) *shortLivedClient {
 	t.Helper()
-	m := &shortLived{TB: t.TB, trial: t, name: crand.Text()}
+	m := &shortLivedClient{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
 	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
-	t.atEnd = append(t.atEnd, func() { m.hasEnded() }) // if the case does not come so far
+	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // if the case does not come so far
 	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
 	return m
 }
 
-func (m *shortLived) Cleanup(f func()) {
+func (m *shortLivedClient) Cleanup(f func()) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.cleanups = append(m.cleanups, f)
 }
 
-func (m *shortLived) Context() context.Context { return m.ctx }
+func (m *shortLivedClient) Context() context.Context { return m.ctx }
 
-const label = "conformance client"
+const clientLabel = "conformance client"
 
 // run calls f, and labels the goroutines that it starts as the client's.
-func (m *shortLived) run(f func()) {
-	pprof.Do(m.trial.ctx, pprof.Labels(label, m.name), func(context.Context) { f() })
+func (m *shortLivedClient) run(f func()) {
+	pprof.Do(m.trial.ctx, pprof.Labels(clientLabel, m.name), func(context.Context) { f() })
 }
 
 // beginEnd begins to end the client, once.
-func (m *shortLived) beginEnd() {
+func (m *shortLivedClient) beginEnd() {
 	if m.ended == nil {
 		m.ended = make(chan struct{})
 		go m.run(func() { defer close(m.ended); m.cleanUp() })
@@ -69,7 +69,7 @@ func (m *shortLived) beginEnd() {
 }
 
 // cleanUp runs what was left to Cleanup, the last first.
-func (m *shortLived) cleanUp() {
+func (m *shortLivedClient) cleanUp() {
 	m.cancel()
 	m.mu.Lock()
 	last := len(m.cleanups) - 1
@@ -86,20 +86,20 @@ func (m *shortLived) cleanUp() {
 
 // end ends the client. The contract sets no limit for that, so it allows as long as a store may
 // take to recover.
-func (m *shortLived) end() {
+func (m *shortLivedClient) end() {
 	m.trial.Helper()
-	if !m.hasEnded() {
-		m.trial.Fatalf("the client's cleanup functions did not return within %v", recovery)
+	if !m.endAndWait() {
+		m.trial.Fatalf("the client's cleanup functions did not return within %v", recoveryTimeout)
 	}
 }
 
-func (m *shortLived) hasEnded() bool {
+func (m *shortLivedClient) endAndWait() bool {
 	m.beginEnd()
-	return stall.Eventually(recovery, func() bool { return !m.isEnding() })
+	return stall.Eventually(recoveryTimeout, func() bool { return !m.isEnding() })
 }
 
 // isEnding reports whether the client's cleanups are still running.
-func (m *shortLived) isEnding() bool {
+func (m *shortLivedClient) isEnding() bool {
 	select {
 	case <-m.ended:
 		return false
@@ -108,26 +108,26 @@ func (m *shortLived) isEnding() bool {
 	}
 }
 
-// noLeaks checks that the ended clients have left no goroutine behind.
-func noLeaks(t *trial, all []*shortLived) {
+// wantNoLeaks checks that the ended clients have left no goroutine behind.
+func wantNoLeaks(t *trial, all []*shortLivedClient) {
 	t.Helper()
 	var left []string
-	if !stall.Eventually(waitLimit, func() bool { left = leftBy(all); return len(left) == 0 }) {
+	if !stall.Eventually(wakeUpTimeout, func() bool { left = leakedStacks(all); return len(left) == 0 }) {
 		t.Fatalf("%d clients were ended one after the other, and each has left this goroutine behind, for %v:\n%s",
-			len(all), waitLimit, strings.Join(left, "\n"))
+			len(all), wakeUpTimeout, strings.Join(left, "\n"))
 	}
 }
 
-// leftBy returns a stack of each goroutine that all of the clients have left behind.
-func leftBy(all []*shortLived) []string {
+// leakedStacks returns a stack of each goroutine that all of the clients have left behind.
+func leakedStacks(all []*shortLivedClient) []string {
 	var text strings.Builder
 	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder takes all
 	stacks := make(map[string]map[string]string)    // by function and client
 	for record := range strings.SplitSeq(text.String(), "\n\n") {
 		head, stack, _ := strings.Cut(record, "\n#\t")
 		for _, m := range all {
-			if strings.Contains(head, fmt.Sprintf("%q:%q", label, m.name)) {
-				f := begins(stack)
+			if strings.Contains(head, fmt.Sprintf("%q:%q", clientLabel, m.name)) {
+				f := entryFunction(stack)
 				if stacks[f] == nil {
 					stacks[f] = make(map[string]string)
 				}
@@ -145,8 +145,8 @@ func leftBy(all []*shortLived) []string {
 	return left
 }
 
-// begins is the function with which a goroutine of the profile began.
-func begins(stack string) (name string) {
+// entryFunction is the function with which a goroutine of the profile began.
+func entryFunction(stack string) (name string) {
 	for line := range strings.Lines(stack) {
 		fields := strings.Fields(strings.TrimPrefix(line, "#"))
 		if len(fields) < 2 {

@@ -21,38 +21,38 @@ type storeTrial struct {
 	reached     bool  // the store has answered
 }
 
-// record returns a new record of a free key, with further fields if any. The records are valid,
+// newRecord returns a new record of a free key, with further fields if any. The records are valid,
 // since a store may read them, and other clients may share the store.
-func (t *storeTrial) record(fields string) []byte {
+func (t *storeTrial) newRecord(fields string) []byte {
 	return fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":%d%s}`, crand.Text(), t.token, fields)
 }
 
-// period returns the JSON of a period of a second.
-func (t *storeTrial) period() string {
+// periodJSON returns the JSON of a period of a second.
+func (t *storeTrial) periodJSON() string {
 	return fmt.Sprintf(`{"stamp":%q,"length_ms":1000,"ends_us":%d}`, crand.Text(), t.token+1e6)
 }
 
 func (t *storeTrial) ownedRecord() []byte {
-	return t.record(fmt.Sprintf(`,"owner":%q,"first":%d,"term":%s`, crand.Text()[:22], t.token, t.period()))
+	return t.newRecord(fmt.Sprintf(`,"owner":%q,"first":%d,"term":%s`, crand.Text()[:22], t.token, t.periodJSON()))
 }
 
-// passes reports whether the backend would take an error of the store for an outage.
-func (t *storeTrial) passes(err error) bool {
+// isOutage reports whether the backend would take an error of the store for an outage.
+func (t *storeTrial) isOutage(err error) bool {
 	return !errors.Is(err, cas.ErrConflict) && errors.Is(backend.WrapError(t.ctx, "", "", "", err), backend.ErrUnavailable)
 }
 
-// request repeats a request during a short outage. repeated says that it may have arrived twice.
-func (t *storeTrial) request(send func() error) (repeated bool, err error) {
+// retryOutage repeats a request during a short outage. repeated says that it may have arrived twice.
+func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	err = send()
-	for n := 0; n < 3 && t.passes(err); n++ {
-		time.Sleep(briefly << n)
+	for n := 0; n < 3 && t.isOutage(err); n++ {
+		time.Sleep(briefWait << n)
 		repeated, err = true, send()
 	}
 	return repeated, err
 }
 
-// named shortens a key for a message.
-func (t *storeTrial) named(key string) string {
+// keyLabel shortens a key for a message.
+func (t *storeTrial) keyLabel(key string) string {
 	short := bytes.Replace([]byte(key), []byte(t.key), []byte("KEY"), 1)
 	if len(short) > 60 {
 		return fmt.Sprintf("a key of %d bytes", len(key))
@@ -60,24 +60,24 @@ func (t *storeTrial) named(key string) string {
 	return fmt.Sprintf("%q", short)
 }
 
-func (t *storeTrial) get(s cas.Store, key string) (e cas.Entry) {
+func (t *storeTrial) mustGet(s cas.Store, key string) (e cas.Entry) {
 	t.Helper()
-	_, err := t.request(func() (err error) {
+	_, err := t.retryOutage(func() (err error) {
 		e, err = s.Get(t.ctx, key)
 		return err
 	})
-	if !t.reached && t.passes(err) {
-		t.eitherFailed("%s: the first Get fails with %.500q", checkServer, err)
+	if !t.reached && t.isOutage(err) {
+		t.harnessOrBackendFailed("%s: the first Get fails with %.500q", checkServerAdvice, err)
 	}
 	if err != nil {
-		t.Fatalf("Get of %s: %v, want no error, whether there is a record or not", t.named(key), err)
+		t.Fatalf("Get of %s: %v, want no error, whether there is a record or not", t.keyLabel(key), err)
 	}
 	return e
 }
 
 // swap is Swap, except that a conflict with a copy of the same write counts as its success.
 func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next string, err error) {
-	_, err = t.request(func() (err error) {
+	_, err = t.retryOutage(func() (err error) {
 		next, err = s.Swap(t.ctx, key, version, data)
 		return err
 	})
@@ -89,23 +89,23 @@ func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next s
 	return next, err
 }
 
-// put replaces a record, or creates one if old is the zero Entry, and returns what it has written.
-func (t *storeTrial) put(s cas.Store, key string, old cas.Entry, data []byte) cas.Entry {
+// mustPut replaces a record, or creates one if old is the zero Entry, and returns what it has written.
+func (t *storeTrial) mustPut(s cas.Store, key string, old cas.Entry, data []byte) cas.Entry {
 	t.Helper()
 	next, err := t.swap(s, key, old.Version, data)
 	if err != nil || next == "" {
-		t.Fatalf("Swap of %d bytes at %s, with its present version %q: %q and %v, want the new version", len(data), t.named(key), old.Version, next, err)
+		t.Fatalf("Swap of %d bytes at %s, with its present version %q: %q and %v, want the new version", len(data), t.keyLabel(key), old.Version, next, err)
 	}
 	return cas.Entry{Data: data, Version: next}
 }
 
-func (t *storeTrial) create(key string) cas.Entry {
+func (t *storeTrial) mustCreate(key string) cas.Entry {
 	t.Helper()
-	return t.put(t.mine, key, cas.Entry{}, t.record(""))
+	return t.mustPut(t.mine, key, cas.Entry{}, t.newRecord(""))
 }
 
-// difference says how got differs from the record that was written, or returns "".
-func difference(got, want cas.Entry) string {
+// diffEntries says how got differs from the record that was written, or returns "".
+func diffEntries(got, want cas.Entry) string {
 	switch {
 	case want.Version == "" && got.Version != "":
 		return "a record, want none"
@@ -125,29 +125,29 @@ func difference(got, want cas.Entry) string {
 	return ""
 }
 
-// expect reads key through the other client.
-func (t *storeTrial) expect(when, key string, want cas.Entry) {
+// wantEntry reads key through the other client.
+func (t *storeTrial) wantEntry(when, key string, want cas.Entry) {
 	t.Helper()
-	if d := difference(t.get(t.other, key), want); d != "" {
-		t.Fatalf("Get of %s %s: %s", t.named(key), when, d)
+	if d := diffEntries(t.mustGet(t.other, key), want); d != "" {
+		t.Fatalf("Get of %s %s: %s", t.keyLabel(key), when, d)
 	}
 }
 
-// conflicts expects that a Swap with the version is refused, and leaves the record as it is.
-func (t *storeTrial) conflicts(what, key, version string, present cas.Entry) {
+// wantConflict expects that a Swap with the version is refused, and leaves the record as it is.
+func (t *storeTrial) wantConflict(what, key, version string, present cas.Entry) {
 	t.Helper()
-	_, err := t.request(func() error {
-		_, err := t.other.Swap(t.ctx, key, version, t.record(""))
+	_, err := t.retryOutage(func() error {
+		_, err := t.other.Swap(t.ctx, key, version, t.newRecord(""))
 		return err
 	})
 	if !errors.Is(err, cas.ErrConflict) {
 		t.failureFor(err)("Swap %s: %v, want cas.ErrConflict", what, err)
 	}
-	t.expect("after a Swap that was refused", key, present)
+	t.wantEntry("after a Swap that was refused", key, present)
 }
 
-// together calls f n times at once, with the two clients in turn.
-func (t *storeTrial) together(n int, f func(i int, s cas.Store)) {
+// runConcurrently calls f n times at once, with the two clients in turn.
+func (t *storeTrial) runConcurrently(n int, f func(i int, s cas.Store)) {
 	var wg sync.WaitGroup
 	start := make(chan struct{})
 	for i := range n {
@@ -160,20 +160,20 @@ func (t *storeTrial) together(n int, f func(i int, s cas.Store)) {
 	wg.Wait()
 }
 
-// possible returns what Get returns for key, with bounds of the clock that hold for an hour.
-func (t *storeTrial) possible(key string) cas.Entry {
+// getWithWideBounds returns what Get returns for key, with bounds of the clock that hold for an hour.
+func (t *storeTrial) getWithWideBounds(key string) cas.Entry {
 	t.Helper()
-	e := t.get(t.mine, key)
+	e := t.mustGet(t.mine, key)
 	e.Earliest, e.Latest = e.Earliest.Add(-time.Second), e.Latest.Add(time.Hour)
 	return e
 }
 
-// parts returns a record with these further fields, without its two tokens.
-func (t *storeTrial) parts(fields string) [][]byte {
+// recordParts returns a record with these further fields, without its two tokens.
+func (t *storeTrial) recordParts(fields string) [][]byte {
 	return [][]byte{
 		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, crand.Text()),
 		fmt.Appendf(nil, `,"owner":%q,"first":`, crand.Text()[:22]),
-		fmt.Appendf(nil, `,"term":%s%s}`, t.period(), fields),
+		fmt.Appendf(nil, `,"term":%s%s}`, t.periodJSON(), fields),
 	}
 }
 
@@ -193,7 +193,7 @@ func (t *storeTrial) removers(s cas.Store) (all []remover) {
 	}
 	if d, ok := s.(cas.Deleter); ok {
 		all = append(all, remover{"Delete", func(key, version string) (bool, error) {
-			_, err := t.request(func() error { return d.Delete(t.ctx, key, version) })
+			_, err := t.retryOutage(func() error { return d.Delete(t.ctx, key, version) })
 			if errors.Is(err, cas.ErrConflict) {
 				return false, nil
 			}
@@ -204,15 +204,15 @@ func (t *storeTrial) removers(s cas.Store) (all []remover) {
 }
 
 func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string) (deleted int, repeated bool, err error) {
-	repeated, err = t.request(func() (err error) {
+	repeated, err = t.retryOutage(func() (err error) {
 		deleted, err = d.DeleteBatch(t.ctx, versions)
 		return err
 	})
 	return deleted, repeated, err
 }
 
-// outlasts reports whether a call is still running after limit. It does not wait for it then.
-func outlasts(limit time.Duration, call func() error) (running bool, _ error) {
+// stillRunningAfter reports whether a call is still running after limit. It does not wait for it then.
+func stillRunningAfter(limit time.Duration, call func() error) (running bool, _ error) {
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()
 	if stall.Eventually(limit, func() bool { return len(answer) > 0 }) {

@@ -13,19 +13,19 @@ type termSteps struct{ *trial }
 
 // What a timed scenario returns: nothing, or why nothing could be judged.
 const (
-	judged  = ""
-	stalled = "the machine stalled"
-	late    = "the key is still held after the end of the term"
-	refused = "the client gives up a call that takes half of the term"
+	scenarioJudged = ""
+	machineStalled = "the machine stalled"
+	keyFreedLate   = "the key is still held after the end of the term"
+	clientGaveUp   = "the client gives up a call that takes half of the term"
 )
 
-// sayLate is what to do about a server that frees keys late, which breaks no rule.
-const sayLate = "it is safe to free a key late: then Harness.Late has to say by how much"
+// lateAdvice is what to do about a server that frees keys late, which breaks no rule.
+const lateAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
-// timed runs a scenario with a term that ends while it runs. If the scenario misses a moment, it
+// runTimed runs a scenario with a term that ends while it runs. If the scenario misses a moment, it
 // returns why and judges nothing. It is then repeated with twice the term, and the server may be
 // late by the previous term.
-func (t termSteps) timed(scenario func(term time.Duration) string) {
+func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.Helper()
 	if t.virtual {
 		sleepUntilFraction(lateInSecond) // a bubble begins at a whole second, where rounding does no harm
@@ -33,43 +33,43 @@ func (t termSteps) timed(scenario func(term time.Duration) string) {
 	key := t.key
 	t.slack = 0
 	var missed string
-	for term := t.short; term == t.short || term < t.long; term *= 2 {
+	for term := t.shortTTL; term == t.shortTTL || term < t.longTTL; term *= 2 {
 		t.key = key + term.String()
-		if missed = scenario(term); missed == judged {
+		if missed = scenario(term); missed == scenarioJudged {
 			return
 		}
 		judgeHistory(t.trial)
 		t.Logf("with a term of %v: %s", term, missed)
 		t.slack = term
 	}
-	if missed == refused || missed == stalled && t.stall() >= stall.Minor {
+	if missed == clientGaveUp || missed == machineStalled && t.stall() >= stall.MinorStall {
 		t.notChecked(missed)
 	}
-	if missed == stalled {
+	if missed == machineStalled {
 		t.harnessFailed("with every term up to %v, the calls took too much of it: set Harness.Term to a longer one", t.slack)
 	}
-	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, sayLate)
+	t.Fatalf("%s, with every term up to %v (%s)", missed, t.slack, lateAdvice)
 }
 
 // withShortLease runs a timed scenario that begins with a lease of the first client.
 func (t termSteps) withShortLease(scenario func(held backend.Lease, term time.Duration) string) {
 	t.Helper()
-	t.timed(func(term time.Duration) string {
-		if held, ok := t.acquireShort(t.b, t.lease(term)); ok {
+	t.runTimed(func(term time.Duration) string {
+		if held, ok := t.acquireShort(t.b, t.newLease(term)); ok {
 			return scenario(held, term)
 		}
-		return stalled
+		return machineStalled
 	})
 }
 
 // withLapsedLease runs a timed scenario that begins with a lease whose term is over.
 func (t termSteps) withLapsedLease(scenario func(lapsed backend.Lease) string) {
 	t.Helper()
-	t.timed(func(term time.Duration) string {
-		if held, ok := t.lapsed(term); ok {
+	t.runTimed(func(term time.Duration) string {
+		if held, ok := t.acquireAndLapse(term); ok {
 			return scenario(held)
 		}
-		return stalled
+		return machineStalled
 	})
 }
 
@@ -78,7 +78,7 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	t.Helper()
 	until := held.Until()
 	held.Start = time.Now()
-	err := t.persist(func() error { return t.b.Renew(t.ctx, *held) })
+	err := t.retryUnknown(func() error { return t.b.Renew(t.ctx, *held) })
 	left := time.Until(until)
 	if left > 0 && err != nil {
 		t.failureFor(err)("Renew %v before the end of validity: %v, want nil", left, err)
@@ -86,18 +86,18 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	return left > 0
 }
 
-// gone expects ErrLost from a call after the end of the term. A server may end a term late, but not
+// wantExpired expects ErrLost from a call after the end of the term. A server may end a term late, but not
 // every time.
-func (t termSteps) gone(what string, call func() error) string {
+func (t termSteps) wantExpired(what string, call func() error) string {
 	t.Helper()
-	err := t.persist(call)
+	err := t.retryUnknown(call)
 	if err == nil {
 		return what + " after the end of the term: nil, want ErrLost"
 	}
 	if !errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s after the end of the term: %v, want ErrLost", what, err)
 	}
-	return judged
+	return scenarioJudged
 }
 
 // acquireShort takes the key for a term that has to pass. It returns false if so much
@@ -114,57 +114,57 @@ func (t termSteps) acquireShort(b backend.Backend, want backend.Lease) (backend.
 	return got, true
 }
 
-// lapsed takes the key and lets the term pass.
-func (t termSteps) lapsed(term time.Duration) (backend.Lease, bool) {
+// acquireAndLapse takes the key and lets the term pass.
+func (t termSteps) acquireAndLapse(term time.Duration) (backend.Lease, bool) {
 	t.Helper()
-	held, ok := t.acquireShort(t.b, t.lease(term))
-	if ok = ok && t.look(); ok {
-		sleepUntil(surelyOver(time.Now(), term).Add(t.late + t.slack))
+	held, ok := t.acquireShort(t.b, t.newLease(term))
+	if ok = ok && t.observe(); ok {
+		sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate + t.slack))
 	}
 	return held, ok
 }
 
 // letPass sleeps until a term that began before now is over for both clients.
 func (t termSteps) letPass(term time.Duration) {
-	t.look()
-	sleepUntil(surelyOver(time.Now(), term).Add(t.late))
+	t.observe()
+	sleepUntil(latestTermEnd(time.Now(), term).Add(t.allowedLate))
 }
 
-// look lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
+// observe lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
 // count its term. It returns false if that was over already.
-func (t termSteps) look() bool { return t.lookBy(t.peer) && t.lookBy(t.b) }
+func (t termSteps) observe() bool { return t.observeBy(t.peer) && t.observeBy(t.b) }
 
-func (t termSteps) lookBy(b backend.Backend) bool {
+func (t termSteps) observeBy(b backend.Backend) bool {
 	if !t.h.ObservedExpiry {
 		return true
 	}
-	got, err := t.tryAcquire(b, t.lease(long))
+	got, err := t.tryAcquire(b, t.newLease(longTTL))
 	if err == nil {
-		t.release(b, got)
+		t.mustRelease(b, got)
 	}
 	return err != nil
 }
 
-// soonAfterLook is how long a client may take to get a key whose lease is over, from its first try.
-func (t termSteps) soonAfterLook() time.Duration {
+// takeoverLimit is how long a client may take to get a key whose lease is over, from its first try.
+func (t termSteps) takeoverLimit() time.Duration {
 	if !t.h.ObservedExpiry {
-		return soon
+		return promptCallLimit
 	}
-	return soon + max(t.short, 2*t.slack) + t.late
+	return promptCallLimit + max(t.shortTTL, 2*t.slack) + t.allowedLate
 }
 
-// lockedUntil checks that a peer is refused again and again until a time, twenty times in a term.
-func (t termSteps) lockedUntil(end time.Time, term time.Duration) string {
+// wantLockedUntil checks that a peer is refused again and again until a time, twenty times in a term.
+func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
 	t.Helper()
 	refusals := 0
-	for t.refusedUntil(end) == judged {
+	for t.wantRefusedBefore(end) == scenarioJudged {
 		refusals++
 		time.Sleep(term / 20)
 	}
 	if refusals < 3 {
-		return stalled
+		return machineStalled
 	}
-	return judged
+	return scenarioJudged
 }
 
 // lateInSecond is where rounding a time down to whole seconds loses most.
@@ -180,68 +180,68 @@ func (t termSteps) skipAhead(d time.Duration) bool {
 	if t.virtual {
 		t.cancel()
 		time.Sleep(d)
-		t.startBudget()
+		t.startTimeout()
 	}
 	return t.virtual
 }
 
-// next takes a key whose lease has lapsed, where the server has ended it in time.
-func (t termSteps) next(b backend.Backend) (backend.Lease, bool) {
+// acquireLapsed takes a key whose lease has lapsed, where the server has ended it in time.
+func (t termSteps) acquireLapsed(b backend.Backend) (backend.Lease, bool) {
 	t.Helper()
-	got, err := t.tryAcquire(b, t.lease(long))
+	got, err := t.tryAcquire(b, t.newLease(longTTL))
 	if err != nil && !errors.Is(err, backend.ErrHeld) {
 		t.Fatalf("Acquire after the end of the term: %v, want a grant", err)
 	}
 	return got, err == nil
 }
 
-// surelyOver returns when a term that was granted at a time has certainly ended. The server may
+// latestTermEnd returns when a term that was granted at a time has certainly ended. The server may
 // have begun it as late as its answer.
-func surelyOver(answered time.Time, term time.Duration) time.Time {
+func latestTermEnd(answered time.Time, term time.Duration) time.Time {
 	return answered.Add(term + backend.Drift(term) + 10*time.Millisecond)
 }
 
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
-// refusedUntil checks that a peer is refused, where the answer came in time to
+// wantRefusedBefore checks that a peer is refused, where the answer came in time to
 // judge it.
-func (t termSteps) refusedUntil(end time.Time) string {
+func (t termSteps) wantRefusedBefore(end time.Time) string {
 	t.Helper()
-	got, err := t.tryAcquire(t.peer, t.lease(long))
+	got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 	switch {
 	case !time.Now().Before(end):
 		if err == nil {
-			t.release(t.peer, got)
+			t.mustRelease(t.peer, got)
 		}
-		return stalled
+		return machineStalled
 	case err == nil:
-		t.provenf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
+		t.provenFatalf("another was granted the key (token %d) %v before the end of the holder's term", got.Token, time.Until(end))
 	case !errors.Is(err, backend.ErrHeld):
 		t.Fatalf("Acquire of a key that another holds: %v, want ErrHeld", err)
 	}
-	return judged
+	return scenarioJudged
 }
 
-// ends checks that a term which the server began before now, and that nobody
+// wantExpiry checks that a term which the server began before now, and that nobody
 // renews, ends by itself, however often others ask for the key. One that ends too
 // late is awaited, to say how late. It returns the next grant, which it has released.
-func (t termSteps) ends(term time.Duration) (next backend.Lease) {
+func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 	t.Helper()
 	answered := time.Now()
 	for {
 		began := time.Now()
-		got, err := t.tryAcquire(t.peer, t.lease(long))
+		got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 		over := (began.Sub(answered) - term).Round(time.Millisecond)
 		switch {
-		case err == nil && over > soon+t.late:
-			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, sayLate)
+		case err == nil && over > promptCallLimit+t.allowedLate:
+			t.Fatalf("a term of %v ended %v after its end (%s)", term, over, lateAdvice)
 		case err == nil:
-			t.release(t.peer, got)
+			t.mustRelease(t.peer, got)
 			return got
 		case !errors.Is(err, backend.ErrHeld):
 			t.Fatalf("Acquire: %v, want a grant or ErrHeld", err)
-		case over > waitLimit+t.late:
-			t.endless = !t.excused()
+		case over > wakeUpTimeout+t.allowedLate:
+			t.sawEndlessLease = !t.excused()
 			t.Fatalf("a term of %v still goes on %v after its end, though nobody renews it", term, over)
 		}
 		time.Sleep(term / 10)

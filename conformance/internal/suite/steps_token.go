@@ -6,15 +6,15 @@ import "github.com/distmutex/distmutex/backend"
 func (t *trial) wantLaterToken(token, earlier backend.Token) {
 	t.Helper()
 	if !t.unfenced && token <= earlier {
-		t.provenf("token %d, want more than the %d before", token, earlier)
+		t.provenFatalf("token %d, want more than the %d before", token, earlier)
 	}
 }
 
 // wantSameToken repeats the holder's Acquire, and checks that the token stays.
 func (t *trial) wantSameToken(want, held backend.Lease) {
 	t.Helper()
-	if again := t.acquire(t.b, want); !t.unfenced && again.Token < held.Token {
-		t.provenf("the holder's token went back from %d to %d", held.Token, again.Token)
+	if again := t.mustAcquire(t.b, want); !t.unfenced && again.Token < held.Token {
+		t.provenFatalf("the holder's token went back from %d to %d", held.Token, again.Token)
 	} else if again.Token != held.Token {
 		t.Errorf("the holder's Acquire with a floor of %d: token %d, want %d as before", want.Token, again.Token, held.Token)
 	}
@@ -24,28 +24,28 @@ func (t *trial) wantSameToken(want, held backend.Lease) {
 func (t *trial) acquireAtLeast(want backend.Lease, floor backend.Token) backend.Lease {
 	t.Helper()
 	want.Token = floor
-	got := t.acquire(t.b, want)
+	got := t.mustAcquire(t.b, want)
 	if got.Token < floor {
-		t.provenf("token %d for a floor of %d, want at least the floor", got.Token, floor)
+		t.provenFatalf("token %d for a floor of %d, want at least the floor", got.Token, floor)
 	}
 	t.seen.ExceedsFloor = t.seen.ExceedsFloor || got.Token > floor
 	return got
 }
 
-// rising takes the key and releases it, and checks that its token is above last.
-func rising(t *trial, b backend.Backend, want backend.Lease, last backend.Token) backend.Token {
+// wantHigherToken takes the key and releases it, and checks that its token is above last.
+func wantHigherToken(t *trial, b backend.Backend, want backend.Lease, last backend.Token) backend.Token {
 	t.Helper()
-	got := t.acquire(b, want)
+	got := t.mustAcquire(b, want)
 	t.wantLaterToken(got.Token, last)
-	t.release(b, got)
+	t.mustRelease(b, got)
 	return got.Token
 }
 
-// soonRising is rising during and after an outage.
-func soonRising(t *trial, b backend.Backend, last backend.Token) backend.Token {
+// wantHigherTokenWhenFree is rising during and after an outage.
+func wantHigherTokenWhenFree(t *trial, b backend.Backend, last backend.Token) backend.Token {
 	t.Helper()
-	got := t.soonAcquired(b)
+	got := t.mustAcquireWhenFree(b)
 	t.wantLaterToken(got.Token, last)
-	t.release(b, got)
+	t.mustRelease(b, got)
 	return got.Token
 }

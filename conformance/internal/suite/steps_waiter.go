@@ -17,7 +17,7 @@ type waiterSteps struct{ *trial }
 // each refusal, and keeps its place in the queue.
 func (t waiterSteps) lock(ctx context.Context, b backend.Backend, ttl time.Duration, floor backend.Token) (backend.Lease, error) {
 	return t.lockAs(ctx, b, func() backend.Lease {
-		want := t.lease(ttl)
+		want := t.newLease(ttl)
 		want.Token = floor
 		return want
 	})
@@ -37,8 +37,8 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 			granted = err == nil
 		}
 		if granted {
-			t.note(got)
-			t.fits(want, got)
+			t.releaseAtEnd(got)
+			t.wantMatchingGrant(want, got)
 			return got, nil
 		}
 		// A refusal needs no Release, unless the waiter gives up and has a queue entry.
@@ -57,28 +57,28 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 	}
 }
 
-// locked is lock for a caller that must get the key.
-func (t waiterSteps) locked(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
+// mustLock is lock for a caller that must get the key.
+func (t waiterSteps) mustLock(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.ctx, waitLimit)
+	ctx, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
 	defer cancel()
 	got, err := t.lock(ctx, b, ttl, floor)
 	if err != nil {
-		t.Fatalf("a waiter for a key that is free did not get it within %v: %v", waitLimit, err)
+		t.Fatalf("a waiter for a key that is free did not get it within %v: %v", wakeUpTimeout, err)
 	}
 	return got
 }
 
-// queue starts a waiter, and gives it time to join the queue. The waiter sends the lease that it
+// enqueue starts a waiter, and gives it time to join the queue. The waiter sends the lease that it
 // gets, or closes the channel.
-func (t waiterSteps) queue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
+func (t waiterSteps) enqueue(b backend.Backend, ttl time.Duration, floor backend.Token) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
 }
 
-// queueReader is queue for a reader.
-func (t waiterSteps) queueReader(b backend.Backend) <-chan backend.Lease {
+// enqueueReader is queue for a reader.
+func (t waiterSteps) enqueueReader(b backend.Backend) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) {
-		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.attempt(long) })
+		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.newAttempt(longTTL) })
 	})
 }
 
@@ -94,8 +94,8 @@ func (t waiterSteps) inBackground(lock func() (backend.Lease, error)) <-chan bac
 	return got
 }
 
-// served waits until a waiter has the key.
-func (t waiterSteps) served(got <-chan backend.Lease, within time.Duration) backend.Lease {
+// wantServed waits until a waiter has the key.
+func (t waiterSteps) wantServed(got <-chan backend.Lease, within time.Duration) backend.Lease {
 	t.Helper()
 	select {
 	case l, ok := <-got:
@@ -109,12 +109,12 @@ func (t waiterSteps) served(got <-chan backend.Lease, within time.Duration) back
 	return backend.Lease{}
 }
 
-// cancelled waits for the held key in vain. Hints are followed by another Wait.
-func (t waiterSteps) cancelled(b backend.Backend) {
+// waitAndCancel waits for the held key in vain. Hints are followed by another Wait.
+func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	time.AfterFunc(50*time.Millisecond, cancel)
-	if _, err := t.lock(ctx, b, long, 0); !errors.Is(err, context.Canceled) {
+	if _, err := t.lock(ctx, b, longTTL, 0); !errors.Is(err, context.Canceled) {
 		t.Errorf("a cancelled Wait: %v, want context.Canceled", err)
 	}
 }

@@ -34,61 +34,61 @@ type trial struct {
 	parks    parkSteps
 	operator operatorSteps
 
-	unfenced    bool
-	long        time.Duration // the constant, or the backend's largest term if that is less
-	short, late time.Duration
-	slack       time.Duration // added to late in the scenario that runs
+	unfenced              bool
+	longTTL               time.Duration // the constant, or the backend's largest term if that is less
+	shortTTL, allowedLate time.Duration
+	slack                 time.Duration // added to late in the scenario that runs
 
 	loadCalls atomic.Int64 // the calls of a load that have returned; the history has none of them
 
-	instead    sync.Map // maps an owner that met a split vote to the owner that replaced it
-	history    history.History
-	background sync.WaitGroup // the goroutines that still use the trial
-	atEnd      []func()       // ends the faults and clients that a failed case leaves behind
+	replacedOwners sync.Map // maps an owner that met a split vote to the owner that replaced it
+	history        history.History
+	background     sync.WaitGroup // the goroutines that still use the trial
+	atEnd          []func()       // ends the faults and clients that a failed case leaves behind
 
-	seen    report.Observations
-	endless bool // a lease did not end with its term
-	pace    pace // set by paceCheck
+	seen            report.Observations
+	sawEndlessLease bool         // a lease did not end with its term
+	pace            measuredPace // set by paceCheck
 
-	mu     sync.Mutex
-	owners []string        // all that were drawn
-	asked  []backend.Lease // what may have been granted
+	mu        sync.Mutex
+	owners    []string        // all that were drawn
+	toRelease []backend.Lease // what may have been granted
 }
 
-// randomly is the random numbers of one goroutine of a random case.
-func (t *trial) randomly(goroutine int) *rand.Rand {
+// newRand is the random numbers of one goroutine of a random case.
+func (t *trial) newRand(goroutine int) *rand.Rand {
 	id := fnv.New64a()
 	id.Write([]byte(t.id))
 	return rand.New(rand.NewPCG(t.h.Seed, id.Sum64()+uint64(goroutine)))
 }
 
-func (t *trial) note(l backend.Lease) {
+func (t *trial) releaseAtEnd(l backend.Lease) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.asked = append(t.asked, l)
+	t.toRelease = append(t.toRelease, l)
 }
 
-// allReleased spares the clean-up the leases that were noted so far.
-func (t *trial) allReleased() {
+// markAllReleased spares the clean-up the leases that were noted so far.
+func (t *trial) markAllReleased() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.asked = nil
+	t.toRelease = nil
 }
 
 // waiterOf is the Waiter of a client, nil if it has none.
 func waiterOf(b backend.Backend) backend.Waiter {
-	w := backend.Resolve(raw(b)).Waiter()
+	w := backend.Resolve(unrecorded(b)).Waiter()
 	if r, is := b.(*history.Client); is && w != nil {
 		return r.RecordWaits(w)
 	}
 	return w
 }
 
-// raw returns the client as the harness made it.
-func raw(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
+// unrecorded returns the client as the harness made it.
+func unrecorded(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
 
-// lease is a new attempt at the key of the trial, for a term that the backend takes.
-func (t *trial) lease(ttl time.Duration) backend.Lease {
+// newLease is a new attempt at the key of the trial, for a term that the backend takes.
+func (t *trial) newLease(ttl time.Duration) backend.Lease {
 	owner := crand.Text()
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -96,26 +96,26 @@ func (t *trial) lease(ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: t.key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
 }
 
-// bubbleShare divides the real time that a loop may take in virtual time, where users expect a quick run.
-const bubbleShare = 6
+// bubbleTimeDivisor divides the real time that a loop may take in virtual time, where users expect a quick run.
+const bubbleTimeDivisor = 6
 
 // realTimeLimit returns a function that reports whether a loop in a bubble has taken its share of
 // limit. The bubble's clock can't tell: it stands still while a store works, as one on files does.
 func (t *trial) realTimeLimit(limit time.Duration) (passed func() bool) {
-	end := t.h.watchdog.elapsed() + limit/bubbleShare
+	end := t.h.watchdog.elapsed() + limit/bubbleTimeDivisor
 	return func() bool { return t.virtual && t.h.watchdog.elapsed() > end }
 }
 
-// often returns n where waiting costs no time, and fewer in real time.
-func often(t *trial, n int) int {
+// scaledRounds returns n where waiting costs no time, and fewer in real time.
+func scaledRounds(t *trial, n int) int {
 	if t.h.Around == nil {
 		return (n + 2) / 3
 	}
 	return n
 }
 
-func (t *trial) startBudget() {
-	limit := t.h.caseBudget()
+func (t *trial) startTimeout() {
+	limit := t.h.trialTimeout()
 	if !t.virtual && !t.h.deadline.IsZero() {
 		limit = min(limit, time.Until(t.h.deadline))
 	}

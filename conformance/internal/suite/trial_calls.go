@@ -8,16 +8,16 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// unknown reports whether err leaves the outcome open, so that the call has to be repeated.
-func (t *trial) unknown(err error) bool {
+// isOutcomeUnknown reports whether err leaves the outcome open, so that the call has to be repeated.
+func (t *trial) isOutcomeUnknown(err error) bool {
 	return err != nil && t.ctx.Err() == nil && !backend.IsDefinite(err)
 }
 
-// persist repeats a call whose outcome is unknown: on a busy machine a server
+// retryUnknown repeats a call whose outcome is unknown: on a busy machine a server
 // may miss a time-out, which breaks no rule.
-func (t *trial) persist(call func() error) error {
+func (t *trial) retryUnknown(call func() error) error {
 	err := call()
-	for n := 0; t.unknown(err) && n < 3+t.faults.lossesArmed(); n++ {
+	for n := 0; t.isOutcomeUnknown(err) && n < 3+t.faults.lossesArmed(); n++ {
 		t.Logf("repeated after %v", err)
 		time.Sleep(10 * time.Millisecond)
 		err = call()
@@ -26,29 +26,29 @@ func (t *trial) persist(call func() error) error {
 }
 
 func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (got backend.Lease, err error) {
-	err = t.persist(func() error {
+	err = t.retryUnknown(func() error {
 		got, err = b.Acquire(t.ctx, want)
 		return err
 	})
 	if !errors.Is(err, backend.ErrHeld) {
-		t.note(want)
+		t.releaseAtEnd(want)
 	}
 	return got, err
 }
 
-// acquire takes a key that is free or already the owner's. After ErrSplit the owner is spent, so it
+// mustAcquire takes a key that is free or already the owner's. After ErrSplit the owner is spent, so it
 // asks again with a new one, which later calls for the first owner use too.
-func (t *trial) acquire(b backend.Backend, want backend.Lease) backend.Lease {
+func (t *trial) mustAcquire(b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	first := want.Owner
-	if next, ok := t.instead.Load(first); ok {
+	if next, ok := t.replacedOwners.Load(first); ok {
 		want.Owner = next.(string)
 	}
 	got, err := t.tryAcquire(b, want)
 	for pause := 5 * time.Millisecond; errors.Is(err, backend.ErrSplit) && pause < 200*time.Millisecond; pause *= 2 {
 		time.Sleep(pause)
-		want.Owner = t.lease(long).Owner
-		t.instead.Store(first, want.Owner)
+		want.Owner = t.newLease(longTTL).Owner
+		t.replacedOwners.Store(first, want.Owner)
 		got, err = t.tryAcquire(b, want)
 	}
 	if err != nil {
@@ -57,10 +57,10 @@ func (t *trial) acquire(b backend.Backend, want backend.Lease) backend.Lease {
 	return got
 }
 
-// refused asks for a key that another holds.
-func (t *trial) refused(b backend.Backend) {
+// wantErrHeld asks for a key that another holds.
+func (t *trial) wantErrHeld(b backend.Backend) {
 	t.Helper()
-	switch got, err := t.tryAcquire(b, t.lease(long)); {
+	switch got, err := t.tryAcquire(b, t.newLease(longTTL)); {
 	case err == nil:
 		t.Fatalf("Acquire of a key that another holds: granted with token %d, want ErrHeld", got.Token)
 	case !errors.Is(err, backend.ErrHeld):
@@ -68,10 +68,10 @@ func (t *trial) refused(b backend.Backend) {
 	}
 }
 
-func (t *trial) renew(b backend.Backend, held backend.Lease) {
+func (t *trial) mustRenew(b backend.Backend, held backend.Lease) {
 	t.Helper()
 	held.Start = time.Now()
-	if err := t.persist(func() error { return b.Renew(t.ctx, held) }); err != nil {
+	if err := t.retryUnknown(func() error { return b.Renew(t.ctx, held) }); err != nil {
 		t.Fatalf("Renew by the holder: %v, want nil", err)
 	}
 }
@@ -93,38 +93,38 @@ func mayHaveFreed(err error) bool {
 
 // settleRelease returns err, the error of a Release, or repeats the call if its outcome is unknown.
 func (t *trial) settleRelease(b backend.Backend, held backend.Lease, err error) error {
-	if !t.unknown(err) {
+	if !t.isOutcomeUnknown(err) {
 		return err
 	}
 	t.Logf("repeated after %v", err)
-	err = t.persist(func() error { return b.Release(t.ctx, held) })
+	err = t.retryUnknown(func() error { return b.Release(t.ctx, held) })
 	if errors.Is(err, backend.ErrLost) {
 		return nil
 	}
 	return err
 }
 
-func (t *trial) release(b backend.Backend, held backend.Lease) {
+func (t *trial) mustRelease(b backend.Backend, held backend.Lease) {
 	t.Helper()
 	if err := t.tryRelease(b, held); err != nil {
 		t.Fatalf("Release by the holder: %v, want nil", err)
 	}
 }
 
-// lost expects ErrLost of a call whose owner has no lease. No stall can give it one.
-func (t *trial) lost(what string, call func() error) {
+// wantErrLost expects ErrLost of a call whose owner has no lease. No stall can give it one.
+func (t *trial) wantErrLost(what string, call func() error) {
 	t.Helper()
-	if err := t.persist(call); err == nil {
-		t.provenf("%s: %v, want ErrLost", what, err)
+	if err := t.retryUnknown(call); err == nil {
+		t.provenFatalf("%s: %v, want ErrLost", what, err)
 	} else if !errors.Is(err, backend.ErrLost) {
 		t.Errorf("%s: %v, want ErrLost", what, err)
 	}
 }
 
-// lostRelease expects ErrLost of a Release. Without a token, nil will do.
-func (t *trial) lostRelease(when string, b backend.Backend, held backend.Lease) {
+// wantReleaseLost expects ErrLost of a Release. Without a token, nil will do.
+func (t *trial) wantReleaseLost(when string, b backend.Backend, held backend.Lease) {
 	t.Helper()
-	err := t.persist(func() error { return b.Release(t.ctx, held) })
+	err := t.retryUnknown(func() error { return b.Release(t.ctx, held) })
 	if !errors.Is(err, backend.ErrLost) && !(err == nil && held.Token == 0) {
 		t.Errorf("Release %s: %v, want ErrLost", when, err)
 	}
@@ -133,9 +133,9 @@ func (t *trial) lostRelease(when string, b backend.Backend, held backend.Lease) 
 // undo releases an attempt whose outcome the caller does not know.
 func (t *trial) undo(b backend.Backend, want backend.Lease) {
 	t.Helper()
-	t.note(want)
+	t.releaseAtEnd(want)
 	want.Token = 0
-	err := t.persist(func() error { return b.Release(t.ctx, want) })
+	err := t.retryUnknown(func() error { return b.Release(t.ctx, want) })
 	if t.ctx.Err() != nil {
 		return // the case is over: cleanUp does it
 	}
@@ -144,36 +144,36 @@ func (t *trial) undo(b backend.Backend, want backend.Lease) {
 	}
 }
 
-// holds checks that held is still the holder's, seen from both sides.
-func (t *trial) holds(held backend.Lease) {
+// wantStillHeld checks that held is still the holder's, seen from both sides.
+func (t *trial) wantStillHeld(held backend.Lease) {
 	t.Helper()
-	t.refused(t.peer)
-	t.renew(t.b, held)
+	t.wantErrHeld(t.peer)
+	t.mustRenew(t.b, held)
 }
 
-// free checks that another owner can get the key. Clean-up in the background may take a moment, so
+// wantKeyFree checks that another owner can get the key. Clean-up in the background may take a moment, so
 // only a lasting refusal fails.
-func (t *trial) free() {
+func (t *trial) wantKeyFree() {
 	t.Helper()
-	if _, err := t.soonFree(); err != nil {
-		t.Fatalf("the key should be free, but for %v: %v", soon, err)
+	if _, err := t.cycleWhenFree(); err != nil {
+		t.Fatalf("the key should be free, but for %v: %v", promptCallLimit, err)
 	}
 }
 
 func (t *trial) wantReleaseFrees(b backend.Backend, held backend.Lease) {
 	t.Helper()
-	t.release(b, held)
-	t.free()
+	t.mustRelease(b, held)
+	t.wantKeyFree()
 }
 
-// soonFree takes the key as soon as it can be had, and releases it.
-func (t *trial) soonFree() (backend.Token, error) {
+// cycleWhenFree takes the key as soon as it can be had, and releases it.
+func (t *trial) cycleWhenFree() (backend.Token, error) {
 	t.Helper()
-	for deadline := time.Now().Add(t.terms.soonAfterLook()); ; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(t.terms.takeoverLimit()); ; time.Sleep(10 * time.Millisecond) {
 		began := time.Now()
-		got, err := t.tryAcquire(t.peer, t.lease(long))
+		got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 		if err == nil {
-			t.release(t.peer, got)
+			t.mustRelease(t.peer, got)
 			return got.Token, nil
 		}
 		if !errors.Is(err, backend.ErrHeld) || began.After(deadline) {
@@ -182,21 +182,21 @@ func (t *trial) soonFree() (backend.Token, error) {
 	}
 }
 
-// soonAcquired takes a key that was just released.
-func (t *trial) soonAcquired(b backend.Backend) backend.Lease {
+// mustAcquireWhenFree takes a key that was just released.
+func (t *trial) mustAcquireWhenFree(b backend.Backend) backend.Lease {
 	t.Helper()
-	got, err := t.trySoon(b, t.key)
+	got, err := t.acquireWhenFree(b, t.key)
 	if err != nil {
 		t.Fatalf("Acquire of a key that nobody else holds: %v, want a grant", err)
 	}
 	return got
 }
 
-// trySoon asks for a key that was just released until the answer is no refusal. If only a bare majority
+// acquireWhenFree asks for a key that was just released until the answer is no refusal. If only a bare majority
 // is healthy, a refused attempt or an unfinished release may block the key for a moment.
-func (t *trial) trySoon(b backend.Backend, key string) (backend.Lease, error) {
-	for deadline := time.Now().Add(soon); ; time.Sleep(5 * time.Millisecond) {
-		want := t.lease(long)
+func (t *trial) acquireWhenFree(b backend.Backend, key string) (backend.Lease, error) {
+	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(5 * time.Millisecond) {
+		want := t.newLease(longTTL)
 		want.Key = key
 		got, err := t.tryAcquire(b, want)
 		if !errors.Is(err, backend.ErrHeld) || time.Now().After(deadline) {
@@ -205,38 +205,38 @@ func (t *trial) trySoon(b backend.Backend, key string) (backend.Lease, error) {
 	}
 }
 
-// promptly checks that a call does not wait. A machine may stall once, hardly
+// wantPromptReturn checks that a call does not wait. A machine may stall once, hardly
 // three times.
-func (t *trial) promptly(what string, call func()) {
+func (t *trial) wantPromptReturn(what string, call func()) {
 	t.Helper()
 	for range 3 {
 		began := time.Now()
 		call()
-		if time.Since(began) < soon {
+		if time.Since(began) < promptCallLimit {
 			return
 		}
 	}
-	t.Errorf("%s took more than %v three times", what, soon)
+	t.Errorf("%s took more than %v three times", what, promptCallLimit)
 }
 
-// fits checks a grant against what was asked.
-func (t *trial) fits(want, got backend.Lease) {
+// wantMatchingGrant checks a grant against what was asked.
+func (t *trial) wantMatchingGrant(want, got backend.Lease) {
 	t.Helper()
 	now := time.Now()
 	switch {
 	case got.Key != want.Key || got.Owner != want.Owner:
-		t.provenf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
+		t.provenFatalf("granted key %q and owner: want %q and the owner that asked", got.Key, want.Key)
 	case got.TTL > want.TTL:
-		t.provenf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
+		t.provenFatalf("granted a term of %v, want at most the %v asked for", got.TTL, want.TTL)
 	case got.Start.Before(want.Start) || got.Start.After(now):
 		t.Errorf("granted from %v, want from between %v and %v", got.Start, want.Start, now)
 	case !t.unfenced && got.Token < max(want.Token, 1):
-		t.provenf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
+		t.provenFatalf("granted token %d, want at least %d", got.Token, max(want.Token, 1))
 	}
 }
 
-// deadContexts returns contexts that have ended, with their errors.
-func deadContexts(t *trial) map[error]context.Context {
+// endedContexts returns contexts that have ended, with their errors.
+func endedContexts(t *trial) map[error]context.Context {
 	cancelled, cancel := context.WithCancel(t.ctx)
 	cancel()
 	late, cancel := context.WithDeadline(t.ctx, time.Unix(0, 0))
@@ -257,12 +257,12 @@ func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) 
 	return all
 }
 
-// transfer has the peer, as another process, make the owner of a new lease the holder.
-func transfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
-	t.note(to)
+// tryTransfer has the peer, as another process, make the owner of a new lease the holder.
+func tryTransfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
+	t.releaseAtEnd(to)
 	t.history.EndHolds("a Transfer is asked for by", from.Key, from.Owner)
-	err = t.persist(func() (err error) {
-		got, err = backend.Resolve(raw(t.peer)).Transfer(t.ctx, from, to)
+	err = t.retryUnknown(func() (err error) {
+		got, err = backend.Resolve(unrecorded(t.peer)).Transfer(t.ctx, from, to)
 		return err
 	})
 	return got, err
@@ -270,7 +270,7 @@ func transfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
 
 // tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the check.
 func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
-	want := t.lease(ttl)
+	want := t.newLease(ttl)
 	want.Key += suffix
 	got, err := t.tryAcquire(b, want)
 	if err != nil && !errors.Is(err, backend.ErrHeld) {
@@ -281,7 +281,7 @@ func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got 
 
 // peerGets reports whether the peer gets the trial's key with a suffix, and releases it if so.
 func peerGets(t *trial, suffix string) bool {
-	got, granted := tryKey(t, t.peer, suffix, long)
+	got, granted := tryKey(t, t.peer, suffix, longTTL)
 	if granted {
 		_ = t.tryRelease(t.peer, got) // the cases of Release judge that
 	}

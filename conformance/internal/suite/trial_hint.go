@@ -21,16 +21,16 @@ const (
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
 )
 
-// returnWant mends an Acquire that builds its result from nothing.
-const returnWant = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
+// returnWantHint mends an Acquire that builds its result from nothing.
+const returnWantHint = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
-// readersTogether mends a queue that lets one reader in at a time.
-const readersTogether = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
+// readersTogetherHint mends a queue that lets one reader in at a time.
+const readersTogetherHint = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
 
-// hints say how a case's rule is usually mended.
-var hints = map[string]string{
-	"acquire/grant": returnWant,
-	"acquire/start": returnWant + ". The holder counts its term from Start: " +
+// hintByCase say how a case's rule is usually mended.
+var hintByCase = map[string]string{
+	"acquire/grant": returnWantHint,
+	"acquire/start": returnWantHint + ". The holder counts its term from Start: " +
 		"without a Start the lease is over at once, and with a later Start the holder relies on it for too long",
 	"acquire/repeat": "a caller whose reply was lost sends its Acquire again. " +
 		"If want.Owner holds the key already, grant the key again, with the token that it has",
@@ -54,8 +54,8 @@ var hints = map[string]string{
 	"expiry/retaken":       "whatever removes expired leases has to check the expiry again, in the step in which it removes one",
 	"churn/cancels":        "a call that is cancelled has to give its connection back to the pool, or close it and make room for another",
 
-	"share/after-writer":  readersTogether,
-	"share/writer-leaves": "if share/after-writer fails too, the writer is not to blame: " + readersTogether,
+	"share/after-writer":  readersTogetherHint,
+	"share/writer-leaves": "if share/after-writer fails too, the writer is not to blame: " + readersTogetherHint,
 
 	"cancel/abandoned": "write a lease and its expiry in one request",
 	"cancel/race":      "an Acquire that is still on its way must not lock the key after its owner's Release",
@@ -77,12 +77,12 @@ var hints = map[string]string{
 // hintFor returns advice on a failure, or "". args are those of the failure's message.
 func hintFor(id string, args []any) string {
 	for _, arg := range args {
-		if err, ok := arg.(error); ok && flattened(err) != "" {
+		if err, ok := arg.(error); ok && flattenedSentinel(err) != "" {
 			return fmt.Sprintf("the error has the text of %s, but errors.Is does not find that error in it. "+
-				"Wrap errors with %%w instead of %%v, or with backend.WrapError", flattened(err))
+				"Wrap errors with %%w instead of %%v, or with backend.WrapError", flattenedSentinel(err))
 		}
 	}
-	return hints[id]
+	return hintByCase[id]
 }
 
 // sentinel is an error that callers look for with errors.Is.
@@ -100,9 +100,9 @@ var sentinels = []sentinel{
 	{"context.DeadlineExceeded", context.DeadlineExceeded},
 }
 
-// flattened returns the name of a sentinel of which err has only the text, or "". An error that wraps
+// flattenedSentinel returns the name of a sentinel of which err has only the text, or "". An error that wraps
 // one sentinel may hide another on purpose, as backend.WrapError does with a client library's time-out.
-func flattened(err error) string {
+func flattenedSentinel(err error) string {
 	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
 		return ""
 	}

@@ -10,8 +10,8 @@ import (
 func judgeHistory(t *trial) {
 	t.Helper()
 	if v := t.history.Of(t.key).Scan(t.unfenced); v != nil {
-		t.found = v
-		t.provenf("%s", v.Text)
+		t.violation = v
+		t.provenFatalf("%s", v.Text)
 	}
 }
 
@@ -23,12 +23,12 @@ func showHistory(t *trial) {
 	if h.Empty() {
 		return
 	}
-	t.Logf("%s", h.Timeline(t.found))
+	t.Logf("%s", h.Timeline(t.violation))
 	if t.h.Dir == "" {
 		return
 	}
 	heading := fmt.Sprintf("%s: %s", t.id, t.rule)
-	path, err := report.Save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.found, t.h.Seed)))
+	path, err := report.Save(t.h.Dir, t.Name()+".svg", []byte(h.Picture(heading, t.violation, t.h.Seed)))
 	if err != nil {
 		t.Logf("the picture could not be written: %v", err)
 		return

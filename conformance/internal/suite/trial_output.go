@@ -8,22 +8,24 @@ import (
 
 // A broken backend can fail in each round of a loop, and put anything into its errors.
 const (
-	maxAlike   = 5       // messages of one format in a trial
-	maxMessage = 8 << 10 // bytes
+	maxMessagesPerFormat = 5       // messages of one format in a trial
+	maxMessageBytes      = 8 << 10 // bytes
 )
 
-// output prints the messages of a trial, one goroutine at a time.
-type output struct {
+// trialOutput prints the messages of a trial, one goroutine at a time.
+type trialOutput struct {
 	tb testing.TB
 
-	mu     sync.Mutex
-	counts map[string]int // of the messages of each format
-	headed bool           // the heading has been printed
+	mu             sync.Mutex
+	countByFormat  map[string]int // of the messages of each format
+	headingPrinted bool           // the heading has been printed
 }
 
-func newOutput(tb testing.TB) *output { return &output{tb: tb, counts: make(map[string]int)} }
+func newOutput(tb testing.TB) *trialOutput {
+	return &trialOutput{tb: tb, countByFormat: make(map[string]int)}
+}
 
-func (o *output) log(format string, args ...any) {
+func (o *trialOutput) log(format string, args ...any) {
 	o.tb.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -34,13 +36,13 @@ func (o *output) log(format string, args ...any) {
 
 // fail fails the test. The first failure prints its heading, which no other failure can overtake,
 // and its hint unless that is empty.
-func (o *output) fail(heading, hint, format string, args ...any) {
+func (o *trialOutput) fail(heading, hint, format string, args ...any) {
 	o.tb.Helper()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	first := !o.headed
+	first := !o.headingPrinted
 	if first {
-		o.headed = true
+		o.headingPrinted = true
 		o.tb.Errorf("%s", heading)
 	}
 	if text, ok := o.admit(format, args...); ok {
@@ -51,24 +53,24 @@ func (o *output) fail(heading, hint, format string, args ...any) {
 	}
 }
 
-func (o *output) failed() bool {
+func (o *trialOutput) failed() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	return o.headed
+	return o.headingPrinted
 }
 
 // admit returns the text of a message, or false if there were enough like it. o.mu is held.
-func (o *output) admit(format string, args ...any) (string, bool) {
-	o.counts[format]++
-	n := o.counts[format]
-	if n > maxAlike {
+func (o *trialOutput) admit(format string, args ...any) (string, bool) {
+	o.countByFormat[format]++
+	n := o.countByFormat[format]
+	if n > maxMessagesPerFormat {
 		return "", false
 	}
 	text := fmt.Sprintf(format, args...)
-	if len(text) > maxMessage {
-		text = fmt.Sprintf("%s\n[%d bytes left out]\n%s", text[:maxMessage/2], len(text)-maxMessage, text[len(text)-maxMessage/2:])
+	if len(text) > maxMessageBytes {
+		text = fmt.Sprintf("%s\n[%d bytes left out]\n%s", text[:maxMessageBytes/2], len(text)-maxMessageBytes, text[len(text)-maxMessageBytes/2:])
 	}
-	if n == maxAlike {
+	if n == maxMessagesPerFormat {
 		text += "\n[further messages like this are left out]"
 	}
 	return text, true

@@ -50,7 +50,7 @@ func (r *textRecorder) Errorf(format string, args ...any) { fmt.Fprintf(r, forma
 
 func TestOutputOfACaseIsBounded(t *testing.T) {
 	printed := &textRecorder{TB: t}
-	r := &referee{TB: printed, check: checks()[0], h: Harness{}.withDefaults(), out: newOutput(printed)}
+	r := &referee{TB: printed, check: backendChecks()[0], h: Harness{}.withDefaults(), out: newOutput(printed)}
 	r.stall = func() time.Duration { return 0 }
 	text := strings.Repeat("x", 20_000)
 	for range 1000 {

@@ -21,10 +21,10 @@ type referee struct {
 	testing.TB
 	check
 	h       Harness
-	out     *output
+	out     *trialOutput
 	virtual bool // waiting costs no time
 
-	number       int                  // counts the trials of the case, from 1
+	trialNumber  int                  // counts the trials of the case, from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
 	earlierStall time.Duration        // the longest stall in the trials before
 	decide       sync.Once
@@ -33,8 +33,8 @@ type referee struct {
 	leaseEnd atomic.Pointer[time.Time] // of the lease on which the case relies, if any
 	tooSlow  string                    // the reason why the first failure came too late to prove anything
 
-	found    *history.Violation // what the history shows to be wrong
-	unjudged report.Finding     // the reason why the case could not be judged
+	violation *history.Violation // what the history shows to be wrong
+	unjudged  report.Finding     // the reason why the case could not be judged
 }
 
 func (r *referee) Logf(format string, args ...any) {
@@ -46,7 +46,7 @@ func (r *referee) Logf(format string, args ...any) {
 
 func (r *referee) Errorf(format string, args ...any) {
 	r.Helper()
-	if !r.forgives(format, args...) {
+	if !r.logIfExcused(format, args...) {
 		r.countFailure(format, args...)
 	}
 }
@@ -57,9 +57,9 @@ func (r *referee) Fatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// provenf is Fatalf for a failure that no stall can cause, such as two holders within their
+// provenFatalf is Fatalf for a failure that no stall can cause, such as two holders within their
 // validity. It counts even if an earlier failure of the trial was excused.
-func (r *referee) provenf(format string, args ...any) {
+func (r *referee) provenFatalf(format string, args ...any) {
 	r.Helper()
 	r.countFailure(format, args...)
 	runtime.Goexit()
@@ -68,7 +68,7 @@ func (r *referee) provenf(format string, args ...any) {
 // failureFor returns provenf for a wrong answer, and Fatalf for an error that is no answer.
 func (r *referee) failureFor(err error) func(format string, args ...any) {
 	if err == nil || backend.IsDefinite(err) {
-		return r.provenf
+		return r.provenFatalf
 	}
 	return r.Fatalf
 }
@@ -76,7 +76,7 @@ func (r *referee) failureFor(err error) func(format string, args ...any) {
 func (r *referee) countFailure(format string, args ...any) {
 	r.Helper()
 	if !r.h.watchdog.abandoned.Load() {
-		r.out.fail(r.heading(r.breaks(), r.h.Seed), hintFor(r.id, args), format, args...)
+		r.out.fail(r.heading(r.brokenLaw(), r.h.Seed), hintFor(r.id, args), format, args...)
 	}
 }
 
@@ -84,13 +84,13 @@ func (r *referee) countFailure(format string, args ...any) {
 // proves nothing, and leaves the case unchecked. Each call replaces the one before.
 func (r *referee) relyOn(held backend.Lease) { r.leaseEnd.Store(new(held.Until())) }
 
-// overtime returns the reason why it is too late to judge a failure, or "".
-func (r *referee) overtime() string {
+// tooLateReason returns the reason why it is too late to judge a failure, or "".
+func (r *referee) tooLateReason() string {
 	if end := r.leaseEnd.Load(); end != nil && !time.Now().Before(*end) {
 		return "the calls were so slow that a term ended"
 	}
-	if r.h.pastDue() {
-		return noAllowance
+	if r.h.allowanceUsedUp() {
+		return noAllowanceReason
 	}
 	return ""
 }
@@ -101,8 +101,8 @@ func (r *referee) harnessFailed(format string, args ...any) {
 	r.abort("wrong harness: " + fmt.Sprintf(format, args...))
 }
 
-// eitherFailed ends a case that can't tell a mistake of the harness from one of the backend.
-func (r *referee) eitherFailed(format string, args ...any) {
+// harnessOrBackendFailed ends a case that can't tell a mistake of the harness from one of the backend.
+func (r *referee) harnessOrBackendFailed(format string, args ...any) {
 	r.Helper()
 	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
 }
@@ -110,7 +110,7 @@ func (r *referee) eitherFailed(format string, args ...any) {
 // abort fails the test without a broken rule.
 func (r *referee) abort(why string) {
 	r.Helper()
-	if !r.forgives("%s", why) {
+	if !r.logIfExcused("%s", why) {
 		r.TB.Errorf("%s", why)
 	}
 	r.end(report.Aborted(why))
@@ -125,8 +125,8 @@ func (r *referee) end(f report.Finding) {
 	runtime.Goexit()
 }
 
-// ruling returns the finding of a trial that is over.
-func (r *referee) ruling() report.Finding {
+// finalFinding returns the finding of a trial that is over.
+func (r *referee) finalFinding() report.Finding {
 	switch {
 	case r.out.failed():
 		return report.Finding{Result: report.Broken}
@@ -134,16 +134,16 @@ func (r *referee) ruling() report.Finding {
 		return report.Aborted(report.SkippedByHarness)
 	case r.tooSlow != "":
 		return report.Unchecked(r.tooSlow)
-	case r.excuse == stall.TooOften:
-		return report.Unchecked(stalled)
+	case r.excuse == stall.StalledTooOften:
+		return report.Unchecked(machineStalled)
 	case r.excuse == stall.TimeIsUp:
 		return report.Aborted(report.OutOfTime)
 	}
 	return cmp.Or(r.unjudged, report.Finding{Result: report.Held})
 }
 
-// forgives reports whether a failure is excused, and logs it if so.
-func (r *referee) forgives(format string, args ...any) bool {
+// logIfExcused reports whether a failure is excused, and logs it if so.
+func (r *referee) logIfExcused(format string, args ...any) bool {
 	r.Helper()
 	if r.h.watchdog.abandoned.Load() {
 		return true // the case has its verdict
@@ -159,11 +159,11 @@ func (r *referee) forgives(format string, args ...any) bool {
 // decides, since the others may follow from it.
 func (r *referee) excused() bool {
 	r.decide.Do(func() {
-		r.excuse = stall.ExcuseFor(r.number, r.stall(), r.earlierStall)
+		r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)
 		if r.h.pastDeadline() && !r.virtual {
 			r.excuse = stall.TimeIsUp
 		} else if r.excuse == stall.NoExcuse {
-			r.tooSlow = r.overtime()
+			r.tooSlow = r.tooLateReason()
 		}
 	})
 	return r.hasExcuse()
@@ -171,16 +171,16 @@ func (r *referee) excused() bool {
 
 func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlow != "" }
 
-// breaks is the law that the case has seen broken, if any.
-func (r *referee) breaks() int {
-	if r.found != nil && r.found.Law > 0 {
-		return r.found.Law
+// brokenLaw is the law that the case has seen broken, if any.
+func (r *referee) brokenLaw() int {
+	if r.violation != nil && r.violation.Law > 0 {
+		return r.violation.Law
 	}
 	return r.law
 }
 
 // What to check if nothing works, or the two clients do not see each other.
 const (
-	checkServer = "check that the server runs, and that Harness.New connects to it"
-	checkPeer   = "check that Harness.Peer returns a client of the same store"
+	checkServerAdvice = "check that the server runs, and that Harness.New connects to it"
+	checkPeerAdvice   = "check that Harness.Peer returns a client of the same store"
 )

@@ -46,7 +46,7 @@ func Main(job Job, o *mutex.Options) {
 	run := Play
 	if *servers != "" {
 		run = func(ctx context.Context, out io.Writer, job Job, o *mutex.Options) error {
-			return join(ctx, out, *servers, job, o)
+			return runOnServers(ctx, out, *servers, job, o)
 		}
 	}
 	if err := run(ctx, os.Stdout, job, o); err != nil {
@@ -63,23 +63,23 @@ func Play(ctx context.Context, out io.Writer, job Job, o *mutex.Options) error {
 			time.Sleep(time.Duration(i) * time.Millisecond) // the first one comes first
 			ctx, cancel := context.WithTimeout(ctx, time.Duration(i+1)*3*time.Second-250*time.Millisecond)
 			defer cancel()
-			return work(ctx, l, fmt.Sprint("host ", i+1), b, job, o)
+			return runHost(ctx, l, fmt.Sprint("host ", i+1), b, job, o)
 		})
 	}
 	return g.Wait()
 }
 
-// join has this process do the job as one of the hosts.
-func join(ctx context.Context, out io.Writer, servers string, job Job, o *mutex.Options) (err error) {
+// runOnServers has this process do the job as one of the hosts.
+func runOnServers(ctx context.Context, out io.Writer, servers string, job Job, o *mutex.Options) (err error) {
 	b, closeAll, err := Open(ctx, servers, false)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, shutDown(ctx, closeAll)) }()
-	return work(ctx, log.New(out, "", log.Ltime), fmt.Sprint("host ", os.Getpid()), b, job, o)
+	return runHost(ctx, log.New(out, "", log.Ltime), fmt.Sprint("host ", os.Getpid()), b, job, o)
 }
 
-func work(ctx context.Context, l *log.Logger, name string, b backend.Backend, job Job, o *mutex.Options) error {
+func runHost(ctx context.Context, l *log.Logger, name string, b backend.Backend, job Job, o *mutex.Options) error {
 	s, err := mutex.NewSession(b, o)
 	if err != nil {
 		return err

@@ -53,12 +53,12 @@ type (
 	Answer func(ctx context.Context, held backend.Lease) error
 )
 
-// Link acts on a call on its way. Its error is the caller's answer.
-type Link func(ctx context.Context, c Call) error
+// CallHook acts on a call on its way. Its error is the caller's answer.
+type CallHook func(ctx context.Context, c Call) error
 
-// Way takes a call of any verb to next, which answers it, and brings the answer back. It
+// Interceptor takes a call of any verb to next, which answers it, and brings the answer back. It
 // may change either, and call next late or never. Of Renew and Release only the error counts.
-type Way func(ctx context.Context, c Call, next Grant) (backend.Lease, error)
+type Interceptor func(ctx context.Context, c Call, next Grant) (backend.Lease, error)
 
 // Double passes each call on to Inner, unless a test has said otherwise, and keeps a log
 // of them. The hooks can be changed while calls are made; nil takes one away.
@@ -66,13 +66,13 @@ type Way func(ctx context.Context, c Call, next Grant) (backend.Lease, error)
 // It hides what else Inner offers. Use Waiting for one that has Wait, Parking for one that has
 // Park, Layer for one that has Unwrap, and Full for one that has everything.
 type Double struct {
-	Inner backend.Backend
-	way   Way
+	Inner     backend.Backend
+	intercept Interceptor
 
-	mu             sync.Mutex
-	calls          []Call
-	request, reply Link
-	answers        map[string]Grant // by verb, in place of Inner's
+	mu                 sync.Mutex
+	calls              []Call
+	onRequest, onReply CallHook
+	answers            map[string]Grant // by verb, in place of Inner's
 }
 
 // New returns a Double of b.
@@ -81,8 +81,8 @@ func New(b backend.Backend) *Double {
 }
 
 // Through returns a Double of b whose calls go by way, between OnRequest and OnReply.
-func Through(b backend.Backend, way Way) *Double {
-	return &Double{Inner: b, way: way, answers: make(map[string]Grant)}
+func Through(b backend.Backend, intercept Interceptor) *Double {
+	return &Double{Inner: b, intercept: intercept, answers: make(map[string]Grant)}
 }
 
 // Tokenless returns a Double of b whose answers have no Token.
@@ -95,42 +95,42 @@ func Tokenless(b backend.Backend) *Double {
 }
 
 // OnRequest has f called before each call is answered. If f fails, the call never arrives.
-func (d *Double) OnRequest(f Link) {
+func (d *Double) OnRequest(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.request = f
+	d.onRequest = f
 }
 
 // OnReply has f called after each call was answered. If f fails, the answer is lost.
-func (d *Double) OnReply(f Link) {
+func (d *Double) OnReply(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.reply = f
+	d.onReply = f
 }
 
 // OnAcquire has f answer calls of Acquire in place of Inner.
-func (d *Double) OnAcquire(f Grant) { d.on(Acquire, f) }
+func (d *Double) OnAcquire(f Grant) { d.setAnswer(Acquire, f) }
 
 // OnWait has f answer calls of Wait in place of Inner.
-func (d *Double) OnWait(f Grant) { d.on(Wait, f) }
+func (d *Double) OnWait(f Grant) { d.setAnswer(Wait, f) }
 
 // OnRenew has f answer calls of Renew in place of Inner.
-func (d *Double) OnRenew(f Answer) { d.on(Renew, f.grant()) }
+func (d *Double) OnRenew(f Answer) { d.setAnswer(Renew, f.asGrant()) }
 
 // OnRelease has f answer calls of Release in place of Inner.
-func (d *Double) OnRelease(f Answer) { d.on(Release, f.grant()) }
+func (d *Double) OnRelease(f Answer) { d.setAnswer(Release, f.asGrant()) }
 
 // OnPark has f answer calls of Park in place of Inner.
-func (d *Double) OnPark(f Answer) { d.on(Park, f.grant()) }
+func (d *Double) OnPark(f Answer) { d.setAnswer(Park, f.asGrant()) }
 
-func (d *Double) on(verb string, f Grant) {
+func (d *Double) setAnswer(verb string, f Grant) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.answers[verb] = f
 }
 
-// grant is f as a Grant of nothing.
-func (f Answer) grant() Grant {
+// asGrant is f as a Grant of nothing.
+func (f Answer) asGrant() Grant {
 	if f == nil {
 		return nil
 	}
@@ -213,18 +213,18 @@ type Full struct {
 	*Double
 	Waiting
 	Parking
-	rest
+	stackMethods
 }
 
-// rest keeps the methods of a Stack one level below those that Full takes from the Double.
-type rest struct{ *backend.Stack }
+// stackMethods keeps the methods of a Stack one level below those that Full takes from the Double.
+type stackMethods struct{ *backend.Stack }
 
 // Batches is false, since a batch would miss the hooks.
 func (Full) Batches(backend.Backend) bool { return false }
 
 // WithAll returns d with every optional interface.
 func WithAll(d *Double) Full {
-	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, rest: rest{backend.Resolve(d.Inner)}}
+	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, stackMethods: stackMethods{backend.Resolve(d.Inner)}}
 }
 
 // Layer is a Double below which backend.As finds what else Inner offers. Calls of what it
@@ -239,7 +239,7 @@ func (d *Double) call(ctx context.Context, c Call) (backend.Lease, error) {
 	c.At = time.Now()
 	d.mu.Lock()
 	d.calls = append(d.calls, c)
-	request, reply, answer := d.request, d.reply, d.answers[c.Verb]
+	request, reply, answer := d.onRequest, d.onReply, d.answers[c.Verb]
 	d.mu.Unlock()
 	if answer == nil {
 		answer = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -251,7 +251,7 @@ func (d *Double) call(ctx context.Context, c Call) (backend.Lease, error) {
 			return backend.Lease{}, err
 		}
 	}
-	got, err := d.way(ctx, c, answer)
+	got, err := d.intercept(ctx, c, answer)
 	if reply != nil {
 		if lost := reply(ctx, c); lost != nil {
 			return backend.Lease{}, lost

@@ -14,13 +14,13 @@ import (
 
 var errLost = errors.New("lost")
 
-func lease(owner string) backend.Lease {
+func leaseFor(owner string) backend.Lease {
 	return backend.Lease{Key: "k", Owner: owner, TTL: time.Second, Start: time.Now()}
 }
 
 func TestCallsArePassedOnAndLogged(t *testing.T) {
 	d := backendtest.Waiting{Double: backendtest.New(memory.New(nil))}
-	l, ctx := lease("a"), t.Context()
+	l, ctx := leaseFor("a"), t.Context()
 	_, acquired := d.Acquire(ctx, l)
 	_, waited := d.Wait(ctx, l)
 	if err := errors.Join(acquired, waited, d.Renew(ctx, l), d.Release(ctx, l)); err != nil {
@@ -42,16 +42,16 @@ func TestRequestsAndRepliesGetLost(t *testing.T) {
 	d := backendtest.New(memory.New(nil))
 	lose := func(context.Context, backendtest.Call) error { return errLost }
 	d.OnRequest(lose)
-	if _, err := d.Acquire(t.Context(), lease("a")); err != errLost {
+	if _, err := d.Acquire(t.Context(), leaseFor("a")); err != errLost {
 		t.Errorf("a lost request: %v", err)
 	}
 	d.OnRequest(nil)
 	d.OnReply(lose)
-	if got, err := d.Acquire(t.Context(), lease("b")); err != errLost || got != (backend.Lease{}) {
+	if got, err := d.Acquire(t.Context(), leaseFor("b")); err != errLost || got != (backend.Lease{}) {
 		t.Errorf("a lost reply: %v, %v", got, err)
 	}
 	d.OnReply(nil)
-	if _, err := d.Acquire(t.Context(), lease("c")); !errors.Is(err, backend.ErrHeld) {
+	if _, err := d.Acquire(t.Context(), leaseFor("c")); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("%v; want the key held by the second", err)
 	}
 }
@@ -64,7 +64,7 @@ func TestHooksAnswerInPlaceOfTheInnerBackend(t *testing.T) {
 	d.OnWait(grant)
 	d.OnRenew(fail)
 	d.OnRelease(fail)
-	l, ctx := lease("a"), t.Context()
+	l, ctx := leaseFor("a"), t.Context()
 	got, err := d.Acquire(ctx, l)
 	hint, failed := d.Wait(ctx, l)
 	if got.Token != 7 || hint.Token != 7 || err != nil || failed != nil {
@@ -76,14 +76,14 @@ func TestHooksAnswerInPlaceOfTheInnerBackend(t *testing.T) {
 }
 
 // The log has a call as it came, and the inner backend as the way passed it on.
-func TestAllVerbsGoByTheWay(t *testing.T) {
+func TestInterceptorSeesAllVerbs(t *testing.T) {
 	inner := backendtest.Waiting{Double: backendtest.New(memory.New(nil))}
 	d := backendtest.Waiting{Double: backendtest.Through(inner, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		c.Lease.Key = c.Verb
 		got, _ := next(ctx, c.Lease)
 		return got, errLost
 	})}
-	l, ctx := lease("a"), t.Context()
+	l, ctx := leaseFor("a"), t.Context()
 	_, acquired := d.Acquire(ctx, l)
 	_, waited := d.Wait(ctx, l)
 	for i, err := range []error{acquired, waited, d.Renew(ctx, l), d.Release(ctx, l)} {
@@ -97,11 +97,11 @@ func TestAllVerbsGoByTheWay(t *testing.T) {
 func TestTokenlessGrantsAndRefusesWithoutTokens(t *testing.T) {
 	d := backendtest.Waiting{Double: backendtest.Tokenless(memory.New(nil))}
 	for _, ask := range []backendtest.Grant{d.Acquire, d.Wait} {
-		if got, err := ask(t.Context(), lease("a")); err != nil || got.TTL == 0 || got.Token != 0 {
+		if got, err := ask(t.Context(), leaseFor("a")); err != nil || got.TTL == 0 || got.Token != 0 {
 			t.Errorf("got %v, %v; want a grant without a token", got, err)
 		}
 	}
-	if got, err := d.Acquire(t.Context(), lease("b")); !errors.Is(err, backend.ErrHeld) || got.Token != 0 {
+	if got, err := d.Acquire(t.Context(), leaseFor("b")); !errors.Is(err, backend.ErrHeld) || got.Token != 0 {
 		t.Errorf("got %v, %v; want a refusal without a token", got, err)
 	}
 }

@@ -26,33 +26,33 @@ var ErrConnection = errors.New("the connection broke")
 type Link struct {
 	*backendtest.Double
 
-	mu    sync.Mutex
-	last  map[string]<-chan struct{} // by owner, closed when its last call has ended
-	lose  map[string]*atomic.Bool    // by owner, set when the reply is lost
-	delay map[string]*parcel         // by owner, a request that is to be late
-	open  chan struct{}              // closed: nothing is held back
-	pass  int                        // answers until the client is cut off; negative: it never is
-	cut   bool                       // it was
+	mu               sync.Mutex
+	lastCallDone     map[string]<-chan struct{} // by owner, closed when its last call has ended
+	loseNextReply    map[string]*atomic.Bool    // by owner, set when the reply is lost
+	delayNextRequest map[string]*heldRequest    // by owner, a request that is to be late
+	gate             chan struct{}              // closed: nothing is held back
+	answersLeft      int                        // answers until the client is cut off; negative: it never is
+	wasCutOff        bool                       // it was
 
-	loss         *trap // of LoseReplyAfter
-	late         *trap // of DelayAfter
-	slow         time.Duration
+	replyLoss    *countdownFault // of LoseReplyAfter
+	requestDelay *countdownFault // of DelayAfter
+	replyDelay   time.Duration
 	disconnected bool
 }
 
-// trap is a fault that hits any owner's call, once the client has had a number of answers.
-type trap struct {
-	answers int
-	parcel  // there says that it has hit
+// countdownFault is a fault that hits any owner's call, once the client has had a number of answers.
+type countdownFault struct {
+	answers     int
+	heldRequest // there says that it has hit
 }
 
-// due reports whether a trap, which may be nil, hits now.
-func (t *trap) due() bool { return t != nil && t.answers <= 0 && !t.there }
+// isDue reports whether a trap, which may be nil, hits now.
+func (t *countdownFault) isDue() bool { return t != nil && t.answers <= 0 && !t.caught }
 
-// parcel is a request that is kept back until sent is closed.
-type parcel struct {
+// heldRequest is a request that is kept back until sent is closed.
+type heldRequest struct {
 	sent, arrived chan struct{}
-	there         bool // there is one
+	caught        bool // there is one
 }
 
 var (
@@ -62,10 +62,10 @@ var (
 
 // New is a link to a backend.
 func New(to backend.Backend) *Link {
-	l := &Link{last: make(map[string]<-chan struct{}), lose: make(map[string]*atomic.Bool),
-		delay: make(map[string]*parcel), open: make(chan struct{}), pass: -1}
-	close(l.open)
-	l.Double = backendtest.Through(to, l.carry)
+	l := &Link{lastCallDone: make(map[string]<-chan struct{}), loseNextReply: make(map[string]*atomic.Bool),
+		delayNextRequest: make(map[string]*heldRequest), gate: make(chan struct{}), answersLeft: -1}
+	close(l.gate)
+	l.Double = backendtest.Through(to, l.roundTrip)
 	return l
 }
 
@@ -74,8 +74,8 @@ func New(to backend.Backend) *Link {
 func (l *Link) LoseReply(owner string) (lost func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.lose[owner] = new(atomic.Bool)
-	return l.lose[owner].Load
+	l.loseNextReply[owner] = new(atomic.Bool)
+	return l.loseNextReply[owner].Load
 }
 
 // Delay keeps the owner's next request back, and lets later ones pass it. Deliver has
@@ -83,12 +83,12 @@ func (l *Link) LoseReply(owner string) (lost func() bool) {
 func (l *Link) Delay(owner string) (deliver func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p := &parcel{sent: make(chan struct{}), arrived: make(chan struct{})}
-	l.delay[owner] = p
+	p := &heldRequest{sent: make(chan struct{}), arrived: make(chan struct{})}
+	l.delayNextRequest[owner] = p
 	return sync.OnceValue(func() bool {
 		l.mu.Lock()
-		delete(l.delay, owner) // if it has not come by now
-		there := p.there
+		delete(l.delayNextRequest, owner) // if it has not come by now
+		there := p.caught
 		l.mu.Unlock()
 		close(p.sent)
 		if there {
@@ -101,10 +101,10 @@ func (l *Link) Delay(owner string) (deliver func() bool) {
 // LoseReplyAfter lets that many more answers pass, and loses the next. Lost ends the fault, and
 // reports whether it has hit.
 func (l *Link) LoseReplyAfter(answers int) (lost func() bool) {
-	t := &trap{answers: answers}
-	l.set(func() { l.loss = t })
+	t := &countdownFault{answers: answers}
+	l.withLock(func() { l.replyLoss = t })
 	return sync.OnceValue(func() (hit bool) {
-		l.set(func() { l.loss, hit = nil, t.there })
+		l.withLock(func() { l.replyLoss, hit = nil, t.caught })
 		return hit
 	})
 }
@@ -112,10 +112,10 @@ func (l *Link) LoseReplyAfter(answers int) (lost func() bool) {
 // DelayAfter lets that many more answers pass, and keeps the next request back. Its call fails with
 // ErrConnection. Deliver ends the fault, lets the request arrive, and reports whether there was one.
 func (l *Link) DelayAfter(answers int) (deliver func() bool) {
-	t := &trap{answers, parcel{sent: make(chan struct{}), arrived: make(chan struct{})}}
-	l.set(func() { l.late = t })
+	t := &countdownFault{answers, heldRequest{sent: make(chan struct{}), arrived: make(chan struct{})}}
+	l.withLock(func() { l.requestDelay = t })
 	return sync.OnceValue(func() (hit bool) {
-		l.set(func() { l.late, hit = nil, t.there })
+		l.withLock(func() { l.requestDelay, hit = nil, t.caught })
 		close(t.sent)
 		if hit {
 			<-t.arrived
@@ -126,17 +126,17 @@ func (l *Link) DelayAfter(answers int) (deliver func() bool) {
 
 // Slow delays each answer until restore is called.
 func (l *Link) Slow(by time.Duration) (restore func()) {
-	l.set(func() { l.slow = by })
-	return func() { l.set(func() { l.slow = 0 }) }
+	l.withLock(func() { l.replyDelay = by })
+	return func() { l.withLock(func() { l.replyDelay = 0 }) }
 }
 
 // Disconnect fails each call with ErrConnection until reconnect is called.
 func (l *Link) Disconnect() (reconnect func()) {
-	l.set(func() { l.disconnected = true })
-	return func() { l.set(func() { l.disconnected = false }) }
+	l.withLock(func() { l.disconnected = true })
+	return func() { l.withLock(func() { l.disconnected = false }) }
 }
 
-func (l *Link) set(f func()) {
+func (l *Link) withLock(f func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	f()
@@ -144,7 +144,7 @@ func (l *Link) set(f func()) {
 
 // Send carries one request of a verb that needs several, for a lease.
 func (l *Link) Send(ctx context.Context, op string, lease backend.Lease, request func() error) error {
-	_, err := l.carry(ctx, backendtest.Call{Verb: op, Lease: lease}, func(context.Context, backend.Lease) (backend.Lease, error) {
+	_, err := l.roundTrip(ctx, backendtest.Call{Verb: op, Lease: lease}, func(context.Context, backend.Lease) (backend.Lease, error) {
 		return backend.Lease{}, request()
 	})
 	return err
@@ -155,44 +155,44 @@ func (l *Link) Send(ctx context.Context, op string, lease backend.Lease, request
 func (l *Link) CutOff(answers int) (cut func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.pass = answers
-	return l.gone
+	l.answersLeft = answers
+	return l.isCutOff
 }
 
-func (l *Link) gone() bool {
+func (l *Link) isCutOff() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.cut
+	return l.wasCutOff
 }
 
-// hears reports whether an answer reaches the client.
-func (l *Link) hears() bool {
+// admitAnswer reports whether an answer reaches the client.
+func (l *Link) admitAnswer() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.pass == 0 {
-		l.cut = true
+	if l.answersLeft == 0 {
+		l.wasCutOff = true
 		return false
 	}
-	l.pass--
+	l.answersLeft--
 	return true
 }
 
-// delayed keeps a request back that is to be late, and says whether it is.
-func (l *Link) delayed(lease backend.Lease, call backendtest.Grant) bool {
+// holdIfDelayed keeps a request back that is to be late, and says whether it is.
+func (l *Link) holdIfDelayed(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p := l.delay[lease.Owner]
+	p := l.delayNextRequest[lease.Owner]
 	if p == nil {
 		return false
 	}
-	delete(l.delay, lease.Owner)
-	p.keep(lease, call)
+	delete(l.delayNextRequest, lease.Owner)
+	p.holdCall(lease, call)
 	return true
 }
 
-// keep makes a call when the parcel is sent off.
-func (p *parcel) keep(lease backend.Lease, call backendtest.Grant) {
-	p.there = true
+// holdCall makes a call when the parcel is sent off.
+func (p *heldRequest) holdCall(lease backend.Lease, call backendtest.Grant) {
+	p.caught = true
 	go func() {
 		defer close(p.arrived)
 		<-p.sent
@@ -200,14 +200,14 @@ func (p *parcel) keep(lease backend.Lease, call backendtest.Grant) {
 	}()
 }
 
-// breaks reports whether the connection of a request breaks, and keeps it back if it is to be late.
-func (l *Link) breaks(lease backend.Lease, call backendtest.Grant) bool {
+// breaksConnection reports whether the connection of a request breaks, and keeps it back if it is to be late.
+func (l *Link) breaksConnection(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.disconnected || !l.late.due() {
+	if l.disconnected || !l.requestDelay.isDue() {
 		return l.disconnected
 	}
-	l.late.keep(lease, call)
+	l.requestDelay.holdCall(lease, call)
 	return true
 }
 
@@ -216,27 +216,27 @@ func (l *Link) Hold() (deliver func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	open := make(chan struct{})
-	l.open = open
+	l.gate = open
 	return sync.OnceFunc(func() { close(open) })
 }
 
-// carry sends a request behind the owner's last one, and waits for its reply or
+// roundTrip sends a request behind the owner's last one, and waits for its reply or
 // the end of ctx.
-func (l *Link) carry(ctx context.Context, c backendtest.Call, call backendtest.Grant) (got backend.Lease, err error) {
+func (l *Link) roundTrip(ctx context.Context, c backendtest.Call, call backendtest.Grant) (got backend.Lease, err error) {
 	op, lease := c.Verb, c.Lease
 	if err := lease.Validate(); err != nil {
 		return backend.Lease{}, err
 	}
 	if ctx.Err() != nil {
-		return backend.Lease{}, fail(op, lease, ctx.Err())
+		return backend.Lease{}, callError(op, lease, ctx.Err())
 	}
-	if l.breaks(lease, call) {
+	if l.breaksConnection(lease, call) {
 		time.Sleep(time.Millisecond) // package memory assumes that no caller gives a request up sooner
-		return backend.Lease{}, fail(op, lease, backend.Unavailable(ErrConnection))
+		return backend.Lease{}, callError(op, lease, backend.Unavailable(ErrConnection))
 	}
-	if l.gone() || l.delayed(lease, call) {
+	if l.isCutOff() || l.holdIfDelayed(lease, call) {
 		<-ctx.Done()
-		return backend.Lease{}, fail(op, lease, ctx.Err())
+		return backend.Lease{}, callError(op, lease, ctx.Err())
 	}
 	var reply struct {
 		got backend.Lease
@@ -244,8 +244,8 @@ func (l *Link) carry(ctx context.Context, c backendtest.Call, call backendtest.G
 	}
 	ended := make(chan struct{})
 	l.mu.Lock()
-	last, open := l.last[lease.Owner], l.open
-	l.last[lease.Owner] = ended
+	last, open := l.lastCallDone[lease.Owner], l.gate
+	l.lastCallDone[lease.Owner] = ended
 	l.mu.Unlock()
 	go func() {
 		defer close(ended)
@@ -254,38 +254,38 @@ func (l *Link) carry(ctx context.Context, c backendtest.Call, call backendtest.G
 		}
 		<-open
 		reply.got, reply.err = call(context.WithoutCancel(ctx), lease)
-		if l.loses(lease.Owner) {
-			reply.got, reply.err = backend.Lease{}, fail(op, lease, ErrReply)
+		if l.dropsReply(lease.Owner) {
+			reply.got, reply.err = backend.Lease{}, callError(op, lease, ErrReply)
 		}
 		var slow time.Duration
-		l.set(func() { slow = l.slow })
+		l.withLock(func() { slow = l.replyDelay })
 		time.Sleep(slow)
 	}()
 	select {
 	case <-ended:
-		if l.hears() {
+		if l.admitAnswer() {
 			return reply.got, reply.err
 		}
 		<-ctx.Done()
 	case <-ctx.Done():
 	}
-	return backend.Lease{}, fail(op, lease, ctx.Err())
+	return backend.Lease{}, callError(op, lease, ctx.Err())
 }
 
-func (l *Link) loses(owner string) bool {
+func (l *Link) dropsReply(owner string) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	lost, ok := l.lose[owner]
+	lost, ok := l.loseNextReply[owner]
 	if ok {
-		delete(l.lose, owner)
+		delete(l.loseNextReply, owner)
 		lost.Store(true)
 		return true
 	}
-	if l.loss.due() {
-		l.loss.there = true
+	if l.replyLoss.isDue() {
+		l.replyLoss.caught = true
 		return true
 	}
-	for _, t := range []*trap{l.loss, l.late} {
+	for _, t := range []*countdownFault{l.replyLoss, l.requestDelay} {
 		if t != nil {
 			t.answers--
 		}
@@ -293,7 +293,7 @@ func (l *Link) loses(owner string) bool {
 	return false
 }
 
-func fail(op string, l backend.Lease, err error) error {
+func callError(op string, l backend.Lease, err error) error {
 	return &backend.Error{Op: op, Key: l.Key, Err: err}
 }
 
@@ -304,19 +304,19 @@ type Waiting struct{ *Link }
 // does.
 func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	w.mu.Lock()
-	open, disconnected := w.open, w.disconnected
+	open, disconnected := w.gate, w.disconnected
 	w.mu.Unlock()
 	if disconnected {
-		return backend.Lease{}, fail("wait", want, backend.Unavailable(ErrConnection))
+		return backend.Lease{}, callError("wait", want, backend.Unavailable(ErrConnection))
 	}
 	select {
 	case <-open:
 	case <-ctx.Done():
-		return backend.Lease{}, fail("wait", want, ctx.Err())
+		return backend.Lease{}, callError("wait", want, ctx.Err())
 	}
 	got, err := w.Inner.(backend.Waiter).Wait(ctx, want)
-	if err == nil && w.loses(want.Owner) {
-		return backend.Lease{}, fail("wait", want, ErrReply)
+	if err == nil && w.dropsReply(want.Owner) {
+		return backend.Lease{}, callError("wait", want, ErrReply)
 	}
 	return got, err
 }

@@ -10,26 +10,26 @@ import "time"
 func CompoundLoads() []Load {
 	const work, deadline = 400 * ms, 40 * ms
 	var (
-		early = caller{pace: loop, work: work, slots: 2}
-		late  = caller{pace: loop, work: work, slots: 2, start: work / 2}
-		one   = caller{pace: loop, work: work, slots: 2, start: later, deadline: deadline}
-		all   = caller{pace: loop, work: work, slots: 2, start: later, deadline: deadline, weight: 2}
+		early = caller{pace: paceLoop, holdTime: work, slots: 2}
+		late  = caller{pace: paceLoop, holdTime: work, slots: 2, start: work / 2}
+		one   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStart, deadline: deadline}
+		all   = caller{pace: paceLoop, holdTime: work, slots: 2, start: lateStart, deadline: deadline, weight: 2}
 
-		first  = caller{pace: loop, work: work, key: "a"}
-		second = caller{pace: loop, work: work, key: "b", start: work / 2}
-		both   = caller{pace: loop, work: work, key: "a", secondKey: "b", start: later, deadline: deadline}
+		first  = caller{pace: paceLoop, holdTime: work, key: "a"}
+		second = caller{pace: paceLoop, holdTime: work, key: "b", start: work / 2}
+		both   = caller{pace: paceLoop, holdTime: work, key: "a", secondKey: "b", start: lateStart, deadline: deadline}
 	)
-	load := func(name string, groups ...group) Load {
+	load := func(name string, groups ...processGroup) Load {
 		return Load{
 			Name:   name,
 			groups: groups,
 			warmUp: time.Second, length: 8 * time.Second,
-			bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+			bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 		}
 	}
 	return []Load{
-		load("deadlines for one slot", processes(1, early), processes(1, one), processes(3, late)),
-		load("deadlines for two slots", processes(1, early), processes(1, all), processes(3, late)),
-		load("deadlines for two keys", processes(3, first), processes(1, both), processes(3, second)),
+		load("deadlines for one slot", groupOf(1, early), groupOf(1, one), groupOf(3, late)),
+		load("deadlines for two slots", groupOf(1, early), groupOf(1, all), groupOf(3, late)),
+		load("deadlines for two keys", groupOf(3, first), groupOf(1, both), groupOf(3, second)),
 	}
 }

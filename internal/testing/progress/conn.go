@@ -20,8 +20,8 @@ func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (ne
 			return nil, err
 		}
 		client, wire := net.Pipe()
-		go l.carry(server, wire, l.oneWay)
-		go l.carry(wire, server, func() time.Duration {
+		go l.forward(server, wire, l.oneWay)
+		go l.forward(wire, server, func() time.Duration {
 			l.requests.Add(1)
 			return l.oneWay() + l.commit
 		})
@@ -43,12 +43,12 @@ type packet struct {
 	due  time.Time
 }
 
-// carry copies one direction of a connection, until that is closed or the process is killed.
-func (l *link) carry(from, to net.Conn, delay func() time.Duration) {
+// forward copies one direction of a connection, until that is closed or the process is killed.
+func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
 	// In a bubble no time passes while a goroutine waits for a mutex, and clients hold one while they
 	// write. So a Write must not block.
 	packets := make(chan packet, 4096)
-	go receive(from, packets, delay)
+	go readPackets(from, packets, delay)
 	defer from.Close()
 	defer to.Close()
 	for {
@@ -67,9 +67,9 @@ func (l *link) carry(from, to net.Conn, delay func() time.Duration) {
 	}
 }
 
-// receive reads packets until from is closed. The first is due at once, since a client may hold a
+// readPackets reads packets until from is closed. The first is due at once, since a client may hold a
 // mutex during its handshake too.
-func receive(from net.Conn, packets chan<- packet, delay func() time.Duration) {
+func readPackets(from net.Conn, packets chan<- packet, delay func() time.Duration) {
 	defer close(packets)
 	defer from.Close()
 	buffer := make([]byte, 32<<10)

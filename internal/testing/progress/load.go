@@ -13,7 +13,7 @@ type Load struct {
 
 	MaxInFlight map[int]int // by Process.Index; the other sessions have the default
 
-	groups         []group
+	groups         []processGroup
 	warmUp, length time.Duration // the figures are those of length, which follows warmUp
 	bounds         Figures
 	shareNeeds     Traits // without these, bounds.Share does not apply
@@ -26,8 +26,8 @@ func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, he
 	return max(share, (heldLocks+2)/3, 1)
 }
 
-// group is a number of equal processes.
-type group struct {
+// processGroup is a number of equal processes.
+type processGroup struct {
 	processes int
 	callers   []caller // of each
 	network   network
@@ -36,14 +36,14 @@ type group struct {
 
 // caller is a source of calls for one lock.
 type caller struct {
-	key      string
-	reads    bool
-	tries    bool // it does not wait, and is due no turns
-	pace     pace
-	every    time.Duration // the interval of a stream
-	start    time.Duration // of the first call
-	deadline time.Duration // of each call; zero: none
-	work     time.Duration // under the lock
+	key       string
+	isReader  bool
+	onlyTries bool // it does not wait, and is due no turns
+	pace      pace
+	interval  time.Duration // the interval of a stream
+	start     time.Duration // of the first call
+	deadline  time.Duration // of each call; zero: none
+	holdTime  time.Duration // under the lock
 
 	secondKey string // if set, the lock is the group of both keys
 	slots     int    // if set, the lock is a semaphore
@@ -61,32 +61,32 @@ func (c caller) keys() []string {
 type pace uint8
 
 const (
-	once   pace = iota
-	loop        // when the last one has ended, as a worker does
-	stream      // at fixed intervals, each on its own goroutine, as a web server does
+	paceOnce   pace = iota
+	paceLoop        // when the last one has ended, as a worker does
+	paceStream      // at fixed intervals, each on its own goroutine, as a web server does
 )
 
 const (
-	ms      = time.Millisecond
-	forEver = time.Hour
-	later   = 500 * ms // by then, a caller that has started at once has its lock
+	ms          = time.Millisecond
+	endlessHold = time.Hour
+	lateStart   = 500 * ms // by then, a caller that has started at once has its lock
 )
 
 // The bounds that most loads share.
 const (
 	// With holds of 50 ms, a hand-over may take 25 ms: a few round trips and a short poll.
-	busyIdle = 1.0 / 3
+	maxBusyIdle = 1.0 / 3
 
 	// In a queue all get the same. Callers that give up lose their places, so their turns are a
 	// matter of luck, and only starvation is wrong.
-	fairShare, someShare = 0.5, 0.1
+	fairShare, nonStarvingShare = 0.5, 0.1
 
 	// A stream that asks for little should have nearly all of its calls served.
-	nearlyAll = 0.9
+	streamShare = 0.9
 
 	// A caller that asks without pause sends 1,000 requests a second. One that waits for a long hold
 	// should send about one.
-	busyRequests, idleRequests = 200, 2
+	maxBusyRequestRate, maxIdleRequestRate = 200, 2
 )
 
 // Named returns the load of that name, and panics if there is none.
@@ -98,124 +98,126 @@ func Named(name string) Load {
 // Loads returns the loads on single locks. Unless one says otherwise, a round trip takes a millisecond.
 func Loads() []Load {
 	var (
-		worker    = caller{pace: loop, start: later, work: 50 * ms}
-		impatient = caller{pace: loop, start: later, work: 50 * ms, deadline: 200 * ms}
-		quitter   = caller{pace: loop, start: later, deadline: time.Second}
-		reader    = caller{pace: loop, start: later, work: 50 * ms, reads: true}
+		worker    = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms}
+		impatient = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms, deadline: 200 * ms}
+		quitter   = caller{pace: paceLoop, start: lateStart, deadline: time.Second}
+		reader    = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms, isReader: true}
 
-		writes     = caller{pace: stream, every: 25 * ms, start: later, work: ms, deadline: 500 * ms}
-		reads      = caller{pace: stream, every: 25 * ms, start: later, work: ms, deadline: 500 * ms, reads: true}
-		tries      = caller{pace: stream, every: 50 * ms, start: later, work: 50 * ms, tries: true}
-		overlapped = caller{pace: stream, every: 100 * ms, start: later, work: 150 * ms, deadline: 250 * ms, reads: true}
+		writes     = caller{pace: paceStream, interval: 25 * ms, start: lateStart, holdTime: ms, deadline: 500 * ms}
+		reads      = caller{pace: paceStream, interval: 25 * ms, start: lateStart, holdTime: ms, deadline: 500 * ms, isReader: true}
+		tries      = caller{pace: paceStream, interval: 50 * ms, start: lateStart, holdTime: 50 * ms, onlyTries: true}
+		overlapped = caller{pace: paceStream, interval: 100 * ms, start: lateStart, holdTime: 150 * ms, deadline: 250 * ms, isReader: true}
 
-		slowHold = caller{work: 2 * time.Second}
-		leader   = caller{work: forEver}
-		backup   = caller{work: forEver, reads: true}
-		standby  = caller{start: later, work: forEver}
+		slowHold = caller{holdTime: 2 * time.Second}
+		leader   = caller{holdTime: endlessHold}
+		backup   = caller{holdTime: endlessHold, isReader: true}
+		standby  = caller{start: lateStart, holdTime: endlessHold}
 
 		narrow = network{roundTrip: 20 * ms, connections: 4} // 200 requests a second
 	)
 	return []Load{{
 		Name:   "no deadlines",
-		groups: []group{processes(16, worker)},
+		groups: []processGroup{groupOf(16, worker)},
 		warmUp: time.Second, length: 6 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		Name:   "deadlines",
-		groups: []group{processes(8, impatient)},
+		groups: []processGroup{groupOf(8, impatient)},
 		warmUp: time.Second, length: 15 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: someShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		// A write takes ten times as long as a read, and a hand-over may take five writes.
 		Name:   "slow writes",
-		groups: []group{processes(12, impatient).over(network{commit: 9 * ms})},
+		groups: []processGroup{groupOf(12, impatient).withNetwork(network{commit: 9 * ms})},
 		warmUp: time.Second, length: 20 * time.Second,
-		bounds: Figures{Idle: 0.5, Share: someShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.5, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		// A hand-over to or from a far process takes a few of its round trips.
 		Name:   "far clients",
-		groups: []group{processes(6, worker), processes(2, worker).over(network{roundTrip: 50 * ms})},
+		groups: []processGroup{groupOf(6, worker), groupOf(2, worker).withNetwork(network{roundTrip: 50 * ms})},
 		warmUp: 2 * time.Second, length: 30 * time.Second,
-		bounds: Figures{Idle: 0.6, Share: someShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.6, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		// Calls pile up during the slow hold. Two seconds after it, the stream should have recovered.
 		Name:   "writes after a slow hold",
-		groups: []group{processes(1, slowHold), processes(1, writes), processes(2, worker)},
+		groups: []processGroup{groupOf(1, slowHold), groupOf(1, writes), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: nearlyAll, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: streamShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		Name:   "reads after a slow hold",
-		groups: []group{processes(1, slowHold), processes(1, reads), processes(2, worker)},
+		groups: []processGroup{groupOf(1, slowHold), groupOf(1, reads), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: nearlyAll, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: streamShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		Name:   "readers alone",
-		groups: []group{processes(1, backup), processes(3, overlapped)},
+		groups: []processGroup{groupOf(1, backup), groupOf(3, overlapped)},
 		warmUp: time.Second, length: 25 * time.Second,
-		bounds: Figures{Share: 1, Requests: busyRequests}, shareNeeds: Sharing,
+		bounds: Figures{Share: 1, Requests: maxBusyRequestRate}, shareNeeds: Sharing,
 	}, {
 		Name:   "readers of one process",
-		groups: []group{processes(1, backup, overlapped)},
+		groups: []processGroup{groupOf(1, backup, overlapped)},
 		warmUp: time.Second, length: 25 * time.Second,
-		bounds: Figures{Share: 1, Requests: busyRequests},
+		bounds: Figures{Share: 1, Requests: maxBusyRequestRate},
 	}, {
 		Name:   "readers and a writer",
-		groups: []group{processes(5, reader), processes(1, worker)},
+		groups: []processGroup{groupOf(5, reader), groupOf(1, worker)},
 		warmUp: time.Second, length: 5 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		Name:   "callers that only try",
-		groups: []group{processes(4, tries), processes(4, worker)},
+		groups: []processGroup{groupOf(4, tries), groupOf(4, worker)},
 		warmUp: time.Second, length: 5 * time.Second,
-		bounds: Figures{Idle: busyIdle, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: maxBusyIdle, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		Name:   "standbys",
-		groups: []group{processes(1, leader), processes(16, standby)},
+		groups: []processGroup{groupOf(1, leader), groupOf(16, standby)},
 		warmUp: 10 * time.Second, length: 20 * time.Second,
-		bounds: Figures{Share: 1, Requests: idleRequests},
+		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
 	}, {
 		// The dead are ahead of the workers in the queue. Together they may cost five seconds.
 		Name: "dead waiters",
-		groups: []group{
-			processes(1, slowHold),
+		groups: []processGroup{
+			groupOf(1, slowHold),
 			{processes: 12, callers: []caller{standby}, killedAt: 1500 * ms},
-			processes(3, caller{pace: loop, start: time.Second, work: 500 * ms}),
+			groupOf(3, caller{pace: paceLoop, start: time.Second, holdTime: 500 * ms}),
 		},
 		warmUp: 2 * time.Second, length: 20 * time.Second,
-		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: busyRequests}, shareNeeds: Ordered,
+		bounds: Figures{Idle: 0.3, Share: fairShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
 		// The second process has to renew ten locks meanwhile.
 		Name:  "1000 waiters",
 		Heavy: true,
-		groups: []group{
-			processes(1, onKeys("taken", 1000, leader)...),
-			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).over(narrow),
+		groups: []processGroup{
+			groupOf(1, onKeys("taken", 1000, leader)...),
+			groupOf(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, standby)...)...).withNetwork(narrow),
 		},
 		warmUp: 10 * time.Second, length: 15 * time.Second,
-		bounds: Figures{Share: 1, Requests: idleRequests},
+		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
 	}, {
 		// Each call that gives up leaves a request in doubt or a queue entry, and releases it.
 		Name:  "1000 waiters that give up",
 		Heavy: true,
-		groups: []group{
-			processes(1, onKeys("taken", 1000, leader)...),
-			processes(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, quitter)...)...).over(narrow),
+		groups: []processGroup{
+			groupOf(1, onKeys("taken", 1000, leader)...),
+			groupOf(1, append(onKeys("own", 10, leader), onKeys("taken", 1000, quitter)...)...).withNetwork(narrow),
 		},
 		warmUp: time.Second, length: 20 * time.Second,
-		bounds: Figures{Requests: idleRequests},
+		bounds: Figures{Requests: maxIdleRequestRate},
 	}, {
 		// The process can renew only a part of the locks that it asks for. The others have to wait.
 		Name:   "more locks than renewals",
 		Heavy:  true,
-		groups: []group{processes(1, onKeys("shard", 2000, leader)...).over(narrow)},
+		groups: []processGroup{groupOf(1, onKeys("shard", 2000, leader)...).withNetwork(narrow)},
 		warmUp: time.Second, length: 30 * time.Second,
-		bounds: Figures{Idle: 1, Share: 1, Requests: idleRequests},
+		bounds: Figures{Idle: 1, Share: 1, Requests: maxIdleRequestRate},
 	}}
 }
 
-func processes(n int, callers ...caller) group { return group{processes: n, callers: callers} }
+func groupOf(n int, callers ...caller) processGroup {
+	return processGroup{processes: n, callers: callers}
+}
 
-func (g group) over(n network) group {
+func (g processGroup) withNetwork(n network) processGroup {
 	g.network = n
 	return g
 }

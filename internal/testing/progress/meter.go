@@ -14,52 +14,52 @@ var ErrOverlap = errors.New("a writer held a lock beside another holder")
 type meter struct {
 	mu       sync.Mutex
 	began    time.Time
-	locks    map[string]*usage
-	accounts []*account
+	locks    map[string]*lockUsage
+	accounts []*callerStats
 	lost     int
 	err      error // makes the figures void
 }
 
-func newMeter() *meter { return &meter{locks: make(map[string]*usage)} }
+func newMeter() *meter { return &meter{locks: make(map[string]*lockUsage)} }
 
-// usage is the state of one lock, as its callers see it.
-type usage struct {
+// lockUsage is the state of one lock, as its callers see it.
+type lockUsage struct {
 	waiters, readers, writers int
 	slots                     int // the room for writers: one, except in a semaphore
 
-	idle    time.Duration // in which it had waiters and no holder
-	counted time.Time     // idle includes the time before this
+	idle         time.Duration // in which it had waiters and no holder
+	countedUntil time.Time     // idle includes the time before this
 }
 
 // advance brings idle up to date. It has to precede each change.
-func (u *usage) advance() {
+func (u *lockUsage) advance() {
 	if u.waiters > 0 && u.readers+u.writers < u.slots {
-		u.idle += time.Since(u.counted)
+		u.idle += time.Since(u.countedUntil)
 	}
-	u.counted = time.Now()
+	u.countedUntil = time.Now()
 }
 
-// account has the results of one caller.
-type account struct {
+// callerStats has the results of one caller.
+type callerStats struct {
 	caller
 	process         *Process
-	locks           []*usage
+	locks           []*lockUsage
 	turns, failures int
 }
 
-func (a *account) addWaiters(n int) {
+func (a *callerStats) addWaiters(n int) {
 	for _, u := range a.locks {
 		u.advance()
-		if !a.process.excused {
+		if !a.process.hasStoreDown {
 			u.waiters += n
 		}
 	}
 }
 
-func (a *account) addHolders(n int) {
+func (a *callerStats) addHolders(n int) {
 	for _, u := range a.locks {
 		u.advance()
-		if a.reads {
+		if a.isReader {
 			u.readers += n
 		} else {
 			u.writers += n * max(a.weight, 1)
@@ -67,13 +67,13 @@ func (a *account) addHolders(n int) {
 	}
 }
 
-func (m *meter) open(p *Process, c caller) *account {
+func (m *meter) addCaller(p *Process, c caller) *callerStats {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	a := &account{caller: c, process: p}
+	a := &callerStats{caller: c, process: p}
 	for _, key := range c.keys() {
 		if m.locks[key] == nil {
-			m.locks[key] = &usage{slots: max(c.slots, 1)}
+			m.locks[key] = &lockUsage{slots: max(c.slots, 1)}
 		}
 		a.locks = append(a.locks, m.locks[key])
 	}
@@ -81,13 +81,13 @@ func (m *meter) open(p *Process, c caller) *account {
 	return a
 }
 
-func (m *meter) asks(a *account) {
+func (m *meter) noteWaiting(a *callerStats) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a.addWaiters(1)
 }
 
-func (m *meter) givesUp(a *account) {
+func (m *meter) noteGaveUp(a *callerStats) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a.addWaiters(-1)
@@ -100,7 +100,7 @@ func (m *meter) fail(err error) {
 	m.err = cmp.Or(m.err, err)
 }
 
-func (m *meter) enters(a *account) {
+func (m *meter) noteAcquired(a *callerStats) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a.addWaiters(-1)
@@ -113,7 +113,7 @@ func (m *meter) enters(a *account) {
 	}
 }
 
-func (m *meter) leaves(a *account, lost bool) {
+func (m *meter) noteReleased(a *callerStats, lost bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	a.addHolders(-1)
@@ -133,7 +133,7 @@ func (m *meter) reset() {
 	}
 	for _, a := range m.accounts {
 		a.process.resetRequests()
-		if a.pace != once { // its only call has to count
+		if a.pace != paceOnce { // its only call has to count
 			a.turns = 0
 			a.failures = 0
 		}
@@ -166,17 +166,17 @@ func (m *meter) figures() (Figures, error) {
 // worstShare returns Figures.Share.
 func (m *meter) worstShare() float64 {
 	worst := 1.0
-	var loops []*account
+	var loops []*callerStats
 	var loopTurns, triedTurns int
 	for _, a := range m.accounts {
 		switch {
-		case a.process.excused, a.process.isKilled():
-		case a.tries:
+		case a.process.hasStoreDown, a.process.isKilled():
+		case a.onlyTries:
 			triedTurns += a.turns
-		case a.pace == loop:
+		case a.pace == paceLoop:
 			loops = append(loops, a)
 			loopTurns += a.turns
-		case a.pace == stream, a.failures > 0: // a single call may rightly be waiting still
+		case a.pace == paceStream, a.failures > 0: // a single call may rightly be waiting still
 			worst = min(worst, ratio(a.turns, a.turns+a.failures))
 		}
 	}

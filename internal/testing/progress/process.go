@@ -24,10 +24,10 @@ type network struct {
 type Process struct {
 	Index int // from zero, in the order of the calls of Open
 
-	network network
-	links   []*link
-	excused bool // one of its stores is down, so it is due no turns
-	killed  chan struct{}
+	network      network
+	links        []*link
+	hasStoreDown bool // one of its stores is down, so it is due no turns
+	killed       chan struct{}
 }
 
 // NewProcess returns a process for a test without a load. Its round trips take a millisecond.
@@ -84,9 +84,9 @@ func (p *Process) newLink() *link {
 type requestKind uint8
 
 const (
-	read requestKind = iota
-	write
-	wait // a write that blocks on the server, and occupies no connection
+	readRequest requestKind = iota
+	writeRequest
+	waitRequest // a write that blocks on the server, and occupies no connection
 )
 
 var errKilled = backend.Unavailable(errors.New("the process was killed"))
@@ -96,7 +96,7 @@ func (l *link) send(ctx context.Context, kind requestKind, serve func()) error {
 	if l.process.isKilled() {
 		return errKilled
 	}
-	if l.inFlight != nil && kind != wait {
+	if l.inFlight != nil && kind != waitRequest {
 		select {
 		case l.inFlight <- struct{}{}:
 			defer func() { <-l.inFlight }()
@@ -106,7 +106,7 @@ func (l *link) send(ctx context.Context, kind requestKind, serve func()) error {
 	}
 	l.requests.Add(1)
 	delay := l.oneWay()
-	if kind != read {
+	if kind != readRequest {
 		delay += l.commit
 	}
 	if !sleep.For(ctx, delay) {

@@ -30,7 +30,7 @@ func (f fault) open(store backend.Backend) progress.Open {
 	}
 }
 
-func healthy(context.Context, *progress.Process, backend.Call) error { return nil }
+func noFault(context.Context, *progress.Process, backend.Call) error { return nil }
 
 func slowRelease(ctx context.Context, _ *progress.Process, c backend.Call) error {
 	if c.Op == backend.OpRelease {
@@ -39,7 +39,7 @@ func slowRelease(ctx context.Context, _ *progress.Process, c backend.Call) error
 	return nil
 }
 
-func oneIsIgnored(ctx context.Context, p *progress.Process, c backend.Call) error {
+func starveOneProcess(ctx context.Context, p *progress.Process, c backend.Call) error {
 	if p.Index == 3 && c.Op == backend.OpAcquire {
 		<-ctx.Done()
 	}
@@ -68,11 +68,11 @@ func TestEachFigureFindsItsFault(t *testing.T) {
 		traits     progress.Traits
 		want       progress.Figure // empty: no miss
 	}{
-		{"no fault", "no deadlines", healthy, both, ""},
+		{"no fault", "no deadlines", noFault, both, ""},
 		{"slow hand-overs", "no deadlines", slowRelease, both, progress.Idle},
-		{"a loop starves", "no deadlines", oneIsIgnored, both, progress.Share},
-		{"no order was promised", "no deadlines", oneIsIgnored, progress.Sharing, ""},
-		{"a stream starves", "readers alone", oneIsIgnored, both, progress.Share},
+		{"a loop starves", "no deadlines", starveOneProcess, both, progress.Share},
+		{"no order was promised", "no deadlines", starveOneProcess, progress.Sharing, ""},
+		{"a stream starves", "readers alone", starveOneProcess, both, progress.Share},
 		{"waiters poll", "standbys", waitFails, both, progress.Requests},
 		{"a lock is lost", "standbys", renewalFails, both, progress.Lost},
 	} {
@@ -93,7 +93,7 @@ func TestEachFigureFindsItsFault(t *testing.T) {
 	}
 }
 
-func TestRunFails(t *testing.T) {
+func TestRunReportsErrorsAndOverlaps(t *testing.T) {
 	errOpen := errors.New("no such store")
 	errScript := errors.New("a script has failed")
 	broken := fault(func(context.Context, *progress.Process, backend.Call) error { return errScript })

@@ -25,11 +25,11 @@ func (p *Process) Remote(b backend.Backend) backend.Backend {
 func kindOf(c backend.Call) requestKind {
 	switch {
 	case c.Wait:
-		return wait
+		return waitRequest
 	case c.Op == backend.OpInspect, c.Op == backend.OpList, c.Op == backend.OpProbe:
-		return read
+		return readRequest
 	default:
-		return write
+		return writeRequest
 	}
 }
 
@@ -38,7 +38,7 @@ var errDown = backend.Unavailable(errors.New("connection refused"))
 // Down returns b as a server that refuses all connections. The process is then due no turns, so the
 // figures show what it costs the other processes and stores.
 func (p *Process) Down(b backend.Backend) backend.Backend {
-	p.excused = true
+	p.hasStoreDown = true
 	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
 		Around: func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 			sleep.For(ctx, p.network.roundTrip)
@@ -62,12 +62,12 @@ type remoteStore struct {
 }
 
 func (r remoteStore) Get(ctx context.Context, key string) (e cas.Entry, err error) {
-	failure := r.link.send(ctx, read, func() { e, err = r.store.Get(ctx, key) })
+	failure := r.link.send(ctx, readRequest, func() { e, err = r.store.Get(ctx, key) })
 	return e, cmp.Or(failure, err)
 }
 
 func (r remoteStore) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
-	failure := r.link.send(ctx, write, func() { next, err = r.store.Swap(ctx, key, version, data) })
+	failure := r.link.send(ctx, writeRequest, func() { next, err = r.store.Swap(ctx, key, version, data) })
 	return next, cmp.Or(failure, err)
 }
 

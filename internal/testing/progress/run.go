@@ -24,22 +24,22 @@ import (
 type Open func(*Process) (backend.Backend, error)
 
 const (
-	startSpread = 50 * time.Millisecond // callers that start together do so within this time
-	breather    = time.Millisecond      // between the calls of a loop
-	windDown    = time.Minute           // for the requests that are under way at the end
+	startSpread  = 50 * time.Millisecond // callers that start together do so within this time
+	loopPause    = time.Millisecond      // between the calls of a loop
+	shutdownTime = time.Minute           // for the requests that are under way at the end
 )
 
 // Run measures one load. It takes minutes by the clock, so call it in a bubble of testing/synctest.
 // It fails if open does, if ctx ends, if two holds overlap that should exclude each other, or if a call
 // gets an error that the load does not explain.
 func Run(ctx context.Context, load Load, open Open) (Figures, error) {
-	defer time.Sleep(windDown) // a bubble must not end before its goroutines
+	defer time.Sleep(shutdownTime) // a bubble must not end before its goroutines
 	return RunInRealTime(ctx, load, open)
 }
 
 // RunInRealTime is Run for real servers. It takes up to a minute.
 func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
-	r := &run{meter: newMeter()}
+	r := &loadRun{meter: newMeter()}
 	running, stop := context.WithCancel(ctx)
 	defer r.close(context.WithoutCancel(ctx))
 	defer stop()
@@ -62,14 +62,14 @@ func RunInRealTime(ctx context.Context, load Load, open Open) (Figures, error) {
 	return r.meter.figures()
 }
 
-// run is one call of Run.
-type run struct {
+// loadRun is one call of Run.
+type loadRun struct {
 	meter      *meter
 	clients    []*client
 	goroutines sync.WaitGroup
 }
 
-func (r *run) addClient(g group, maxInFlight map[int]int, open Open) error {
+func (r *loadRun) addClient(g processGroup, maxInFlight map[int]int, open Open) error {
 	p := newProcess(len(r.clients), g.network)
 	b, err := open(p)
 	if err != nil {
@@ -80,14 +80,14 @@ func (r *run) addClient(g group, maxInFlight map[int]int, open Open) error {
 	if err != nil {
 		return fmt.Errorf("opening the session of process %d: %w", p.Index, err)
 	}
-	r.clients = append(r.clients, &client{run: r, group: g, process: p, session: session})
+	r.clients = append(r.clients, &client{loadRun: r, group: g, process: p, session: session})
 	return nil
 }
 
 // close waits for the callers, which were told to stop, and closes their sessions.
-func (r *run) close(ctx context.Context) {
+func (r *loadRun) close(ctx context.Context) {
 	r.goroutines.Wait()
-	ctx, cancel := context.WithTimeout(ctx, windDown)
+	ctx, cancel := context.WithTimeout(ctx, shutdownTime)
 	defer cancel()
 	for _, c := range r.clients {
 		r.goroutines.Go(func() { _ = c.session.Close(ctx) }) // it fails if a store is out of reach
@@ -97,8 +97,8 @@ func (r *run) close(ctx context.Context) {
 
 // client is the program of one process.
 type client struct {
-	*run
-	group   group
+	*loadRun
+	group   processGroup
 	process *Process
 	session *mutex.Session
 }
@@ -115,69 +115,69 @@ func (c *client) start(ctx context.Context) {
 		}
 	})
 	for _, caller := range c.group.callers {
-		account := c.meter.open(c.process, caller)
-		c.goroutines.Go(func() { c.play(ctx, caller, account) })
+		account := c.meter.addCaller(c.process, caller)
+		c.goroutines.Go(func() { c.runCaller(ctx, caller, account) })
 	}
 }
 
-// play makes the calls of one caller.
-func (c *client) play(ctx context.Context, caller caller, a *account) {
+// runCaller makes the calls of one caller.
+func (c *client) runCaller(ctx context.Context, caller caller, a *callerStats) {
 	if !sleep.For(ctx, caller.start+rand.N(startSpread)) {
 		return
 	}
 	switch caller.pace {
-	case once:
+	case paceOnce:
 		c.call(ctx, caller, a)
-	case loop:
-		for sleep.For(ctx, breather) {
+	case paceLoop:
+		for sleep.For(ctx, loopPause) {
 			c.call(ctx, caller, a)
 		}
-	case stream:
-		for sleep.For(ctx, caller.every) {
+	case paceStream:
+		for sleep.For(ctx, caller.interval) {
 			c.goroutines.Go(func() { c.call(ctx, caller, a) })
 		}
 	}
 }
 
 // call asks for the lock, and works under it if it gets it.
-func (c *client) call(ctx context.Context, caller caller, a *account) {
-	c.meter.asks(a)
+func (c *client) call(ctx context.Context, caller caller, a *callerStats) {
+	c.meter.noteWaiting(a)
 	hold, err := c.lock(ctx, caller)
 	if err != nil {
-		c.meter.givesUp(a)
-		if ctx.Err() == nil && !c.expects(caller, err) {
+		c.meter.noteGaveUp(a)
+		if ctx.Err() == nil && !c.isExpectedError(caller, err) {
 			c.meter.fail(fmt.Errorf("process %d: %w", c.process.Index, err))
 		}
 		return
 	}
-	c.meter.enters(a)
+	c.meter.noteAcquired(a)
 	select {
-	case <-time.After(caller.work):
+	case <-time.After(caller.holdTime):
 	case <-hold.Lost():
 	case <-ctx.Done():
 	}
-	c.meter.leaves(a, hold.Err() != nil)
+	c.meter.noteReleased(a, hold.Err() != nil)
 	_ = hold.Unlock(ctx) // a release that fails shows as idle time
 }
 
-// expects reports whether the load explains the error of a call.
-func (c *client) expects(caller caller, err error) bool {
-	cutOff := c.process.excused || c.process.isKilled()
+// isExpectedError reports whether the load explains the error of a call.
+func (c *client) isExpectedError(caller caller, err error) bool {
+	cutOff := c.process.hasStoreDown || c.process.isKilled()
 	timedOut := caller.deadline > 0 && errors.Is(err, context.DeadlineExceeded)
-	refused := caller.tries && errors.Is(err, mutex.ErrHeld)
+	refused := caller.onlyTries && errors.Is(err, mutex.ErrHeld)
 	// On an overloaded link a request can time out at the deadline, and the call then names that cause.
 	overloaded := caller.deadline > 0 && c.group.network.connections > 0 && errors.Is(err, backend.ErrUnavailable)
 	return cutOff || timedOut || refused || overloaded
 }
 
-// held is a *mutex.Hold or a *mutex.Holds.
-type held interface {
+// lockHandle is a *mutex.Hold or a *mutex.Holds.
+type lockHandle interface {
 	Lost() <-chan struct{}
 	Err() error
 	Unlock(context.Context) error
 }
 
-func (c *client) lock(ctx context.Context, caller caller) (held, error) {
+func (c *client) lock(ctx context.Context, caller caller) (lockHandle, error) {
 	if caller.deadline > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, caller.deadline)
@@ -190,10 +190,10 @@ func (c *client) lock(ctx context.Context, caller caller) (held, error) {
 	if caller.secondKey != "" {
 		return c.session.All(key, "progress/"+caller.secondKey).Hold(ctx)
 	}
-	if caller.tries {
+	if caller.onlyTries {
 		return c.session.Mutex(key).TryHold(ctx)
 	}
-	if caller.reads {
+	if caller.isReader {
 		return c.session.RWMutex(key).RHold(ctx)
 	}
 	return c.session.Mutex(key).Hold(ctx)

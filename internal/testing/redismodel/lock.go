@@ -86,7 +86,7 @@ func (l *Lock[O]) Delete() {
 
 // Refuses reports whether an acquire of the owner fails. If it does not, Grant is its effect.
 func (l *Lock[O]) Refuses(o O, now time.Duration) bool {
-	return l.check(o) == Taken || l.HasTombstone(o, now)
+	return l.checkHolder(o) == Taken || l.HasTombstone(o, now)
 }
 
 // Grant gives the lock to the owner, and returns the last and the first of the tokens that belong
@@ -113,7 +113,7 @@ func Clamp(proposed, clock backend.Token, reach time.Duration) backend.Token {
 
 // Renew starts a new term for the owner, and raises the counter to its token.
 func (l *Lock[O]) Renew(o O, t Term, token backend.Token) Outcome {
-	outcome := l.check(o)
+	outcome := l.checkHolder(o)
 	if outcome == Done {
 		l.startTerm(t, token)
 	}
@@ -125,7 +125,7 @@ func (l *Lock[O]) IsParked() bool { return l.Park != Park{} }
 
 // ParkFor keeps the owner's lock for at least t.TTL, and leaves the holder's own term as it is.
 func (l *Lock[O]) ParkFor(o O, t Term, token backend.Token) Outcome {
-	outcome := l.check(o)
+	outcome := l.checkHolder(o)
 	if outcome == Done {
 		if !l.IsParked() {
 			l.Park.TermEnds = l.Ends
@@ -145,7 +145,7 @@ func (l *Lock[O]) EndPark() {
 
 // Release frees the lock if it is the owner's.
 func (l *Lock[O]) Release(o O) Outcome {
-	outcome := l.check(o)
+	outcome := l.checkHolder(o)
 	if outcome == Done {
 		l.Delete()
 	}
@@ -169,7 +169,7 @@ func (l *Lock[O]) HasTombstone(o O, now time.Duration) bool {
 	return slices.ContainsFunc(l.tombstones, func(t entry[O]) bool { return t.owner == o && t.ends > now })
 }
 
-func (l *Lock[O]) check(o O) Outcome {
+func (l *Lock[O]) checkHolder(o O) Outcome {
 	switch {
 	case l.IsFree():
 		return Free

@@ -72,7 +72,7 @@ func (l *Lock[O]) checkReader(o O) Outcome {
 
 func (l *Lock[O]) startReading(o O, t Term, token backend.Token) {
 	own := entry[O]{o, max(l.ReadsUntil(o), t.Now+t.TTL)}
-	l.readers = append(l.readersBut(func(r entry[O]) bool { return r.owner == o }), own)
+	l.readers = append(l.readersExcept(func(r entry[O]) bool { return r.owner == o }), own)
 	l.extend(t, max(token, l.ReadersToken))
 }
 
@@ -81,7 +81,7 @@ func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
 	if !slices.ContainsFunc(l.readers, is) {
 		return
 	}
-	l.readers, l.Ends = l.readersBut(is), 0
+	l.readers, l.Ends = l.readersExcept(is), 0
 	for _, r := range l.readers {
 		l.Ends = max(l.Ends, r.ends)
 	}
@@ -90,7 +90,7 @@ func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
 	}
 }
 
-// readersBut returns a copy, since snapshots keep theirs.
-func (l *Lock[O]) readersBut(is func(entry[O]) bool) []entry[O] {
+// readersExcept returns a copy, since snapshots keep theirs.
+func (l *Lock[O]) readersExcept(is func(entry[O]) bool) []entry[O] {
 	return slices.DeleteFunc(slices.Clone(l.readers), is)
 }

@@ -22,20 +22,20 @@ import (
 func StartClocked(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	tb.Helper()
 	shim, fixed := "", error(nil)
-	if f != Miniredis && found().bins[f] != "" {
+	if f != Miniredis && foundServers().bins[f] != "" {
 		shim, fixed = builtShim()
 	}
-	servers := start(tb, f, n, shim, args)
+	servers := startServers(tb, f, n, shim, args)
 	for _, s := range servers {
-		if s.fixed = fixed; fixed == nil {
-			s.fixed = s.tryClock()
+		if s.fixedClockErr = fixed; fixed == nil {
+			s.fixedClockErr = s.checkClockMoves()
 		}
 	}
 	return servers
 }
 
 // FixedClock says why the server's clock can't be set; nil if it can.
-func (s *Server) FixedClock() error { return s.fixed }
+func (s *Server) FixedClock() error { return s.fixedClockErr }
 
 // SetClock sets the server's clock ahead of the machine's, or behind it, and
 // leaves the clocks by which the machine measures durations alone.
@@ -53,7 +53,7 @@ func (s *Server) MoveClock(by time.Duration) {
 	s.tb.Helper()
 	s.clockMu.Lock()
 	defer s.clockMu.Unlock()
-	if err := s.setClock(s.ahead + by); err != nil {
+	if err := s.setClock(s.clockAhead + by); err != nil {
 		s.tb.Errorf("move the clock of %s: %v", s.Addr, err)
 	}
 }
@@ -61,8 +61,8 @@ func (s *Server) MoveClock(by time.Duration) {
 // setClock is called with s.clockMu held.
 func (s *Server) setClock(ahead time.Duration) (err error) {
 	switch {
-	case s.fixed != nil:
-		return s.fixed
+	case s.fixedClockErr != nil:
+		return s.fixedClockErr
 	case s.miniAhead != nil:
 		s.miniAhead.Store(int64(ahead))
 	case s.proc != nil && s.proc.shim != "":
@@ -70,12 +70,12 @@ func (s *Server) setClock(ahead time.Duration) (err error) {
 	default:
 		return errors.New("it runs already, or was not started by StartClocked")
 	}
-	s.ahead = ahead
+	s.clockAhead = ahead
 	return err
 }
 
-// tryClock says why the clock does not move though it should.
-func (s *Server) tryClock() error {
+// checkClockMoves says why the clock does not move though it should.
+func (s *Server) checkClockMoves() error {
 	s.clockMu.Lock()
 	defer s.clockMu.Unlock()
 	if err := s.setClock(time.Hour); err != nil {
@@ -83,7 +83,7 @@ func (s *Server) tryClock() error {
 	}
 	c := newClient(s.Addr)
 	defer c.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), startBound)
+	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
 	defer cancel()
 	now, err := c.Time(ctx).Result()
 	if err == nil && time.Until(now) < time.Hour/2 {
@@ -97,7 +97,7 @@ const (
 
 	// A server may tell the time by what it read up to a millisecond ago and a clock
 	// that only measures durations (Valkey 9.1, valkey-io/valkey#3193).
-	clockAge = 2 * time.Millisecond
+	clockCacheTime = 2 * time.Millisecond
 )
 
 // setClock writes in place and in one step, so that no reading mixes two values. Requests that
@@ -108,7 +108,7 @@ func (p *process) setClock(ahead time.Duration) error {
 		return err
 	}
 	_, err = file.WriteAt(binary.NativeEndian.AppendUint64(nil, uint64(ahead)), 0)
-	time.Sleep(clockAge)
+	time.Sleep(clockCacheTime)
 	return errors.Join(err, file.Close())
 }
 

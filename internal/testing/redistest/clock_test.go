@@ -50,7 +50,7 @@ func TestMovedClockEndsKeys(t *testing.T) {
 				t.Fatal(err)
 			}
 			s.MoveClock(by)
-			if got := get(t, c, "k"); got != want {
+			if got := mustGet(t, c, "k"); got != want {
 				t.Errorf("after a move by %v: got %q, want %q", by, got, want)
 			}
 			s.MoveClock(-by)

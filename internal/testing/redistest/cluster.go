@@ -13,11 +13,11 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// slots is the number of slots in a cluster.
-const slots = 16384
+// clusterSlots is the number of slots in a cluster.
+const clusterSlots = 16384
 
-// replicating makes a replica's first copy begin at once.
-var replicating = []string{"--repl-diskless-sync-delay", "0"}
+// immediateSyncArgs makes a replica's first copy begin at once.
+var immediateSyncArgs = []string{"--repl-diskless-sync-delay", "0"}
 
 // Cluster is a set of servers that share the slots of a Redis Cluster. They suspect each other only
 // after minutes, so that a busy machine causes no failover; see [Cluster.Hurry].
@@ -33,18 +33,18 @@ type Cluster struct {
 func StartCluster(tb testing.TB, f Flavour, masters, replicas int, args ...string) *Cluster {
 	tb.Helper()
 	NeedsControl(tb, f)
-	args = append(slices.Concat(replicating, []string{"--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--cluster-replica-validity-factor", "0"}), args...)
+	args = append(slices.Concat(immediateSyncArgs, []string{"--cluster-enabled", "yes", "--cluster-node-timeout", "1000", "--cluster-replica-validity-factor", "0"}), args...)
 	all := Start(tb, f, masters+replicas, args...)
 	c := &Cluster{Masters: all[:masters], Replicas: all[masters:], tb: tb}
 	c.form(all)
 	for i, s := range c.Replicas {
-		admin(c.tb, s, "cluster", "replicate", c.id(c.Masters[i]))
+		mustRunCommand(c.tb, s, "cluster", "replicate", c.id(c.Masters[i]))
 	}
 	c.await("the replicas have caught up", c.Replicas, func(s *Server) bool {
-		return field(admin(tb, s, "info", "replication"), "master_link_status") == "up"
+		return infoField(mustRunCommand(tb, s, "info", "replication"), "master_link_status") == "up"
 	})
 	c.await("all servers know the replicas", all, func(s *Server) bool {
-		return strings.Count(admin(tb, s, "cluster", "nodes"), "slave ") == replicas
+		return strings.Count(mustRunCommand(tb, s, "cluster", "nodes"), "slave ") == replicas
 	})
 	return c
 }
@@ -56,17 +56,17 @@ func (c *Cluster) form(all []*Server) {
 	c.tb.Helper()
 	for i, s := range all {
 		if n := len(c.Masters); i < n {
-			admin(c.tb, s, "cluster", "addslotsrange", i*slots/n, (i+1)*slots/n-1)
+			mustRunCommand(c.tb, s, "cluster", "addslotsrange", i*clusterSlots/n, (i+1)*clusterSlots/n-1)
 		}
-		admin(c.tb, s, "cluster", "set-config-epoch", i+1)
+		mustRunCommand(c.tb, s, "cluster", "set-config-epoch", i+1)
 	}
 	unready := func(s *Server) bool {
-		info, nodes := admin(c.tb, s, "cluster", "info"), admin(c.tb, s, "cluster", "nodes")
-		return field(info, "cluster_known_nodes") != strconv.Itoa(len(all)) || field(info, "cluster_state") != "ok" ||
+		info, nodes := mustRunCommand(c.tb, s, "cluster", "info"), mustRunCommand(c.tb, s, "cluster", "nodes")
+		return infoField(info, "cluster_known_nodes") != strconv.Itoa(len(all)) || infoField(info, "cluster_state") != "ok" ||
 			strings.Contains(nodes, "fail") || strings.Contains(nodes, "handshake")
 	}
 	var met time.Time
-	within30(c.tb, "all servers know each other", func() bool {
+	mustWaitUntil(c.tb, "all servers know each other", func() bool {
 		if time.Since(met) > 4*time.Second {
 			c.meet(all)
 			met = time.Now()
@@ -89,7 +89,7 @@ func (c *Cluster) meet(all []*Server) {
 	for i, s := range all {
 		for _, other := range all[i+1:] {
 			host, port, _ := strings.Cut(other.Addr, ":")
-			admin(c.tb, s, "cluster", "meet", host, port)
+			mustRunCommand(c.tb, s, "cluster", "meet", host, port)
 		}
 	}
 }
@@ -100,7 +100,7 @@ func (c *Cluster) Hurry() { c.setNodeTimeout(1000) }
 func (c *Cluster) setNodeTimeout(milliseconds int) {
 	c.tb.Helper()
 	for _, s := range c.running() {
-		admin(c.tb, s, "config", "set", "cluster-node-timeout", milliseconds)
+		mustRunCommand(c.tb, s, "config", "set", "cluster-node-timeout", milliseconds)
 	}
 }
 
@@ -113,26 +113,26 @@ func (c *Cluster) FailOver(i int) {
 	c.tb.Helper()
 	old, next := c.Masters[i], c.Replicas[i]
 	var asked time.Time
-	within30(c.tb, "the replica is a master", func() bool {
+	mustWaitUntil(c.tb, "the replica is a master", func() bool {
 		if time.Since(asked) > 6*time.Second { // an attempt is given up after 5 s
 			next.Look().ClusterFailover(c.tb.Context())
 			asked = time.Now()
 		}
-		return field(admin(c.tb, next, "info", "replication"), "role") == "master"
+		return infoField(mustRunCommand(c.tb, next, "info", "replication"), "role") == "master"
 	})
 	c.Masters[i], c.Replicas[i] = next, old
-	awaitLink(c.tb, old)
+	awaitReplicaSync(c.tb, old)
 	follows := " " + c.id(next) + " " // in the line of its replica, after the flags
 	c.await("all masters know of the failover", c.Masters, func(s *Server) bool {
-		return strings.Contains(admin(c.tb, s, "cluster", "nodes"), follows)
+		return strings.Contains(mustRunCommand(c.tb, s, "cluster", "nodes"), follows)
 	})
 }
 
-// awaitLink waits until a server is a replica, and has its primary's data.
-func awaitLink(tb testing.TB, s *Server) {
+// awaitReplicaSync waits until a server is a replica, and has its primary's data.
+func awaitReplicaSync(tb testing.TB, s *Server) {
 	tb.Helper()
-	within30(tb, "a replica has caught up", func() bool {
-		return field(admin(tb, s, "info", "replication"), "master_link_status") == "up"
+	mustWaitUntil(tb, "a replica has caught up", func() bool {
+		return infoField(mustRunCommand(tb, s, "info", "replication"), "master_link_status") == "up"
 	})
 }
 
@@ -146,9 +146,9 @@ func (c *Cluster) Owner(key string) *Server {
 func (c *Cluster) OwnerBy(by *Server, key string) *Server {
 	c.tb.Helper()
 	slot := c.slot(key)
-	for line := range strings.Lines(admin(c.tb, by, "cluster", "nodes")) {
+	for line := range strings.Lines(mustRunCommand(c.tb, by, "cluster", "nodes")) {
 		fields := strings.Fields(line)
-		if len(fields) < 9 || !slices.ContainsFunc(fields[8:], func(r string) bool { return within(slot, r) }) {
+		if len(fields) < 9 || !slices.ContainsFunc(fields[8:], func(r string) bool { return slotInRange(slot, r) }) {
 			continue
 		}
 		addr, _, _ := strings.Cut(fields[1], "@")
@@ -162,7 +162,7 @@ func (c *Cluster) OwnerBy(by *Server, key string) *Server {
 	return nil
 }
 
-func within(slot int, slotRange string) bool {
+func slotInRange(slot int, slotRange string) bool {
 	from, to, ok := strings.Cut(slotRange, "-")
 	if !ok {
 		to = from
@@ -185,8 +185,8 @@ func (c *Cluster) Migrate(key string) *Migration {
 	c.tb.Helper()
 	m := &Migration{From: c.Owner(key), c: c, slot: c.slot(key)}
 	m.To = c.Masters[(slices.Index(c.Masters, m.From)+1)%len(c.Masters)]
-	admin(c.tb, m.To, "cluster", "setslot", m.slot, "importing", c.id(m.From))
-	admin(c.tb, m.From, "cluster", "setslot", m.slot, "migrating", c.id(m.To))
+	mustRunCommand(c.tb, m.To, "cluster", "setslot", m.slot, "importing", c.id(m.From))
+	mustRunCommand(c.tb, m.From, "cluster", "setslot", m.slot, "migrating", c.id(m.To))
 	return m
 }
 
@@ -200,7 +200,7 @@ func (m *Migration) Keys(pick func(key string) bool) {
 	host, port, _ := strings.Cut(m.To.Addr, ":")
 	for _, k := range keys {
 		if pick == nil || pick(k) {
-			admin(m.c.tb, m.From, "migrate", host, port, k, 0, 10_000)
+			mustRunCommand(m.c.tb, m.From, "migrate", host, port, k, 0, 10_000)
 		}
 	}
 }
@@ -210,7 +210,7 @@ func (m *Migration) End() {
 	m.c.tb.Helper()
 	order := append([]*Server{m.To, m.From}, m.c.Masters...)
 	for _, s := range order {
-		admin(m.c.tb, s, "cluster", "setslot", m.slot, "node", m.c.id(m.To))
+		mustRunCommand(m.c.tb, s, "cluster", "setslot", m.slot, "node", m.c.id(m.To))
 	}
 }
 
@@ -222,9 +222,9 @@ func (c *Cluster) MigrateAtonce(key string) *Server {
 	to := c.Masters[(slices.Index(c.Masters, from)+1)%len(c.Masters)]
 	switch from.Flavour {
 	case Redis8:
-		admin(c.tb, to, "cluster", "migration", "import", slot, slot)
+		mustRunCommand(c.tb, to, "cluster", "migration", "import", slot, slot)
 	case Valkey9:
-		admin(c.tb, from, "cluster", "migrateslots", "slotsrange", slot, slot, "node", c.id(to))
+		mustRunCommand(c.tb, from, "cluster", "migrateslots", "slotsrange", slot, slot, "node", c.id(to))
 	default:
 		c.tb.Fatalf("%s moves slots key by key", from.Flavour)
 	}
@@ -240,11 +240,11 @@ func (c *Cluster) slot(key string) int {
 	return int(n)
 }
 
-func (c *Cluster) id(s *Server) string { return admin(c.tb, s, "cluster", "myid") }
+func (c *Cluster) id(s *Server) string { return mustRunCommand(c.tb, s, "cluster", "myid") }
 
 func (c *Cluster) running() (all []*Server) {
 	for _, s := range slices.Concat(c.Masters, c.Replicas) {
-		if s.proc.runs() {
+		if s.proc.isRunning() {
 			all = append(all, s)
 		}
 	}
@@ -254,14 +254,14 @@ func (c *Cluster) running() (all []*Server) {
 func (c *Cluster) await(what string, servers []*Server, ok func(*Server) bool) {
 	c.tb.Helper()
 	for _, s := range servers {
-		within30(c.tb, what, func() bool { return ok(s) })
+		mustWaitUntil(c.tb, what, func() bool { return ok(s) })
 	}
 }
 
-// admin sends one command on a connection of its own. Its answer is text.
-func admin(tb testing.TB, s *Server, args ...any) string {
+// mustRunCommand sends one command on a connection of its own. Its answer is text.
+func mustRunCommand(tb testing.TB, s *Server, args ...any) string {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startBound)
+	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
 	defer cancel()
 	c := newClient(s.Addr)
 	defer c.Close()
@@ -272,12 +272,12 @@ func admin(tb testing.TB, s *Server, args ...any) string {
 	return fmt.Sprint(v)
 }
 
-// within30 waits for the servers to agree on something.
-func within30(tb testing.TB, what string, ok func() bool) {
+// mustWaitUntil waits for the servers to agree on something.
+func mustWaitUntil(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
-	for deadline := time.Now().Add(startBound); !ok(); time.Sleep(20 * time.Millisecond) {
+	for deadline := time.Now().Add(serverTimeout); !ok(); time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			tb.Fatalf("not within %v: %s", startBound, what)
+			tb.Fatalf("not within %v: %s", serverTimeout, what)
 		}
 	}
 }

@@ -27,26 +27,26 @@ const (
 
 // inventory lists the servers that were found. The search runs once per process.
 type inventory struct {
-	bins    map[Flavour]string  // executables
-	running map[Flavour][]*lent // servers of serversEnv
-	notes   []string            // what was looked at and does not serve
+	bins    map[Flavour]string          // executables
+	running map[Flavour][]*sharedServer // servers of serversEnv
+	notes   []string                    // what was looked at and does not serve
 }
 
-var found = sync.OnceValue(func() *inventory {
-	inv := &inventory{bins: map[Flavour]string{}, running: map[Flavour][]*lent{}}
+var foundServers = sync.OnceValue(func() *inventory {
+	inv := &inventory{bins: map[Flavour]string{}, running: map[Flavour][]*sharedServer{}}
 	if addrs := os.Getenv(serversEnv); addrs != "" {
-		inv.ask(strings.Split(addrs, ","))
+		inv.addRunningServers(strings.Split(addrs, ","))
 		return inv
 	}
 	if dir := os.Getenv(binEnv); dir != "" {
-		inv.look(dir)
+		inv.scanDir(dir)
 		return inv
 	}
 	if dir, err := os.UserCacheDir(); err == nil {
-		inv.look(filepath.Join(dir, filepath.FromSlash(binCache)))
+		inv.scanDir(filepath.Join(dir, filepath.FromSlash(binCache)))
 	}
 	for _, dir := range filepath.SplitList(os.Getenv("PATH")) {
-		inv.look(dir)
+		inv.scanDir(dir)
 	}
 	return inv
 })
@@ -63,13 +63,13 @@ func (inv *inventory) String() string {
 	return s + "; scripts/servers.sh fetches all where Debian's packages can be had"
 }
 
-// look identifies the executables in a folder by the version that they report. One that was found
+// scanDir identifies the executables in a folder by the version that they report. One that was found
 // earlier wins.
-func (inv *inventory) look(dir string) {
+func (inv *inventory) scanDir(dir string) {
 	for _, pattern := range []string{"redis*-server", "valkey*-server"} {
 		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // a folder with a bad pattern in its name has none
 		for _, path := range paths {
-			f, err := version(path)
+			f, err := flavourOfBinary(path)
 			if err != nil {
 				inv.notes = append(inv.notes, err.Error())
 			} else if inv.bins[f] == "" {
@@ -81,7 +81,7 @@ func (inv *inventory) look(dir string) {
 
 var versionLine = regexp.MustCompile(`(Redis|Valkey) server v=(\d+)\.(\d+)`)
 
-func version(path string) (Flavour, error) {
+func flavourOfBinary(path string) (Flavour, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	out, err := exec.CommandContext(ctx, path, "--version").CombinedOutput()

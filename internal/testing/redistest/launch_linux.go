@@ -12,8 +12,8 @@ import (
 	"time"
 )
 
-// launches carries commands to the one thread that starts them all.
-var launches = sync.OnceValue(func() chan<- func() {
+// launchQueue carries commands to the one thread that starts them all.
+var launchQueue = sync.OnceValue(func() chan<- func() {
 	c := make(chan func())
 	go func() {
 		runtime.LockOSThread()
@@ -33,7 +33,7 @@ var launches = sync.OnceValue(func() chan<- func() {
 func launch(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	done := make(chan error)
-	launches() <- func() { done <- cmd.Start() }
+	launchQueue() <- func() { done <- cmd.Start() }
 	err := <-done
 	if err == nil {
 		_ = syscall.Setpriority(syscall.PRIO_PROCESS, cmd.Process.Pid, -10)

@@ -11,31 +11,31 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// lent is an already running server that tests borrow in turn.
-type lent struct {
-	addr string
-	user string // the test that has it; empty: nobody
+// sharedServer is an already running server that tests borrow in turn.
+type sharedServer struct {
+	addr     string
+	borrower string // the test that has it; empty: nobody
 }
 
 var (
-	lendMu sync.Mutex
-	lendOn = sync.NewCond(&lendMu)
+	lendMu         sync.Mutex
+	serverReturned = sync.NewCond(&lendMu)
 )
 
-// ask finds out what runs at addresses.
-func (inv *inventory) ask(addrs []string) {
+// addRunningServers finds out what runs at addresses.
+func (inv *inventory) addRunningServers(addrs []string) {
 	for _, addr := range addrs {
 		addr = strings.TrimSpace(addr)
-		f, err := askOne(addr)
+		f, err := flavourAt(addr)
 		if err != nil {
 			inv.notes = append(inv.notes, err.Error())
 			continue
 		}
-		inv.running[f] = append(inv.running[f], &lent{addr: addr})
+		inv.running[f] = append(inv.running[f], &sharedServer{addr: addr})
 	}
 }
 
-func askOne(addr string) (Flavour, error) {
+func flavourAt(addr string) (Flavour, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second) // a container may still be starting
 	defer cancel()
 	c := newClient(addr)
@@ -43,9 +43,9 @@ func askOne(addr string) (Flavour, error) {
 	for {
 		info, err := c.Info(ctx, "server").Result()
 		if err == nil {
-			product, version := "redis", field(info, "redis_version")
-			if field(info, "server_name") == "valkey" {
-				product, version = "valkey", field(info, "valkey_version")
+			product, version := "redis", infoField(info, "redis_version")
+			if infoField(info, "server_name") == "valkey" {
+				product, version = "valkey", infoField(info, "valkey_version")
 			}
 			if f := flavourOf(product, version); f != "" {
 				return f, nil
@@ -60,8 +60,8 @@ func askOne(addr string) (Flavour, error) {
 	}
 }
 
-// field reads one line of INFO.
-func field(info, name string) string {
+// infoField reads one line of INFO.
+func infoField(info, name string) string {
 	for line := range strings.Lines(info) {
 		if v, ok := strings.CutPrefix(line, name+":"); ok {
 			return strings.TrimSpace(v)
@@ -73,18 +73,18 @@ func field(info, name string) string {
 // borrow waits for n of the servers and gives them back when the test ends.
 func borrow(tb testing.TB, f Flavour, n int) []*Server {
 	tb.Helper()
-	all := found().running[f]
+	all := foundServers().running[f]
 	lendMu.Lock()
 	defer lendMu.Unlock()
 	for {
-		var free []*lent
+		var free []*sharedServer
 		usable := 0
 		for _, l := range all {
-			if l.user == "" {
+			if l.borrower == "" {
 				free = append(free, l)
 			}
 			// What an enclosing test has will not come back while this one waits.
-			if !strings.HasPrefix(tb.Name()+"/", l.user+"/") {
+			if !strings.HasPrefix(tb.Name()+"/", l.borrower+"/") {
 				usable++
 			}
 		}
@@ -92,25 +92,25 @@ func borrow(tb testing.TB, f Flavour, n int) []*Server {
 			tb.Skipf("not checked: this takes %d more servers of %s, and %s has %d to give", n, f, serversEnv, usable)
 		}
 		if len(free) >= n {
-			return take(tb, f, free[:n])
+			return claimServers(tb, f, free[:n])
 		}
-		lendOn.Wait()
+		serverReturned.Wait()
 	}
 }
 
-func take(tb testing.TB, f Flavour, ls []*lent) []*Server {
+func claimServers(tb testing.TB, f Flavour, ls []*sharedServer) []*Server {
 	var all []*Server
 	for _, l := range ls {
-		l.user = tb.Name()
+		l.borrower = tb.Name()
 		all = append(all, &Server{Addr: l.addr, Flavour: f, tb: tb})
 	}
 	tb.Cleanup(func() {
 		lendMu.Lock()
 		defer lendMu.Unlock()
 		for _, l := range ls {
-			l.user = ""
+			l.borrower = ""
 		}
-		lendOn.Broadcast()
+		serverReturned.Broadcast()
 	})
 	for _, s := range all {
 		s.Wipe()

@@ -17,7 +17,7 @@ func startMini(tb testing.TB, n int) []*Server {
 	var all []*Server
 	for range n {
 		m, ahead := miniredis.RunT(tb), new(atomic.Int64)
-		m.Server().SetPreHook(Aging(m, func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }))
+		m.Server().SetPreHook(ExpiryHook(m, func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }))
 		tb.Cleanup(func() { // m.Close, which follows, has a data race with an INFO in progress
 			m.CtxCancel()
 			m.Server().Close()
@@ -27,12 +27,12 @@ func startMini(tb testing.TB, n int) []*Server {
 	return all
 }
 
-// Aging makes all keys as old as they are before each command, by a clock that the
+// ExpiryHook makes all keys as old as they are before each command, by a clock that the
 // server shows too. A key then ages from no earlier than the arrival of the
 // command that sets it, so however the machine stalls, it never expires before
 // its term has passed for the sender. A ticker instead would charge a key that was
 // set during a stall for all of it.
-func Aging(m *miniredis.Miniredis, clock func() time.Time) server.Hook {
+func ExpiryHook(m *miniredis.Miniredis, clock func() time.Time) server.Hook {
 	var mu sync.Mutex
 	var conns sync.Map // of *server.Peer
 	last := clock()

@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// startBound is generous: the machine may be busy with other tests.
-const startBound = 30 * time.Second
+// serverTimeout is generous: the machine may be busy with other tests.
+const serverTimeout = 30 * time.Second
 
 // process is one server's process and, over its restarts, its port and folder.
 type process struct {
@@ -94,20 +94,20 @@ func (p *process) start() error {
 		defer close(exited)
 		cmd.Wait() // its log says more than its status
 	}(p.exited)
-	err := p.ready(addr.String())
+	err := p.awaitReady(addr.String())
 	if err == nil {
 		return nil
 	}
-	p.end(os.Kill)
+	p.signalAndWait(os.Kill)
 	if strings.Contains(p.log.from(mark), "in use") {
 		return network.ErrPort
 	}
 	return fmt.Errorf("%w; its log:\n%s", err, p.log.from(mark))
 }
 
-// ready waits until the process, and no other at its port, answers.
-func (p *process) ready(addr string) error {
-	deadline := time.Now().Add(startBound)
+// awaitReady waits until the process, and no other at its port, answers.
+func (p *process) awaitReady(addr string) error {
+	deadline := time.Now().Add(serverTimeout)
 	wait := time.Millisecond
 	for {
 		if p.answers(addr, deadline) {
@@ -120,7 +120,7 @@ func (p *process) ready(addr string) error {
 			wait = min(2*wait, 50*time.Millisecond)
 		}
 		if time.Now().After(deadline) {
-			return fmt.Errorf("no answer within %v", startBound)
+			return fmt.Errorf("no answer within %v", serverTimeout)
 		}
 	}
 }
@@ -146,11 +146,11 @@ func (p *process) answers(addr string, deadline time.Time) bool {
 	}
 	info := make([]byte, n)
 	_, err = io.ReadFull(r, info)
-	return err == nil && field(string(info), "process_id") == strconv.Itoa(p.cmd.Process.Pid)
+	return err == nil && infoField(string(info), "process_id") == strconv.Itoa(p.cmd.Process.Pid)
 }
 
-// end signals the process and waits for it. p.mu is held.
-func (p *process) end(sig os.Signal) error {
+// signalAndWait signals the process and waits for it. p.mu is held.
+func (p *process) signalAndWait(sig os.Signal) error {
 	if p.cmd == nil {
 		return nil
 	}
@@ -168,7 +168,7 @@ func (p *process) end(sig os.Signal) error {
 func (p *process) kill() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.end(os.Kill)
+	return p.signalAndWait(os.Kill)
 }
 
 func (p *process) stop() error {
@@ -177,28 +177,28 @@ func (p *process) stop() error {
 	if p.cmd != nil {
 		resume(p.cmd.Process.Pid) // a frozen process does not hear SIGTERM
 	}
-	return p.end(syscall.SIGTERM)
+	return p.signalAndWait(syscall.SIGTERM)
 }
 
 func (p *process) restart() error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err := p.end(os.Kill); err != nil {
+	if err := p.signalAndWait(os.Kill); err != nil {
 		return err
 	}
 	return p.start()
 }
 
-func (p *process) runs() bool {
+func (p *process) isRunning() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.cmd != nil
 }
 
-func (p *process) freeze() error { return p.signalled(suspend) }
-func (p *process) thaw() error   { return p.signalled(resume) }
+func (p *process) freeze() error { return p.withPID(suspend) }
+func (p *process) thaw() error   { return p.withPID(resume) }
 
-func (p *process) signalled(f func(pid int) error) error {
+func (p *process) withPID(f func(pid int) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.cmd == nil {
@@ -210,7 +210,7 @@ func (p *process) signalled(f func(pid int) error) error {
 func (p *process) close() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.end(os.Kill) // SIGKILL ends a frozen process too
+	p.signalAndWait(os.Kill) // SIGKILL ends a frozen process too
 	if p.port != nil {
 		p.port.Close()
 	}

@@ -28,7 +28,7 @@ func HideServers(servers []string, proxies []*Proxy) {
 	for i, addr := range servers {
 		_, direct, _ := strings.Cut(addr, ":") // all reserved ports have five digits
 		_, proxied, _ := strings.Cut(proxies[i].Addr, ":")
-		for _, before := range beforePort {
+		for _, before := range portPrefixes {
 			pairs = append(pairs, before+direct, before+proxied)
 		}
 	}
@@ -38,8 +38,8 @@ func HideServers(servers []string, proxies []*Proxy) {
 	}
 }
 
-// beforePort has the texts that precede a server's port in a reply.
-var beforePort = []string{
+// portPrefixes has the texts that precede a server's port in a reply.
+var portPrefixes = []string{
 	"127.0.0.1:",          // MOVED and ASK
 	"127.0.0.1\r\n:",      // CLUSTER SLOTS
 	"port\r\n:",           // CLUSTER SHARDS

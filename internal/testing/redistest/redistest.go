@@ -45,7 +45,7 @@ func Known() []Flavour { return []Flavour{Redis7, Redis8, Valkey9} }
 func Flavours() []Flavour {
 	var all []Flavour
 	for _, f := range Known() {
-		if found().has(f) {
+		if foundServers().has(f) {
 			all = append(all, f)
 		}
 	}
@@ -62,7 +62,7 @@ func Flavours() []Flavour {
 // with [NeedsReal] or [NeedsControl].
 func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
-	each(t, flavoursOf(t), test)
+	runOnFlavours(t, flavoursOf(t), test)
 }
 
 // Every is [Each] for a test of what differs between the flavours: make full adds those that Each
@@ -70,7 +70,7 @@ func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 func Every(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
 	chosen := flavoursOf(t)
-	each(t, Known(), func(t *testing.T, f Flavour) {
+	runOnFlavours(t, Known(), func(t *testing.T, f Flavour) {
 		if f != Miniredis && !slices.Contains(chosen, f) {
 			effort.Full(t, "the other flavours of Redis")
 		}
@@ -84,7 +84,7 @@ func flavoursOf(t *testing.T) []Flavour {
 	if effort.IsLong() || slices.Contains(Flavours(), Miniredis) {
 		return flavours
 	}
-	if !required() {
+	if !serversRequired() {
 		flavours = Flavours()
 	}
 	name := fnv.New32a()
@@ -93,11 +93,11 @@ func flavoursOf(t *testing.T) []Flavour {
 	return flavours[one : one+1]
 }
 
-func each(t *testing.T, flavours []Flavour, test func(t *testing.T, f Flavour)) {
+func runOnFlavours(t *testing.T, flavours []Flavour, test func(t *testing.T, f Flavour)) {
 	t.Helper()
 	for _, f := range flavours {
 		t.Run(string(f), func(t *testing.T) {
-			if need(t, f) {
+			if requireFlavour(t, f) {
 				test(t, f)
 			}
 		})
@@ -111,18 +111,18 @@ func each(t *testing.T, flavours []Flavour, test func(t *testing.T, f Flavour)) 
 	}
 }
 
-func required() bool { return os.Getenv("DISTMUTEX_REQUIRE_SERVERS") == "1" }
+func serversRequired() bool { return os.Getenv("DISTMUTEX_REQUIRE_SERVERS") == "1" }
 
-// need skips or fails a test whose flavour is not here.
-func need(tb testing.TB, f Flavour) bool {
+// requireFlavour skips or fails a test whose flavour is not here.
+func requireFlavour(tb testing.TB, f Flavour) bool {
 	tb.Helper()
 	switch {
-	case f == Miniredis || found().has(f):
+	case f == Miniredis || foundServers().has(f):
 		return true
-	case required():
-		tb.Fatalf("%s was not found, and DISTMUTEX_REQUIRE_SERVERS is 1: %s", f, found())
+	case serversRequired():
+		tb.Fatalf("%s was not found, and DISTMUTEX_REQUIRE_SERVERS is 1: %s", f, foundServers())
 	default:
-		tb.Skipf("nothing was checked on %s, which was not found: %s", f, found())
+		tb.Skipf("nothing was checked on %s, which was not found: %s", f, foundServers())
 	}
 	return false
 }
@@ -133,7 +133,7 @@ func NeedsReal(tb testing.TB, f Flavour) {
 	if f == Miniredis {
 		tb.Skip("not checked: this takes a real server, and only miniredis is here")
 	}
-	need(tb, f)
+	requireFlavour(tb, f)
 }
 
 // NeedsControl skips a test that kills, freezes or restarts servers where they
@@ -141,7 +141,7 @@ func NeedsReal(tb testing.TB, f Flavour) {
 func NeedsControl(tb testing.TB, f Flavour) {
 	tb.Helper()
 	NeedsReal(tb, f)
-	if found().bins[f] == "" {
+	if foundServers().bins[f] == "" {
 		tb.Skipf("not checked: this kills and freezes servers, and those in %s are not ours", serversEnv)
 	}
 }

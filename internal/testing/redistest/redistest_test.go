@@ -19,7 +19,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-func TestServersStartEmptyAndApart(t *testing.T) {
+func TestServersStartEmptyAndIndependent(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		servers := redistest.Start(t, f, 3)
 		seen := map[string]bool{}
@@ -28,11 +28,11 @@ func TestServersStartEmptyAndApart(t *testing.T) {
 			if n := c.DBSize(t.Context()).Val(); n != 0 {
 				t.Errorf("server %d starts with %d keys", i, n)
 			}
-			set(t, c, "k", strconv.Itoa(i))
+			mustSet(t, c, "k", strconv.Itoa(i))
 			seen[s.Addr] = true
 		}
 		for i, s := range servers {
-			if got := get(t, s.Client(), "k"); got != strconv.Itoa(i) {
+			if got := mustGet(t, s.Client(), "k"); got != strconv.Itoa(i) {
 				t.Errorf("server %d: got %q", i, got)
 			}
 		}
@@ -46,7 +46,7 @@ func TestServerIsOfTheFlavour(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		c := redistest.Start(t, f, 1)[0].Client()
-		set(t, c, "k", "v")
+		mustSet(t, c, "k", "v")
 		native := map[redistest.Flavour][]any{
 			redistest.Redis8:  {"DELEX", "k", "IFEQ", "v"},
 			redistest.Valkey9: {"DELIFEQ", "k", "v"},
@@ -65,7 +65,7 @@ func TestKeysExpireByThemselves(t *testing.T) {
 		if err := c.Set(t.Context(), "k", "v", 20*time.Millisecond).Err(); err != nil {
 			t.Fatal(err)
 		}
-		for get(t, c, "k") != "" {
+		for mustGet(t, c, "k") != "" {
 			time.Sleep(time.Millisecond)
 		}
 	})
@@ -74,9 +74,9 @@ func TestKeysExpireByThemselves(t *testing.T) {
 func TestWipeDeletesAllKeys(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
-		set(t, s.Client(), "k", "v")
+		mustSet(t, s.Client(), "k", "v")
 		s.Wipe()
-		if got := get(t, s.Client(), "k"); got != "" {
+		if got := mustGet(t, s.Client(), "k"); got != "" {
 			t.Errorf("got %q after a wipe", got)
 		}
 	})
@@ -92,14 +92,14 @@ func TestKillAndRestartAtTheSameAddress(t *testing.T) {
 			want string
 		}{{plain, ""}, {durable, "v"}} {
 			c := tt.s.Client()
-			set(t, c, "k", "v")
+			mustSet(t, c, "k", "v")
 			tt.s.Kill()
 			tt.s.Kill() // of one that is down: nothing
 			if err := c.Ping(t.Context()).Err(); err == nil {
 				t.Error("a killed server answers")
 			}
 			tt.s.Restart()
-			if got := get(t, c, "k"); got != tt.want {
+			if got := mustGet(t, c, "k"); got != tt.want {
 				t.Errorf("after a restart: got %q, want %q", got, tt.want)
 			}
 			tt.s.Stop()
@@ -115,16 +115,16 @@ func TestFrozenServerTakesConnectionsAndAnswersNothing(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		s := redistest.Start(t, f, 1)[0]
 		c := s.Client()
-		set(t, c, "k", "v")
+		mustSet(t, c, "k", "v")
 		s.Freeze()
 		conn, err := net.Dial("tcp", s.Addr)
 		if err != nil {
 			t.Fatalf("a frozen server refuses: %v", err)
 		}
 		defer conn.Close()
-		silent(t, c)
+		wantNoAnswer(t, c)
 		s.Thaw()
-		if got := get(t, c, "k"); got != "v" {
+		if got := mustGet(t, c, "k"); got != "v" {
 			t.Errorf("after thaw: got %q", got)
 		}
 		s.Freeze()
@@ -169,14 +169,14 @@ func TestServersDieWithTheProcess(t *testing.T) {
 	}
 }
 
-func set(t *testing.T, c *goredis.Client, key, value string) {
+func mustSet(t *testing.T, c *goredis.Client, key, value string) {
 	t.Helper()
 	if err := c.Set(t.Context(), key, value, 0).Err(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func get(t *testing.T, c *goredis.Client, key string) string {
+func mustGet(t *testing.T, c *goredis.Client, key string) string {
 	t.Helper()
 	v, err := c.Get(t.Context(), key).Result()
 	if err != nil && !errors.Is(err, goredis.Nil) {
@@ -185,9 +185,9 @@ func get(t *testing.T, c *goredis.Client, key string) string {
 	return v
 }
 
-// silent checks that a request gets no answer. It waits a moment; a machine that
+// wantNoAnswer checks that a request gets no answer. It waits a moment; a machine that
 // is slow makes it pass, never fail.
-func silent(t *testing.T, c *goredis.Client) {
+func wantNoAnswer(t *testing.T, c *goredis.Client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
@@ -199,7 +199,7 @@ func silent(t *testing.T, c *goredis.Client) {
 }
 
 // The script and this package must mean the same folder.
-func TestScriptFillsTheFolderThatIsLookedAt(t *testing.T) {
+func TestServersScriptUsesTheSameCacheFolder(t *testing.T) {
 	script, err := os.ReadFile("../../../scripts/servers.sh")
 	if err != nil {
 		t.Fatal(err)
@@ -225,7 +225,7 @@ func TestScriptsRunBesideOtherCommands(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if got := get(t, s.Client(), "n"); got != "200" {
+		if got := mustGet(t, s.Client(), "n"); got != "200" {
 			t.Errorf("got %s, want 200", got)
 		}
 	})
@@ -243,7 +243,7 @@ func TestKeysLastTheirWholeTerm(t *testing.T) {
 			if err := c.Set(t.Context(), "k", "v", term).Err(); err != nil {
 				t.Fatal(err)
 			}
-			for get(t, other, "k") != "" {
+			for mustGet(t, other, "k") != "" {
 				time.Sleep(time.Millisecond)
 			}
 			if lasted := time.Since(sent); lasted < term-time.Millisecond {

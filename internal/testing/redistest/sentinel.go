@@ -27,23 +27,23 @@ const Watched = "locks"
 func StartSentinels(tb testing.TB, f Flavour, replicas, sentinels int) *Sentinels {
 	tb.Helper()
 	NeedsControl(tb, f)
-	all := Start(tb, f, 1+replicas, replicating...)
+	all := Start(tb, f, 1+replicas, immediateSyncArgs...)
 	s := &Sentinels{Primary: all[0], Replicas: all[1:], tb: tb}
 	host, port, _ := strings.Cut(s.Primary.Addr, ":")
 	for _, r := range s.Replicas {
-		admin(tb, r, "replicaof", host, port)
-		awaitLink(tb, r)
+		mustRunCommand(tb, r, "replicaof", host, port)
+		awaitReplicaSync(tb, r)
 	}
 	conf := fmt.Sprintf("sentinel monitor %[1]s %[2]s %[3]s %[4]d\nsentinel down-after-milliseconds %[1]s 300000\n",
 		Watched, host, port, sentinels/2+1)
 	s.Sentinels = startSentinels(tb, f, sentinels, conf)
 	for _, w := range s.Sentinels {
 		// By default a sentinel that is stalled for 2 s does nothing for the next 30 s.
-		admin(tb, w, "sentinel", "debug", "tilt-trigger", 300_000, "publish-period", 500, "info-period", 1000)
+		mustRunCommand(tb, w, "sentinel", "debug", "tilt-trigger", 300_000, "publish-period", 500, "info-period", 1000)
 	}
 	for _, w := range s.Sentinels {
-		within30(tb, "the sentinels know all", func() bool {
-			return strings.Contains(admin(tb, w, "info", "sentinel"), fmt.Sprintf("slaves=%d,sentinels=%d", replicas, sentinels))
+		mustWaitUntil(tb, "the sentinels know all", func() bool {
+			return strings.Contains(mustRunCommand(tb, w, "info", "sentinel"), fmt.Sprintf("slaves=%d,sentinels=%d", replicas, sentinels))
 		})
 	}
 	return s
@@ -53,14 +53,14 @@ func startSentinels(tb testing.TB, f Flavour, n int, conf string, args ...string
 	tb.Helper()
 	var ps []*process
 	for range n {
-		p := &process{bin: found().bins[f], args: append([]string{"--sentinel"}, args...), dir: tb.TempDir()}
+		p := &process{bin: foundServers().bins[f], args: append([]string{"--sentinel"}, args...), dir: tb.TempDir()}
 		p.conf = filepath.Join(p.dir, "sentinel.conf")
 		if err := os.WriteFile(p.conf, []byte(conf), 0o600); err != nil {
 			tb.Fatal(err)
 		}
 		ps = append(ps, p)
 	}
-	return run(tb, f, ps)
+	return startProcesses(tb, f, ps)
 }
 
 // URL returns the primary's address for redis.Open.
@@ -73,7 +73,7 @@ func (s *Sentinels) URL() string {
 // the replica answers late, the next one follows after twice the failover-timeout.
 func (s *Sentinels) Hurry() {
 	s.tb.Helper()
-	admin(s.tb, s.Sentinels[0], "sentinel", "set", Watched, "quorum", 1, "failover-timeout", 4000, "down-after-milliseconds", 2000)
+	mustRunCommand(s.tb, s.Sentinels[0], "sentinel", "set", Watched, "quorum", 1, "failover-timeout", 4000, "down-after-milliseconds", 2000)
 }
 
 // AwaitPromotion waits until every sentinel has another primary, which takes
@@ -81,12 +81,12 @@ func (s *Sentinels) Hurry() {
 func (s *Sentinels) AwaitPromotion() {
 	s.tb.Helper()
 	for _, w := range s.Sentinels {
-		within30(s.tb, "a replica is promoted", func() bool { return promoted(s.tb, w) != s.Primary.Addr })
+		mustWaitUntil(s.tb, "a replica is promoted", func() bool { return primaryKnownTo(s.tb, w) != s.Primary.Addr })
 	}
 	for _, r := range s.Replicas {
 		if r.Addr == s.Promoted() {
-			within30(s.tb, "the replica is a primary", func() bool {
-				return field(admin(s.tb, r, "info", "replication"), "role") == "master"
+			mustWaitUntil(s.tb, "the replica is a primary", func() bool {
+				return infoField(mustRunCommand(s.tb, r, "info", "replication"), "role") == "master"
 			})
 		}
 	}
@@ -95,11 +95,11 @@ func (s *Sentinels) AwaitPromotion() {
 // Promoted is the address of the primary that the first sentinel knows.
 func (s *Sentinels) Promoted() string {
 	s.tb.Helper()
-	return promoted(s.tb, s.Sentinels[0])
+	return primaryKnownTo(s.tb, s.Sentinels[0])
 }
 
-func promoted(tb testing.TB, sentinel *Server) string {
+func primaryKnownTo(tb testing.TB, sentinel *Server) string {
 	tb.Helper()
-	addr := admin(tb, sentinel, "sentinel", "get-master-addr-by-name", Watched)
+	addr := mustRunCommand(tb, sentinel, "sentinel", "get-master-addr-by-name", Watched)
 	return strings.ReplaceAll(strings.Trim(addr, "[]"), " ", ":")
 }

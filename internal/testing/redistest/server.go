@@ -20,12 +20,12 @@ type Server struct {
 	proc      *process      // nil: not ours to control
 	miniAhead *atomic.Int64 // of a simulation: nanoseconds
 
-	lookOnce sync.Once
-	look     *goredis.Client
+	sharedClientOnce sync.Once
+	sharedClient     *goredis.Client
 
-	fixed   error // why the clock can't be set
-	clockMu sync.Mutex
-	ahead   time.Duration // of the machine's clock
+	fixedClockErr error // why the clock can't be set
+	clockMu       sync.Mutex
+	clockAhead    time.Duration // of the machine's clock
 }
 
 // Durable is for Start: each write is on disk before it is answered, so Restart
@@ -36,17 +36,17 @@ func Durable() []string { return []string{"--appendonly", "yes", "--appendfsync"
 // on disk unless they say so. Start skips the test if n servers of the flavour are not available.
 func Start(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	tb.Helper()
-	return start(tb, f, n, "", args)
+	return startServers(tb, f, n, "", args)
 }
 
-// start loads the shim, if any, into each process that it starts.
-func start(tb testing.TB, f Flavour, n int, shim string, args []string) []*Server {
+// startServers loads the shim, if any, into each process that it starts.
+func startServers(tb testing.TB, f Flavour, n int, shim string, args []string) []*Server {
 	tb.Helper()
-	need(tb, f)
+	requireFlavour(tb, f)
 	if f == Miniredis {
 		return startMini(tb, n)
 	}
-	bin := found().bins[f]
+	bin := foundServers().bins[f]
 	if bin == "" {
 		if len(args) > 0 {
 			tb.Skipf("not checked: this takes servers started with %q, and those in %s run already", args, serversEnv)
@@ -57,11 +57,11 @@ func start(tb testing.TB, f Flavour, n int, shim string, args []string) []*Serve
 	for range n {
 		ps = append(ps, &process{bin: bin, args: args, dir: tb.TempDir(), shim: shim})
 	}
-	return run(tb, f, ps)
+	return startProcesses(tb, f, ps)
 }
 
-// run starts processes, which end with the test.
-func run(tb testing.TB, f Flavour, ps []*process) []*Server {
+// startProcesses starts processes, which end with the test.
+func startProcesses(tb testing.TB, f Flavour, ps []*process) []*Server {
 	tb.Helper()
 	all := make([]*Server, len(ps))
 	var wg sync.WaitGroup
@@ -139,8 +139,8 @@ func (s *Server) Client() *goredis.Client { return NewClient(s.tb, s.Addr) }
 
 // Look returns a shared client, for state that a test reads repeatedly.
 func (s *Server) Look() *goredis.Client {
-	s.lookOnce.Do(func() { s.look = s.Client() })
-	return s.look
+	s.sharedClientOnce.Do(func() { s.sharedClient = s.Client() })
+	return s.sharedClient
 }
 
 // NewClient makes a client that has no retries, so that a test sees each failure

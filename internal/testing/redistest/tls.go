@@ -50,14 +50,14 @@ func NewCA(tb testing.TB) *CA {
 		DNSNames:    []string{"localhost"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 	}
 	rootKey, leafKey := newKey(tb), newKey(tb)
-	signed := sign(tb, root, root, rootKey, rootKey)
-	write(tb, ca.File, "CERTIFICATE", signed)
-	write(tb, ca.cert, "CERTIFICATE", sign(tb, leaf, root, leafKey, rootKey))
+	signed := signCertificate(tb, root, root, rootKey, rootKey)
+	writePEM(tb, ca.File, "CERTIFICATE", signed)
+	writePEM(tb, ca.cert, "CERTIFICATE", signCertificate(tb, leaf, root, leafKey, rootKey))
 	der, err := x509.MarshalPKCS8PrivateKey(leafKey)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	write(tb, ca.key, "PRIVATE KEY", der)
+	writePEM(tb, ca.key, "PRIVATE KEY", der)
 	parsed, err := x509.ParseCertificate(signed)
 	if err != nil {
 		tb.Fatal(err)
@@ -84,7 +84,7 @@ func newKey(tb testing.TB) *ecdsa.PrivateKey {
 	return key
 }
 
-func sign(tb testing.TB, of, by *x509.Certificate, key, byKey *ecdsa.PrivateKey) []byte {
+func signCertificate(tb testing.TB, of, by *x509.Certificate, key, byKey *ecdsa.PrivateKey) []byte {
 	der, err := x509.CreateCertificate(rand.Reader, of, by, &key.PublicKey, byKey)
 	if err != nil {
 		tb.Fatal(err)
@@ -92,7 +92,7 @@ func sign(tb testing.TB, of, by *x509.Certificate, key, byKey *ecdsa.PrivateKey)
 	return der
 }
 
-func write(tb testing.TB, file, kind string, der []byte) {
+func writePEM(tb testing.TB, file, kind string, der []byte) {
 	if err := os.WriteFile(file, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600); err != nil {
 		tb.Fatal(err)
 	}
@@ -106,7 +106,7 @@ func StartTLS(tb testing.TB, f Flavour, ca *CA, args ...string) (s *Server, port
 	NeedsControl(tb, f)
 	needsTLS(tb, f)
 	tlsArgs, port := ca.args(tb)
-	bus := hold(tb) // by itself it is 10000 above the port, where outgoing connections are
+	bus := reservePort(tb) // by itself it is 10000 above the port, where outgoing connections are
 	return Start(tb, f, 1, slices.Concat(tlsArgs, []string{"--cluster-port", bus}, args)...)[0], port
 }
 
@@ -120,8 +120,8 @@ func StartTLSSentinel(tb testing.TB, f Flavour, ca *CA, primary string) (port st
 	return port
 }
 
-// hold reserves a port until the test ends.
-func hold(tb testing.TB) string {
+// reservePort reserves a port until the test ends.
+func reservePort(tb testing.TB) string {
 	tb.Helper()
 	number, err := network.Reserve()
 	if err != nil {
@@ -133,7 +133,7 @@ func hold(tb testing.TB) string {
 
 func (ca *CA) args(tb testing.TB) (args []string, port string) {
 	tb.Helper()
-	port = hold(tb)
+	port = reservePort(tb)
 	return []string{
 		"--tls-cert-file", ca.cert, "--tls-key-file", ca.key, "--tls-ca-cert-file", ca.File,
 		"--tls-auth-clients", "no", "--tls-port", port,
@@ -144,9 +144,9 @@ func (ca *CA) args(tb testing.TB) (args []string, port string) {
 // told to listen nowhere ends at once, and says why.
 func needsTLS(tb testing.TB, f Flavour) {
 	tb.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), startBound)
+	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
 	defer cancel()
-	out, _ := exec.CommandContext(ctx, found().bins[f], "--port", "0", "--tls-port", "0").CombinedOutput()
+	out, _ := exec.CommandContext(ctx, foundServers().bins[f], "--port", "0", "--tls-port", "0").CombinedOutput()
 	if bytes.Contains(out, []byte("Bad directive")) {
 		tb.Skipf("not checked: %s was built without TLS", f)
 	}

@@ -20,13 +20,13 @@ func TestClusterMovesSlots(t *testing.T) {
 		m := c.Migrate("k")
 		m.Keys(nil)
 		m.End()
-		if to := c.Owner("k"); to != m.To || to == from || get(t, to.Client(), "k") != "v" {
+		if to := c.Owner("k"); to != m.To || to == from || mustGet(t, to.Client(), "k") != "v" {
 			t.Errorf("the slot is at %s, came from %s and was to go to %s", to.Addr, from.Addr, m.To.Addr)
 		}
 		if f == redistest.Redis7 {
 			return // it moves slots key by key only
 		}
-		if to := c.MigrateAtonce("k"); to == m.To || get(t, to.Client(), "k") != "v" {
+		if to := c.MigrateAtonce("k"); to == m.To || mustGet(t, to.Client(), "k") != "v" {
 			t.Errorf("the slot is at %s, and was to leave it", to.Addr)
 		}
 	})
@@ -41,16 +41,16 @@ func TestSentinelsPromote(t *testing.T) {
 		s.Primary.Kill()
 		s.Hurry()
 		s.AwaitPromotion()
-		set(t, s.Replicas[0].Client(), "k", "v")
+		mustSet(t, s.Replicas[0].Client(), "k", "v")
 	})
 }
 
-func TestServersWithTLS(t *testing.T) {
+func TestTLSServerAcceptsClients(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		ca := redistest.NewCA(t)
 		_, port := redistest.StartTLS(t, f, ca)
 		c := goredis.NewClient(&goredis.Options{Addr: "localhost:" + port, TLSConfig: &tls.Config{RootCAs: ca.Pool}})
 		defer c.Close()
-		set(t, c, "k", "v")
+		mustSet(t, c, "k", "v")
 	})
 }

@@ -23,11 +23,11 @@ type Attempt struct {
 	policy *lease.Policy // only TTL and Reader reach the store
 	waits  bool          // its callers wait for the holder
 
-	state     state          // see state.go
-	want      lease.Term     // the current request; it has no owner before the first request
-	fromBatch *batchAnswer   // set in the state batched
-	unused    *lease.Manager // set in the state leased; the lease is released before the next Acquire
-	inFlight  *asyncRequest  // a request whose answer no caller has taken yet; or nil
+	state       state          // see state.go
+	want        lease.Term     // the current request; it has no owner before the first request
+	fromBatch   *batchAnswer   // set in the state batched
+	unusedLease *lease.Manager // set in the state leased; the lease is released before the next Acquire
+	inFlight    *asyncRequest  // a request whose answer no caller has taken yet; or nil
 
 	seen observations
 }
@@ -53,8 +53,8 @@ func (a *Attempt) startOver() {
 // drawOwner gives the next request a new owner. The request keeps its ticket.
 func (a *Attempt) drawOwner() {
 	a.want.Lease.Owner = a.client.ownerFor(a.key)
-	if a.state == queuedRefused {
-		a.enter(queued)
+	if a.state == stateQueuedRefused {
+		a.enter(stateQueued)
 	}
 }
 
@@ -78,8 +78,8 @@ func (a *Attempt) prepare(ctx context.Context) error {
 		// Release the request however old it is. A server counts the term from the request's arrival.
 		a.abandon()
 	}
-	if a.state == leased {
-		if err := a.unused.Release(ctx); err != nil {
+	if a.state == stateLeased {
+		if err := a.unusedLease.Release(ctx); err != nil {
 			return err
 		}
 		a.takeUnused()
@@ -97,8 +97,8 @@ func (a *Attempt) worthResending() bool {
 	return a.policy.WorthHolding(a.want, a.client.cfg.Clock.Now())
 }
 
-// acquireFailed notes what an Acquire that failed may have left on a server.
-func (a *Attempt) acquireFailed(got backend.Lease, err error) {
+// noteAcquireFailure notes what an Acquire that failed may have left on a server.
+func (a *Attempt) noteAcquireFailure(got backend.Lease, err error) {
 	a.seen.shared = got.Shared
 	switch {
 	case errors.Is(err, backend.ErrHeld):
@@ -111,17 +111,17 @@ func (a *Attempt) acquireFailed(got backend.Lease, err error) {
 	}
 }
 
-// acquired returns the term of a lease that Acquire has granted.
-func (a *Attempt) acquired(got backend.Lease) lease.Term {
+// termOfAcquire returns the term of a lease that Acquire has granted.
+func (a *Attempt) termOfAcquire(got backend.Lease) lease.Term {
 	// Never let the backend move Start forward. Validity counts from before the request.
 	if got.Start.After(a.want.Lease.Start) {
 		got.Start = a.want.Lease.Start
 	}
-	return a.granted(got)
+	return a.termOfGrant(got)
 }
 
-// granted returns the term of any grant of want. It counts from got.Start, if the backend has set that.
-func (a *Attempt) granted(got backend.Lease) lease.Term {
+// termOfGrant returns the term of any grant of want. It counts from got.Start, if the backend has set that.
+func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 	a.seen.shared = got.Shared
 
 	t := a.want
@@ -150,10 +150,10 @@ func waitAnswerOf(got backend.Lease) waitAnswer {
 	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersPass: got.Shared}
 }
 
-// waited notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
-func (a *Attempt) waited(got backend.Lease, err error) (_ lease.Term, granted bool) {
+// noteWaitAnswer notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
+func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
-		a.enter(queued)
+		a.enter(stateQueued)
 	}
 	answer := waitAnswerOf(got)
 	switch {
@@ -168,7 +168,7 @@ func (a *Attempt) waited(got backend.Lease, err error) (_ lease.Term, granted bo
 		return lease.Term{}, false
 	}
 	a.seen.waitedInQueue = true
-	return a.granted(got), true
+	return a.termOfGrant(got), true
 }
 
 // isPending reports whether the attempt is in the store's queue, or on its way there.
@@ -179,7 +179,7 @@ func (a *Attempt) nextVerb() verb {
 	switch {
 	case a.inFlight != nil:
 		return a.inFlight.verb
-	case a.state == queuedRefused:
+	case a.state == stateQueuedRefused:
 		return waitVerb
 	}
 	return acquireVerb
@@ -198,9 +198,9 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 // settle notes an answer that no caller is left to take. If the request is still in flight, settle ends it first.
 // A grant counts as a lost reply, so abandon releases it.
 func (a *Attempt) settle() {
-	if a.state == batched {
+	if a.state == stateBatched {
 		answer := a.takeBatchAnswer()
-		a.acquireFailed(answer.Lease, cmp.Or(answer.Err, fail.ErrUnknown))
+		a.noteAcquireFailure(answer.Lease, cmp.Or(answer.Err, fail.ErrUnknown))
 	}
 	if a.inFlight == nil {
 		return
@@ -211,38 +211,38 @@ func (a *Attempt) settle() {
 	}
 	switch req.verb {
 	case waitVerb:
-		a.waited(req.got, req.err)
+		a.noteWaitAnswer(req.got, req.err)
 	case acquireVerb:
-		a.acquireFailed(req.got, cmp.Or(req.err, fail.ErrUnknown))
+		a.noteAcquireFailure(req.got, cmp.Or(req.err, fail.ErrUnknown))
 	}
 }
 
-// starves reports, after a refusal, whether this is a writer that new readers could pass for ever.
-func (a *Attempt) starves() bool {
+// mayStarve reports, after a refusal, whether this is a writer that new readers could pass for ever.
+func (a *Attempt) mayStarve() bool {
 	hasNoTicket := a.client.waiter == nil || a.seen.readersPass
 	behindReaders := a.seen.shared && !a.policy.Reader
 	return behindReaders && hasNoTicket
 }
 
-// keep gives a lease to a new manager, whose release also removes the attempt's queue entry. No hold uses the lease yet.
-func (a *Attempt) keep(t lease.Term) {
+// keepAsUnused gives a lease to a new manager, whose release also removes the attempt's queue entry. No hold uses the lease yet.
+func (a *Attempt) keepAsUnused(t lease.Term) {
 	a.setUnused(a.client.cfg.Pool.Keep(t, a.policy))
 }
 
 // setUnused makes the attempt responsible for the idle lease of m.
 func (a *Attempt) setUnused(m *lease.Manager) {
-	a.enter(leased)
-	a.unused = m
+	a.enter(stateLeased)
+	a.unusedLease = m
 }
 
 // takeUnused ends the attempt's responsibility for its unused lease. It returns the lease, or nil if there is none.
 func (a *Attempt) takeUnused() *lease.Manager {
-	if a.state != leased {
+	if a.state != stateLeased {
 		return nil
 	}
-	m := a.unused
-	a.unused = nil
-	a.enter(blank)
+	m := a.unusedLease
+	a.unusedLease = nil
+	a.enter(stateBlank)
 	return m
 }
 
@@ -250,7 +250,7 @@ func (a *Attempt) takeUnused() *lease.Manager {
 func (a *Attempt) abandon() {
 	a.settle()
 	if a.state.unanswered() || a.state.inQueue() {
-		a.keep(a.want)
+		a.keepAsUnused(a.want)
 	}
 }
 

@@ -43,7 +43,7 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 }
 
 // The calls are those that follow the batch, if a Run continues the attempt and if the attempt is abandoned.
-func TestAnswerOfABatch(t *testing.T) {
+func TestBatchAnswerDecidesTheNextCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer, wantErr      error
 		continued, abandoned string

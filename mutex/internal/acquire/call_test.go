@@ -46,13 +46,13 @@ func TestCallerThatGivesUpLeavesTheQueue(t *testing.T) {
 		defer cancel()
 		r.wantErr(r.run(ctx, acquire.ForHolder), context.DeadlineExceeded)
 		r.wantCalls("acquire A, wait B, release B")
-		if !r.found.Contended || r.found.GaveUp != nil {
-			r.Errorf("found %+v, want only contention", r.found)
+		if !r.findings.Contended || r.findings.GaveUp != nil {
+			r.Errorf("found %+v, want only contention", r.findings)
 		}
 	})
 }
 
-func TestLostReply(t *testing.T) {
+func TestAcquireWithALostReplyIsResentOrReleased(t *testing.T) {
 	for noticedAfter, want := range map[time.Duration]string{
 		time.Second:     "acquire A, acquire A",
 		9 * time.Second: "acquire A, release A, acquire B", // too little of the term is left
@@ -76,7 +76,7 @@ func TestLostReply(t *testing.T) {
 	}
 }
 
-func TestCallsThatFail(t *testing.T) {
+func TestFailedCallReleasesOnlyPossibleGrants(t *testing.T) {
 	for name, c := range map[string]struct {
 		waits  acquire.WaitFor
 		answer error
@@ -101,13 +101,13 @@ func TestCallsThatFail(t *testing.T) {
 
 func TestLateGrantIsRetriedOnce(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.rejects = []error{fail.ErrLate, fail.ErrLate}
+		r.beginErrs = []error{fail.ErrLate, fail.ErrLate}
 		r.wantErr(r.lock(), fail.ErrLate)
 		r.wantCalls("acquire A, release A, acquire B, release B")
 	})
 }
 
-func TestInheritedLease(t *testing.T) {
+func TestInheritedLeaseIsReusedOrReleased(t *testing.T) {
 	for name, c := range map[string]struct {
 		reject error
 		want   string // after the Acquire of the last holder
@@ -120,7 +120,7 @@ func TestInheritedLease(t *testing.T) {
 			withRig(t, func(r *rig) {
 				r.wantErr(r.lock(), nil)
 				r.inherited.Lease = r.got
-				r.rejects = []error{c.reject}
+				r.beginErrs = []error{c.reject}
 				r.wantErr(r.lock(), nil)
 				r.wantCalls("acquire A" + c.want)
 			})
@@ -151,10 +151,10 @@ func TestGrantIsGivenBackWhileAnObstacleLasts(t *testing.T) {
 
 func TestPatienceCountsFromTheBeginningOfTheOutage(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.server.OnRequest(failing(errDown))
+		r.server.OnRequest(failingLink(errDown))
 		for range 2 { // the second caller does not wait again
 			r.wantErr(r.lock(), errDown)
-			r.wantErr(r.found.GaveUp, errDown)
+			r.wantErr(r.findings.GaveUp, errDown)
 			r.wantElapsed(patience)
 		}
 		r.wantErr(r.outage.Failure(), errDown)
@@ -167,11 +167,11 @@ func TestPatienceCountsFromTheBeginningOfTheOutage(t *testing.T) {
 
 func TestDeadlineReplacesPatience(t *testing.T) {
 	withRig(t, func(r *rig) {
-		r.server.OnRequest(failing(errDown))
+		r.server.OnRequest(failingLink(errDown))
 		ctx, cancel := context.WithTimeout(r.Context(), 2*patience)
 		defer cancel()
 		r.wantErr(r.run(ctx, acquire.ForHolder), errDown)
-		r.wantErr(r.found.GaveUp, nil)
+		r.wantErr(r.findings.GaveUp, nil)
 		r.wantElapsed(2 * patience)
 	})
 }

@@ -13,9 +13,9 @@ const longestOutagePause = time.Second
 //
 // The zero value is no outage. It may be used concurrently.
 type Outage struct {
-	err     atomic.Pointer[error] // of the last call that failed; nil if there is no outage
-	since   atomic.Int64          // the time at which it began
-	watched atomic.Int64          // the end of the last wait for the backend
+	lastErr     atomic.Pointer[error] // of the last call that failed; nil if there is no outage
+	since       atomic.Int64          // the time at which it began
+	lastWaitEnd atomic.Int64          // the end of the last wait for the backend
 
 	backlogged atomic.Bool
 }
@@ -25,26 +25,28 @@ func (o *Outage) Backlogged() bool { return o.backlogged.Load() }
 
 // Failure returns the last error, or nil if there is no outage.
 func (o *Outage) Failure() error {
-	if err := o.err.Load(); err != nil {
+	if err := o.lastErr.Load(); err != nil {
 		return *err
 	}
 	return nil
 }
 
-// failed notes that a call which began at the given time has failed now.
-func (o *Outage) failed(err error, began, now, patience time.Duration) {
+// noteFailure notes that a call which began at the given time has failed now.
+func (o *Outage) noteFailure(err error, began, now, patience time.Duration) {
 	o.since.Store(int64(o.startedAt(began, patience)))
-	o.watchedUntil(now)
-	o.err.Store(&err)
+	o.noteWaitUntil(now)
+	o.lastErr.Store(&err)
 }
 
-// watchedUntil notes that a caller is waiting for the backend until t.
-func (o *Outage) watchedUntil(t time.Duration) { o.watched.Store(max(o.watched.Load(), int64(t))) }
+// noteWaitUntil notes that a caller is waiting for the backend until t.
+func (o *Outage) noteWaitUntil(t time.Duration) {
+	o.lastWaitEnd.Store(max(o.lastWaitEnd.Load(), int64(t)))
+}
 
 // end notes that the backend has answered.
 func (o *Outage) end() {
-	if o.err.Load() != nil { // read first: mostly there is no outage, and a write costs more
-		o.err.Store(nil)
+	if o.lastErr.Load() != nil { // read first: mostly there is no outage, and a write costs more
+		o.lastErr.Store(nil)
 	}
 }
 
@@ -52,9 +54,9 @@ func (o *Outage) end() {
 // nobody was waiting does not count, since the backend may have been healthy then.
 func (o *Outage) startedAt(now, patience time.Duration) time.Duration {
 	since := time.Duration(o.since.Load())
-	unwatched := now - time.Duration(o.watched.Load())
+	unwatched := now - time.Duration(o.lastWaitEnd.Load())
 	switch {
-	case o.err.Load() == nil, unwatched > patience:
+	case o.lastErr.Load() == nil, unwatched > patience:
 		return now
 	case unwatched > longestOutagePause:
 		since += unwatched

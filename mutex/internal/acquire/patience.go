@@ -44,8 +44,8 @@ var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 const maxSlowDown = 750 * time.Millisecond
 
-// errPatience ends a call of the backend when Config.Patience is over.
-var errPatience = errors.New("the lock server did not answer in time")
+// errPatienceOver ends a call of the backend when Config.Patience is over.
+var errPatienceOver = errors.New("the lock server did not answer in time")
 
 // patience decides how long one caller goes on, and how long it pauses between its attempts.
 type patience struct {
@@ -66,13 +66,13 @@ type patience struct {
 
 	splits     int             // split votes that were retried
 	lateGrants int             // grants that came after their term
-	pace       backoff.BackOff // from Config.Wait; made by the first pause
+	backOff    backoff.BackOff // from Config.Wait; made by the first pause
 	holder     backend.Token   // at the last pause
 	heldSince  time.Time       // the first pause for that holder
 }
 
-// cancelled returns an error if nothing more may be sent for the caller.
-func (p *patience) cancelled() error {
+// checkCancelled returns an error if nothing more may be sent for the caller.
+func (p *patience) checkCancelled() error {
 	if err := p.client.cfg.Closed(); err != nil {
 		return err
 	}
@@ -107,8 +107,8 @@ func isPartial(err error) bool {
 	return false
 }
 
-// left returns how much longer the caller may wait for a backend that is unavailable now.
-func (p *patience) left(now time.Duration) time.Duration {
+// timeLeft returns how much longer the caller may wait for a backend that is unavailable now.
+func (p *patience) timeLeft(now time.Duration) time.Duration {
 	if deadline, ok := p.ctx.Deadline(); ok {
 		return time.Until(deadline)
 	}
@@ -127,11 +127,11 @@ func (p *patience) watchCall(ctx *lazy.Context) *time.Timer {
 		return nil
 	}
 	atLeast := min(lastCallTimeout, p.limit()) // always allow some time, or no call could find that a long outage is over
-	return time.AfterFunc(max(p.left(p.calledAt), atLeast), func() { ctx.Cancel(errPatience) })
+	return time.AfterFunc(max(p.timeLeft(p.calledAt), atLeast), func() { ctx.Cancel(errPatienceOver) })
 }
 
-// answered notes that the backend has granted or refused an Acquire.
-func (p *patience) answered() {
+// noteAnswer notes that the backend has granted or refused an Acquire.
+func (p *patience) noteAnswer() {
 	p.keyOutage.end()
 	p.client.outage.end()
 	p.sent = true
@@ -150,10 +150,10 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	} else if p.sent && errors.Is(err, limit.ErrBusy) {
 		err = backend.Repeated(err)
 	}
-	if p.cancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
+	if p.checkCancelled() != nil || p.limit() < 0 || fail.IsInvalid(err) {
 		return err
 	}
-	timedOut := context.Cause(ctx) == errPatience
+	timedOut := context.Cause(ctx) == errPatienceOver
 	if timedOut {
 		err = p.timeOutError(err)
 	}
@@ -172,13 +172,13 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	}
 
 	for _, o := range p.outages() {
-		o.failed(err, p.calledAt, now, p.limit())
+		o.noteFailure(err, p.calledAt, now, p.limit())
 	}
 	if temporary && p.onAttempt != nil {
 		p.onAttempt(err)
 	}
 
-	left := p.left(now)
+	left := p.timeLeft(now)
 	if temporary && left <= 0 && p.hasDeadline() {
 		sleep.For(ctx, deadlineLag) // let the context end, so that the caller's error says so
 	}
@@ -252,7 +252,7 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 		pause = min(pause, left) // wake in time for a last attempt
 	}
 	for _, o := range p.outages() {
-		o.watchedUntil(now + min(pause, left))
+		o.noteWaitUntil(now + min(pause, left))
 	}
 	return sleep.For(ctx, pause)
 }
@@ -283,7 +283,7 @@ func (p *patience) pauseForHolder(ctx context.Context, holder backend.Token) err
 }
 
 func (p *patience) nextPause(holder backend.Token) time.Duration {
-	if p.pace == nil || holder != p.holder {
+	if p.backOff == nil || holder != p.holder {
 		p.holder = holder
 		p.heldSince = time.Now()
 	}
@@ -293,11 +293,11 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 		policy = defaultWait
 		slowDown = min(time.Since(p.heldSince)/10, maxSlowDown)
 	}
-	if p.pace == nil {
-		p.pace = policy()
-		p.pace.Reset()
+	if p.backOff == nil {
+		p.backOff = policy()
+		p.backOff.Reset()
 	}
-	return p.pace.NextBackOff() + slowDown
+	return p.backOff.NextBackOff() + slowDown
 }
 
 // allowLateGrant counts a grant that came after its term, and reports whether it is worth another attempt.
@@ -309,12 +309,12 @@ func (p *patience) allowLateGrant() bool {
 	return p.lateGrants == 1 && waitsForServer
 }
 
-// maxSplits limits the retries after a split vote. A caller that waits for the server makes twice as many.
-const maxSplits = 4
+// maxSplitRetries limits the retries after a split vote. A caller that waits for the server makes twice as many.
+const maxSplitRetries = 4
 
 // allowSplit counts a split vote, and reports whether it is worth another attempt.
 func (p *patience) allowSplit() bool {
-	most := maxSplits
+	most := maxSplitRetries
 	if p.waits == ForServer {
 		most *= 2
 	}

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// silenceMemory is the time without a request after which a key's silence is forgotten, since the
+// silenceRetention is the time without a request after which a key's silence is forgotten, since the
 // store may be back.
-const silenceMemory = time.Second
+const silenceRetention = time.Second
 
 // silenceTable measures for each key how long its requests have gone without a grant or a refusal.
 // An Outage can't show that: callers with short deadlines leave before their requests fail.
@@ -36,7 +36,7 @@ type keySilence struct {
 }
 
 func (s keySilence) isForgotten(now time.Duration) bool {
-	return !s.asking && now-s.changedAt > silenceMemory
+	return !s.asking && now-s.changedAt > silenceRetention
 }
 
 // at returns the silence as it is now.

@@ -10,52 +10,52 @@ import (
 type state uint8
 
 const (
-	blank         state = iota // nothing but a request in flight: the store has refused any earlier request
-	batched                    // a batch has sent the Acquire, and no call has taken the answer yet
-	inDoubt                    // perhaps a lease: an Acquire got no answer, and can be repeated
-	queued                     // perhaps a queue entry or a lease, from a Wait; one release removes both
-	queuedInDoubt              // as queued, and the Acquire that followed the Wait got no answer
-	queuedRefused              // as queued, but that Acquire was refused, so the next Wait needs a new owner
-	leased                     // a manager has the lease, Attempt.unused, and no hold has begun on it
+	stateBlank         state = iota // nothing but a request in flight: the store has refused any earlier request
+	stateBatched                    // a batch has sent the Acquire, and no call has taken the answer yet
+	stateInDoubt                    // perhaps a lease: an Acquire got no answer, and can be repeated
+	stateQueued                     // perhaps a queue entry or a lease, from a Wait; one release removes both
+	stateQueuedInDoubt              // as queued, and the Acquire that followed the Wait got no answer
+	stateQueuedRefused              // as queued, but that Acquire was refused, so the next Wait needs a new owner
+	stateLeased                     // a manager has the lease, Attempt.unused, and no hold has begun on it
 )
 
-// transitions is the whole state machine: the states that may follow each state, and their causes.
+// stateTransitions is the whole state machine: the states that may follow each state, and their causes.
 // A Lock of a free key goes from blank to leased, and back to blank.
-var transitions = [...][]state{
-	blank: {
-		leased,  // the store has granted the key, or the call has inherited the last holder's lease
-		inDoubt, // an Acquire or a Transfer got no answer
-		queued,  // a Wait may have reached the store
-		batched, // Batch.Send
+var stateTransitions = [...][]state{
+	stateBlank: {
+		stateLeased,  // the store has granted the key, or the call has inherited the last holder's lease
+		stateInDoubt, // an Acquire or a Transfer got no answer
+		stateQueued,  // a Wait may have reached the store
+		stateBatched, // Batch.Send
 	},
-	batched: {
-		blank, // a call has taken the answer, the backend has declined the batch, or the attempt is abandoned
+	stateBatched: {
+		stateBlank, // a call has taken the answer, the backend has declined the batch, or the attempt is abandoned
 	},
-	inDoubt: {
-		leased, // the repeated request was granted, or the attempt is abandoned and has to be released
-		blank,  // the repeated request was refused
+	stateInDoubt: {
+		stateLeased, // the repeated request was granted, or the attempt is abandoned and has to be released
+		stateBlank,  // the repeated request was refused
 	},
-	queued: {
-		leased,        // a Wait or an Acquire was granted, or the attempt is abandoned
-		queuedRefused, // the Acquire after a Wait was refused
-		queuedInDoubt, // that Acquire got no answer
+	stateQueued: {
+		stateLeased,        // a Wait or an Acquire was granted, or the attempt is abandoned
+		stateQueuedRefused, // the Acquire after a Wait was refused
+		stateQueuedInDoubt, // that Acquire got no answer
 	},
-	queuedInDoubt: {
-		leased,        // the repeated Acquire was granted, or the attempt is abandoned
-		queuedRefused, // the repeated Acquire was refused
+	stateQueuedInDoubt: {
+		stateLeased,        // the repeated Acquire was granted, or the attempt is abandoned
+		stateQueuedRefused, // the repeated Acquire was refused
 	},
-	queuedRefused: {
-		queued, // a new owner takes the queue entry over
-		leased, // the attempt is abandoned
+	stateQueuedRefused: {
+		stateQueued, // a new owner takes the queue entry over
+		stateLeased, // the attempt is abandoned
 	},
-	leased: {
-		blank, // a hold has begun, or the lease was released, discarded or left to the next caller
+	stateLeased: {
+		stateBlank, // a hold has begun, or the lease was released, discarded or left to the next caller
 	},
 }
 
 // enter changes the state.
 func (a *Attempt) enter(next state) {
-	if next != a.state && !slices.Contains(transitions[a.state], next) {
+	if next != a.state && !slices.Contains(stateTransitions[a.state], next) {
 		panic(fmt.Sprintf("mutex: an attempt in state %v cannot enter state %v", a.state, next))
 	}
 	a.state = next
@@ -66,23 +66,25 @@ func (s state) String() string {
 }
 
 // inQueue reports whether the store's queue may have an entry of the attempt.
-func (s state) inQueue() bool { return s == queued || s == queuedInDoubt || s == queuedRefused }
+func (s state) inQueue() bool {
+	return s == stateQueued || s == stateQueuedInDoubt || s == stateQueuedRefused
+}
 
 // unanswered reports whether the last Acquire or Transfer may have been granted, although no grant has arrived.
-func (s state) unanswered() bool { return s == inDoubt || s == queuedInDoubt }
+func (s state) unanswered() bool { return s == stateInDoubt || s == stateQueuedInDoubt }
 
 // afterRefusal returns the state that follows s when the store refuses an Acquire.
 func (s state) afterRefusal() state {
 	if s.inQueue() {
-		return queuedRefused
+		return stateQueuedRefused
 	}
-	return blank
+	return stateBlank
 }
 
 // afterNoAnswer returns the state that follows s when an Acquire was sent and got no answer.
 func (s state) afterNoAnswer() state {
 	if s.inQueue() {
-		return queuedInDoubt
+		return stateQueuedInDoubt
 	}
-	return inDoubt
+	return stateInDoubt
 }

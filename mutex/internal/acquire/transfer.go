@@ -25,7 +25,7 @@ func (c *Call) Transfer(exported backend.Lease) error {
 		c.attempt.abandon()
 		return err
 	}
-	c.attempt.keep(c.attempt.granted(got))
+	c.attempt.keepAsUnused(c.attempt.termOfGrant(got))
 	return fail.WithKey("acquire", c.attempt.key, c.beginHold(ctx))
 }
 
@@ -38,7 +38,7 @@ func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backen
 	a.want.Lease.Owner = NewOwner()
 	a.startTerm()
 	for n := 1; ; n++ {
-		if err := c.patience.cancelled(); err != nil {
+		if err := c.patience.checkCancelled(); err != nil {
 			return backend.Lease{}, err
 		}
 		got, err := cfg.Stack.Transfer(bypass.WithReport(ctx, cfg.Report), exported, a.want.Lease)
@@ -46,7 +46,7 @@ func (c *Call) sendTransfer(ctx context.Context, exported backend.Lease) (backen
 			return got, err
 		}
 		if !backend.Unsent(err) {
-			a.enter(inDoubt)
+			a.enter(stateInDoubt)
 		}
 
 		temporary := errors.Is(err, backend.ErrUnavailable)

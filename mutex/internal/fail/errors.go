@@ -27,7 +27,7 @@ func (lateError) ErrorType() string { return "late" }
 
 // WithKey wraps an error that does not say which key it is about. It returns nil for nil.
 func WithKey(op, key string, err error) error {
-	if err == nil || IsInvalid(err) || is[*backend.Error](err) || is[*backend.QuorumError](err) {
+	if err == nil || IsInvalid(err) || hasType[*backend.Error](err) || hasType[*backend.QuorumError](err) {
 		return err
 	}
 	return &backend.Error{Op: op, Key: key, Err: err}
@@ -45,14 +45,14 @@ func (e *rewordedError) Error() string { return e.text }
 func (e *rewordedError) Unwrap() error { return e.err }
 
 // IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can help.
-func IsInvalid(err error) bool { return is[*backend.InvalidError](err) }
+func IsInvalid(err error) bool { return hasType[*backend.InvalidError](err) }
 
-// MayPass reports whether work that runs unattended should wait for the end of an error.
-func MayPass(err error) bool {
+// IsTemporary reports whether work that runs unattended should wait for the end of an error.
+func IsTemporary(err error) bool {
 	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)
 }
 
-func is[T error](err error) bool {
+func hasType[T error](err error) bool {
 	_, ok := errors.AsType[T](err)
 	return ok
 }
@@ -76,15 +76,15 @@ func Summarize(errs []error) error {
 	case 1:
 		return errs[0]
 	}
-	return &summary{errs}
+	return &summaryError{errs}
 }
 
-// summary is two or more errors.
-type summary struct{ errs []error }
+// summaryError is two or more errors.
+type summaryError struct{ errs []error }
 
-func (s *summary) Unwrap() []error { return s.errs }
+func (s *summaryError) Unwrap() []error { return s.errs }
 
-func (s *summary) Error() string {
+func (s *summaryError) Error() string {
 	if len(s.errs) > 2 {
 		return fmt.Sprintf("%v; and %d more errors", s.errs[0], len(s.errs)-1)
 	}

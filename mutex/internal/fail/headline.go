@@ -22,8 +22,8 @@ func WithHeadline(headline string, err error) error { return &HeadlinedError{hea
 func (e *HeadlinedError) Error() string { return e.Err.Error() }
 func (e *HeadlinedError) Unwrap() error { return e.Err }
 
-// OfRelease gives the error of a release its headline, unless the release has found the lock lost.
-func OfRelease(err error) error {
+// WithReleaseHeadline gives the error of a release its headline, unless the release has found the lock lost.
+func WithReleaseHeadline(err error) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err
 	}

@@ -10,14 +10,14 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// awaitTurn waits until no call is in progress, so that a release never overtakes a renewal. It fails only
+// awaitCallEnd waits until no call is in progress, so that a release never overtakes a renewal. It fails only
 // if ctx ends first.
-func (m *Manager) awaitTurn(ctx context.Context) error {
+func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	for m.calling {
-		if m.returned == nil {
-			m.returned = make(chan struct{})
+		if m.callReturned == nil {
+			m.callReturned = make(chan struct{})
 		}
-		returned := m.returned
+		returned := m.callReturned
 		m.withoutLock(func() {
 			select {
 			case <-returned:
@@ -51,7 +51,7 @@ func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(con
 		defer func() { end(err) }()
 	}
 	err = send(sendCtx)
-	if !answered(err) && bound.Err() != nil {
+	if !isAnswered(err) && bound.Err() != nil {
 		return fail.Unanswered(ctx, string(op), m.key, err)
 	}
 	return fail.WithKey(string(op), m.key, errmask.Context(err))
@@ -63,13 +63,13 @@ func (m *Manager) beginCall() {
 	m.mu.Unlock()
 }
 
-// endCall locks mu again, and wakes the goroutines in awaitTurn.
+// endCall locks mu again, and wakes the goroutines in awaitCallEnd.
 func (m *Manager) endCall() {
 	m.mu.Lock()
 	m.calling = false
-	if m.returned != nil {
-		close(m.returned)
-		m.returned = nil
+	if m.callReturned != nil {
+		close(m.callReturned)
+		m.callReturned = nil
 	}
 }
 
@@ -91,5 +91,5 @@ func (m *Manager) withResends(ctx context.Context, attempt func() error) error {
 	}
 }
 
-// answered reports whether the outcome of a call for a granted lease is known.
-func answered(err error) bool { return err == nil || errors.Is(err, backend.ErrLost) }
+// isAnswered reports whether the outcome of a call for a granted lease is known.
+func isAnswered(err error) bool { return err == nil || errors.Is(err, backend.ErrLost) }

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// closePatience is the longest time for which Close waits for the end of a MinHold.
-const closePatience = 10 * time.Second
+// maxMinHoldWait is the longest time for which Close waits for the end of a MinHold.
+const maxMinHoldWait = 10 * time.Second
 
 var errStrayPark = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
@@ -35,7 +35,7 @@ func (p *Pool) Close(ctx context.Context) error {
 	defer bound.Cancel(nil)
 	defer stop()
 
-	errs := p.closeAll(ctx, bound, managers, min(closePatience, longestTTL))
+	errs := p.closeAll(ctx, bound, managers, min(maxMinHoldWait, longestTTL))
 	running := p.cfg.Work.Wait(bound)
 	err := fail.Summarize(append(errs, p.listUnreleased()...))
 	if running > 0 {
@@ -107,11 +107,11 @@ func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (agai
 	m.mu.Lock()
 	defer m.unlockAndReport(m.hold)
 	switch {
-	case m.state == minHolding:
+	case m.state == stateMinHolding:
 		again, err = m.closeMinHold(ctx, bound, mayWait)
 	case m.state.awaitsRelease():
 		err = m.releaseAndWait(ctx, bound)
-		if m.state == done && m.hold != nil {
+		if m.state == stateDone && m.hold != nil {
 			m.hold.callbacks.Forget()
 		}
 	}
@@ -128,18 +128,18 @@ func (m *Manager) loseByClose() {
 	h := m.hold
 	defer m.unlockAndReport(h)
 	now := m.now()
-	if m.state == held && h.lasts(now) {
-		m.lose(now.At, closed, nil)
+	if m.state == stateHeld && h.lasts(now) {
+		m.lose(now.At, reasonClosed, nil)
 	}
 
 	withinMinHold := h != nil && now.At < h.minHoldEnd
 	switch {
-	case m.state == idle:
-		m.enter(releasePending)
-	case m.state == releasePending && withinMinHold:
-		m.enter(minHolding)
-	case m.state == minHolding && !withinMinHold:
-		m.enter(releasePending)
+	case m.state == stateIdle:
+		m.enter(stateReleasePending)
+	case m.state == stateReleasePending && withinMinHold:
+		m.enter(stateMinHolding)
+	case m.state == stateMinHolding && !withinMinHold:
+		m.enter(stateReleasePending)
 	}
 }
 
@@ -149,10 +149,10 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 	if errors.Is(err, backend.ErrLost) {
 		m.reportMinHold(err)
 	}
-	if m.state != minHolding {
+	if m.state != stateMinHolding {
 		return time.Time{}, err
 	}
-	if err == nil && m.outlastsMinHold(m.need()) {
+	if err == nil && m.outlastsMinHold(m.purpose()) {
 		// Wait for the end of MinHold if that is near, since only a release would free the key on time.
 		end := m.hold.minHoldEnd
 		if end-m.elapsed() < mayWait {
@@ -162,6 +162,6 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 			err = fail.WithKey("unlock", m.key, errStrayPark)
 		}
 	}
-	m.enter(done)
+	m.enter(stateDone)
 	return time.Time{}, err
 }

@@ -18,14 +18,14 @@ import (
 // As a part of Acquire it would slow short locks down. As a part of Renew, a missing right to describe would end the hold.
 
 const (
-	describeAfter     = time.Second              // a hold describes itself at this age; most holds end sooner
-	describeLastAfter = 20 * time.Millisecond    // that age for the last hold of a lease that was handed over
-	describeEvery     = backend.DescribedFor / 2 // often enough that one call may fail
-	describeTimeout   = 5 * time.Second
+	describeDelay         = time.Second              // a hold describes itself at this age; most holds end sooner
+	handOverDescribeDelay = 20 * time.Millisecond    // that age for the last hold of a lease that was handed over
+	describeInterval      = backend.DescribedFor / 2 // often enough that one call may fail
+	describeTimeout       = 5 * time.Second
 )
 
-// process describes this process to the backend.
-var process = sync.OnceValue(func() backend.Holder {
+// processDescription describes this process to the backend.
+var processDescription = sync.OnceValue(func() backend.Holder {
 	host, _ := os.Hostname()
 	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
 })
@@ -38,11 +38,11 @@ func (m *Manager) planDescription(now clock.Moment) {
 	if m.pool.Anonymous() {
 		return
 	}
-	wait := describeAfter
-	if m.raises > 0 {
+	wait := describeDelay
+	if m.tokenReservations > 0 {
 		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows only the last
 		// token of the reserved range, and Revoke needs the hold's own token.
-		wait = min(wait, max(m.turnLeft(now), describeLastAfter))
+		wait = min(wait, max(m.turnLeft(now), handOverDescribeDelay))
 	}
 	m.describeAt = now.At + wait
 }
@@ -54,12 +54,12 @@ func (m *Manager) planMinHoldDescription() {
 		return
 	}
 	now := m.now()
-	m.describeAt = max(m.hold.since+describeAfter, now.At)
+	m.describeAt = max(m.hold.since+describeDelay, now.At)
 	m.schedule(now)
 }
 
 // keepsUnparked reports whether the key is kept for MinHold without a park.
-func (m *Manager) keepsUnparked() bool { return m.state == minHolding && !m.wasParked() }
+func (m *Manager) keepsUnparked() bool { return m.state == stateMinHolding && !m.wasParked() }
 
 // isHolder reports whether the key is locked for h without a park. A park carries its own description.
 func (m *Manager) isHolder(h *Hold) bool {
@@ -80,7 +80,7 @@ func (m *Manager) startDescription() {
 	m.describeAt = 0
 	m.described = true
 	h := m.hold
-	ctx := h.background()
+	ctx := h.backgroundContext()
 	m.pool.Requests.Go(limit.Poll, func() bool {
 		h.Describe(ctx)
 		return false // the limiter must not count this as an answer, since Describe may have sent nothing
@@ -124,8 +124,8 @@ func (h *Hold) Describe(ctx context.Context) {
 		return
 	}
 	now := m.now()
-	wait := describeEvery
-	if fail.MayPass(err) || errors.Is(err, context.DeadlineExceeded) {
+	wait := describeInterval
+	if fail.IsTemporary(err) || errors.Is(err, context.DeadlineExceeded) {
 		wait = describeTimeout
 	}
 	m.describeAt = now.At + wait
@@ -134,7 +134,7 @@ func (h *Hold) Describe(ctx context.Context) {
 
 // description describes the latest hold.
 func (m *Manager) description() backend.Holder {
-	by := process()
+	by := processDescription()
 	by.Label = m.policy.Label
 	by.Since = time.Now().Add(m.hold.since - m.elapsed())
 	return by

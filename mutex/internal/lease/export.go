@@ -20,7 +20,7 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 		return backend.Lease{}, time.Time{}, err
 	}
 	err = m.withResends(ctx, func() (err error) {
-		if err := m.awaitTurn(ctx); err != nil {
+		if err := m.awaitCallEnd(ctx); err != nil {
 			return fail.Unanswered(ctx, "export", m.key, err)
 		}
 		if err := h.checkLasts("export"); err != nil {
@@ -39,6 +39,6 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Leas
 	h.end(m.elapsed())
 	h.callbacks.Overdue()
 	h.expectUnlock()
-	m.enter(done)
+	m.enter(stateDone)
 	return m.term.Lease, until, nil
 }

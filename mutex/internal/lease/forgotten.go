@@ -10,8 +10,8 @@ import (
 // has ended, time passes. The manager only reports either sign: the program may still be at work, so the lease is
 // renewed as before, and the local lock stays locked.
 
-// unlockWithin is the time in which a holder is expected to unlock a hold that has ended.
-const unlockWithin = time.Minute
+// missingUnlockDelay is the time in which a holder is expected to unlock a hold that has ended.
+const missingUnlockDelay = time.Minute
 
 // Handle is a field of the value that a program needs to unlock a hold. Only the program may refer to
 // that value.
@@ -66,7 +66,7 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// expectUnlock reports a missing Unlock after unlockWithin. It is called when the hold has ended in another
+// expectUnlock reports a missing Unlock after missingUnlockDelay. It is called when the hold has ended in another
 // way than by Unlock.
 func (h *Hold) expectUnlock() {
 	m := h.manager
@@ -74,7 +74,7 @@ func (h *Hold) expectUnlock() {
 	if h.watchEnded || h.muted || h.provisional || work.Closed() {
 		return
 	}
-	h.watch.overdue = time.AfterFunc(unlockWithin, func() {
+	h.watch.overdue = time.AfterFunc(missingUnlockDelay, func() {
 		if !work.Begin() {
 			return // after Close nobody waits for the key
 		}
@@ -85,7 +85,7 @@ func (h *Hold) expectUnlock() {
 		if h.loss != nil {
 			why = string(h.loss.why)
 		}
-		h.reportForgotten(fmt.Sprintf("the hold ended %v ago (%v), and other goroutines may be waiting for its Unlock", unlockWithin, why))
+		h.reportForgotten(fmt.Sprintf("the hold ended %v ago (%v), and other goroutines may be waiting for its Unlock", missingUnlockDelay, why))
 	})
 }
 

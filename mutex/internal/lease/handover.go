@@ -34,7 +34,7 @@ func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
 	if answer == Declined {
 		return false
 	}
-	m.enter(idle)
+	m.enter(stateIdle)
 	m.hold = nil
 	m.handedOver = true
 	if answer == Lingers {
@@ -59,7 +59,7 @@ func (m *Manager) mayHandOver(now clock.Moment) bool {
 
 // turnLeft returns the rest of Policy.HandOver, after which other processes get their turn.
 func (m *Manager) turnLeft(now clock.Moment) time.Duration {
-	return m.policy.HandOver - (now.At - m.granted)
+	return m.policy.HandOver - (now.At - m.grantedAt)
 }
 
 // ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor. The lease gains no
@@ -67,16 +67,16 @@ func (m *Manager) turnLeft(now clock.Moment) time.Duration {
 func (m *Manager) ReserveTokens(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.state != idle {
+	if m.state != stateIdle {
 		return ErrNoToken
 	}
 	want := m.term.Lease
-	want.Token += 16 << min(2*m.raises, 8) // four times as many each time, up to 4096
+	want.Token += 16 << min(2*m.tokenReservations, 8) // four times as many each time, up to 4096
 	got, err := m.sendAcquire(ctx, want)
 	if err != nil || got.Token < want.Token {
 		return cmp.Or(err, ErrNoToken)
 	}
-	m.raises++
+	m.tokenReservations++
 
 	// Skip the tokens below the grant's first token. If the key was lost, the call has acquired it anew, and lower
 	// tokens may be another holder's. That can happen within the old validity, if somebody deleted the key by hand.

@@ -23,16 +23,16 @@ type Hold struct {
 	since      time.Duration // when the caller got the hold
 	maxHoldEnd time.Duration
 	minHoldEnd time.Duration
-	ended      time.Duration // set when it is over
+	endedAt    time.Duration // set when it is over
 
-	loss      *loss         // nil unless it was lost
+	loss      *lossRecord   // nil unless it was lost
 	lostCh    chan struct{} // made by the first call of Lost
 	listeners map[*Listener]struct{}
 	watch     unlockWatch
 
-	link     context.Context // the context of the hold's Lock, for the observer; nil if the observer does not know the hold
-	busy     int32           // calls in progress; the observer learns of the end only after them
-	reported bool            // the observer knows of the end
+	link        context.Context // the context of the hold's Lock, for the observer; nil if the observer does not know the hold
+	activeCalls int32           // calls in progress; the observer learns of the end only after them
+	endObserved bool            // the observer knows of the end
 
 	provisional bool // see Claim.Provisional
 	over        bool // it was unlocked, lost or exported
@@ -69,7 +69,7 @@ func (h *Hold) Status() Status {
 
 	end := h.validUntil(now)
 	if h.over {
-		end = h.ended
+		end = h.endedAt
 	}
 	limit := h.maxHoldEnd
 	if m.policy.RenewEvery < 0 {
@@ -104,7 +104,7 @@ func (h *Hold) Listen(l *Listener) {
 	if h.lasts(m.now()) {
 		h.addListener(l)
 	} else {
-		h.tell(l)
+		h.notify(l)
 	}
 }
 
@@ -122,7 +122,7 @@ func (h *Hold) addListener(l *Listener) {
 	h.listeners[l] = struct{}{}
 }
 
-func (h *Hold) tell(l *Listener) { l.Ended(cmp.Or(h.lossError(), context.Canceled)) }
+func (h *Hold) notify(l *Listener) { l.Ended(cmp.Or(h.lossError(), context.Canceled)) }
 
 // setLimits starts MinHold and MaxHold, at the moment at which the caller gets the hold.
 func (h *Hold) setLimits(now, maxHoldFrom time.Duration, p *Policy) {
@@ -140,25 +140,25 @@ func (h *Hold) validUntil(now clock.Moment) time.Duration {
 // end ends the hold, and tells its listeners. The caller decides what becomes of the lease.
 func (h *Hold) end(at time.Duration) {
 	h.over = true
-	h.ended = at
+	h.endedAt = at
 	h.manager.pool.leaps.holdEnds()
 	for l := range h.listeners {
-		h.tell(l)
+		h.notify(l)
 	}
 	h.listeners = nil
 }
 
-// background returns the parent context of calls that nobody waits for.
-func (h *Hold) background() context.Context {
+// backgroundContext returns the parent context of calls that nobody waits for.
+func (h *Hold) backgroundContext() context.Context {
 	if h.link != nil {
 		return h.link
 	}
-	return h.manager.background()
+	return h.manager.backgroundContext()
 }
 
-// background is Hold.background for a lease without a hold that the observer knows, such as an auxiliary lock or a
+// backgroundContext is Hold.background for a lease without a hold that the observer knows, such as an auxiliary lock or a
 // lease that lingers. Its calls count as the work of the last Lock, so they are traced only if that Lock is.
-func (m *Manager) background() context.Context {
+func (m *Manager) backgroundContext() context.Context {
 	if m.lockCtx == nil {
 		return context.Background()
 	}

@@ -15,14 +15,14 @@ import (
 func (r *rig) wantCallbacks(want ...string) {
 	r.Helper()
 	synctest.Wait()
-	if !slices.Equal(r.callbacks.told, want) {
-		r.Fatalf("the local lock was told %v, want %v", r.callbacks.told, want)
+	if !slices.Equal(r.callbacks.calls, want) {
+		r.Fatalf("the local lock was told %v, want %v", r.callbacks.calls, want)
 	}
 }
 
 // The renewal has arrived, and its reply has not. Unlock cancels it, waits until it has returned, and
 // releases the lease although another goroutine waits for it.
-func TestUnlockWhileTheReplyOfARenewalIsLost(t *testing.T) {
+func TestUnlockCancelsAnUnansweredRenewalAndReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: time.Hour})
 		r.callbacks.awaited = true
@@ -36,12 +36,12 @@ func TestUnlockWhileTheReplyOfARenewalIsLost(t *testing.T) {
 			time.Sleep(3 * ms)
 			return ctx.Err()
 		})
-		r.begin()
+		r.mustBegin()
 		<-arrived
 
 		called := time.Now()
 		r.wantErr(r.unlock(), nil)
-		r.grant("k") // the key is free
+		r.mustGrant("k") // the key is free
 		time.Sleep(time.Minute)
 		r.wantVerbs("renew", "release")
 		r.wantCallbacks("unlock")
@@ -56,14 +56,14 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 		cause func(*rig)
 		after time.Duration
 	}{
-		expired: {(*rig).cutOff, validity - LossMargin},
-		maxHold: {func(*rig) {}, time.Minute - LossMargin},
-		"other": {func(r *rig) { r.hold.Lose("other", nil) }, 0},
+		reasonExpired: {(*rig).cutLink, validity - LossMargin},
+		reasonMaxHold: {func(*rig) {}, time.Minute - LossMargin},
+		"other":       {func(r *rig) { r.hold.Lose("other", nil) }, 0},
 	} {
 		t.Run(string(why), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newRig(t, Policy{MaxHold: time.Minute})
-				r.begin()
+				r.mustBegin()
 				began := time.Now()
 				ended := make(chan error, 1)
 				r.hold.Listen(&Listener{Ended: func(err error) { ended <- err }})
@@ -77,7 +77,7 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 					t.Error("the lease was released under its holder")
 				}
 
-				r.restore()
+				r.restoreLink()
 				r.server.Forget()
 				time.Sleep(ttl)
 				r.wantVerbs()
@@ -92,10 +92,10 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 func TestRepeatedReleaseThatFindsAnotherOwnerIsNoLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
-		r.begin()
-		r.cutOff()
+		r.mustBegin()
+		r.cutLink()
 		r.wantErr(r.unlock(), errLinkDown)
-		r.takeAway()
+		r.answerLost()
 		r.wantErr(r.unlock(), nil)
 		r.wantCallbacks("unlock", "repeatable", "unlock")
 	})
@@ -107,7 +107,7 @@ func TestHandOverGivesEachHoldALargerToken(t *testing.T) {
 		r.callbacks.awaited = true
 		var last backend.Token
 		for range 1 + 16 + 64 { // the grant's token, and two reservations
-			r.begin()
+			r.mustBegin()
 			if got := r.hold.Token(); got <= last {
 				t.Fatalf("token %d follows %d", got, last)
 			}
@@ -131,7 +131,7 @@ func TestNoHoldBeginsWithoutValidity(t *testing.T) {
 
 // readerCallbacks stands for a local lock for which one reader waits.
 type readerCallbacks struct {
-	callbacks *callbacks
+	callbacks *callbackRecorder
 	waiter    Reader
 }
 
@@ -161,7 +161,7 @@ func TestReadersEndSinglyAndTheLastOneReleases(t *testing.T) {
 			t.Error("a reader has joined a lease that is not renewed")
 		}
 
-		r.wantErr(short.Unlock(ctx, time.Now()), lostError{maxHold})
+		r.wantErr(short.Unlock(ctx, time.Now()), lostError{reasonMaxHold})
 		r.wantVerbs("release")
 		r.wantCallbacks("reader overdue", "overdue", "returned", "emptied", "unlock", "gone")
 	})

@@ -8,8 +8,8 @@ import (
 )
 
 const (
-	leapCheck = 250 * time.Millisecond // the shortest interval between readings of the wall clock
-	leastLeap = 100 * time.Millisecond // smaller steps are ordinary corrections
+	minLeapCheckInterval = 250 * time.Millisecond // the shortest interval between readings of the wall clock
+	minLeap              = 100 * time.Millisecond // smaller steps are ordinary corrections
 )
 
 // leapWatch notices when the wall clock leaps ahead. That is the only sign that a virtual machine
@@ -18,29 +18,29 @@ const (
 //
 // Its timer runs only while there are holds, so a pool that is not used needs no Close.
 type leapWatch struct {
-	clock  *clock.Clock
-	every  time.Duration
-	onLeap func()
+	clock    *clock.Clock
+	interval time.Duration
+	onLeap   func()
 
-	holds   atomic.Int64 // that have not ended
-	planned atomic.Bool  // the timer is set
-	ahead   atomic.Int64 // Clock.WallAhead at the last check
+	liveHolds atomic.Int64 // that have not ended
+	timerSet  atomic.Bool  // the timer is set
+	ahead     atomic.Int64 // Clock.WallAhead at the last check
 }
 
 func (w *leapWatch) holdBegins() {
-	w.holds.Add(1)
-	w.plan()
+	w.liveHolds.Add(1)
+	w.startTimer()
 }
 
-func (w *leapWatch) holdEnds() { w.holds.Add(-1) }
+func (w *leapWatch) holdEnds() { w.liveHolds.Add(-1) }
 
-// plan sets the timer, unless it is set.
-func (w *leapWatch) plan() {
-	if w.planned.Load() { // the usual case, and cheaper than a write
+// startTimer sets the timer, unless it is set.
+func (w *leapWatch) startTimer() {
+	if w.timerSet.Load() { // the usual case, and cheaper than a write
 		return
 	}
-	if w.planned.CompareAndSwap(false, true) {
-		time.AfterFunc(w.every, w.check)
+	if w.timerSet.CompareAndSwap(false, true) {
+		time.AfterFunc(w.interval, w.check)
 	}
 }
 
@@ -49,11 +49,11 @@ func (w *leapWatch) check() {
 	ahead := w.clock.WallAhead(time.Now())
 	before := time.Duration(w.ahead.Swap(int64(ahead)))
 
-	w.planned.Store(false)
-	if w.holds.Load() > 0 {
-		w.plan()
+	w.timerSet.Store(false)
+	if w.liveHolds.Load() > 0 {
+		w.startTimer()
 	}
-	if ahead-before >= leastLeap {
+	if ahead-before >= minLeap {
 		w.onLeap()
 	}
 }

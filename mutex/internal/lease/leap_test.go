@@ -13,11 +13,11 @@ func (r *rig) stepWallClock(d time.Duration) { r.pool.leaps.ahead.Add(int64(-d))
 func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{})
-		r.begin()
+		r.mustBegin()
 		gone := r.hold
 		r.wantErr(r.server.Inner.Release(t.Context(), r.manager.term.Lease), nil)
-		r.manager = r.grant("kept")
-		r.begin()
+		r.manager = r.mustGrant("kept")
+		r.mustBegin()
 
 		for _, harmless := range []time.Duration{-time.Hour, 50 * ms} {
 			r.stepWallClock(harmless)
@@ -27,14 +27,14 @@ func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 
 		r.stepWallClock(time.Minute)
 		time.Sleep(300 * ms)
-		r.wantErr(gone.Status().Loss, lostError{taken})
+		r.wantErr(gone.Status().Loss, lostError{reasonTaken})
 		r.wantErr(r.hold.Status().Loss, nil)
 		time.Sleep(time.Second)
 		r.wantVerbs("renew", "renew")
 
 		r.wantErr(r.unlock(), nil)
 		time.Sleep(300 * ms)
-		if r.pool.leaps.planned.Load() {
+		if r.pool.leaps.timerSet.Load() {
 			t.Error("a timer goes on though nothing is held")
 		}
 	})
@@ -44,7 +44,7 @@ func TestLeapOfTheWallClockRenewsAtOnce(t *testing.T) {
 func TestLossIsToldSoonAfterTheMachineWakes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{RenewEvery: -1})
-		r.begin()
+		r.mustBegin()
 		lost := r.hold.Lost()
 		woke := time.Now()
 		slept := r.pool.cfg.Clock.Now().Suspended + time.Hour

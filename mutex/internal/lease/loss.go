@@ -6,8 +6,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// loss says how a hold was lost.
-type loss struct {
+// lossRecord says how a hold was lost.
+type lossRecord struct {
 	why   Reason
 	cause error // may be nil
 	err   error // made of why and cause, and only once, so that every caller gets the same value
@@ -74,9 +74,9 @@ func (h *Hold) endIfDue(now clock.Moment) {
 	m := h.manager
 	at := min(now.At, end)
 	if end == h.maxHoldEnd {
-		m.lose(at, maxHold, nil)
+		m.lose(at, reasonMaxHold, nil)
 	} else {
-		m.lose(at, expired, m.renewErr)
+		m.lose(at, reasonExpired, m.renewErr)
 	}
 }
 
@@ -87,12 +87,12 @@ func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 	h.end(at)
 	h.callbacks.Overdue()
 	h.expectUnlock()
-	if why == taken {
-		m.enter(done) // there is nothing to release
+	if why == reasonTaken {
+		m.enter(stateDone) // there is nothing to release
 		return
 	}
 	// Leave the release to Unlock or Close, since the holder may still be at work.
-	m.enter(releasePending)
+	m.enter(stateReleasePending)
 }
 
 // noteLoss records the first loss. It does not end the hold: a hold that was unlocked can still turn out
@@ -102,7 +102,7 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 		return
 	}
 	m := h.manager
-	h.loss = &loss{why: why, cause: cause, err: m.pool.cfg.Errors.Lost(m.key, why, cause)}
+	h.loss = &lossRecord{why: why, cause: cause, err: m.pool.cfg.Errors.Lost(m.key, why, cause)}
 	if h.lostCh != nil {
 		close(h.lostCh)
 	}
@@ -114,7 +114,7 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 // reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there even if
 // a caller could get the error, since that caller probably hangs.
 func (h *Hold) reportsLoss() bool {
-	reportsMaxHold := h.loss.why == maxHold && !h.muted
+	reportsMaxHold := h.loss.why == reasonMaxHold && !h.muted
 	return h.unwatched || reportsMaxHold
 }
 

@@ -23,19 +23,19 @@ type Manager struct {
 
 	mu           sync.Mutex // guards the rest, and the holds of the lease
 	state        state
-	afterClose   bool         // the manager was made after Close began, so Close does not know it
-	handedOver   bool         // an earlier hold has had the lease
-	described    bool         // the backend may know who the holder is
-	hold         *Hold        // the latest hold; nil while the lease is idle
-	group        *ReaderGroup // nil unless that hold carries readers
-	policy       *Policy      // of the latest hold
-	renewalState              // the term, and the plan for its renewal (plan.go)
-	demand       *demand      // nil unless Renew has asked for a renewal that has not begun
+	afterClose   bool           // the manager was made after Close began, so Close does not know it
+	handedOver   bool           // an earlier hold has had the lease
+	described    bool           // the backend may know who the holder is
+	hold         *Hold          // the latest hold; nil while the lease is idle
+	group        *ReaderGroup   // nil unless that hold carries readers
+	policy       *Policy        // of the latest hold
+	renewalState                // the term, and the plan for its renewal (plan.go)
+	demand       *renewalDemand // nil unless Renew has asked for a renewal that has not begun
 
 	// Hand-overs (handover.go).
-	granted   time.Duration // when the grant came; Policy.HandOver counts from it
-	nextToken backend.Token // the first token that no hold has had; zero if the backend has no tokens
-	raises    int           // the number of token reservations
+	grantedAt         time.Duration // when the grant came; Policy.HandOver counts from it
+	nextToken         backend.Token // the first token that no hold has had; zero if the backend has no tokens
+	tokenReservations int           // the number of token reservations
 
 	// The timer (timer.go). A time is zero if nothing is planned.
 	timer      *time.Timer
@@ -44,7 +44,7 @@ type Manager struct {
 	lingerEnd  time.Duration
 
 	// The call of the backend that is in progress (call.go).
-	returned      chan struct{}      // closed when it returns; made by the first goroutine that waits for that
+	callReturned  chan struct{}      // closed when it returns; made by the first goroutine that waits for that
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
 
@@ -52,9 +52,9 @@ type Manager struct {
 	cancelDescription context.CancelFunc
 
 	// The release (release.go).
-	releaseSent  bool            // a Release may have arrived; only the call in progress uses this, without mu
-	firstReceipt receipt.Receipt // see newReceipt
-	unawaited    bool            // Unlock has not waited for it, so Config.Report learns of a failure
+	releaseSent      bool            // a Release may have arrived; only the call in progress uses this, without mu
+	firstReceipt     receipt.Receipt // see newReceipt
+	releaseUnawaited bool            // Unlock has not waited for it, so Config.Report learns of a failure
 
 	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It may be nil.
 	unlockBudget *spanbudget.Budget
@@ -63,9 +63,9 @@ type Manager struct {
 	lockCtx context.Context
 
 	// Reports and events that have to wait until mu is unlocked (report.go).
-	reports     []error     // for Config.Report
-	lostReaders []*Hold     // for the observer
-	minHoldNews fail.Series // what Config.Report was told about MinHold
+	reports         []error     // for Config.Report
+	lostReaders     []*Hold     // for the observer
+	minHoldFailures fail.Series // what Config.Report was told about MinHold
 }
 
 // enter changes the state. It drops what was planned in the last state, and cancels a renewal or a
@@ -74,7 +74,7 @@ func (m *Manager) enter(next state) {
 	if next == m.state {
 		return
 	}
-	if !slices.Contains(transitions[m.state], next) {
+	if !slices.Contains(stateTransitions[m.state], next) {
 		panic(fmt.Sprintf("mutex: a lease in state %v cannot enter state %v", m.state, next))
 	}
 	m.state = next
@@ -86,10 +86,10 @@ func (m *Manager) enter(next state) {
 		m.cancelRenewal()
 	}
 	// Leave the timer running from one hold to the next. Setting it again would be half the cost of a hand-over.
-	if next != idle && next != held {
+	if next != stateIdle && next != stateHeld {
 		m.stopTimer()
 	}
-	if next == done {
+	if next == stateDone {
 		m.pool.forget(m)
 		m.pool.async.remove(m)
 	}
@@ -139,7 +139,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 
 	tooLate := h.validUntil(now)-now.At <= LossMargin
 	switch {
-	case m.state != idle:
+	case m.state != stateIdle:
 		return m.pool.cfg.Errors.Closed // only Close takes an idle lease away
 	case tooLate:
 		return fail.ErrLate
@@ -150,7 +150,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 		return m.pool.cfg.Errors.Closed
 	}
 
-	m.enter(held)
+	m.enter(stateHeld)
 	m.hold = h
 	m.policy = c.Policy
 	if m.pool.cfg.Observe != nil {
@@ -160,15 +160,15 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 		m.nextToken++
 	}
 	m.pool.leaps.holdBegins()
-	m.planRenewal(m.need(), now)
+	m.planRenewal(m.purpose(), now)
 	m.planDescription(now)
 	m.schedule(now)
 	return nil
 }
 
-// need returns what the lease is kept for at present.
-func (m *Manager) need() need {
-	n := need{state: m.state, policy: m.policy}
+// purpose returns what the lease is kept for at present.
+func (m *Manager) purpose() leasePurpose {
+	n := leasePurpose{state: m.state, policy: m.policy}
 	if m.hold != nil {
 		n.minHoldEnd = m.hold.minHoldEnd
 		n.maxHoldEnd = m.hold.maxHoldEnd

@@ -17,14 +17,14 @@ import (
 // maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its term.
 const maxTopUps = 3
 
-// minHoldInDoubt is the headline of the reports that MinHold is not certain.
-const minHoldInDoubt = "distmutex: a job's lock may end early"
+// minHoldDoubtHeadline is the headline of the reports that MinHold is not certain.
+const minHoldDoubtHeadline = "distmutex: a job's lock may end early"
 
 // topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so the errors
 // are those of an Acquire.
 func (m *Manager) topUp(ctx context.Context) error {
 	for range maxTopUps {
-		if m.state != idle || m.policy.CoversMinHold(m.term, m.now()) {
+		if m.state != stateIdle || m.policy.CoversMinHold(m.term, m.now()) {
 			break
 		}
 		_, err := m.extend(ctx, ctx, m.newRenewal(noPark))
@@ -57,10 +57,10 @@ func (m *Manager) beginMinHold(ctx, bound context.Context) error {
 func (m *Manager) secureMinHold(ctx, bound context.Context) error {
 	m.schedule(m.now())
 	return m.withResends(bound, func() error {
-		err := m.awaitTurn(bound)
+		err := m.awaitCallEnd(bound)
 		now := m.now()
 		end := m.hold.minHoldEnd
-		if m.state != minHolding || m.lockedUntil(now) >= end {
+		if m.state != stateMinHolding || m.lockedUntil(now) >= end {
 			return nil
 		}
 		if err != nil {
@@ -77,14 +77,14 @@ func (m *Manager) secureMinHold(ctx, bound context.Context) error {
 // renewMinHold is the timer's attempt to park the lease, or to repeat its park.
 func (m *Manager) renewMinHold(now clock.Moment) {
 	h := m.hold
-	termSuffices := !m.wasParked() && m.term.ends(now) >= h.minHoldEnd
+	termSuffices := !m.wasParked() && m.term.endsAt(now) >= h.minHoldEnd
 	if now.At >= h.minHoldEnd || termSuffices {
 		return
 	}
-	_, err := m.extend(context.Background(), h.background(), m.newRenewal(h.minHoldEnd-now.At))
+	_, err := m.extend(context.Background(), h.backgroundContext(), m.newRenewal(h.minHoldEnd-now.At))
 
 	// Report the outcome, unless Close or the end of MinHold has cancelled the call.
-	beingReleased := m.state != minHolding && m.state != done
+	beingReleased := m.state != stateMinHolding && m.state != stateDone
 	if !m.pool.cfg.Work.Closed() && !beingReleased {
 		m.reportMinHold(err)
 	}
@@ -94,11 +94,11 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 // endMinHold reports that.
 func (m *Manager) endMinHold(now clock.Moment) {
 	if now.At >= m.hold.minHoldEnd {
-		m.discard(m.hold.background())
+		m.discard(m.hold.backgroundContext())
 		return
 	}
-	m.enter(done)
-	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, expired, m.renewErr))
+	m.enter(stateDone)
+	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.renewErr))
 }
 
 // reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt, when it
@@ -112,9 +112,9 @@ func (m *Manager) reportMinHold(err error) {
 	var doubt error
 	if err != nil && m.lockedUntil(m.now()) < m.hold.minHoldEnd {
 		doubt = fmt.Errorf("MinHold is not confirmed, and may end early: %w", err)
-		doubt = fail.WithHeadline(minHoldInDoubt, doubt)
+		doubt = fail.WithHeadline(minHoldDoubtHeadline, doubt)
 	}
-	if news := m.minHoldNews.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
+	if news := m.minHoldFailures.Note(doubt, m.pool.cfg.Errors.Recovered); news != nil {
 		m.report(news)
 	}
 }
@@ -123,13 +123,13 @@ func (m *Manager) reportMinHold(err error) {
 // lasts only while the process renews it.
 func (m *Manager) warnIfUnparked(r renewal) {
 	maxTTL := m.pool.cfg.MaxTTL
-	if m.state != minHolding || r.parked || r.park <= maxTTL {
+	if m.state != stateMinHolding || r.parked || r.park <= maxTTL {
 		return
 	}
-	warnedBefore := m.pool.unparked.Swap(true)
+	warnedBefore := m.pool.warnedUnparked.Swap(true)
 	if !warnedBefore {
 		err := fmt.Errorf("MinHold ends at most %v after the program does, since the backend or a layer over it can't "+
 			"park (%w): keep the program running, or make the layer with backend.NewLayer", maxTTL, errors.ErrUnsupported)
-		m.report(fail.WithHeadline(minHoldInDoubt, err))
+		m.report(fail.WithHeadline(minHoldDoubtHeadline, err))
 	}
 }

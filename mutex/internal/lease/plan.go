@@ -26,12 +26,12 @@ type renewalState struct {
 	failures     int           // renewals that failed in a row
 	renewErr     error         // the failure that explains them: see recordFailure
 	renewErrTook time.Duration // the duration of the attempt that failed with renewErr
-	draws        int           // random times drawn so far
+	jitterDraws  int           // random times drawn so far
 }
 
-// need says what a lease is kept for.
-type need struct {
-	state                  state // idle, held or minHolding
+// leasePurpose says what a lease is kept for.
+type leasePurpose struct {
+	state                  state // idle, held or stateMinHolding
 	policy                 *Policy
 	minHoldEnd, maxHoldEnd time.Duration // of the hold; zero while the lease is idle
 }
@@ -61,35 +61,35 @@ func (r *renewal) gained() time.Duration {
 	return r.term.Lease.TTL
 }
 
-// verdict is what a manager has to do after a renewal.
-type verdict uint8
+// renewalVerdict is what a manager has to do after a renewal.
+type renewalVerdict uint8
 
 const (
-	leaveTimer verdict = iota // nothing new is due
-	setTimer                  // the next renewal, or the end of the state, has moved
-	loseHold                  // the key is not ours any more, and the holder has to be told
-	letGo                     // the lease needs no further call
+	leaveTimer  renewalVerdict = iota // nothing new is due
+	setTimer                          // the next renewal, or the end of the state, has moved
+	loseHold                          // the key is not ours any more, and the holder has to be told
+	forgetLease                       // the lease needs no further call
 )
 
 // afterRenewal returns the renewal state after the attempt r, and what follows from it.
-func afterRenewal(s renewalState, n need, r renewal, now clock.Moment) (renewalState, verdict) {
+func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (renewalState, renewalVerdict) {
 	lost := errors.Is(r.err, backend.ErrLost)
 	switch {
-	case lost && n.state == held:
+	case lost && n.state == stateHeld:
 		return s, loseHold
-	case lost && n.state == minHolding:
-		return s, letGo
+	case lost && n.state == stateMinHolding:
+		return s, forgetLease
 	case r.err != nil && r.unplanned:
 		return s, leaveTimer // keep the plan: a failed extra renewal must not put off the regular renewals
 	}
 
 	s.record(r, now)
 	switch {
-	case n.state == idle:
+	case n.state == stateIdle:
 		return s, leaveTimer // Begin plans the first renewal
 	case r.err != nil:
 		s.planRetry(n, now)
-	case n.state == held:
+	case n.state == stateHeld:
 		s.planRenewal(n, now)
 
 	// In the other cases the lease is kept for MinHold.
@@ -99,7 +99,7 @@ func afterRenewal(s renewalState, n need, r renewal, now clock.Moment) (renewalS
 		every := validityOf(r.gained()) / 3
 		s.renewAt = r.term.Start.At + every - s.jitter(every/10)
 	case r.parked && !s.outlastsMinHold(n) && !r.releaseOnTime:
-		return s, letGo // the park ends by itself, and on time
+		return s, forgetLease // the park ends by itself, and on time
 	default:
 		s.renewAt = 0 // only the release at the end of MinHold remains
 	}
@@ -145,7 +145,7 @@ func (s *renewalState) recordSent(r renewal, now time.Duration) {
 }
 
 // planRenewal sets the time of a hold's next renewal.
-func (s *renewalState) planRenewal(n need, now clock.Moment) {
+func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
 	every := n.policy.RenewEvery
 	reachesMaxHold := s.term.validUntil(now) >= n.maxHoldEnd
 	if every < 0 || reachesMaxHold {
@@ -167,7 +167,7 @@ func (s *renewalState) planRenewal(n need, now clock.Moment) {
 
 // planRetry sets the time of the next try after a renewal has failed: soon, then less often, and
 // always before half of the remaining time has passed.
-func (s *renewalState) planRetry(n need, now clock.Moment) {
+func (s *renewalState) planRetry(n leasePurpose, now clock.Moment) {
 	validity := validityOf(n.policy.TTL)
 	curve := fail.BackOff{First: validity / 64, Longest: validity / 8}
 	wait := min(curve.Limit(s.failures), s.timeLeft(n, now)/2)
@@ -176,11 +176,11 @@ func (s *renewalState) planRetry(n need, now clock.Moment) {
 }
 
 // timeLeft returns the time that remains to renew the lease.
-func (s *renewalState) timeLeft(n need, now clock.Moment) time.Duration {
+func (s *renewalState) timeLeft(n leasePurpose, now clock.Moment) time.Duration {
 	switch n.state {
-	case held:
+	case stateHeld:
 		return min(s.term.validUntil(now), n.maxHoldEnd) - now.At
-	case minHolding:
+	case stateMinHolding:
 		return s.lockedUntil(now) - now.At
 	}
 	return n.policy.TTL // nobody relies on an idle lease yet
@@ -189,9 +189,9 @@ func (s *renewalState) timeLeft(n need, now clock.Moment) time.Duration {
 // lockedUntil returns the earliest time at which the server may free the key.
 func (s *renewalState) lockedUntil(now clock.Moment) time.Duration {
 	if !s.wasParked() {
-		return s.term.ends(now)
+		return s.term.endsAt(now)
 	}
-	return max(s.term.ends(now), s.parkedUntil(now))
+	return max(s.term.endsAt(now), s.parkedUntil(now))
 }
 
 func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
@@ -201,12 +201,12 @@ func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.pa
 
 // outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
 // never shortens a term or an earlier park, since a late copy of the park could cut a live term short.
-func (s *renewalState) outlastsMinHold(n need) bool {
+func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
 	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }
 
 // jitter returns the next random time below most. The owner is random, so its first bytes are seed enough.
 func (s *renewalState) jitter(most time.Duration) time.Duration {
-	s.draws++
-	return jitter.Of(s.term.Lease.Owner[:8], s.draws, most)
+	s.jitterDraws++
+	return jitter.Of(s.term.Lease.Owner[:8], s.jitterDraws, most)
 }

@@ -9,60 +9,60 @@ import (
 )
 
 // In each row a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is known at 4 s.
-func TestAfterRenewal(t *testing.T) {
+func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 	const s = time.Second
 	termAt := func(start, ttl time.Duration) Term {
 		return Term{Lease: backend.Lease{Owner: "an owner", TTL: ttl}, Start: clock.Moment{At: start}}
 	}
 	policy := &Policy{TTL: ttl}
 	var (
-		holding  = need{state: held, policy: policy, maxHoldEnd: Unbounded}
-		ending   = need{state: held, policy: policy, maxHoldEnd: 12 * s}
-		keeping  = need{state: minHolding, policy: policy, minHoldEnd: 60 * s}
-		starting = need{state: idle, policy: policy}
+		holding  = leasePurpose{state: stateHeld, policy: policy, maxHoldEnd: Unbounded}
+		ending   = leasePurpose{state: stateHeld, policy: policy, maxHoldEnd: 12 * s}
+		keeping  = leasePurpose{state: stateMinHolding, policy: policy, minHoldEnd: 60 * s}
+		starting = leasePurpose{state: stateIdle, policy: policy}
 	)
 	const (
 		rest       = 57 * s // of MinHold
 		firstRetry = 4*s + validity/64
 	)
 	for name, c := range map[string]struct {
-		need     need
-		renewal  renewal
-		slept    time.Duration // since the renewal began
-		lastEnd  time.Duration
-		want     verdict
-		locked   time.Duration // the key is certain to be locked until then
-		from, to time.Duration // the next renewal lies in between; zero if there is none
-		failures int
+		need            leasePurpose
+		renewal         renewal
+		slept           time.Duration // since the renewal began
+		lastEnd         time.Duration
+		want            renewalVerdict
+		wantLockedUntil time.Duration // the key is certain to be locked until then
+		from, to        time.Duration // the next renewal lies in between; zero if there is none
+		failures        int
 	}{
 		"renewed": {need: holding, renewal: renewal{renewed: true},
-			want: setTimer, locked: 13 * s, from: 3*s + validity*3/10, to: 3*s + validity/3},
+			want: setTimer, wantLockedUntil: 13 * s, from: 3*s + validity*3/10, to: 3*s + validity/3},
 		"renewed up to MaxHold": {need: ending, renewal: renewal{renewed: true},
-			want: setTimer, locked: 13 * s},
+			want: setTimer, wantLockedUntil: 13 * s},
 		"renewed before a hold": {need: starting, renewal: renewal{renewed: true},
-			want: leaveTimer, locked: 13 * s},
+			want: leaveTimer, wantLockedUntil: 13 * s},
 		"no answer": {need: holding, renewal: renewal{err: errLinkDown},
-			want: setTimer, locked: 10 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
+			want: setTimer, wantLockedUntil: 10 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
 		"no answer, and a suspension has left 40 ms": {need: holding, renewal: renewal{err: errLinkDown}, slept: validity - 4040*ms,
-			want: setTimer, locked: 4142 * ms, from: 4010 * ms, to: 4020 * ms, failures: 1},
+			want: setTimer, wantLockedUntil: 4142 * ms, from: 4010 * ms, to: 4020 * ms, failures: 1},
 		"taken": {need: holding, renewal: renewal{err: backend.ErrLost},
-			want: loseHold, locked: 10 * s},
+			want: loseHold, wantLockedUntil: 10 * s},
 		"an Export has failed": {need: holding, renewal: renewal{park: time.Hour, unplanned: true, err: errLinkDown},
-			want: leaveTimer, locked: 10 * s},
+			want: leaveTimer, wantLockedUntil: 10 * s},
 		"parked": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: 60 * s,
-			want: letGo, locked: 60 * s},
+			want: forgetLease, wantLockedUntil: 60 * s},
 		"parked after a longer park": {need: keeping, renewal: renewal{park: rest, parked: true}, lastEnd: time.Hour,
-			want: setTimer, locked: 60 * s},
+			want: setTimer, wantLockedUntil: 60 * s},
 		"the park may end late": {need: keeping, renewal: renewal{park: rest, parked: true, releaseOnTime: true},
-			want: setTimer, locked: 60 * s},
+			want: setTimer, wantLockedUntil: 60 * s},
 		"the park has to be repeated": {need: keeping, renewal: renewal{park: rest, parked: true, repeatAfter: 5 * s},
-			want: setTimer, locked: 60 * s, from: 8 * s, to: 8 * s},
+			want: setTimer, wantLockedUntil: 60 * s, from: 8 * s, to: 8 * s},
 		"a term bridges a failed park": {need: keeping, renewal: renewal{park: rest, renewed: true, err: errLinkDown},
-			want: setTimer, locked: 13 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
+			want: setTimer, wantLockedUntil: 13 * s, from: 4*s + validity/128, to: firstRetry, failures: 1},
 		"the backend can't park": {need: keeping, renewal: renewal{park: rest, renewed: true},
-			want: setTimer, locked: 13 * s, from: 3*s + validity*3/10, to: 3*s + validity/3},
+			want: setTimer, wantLockedUntil: 13 * s, from: 3*s + validity*3/10, to: 3*s + validity/3},
 		"taken during MinHold": {need: keeping, renewal: renewal{park: rest, err: backend.ErrLost},
-			want: letGo, locked: 10 * s},
+			want: forgetLease, wantLockedUntil: 10 * s},
 	} {
 		t.Run(name, func(t *testing.T) {
 			now := clock.Moment{At: 4 * s, Suspended: c.slept}
@@ -71,8 +71,8 @@ func TestAfterRenewal(t *testing.T) {
 			if got != c.want {
 				t.Errorf("got verdict %d, want %d", got, c.want)
 			}
-			if got := after.lockedUntil(now); got != c.locked {
-				t.Errorf("locked until %v, want %v", got, c.locked)
+			if got := after.lockedUntil(now); got != c.wantLockedUntil {
+				t.Errorf("locked until %v, want %v", got, c.wantLockedUntil)
 			}
 			if after.renewAt < c.from || after.renewAt > c.to {
 				t.Errorf("the next renewal is at %v, want from %v to %v", after.renewAt, c.from, c.to)

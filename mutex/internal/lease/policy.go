@@ -39,7 +39,7 @@ func (p *Policy) minValidity(t Term) time.Duration {
 // CoversMinHold reports whether enough of t is left to keep MinHold even if the process crashes: all of
 // MinHold, or else most of a new term.
 func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
-	left := t.ends(now) - now.At
+	left := t.endsAt(now) - now.At
 	return left >= min(p.MinHold, p.TTL/8*7)
 }
 

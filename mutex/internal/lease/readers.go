@@ -60,7 +60,7 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	if m.pool.cfg.Observe != nil {
 		// The observer sees the shared lease's renewals and its release, but the ends of the readers only.
 		sharedLease.link = newLink(ctx)
-		sharedLease.reported = true
+		sharedLease.endObserved = true
 	}
 
 	g.add(first)
@@ -202,7 +202,7 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 		g.sharedLease.endIfDue(now) // if the shared lease ends, all readers end
 		return
 	}
-	g.lose(h, min(now.At, h.maxHoldEnd), maxHold, nil)
+	g.lose(h, min(now.At, h.maxHoldEnd), reasonMaxHold, nil)
 	g.stopIfAllOverdue(now)
 }
 
@@ -210,7 +210,7 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 // released before those readers unlock, since they may still be at work.
 func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
 	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.lasts(now) {
-		g.manager.lose(now.At, maxHold, nil)
+		g.manager.lose(now.At, reasonMaxHold, nil)
 	}
 }
 
@@ -218,7 +218,7 @@ func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
 func (g *ReaderGroup) loseAll() {
 	for h := range g.readers {
 		if !h.over {
-			g.lose(h, g.sharedLease.ended, g.sharedLease.loss.why, g.sharedLease.loss.cause)
+			g.lose(h, g.sharedLease.endedAt, g.sharedLease.loss.why, g.sharedLease.loss.cause)
 		}
 	}
 }

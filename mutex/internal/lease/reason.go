@@ -8,8 +8,8 @@ package lease
 type Reason string
 
 const (
-	expired Reason = "expired"  // no renewal succeeded before validity ended
-	taken   Reason = "taken"    // the backend answered that the lease is not ours any more
-	maxHold Reason = "max_hold" // the hold has lasted for Policy.MaxHold
-	closed  Reason = "closed"   // the pool was closed
+	reasonExpired Reason = "expired"  // no renewal succeeded before validity ended
+	reasonTaken   Reason = "taken"    // the backend answered that the lease is not ours any more
+	reasonMaxHold Reason = "max_hold" // the hold has lasted for Policy.MaxHold
+	reasonClosed  Reason = "closed"   // the pool was closed
 )

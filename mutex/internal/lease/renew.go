@@ -21,7 +21,7 @@ const noPark time.Duration = 0
 // startRenewal starts a renewal in the background.
 func (m *Manager) startRenewal(now clock.Moment) {
 	m.renewAt = 0
-	repeatsPark := m.state == minHolding && m.parkedUntil(now) >= m.hold.minHoldEnd
+	repeatsPark := m.state == stateMinHolding && m.parkedUntil(now) >= m.hold.minHoldEnd
 	if repeatsPark {
 		m.pool.repeatedParks.Start(func() { m.renew() })
 	} else {
@@ -32,7 +32,7 @@ func (m *Manager) startRenewal(now clock.Moment) {
 // renew makes the renewal that the timer has asked for, if it is still needed.
 func (m *Manager) renew() (confirmed bool) {
 	m.mu.Lock()
-	_ = m.awaitTurn(context.Background())
+	_ = m.awaitCallEnd(context.Background())
 	h := m.hold
 	defer m.unlockAndReport(h)
 	if m.renewAt != 0 {
@@ -40,18 +40,18 @@ func (m *Manager) renew() (confirmed bool) {
 	}
 	now := m.now()
 	switch {
-	case m.state == held && h.lasts(now):
-		_, err := m.extend(context.Background(), h.background(), m.newRenewal(noPark)) // extend deals with a failure itself
+	case m.state == stateHeld && h.lasts(now):
+		_, err := m.extend(context.Background(), h.backgroundContext(), m.newRenewal(noPark)) // extend deals with a failure itself
 		return err == nil
-	case m.state == minHolding:
+	case m.state == stateMinHolding:
 		m.renewMinHold(now)
 		return m.renewErr == nil
 	}
 	return false
 }
 
-// demand is a renewal for which callers of Renew wait.
-type demand struct {
+// renewalDemand is a renewal for which callers of Renew wait.
+type renewalDemand struct {
 	done chan struct{} // closed when err is set
 	err  error
 
@@ -81,7 +81,7 @@ func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 		return fail.WithKey("renew", m.key, err)
 	}
 	if m.demand == nil {
-		m.demand = &demand{done: make(chan struct{}), budget: spanbudget.From(ctx)}
+		m.demand = &renewalDemand{done: make(chan struct{}), budget: spanbudget.From(ctx)}
 		m.pool.Requests.Go(limit.Renewal, m.renewOnDemand)
 	}
 	d := m.demand
@@ -99,19 +99,19 @@ func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 // renewOnDemand makes the renewal that Renew has asked for.
 func (m *Manager) renewOnDemand() (confirmed bool) {
 	m.mu.Lock()
-	_ = m.awaitTurn(context.Background())
+	_ = m.awaitCallEnd(context.Background())
 	h := m.hold
 	defer m.unlockAndReport(h)
 	d := m.demand
 	m.demand = nil
 	defer close(d.done)
-	if m.state != held || !h.lasts(m.now()) {
+	if m.state != stateHeld || !h.lasts(m.now()) {
 		return false // each caller finds that its hold has ended
 	}
 	r := m.newRenewal(noPark)
 	r.unplanned = true
 	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown) // if the backend does not return
-	_, d.err = m.extend(context.Background(), spanbudget.With(h.background(), d.budget), r)
+	_, d.err = m.extend(context.Background(), spanbudget.With(h.backgroundContext(), d.budget), r)
 	return d.err == nil
 }
 
@@ -131,7 +131,7 @@ func (h *Hold) checkLasts(verb string) error {
 // renews it for as much of that time as the backend allows. After a success, the key is certain to stay
 // locked before until.
 func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time, err error) {
-	before := m.need()
+	before := m.purpose()
 	start := r.term.Start
 
 	send := func(ctx context.Context) error { return m.pool.sendRenew(ctx, &r) }
@@ -140,7 +140,7 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 		// If the park fails, renew for an ordinary term, which bridges the time to the next try. MinHold needs no
 		// park while the process lives. A renewal for all of MinHold would make a Revoke wait for as long.
 		termWouldHelp := m.lockedUntil(start) < min(before.minHoldEnd, start.At+m.policy.TTL)
-		bridge := m.state == minHolding && termWouldHelp
+		bridge := m.state == stateMinHolding && termWouldHelp
 		send = func(ctx context.Context) error { return m.pool.sendPark(ctx, &r, by, bridge) }
 	}
 
@@ -180,7 +180,7 @@ func (m *Manager) newRenewal(park time.Duration) renewal {
 // applyRenewal does what afterRenewal decides.
 func (m *Manager) applyRenewal(r renewal) {
 	now := m.now()
-	if m.state == held && !m.hold.lasts(now) {
+	if m.state == stateHeld && !m.hold.lasts(now) {
 		return // the answer came after validity had ended, and a lost hold stays lost
 	}
 	if r.err == nil {
@@ -188,15 +188,15 @@ func (m *Manager) applyRenewal(r renewal) {
 		m.warnIfUnparked(r)
 	}
 
-	var next verdict
-	m.renewalState, next = afterRenewal(m.renewalState, m.need(), r, now)
+	var next renewalVerdict
+	m.renewalState, next = afterRenewal(m.renewalState, m.purpose(), r, now)
 	switch next {
 	case setTimer:
 		m.schedule(now)
 	case loseHold:
-		m.lose(now.At, taken, r.err)
-	case letGo:
-		m.enter(done)
+		m.lose(now.At, reasonTaken, r.err)
+	case forgetLease:
+		m.enter(stateDone)
 	}
 }
 
@@ -226,7 +226,7 @@ func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, brid
 	if !backend.Unsent(err) {
 		r.longest = r.park
 	}
-	if bridge && !answered(err) && ctx.Err() == nil {
+	if bridge && !isAnswered(err) && ctx.Err() == nil {
 		_ = p.sendRenew(ctx, r) // the attempt has failed either way, so the park is tried again
 	}
 	return err

@@ -15,9 +15,9 @@ func (h *Hold) Announce(ctx context.Context) {
 	}
 	m.mu.Lock()
 	h.link = newLink(ctx)
-	h.busy++ // hold back the event for the hold's end until this event was delivered
+	h.activeCalls++ // hold back the event for the hold's end until this event was delivered
 	defer func() {
-		h.busy--
+		h.activeCalls--
 		m.unlockAndReport(h)
 	}()
 	e := h.event(opAcquired)
@@ -40,11 +40,11 @@ func (h *Hold) event(op Op) Event {
 	switch {
 	case op == opAcquired && !e.Reader:
 		e.LeaseToken = m.term.Lease.Token
-	case op == opRenew && m.state == held:
+	case op == opRenew && m.state == stateHeld:
 		e.Left = m.term.validFor(m.now())
 		e.Term = validityOf(m.term.Lease.TTL)
 	case op == opEnded:
-		e.Held = max(h.ended-h.since, 0)
+		e.Held = max(h.endedAt-h.since, 0)
 		if h.loss != nil {
 			e.Why = h.loss.why
 		}
@@ -68,8 +68,8 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	m.reports = nil
 	lostReaders := m.lostReaders
 	m.lostReaders = nil
-	if h != nil && h.endIsNews() {
-		h.reported = true
+	if h != nil && h.shouldObserveEnd() {
+		h.endObserved = true
 		// The arguments are read now. The call comes last, even if Report panics.
 		defer m.pool.observeMoment(h.link, h.event(opEnded), h.lossError())
 	}
@@ -84,8 +84,8 @@ func (m *Manager) unlockAndReport(h *Hold) {
 	}
 }
 
-// endIsNews reports whether it is time to tell the observer of the hold's end.
-func (h *Hold) endIsNews() bool {
+// shouldObserveEnd reports whether it is time to tell the observer of the hold's end.
+func (h *Hold) shouldObserveEnd() bool {
 	announced := h.link != nil
-	return announced && h.over && h.busy == 0 && !h.reported
+	return announced && h.over && h.activeCalls == 0 && !h.endObserved
 }

@@ -39,7 +39,7 @@ type rig struct {
 	policy    *Policy
 	manager   *Manager
 	hold      *Hold // the latest
-	callbacks callbacks
+	callbacks callbackRecorder
 }
 
 func newRig(t *testing.T, policy Policy) *rig {
@@ -67,20 +67,20 @@ func newRig(t *testing.T, policy Policy) *rig {
 		Released:  func(string) {},
 		EndLinger: func(string, *Manager) bool { return true },
 	})
-	r.manager = r.grant("k")
+	r.manager = r.mustGrant("k")
 	return r
 }
 
-// grant acquires a key behind the back of the double, and gives the lease to the pool.
-func (r *rig) grant(key string) *Manager {
+// mustGrant acquires a key behind the back of the double, and gives the lease to the pool.
+func (r *rig) mustGrant(key string) *Manager {
 	r.Helper()
 	got, err := r.server.Inner.Acquire(r.Context(), backend.Lease{Key: key, Owner: "owner of " + key, TTL: ttl, Start: time.Now()})
 	r.wantErr(err, nil)
 	return r.pool.Keep(Term{Lease: got, Start: r.pool.cfg.Clock.Now()}, r.policy)
 }
 
-// begin begins the next hold.
-func (r *rig) begin() {
+// mustBegin begins the next hold.
+func (r *rig) mustBegin() {
 	r.Helper()
 	r.hold = new(Hold)
 	claim := Claim{Callbacks: &r.callbacks, Policy: r.policy}
@@ -93,11 +93,11 @@ func (r *rig) begin() {
 
 func (r *rig) unlock() error { return r.hold.Unlock(r.Context(), time.Now()) }
 
-func (r *rig) restore()  { r.server.OnRequest(nil) }
-func (r *rig) cutOff()   { r.answer(errLinkDown) }
-func (r *rig) takeAway() { r.answer(backend.ErrLost) }
+func (r *rig) restoreLink() { r.server.OnRequest(nil) }
+func (r *rig) cutLink()     { r.failAllCalls(errLinkDown) }
+func (r *rig) answerLost()  { r.failAllCalls(backend.ErrLost) }
 
-func (r *rig) answer(err error) {
+func (r *rig) failAllCalls(err error) {
 	r.server.OnRequest(func(context.Context, backendtest.Call) error { return err })
 }
 
@@ -124,26 +124,26 @@ func (r *rig) wantVerbs(want ...string) {
 	}
 }
 
-// callbacks implements HoldCallbacks, and notes what it is told.
-type callbacks struct {
+// callbackRecorder implements HoldCallbacks, and notes what it is told.
+type callbackRecorder struct {
 	awaited bool // a goroutine waits for the lease
-	told    []string
+	calls   []string
 }
 
-func (c *callbacks) note(what string) { c.told = append(c.told, what) }
+func (c *callbackRecorder) note(what string) { c.calls = append(c.calls, what) }
 
-func (c *callbacks) Attach() bool { return true }
-func (c *callbacks) Overdue()     { c.note("overdue") }
-func (c *callbacks) Forget()      { c.note("forget") }
+func (c *callbackRecorder) Attach() bool { return true }
+func (c *callbackRecorder) Overdue()     { c.note("overdue") }
+func (c *callbackRecorder) Forget()      { c.note("forget") }
 
-func (c *callbacks) Unlock(repeatable bool) {
+func (c *callbackRecorder) Unlock(repeatable bool) {
 	c.note("unlock")
 	if repeatable {
 		c.note("repeatable")
 	}
 }
 
-func (c *callbacks) Offer(o Offer) Answer {
+func (c *callbackRecorder) Offer(o Offer) Answer {
 	switch {
 	case c.awaited && !o.TurnIsOver:
 		return Awaited

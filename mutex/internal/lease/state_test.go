@@ -8,26 +8,26 @@ import (
 	"time"
 )
 
-// The events of TestManagerStates.
+// The events of TestManagerFollowsItsStateMachine.
 
-func (r *rig) unlockAnyhow() { _ = r.unlock() }
-func (r *rig) export()       { _, _, _ = r.hold.Export(r.Context(), time.Hour) }
-func (r *rig) closePool()    { _ = r.pool.Close(r.Context()) }
-func (r *rig) giveUp()       { r.manager.Discard(r.Context()) }
-func (r *rig) retryRelease() { r.hold.RetryRelease(r.Context()) }
+func (r *rig) unlockIgnoringError() { _ = r.unlock() }
+func (r *rig) export()              { _, _, _ = r.hold.Export(r.Context(), time.Hour) }
+func (r *rig) closePool()           { _ = r.pool.Close(r.Context()) }
+func (r *rig) giveUp()              { r.manager.Discard(r.Context()) }
+func (r *rig) retryRelease()        { r.hold.RetryRelease(r.Context()) }
 
-func wait(d time.Duration) func(*rig) { return func(*rig) { time.Sleep(d) } }
+func sleepEvent(d time.Duration) func(*rig) { return func(*rig) { time.Sleep(d) } }
 
 // Each row is a life of a lease: events, the state after each, and the verbs that reach the backend.
-func TestManagerStates(t *testing.T) {
+func TestManagerFollowsItsStateMachine(t *testing.T) {
 	type step struct {
 		event func(*rig)
 		want  state
 	}
 	var (
-		begin, unlock, export   = (*rig).begin, (*rig).unlockAnyhow, (*rig).export
+		begin, unlock, export   = (*rig).mustBegin, (*rig).unlockIgnoringError, (*rig).export
 		closing, giveUp, retry  = (*rig).closePool, (*rig).giveUp, (*rig).retryRelease
-		cutOff, restore, takeIt = (*rig).cutOff, (*rig).restore, (*rig).takeAway
+		cutOff, restore, takeIt = (*rig).cutLink, (*rig).restoreLink, (*rig).answerLost
 		minHold, linger         = Policy{MinHold: time.Minute}, Policy{Linger: time.Millisecond}
 		second                  = time.Second
 	)
@@ -36,27 +36,27 @@ func TestManagerStates(t *testing.T) {
 		steps  []step
 		verbs  []string // each once, in the order of their first calls
 	}{
-		"unlocked":           {Policy{}, []step{{begin, held}, {wait(time.Minute), held}, {unlock, done}}, []string{"renew", "release"}},
-		"never held":         {Policy{}, []step{{cutOff, idle}, {giveUp, discarded}, {restore, discarded}, {wait(second), done}}, []string{"release"}},
-		"never released":     {Policy{}, []step{{cutOff, idle}, {giveUp, discarded}, {wait(11 * second), done}}, []string{"release"}},
-		"expired":            {Policy{}, []step{{begin, held}, {cutOff, held}, {wait(10 * second), releasePending}, {unlock, discarded}, {restore, discarded}, {wait(second), done}}, []string{"renew", "release"}},
-		"taken":              {Policy{}, []step{{begin, held}, {takeIt, held}, {wait(4 * second), done}, {unlock, done}}, []string{"renew"}},
-		"held for too long":  {Policy{MaxHold: 10 * second}, []step{{begin, held}, {wait(10 * second), releasePending}, {closing, done}}, []string{"renew", "release"}},
-		"unlocked again":     {Policy{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {unlock, unconfirmed}, {restore, unconfirmed}, {unlock, done}}, []string{"release"}},
-		"released later":     {Policy{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {retry, discarded}, {restore, discarded}, {wait(second), done}}, []string{"release"}},
-		"released by Close":  {Policy{}, []step{{begin, held}, {cutOff, held}, {unlock, unconfirmed}, {restore, unconfirmed}, {closing, done}}, []string{"release"}},
-		"closed":             {Policy{}, []step{{begin, held}, {closing, done}, {unlock, done}}, []string{"release"}},
-		"closed while idle":  {Policy{}, []step{{closing, done}}, []string{"release"}},
-		"lingered":           {linger, []step{{begin, held}, {unlock, idle}, {wait(time.Millisecond), done}}, []string{"release"}},
-		"taken over":         {linger, []step{{begin, held}, {unlock, idle}, {begin, held}, {wait(second), held}, {unlock, done}}, []string{"acquire", "release"}},
-		"kept":               {minHold, []step{{begin, held}, {unlock, done}, {unlock, done}}, []string{"park"}},
-		"kept by its term":   {Policy{MinHold: second}, []step{{begin, held}, {unlock, minHolding}, {wait(second), done}}, []string{"release"}},
-		"kept past Close":    {minHold, []step{{begin, held}, {closing, done}}, []string{"park"}},
-		"kept after a fault": {minHold, []step{{begin, held}, {cutOff, held}, {unlock, minHolding}, {wait(5 * second), minHolding}, {restore, minHolding}, {wait(2 * second), done}}, []string{"park", "renew"}},
-		"not kept":           {minHold, []step{{begin, held}, {cutOff, held}, {unlock, minHolding}, {wait(10 * second), done}}, []string{"park", "renew"}},
-		"taken before kept":  {minHold, []step{{begin, held}, {takeIt, held}, {unlock, done}}, []string{"park"}},
-		"exported":           {Policy{}, []step{{begin, held}, {export, done}, {unlock, done}}, []string{"park"}},
-		"not exported":       {Policy{}, []step{{begin, held}, {cutOff, held}, {export, held}, {restore, held}, {wait(time.Minute), held}, {unlock, done}}, []string{"park", "renew", "release"}},
+		"unlocked":           {Policy{}, []step{{begin, stateHeld}, {sleepEvent(time.Minute), stateHeld}, {unlock, stateDone}}, []string{"renew", "release"}},
+		"never held":         {Policy{}, []step{{cutOff, stateIdle}, {giveUp, stateDiscarded}, {restore, stateDiscarded}, {sleepEvent(second), stateDone}}, []string{"release"}},
+		"never released":     {Policy{}, []step{{cutOff, stateIdle}, {giveUp, stateDiscarded}, {sleepEvent(11 * second), stateDone}}, []string{"release"}},
+		"expired":            {Policy{}, []step{{begin, stateHeld}, {cutOff, stateHeld}, {sleepEvent(10 * second), stateReleasePending}, {unlock, stateDiscarded}, {restore, stateDiscarded}, {sleepEvent(second), stateDone}}, []string{"renew", "release"}},
+		"taken":              {Policy{}, []step{{begin, stateHeld}, {takeIt, stateHeld}, {sleepEvent(4 * second), stateDone}, {unlock, stateDone}}, []string{"renew"}},
+		"held for too long":  {Policy{MaxHold: 10 * second}, []step{{begin, stateHeld}, {sleepEvent(10 * second), stateReleasePending}, {closing, stateDone}}, []string{"renew", "release"}},
+		"unlocked again":     {Policy{}, []step{{begin, stateHeld}, {cutOff, stateHeld}, {unlock, stateUnconfirmed}, {unlock, stateUnconfirmed}, {restore, stateUnconfirmed}, {unlock, stateDone}}, []string{"release"}},
+		"released later":     {Policy{}, []step{{begin, stateHeld}, {cutOff, stateHeld}, {unlock, stateUnconfirmed}, {retry, stateDiscarded}, {restore, stateDiscarded}, {sleepEvent(second), stateDone}}, []string{"release"}},
+		"released by Close":  {Policy{}, []step{{begin, stateHeld}, {cutOff, stateHeld}, {unlock, stateUnconfirmed}, {restore, stateUnconfirmed}, {closing, stateDone}}, []string{"release"}},
+		"closed":             {Policy{}, []step{{begin, stateHeld}, {closing, stateDone}, {unlock, stateDone}}, []string{"release"}},
+		"closed while idle":  {Policy{}, []step{{closing, stateDone}}, []string{"release"}},
+		"lingered":           {linger, []step{{begin, stateHeld}, {unlock, stateIdle}, {sleepEvent(time.Millisecond), stateDone}}, []string{"release"}},
+		"taken over":         {linger, []step{{begin, stateHeld}, {unlock, stateIdle}, {begin, stateHeld}, {sleepEvent(second), stateHeld}, {unlock, stateDone}}, []string{"acquire", "release"}},
+		"kept":               {minHold, []step{{begin, stateHeld}, {unlock, stateDone}, {unlock, stateDone}}, []string{"park"}},
+		"kept by its term":   {Policy{MinHold: second}, []step{{begin, stateHeld}, {unlock, stateMinHolding}, {sleepEvent(second), stateDone}}, []string{"release"}},
+		"kept past Close":    {minHold, []step{{begin, stateHeld}, {closing, stateDone}}, []string{"park"}},
+		"kept after a fault": {minHold, []step{{begin, stateHeld}, {cutOff, stateHeld}, {unlock, stateMinHolding}, {sleepEvent(5 * second), stateMinHolding}, {restore, stateMinHolding}, {sleepEvent(2 * second), stateDone}}, []string{"park", "renew"}},
+		"not kept":           {minHold, []step{{begin, stateHeld}, {cutOff, stateHeld}, {unlock, stateMinHolding}, {sleepEvent(10 * second), stateDone}}, []string{"park", "renew"}},
+		"taken before kept":  {minHold, []step{{begin, stateHeld}, {takeIt, stateHeld}, {unlock, stateDone}}, []string{"park"}},
+		"exported":           {Policy{}, []step{{begin, stateHeld}, {export, stateDone}, {unlock, stateDone}}, []string{"park"}},
+		"not exported":       {Policy{}, []step{{begin, stateHeld}, {cutOff, stateHeld}, {export, stateHeld}, {restore, stateHeld}, {sleepEvent(time.Minute), stateHeld}, {unlock, stateDone}}, []string{"park", "renew", "release"}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -27,8 +27,8 @@ func (t *Term) validUntil(now clock.Moment) time.Duration {
 // validFor returns the validity that is left. It is negative after the end.
 func (t *Term) validFor(now clock.Moment) time.Duration { return t.validUntil(now) - now.At }
 
-// ends returns the end of the term itself, which a suspension brings forward too.
-func (t *Term) ends(now clock.Moment) time.Duration { return t.Start.After(t.Lease.TTL, now) }
+// endsAt returns the end of the term itself, which a suspension brings forward too.
+func (t *Term) endsAt(now clock.Moment) time.Duration { return t.Start.After(t.Lease.TTL, now) }
 
 // validityOf returns the part of a term that is safe even if the server's clock runs fast.
 func validityOf(ttl time.Duration) time.Duration { return ttl - backend.Drift(ttl) }

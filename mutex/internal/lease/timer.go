@@ -36,13 +36,13 @@ func (m *Manager) schedule(now clock.Moment) {
 // stateEnd returns the time at which the present state runs out. ok is false if the state has no end.
 func (m *Manager) stateEnd(now clock.Moment) (at time.Duration, ok bool) {
 	switch m.state {
-	case idle:
+	case stateIdle:
 		return m.lingerEnd, m.lingerEnd != 0
-	case held:
+	case stateHeld:
 		return m.hold.validUntil(now) - LossMargin, true
-	case unconfirmed:
+	case stateUnconfirmed:
 		return m.term.validUntil(now), true
-	case minHolding:
+	case stateMinHolding:
 		return min(m.hold.minHoldEnd, m.lockedUntil(now)), true
 	}
 	return 0, false
@@ -63,10 +63,10 @@ func (m *Manager) tick() {
 	now := m.now()
 
 	if end, ok := m.stateEnd(now); ok && now.At >= end {
-		m.runOut(now)
+		m.expireState(now)
 		return
 	}
-	if m.state == held {
+	if m.state == stateHeld {
 		m.checkHandles()
 	}
 	if m.describeAt != 0 && now.At >= m.describeAt {
@@ -78,18 +78,18 @@ func (m *Manager) tick() {
 	m.schedule(now)
 }
 
-// runOut ends the present state, when the time of stateEnd has come.
-func (m *Manager) runOut(now clock.Moment) {
+// expireState ends the present state, when the time of stateEnd has come.
+func (m *Manager) expireState(now clock.Moment) {
 	switch m.state {
-	case idle:
+	case stateIdle:
 		if m.pool.cfg.EndLinger(m.key, m) {
-			m.discard(m.background())
+			m.discard(m.backgroundContext())
 		}
-	case held:
+	case stateHeld:
 		m.hold.endIfDue(now)
-	case unconfirmed:
+	case stateUnconfirmed:
 		m.endUnconfirmed(now)
-	case minHolding:
+	case stateMinHolding:
 		m.endMinHold(now)
 	}
 }
@@ -98,7 +98,7 @@ func (m *Manager) runOut(now clock.Moment) {
 // if it has expired, as it may have while the machine was suspended.
 func (m *Manager) renewNow() {
 	m.mu.Lock()
-	isHeld := m.state == held
+	isHeld := m.state == stateHeld
 	if isHeld && m.renewAt != 0 {
 		m.renewAt = m.elapsed()
 	}

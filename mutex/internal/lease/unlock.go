@@ -24,9 +24,9 @@ const UnlockTimeout = time.Second
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	m := h.manager
 	m.mu.Lock()
-	h.busy++ // the observer learns of the end when it is clear whether the lock was lost
+	h.activeCalls++ // the observer learns of the end when it is clear whether the lock was lost
 	defer func() {
-		h.busy--
+		h.activeCalls--
 		m.unlockAndReport(h)
 	}()
 	h.endWatch()
@@ -52,12 +52,12 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 	}
 
 	defer func() { // also if the backend panics
-		repeatable := err != nil && m.state == unconfirmed
+		repeatable := err != nil && m.state == stateUnconfirmed
 		h.callbacks.Unlock(repeatable)
 	}()
 	if h.loss != nil {
 		// Release a lost hold in the background. No answer could change the result.
-		if m.state == releasePending {
+		if m.state == stateReleasePending {
 			m.discard(ctx)
 		}
 		return h.loss.err
@@ -81,13 +81,13 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 	switch {
 	case m.state.awaitsRelease():
 		err = m.releaseAndWait(ctx, bound)
-	case m.state == minHolding && endsNow:
+	case m.state == stateMinHolding && endsNow:
 		err = m.beginMinHold(ctx, bound)
-	case m.state == minHolding && h.busy > 1:
-		_ = m.awaitTurn(bound) // the first Unlock is still at work, and may find a loss
+	case m.state == stateMinHolding && h.activeCalls > 1:
+		_ = m.awaitCallEnd(bound) // the first Unlock is still at work, and may find a loss
 	}
 	if errors.Is(err, backend.ErrLost) {
-		h.noteLoss(taken, err)
+		h.noteLoss(reasonTaken, err)
 	}
 	return cmp.Or(h.lossError(), err)
 }
@@ -96,11 +96,11 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 // the state held in each case, which cancels a renewal in progress.
 func (m *Manager) afterHold(h *Hold, now clock.Moment) {
 	if now.At < h.minHoldEnd {
-		m.enter(minHolding)
+		m.enter(stateMinHolding)
 		return
 	}
 	if !m.handOver(h, now) {
-		m.enter(releasePending)
+		m.enter(stateReleasePending)
 	}
 }
 

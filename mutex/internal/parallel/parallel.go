@@ -58,7 +58,7 @@ func Catch(f func(), ended func(aborted error)) {
 		if returned {
 			ended(nil)
 		} else {
-			ended(abortOf(recover()))
+			ended(abortError(recover()))
 		}
 	}()
 	f()
@@ -73,8 +73,8 @@ func Raise(aborted error) {
 	panic(aborted)
 }
 
-// abortOf turns what recover returned into an error that keeps the stack of the panic.
-func abortOf(recovered any) error {
+// abortError turns what recover returned into an error that keeps the stack of the panic.
+func abortError(recovered any) error {
 	switch v := recovered.(type) {
 	case nil:
 		return errGoexit

@@ -31,12 +31,12 @@ func (q *Queue) Start(job func()) {
 }
 
 func (q *Queue) run(job func()) {
-	defer q.next()
+	defer q.startNext()
 	job()
 }
 
-// next passes the place of a job that has ended to the first job that waits.
-func (q *Queue) next() {
+// startNext passes the place of a job that has ended to the first job that waits.
+func (q *Queue) startNext() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.waiting) == 0 {

@@ -25,31 +25,31 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// storage is where the servers share certificates.
-type storage struct {
+// certStorage is where the servers share certificates.
+type certStorage struct {
 	*certmagiclock.Locker // its methods hide those of shared
-	shared
+	sharedStorage
 }
 
-type shared struct{ certmagic.Storage }
+type sharedStorage struct{ certmagic.Storage }
 
 var (
-	_ certmagic.Storage          = storage{}
-	_ certmagic.TryLocker        = storage{}
-	_ certmagic.LockLeaseRenewer = storage{}
+	_ certmagic.Storage          = certStorage{}
+	_ certmagic.TryLocker        = certStorage{}
+	_ certmagic.LockLeaseRenewer = certStorage{}
 )
 
-// issuer signs whatever it is asked to.
-type issuer struct{ issued func() }
+// fakeIssuer signs whatever it is asked to.
+type fakeIssuer struct{ onIssue func() }
 
-func (i *issuer) IssuerKey() string { return "test" }
+func (i *fakeIssuer) IssuerKey() string { return "test" }
 
-func (i *issuer) Issue(_ context.Context, r *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
+func (i *fakeIssuer) Issue(_ context.Context, r *x509.CertificateRequest) (*certmagic.IssuedCertificate, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	i.issued()
+	i.onIssue()
 	cert := &x509.Certificate{
 		SerialNumber: big.NewInt(1), DNSNames: r.DNSNames,
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(90 * 24 * time.Hour),
@@ -60,7 +60,7 @@ func (i *issuer) Issue(_ context.Context, r *x509.CertificateRequest) (*certmagi
 
 // busyIssuer refuses its first request, so certmagic keeps its lock and retries a minute later.
 type busyIssuer struct {
-	issuer
+	fakeIssuer
 	asked atomic.Bool
 }
 
@@ -68,16 +68,16 @@ func (i *busyIssuer) Issue(ctx context.Context, r *x509.CertificateRequest) (*ce
 	if !i.asked.Swap(true) {
 		return nil, errors.New("try again later")
 	}
-	return i.issuer.Issue(ctx, r)
+	return i.fakeIssuer.Issue(ctx, r)
 }
 
-// manage gets a certificate in one attempt, unless the storage has it.
-func manage(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
+// manageCert gets a certificate in one attempt, unless the storage has it.
+func manageCert(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
 	return withConfig(s, ca, func(c *certmagic.Config) error { return c.ManageSync(ctx, []string{domain}) })
 }
 
-// obtain is like manage, but retries as certmagic does in the background.
-func obtain(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
+// obtainCert is like manage, but retries as certmagic does in the background.
+func obtainCert(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
 	return withConfig(s, ca, func(c *certmagic.Config) error { return c.ObtainCertAsync(ctx, domain) })
 }
 
@@ -99,10 +99,10 @@ func withConfig(s certmagic.Storage, ca certmagic.Issuer, f func(*certmagic.Conf
 	return f(config)
 }
 
-func TestCertmagicLockerAfterALoss(t *testing.T) {
+func TestCertmagicRenewFailsButUnlockSucceedsAfterALoss(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	s := session(t, memory.New(nil), nil)
+	s := newSession(t, memory.New(nil), nil)
 	l := certmagiclock.New(s)
 	if ok, err := l.TryLock(ctx, "a"); !ok || err != nil {
 		t.Fatal(ok, err)
@@ -130,28 +130,28 @@ func TestCertmagicLockerAfterALoss(t *testing.T) {
 func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 	for _, second := range []bool{false, true} {
 		t.Run(fmt.Sprint("second server=", second), func(t *testing.T) {
-			files := shared{&certmagic.FileStorage{Path: t.TempDir()}}
+			files := sharedStorage{&certmagic.FileStorage{Path: t.TempDir()}}
 			synctest.Test(t, func(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 				defer cancel()
-				var r reports
+				var r reportLog
 				var issued atomic.Int32
-				b := newFlaky(memory.New(nil))
-				first, other := session(t, b, r.options()), session(t, b.Backend, nil)
+				b := newFlakyBackend(memory.New(nil))
+				first, other := newSession(t, b, r.options()), newSession(t, b.Backend, nil)
 				defer first.Close(ctx)
 				defer other.Close(ctx)
 				var all sync.WaitGroup
 				serve := func(s *mutex.Session, ca certmagic.Issuer) {
 					all.Go(func() {
-						if err := obtain(ctx, storage{certmagiclock.New(s), files}, ca); err != nil {
+						if err := obtainCert(ctx, certStorage{certmagiclock.New(s), files}, ca); err != nil {
 							t.Error(err)
 						}
 					})
 				}
-				serve(first, &busyIssuer{issuer: issuer{func() { issued.Add(1) }}})
+				serve(first, &busyIssuer{fakeIssuer: fakeIssuer{func() { issued.Add(1) }}})
 				time.Sleep(time.Second)
 				if second { // it still has the lock at the first server's next attempt
-					serve(other, &issuer{func() { issued.Add(1); time.Sleep(5 * time.Minute) }})
+					serve(other, &fakeIssuer{func() { issued.Add(1); time.Sleep(5 * time.Minute) }})
 				}
 				b.down.Store(true)
 				time.Sleep(15 * time.Second)
@@ -171,8 +171,8 @@ func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 // first one's Unlock would release that lock.
 func TestCertmagicKeepsGoroutinesOutUntilUnlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, b := t.Context(), newFlaky(memory.New(nil))
-		s := session(t, b, new(reports).options())
+		ctx, b := t.Context(), newFlakyBackend(memory.New(nil))
+		s := newSession(t, b, new(reportLog).options())
 		defer s.Close(ctx)
 		l := certmagiclock.New(s)
 		if err := l.Lock(ctx, "a"); err != nil {
@@ -208,8 +208,8 @@ func Example_certmagic() {
 		panic(err)
 	}
 	defer os.RemoveAll(dir)
-	s := storage{certmagiclock.New(locks), shared{&certmagic.FileStorage{Path: dir}}}
-	fmt.Println(manage(ctx, s, &issuer{func() { fmt.Println("issued") }}))
+	s := certStorage{certmagiclock.New(locks), sharedStorage{&certmagic.FileStorage{Path: dir}}}
+	fmt.Println(manageCert(ctx, s, &fakeIssuer{func() { fmt.Println("issued") }}))
 	// Output:
 	// issued
 	// <nil>

@@ -21,9 +21,9 @@ func TestCronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		var runs atomic.Int32
-		var log reports
+		var log reportLog
 		for range 3 {
-			s := session(t, b, nil)
+			s := newSession(t, b, nil)
 			defer s.Close(t.Context())
 			c := cron.New(cron.WithLocation(time.UTC))
 			defer func() { <-c.Stop().Done() }()
@@ -44,8 +44,8 @@ func TestCronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 }
 
 func TestCronLogsALossAndARunThatWasSkipped(t *testing.T) {
-	s := session(t, memory.New(nil), nil)
-	var log reports
+	s := newSession(t, memory.New(nil), nil)
+	var log reportLog
 	job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {
 		_ = s.Close(t.Context()) // which ends all holds
 	}))
@@ -56,9 +56,9 @@ func TestCronLogsALossAndARunThatWasSkipped(t *testing.T) {
 
 func TestCronLogsAJobThatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := session(t, memory.New(nil), nil)
+		s := newSession(t, memory.New(nil), nil)
 		defer s.Close(t.Context())
-		var log reports
+		var log reportLog
 		cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {
 			time.Sleep(61 * time.Minute)
 			log.want(t, "while the job hangs", mutex.ErrLost)
@@ -69,9 +69,9 @@ func TestCronLogsAJobThatHangs(t *testing.T) {
 
 func TestCronWithoutALoggerReportsAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r reports
-		b := newFlaky(memory.New(nil))
-		s := session(t, b, r.options())
+		var r reportLog
+		b := newFlakyBackend(memory.New(nil))
+		s := newSession(t, b, r.options())
 		defer s.Close(t.Context())
 		job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), nil)(cron.FuncJob(func() {}))
 		for _, down := range []bool{true, true, false, false} {

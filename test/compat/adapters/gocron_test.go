@@ -23,8 +23,8 @@ var (
 	_ gocron.Elector = (*gocronlock.Elector)(nil)
 )
 
-// schedule starts a job that runs each minute.
-func schedule(t testing.TB, job func(), o gocron.SchedulerOption) gocron.Scheduler {
+// scheduleEachMinute starts a job that runs each minute.
+func scheduleEachMinute(t testing.TB, job func(), o gocron.SchedulerOption) gocron.Scheduler {
 	t.Helper()
 	s, err := gocron.NewScheduler(o, gocron.WithLocation(time.UTC))
 	if err != nil {
@@ -44,8 +44,8 @@ func TestGocronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 		var runs, unfenced atomic.Int32
 		var all []func()
 		for range 3 {
-			s := session(t, b, nil)
-			scheduler := schedule(t, func() {
+			s := newSession(t, b, nil)
+			scheduler := scheduleEachMinute(t, func() {
 				runs.Add(1)
 				if s.Mutex("report").Current().Token() == 0 {
 					unfenced.Add(1)
@@ -75,8 +75,8 @@ func TestGocronRunsJobsOnTheLeader(t *testing.T) {
 		var runs [3]atomic.Int32
 		var all []func()
 		for i := range runs {
-			s := session(t, b, nil)
-			scheduler := schedule(t, func() { runs[i].Add(1) },
+			s := newSession(t, b, nil)
+			scheduler := scheduleEachMinute(t, func() { runs[i].Add(1) },
 				gocron.WithDistributedElector(gocronlock.NewElector(s.Mutex("leader"))))
 			all = append(all, func() {
 				if err := errors.Join(scheduler.Shutdown(), s.Close(t.Context())); err != nil {
@@ -114,8 +114,8 @@ func TestGocronLeaderMissesNoTickAfterMaxHold(t *testing.T) {
 			time.Sleep(time.Millisecond)
 			return b.Inner.Release(ctx, l)
 		})
-		var r reports
-		s := session(t, b, r.options())
+		var r reportLog
+		s := newSession(t, b, r.options())
 		defer s.Close(t.Context())
 		e := gocronlock.NewElector(s.Mutex("leader").With(mutex.LockOptions{MaxHold: time.Hour}))
 		for hour := range 5 {
@@ -136,10 +136,10 @@ func TestGocronRunsADurationJobOnceAnInterval(t *testing.T) {
 		b := memory.New(nil)
 		var runs atomic.Int32
 		for range 3 {
-			s := session(t, b, nil)
+			s := newSession(t, b, nil)
 			defer s.Close(t.Context())
 			locker := gocronlock.NewLocker[gocron.Lock](s).With(mutex.LockOptions{MinHold: time.Minute - 5*time.Second})
-			defer schedule(t, func() { runs.Add(1) }, gocron.WithDistributedLocker(locker)).Shutdown()
+			defer scheduleEachMinute(t, func() { runs.Add(1) }, gocron.WithDistributedLocker(locker)).Shutdown()
 			time.Sleep(19 * time.Second)
 		}
 		time.Sleep(10 * time.Minute)
@@ -164,11 +164,11 @@ func TestGocronReportsAnOutage(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				var r reports
+				var r reportLog
 				var runs atomic.Int32
-				b := newFlaky(memory.New(nil))
-				s := session(t, b, r.options())
-				scheduler := schedule(t, func() { runs.Add(1) }, tc.option(s))
+				b := newFlakyBackend(memory.New(nil))
+				s := newSession(t, b, r.options())
+				scheduler := scheduleEachMinute(t, func() { runs.Add(1) }, tc.option(s))
 				time.Sleep(90 * time.Second)
 				r.want(t, "before the outage")
 				b.down.Store(true)
@@ -190,8 +190,8 @@ func TestGocronReportsAnOutage(t *testing.T) {
 // The loss is reported when it happens, not when the job ends.
 func TestGocronReportsAJobThatOutlastsMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r reports
-		s := session(t, memory.New(nil), r.options())
+		var r reportLog
+		s := newSession(t, memory.New(nil), r.options())
 		defer s.Close(t.Context())
 		lock, err := gocronlock.NewLocker[gocron.Lock](s).Lock(t.Context(), "report")
 		if err != nil {
@@ -210,9 +210,9 @@ func TestGocronReportsAJobThatOutlastsMaxHold(t *testing.T) {
 
 func TestGocronReportsAFailedRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r reports
-		b := newFlaky(memory.New(nil))
-		s := session(t, b, r.options())
+		var r reportLog
+		b := newFlakyBackend(memory.New(nil))
+		s := newSession(t, b, r.options())
 		defer s.Close(t.Context())
 		lock, err := gocronlock.NewLocker[gocron.Lock](s).Lock(t.Context(), "report")
 		if err != nil {

@@ -32,28 +32,28 @@ var gooseFiles = fstest.MapFS{
 	"2_orders.sql": {Data: []byte("-- +goose Up\nCREATE TABLE orders;")},
 }
 
-// sqlStore is a database without locks, and its table of versions. Migrations at the same time are
+// gooseDB is a database without locks, and its table of versions. Migrations at the same time are
 // a race, which the detector finds.
-type sqlStore struct {
-	done   []string
-	during func() // a migration
+type gooseDB struct {
+	executed        []string
+	duringMigration func() // a migration
 
-	applied func() []int64 // reads the table of versions
-	apply   func(version int64) error
+	readVersions  func() []int64 // reads the table of versions
+	insertVersion func(version int64) error
 }
 
-// newSQLStore keeps the versions in memory.
-func newSQLStore(during func()) *sqlStore {
+// newGooseDB keeps the versions in memory.
+func newGooseDB(during func()) *gooseDB {
 	var mu sync.Mutex // goose reads them before it locks
 	var versions []int64
-	return &sqlStore{
-		during: during,
-		applied: func() []int64 {
+	return &gooseDB{
+		duringMigration: during,
+		readVersions: func() []int64 {
 			mu.Lock()
 			defer mu.Unlock()
 			return slices.Clone(versions)
 		},
-		apply: func(version int64) error {
+		insertVersion: func(version int64) error {
 			mu.Lock()
 			defer mu.Unlock()
 			// goose creates the table with version 0 before it locks, and relies on the database to refuse a second.
@@ -66,55 +66,55 @@ func newSQLStore(during func()) *sqlStore {
 	}
 }
 
-func (s *sqlStore) Connect(context.Context) (driver.Conn, error) { return sqlConn{s}, nil }
-func (s *sqlStore) Driver() driver.Driver                        { return nil }
+func (s *gooseDB) Connect(context.Context) (driver.Conn, error) { return gooseConn{s}, nil }
+func (s *gooseDB) Driver() driver.Driver                        { return nil }
 
-type sqlConn struct{ s *sqlStore }
+type gooseConn struct{ s *gooseDB }
 
-func (sqlConn) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
-func (sqlConn) Close() error                        { return nil }
-func (c sqlConn) Begin() (driver.Tx, error)         { return c, nil }
-func (sqlConn) Commit() error                       { return nil }
-func (sqlConn) Rollback() error                     { return nil }
+func (gooseConn) Prepare(string) (driver.Stmt, error) { return nil, errors.ErrUnsupported }
+func (gooseConn) Close() error                        { return nil }
+func (c gooseConn) Begin() (driver.Tx, error)         { return c, nil }
+func (gooseConn) Commit() error                       { return nil }
+func (gooseConn) Rollback() error                     { return nil }
 
-func (c sqlConn) ExecContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Result, error) {
-	c.s.during()
-	c.s.done = append(c.s.done, query)
+func (c gooseConn) ExecContext(_ context.Context, query string, _ []driver.NamedValue) (driver.Result, error) {
+	c.s.duringMigration()
+	c.s.executed = append(c.s.executed, query)
 	return driver.ResultNoRows, nil
 }
 
-func (s *sqlStore) Tablename() string                                           { return "versions" }
-func (s *sqlStore) CreateVersionTable(context.Context, database.DBTxConn) error { return nil }
-func (s *sqlStore) Delete(context.Context, database.DBTxConn, int64) error {
+func (s *gooseDB) Tablename() string                                           { return "versions" }
+func (s *gooseDB) CreateVersionTable(context.Context, database.DBTxConn) error { return nil }
+func (s *gooseDB) Delete(context.Context, database.DBTxConn, int64) error {
 	return errors.ErrUnsupported
 }
-func (s *sqlStore) TableExists(context.Context, database.DBTxConn) (bool, error) {
-	return len(s.applied()) > 0, nil
+func (s *gooseDB) TableExists(context.Context, database.DBTxConn) (bool, error) {
+	return len(s.readVersions()) > 0, nil
 }
 
-func (s *sqlStore) Insert(_ context.Context, _ database.DBTxConn, r database.InsertRequest) error {
-	return s.apply(r.Version)
+func (s *gooseDB) Insert(_ context.Context, _ database.DBTxConn, r database.InsertRequest) error {
+	return s.insertVersion(r.Version)
 }
 
-func (s *sqlStore) GetMigration(_ context.Context, _ database.DBTxConn, version int64) (*database.GetMigrationResult, error) {
-	if !slices.Contains(s.applied(), version) {
+func (s *gooseDB) GetMigration(_ context.Context, _ database.DBTxConn, version int64) (*database.GetMigrationResult, error) {
+	if !slices.Contains(s.readVersions(), version) {
 		return nil, database.ErrVersionNotFound
 	}
 	return &database.GetMigrationResult{IsApplied: true}, nil
 }
 
-func (s *sqlStore) GetLatestVersion(context.Context, database.DBTxConn) (int64, error) {
-	return slices.Max(s.applied()), nil
+func (s *gooseDB) GetLatestVersion(context.Context, database.DBTxConn) (int64, error) {
+	return slices.Max(s.readVersions()), nil
 }
 
-func (s *sqlStore) ListMigrations(context.Context, database.DBTxConn) (all []*database.ListMigrationsResult, _ error) {
-	for _, v := range slices.Backward(s.applied()) {
+func (s *gooseDB) ListMigrations(context.Context, database.DBTxConn) (all []*database.ListMigrationsResult, _ error) {
+	for _, v := range slices.Backward(s.readVersions()) {
 		all = append(all, &database.ListMigrationsResult{Version: v, IsApplied: true})
 	}
 	return all, nil
 }
 
-func provider(t testing.TB, s *sqlStore, o ...goose.ProviderOption) *goose.Provider {
+func newGooseProvider(t testing.TB, s *gooseDB, o ...goose.ProviderOption) *goose.Provider {
 	t.Helper()
 	db := sql.OpenDB(s)
 	t.Cleanup(func() { _ = db.Close() })
@@ -133,12 +133,12 @@ func TestGooseRunsEachMigrationOnce(t *testing.T) {
 		"SessionLocker": func(l *gooselock.Locker) goose.ProviderOption { return goose.WithSessionLocker(l) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, db := memory.New(nil), newSQLStore(func() { time.Sleep(10 * time.Millisecond) })
+			b, db := memory.New(nil), newGooseDB(func() { time.Sleep(10 * time.Millisecond) })
 			var all sync.WaitGroup
 			for range 3 {
-				s := session(t, b, nil)
+				s := newSession(t, b, nil)
 				defer s.Close(t.Context())
-				p := provider(t, db, with(gooselock.New(s.Mutex("migrations"))))
+				p := newGooseProvider(t, db, with(gooselock.New(s.Mutex("migrations"))))
 				all.Go(func() {
 					if _, err := p.Up(t.Context()); err != nil {
 						t.Error(err)
@@ -146,31 +146,31 @@ func TestGooseRunsEachMigrationOnce(t *testing.T) {
 				})
 			}
 			all.Wait()
-			if got := strings.Join(db.done, " "); got != "CREATE TABLE users; CREATE TABLE orders;" || !slices.Equal(db.applied(), []int64{0, 1, 2}) {
-				t.Errorf("versions %v after %s", db.applied(), got)
+			if got := strings.Join(db.executed, " "); got != "CREATE TABLE users; CREATE TABLE orders;" || !slices.Equal(db.readVersions(), []int64{0, 1, 2}) {
+				t.Errorf("versions %v after %s", db.readVersions(), got)
 			}
 		})
 	}
 }
 
 // The lock is lost during the first migration.
-func TestGooseAfterALoss(t *testing.T) {
+func TestGooseReturnsErrLostAfterALoss(t *testing.T) {
 	t.Parallel()
-	s := session(t, memory.New(nil), nil)
-	db := newSQLStore(func() { _ = s.Close(t.Context()) }) // which ends all holds
-	_, err := provider(t, db, goose.WithLocker(gooselock.New(s.Mutex("migrations")))).Up(t.Context())
-	if !errors.Is(err, mutex.ErrLost) || len(db.done) != 2 {
-		t.Errorf("Up with a Locker did %v, and returned %v", db.done, err)
+	s := newSession(t, memory.New(nil), nil)
+	db := newGooseDB(func() { _ = s.Close(t.Context()) }) // which ends all holds
+	_, err := newGooseProvider(t, db, goose.WithLocker(gooselock.New(s.Mutex("migrations")))).Up(t.Context())
+	if !errors.Is(err, mutex.ErrLost) || len(db.executed) != 2 {
+		t.Errorf("Up with a Locker did %v, and returned %v", db.executed, err)
 	}
 
-	s = session(t, memory.New(nil), nil)
-	db = newSQLStore(db.during)
+	s = newSession(t, memory.New(nil), nil)
+	db = newGooseDB(db.duringMigration)
 	err = s.Mutex("migrations").Do(t.Context(), func(ctx context.Context) error {
-		_, err := provider(t, db).Up(ctx)
+		_, err := newGooseProvider(t, db).Up(ctx)
 		return err
 	})
-	if !errors.Is(err, mutex.ErrLost) || len(db.done) != 1 {
-		t.Errorf("Up in Do did %v, and returned %v", db.done, err)
+	if !errors.Is(err, mutex.ErrLost) || len(db.executed) != 1 {
+		t.Errorf("Up in Do did %v, and returned %v", db.executed, err)
 	}
 }
 
@@ -181,7 +181,7 @@ func Example_goose() {
 		panic(err)
 	}
 	defer locks.Close(ctx)
-	store := newSQLStore(func() {})
+	store := newGooseDB(func() {})
 	db := sql.OpenDB(store)                         // or sql.Open
 	p, err := goose.NewProvider("", db, gooseFiles, // or goose.DialectSQLite3
 		goose.WithStore(store), // not needed for a dialect of goose

@@ -35,7 +35,7 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 			return gooselock.New(s.Mutex(key).With(o)).Lock(ctx, nil)
 		},
 		"migrate": func(_ context.Context, s *mutex.Session, o mutex.LockOptions) error {
-			return migratelock.New[database.Driver](&store{}, s.Mutex(key).With(o), 0).Lock()
+			return migratelock.New[database.Driver](&migrateDB{}, s.Mutex(key).With(o), 0).Lock()
 		},
 		"tusd": func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) error {
 			l, _ := tusdlock.NewWithPrefix[handler.Lock](s, key, handler.ErrLockTimeout).With(o).With(named).NewLock("")
@@ -50,7 +50,7 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 			t.Run(fmt.Sprintf("%s/session=%v,lock=%v", name, tc.session, tc.lock), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					b := memory.New(nil)
-					s, other := session(t, b, &mutex.Options{MaxHold: tc.session, Report: new(reports).add}), session(t, b, nil)
+					s, other := newSession(t, b, &mutex.Options{MaxHold: tc.session, Report: new(reportLog).add}), newSession(t, b, nil)
 					defer s.Close(t.Context())
 					defer other.Close(t.Context())
 					if err := lock(t.Context(), s, mutex.LockOptions{MaxHold: tc.lock}); err != nil {
@@ -66,9 +66,9 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	}
 }
 
-func TestSecondWithOfGocronKeepsMinHold(t *testing.T) {
+func TestGocronKeepsMinHoldWhenWithIsCalledAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := session(t, memory.New(nil), nil)
+		s := newSession(t, memory.New(nil), nil)
 		defer s.Close(t.Context())
 		locker := gocronlock.NewLocker[gocronlock.Lock](s).With(mutex.LockOptions{MinHold: time.Minute}).With(mutex.LockOptions{MaxHold: 6 * time.Hour})
 		lock, err := locker.Lock(t.Context(), "k")

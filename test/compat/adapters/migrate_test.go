@@ -25,43 +25,43 @@ import (
 
 var _ database.Driver = (*migratelock.Driver[database.Driver])(nil)
 
-var files = fstest.MapFS{
+var migrateFiles = fstest.MapFS{
 	"1_users.up.sql":  {Data: []byte("CREATE TABLE users")},
 	"2_orders.up.sql": {Data: []byte("CREATE TABLE orders")},
 }
 
-// store is a database without locks. Concurrent calls are a data race, which the detector
+// migrateDB is a database without locks. Concurrent calls are a data race, which the detector
 // finds.
-type store struct {
-	version int
-	dirty   bool
-	done    []string
-	during  func() // a migration; may be nil
+type migrateDB struct {
+	version         int
+	dirty           bool
+	executed        []string
+	duringMigration func() // a migration; may be nil
 }
 
-func (s *store) Open(string) (database.Driver, error) { return nil, errors.ErrUnsupported }
-func (s *store) Close() error                         { return nil }
-func (s *store) Lock() error                          { return errors.New("not to be called") }
-func (s *store) Unlock() error                        { return errors.New("not to be called") }
-func (s *store) Drop() error                          { return errors.ErrUnsupported }
-func (s *store) Version() (int, bool, error)          { return s.version, s.dirty, nil }
+func (s *migrateDB) Open(string) (database.Driver, error) { return nil, errors.ErrUnsupported }
+func (s *migrateDB) Close() error                         { return nil }
+func (s *migrateDB) Lock() error                          { return errors.New("not to be called") }
+func (s *migrateDB) Unlock() error                        { return errors.New("not to be called") }
+func (s *migrateDB) Drop() error                          { return errors.ErrUnsupported }
+func (s *migrateDB) Version() (int, bool, error)          { return s.version, s.dirty, nil }
 
-func (s *store) SetVersion(version int, dirty bool) error {
+func (s *migrateDB) SetVersion(version int, dirty bool) error {
 	s.version, s.dirty = version, dirty
 	return nil
 }
 
-func (s *store) Run(migration io.Reader) error {
+func (s *migrateDB) Run(migration io.Reader) error {
 	text, err := io.ReadAll(migration)
-	if s.during != nil {
-		s.during()
+	if s.duringMigration != nil {
+		s.duringMigration()
 	}
-	s.done = append(s.done, string(text))
+	s.executed = append(s.executed, string(text))
 	return err
 }
 
-func migration(db database.Driver, m *mutex.Leased) (*migrate.Migrate, error) {
-	source, err := iofs.New(files, ".")
+func newMigrate(db database.Driver, m *mutex.Leased) (*migrate.Migrate, error) {
+	source, err := iofs.New(migrateFiles, ".")
 	if err != nil {
 		return nil, err
 	}
@@ -71,13 +71,13 @@ func migration(db database.Driver, m *mutex.Leased) (*migrate.Migrate, error) {
 // Three processes start at the same time. One migrates, and the others find nothing to do.
 func TestMigrateRunsEachMigrationOnce(t *testing.T) {
 	t.Parallel()
-	b, db := memory.New(nil), &store{version: database.NilVersion, during: func() { time.Sleep(10 * time.Millisecond) }}
+	b, db := memory.New(nil), &migrateDB{version: database.NilVersion, duringMigration: func() { time.Sleep(10 * time.Millisecond) }}
 	var all sync.WaitGroup
 	for range 3 {
-		s := session(t, b, nil)
+		s := newSession(t, b, nil)
 		defer s.Close(t.Context())
 		all.Go(func() {
-			m, err := migration(db, s.Mutex("migrations"))
+			m, err := newMigrate(db, s.Mutex("migrations"))
 			if err == nil {
 				err = m.Up()
 			}
@@ -87,23 +87,23 @@ func TestMigrateRunsEachMigrationOnce(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if got := strings.Join(db.done, "; "); got != "CREATE TABLE users; CREATE TABLE orders" || db.version != 2 || db.dirty {
+	if got := strings.Join(db.executed, "; "); got != "CREATE TABLE users; CREATE TABLE orders" || db.version != 2 || db.dirty {
 		t.Errorf("version %d, dirty: %v, after %s", db.version, db.dirty, got)
 	}
 }
 
 // A Lock that has given up must not get the lock later, since nobody would release it.
-func TestLockThatMigrateHasGivenUpIsFree(t *testing.T) {
+func TestMigrateDoesNotGetTheLockAfterGivingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
-		holder, waiter := session(t, b, nil), session(t, b, nil)
+		holder, waiter := newSession(t, b, nil), newSession(t, b, nil)
 		defer holder.Close(t.Context())
 		defer waiter.Close(t.Context())
 		h, err := holder.Mutex("migrations").Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := migratelock.New[database.Driver](&store{}, waiter.Mutex("migrations"), 50*time.Millisecond)
+		d := migratelock.New[database.Driver](&migrateDB{}, waiter.Mutex("migrations"), 50*time.Millisecond)
 		if err := d.Lock(); !errors.Is(err, mutex.ErrHeld) || !errors.Is(err, database.ErrLocked) || errors.Is(err, database.ErrNotLocked) {
 			t.Errorf("got %v, want ErrHeld and ErrLocked", err)
 		}
@@ -118,7 +118,7 @@ func TestLockThatMigrateHasGivenUpIsFree(t *testing.T) {
 
 func TestNothingIsMigratedAfterALoss(t *testing.T) {
 	t.Parallel()
-	s, db := session(t, memory.New(nil), nil), &store{}
+	s, db := newSession(t, memory.New(nil), nil), &migrateDB{}
 	d := migratelock.New[database.Driver](db, s.Mutex("migrations"), 0)
 	if err := d.Lock(); err != nil {
 		t.Fatal(err)
@@ -132,18 +132,18 @@ func TestNothingIsMigratedAfterALoss(t *testing.T) {
 			t.Errorf("%s after a loss: %v", name, err)
 		}
 	}
-	if err := d.Unlock(); err != nil || len(db.done) != 1 || db.version != 1 || db.dirty {
+	if err := d.Unlock(); err != nil || len(db.executed) != 1 || db.version != 1 || db.dirty {
 		t.Errorf("got %v and %+v, want a clean version 1", err, db)
 	}
 }
 
-// forgetful is a backend that drops a lease at its next renewal after forget is set.
-type forgetful struct {
+// forgetfulBackend is a backend that drops a lease at its next renewal after forget is set.
+type forgetfulBackend struct {
 	backend.Backend
 	forget atomic.Bool
 }
 
-func (f *forgetful) Renew(ctx context.Context, l backend.Lease) error {
+func (f *forgetfulBackend) Renew(ctx context.Context, l backend.Lease) error {
 	if f.forget.Swap(false) {
 		_ = f.Release(ctx, l)
 	}
@@ -154,17 +154,17 @@ func (f *forgetful) Renew(ctx context.Context, l backend.Lease) error {
 // test can't run in a bubble, since Migrate leaks a goroutine after an error.
 func TestMigrateGoesOnAfterALoss(t *testing.T) {
 	t.Parallel()
-	for version := 1; version <= len(files); version++ {
-		var r reports
-		b, db := &forgetful{Backend: memory.New(nil)}, &store{version: database.NilVersion}
-		s := session(t, b, &mutex.Options{RenewEvery: 10 * time.Millisecond, Report: r.add})
+	for version := 1; version <= len(migrateFiles); version++ {
+		var r reportLog
+		b, db := &forgetfulBackend{Backend: memory.New(nil)}, &migrateDB{version: database.NilVersion}
+		s := newSession(t, b, &mutex.Options{RenewEvery: 10 * time.Millisecond, Report: r.add})
 		defer s.Close(t.Context())
-		source, err := iofs.New(files, ".")
+		source, err := iofs.New(migrateFiles, ".")
 		if err != nil {
 			t.Fatal(err)
 		}
 		d := migratelock.New[database.Driver](db, s.Mutex("migrations"), 0)
-		db.during = func() {
+		db.duringMigration = func() {
 			if db.version == version {
 				b.forget.Store(true)
 				for d.Drop() == errors.ErrUnsupported { // the store's answer, until the driver knows of the loss
@@ -179,7 +179,7 @@ func TestMigrateGoesOnAfterALoss(t *testing.T) {
 		if err := m.Up(); !errors.Is(err, mutex.ErrLost) || db.version != version || db.dirty {
 			t.Errorf("first Up: got %v and %+v, want ErrLost and a clean version %d", err, db, version)
 		}
-		if err := m.Up(); err != nil && !errors.Is(err, migrate.ErrNoChange) || len(db.done) != len(files) {
+		if err := m.Up(); err != nil && !errors.Is(err, migrate.ErrNoChange) || len(db.executed) != len(migrateFiles) {
 			t.Errorf("second Up: got %v and %+v, want each migration once", err, db)
 		}
 		r.want(t, "in the end", mutex.ErrLost, mutex.ErrRecovered)
@@ -191,8 +191,8 @@ func Example_migrate() {
 	if err != nil {
 		panic(err)
 	}
-	db := &store{version: database.NilVersion} // or clickhouse.WithInstance
-	source, err := iofs.New(files, ".")
+	db := &migrateDB{version: database.NilVersion} // or clickhouse.WithInstance
+	source, err := iofs.New(migrateFiles, ".")
 	if err != nil {
 		panic(err)
 	}
@@ -201,6 +201,6 @@ func Example_migrate() {
 	if err != nil {
 		panic(err)
 	}
-	fmt.Println(m.Up(), db.done)
+	fmt.Println(m.Up(), db.executed)
 	// Output: <nil> [CREATE TABLE users CREATE TABLE orders]
 }

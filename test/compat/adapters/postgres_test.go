@@ -64,7 +64,7 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 			}{{1, "1"}, {3, "1 2 3"}} {
 				var all sync.WaitGroup
 				for range 3 {
-					s, db := session(t, b, nil), pg.Open(t)
+					s, db := newSession(t, b, nil), pg.Open(t)
 					defer s.Close(t.Context())
 					all.Go(func() {
 						if err := up(t.Context(), db, s.Mutex("migrations"), d.migrations); err != nil {
@@ -84,7 +84,7 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 	t.Run("golang-migrate gets ErrLocked", func(t *testing.T) {
 		reset(t)
 		b := memory.New(nil)
-		holder, s := session(t, b, nil), session(t, b, nil)
+		holder, s := newSession(t, b, nil), newSession(t, b, nil)
 		defer holder.Close(t.Context())
 		defer s.Close(t.Context())
 		if err := holder.Mutex("migrations").Lock(t.Context()); err != nil {

@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-const hosts = 3
+const hostCount = 3
 
 // host is a process that shares nothing with the others but a lock server and a folder.
 type host struct {
@@ -38,17 +38,17 @@ func onThreeHosts(t *testing.T, f func(h host)) {
 			t.Fatal(err)
 		}
 		defer b.Close(t.Context())
-		h := host{t, os.Getenv("HOST_NUMBER"), os.Getenv("HOST_FOLDER"), session(t, b, nil)}
+		h := host{t, os.Getenv("HOST_NUMBER"), os.Getenv("HOST_FOLDER"), newSession(t, b, nil)}
 		defer h.locks.Close(t.Context())
-		h.meet("begun")
+		h.awaitBarrier("begun")
 		f(h)
-		h.meet("ended")
+		h.awaitBarrier("ended")
 		return
 	}
 	t.Parallel()
 	server, dir := redistest.Start(t, redistest.Flavours()[0], 1)[0], t.TempDir()
 	var all sync.WaitGroup
-	for i := range hosts {
+	for i := range hostCount {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.timeout=2m", "-test.run=^"+t.Name()+"$")
 		cmd.Env = []string{"HOST_SERVER=" + server.Addr, "HOST_FOLDER=" + dir, "HOST_NUMBER=" + strconv.Itoa(i)}
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -59,7 +59,7 @@ func onThreeHosts(t *testing.T, f func(h host)) {
 		})
 	}
 	all.Wait()
-	host{t: t, dir: dir}.wantNotes("ended", hosts)
+	host{t: t, dir: dir}.wantNotes("ended", hostCount)
 }
 
 // note appends a word to a list that all hosts see.
@@ -89,10 +89,10 @@ func (h host) wantNotes(list string, n int) {
 	}
 }
 
-// meet returns when all hosts have come to this point.
-func (h host) meet(point string) {
+// awaitBarrier returns when all hosts have come to this point.
+func (h host) awaitBarrier(point string) {
 	h.note(point, h.number)
-	for len(h.notes(point)) < hosts {
+	for len(h.notes(point)) < hostCount {
 		time.Sleep(5 * time.Millisecond)
 	}
 }

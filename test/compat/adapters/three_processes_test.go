@@ -31,24 +31,24 @@ func (h host) work() {
 	time.Sleep(200 * time.Millisecond)
 }
 
-// eachTick wants one run of the job for each tick. The job lasts until all hosts have tried, so
+// wantOneRunPerTick wants one run of the job for each tick. The job lasts until all hosts have tried, so
 // the speed of the machine does not matter.
-func (h host) eachTick(tick func(job func())) {
+func (h host) wantOneRunPerTick(tick func(job func())) {
 	for n := 1; n <= 3; n++ {
-		tried := sync.OnceFunc(func() { h.meet(fmt.Sprint("tried", n)) })
+		tried := sync.OnceFunc(func() { h.awaitBarrier(fmt.Sprint("tried", n)) })
 		tick(func() {
 			h.note("runs", h.number)
 			tried()
 		})
 		tried()
 		h.wantNotes("runs", n)
-		h.meet(fmt.Sprint("unlocked", n))
+		h.awaitBarrier(fmt.Sprint("unlocked", n))
 	}
 }
 
 func TestGocronInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		h.eachTick(func(job func()) {
+		h.wantOneRunPerTick(func(job func()) {
 			s, err := gocron.NewScheduler(gocron.WithDistributedLocker(gocronlock.NewLocker[gocron.Lock](h.locks)))
 			if err != nil {
 				t.Fatal(err)
@@ -71,7 +71,7 @@ func TestGocronInThreeProcesses(t *testing.T) {
 func TestCronInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
 		single := cronlock.Wrapper[cron.Job](t.Context(), h.locks.Mutex("report"), cron.DefaultLogger)
-		h.eachTick(func(job func()) {
+		h.wantOneRunPerTick(func(job func()) {
 			c, over := cron.New(), make(chan struct{})
 			defer c.Stop()
 			c.Schedule(cron.Every(time.Second), cron.FuncJob(sync.OnceFunc(func() {
@@ -86,8 +86,8 @@ func TestCronInThreeProcesses(t *testing.T) {
 
 func TestCertmagicInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		s := storage{certmagiclock.New(h.locks), shared{&certmagic.FileStorage{Path: h.dir}}}
-		if err := manage(t.Context(), s, &issuer{h.work}); err != nil {
+		s := certStorage{certmagiclock.New(h.locks), sharedStorage{&certmagic.FileStorage{Path: h.dir}}}
+		if err := manageCert(t.Context(), s, &fakeIssuer{h.work}); err != nil {
 			t.Error(err)
 		}
 		h.wantNotes("runs", 1)
@@ -106,23 +106,23 @@ func (h host) versions() (all []int64) {
 	return all
 }
 
-// sharedStore is a database of golang-migrate in the folder of the hosts.
-type sharedStore struct {
-	*store
+// sharedMigrateDB is a database of golang-migrate in the folder of the hosts.
+type sharedMigrateDB struct {
+	*migrateDB
 	h host
 }
 
-func (s sharedStore) Run(migration io.Reader) error {
+func (s sharedMigrateDB) Run(migration io.Reader) error {
 	s.h.work()
-	return s.store.Run(migration)
+	return s.migrateDB.Run(migration)
 }
 
-func (s sharedStore) Version() (int, bool, error) {
+func (s sharedMigrateDB) Version() (int, bool, error) {
 	all := append([]int64{-1}, s.h.versions()...)
 	return int(all[len(all)-1]), false, nil
 }
 
-func (s sharedStore) SetVersion(version int, dirty bool) error {
+func (s sharedMigrateDB) SetVersion(version int, dirty bool) error {
 	if !dirty {
 		s.h.note("versions", version)
 	}
@@ -131,21 +131,21 @@ func (s sharedStore) SetVersion(version int, dirty bool) error {
 
 func TestMigrateInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		m, err := migration(sharedStore{&store{}, h}, h.locks.Mutex("migrations"))
+		m, err := newMigrate(sharedMigrateDB{&migrateDB{}, h}, h.locks.Mutex("migrations"))
 		if err == nil {
 			err = m.Up()
 		}
 		if err != nil && !errors.Is(err, migrate.ErrNoChange) {
 			t.Error(err)
 		}
-		h.wantNotes("runs", len(files))
+		h.wantNotes("runs", len(migrateFiles))
 	})
 }
 
 func TestGooseInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		db := &sqlStore{during: h.work, applied: h.versions, apply: func(v int64) error { h.note("versions", v); return nil }}
-		if _, err := provider(t, db, goose.WithLocker(gooselock.New(h.locks.Mutex("migrations")))).Up(t.Context()); err != nil {
+		db := &gooseDB{duringMigration: h.work, readVersions: h.versions, insertVersion: func(v int64) error { h.note("versions", v); return nil }}
+		if _, err := newGooseProvider(t, db, goose.WithLocker(gooselock.New(h.locks.Mutex("migrations")))).Up(t.Context()); err != nil {
 			t.Error(err)
 		}
 		h.wantNotes("runs", len(gooseFiles))
@@ -154,10 +154,10 @@ func TestGooseInThreeProcesses(t *testing.T) {
 
 func TestTusdInThreeProcesses(t *testing.T) {
 	onThreeHosts(t, func(h host) {
-		h.note("servers", tusd(t, h.dir, h.locks, time.Minute))
-		h.meet("listening")
+		h.note("servers", startTusd(t, h.dir, h.locks, time.Minute))
+		h.awaitBarrier("listening")
 		if h.number == "0" {
-			resumesOn(t, h.notes("servers"))
+			checkResumeOnServers(t, h.notes("servers"))
 		}
 	})
 }

@@ -28,15 +28,15 @@ import (
 
 var _ handler.Locker = (*tusdlock.Locker[handler.Lock])(nil)
 
-var silent = slog.New(slog.NewTextHandler(io.Discard, nil))
+var discardLogger = slog.New(slog.NewTextHandler(io.Discard, nil))
 
-// tusd starts a server whose uploads are in dir.
-func tusd(t *testing.T, dir string, s *mutex.Session, wait time.Duration) (url string) {
+// startTusd starts a server whose uploads are in dir.
+func startTusd(t *testing.T, dir string, s *mutex.Session, wait time.Duration) (url string) {
 	t.Helper()
 	composer := handler.NewStoreComposer()
 	filestore.New(dir).UseIn(composer)
 	composer.UseLocker(tusdlock.NewWithPrefix[handler.Lock](s, "tusd/", handler.ErrLockTimeout))
-	h, err := handler.NewHandler(handler.Config{BasePath: "/", StoreComposer: composer, AcquireLockTimeout: wait, Logger: silent})
+	h, err := handler.NewHandler(handler.Config{BasePath: "/", StoreComposer: composer, AcquireLockTimeout: wait, Logger: discardLogger})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,9 +45,9 @@ func tusd(t *testing.T, dir string, s *mutex.Session, wait time.Duration) (url s
 	return server.URL
 }
 
-// send makes a request of a tus client, and returns the answer when its body has been read. The
+// sendTusRequest makes a request of a tus client, and returns the answer when its body has been read. The
 // body of the request is not sent before the server reads it.
-func send(method, url string, body io.Reader, header ...string) (*http.Response, string, error) {
+func sendTusRequest(method, url string, body io.Reader, header ...string) (*http.Response, string, error) {
 	r, err := http.NewRequest(method, url, body)
 	if err != nil {
 		return nil, "", err
@@ -70,12 +70,12 @@ func send(method, url string, body io.Reader, header ...string) (*http.Response,
 	return answer, string(text), err
 }
 
-const content = "hello, world"
+const uploadContent = "hello, world"
 
-// stalled begins an upload on a server, of which only the first bytes arrive. Done gets the answer.
-func stalled(t *testing.T, server string) (id string, done <-chan string) {
+// startStalledUpload begins an upload on a server, of which only the first bytes arrive. Done gets the answer.
+func startStalledUpload(t *testing.T, server string) (id string, done <-chan string) {
 	t.Helper()
-	created, text, err := send(http.MethodPost, server, nil, "Upload-Length", fmt.Sprint(len(content)))
+	created, text, err := sendTusRequest(http.MethodPost, server, nil, "Upload-Length", fmt.Sprint(len(uploadContent)))
 	if err != nil || created.StatusCode != http.StatusCreated {
 		t.Fatal(err, text)
 	}
@@ -84,17 +84,17 @@ func stalled(t *testing.T, server string) (id string, done <-chan string) {
 	t.Cleanup(func() { _ = client.Close() })
 	answers := make(chan string, 1)
 	go func() {
-		_, text, err := send(http.MethodPatch, server+"/"+id, body, "Upload-Offset", "0")
+		_, text, err := sendTusRequest(http.MethodPatch, server+"/"+id, body, "Upload-Offset", "0")
 		answers <- fmt.Sprint(text, err)
 	}()
-	if _, err := io.WriteString(client, content[:5]); err != nil { // the server reads, so it has the lock
+	if _, err := io.WriteString(client, uploadContent[:5]); err != nil { // the server reads, so it has the lock
 		t.Fatal(err)
 	}
 	return id, answers
 }
 
 func TestTusdResumesOnAnotherServer(t *testing.T) {
-	t.Run("memory", func(t *testing.T) { resumes(t, memory.New(nil)) })
+	t.Run("memory", func(t *testing.T) { checkResumeWithBackend(t, memory.New(nil)) })
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, n := range []int{1, 3} {
 			var urls []string
@@ -110,27 +110,27 @@ func TestTusdResumesOnAnotherServer(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			resumes(t, b)
+			checkResumeWithBackend(t, b)
 			_ = b.Close(t.Context())
 		}
 	})
 }
 
 // A client resumes its upload on another server, while the first still waits for the rest of it.
-func resumes(t *testing.T, b backend.Backend) {
+func checkResumeWithBackend(t *testing.T, b backend.Backend) {
 	dir := t.TempDir()
 	var servers [3]string
 	for i := range servers {
-		s := session(t, b, nil)
+		s := newSession(t, b, nil)
 		defer s.Close(t.Context())
-		servers[i] = tusd(t, dir, s, time.Minute)
+		servers[i] = startTusd(t, dir, s, time.Minute)
 	}
-	resumesOn(t, servers[:])
+	checkResumeOnServers(t, servers[:])
 }
 
-func resumesOn(t *testing.T, servers []string) {
-	id, first := stalled(t, servers[0])
-	head, _, err := send(http.MethodHead, servers[1]+"/"+id, nil)
+func checkResumeOnServers(t *testing.T, servers []string) {
+	id, first := startStalledUpload(t, servers[0])
+	head, _, err := sendTusRequest(http.MethodHead, servers[1]+"/"+id, nil)
 	if err != nil || head.StatusCode != http.StatusOK {
 		t.Fatal(head, err)
 	}
@@ -141,19 +141,19 @@ func resumesOn(t *testing.T, servers []string) {
 	if _, err := fmt.Sscan(head.Header.Get("Upload-Offset"), &offset); err != nil {
 		t.Fatal(err)
 	}
-	_, text, err := send(http.MethodPatch, servers[2]+"/"+id, strings.NewReader(content[offset:]), "Upload-Offset", fmt.Sprint(offset))
+	_, text, err := sendTusRequest(http.MethodPatch, servers[2]+"/"+id, strings.NewReader(uploadContent[offset:]), "Upload-Offset", fmt.Sprint(offset))
 	if err != nil || text != "" {
 		t.Errorf("the rest: %s %v", text, err)
 	}
-	if _, got, err := send(http.MethodGet, servers[0]+"/"+id, nil); got != content || err != nil {
+	if _, got, err := sendTusRequest(http.MethodGet, servers[0]+"/"+id, nil); got != uploadContent || err != nil {
 		t.Errorf("uploaded %q, %v", got, err)
 	}
 }
 
 func TestTusdStopsAnUploadAfterALoss(t *testing.T) {
 	t.Parallel()
-	s := session(t, memory.New(nil), nil)
-	_, answer := stalled(t, tusd(t, t.TempDir(), s, time.Minute))
+	s := newSession(t, memory.New(nil), nil)
+	_, answer := startStalledUpload(t, startTusd(t, t.TempDir(), s, time.Minute))
 	_ = s.Close(t.Context()) // which ends all holds
 	if got := <-answer; !strings.Contains(got, handler.ErrUploadInterrupted.ErrorCode) {
 		t.Errorf("the server answered %s", got)
@@ -164,13 +164,13 @@ func TestTusdStopsAnUploadAfterALoss(t *testing.T) {
 func TestTusdAnswersWhenAnUploadStaysLocked(t *testing.T) {
 	t.Parallel()
 	b := memory.New(nil)
-	holder, s := session(t, b, nil), session(t, b, nil)
+	holder, s := newSession(t, b, nil), newSession(t, b, nil)
 	defer holder.Close(t.Context())
 	defer s.Close(t.Context())
 	if err := holder.Mutex("tusd/id").Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	_, got, err := send(http.MethodGet, tusd(t, t.TempDir(), s, 10*time.Millisecond)+"/id", nil)
+	_, got, err := sendTusRequest(http.MethodGet, startTusd(t, t.TempDir(), s, 10*time.Millisecond)+"/id", nil)
 	if want := handler.ErrLockTimeout.HTTPResponse.Body; got != want || err != nil {
 		t.Errorf("got %q, %v, want %q", got, err, want)
 	}
@@ -185,23 +185,23 @@ func TestTusdAnswersWhenAnUploadStaysLocked(t *testing.T) {
 	}
 }
 
-func TestTusdIDsDoNotMeetOtherLocks(t *testing.T) {
+func TestTusdIDsDoNotCollideWithOtherLocks(t *testing.T) {
 	t.Parallel()
-	s := session(t, memory.New(nil), nil)
+	s := newSession(t, memory.New(nil), nil)
 	defer s.Close(t.Context())
 	if err := s.Mutex("nightly").Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	head, _, err := send(http.MethodHead, tusd(t, t.TempDir(), s, time.Minute)+"/nightly", nil)
+	head, _, err := sendTusRequest(http.MethodHead, startTusd(t, t.TempDir(), s, time.Minute)+"/nightly", nil)
 	if err != nil || head.StatusCode != http.StatusNotFound {
 		t.Errorf("got %v, %v, want 404", head, err)
 	}
 }
 
 // Released servers lock the bare ID.
-func TestTusdNewKeepsItsKeys(t *testing.T) {
+func TestTusdNewLocksTheIDWithoutAPrefix(t *testing.T) {
 	t.Parallel()
-	s := session(t, memory.New(nil), nil)
+	s := newSession(t, memory.New(nil), nil)
 	defer s.Close(t.Context())
 	//lint:ignore SA1019 this is its test
 	l, _ := tusdlock.New[handler.Lock](s, handler.ErrLockTimeout).NewLock("id")
@@ -215,9 +215,9 @@ func TestTusdNewKeepsItsKeys(t *testing.T) {
 
 func TestTusdReportsALossAndAnOutageButNoBadID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var r reports
-		b := newFlaky(memory.New(nil))
-		s := session(t, b, r.options())
+		var r reportLog
+		b := newFlakyBackend(memory.New(nil))
+		s := newSession(t, b, r.options())
 		defer s.Close(t.Context())
 		locker := tusdlock.NewWithPrefix[handler.Lock](s, "tusd/", handler.ErrLockTimeout)
 		request := func(id string, during func(interrupted <-chan struct{})) {
@@ -261,14 +261,14 @@ func Example_tusd() {
 	composer := handler.NewStoreComposer()
 	filestore.New(dir).UseIn(composer)
 	composer.UseLocker(tusdlock.NewWithPrefix[handler.Lock](locks, "tusd/", handler.ErrLockTimeout))
-	uploads, err := handler.NewHandler(handler.Config{BasePath: "/", StoreComposer: composer, Logger: silent})
+	uploads, err := handler.NewHandler(handler.Config{BasePath: "/", StoreComposer: composer, Logger: discardLogger})
 	if err != nil {
 		panic(err)
 	}
 	server := httptest.NewServer(uploads) // or http.Handle
 	defer server.Close()
 
-	answer, _, err := send(http.MethodPost, server.URL, strings.NewReader("hello"),
+	answer, _, err := sendTusRequest(http.MethodPost, server.URL, strings.NewReader("hello"),
 		"Upload-Length", "5", "Content-Type", "application/offset+octet-stream")
 	if err != nil {
 		panic(err)

@@ -16,10 +16,10 @@ import (
 	_ "github.com/distmutex/distmutex/adapters/redsync/redis/redigo"
 )
 
-func TestOursHaveTheWholeAPI(t *testing.T) {
+func TestAdaptersExportTheWholeOriginalAPI(t *testing.T) {
 	t.Parallel()
 	packages := importer.ForCompiler(token.NewFileSet(), "gc", func(path string) (io.ReadCloser, error) {
-		return os.Open(strings.TrimSpace(output(t, "go", "list", raceFlag(), "-export", "-f", "{{.Export}}", path)))
+		return os.Open(strings.TrimSpace(commandOutput(t, "go", "list", raceFlag(), "-export", "-f", "{{.Export}}", path)))
 	})
 	for _, path := range []string{
 		"github.com/go-redsync/redsync/v4",
@@ -29,8 +29,8 @@ func TestOursHaveTheWholeAPI(t *testing.T) {
 		"github.com/go-redsync/redsync/v4/redis/redigo",
 		"github.com/bsm/redislock",
 	} {
-		got := exported(must(packages.Import(changeImports.Replace(path))))
-		want := exported(must(packages.Import(path)))
+		got := exportedAPI(must(packages.Import(changeImports.Replace(path))))
+		want := exportedAPI(must(packages.Import(path)))
 		if len(want) < 2 {
 			t.Errorf("%s exports only %v", path, want)
 		}
@@ -42,19 +42,19 @@ func TestOursHaveTheWholeAPI(t *testing.T) {
 	}
 }
 
-// exported lists the declarations of a package, with the methods of its types.
-func exported(p *types.Package) []string {
+// exportedAPI lists the declarations of a package, with the methods of its types.
+func exportedAPI(p *types.Package) []string {
 	all := []string{"package " + p.Name()}
 	for _, name := range p.Scope().Names() {
 		object := p.Scope().Lookup(name)
 		if !object.Exported() {
 			continue
 		}
-		all = append(all, name+" "+shape(object.Type().Underlying()))
+		all = append(all, name+" "+describeType(object.Type().Underlying()))
 		for _, receiver := range []types.Type{object.Type(), types.NewPointer(object.Type())} {
 			for method := range types.NewMethodSet(receiver).Methods() {
 				if method.Obj().Exported() {
-					all = append(all, fmt.Sprintf("%v.%s %s", receiver, method.Obj().Name(), shape(method.Type())))
+					all = append(all, fmt.Sprintf("%v.%s %s", receiver, method.Obj().Name(), describeType(method.Type())))
 				}
 			}
 		}
@@ -62,12 +62,12 @@ func exported(p *types.Package) []string {
 	return all
 }
 
-// shape describes a type without the names of parameters, and without private fields.
-func shape(t types.Type) string {
+// describeType describes a type without the names of parameters, and without private fields.
+func describeType(t types.Type) string {
 	var parts []string
 	switch t := t.(type) {
 	case *types.Signature:
-		return fmt.Sprint("func", shape(t.Params()), t.Variadic(), shape(t.Results()))
+		return fmt.Sprint("func", describeType(t.Params()), t.Variadic(), describeType(t.Results()))
 	case *types.Interface:
 		return fmt.Sprintf("interface with %d methods", t.NumMethods())
 	case *types.Tuple:

@@ -37,15 +37,15 @@ func newRedsync(servers []*redistest.Server) *redsync.Redsync {
 	return redsync.New(pools...)
 }
 
-// process calls work under the lock, unless it gives up waiting. It returns the error of the release.
-type process func(ctx context.Context, work func()) error
+// lockedRunner calls work under the lock, unless it gives up waiting. It returns the error of the release.
+type lockedRunner func(ctx context.Context, work func()) error
 
 type anyMutex interface {
 	LockContext(context.Context) error
 	Unlock() (bool, error)
 }
 
-func withMutex(m anyMutex) process {
+func redsyncRunner(m anyMutex) lockedRunner {
 	return func(ctx context.Context, work func()) error {
 		if m.LockContext(ctx) != nil {
 			return nil
@@ -56,7 +56,7 @@ func withMutex(m anyMutex) process {
 	}
 }
 
-func withObtain[O any, L interface{ Release(context.Context) error }](obtain func(context.Context, string, time.Duration, O) (L, error), options O) process {
+func redislockRunner[O any, L interface{ Release(context.Context) error }](obtain func(context.Context, string, time.Duration, O) (L, error), options O) lockedRunner {
 	return func(ctx context.Context, work func()) error {
 		l, err := obtain(ctx, "k", time.Minute, options)
 		if err != nil {
@@ -76,37 +76,37 @@ func (randomPause) NextBackoff() time.Duration {
 
 func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	t.Parallel()
-	redsyncs := func(servers []*redistest.Server) (old, changed process) {
-		return withMutex(oldRedsync(servers).NewMutex("k", oldsync.WithExpiry(time.Minute))),
-			withMutex(newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Minute)))
+	redsyncs := func(servers []*redistest.Server) (old, changed lockedRunner) {
+		return redsyncRunner(oldRedsync(servers).NewMutex("k", oldsync.WithExpiry(time.Minute))),
+			redsyncRunner(newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Minute)))
 	}
-	redislocks := func(servers []*redistest.Server) (old, changed process) {
+	redislocks := func(servers []*redistest.Server) (old, changed lockedRunner) {
 		pause := randomPause{}
-		return withObtain(oldlock.New(servers[0].Client()).Obtain, &oldlock.Options{RetryStrategy: pause}),
-			withObtain(redislock.New(servers[0].Client()).Obtain, &redislock.Options{RetryStrategy: pause})
+		return redislockRunner(oldlock.New(servers[0].Client()).Obtain, &oldlock.Options{RetryStrategy: pause}),
+			redislockRunner(redislock.New(servers[0].Client()).Obtain, &redislock.Options{RetryStrategy: pause})
 	}
 	for _, c := range []struct {
 		name    string
 		servers int
-		pair    func([]*redistest.Server) (old, changed process)
+		pair    func([]*redistest.Server) (old, changed lockedRunner)
 	}{{"redsync", 1, redsyncs}, {"redsync on a quorum", 3, redsyncs}, {"redislock", 1, redislocks}} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 				servers := redistest.Start(t, f, c.servers)
-				takeTurns(t, func() (old, changed process) { return c.pair(servers) })
+				takeTurns(t, func() (old, changed lockedRunner) { return c.pair(servers) })
 			})
 		})
 	}
 }
 
 // takeTurns lets four old and four new processes contend, so that some of each always wait.
-func takeTurns(t *testing.T, pair func() (old, changed process)) {
+func takeTurns(t *testing.T, pair func() (old, changed lockedRunner)) {
 	const total = 200
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer stop()
 	var holders, oldTurns, newTurns atomic.Int32
-	contend := func(p process, turns *atomic.Int32) {
+	contend := func(p lockedRunner, turns *atomic.Int32) {
 		for ctx.Err() == nil {
 			err := p(ctx, func() {
 				if holders.Add(1) > 1 {

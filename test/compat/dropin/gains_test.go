@@ -16,15 +16,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// refusals is a hook of go-redis that signals each try which finds the lock held.
-type refusals chan struct{}
+// refusalHook is a hook of go-redis that signals each try which finds the lock held.
+type refusalHook chan struct{}
 
-func (refusals) DialHook(next goredis.DialHook) goredis.DialHook { return next }
-func (refusals) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (refusalHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (refusalHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return next
 }
 
-func (r refusals) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (r refusalHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		err := next(ctx, cmd)
 		set, isSet := cmd.(*goredis.BoolCmd)
@@ -51,13 +51,13 @@ func TestReleaseWakesAWaiter(t *testing.T) {
 		} {
 			t.Run(kind, func(t *testing.T) {
 				defer client.Close()
-				refused := make(refusals, 16)
+				refused := make(refusalHook, 16)
 				client.AddHook(refused)
-				checkWoken(t, refused, func(ctx context.Context) (func(context.Context) error, error) {
+				wantWokenByRelease(t, refused, func(ctx context.Context) (func(context.Context) error, error) {
 					l, err := redislock.Obtain(ctx, client, "lock-"+kind, time.Hour, &redislock.Options{RetryStrategy: redislock.LinearBackoff(time.Hour)})
 					return l.Release, err
 				})
-				checkWoken(t, refused, hourly(redsync.New(pool.NewPool(client)), "sync-"+kind))
+				wantWokenByRelease(t, refused, lockWithHourlyPolls(redsync.New(pool.NewPool(client)), "sync-"+kind))
 			})
 		}
 	})
@@ -67,15 +67,15 @@ func TestReleaseWakesAWaiterOfAQuorumWithADeadServer(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		servers := redistest.Start(t, f, 2)
 		watched, dead := servers[0].Client(), redistest.NewClient(t, redistest.Unused(t))
-		refused := make(refusals, 16)
+		refused := make(refusalHook, 16)
 		watched.AddHook(refused)
-		checkWoken(t, refused, hourly(redsync.New(pool.NewPool(dead), pool.NewPool(watched), pool.NewPool(servers[1].Client())), "k"))
+		wantWokenByRelease(t, refused, lockWithHourlyPolls(redsync.New(pool.NewPool(dead), pool.NewPool(watched), pool.NewPool(servers[1].Client())), "k"))
 	})
 }
 
 type lockFunc func(context.Context) (release func(context.Context) error, err error)
 
-func hourly(rs *redsync.Redsync, key string) lockFunc {
+func lockWithHourlyPolls(rs *redsync.Redsync, key string) lockFunc {
 	return func(ctx context.Context) (func(context.Context) error, error) {
 		m := rs.NewMutex(key, redsync.WithExpiry(time.Hour), redsync.WithRetryDelay(time.Hour))
 		release := func(ctx context.Context) error {
@@ -86,7 +86,7 @@ func hourly(rs *redsync.Redsync, key string) lockFunc {
 	}
 }
 
-func checkWoken(t *testing.T, refused refusals, lock lockFunc) {
+func wantWokenByRelease(t *testing.T, refused refusalHook, lock lockFunc) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -137,9 +137,9 @@ func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
 		defer cancel()
 		client := redistest.Start(t, f, 1)[0].Client()
 		must(client.Do(ctx, "acl", "setuser", "default", "resetchannels", "-@pubsub").Result())
-		for name, p := range map[string]process{
-			"redsync":   withMutex(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
-			"redislock": withObtain(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: redislock.LinearBackoff(50 * time.Millisecond)}),
+		for name, p := range map[string]lockedRunner{
+			"redsync":   redsyncRunner(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
+			"redislock": redislockRunner(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: redislock.LinearBackoff(50 * time.Millisecond)}),
 		} {
 			must(client.Set(ctx, "k", "another", 300*time.Millisecond).Result())
 			worked := false
@@ -162,9 +162,9 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 		cluster := goredis.NewClusterClient(&goredis.ClusterOptions{Addrs: redistest.Addrs(primaries)})
 		defer cluster.Close()
 		for _, client := range []goredis.UniversalClient{cluster, wrapper{cluster}, must(cluster.AutoPipeline())} {
-			for name, p := range map[string]process{
-				"redsync":   withMutex(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
-				"redislock": withObtain(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: randomPause{}}),
+			for name, p := range map[string]lockedRunner{
+				"redsync":   redsyncRunner(redsync.New(pool.NewPool(client)).NewMutex("k", redsync.WithExpiry(time.Hour))),
+				"redislock": redislockRunner(redislock.New(client).Obtain, &redislock.Options{RetryStrategy: randomPause{}}),
 			} {
 				must(client.Set(ctx, "k", "another", 100*time.Millisecond).Result())
 				for _, cycle := range []string{"contended", "free"} {

@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// polling hides its client in an unexported field, so the adapter makes no early tries.
-type polling struct{ hidden }
+// pollingClient hides its client in an unexported field, so the adapter makes no early tries.
+type pollingClient struct{ hiddenClient }
 
-type hidden interface{ goredis.UniversalClient }
+type hiddenClient interface{ goredis.UniversalClient }
 
 // lockBehindProxy keeps back the first request of a Lock that contains match. Another holds the key for the
 // first try. After that try the key is freed, and afterFirstTry gets the function that delivers the request.
@@ -34,7 +34,7 @@ func lockBehindProxy(t *testing.T, s *redistest.Server, match string, afterFirst
 		}
 		return time.Millisecond
 	})
-	rs := redsync.New(pool.NewPool(polling{redistest.NewClient(t, p.Addr)}))
+	rs := redsync.New(pool.NewPool(pollingClient{redistest.NewClient(t, p.Addr)}))
 	m := rs.NewMutex("k", redsync.WithExpiry(time.Hour), pause)
 	if err := m.Lock(); err != nil {
 		t.Fatal(err)
@@ -87,7 +87,7 @@ func TestExtendReplacesTheValueOfAnEarlierTry(t *testing.T) {
 	})
 }
 
-func TestValueThatOnlyBeginsLikeOursIsAnothers(t *testing.T) {
+func TestUnlockRefusesAValueThatMatchesOnlyByPrefix(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		servers := redistest.Start(t, f, 1)
 		m := newRedsync(servers).NewMutex("k", redsync.WithExpiry(time.Hour))

@@ -36,31 +36,31 @@ func TestBurstIsNoWorseThanWithTheOriginals(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		refusal      string // of its scripts, on the wire
-		old, changed func(*goredis.Client) process
+		old, changed func(*goredis.Client) lockedRunner
 	}{
 		"redsync": {
 			refusal: ":0\r\n",
-			old: func(c *goredis.Client) process {
-				return withMutex(oldsync.New(oldpool.NewPool(c)).NewMutex("k"))
+			old: func(c *goredis.Client) lockedRunner {
+				return redsyncRunner(oldsync.New(oldpool.NewPool(c)).NewMutex("k"))
 			},
-			changed: func(c *goredis.Client) process {
-				return withMutex(redsync.New(pool.NewPool(c)).NewMutex("k"))
+			changed: func(c *goredis.Client) lockedRunner {
+				return redsyncRunner(redsync.New(pool.NewPool(c)).NewMutex("k"))
 			},
 		},
 		"redislock": {
 			refusal: "$-1\r\n",
-			old: func(c *goredis.Client) process {
-				return withObtain(oldlock.New(c).Obtain, &oldlock.Options{RetryStrategy: oldlock.LimitRetry(randomPause{}, 63)})
+			old: func(c *goredis.Client) lockedRunner {
+				return redislockRunner(oldlock.New(c).Obtain, &oldlock.Options{RetryStrategy: oldlock.LimitRetry(randomPause{}, 63)})
 			},
-			changed: func(c *goredis.Client) process {
-				return withObtain(redislock.New(c).Obtain, &redislock.Options{RetryStrategy: redislock.LimitRetry(randomPause{}, 63)})
+			changed: func(c *goredis.Client) lockedRunner {
+				return redislockRunner(redislock.New(c).Obtain, &redislock.Options{RetryStrategy: redislock.LimitRetry(randomPause{}, 63)})
 			},
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				want := burst(t, c.refusal, c.old)
-				got := burst(t, c.refusal, c.changed)
+				want := runBurst(t, c.refusal, c.old)
+				got := runBurst(t, c.refusal, c.changed)
 				t.Logf("the original: %v; ours: %v", want, got)
 				if got.failures > want.failures || got.requests > want.requests*5/4 {
 					t.Error("want no more failures, and at most a quarter more requests")
@@ -76,8 +76,8 @@ func (r burstResult) String() string {
 	return fmt.Sprintf("%d failures, %d requests", r.failures, r.requests)
 }
 
-// burst lets the goroutines of one process ask for one lock at the same moment.
-func burst(t *testing.T, refusal string, newCaller func(*goredis.Client) process) burstResult {
+// runBurst lets the goroutines of one process ask for one lock at the same moment.
+func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) lockedRunner) burstResult {
 	defer time.Sleep(time.Minute) // for the subscription and requests in the background
 	server := miniredis.NewMiniRedis()
 	defer server.Close()
@@ -91,7 +91,7 @@ func burst(t *testing.T, refusal string, newCaller func(*goredis.Client) process
 		Dialer:   func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
 	})
 	defer client.Close()
-	client.AddHook(link{make(chan struct{}, burstConnections), &requests})
+	client.AddHook(slowLinkHook{make(chan struct{}, burstConnections), &requests})
 
 	var all sync.WaitGroup
 	for range burstCallers {
@@ -128,19 +128,19 @@ func refuseWithoutLua(server *miniredis.Miniredis, refusal string) {
 	})
 }
 
-// link is a hook of go-redis that counts and delays the requests for the lock. It also limits them in place
+// slowLinkHook is a hook of go-redis that counts and delays the requests for the lock. It also limits them in place
 // of the client's pool, whose waits share their timers among all bubbles of the process.
-type link struct {
+type slowLinkHook struct {
 	connections chan struct{}
 	requests    *atomic.Int64
 }
 
-func (link) DialHook(next goredis.DialHook) goredis.DialHook { return next }
-func (link) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (slowLinkHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
+func (slowLinkHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return next
 }
 
-func (l link) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
+func (l slowLinkHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	return func(ctx context.Context, cmd goredis.Cmder) error {
 		if !slices.Contains(cmd.Args(), "k") {
 			return next(ctx, cmd)

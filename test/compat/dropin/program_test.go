@@ -30,7 +30,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func output(t *testing.T, command string, args ...string) string {
+func commandOutput(t *testing.T, command string, args ...string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 	defer cancel()
@@ -54,8 +54,8 @@ func raceFlag() string {
 	return "-race=false"
 }
 
-// build builds the program from edited copies of its files.
-func build(t *testing.T, edit func(name, text string) string) (executable string) {
+// buildProgram builds the program from edited copies of its files.
+func buildProgram(t *testing.T, edit func(name, text string) string) (executable string) {
 	t.Helper()
 	dir := t.TempDir()
 	write := func(name string, text []byte) string {
@@ -72,24 +72,24 @@ func build(t *testing.T, edit func(name, text string) string) (executable string
 	}
 	overlay := write("overlay.json", must(json.Marshal(struct{ Replace map[string]string }{copies})))
 	executable = filepath.Join(dir, "program")
-	output(t, "go", "build", raceFlag(), "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", executable, "./program")
+	commandOutput(t, "go", "build", raceFlag(), "-buildvcs=false", "-ldflags=-w", "-overlay", overlay, "-o", executable, "./program")
 	return executable
 }
 
 func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 	t.Parallel()
-	original := build(t, func(_, text string) string { return text })
-	ours := build(t, func(_, text string) string { return changeImports.Replace(text) })
-	onSessions := build(t, func(name, text string) string {
+	original := buildProgram(t, func(_, text string) string { return text })
+	ours := buildProgram(t, func(_, text string) string { return changeImports.Replace(text) })
+	onSessions := buildProgram(t, func(name, text string) string {
 		if name == "connect.go" {
 			return string(must(os.ReadFile("testdata/connect.go")))
 		}
 		return changeImports.Replace(text)
 	})
-	if modules := output(t, "go", "version", "-m", ours); changeImports.Replace(modules) != modules {
+	if modules := commandOutput(t, "go", "version", "-m", ours); changeImports.Replace(modules) != modules {
 		t.Fatalf("the changed program still contains an original:\n%s", modules)
 	}
-	scenarios := strings.Fields(output(t, original))
+	scenarios := strings.Fields(commandOutput(t, original))
 
 	redistest.Every(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
@@ -103,9 +103,9 @@ func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 						s.Wipe()
 						must(s.Look().ScriptFlush(t.Context()).Result())
 					}
-					return strings.Split(output(t, program, append([]string{"-driver", driver, scenario}, addrs...)...), "\n")
+					return strings.Split(commandOutput(t, program, append([]string{"-driver", driver, scenario}, addrs...)...), "\n")
 				}
-				sameLines(t, run(program), run(original))
+				wantSameLines(t, run(program), run(original))
 			})
 		}
 		compare := func(scenario, where, program string, addrs ...string) {
@@ -140,7 +140,7 @@ func TestProgramBehavesAsWithTheOriginals(t *testing.T) {
 	})
 }
 
-func sameLines(t *testing.T, got, want []string) {
+func wantSameLines(t *testing.T, got, want []string) {
 	t.Helper()
 	t.Logf("the original prints:\n%s", strings.Join(want, "\n"))
 	if len(got) != len(want) || len(want) < 3 {

@@ -20,14 +20,14 @@ import (
 // and pass the lock on to a waiter.
 func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for _, nodes := range []int{1, 3} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s", nodes, side), func(t *testing.T) {
 					t.Parallel()
-					alternateWithBatches(t, side, program, start(t, f, nodes))
+					alternateWithBatches(t, side, program, startServers(t, f, nodes))
 				})
 			}
 		}
@@ -36,9 +36,9 @@ func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
 
 func alternateWithBatches(t *testing.T, side, program string, servers []*redistest.Server) {
 	ctx := t.Context()
-	countTokens(t, servers)
+	raiseTokensAboveClocks(t, servers)
 	// With CounterLife no release is a native command, so concurrent ones share a script.
-	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, urls(servers)...)
+	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,33 +48,33 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 		for i := range wants {
 			wants[i] = backend.Lease{Key: rand.Text(), Owner: rand.Text(), TTL: 30 * time.Second, Start: time.Now()}
 		}
-		wants[len(wants)-1].Key = name
+		wants[len(wants)-1].Key = lockKey
 		results, err := backend.Resolve(b).AcquireBatch(ctx, wants)
 		if err != nil {
 			t.Fatal(err)
 		}
 		return results
 	}
-	answers := make(chan answer)
-	other := launch(t, answers, side, program, "default", servers)[0]
+	answers := make(chan workerAnswer)
+	other := startClient(t, answers, side, program, "default", servers)[0]
 
 	other.tell("lock")
-	first, _ := expect(t, answers, "held")
+	first, _ := wantAnswer(t, answers, "held")
 	if results := batch(); results[0].Err != nil || !errors.Is(results[len(results)-1].Err, backend.ErrHeld) {
 		t.Fatalf("got %v for a free lock, and %v for the client's", results[0].Err, results[len(results)-1].Err)
 	}
 	other.tell("unlock")
 	var results []backend.Result
-	until(t, "a batch gets the lock", func() bool {
+	waitUntil(t, "a batch gets the lock", func() bool {
 		results = batch()
 		return results[len(results)-1].Err == nil
 	})
 	token := int64(results[len(results)-1].Lease.Token)
 
 	other.tell("lock")
-	until(t, "the client waits, and has removed the mark", func() bool {
+	waitUntil(t, "the client waits, and has removed the mark", func() bool {
 		for _, s := range servers {
-			if value := s.Look().Get(ctx, name).Val(); value != "" && !strings.HasPrefix(value, "\x00") {
+			if value := s.Look().Get(ctx, lockKey).Val(); value != "" && !strings.HasPrefix(value, "\x00") {
 				return true
 			}
 		}
@@ -90,7 +90,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 		})
 	}
 	releases.Wait()
-	second, at := expect(t, answers, "held")
+	second, at := wantAnswer(t, answers, "held")
 	if first.token >= token || token >= second.token {
 		t.Errorf("the tokens are %d, %d and %d", first.token, token, second.token)
 	}
@@ -103,7 +103,7 @@ func alternateWithBatches(t *testing.T, side, program string, servers []*rediste
 	}
 }
 
-func until(t *testing.T, what string, ok func() bool) {
+func waitUntil(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(end) {

@@ -17,29 +17,29 @@ func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
 	redistest.NeedsReal(t, f)
-	servers := start(t, f, 1)
-	b, err := driver.Open(t.Context(), &driver.Options{CounterLife: time.Minute}, urls(servers)...)
+	servers := startServers(t, f, 1)
+	b, err := driver.Open(t.Context(), &driver.Options{CounterLife: time.Minute}, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { b.Close(context.Background()) })
 	life := func() time.Duration {
-		return servers[0].Client().PTTL(t.Context(), "distmutex:1:token\x00{"+name+"}\x00").Val().Round(time.Hour)
+		return servers[0].Client().PTTL(t.Context(), "distmutex:1:token\x00{"+lockKey+"}\x00").Val().Round(time.Hour)
 	}
 	floor := backend.Token(time.Now().Add(time.Hour).UnixMicro()) // which no clock reaches in this test
-	for side, program := range build(t) {
-		held, err := b.Acquire(t.Context(), backend.Lease{Key: name, Owner: side, TTL: ttl, Token: floor, Start: time.Now()})
+	for side, program := range buildClients(t) {
+		held, err := b.Acquire(t.Context(), backend.Lease{Key: lockKey, Owner: side, TTL: lockTTL, Token: floor, Start: time.Now()})
 		if err == nil {
 			err = b.Release(t.Context(), held)
 		}
 		if err != nil || life() != time.Hour {
 			t.Fatalf("today's release leaves the counter for %v (%v), want an hour", life(), err)
 		}
-		answers := make(chan answer)
-		w := launch(t, answers, side, program, "default", servers)[0]
+		answers := make(chan workerAnswer)
+		w := startClient(t, answers, side, program, "default", servers)[0]
 		w.tell("lock")
-		got, _ := expect(t, answers, "held")
-		seen, err := backend.Resolve(b).Inspect(t.Context(), name)
+		got, _ := wantAnswer(t, answers, "held")
+		seen, err := backend.Resolve(b).Inspect(t.Context(), lockKey)
 		if token := backend.Token(got.token); token <= held.Token || err != nil || seen.Token != token || life() != 24*time.Hour {
 			t.Errorf("%s client: token %d after %d, inspected as %d (%v), and kept for %v", side, token, held.Token, seen.Token, err, life())
 		}

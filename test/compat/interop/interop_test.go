@@ -31,16 +31,16 @@ type locker interface {
 }
 
 const (
-	name = "contended"
-	ttl  = 30 * time.Second
+	lockKey = "contended"
+	lockTTL = 30 * time.Second
 )
 
-// patient returns options with which no call to a quorum fails on a busy machine.
-func patient() *driver.Options {
+// longTimeoutOptions returns options with which no call to a quorum fails on a busy machine.
+func longTimeoutOptions() *driver.Options {
 	return &driver.Options{Quorum: quorum.Options{NodeTimeout: redistest.Patience}}
 }
 
-func clients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalClient {
+func newClients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalClient {
 	var all []redisv9.UniversalClient
 	for _, s := range servers {
 		c := redisv9.NewClient(&redisv9.Options{Addr: s.Addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience})
@@ -50,11 +50,11 @@ func clients(t testing.TB, servers []*redistest.Server) []redisv9.UniversalClien
 	return all
 }
 
-// start starts servers that distmutex does not quarantine.
-func start(t testing.TB, f redistest.Flavour, n int) []*redistest.Server {
+// startServers starts servers that distmutex does not quarantine.
+func startServers(t testing.TB, f redistest.Flavour, n int) []*redistest.Server {
 	t.Helper()
 	servers := redistest.Start(t, f, n)
-	b, err := driver.NewQuorum(clients(t, servers), patient())
+	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,14 +64,14 @@ func start(t testing.TB, f redistest.Flavour, n int) []*redistest.Server {
 	return servers
 }
 
-// ours is distmutex.
-type ours struct{ *mutex.Leased }
+// distmutexLocker is distmutex.
+type distmutexLocker struct{ *mutex.Leased }
 
-func (o ours) lock(ctx context.Context) error   { return o.Lock(ctx) }
-func (o ours) unlock(ctx context.Context) error { return o.Unlock(ctx) }
+func (o distmutexLocker) lock(ctx context.Context) error   { return o.Lock(ctx) }
+func (o distmutexLocker) unlock(ctx context.Context) error { return o.Unlock(ctx) }
 
-func newOurs(t testing.TB, servers []*redistest.Server) locker {
-	b, err := driver.NewQuorum(clients(t, servers), patient())
+func newDistmutexLocker(t testing.TB, servers []*redistest.Server) locker {
+	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -80,54 +80,54 @@ func newOurs(t testing.TB, servers []*redistest.Server) locker {
 			t.Error(err)
 		}
 	})
-	m, err := mutex.New(b, name, &mutex.Options{TTL: ttl})
+	m, err := mutex.New(b, lockKey, &mutex.Options{TTL: lockTTL})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ours{m}
+	return distmutexLocker{m}
 }
 
-// theirs is go-redsync/redsync, patient.
-type theirs struct{ *redsync.Mutex }
+// redsyncLocker is go-redsync/redsync, patient.
+type redsyncLocker struct{ *redsync.Mutex }
 
-func (o theirs) lock(ctx context.Context) error { return o.LockContext(ctx) }
+func (o redsyncLocker) lock(ctx context.Context) error { return o.LockContext(ctx) }
 
-func (o theirs) unlock(ctx context.Context) error {
+func (o redsyncLocker) unlock(ctx context.Context) error {
 	_, err := o.UnlockContext(ctx)
 	return err
 }
 
-func newTheirs(t testing.TB, servers []*redistest.Server) locker {
+func newRedsyncLocker(t testing.TB, servers []*redistest.Server) locker {
 	var pools []redis.Pool
-	for _, c := range clients(t, servers) {
+	for _, c := range newClients(t, servers) {
 		pools = append(pools, goredis.NewPool(c))
 	}
-	return theirs{redsync.New(pools...).NewMutex(name, redsync.WithExpiry(ttl), redsync.WithTries(100_000))}
+	return redsyncLocker{redsync.New(pools...).NewMutex(lockKey, redsync.WithExpiry(lockTTL), redsync.WithTries(100_000))}
 }
 
-// plain is Redlock as the Redis page has it: SET NX PX everywhere, a majority,
+// redlockLocker is Redlock as the Redis page has it: SET NX PX everywhere, a majority,
 // a script that compares and deletes.
-type plain struct {
+type redlockLocker struct {
 	nodes []redisv9.UniversalClient
 	value string
 }
 
 var compareAndDelete = redisv9.NewScript(`if redis.call("get", KEYS[1]) == ARGV[1] then return redis.call("del", KEYS[1]) else return 0 end`)
 
-func newPlain(t testing.TB, servers []*redistest.Server) locker {
-	return &plain{nodes: clients(t, servers)}
+func newRedlockLocker(t testing.TB, servers []*redistest.Server) locker {
+	return &redlockLocker{nodes: newClients(t, servers)}
 }
 
-func (p *plain) lock(ctx context.Context) error {
+func (p *redlockLocker) lock(ctx context.Context) error {
 	for ctx.Err() == nil {
 		begun, got := time.Now(), 0
 		p.value = rand.Text()
 		for _, n := range p.nodes {
-			if n.SetArgs(ctx, name, p.value, redisv9.SetArgs{Mode: "NX", TTL: ttl}).Err() == nil {
+			if n.SetArgs(ctx, lockKey, p.value, redisv9.SetArgs{Mode: "NX", TTL: lockTTL}).Err() == nil {
 				got++
 			}
 		}
-		if got > len(p.nodes)/2 && time.Since(begun) < ttl-ttl/100-2*time.Millisecond {
+		if got > len(p.nodes)/2 && time.Since(begun) < lockTTL-lockTTL/100-2*time.Millisecond {
 			return nil
 		}
 		if err := p.unlock(ctx); err != nil {
@@ -138,32 +138,32 @@ func (p *plain) lock(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (p *plain) unlock(ctx context.Context) error {
+func (p *redlockLocker) unlock(ctx context.Context) error {
 	var errs []error
 	for _, n := range p.nodes {
-		errs = append(errs, compareAndDelete.Run(ctx, n, []string{name}, p.value).Err())
+		errs = append(errs, compareAndDelete.Run(ctx, n, []string{lockKey}, p.value).Err())
 	}
 	return errors.Join(errs...)
 }
 
 // Clients of each library contend for one name on the same five nodes, and no two hold it at once.
-func TestMakesExcludeEachOther(t *testing.T) {
+func TestLibrariesExcludeEachOther(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		servers := start(t, f, 5)
+		servers := startServers(t, f, 5)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
 		each := effort.Rounds(100)
 		var inside atomic.Int32
 		counter := 0
 		var all sync.WaitGroup
-		makes := map[string]func(testing.TB, []*redistest.Server) locker{"ours": newOurs, "redsync": newTheirs, "plain": newPlain}
-		for make, open := range makes {
+		libraries := map[string]func(testing.TB, []*redistest.Server) locker{"ours": newDistmutexLocker, "redsync": newRedsyncLocker, "plain": newRedlockLocker}
+		for library, open := range libraries {
 			for range 2 {
 				l := open(t, servers)
 				all.Go(func() {
 					for i := range each {
 						if err := l.lock(ctx); err != nil {
-							t.Errorf("%s, lock %d: %v", make, i, err)
+							t.Errorf("%s, lock %d: %v", library, i, err)
 							return
 						}
 						if n := inside.Add(1); n != 1 {
@@ -173,7 +173,7 @@ func TestMakesExcludeEachOther(t *testing.T) {
 						time.Sleep(time.Millisecond)
 						inside.Add(-1)
 						if err := l.unlock(ctx); err != nil {
-							t.Errorf("%s, unlock %d: %v", make, i, err)
+							t.Errorf("%s, unlock %d: %v", library, i, err)
 						}
 						time.Sleep(2 * time.Millisecond)
 					}
@@ -181,7 +181,7 @@ func TestMakesExcludeEachOther(t *testing.T) {
 			}
 		}
 		all.Wait()
-		if want := 2 * each * len(makes); counter != want {
+		if want := 2 * each * len(libraries); counter != want {
 			t.Errorf("counted %d, want %d: an update was lost", counter, want)
 		}
 	})
@@ -193,13 +193,13 @@ func TestWaiterDoesNotStallOnABareRelease(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 5} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-				servers := start(t, f, nodes)
-				other, us := newPlain(t, servers), newOurs(t, servers)
+				servers := startServers(t, f, nodes)
+				other, us := newRedlockLocker(t, servers), newDistmutexLocker(t, servers)
 				if err := other.lock(t.Context()); err != nil {
 					t.Fatal(err)
 				}
 				for _, s := range servers {
-					if !s.Look().Expire(t.Context(), name, time.Hour).Val() {
+					if !s.Look().Expire(t.Context(), lockKey, time.Hour).Val() {
 						t.Fatalf("%s does not have the lock", s.Addr)
 					}
 				}

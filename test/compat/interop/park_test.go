@@ -15,10 +15,10 @@ import (
 
 const week = 7 * 24 * time.Hour
 
-// park acquires a key with today's backend, and parks it for d.
-func park(t *testing.T, servers []*redistest.Server, key string, d time.Duration) (backend.Backend, backend.Lease) {
+// acquireAndPark acquires a key with today's backend, and parks it for d.
+func acquireAndPark(t *testing.T, servers []*redistest.Server, key string, d time.Duration) (backend.Backend, backend.Lease) {
 	t.Helper()
-	b, err := driver.Open(t.Context(), patient(), urls(servers)...)
+	b, err := driver.Open(t.Context(), longTimeoutOptions(), serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,16 +35,16 @@ func park(t *testing.T, servers []*redistest.Server, key string, d time.Duration
 
 // A released client sees a parked lock as held, can't shorten it, and can release, import and
 // revoke it.
-func TestVerbsOfAReleasedClientOnAPark(t *testing.T) {
+func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	program := compile(t, output(t, ".", "../../../scripts/released.sh", "2d45637"), "verb")
+	program := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "2d45637"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		servers := start(t, f, 1)
+		servers := startServers(t, f, 1)
 		for _, verb := range []string{"refused", "renew", "release", "transfer", "revoke"} {
-			b, held := park(t, servers, verb, week)
+			b, held := acquireAndPark(t, servers, verb, week)
 			released := func(verb string) string {
-				return output(t, ".", program, verb, held.Key, held.Owner, fmt.Sprint(int64(held.Token)), urls(servers)[0])
+				return commandOutput(t, ".", program, verb, held.Key, held.Owner, fmt.Sprint(int64(held.Token)), serverURLs(servers)[0])
 			}
 			released(verb)
 			if verb == "revoke" { // which leaves it locked for the whole park, until today's client repeats it
@@ -82,29 +82,29 @@ func TestVerbsOfAReleasedClientOnAPark(t *testing.T) {
 // and each does when the park has ended or was revoked.
 func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for _, nodes := range []int{1, 3} {
 			for how, d := range map[string]time.Duration{"ends": 8 * time.Second, "revoked": week} {
 				t.Run(fmt.Sprintf("%d/%s", nodes, how), func(t *testing.T) {
 					t.Parallel()
-					servers, answers := start(t, f, nodes), make(chan answer)
+					servers, answers := startServers(t, f, nodes), make(chan workerAnswer)
 					earliest := time.Now().Add(d - backend.Drift(d))
-					b, held := park(t, servers, name, d)
+					b, held := acquireAndPark(t, servers, lockKey, d)
 					for side, program := range programs {
-						launch(t, answers, side, program, "brief", servers)[0].tell("lock")
+						startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
 					}
 					if how == "revoked" {
 						time.Sleep(time.Second) // in which they begin to wait
-						if _, err := backend.Resolve(b).Revoke(t.Context(), name, held.Token); err != nil {
+						if _, err := backend.Resolve(b).Revoke(t.Context(), lockKey, held.Token); err != nil {
 							t.Fatal(err)
 						}
 						earliest = held.Until()
 					}
 					last := int64(held.Token)
 					for range programs {
-						a, at := expect(t, answers, "held")
+						a, at := wantAnswer(t, answers, "held")
 						if at.Before(earliest) || a.token <= last {
 							t.Errorf("%s client: token %d after %d, %v too early", a.from.side, a.token, last, earliest.Sub(at))
 						}

@@ -20,9 +20,9 @@ import (
 
 // A released writer waits for readers, stops new ones, and gets its turn. The readers that wait for
 // it then enter together. The long level has every released commit, and the others the first and the last.
-func TestReleasedWritersAmongReaders(t *testing.T) {
+func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	delete(programs, "today's")
 	if effort.IsLong() {
 		list, err := os.ReadFile("../released/commits.txt")
@@ -31,7 +31,7 @@ func TestReleasedWritersAmongReaders(t *testing.T) {
 		}
 		clear(programs)
 		for _, commit := range regexp.MustCompile(`(?m)^[0-9a-f]{40}`).FindAllString(string(list), -1) {
-			programs[commit[:7]] = compile(t, output(t, ".", "../../../scripts/released.sh", commit), "client")
+			programs[commit[:7]] = compile(t, commandOutput(t, ".", "../../../scripts/released.sh", commit), "client")
 		}
 	}
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -42,24 +42,24 @@ func TestReleasedWritersAmongReaders(t *testing.T) {
 		}{{1, "default"}, {1, "unordered"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
-					writeAmongReaders(t, side, program, setup.mode, start(t, f, setup.nodes))
+					writeAmongReaders(t, side, program, setup.mode, startServers(t, f, setup.nodes))
 				})
 			}
 		}
 	})
 }
 
-// reading returns today's backend, and a function that makes one attempt to read.
-func reading(t *testing.T, mode string, servers []*redistest.Server) (backend.Backend, func() (backend.Lease, error)) {
-	o := patient()
+// openReader returns today's backend, and a function that makes one attempt to read.
+func openReader(t *testing.T, mode string, servers []*redistest.Server) (backend.Backend, func() (backend.Lease, error)) {
+	o := longTimeoutOptions()
 	o.Unordered = mode != "default"
-	b, err := driver.Open(t.Context(), o, urls(servers)...)
+	b, err := driver.Open(t.Context(), o, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { must(t, b.Close(context.Background())) })
 	return b, func() (backend.Lease, error) {
-		return b.Acquire(t.Context(), backend.Lease{Key: name, Owner: rand.Text(), TTL: ttl, Start: time.Now(), Reader: true})
+		return b.Acquire(t.Context(), backend.Lease{Key: lockKey, Owner: rand.Text(), TTL: lockTTL, Start: time.Now(), Reader: true})
 	}
 }
 
@@ -70,9 +70,9 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func within(t *testing.T, what string, ok func() bool) {
+func waitWithinTTL(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(ttl * 3 / 4); !ok(); time.Sleep(5 * time.Millisecond) {
+	for deadline := time.Now().Add(lockTTL * 3 / 4); !ok(); time.Sleep(5 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("it does not happen that %s", what)
 		}
@@ -80,13 +80,13 @@ func within(t *testing.T, what string, ok func() bool) {
 }
 
 func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redistest.Server) {
-	ctx, answers := t.Context(), make(chan answer)
-	b, read := reading(t, mode, servers)
+	ctx, answers := t.Context(), make(chan workerAnswer)
+	b, read := openReader(t, mode, servers)
 	first, err := read()
 	must(t, err)
-	writer := launch(t, answers, side, program, mode, servers)[0]
+	writer := startClient(t, answers, side, program, mode, servers)[0]
 	writer.tell("lock")
-	within(t, "the waiting writer stops new readers", func() bool {
+	waitWithinTTL(t, "the waiting writer stops new readers", func() bool {
 		got, err := read()
 		if err == nil {
 			must(t, b.Release(ctx, got))
@@ -100,7 +100,7 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	default:
 	}
 	must(t, b.Release(ctx, first))
-	if held, _ := expect(t, answers, "held"); held.token <= int64(first.Token) {
+	if held, _ := wantAnswer(t, answers, "held"); held.token <= int64(first.Token) {
 		t.Errorf("the writer has token %d after a reader's %d", held.token, first.Token)
 	}
 
@@ -108,23 +108,23 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	entered := make(chan error, readers)
 	var all []*mutex.RWMutex
 	for range readers {
-		own, _ := reading(t, mode, servers)
-		s, err := mutex.NewSession(own, &mutex.Options{TTL: ttl})
+		own, _ := openReader(t, mode, servers)
+		s, err := mutex.NewSession(own, &mutex.Options{TTL: lockTTL})
 		must(t, err)
 		t.Cleanup(func() { must(t, s.Close(context.Background())) })
-		m := s.RWMutex(name)
+		m := s.RWMutex(lockKey)
 		all = append(all, m)
 		go func() { entered <- m.RLock(ctx) }()
 	}
-	within(t, "the readers wait", func() bool {
-		seen, err := backend.Resolve(b).Inspect(ctx, name)
+	waitWithinTTL(t, "the readers wait", func() bool {
+		seen, err := backend.Resolve(b).Inspect(ctx, lockKey)
 		return err == nil && (seen.Waiting == readers || mode != "default")
 	})
 	if len(entered) > 0 {
 		t.Fatalf("RLock has returned %v while the writer holds the lock", <-entered)
 	}
 	writer.tell("unlock")
-	within(t, "all readers are inside", func() bool { return len(entered) == readers })
+	waitWithinTTL(t, "all readers are inside", func() bool { return len(entered) == readers })
 	for _, m := range all {
 		must(t, <-entered)
 		must(t, m.RUnlock(ctx))
@@ -134,18 +134,18 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 // A client of dd2b8bc, the last release without readers, sees them as one holder. Its Revoke ends them all.
 func TestReleasedOperatorRevokesReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	program := compile(t, output(t, ".", "../../../scripts/released.sh", "dd2b8bc"), "verb")
+	program := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "dd2b8bc"), "verb")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
-		servers := start(t, f, 1)
-		b, read := reading(t, "default", servers)
+		servers := startServers(t, f, 1)
+		b, read := openReader(t, "default", servers)
 		one, err := read()
 		must(t, err)
 		two, err := read()
 		must(t, err)
 		must(t, backend.Resolve(b).Describe(t.Context(), two, backend.Holder{Label: "two"}))
 		call := func(verb string) string {
-			return output(t, ".", program, verb, name, "operator", fmt.Sprint(one.Token), urls(servers)[0])
+			return commandOutput(t, ".", program, verb, lockKey, "operator", fmt.Sprint(one.Token), serverURLs(servers)[0])
 		}
 		var seen backend.Inspection
 		must(t, json.Unmarshal([]byte(call("inspect")), &seen))
@@ -166,12 +166,12 @@ func TestReleasedOperatorRevokesReaders(t *testing.T) {
 }
 
 // Other Redlock clients stay out until the last reader has left, and then keep readers out.
-func TestRedlockClientsAmongReaders(t *testing.T) {
+func TestRedlockClientsAndReadersExcludeEachOther(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		for make, open := range map[string]func(testing.TB, []*redistest.Server) locker{"redsync": newTheirs, "plain": newPlain} {
-			t.Run(make, func(t *testing.T) {
-				ctx, servers := t.Context(), start(t, f, 3)
-				b, read := reading(t, "default", servers)
+		for library, open := range map[string]func(testing.TB, []*redistest.Server) locker{"redsync": newRedsyncLocker, "plain": newRedlockLocker} {
+			t.Run(library, func(t *testing.T) {
+				ctx, servers := t.Context(), startServers(t, f, 3)
+				b, read := openReader(t, "default", servers)
 				other := open(t, servers)
 				var held []backend.Lease
 				for range 2 {

@@ -12,26 +12,26 @@ import (
 // unlock, so it detects a violation without relying on clocks.
 type referee struct {
 	fenced   bool // tokens have to rise
-	patience int  // how many holds the others may have between two of one side
+	gapLimit int  // how many holds the others may have between two of one side
 
-	holder string
-	token  int64
-	holds  int
-	turns  map[string]int // holds of each side
-	last   map[string]int // its last one
-	most   int
+	holder         string
+	token          int64
+	holds          int
+	holdsBySide    map[string]int // holds of each side
+	lastHoldBySide map[string]int // its last one
+	longestGap     int
 }
 
-func newReferee(fenced bool, patience int, sides ...string) *referee {
-	r := &referee{fenced: fenced, patience: patience, turns: map[string]int{}, last: map[string]int{}}
+func newReferee(fenced bool, gapLimit int, sides ...string) *referee {
+	r := &referee{fenced: fenced, gapLimit: gapLimit, holdsBySide: map[string]int{}, lastHoldBySide: map[string]int{}}
 	for _, s := range sides {
-		r.turns[s], r.last[s] = 0, 0
+		r.holdsBySide[s], r.lastHoldBySide[s] = 0, 0
 	}
 	return r
 }
 
-// held is called when a worker reports that it has the lock. It returns the violation, if any.
-func (r *referee) held(side string, token int64) error {
+// recordHold is called when a worker reports that it has the lock. It returns the violation, if any.
+func (r *referee) recordHold(side string, token int64) error {
 	if r.holder != "" {
 		return fmt.Errorf("%s has the lock, and so has %s", side, r.holder)
 	}
@@ -39,24 +39,24 @@ func (r *referee) held(side string, token int64) error {
 		return fmt.Errorf("%s has token %d after %d", side, token, r.token)
 	}
 	r.holds++
-	r.turns[side]++
-	r.holder, r.token, r.last[side] = side, token, r.holds
-	for other, last := range r.last {
-		r.most = max(r.most, r.holds-last)
-		if r.holds-last > r.patience {
+	r.holdsBySide[side]++
+	r.holder, r.token, r.lastHoldBySide[side] = side, token, r.holds
+	for other, last := range r.lastHoldBySide {
+		r.longestGap = max(r.longestGap, r.holds-last)
+		if r.holds-last > r.gapLimit {
 			return fmt.Errorf("%s starves: the others have had the lock %d times since", other, r.holds-last)
 		}
 	}
 	return nil
 }
 
-// fewest returns the smallest number of holds of any side.
-func (r *referee) fewest() int { return slices.Min(slices.Collect(maps.Values(r.turns))) }
+// fewestHolds returns the smallest number of holds of any side.
+func (r *referee) fewestHolds() int { return slices.Min(slices.Collect(maps.Values(r.holdsBySide))) }
 
-// unlocks is called before the holder is told to unlock.
-func (r *referee) unlocks() { r.holder = "" }
+// recordUnlock is called before the holder is told to unlock.
+func (r *referee) recordUnlock() { r.holder = "" }
 
-func TestRefereeSeesEachBreach(t *testing.T) {
+func TestRefereeDetectsEachViolation(t *testing.T) {
 	for want, holds := range map[string][]string{
 		"<nil>":                        {"a 1 unlocks", "b 2 unlocks", "b 4 unlocks", "a 5"},
 		"b has the lock, and so has a": {"a 1", "b 2"},
@@ -72,9 +72,9 @@ func TestRefereeSeesEachBreach(t *testing.T) {
 			var side, then string
 			var token int64
 			fmt.Sscan(h, &side, &token, &then)
-			err = r.held(side, token)
+			err = r.recordHold(side, token)
 			if then == "unlocks" {
-				r.unlocks()
+				r.recordUnlock()
 			}
 		}
 		if got := fmt.Sprint(err); !strings.HasPrefix(got, want) {

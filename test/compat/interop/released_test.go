@@ -21,13 +21,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-var turns = flag.Int("turns", max(effort.Rounds(40), 10), "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")
+var turnsPerSide = flag.Int("turns", max(effort.Rounds(40), 10), "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")
 
 // Clients of released commits and of today's contend for one lock, each a process
 // of its own: no two hold it at once, tokens rise, and neither side starves.
 func TestReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for nodes, modes := range map[int][]string{
@@ -37,9 +37,9 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 			for _, mode := range modes {
 				t.Run(fmt.Sprintf("%d/%s", nodes, mode), func(t *testing.T) {
 					// Not in parallel: all modes at once keep the tests of other packages from the CPU for seconds.
-					servers := start(t, f, nodes)
-					countTokens(t, servers)
-					contend(t, programs, mode, urls(servers)...)
+					servers := startServers(t, f, nodes)
+					raiseTokensAboveClocks(t, servers)
+					contend(t, programs, mode, serverURLs(servers)...)
 				})
 			}
 		}
@@ -55,12 +55,12 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 	})
 }
 
-// build compiles the client with today's distmutex, and with the first and the last
+// buildClients compiles the client with today's distmutex, and with the first and the last
 // released one.
-func build(t *testing.T) map[string]string {
+func buildClients(t *testing.T) map[string]string {
 	trees := map[string]string{"today's": "../../.."}
 	for _, which := range []string{"first", "last"} {
-		if tree := output(t, ".", "../../../scripts/released.sh", which); !slices.Contains(slices.Collect(maps.Values(trees)), tree) {
+		if tree := commandOutput(t, ".", "../../../scripts/released.sh", which); !slices.Contains(slices.Collect(maps.Values(trees)), tree) {
 			trees["the "+which+" released"] = tree
 		}
 	}
@@ -71,8 +71,8 @@ func build(t *testing.T) map[string]string {
 	return programs
 }
 
-// compiled has the programs that the tests share, by tree and folder. They are in dir.
-var compiled = struct {
+// programCache has the programs that the tests share, by tree and folder. They are in dir.
+var programCache = struct {
 	sync.Mutex
 	dir      string
 	programs map[[2]string]string
@@ -80,31 +80,31 @@ var compiled = struct {
 
 func TestMain(m *testing.M) {
 	var err error
-	if compiled.dir, err = os.MkdirTemp("", "interop"); err != nil {
+	if programCache.dir, err = os.MkdirTemp("", "interop"); err != nil {
 		log.Fatal(err)
 	}
-	defer os.RemoveAll(compiled.dir)
+	defer os.RemoveAll(programCache.dir)
 	m.Run()
 }
 
 // compile builds the command in a folder of this package with the distmutex in tree, once.
 func compile(t *testing.T, tree, folder string) string {
-	compiled.Lock()
-	defer compiled.Unlock()
-	if program, ok := compiled.programs[[2]string{tree, folder}]; ok {
+	programCache.Lock()
+	defer programCache.Unlock()
+	if program, ok := programCache.programs[[2]string{tree, folder}]; ok {
 		return program
 	}
 	source, err := filepath.Abs(filepath.Join(folder, "main.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	program := filepath.Join(compiled.dir, fmt.Sprint(folder, len(compiled.programs)))
-	output(t, tree, "go", "build", "-ldflags=-s -w", "-o", program, source)
-	compiled.programs[[2]string{tree, folder}] = program
+	program := filepath.Join(programCache.dir, fmt.Sprint(folder, len(programCache.programs)))
+	commandOutput(t, tree, "go", "build", "-ldflags=-s -w", "-o", program, source)
+	programCache.programs[[2]string{tree, folder}] = program
 	return program
 }
 
-func output(t *testing.T, dir, name string, args ...string) string {
+func commandOutput(t *testing.T, dir, name string, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), name, args...)
 	cmd.Dir, cmd.Env, cmd.Stderr = dir, append(os.Environ(), "GOWORK=off"), t.Output()
@@ -115,14 +115,14 @@ func output(t *testing.T, dir, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// countTokens raises the tokens above the servers' clocks, which order them too: so
+// raiseTokensAboveClocks raises the tokens above the servers' clocks, which order them too: so
 // they only rise if all clients use one counter.
-func countTokens(t *testing.T, servers []*redistest.Server) {
-	b, err := driver.NewQuorum(clients(t, servers), patient())
+func raiseTokensAboveClocks(t *testing.T, servers []*redistest.Server) {
+	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
 		t.Fatal(err)
 	}
-	high := backend.Lease{Key: name, Owner: "high", TTL: ttl, Token: backend.MaxToken / 2, Start: time.Now()}
+	high := backend.Lease{Key: lockKey, Owner: "high", TTL: lockTTL, Token: backend.MaxToken / 2, Start: time.Now()}
 	if high, err = b.Acquire(t.Context(), high); err != nil {
 		t.Fatal(err)
 	}
@@ -134,21 +134,21 @@ func countTokens(t *testing.T, servers []*redistest.Server) {
 // contend has two processes of each side lock and unlock until each side has had
 // its turns.
 func contend(t *testing.T, programs map[string]string, mode string, urls ...string) {
-	answers := make(chan answer)
+	answers := make(chan workerAnswer)
 	var all []*worker
 	for side, program := range programs {
 		for range 2 {
-			all = append(all, launchAt(t, answers, side, program, mode, urls)...)
+			all = append(all, startClientAt(t, answers, side, program, mode, urls)...)
 		}
 	}
 	for _, w := range all {
 		w.tell("lock")
 	}
-	patience := 1000                                                 // the fastest gets the lock
+	gapLimit := 1000                                                 // the fastest gets the lock
 	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
-		patience = 200 // a process has it for 20 ms when its turn comes
+		gapLimit = 200 // a process has it for 20 ms when its turn comes
 	}
-	r := newReferee(mode != "plain", patience, slices.Collect(maps.Keys(programs))...)
+	r := newReferee(mode != "plain", gapLimit, slices.Collect(maps.Keys(programs))...)
 	var holder *worker
 	var unlock <-chan time.Time
 	for left := len(all); left > 0; {
@@ -156,29 +156,29 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 		case a := <-answers:
 			switch {
 			case a.verb == "held":
-				if err := r.held(a.from.side, a.token); err != nil {
+				if err := r.recordHold(a.from.side, a.token); err != nil {
 					t.Fatal(err)
 				}
-				holder, unlock = a.from, time.After(length(r.holds))
+				holder, unlock = a.from, time.After(holdDuration(r.holds))
 			case a.verb != "free":
 				t.Fatalf("%s: %s", a.from.side, a.line)
-			case r.fewest() < *turns:
+			case r.fewestHolds() < *turnsPerSide:
 				a.from.tell("lock")
 			default:
 				left--
 			}
 		case <-unlock:
-			r.unlocks()
+			r.recordUnlock()
 			holder.tell("unlock")
 		case <-time.After(time.Minute):
 			t.Fatalf("nobody has the lock for a minute, after %d holds", r.holds)
 		}
 	}
-	t.Logf("holds: %v most %d of %d", r.turns, r.most, r.holds)
+	t.Logf("holds: %v most %d of %d", r.holdsBySide, r.longestGap, r.holds)
 }
 
-// length is how long a hold lasts: some are renewed.
-func length(hold int) time.Duration {
+// holdDuration is how long a hold lasts: some are renewed.
+func holdDuration(hold int) time.Duration {
 	if hold%10 == 0 {
 		return 25 * time.Millisecond
 	}

@@ -19,23 +19,23 @@ import (
 // waiter gets its turn.
 func TestRevokeAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for _, nodes := range []int{1, 3} {
 			for holder := range programs {
 				t.Run(fmt.Sprintf("%d/%s", nodes, holder), func(t *testing.T) {
 					t.Parallel()
-					revoke(t, programs, holder, start(t, f, nodes))
+					checkRevoke(t, programs, holder, startServers(t, f, nodes))
 				})
 			}
 		}
 	})
 }
 
-// expect returns the next answer other than "free", which may arrive after the next holder has the
+// wantAnswer returns the next answer other than "free", which may arrive after the next holder has the
 // lock.
-func expect(t *testing.T, answers <-chan answer, verb string) (a answer, at time.Time) {
+func wantAnswer(t *testing.T, answers <-chan workerAnswer, verb string) (a workerAnswer, at time.Time) {
 	t.Helper()
 	for a.verb == "" || a.verb == "free" {
 		select {
@@ -50,32 +50,32 @@ func expect(t *testing.T, answers <-chan answer, verb string) (a answer, at time
 	return a, time.Now()
 }
 
-func revoke(t *testing.T, programs map[string]string, side string, servers []*redistest.Server) {
-	answers := make(chan answer)
-	next := func(verb string) (answer, time.Time) {
+func checkRevoke(t *testing.T, programs map[string]string, side string, servers []*redistest.Server) {
+	answers := make(chan workerAnswer)
+	next := func(verb string) (workerAnswer, time.Time) {
 		t.Helper()
-		return expect(t, answers, verb)
+		return wantAnswer(t, answers, verb)
 	}
-	holder := launch(t, answers, side, programs[side], "brief", servers)[0]
+	holder := startClient(t, answers, side, programs[side], "brief", servers)[0]
 	holder.tell("lock")
 	held, _ := next("held")
 	for side, program := range programs {
-		launch(t, answers, side, program, "brief", servers)[0].tell("lock")
+		startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
 	}
-	operator := session(t, servers)
+	operator := newSession(t, servers)
 	var seen backend.Inspection
 	var over time.Time // the holder may rely on the lock until then, at least
 	for deadline := time.Now().Add(time.Minute); seen.Waiting != len(programs) || (seen.Holder != nil) != (side != "the first released"); {
 		var err error
 		asked := time.Now()
-		if seen, err = operator.Inspect(t.Context(), name); err != nil || seen.Token != backend.Token(held.token) || time.Now().After(deadline) {
+		if seen, err = operator.Inspect(t.Context(), lockKey); err != nil || seen.Token != backend.Token(held.token) || time.Now().After(deadline) {
 			t.Fatalf("got %+v, %v; want token %d, %d who wait, and a description unless the holder predates those", seen, err, held.token, len(programs))
 		}
 		over = asked.Add(seen.Left - backend.Drift(seen.Left))
 		time.Sleep(50 * time.Millisecond)
 	}
 	done := make(chan error, 1)
-	go func() { done <- operator.Revoke(t.Context(), name, seen.Token) }()
+	go func() { done <- operator.Revoke(t.Context(), lockKey, seen.Token) }()
 	next("lost")
 	last := held.token
 	for turn := range len(programs) {
@@ -93,9 +93,9 @@ func revoke(t *testing.T, programs map[string]string, side string, servers []*re
 	next("failed")
 }
 
-// session is an operator's.
-func session(t *testing.T, servers []*redistest.Server) *mutex.Session {
-	b, err := driver.Open(t.Context(), patient(), urls(servers)...)
+// newSession is an operator's.
+func newSession(t *testing.T, servers []*redistest.Server) *mutex.Session {
+	b, err := driver.Open(t.Context(), longTimeoutOptions(), serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ import (
 // exclude each other, don't deadlock, and both get their turns.
 func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	released, today := compile(t, output(t, ".", "../../../scripts/released.sh", "last"), "several"), compile(t, "../../..", "several")
+	released, today := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "last"), "several"), compile(t, "../../..", "several")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for _, c := range []struct {
@@ -33,8 +33,8 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 			{1, "acquire", "try", 3},
 		} {
 			t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.released, c.today), func(t *testing.T) {
-				servers := start(t, f, c.nodes)
-				for _, client := range clients(t, servers) {
+				servers := startServers(t, f, c.nodes)
+				for _, client := range newClients(t, servers) {
 					for slot := 2; slot < 100; slot++ { // two of the semaphore's slots are left
 						if err := client.Set(t.Context(), fmt.Sprint("pool#", slot), "taken", time.Hour).Err(); err != nil {
 							t.Fatal(err)
@@ -61,7 +61,7 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 
 // doJobs runs the command several until the test ends, and counts its jobs.
 func doJobs(t *testing.T, program, job string, servers []*redistest.Server) *atomic.Int64 {
-	cmd := exec.Command(program, append([]string{job}, urls(servers)...)...)
+	cmd := exec.Command(program, append([]string{job}, serverURLs(servers)...)...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()
 	if err != nil {

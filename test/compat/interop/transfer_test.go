@@ -13,30 +13,30 @@ import (
 // None gets it before the second process has unlocked, and then each does.
 func TestTransferAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	programs := build(t)
+	programs := buildClients(t)
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
 		for _, nodes := range []int{1, 3} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 				t.Parallel()
-				transfer(t, programs, start(t, f, nodes))
+				checkTransfer(t, programs, startServers(t, f, nodes))
 			})
 		}
 	})
 }
 
-func transfer(t *testing.T, programs map[string]string, servers []*redistest.Server) {
-	giver, worker := session(t, servers), session(t, servers)
-	h, err := giver.Mutex(name).Hold(t.Context())
+func checkTransfer(t *testing.T, programs map[string]string, servers []*redistest.Server) {
+	giver, worker := newSession(t, servers), newSession(t, servers)
+	h, err := giver.Mutex(lockKey).Hold(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
-	answers := make(chan answer)
+	answers := make(chan workerAnswer)
 	for side, program := range programs {
-		launch(t, answers, side, program, "brief", servers)[0].tell("lock")
+		startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
 	}
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		seen, err := worker.Inspect(t.Context(), name)
+		seen, err := worker.Inspect(t.Context(), lockKey)
 		if err != nil || time.Now().After(deadline) {
 			t.Fatalf("got %+v, %v; want %d who wait", seen, err, len(programs))
 		}
@@ -64,7 +64,7 @@ func transfer(t *testing.T, programs map[string]string, servers []*redistest.Ser
 		t.Error(err)
 	}
 	for range programs {
-		a, _ := expect(t, answers, "held")
+		a, _ := wantAnswer(t, answers, "held")
 		if a.token <= last {
 			t.Errorf("%s client: token %d after %d", a.from.side, a.token, last)
 		}

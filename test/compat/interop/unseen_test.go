@@ -9,9 +9,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-type unseenSetup struct{ writerMode, readerMode, right string }
+type unseenWriterSetup struct{ writerMode, readerMode, aclRule string }
 
-var unseenSetups = map[string]unseenSetup{
+var unseenWriterSetups = map[string]unseenWriterSetup{
 	"plain":                {"plain", "default", "+pubsub"},
 	"plain without pubsub": {"plain", "default", "-pubsub"},
 	"polling":              {"polling", "gaps", "+pubsub"},
@@ -20,9 +20,9 @@ var unseenSetups = map[string]unseenSetup{
 
 // These released writers write nothing while they wait. They get turns among the readers of 8b9103b, so they
 // have to get them among today's. Those that only poll need Options.Gaps for that.
-func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
+func TestReleasedWritersGetTurnsThoughReadersCannotSeeThem(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
-	released := func(commit string) string { return output(t, ".", "../../../scripts/released.sh", commit) }
+	released := func(commit string) string { return commandOutput(t, ".", "../../../scripts/released.sh", commit) }
 	readers := map[string]string{"today's": "../../.."}
 	commits := []string{"f9e81ba"}
 	if effort.IsLong() {
@@ -33,9 +33,9 @@ func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
 		redistest.NeedsReal(t, f)
 		for side, tree := range readers {
 			for _, commit := range commits {
-				for name, setup := range unseenSetups {
+				for name, setup := range unseenWriterSetups {
 					t.Run(fmt.Sprintf("%s readers/%s/%s", side, commit, name), func(t *testing.T) {
-						writeUnseen(t, f, compile(t, tree, "reader"), compile(t, released(commit), "client"), setup)
+						checkUnseenWriter(t, f, compile(t, tree, "reader"), compile(t, released(commit), "client"), setup)
 					})
 				}
 			}
@@ -43,18 +43,18 @@ func TestReleasedWritersThatReadersCannotSee(t *testing.T) {
 	})
 }
 
-func writeUnseen(t *testing.T, f redistest.Flavour, readerProgram, writerProgram string, setup unseenSetup) {
+func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerProgram string, setup unseenWriterSetup) {
 	servers := redistest.StartClocked(t, f, 1)
 	if err := servers[0].FixedClock(); err != nil {
 		t.Skipf("not checked: %v", err)
 	}
-	must(t, servers[0].Look().Do(t.Context(), "acl", "setuser", "default", setup.right).Err())
+	must(t, servers[0].Look().Do(t.Context(), "acl", "setuser", "default", setup.aclRule).Err())
 
-	reads, writes := make(chan answer), make(chan answer, 1)
-	reader := launch(t, reads, "reading", readerProgram, setup.readerMode, servers)[0]
+	reads, writes := make(chan workerAnswer), make(chan workerAnswer, 1)
+	reader := startClient(t, reads, "reading", readerProgram, setup.readerMode, servers)[0]
 	reader.tell("read")
-	expect(t, reads, "admitted")
-	writer := launch(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
+	wantAnswer(t, reads, "admitted")
+	writer := startClient(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
 	writer.tell("lock")
 
 	// The server's clock runs fast while readers get in, and at its own pace while they make way. A poll may
@@ -76,7 +76,7 @@ func writeUnseen(t *testing.T, f redistest.Flavour, readerProgram, writerProgram
 			t.Fatal("the reader does not answer")
 		}
 	}
-	expect(t, writes, "held")
+	wantAnswer(t, writes, "held")
 	reader.tell("read")
-	expect(t, reads, "refused")
+	wantAnswer(t, reads, "refused")
 }

@@ -19,29 +19,29 @@ type worker struct {
 
 func (w *worker) tell(verb string) { fmt.Fprintln(w.in, w.id, verb) }
 
-// answer is what a worker says: held with a token, free, or what went wrong.
-type answer struct {
+// workerAnswer is what a worker says: held with a token, free, or what went wrong.
+type workerAnswer struct {
 	from  *worker
 	line  string
 	verb  string
 	token int64
 }
 
-func urls(servers []*redistest.Server) (all []string) {
+func serverURLs(servers []*redistest.Server) (all []string) {
 	for _, addr := range redistest.Addrs(servers) {
 		all = append(all, "redis://"+addr)
 	}
 	return all
 }
 
-// launch starts a client, which ends with the test, and returns its workers.
-func launch(t *testing.T, answers chan<- answer, side, program, mode string, servers []*redistest.Server) []*worker {
-	return launchAt(t, answers, side, program, mode, urls(servers))
+// startClient starts a client, which ends with the test, and returns its workers.
+func startClient(t *testing.T, answers chan<- workerAnswer, side, program, mode string, servers []*redistest.Server) []*worker {
+	return startClientAt(t, answers, side, program, mode, serverURLs(servers))
 }
 
-// launchAt is launch for any URLs.
-func launchAt(t *testing.T, answers chan<- answer, side, program, mode string, urls []string) []*worker {
-	cmd := exec.Command(program, append([]string{mode, name}, urls...)...)
+// startClientAt is launch for any URLs.
+func startClientAt(t *testing.T, answers chan<- workerAnswer, side, program, mode string, urls []string) []*worker {
+	cmd := exec.Command(program, append([]string{mode, lockKey}, urls...)...)
 	cmd.Stderr = t.Output()
 	in, err := cmd.StdinPipe()
 	if err != nil {
@@ -59,7 +59,7 @@ func launchAt(t *testing.T, answers chan<- answer, side, program, mode string, u
 	go func() {
 		defer close(read)
 		for lines := bufio.NewScanner(out); lines.Scan(); {
-			a, id := answer{line: lines.Text()}, 0
+			a, id := workerAnswer{line: lines.Text()}, 0
 			fmt.Sscan(a.line, &id, &a.verb, &a.token)
 			a.from = all[id]
 			select {

@@ -26,15 +26,15 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// direct calls a backend without a session.
-type direct struct {
+// directCaller calls a backend without a session.
+type directCaller struct {
 	request
 	b    *backend.Stack
 	held backend.Lease // of key, with strings of its own
 }
 
-func newDirect(b backend.Backend) *direct {
-	return &direct{b: backend.Resolve(b), held: leaseOf(key, "first")}
+func newDirectCaller(b backend.Backend) *directCaller {
+	return &directCaller{b: backend.Resolve(b), held: leaseOf(key, "first")}
 }
 
 func leaseOf(key, owner string) backend.Lease {
@@ -47,104 +47,110 @@ func readerOf(key string) backend.Lease {
 	return l
 }
 
-// verbs has each call of a backend, in an order in which they give the answers in want.
-var verbs = []struct {
+// backendCalls has each call of a backend, in an order in which they give the answers in want.
+var backendCalls = []struct {
 	name string
 	want error
-	call func(ctx context.Context, d *direct) error
+	call func(ctx context.Context, d *directCaller) error
 }{
-	{"Acquire", nil, func(ctx context.Context, d *direct) error {
-		got, err := d.b.Acquire(ctx, d.lease(d.held))
+	{"Acquire", nil, func(ctx context.Context, d *directCaller) error {
+		got, err := d.b.Acquire(ctx, d.lendLease(d.held))
 		d.held.Token = got.Token
 		return err
 	}},
-	{"Acquire with a floor", nil, func(ctx context.Context, d *direct) error {
+	{"Acquire with a floor", nil, func(ctx context.Context, d *directCaller) error {
 		d.held.Token += 10
-		_, err := d.b.Acquire(ctx, d.lease(d.held))
+		_, err := d.b.Acquire(ctx, d.lendLease(d.held))
 		return err
 	}},
-	{"Acquire of a held key", backend.ErrHeld, func(ctx context.Context, d *direct) error {
-		_, err := d.b.Acquire(ctx, d.lease(leaseOf(key, "rival")))
+	{"Acquire of a held key", backend.ErrHeld, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.Acquire(ctx, d.lendLease(leaseOf(key, "rival")))
 		return err
 	}},
-	{"Wait", nil, func(ctx context.Context, d *direct) error {
+	{"Wait", nil, func(ctx context.Context, d *directCaller) error {
 		ctx, cancel := context.WithTimeout(ctx, 50*time.Millisecond)
 		defer cancel()
 		want := leaseOf(key, "waiter")
 		want.Ticket = backend.RankTicket(1)
-		_, err := d.b.Waiter().Wait(ctx, d.lease(want))
+		_, err := d.b.Waiter().Wait(ctx, d.lendLease(want))
 		if errors.Is(err, context.DeadlineExceeded) {
 			return nil
 		}
 		return err
 	}},
-	{"Release of a waiter", nil, func(ctx context.Context, d *direct) error {
-		return d.b.Release(ctx, d.lease(leaseOf(key, "waiter")))
+	{"Release of a waiter", nil, func(ctx context.Context, d *directCaller) error {
+		return d.b.Release(ctx, d.lendLease(leaseOf(key, "waiter")))
 	}},
-	{"Renew", nil, func(ctx context.Context, d *direct) error { return d.b.Renew(ctx, d.lease(d.held)) }},
-	{"Describe", nil, func(ctx context.Context, d *direct) error { return d.b.Describe(ctx, d.lease(d.held), d.holder()) }},
-	{"Inspect", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.Inspect(ctx, d.text(key))
+	{"Renew", nil, func(ctx context.Context, d *directCaller) error { return d.b.Renew(ctx, d.lendLease(d.held)) }},
+	{"Describe", nil, func(ctx context.Context, d *directCaller) error {
+		return d.b.Describe(ctx, d.lendLease(d.held), d.lendHolder())
+	}},
+	{"Inspect", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.Inspect(ctx, d.lendString(key))
 		return err
 	}},
-	{"List", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.List(ctx, d.text("order"))
+	{"List", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.List(ctx, d.lendString("order"))
 		return err
 	}},
-	{"Probe", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.Probe(ctx, d.list(key, "order-2"))
+	{"Probe", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.Probe(ctx, d.lendStrings(key, "order-2"))
 		return err
 	}},
-	{"Park", nil, func(ctx context.Context, d *direct) error {
-		return d.b.Park(ctx, d.lease(d.held), time.Hour, d.holder())
+	{"Park", nil, func(ctx context.Context, d *directCaller) error {
+		return d.b.Park(ctx, d.lendLease(d.held), time.Hour, d.lendHolder())
 	}},
-	{"Transfer", nil, func(ctx context.Context, d *direct) error {
+	{"Transfer", nil, func(ctx context.Context, d *directCaller) error {
 		from := d.held
 		d.held = leaseOf(key, "second")
-		got, err := d.b.Transfer(ctx, d.lease(from), d.lease(d.held))
+		got, err := d.b.Transfer(ctx, d.lendLease(from), d.lendLease(d.held))
 		d.held.Token = got.Token
 		return err
 	}},
-	{"Revoke", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.Revoke(ctx, d.text(key), max(d.held.Token, 1))
+	{"Revoke", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.Revoke(ctx, d.lendString(key), max(d.held.Token, 1))
 		return err
 	}},
-	{"AcquireBatch", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.AcquireBatch(ctx, []backend.Lease{d.lease(leaseOf("order-2", "a")), d.lease(leaseOf("order-3", "b"))})
+	{"AcquireBatch", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.AcquireBatch(ctx, []backend.Lease{d.lendLease(leaseOf("order-2", "a")), d.lendLease(leaseOf("order-3", "b"))})
 		return err
 	}},
-	{"Acquire of a reader", nil, func(ctx context.Context, d *direct) error {
-		_, err := d.b.Acquire(ctx, d.lease(readerOf("order-4")))
+	{"Acquire of a reader", nil, func(ctx context.Context, d *directCaller) error {
+		_, err := d.b.Acquire(ctx, d.lendLease(readerOf("order-4")))
 		return err
 	}},
-	{"Renew of a reader", nil, func(ctx context.Context, d *direct) error { return d.b.Renew(ctx, d.lease(readerOf("order-4"))) }},
-	{"Release", nil, func(ctx context.Context, d *direct) error { return d.b.Release(ctx, d.lease(readerOf("order-4"))) }},
+	{"Renew of a reader", nil, func(ctx context.Context, d *directCaller) error {
+		return d.b.Renew(ctx, d.lendLease(readerOf("order-4")))
+	}},
+	{"Release", nil, func(ctx context.Context, d *directCaller) error {
+		return d.b.Release(ctx, d.lendLease(readerOf("order-4")))
+	}},
 }
 
 // callAll makes each call that b supports.
 func callAll(t *testing.T, b backend.Backend) {
-	d := newDirect(b)
-	for _, v := range verbs {
+	d := newDirectCaller(b)
+	for _, v := range backendCalls {
 		if err := v.call(t.Context(), d); !errors.Is(err, v.want) && !errors.Is(err, errors.ErrUnsupported) {
 			t.Errorf("%s: got %v, want %v", v.name, err, v.want)
 		}
-		d.end(t, v.name)
+		d.wantBuffersFree(t, v.name)
 	}
 }
 
-// late delays each call, so that a quorum's request is still on its way when the other nodes have decided.
-var late = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
+// delayLayer delays each call, so that a quorum's request is still on its way when the other nodes have decided.
+var delayLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	time.Sleep(200 * time.Millisecond)
 	return c.Next(ctx)
 }})
 
-// records is a cas.Store that keeps the keys that it is given.
-type records struct {
+// mapStore is a cas.Store that keeps the keys that it is given.
+type mapStore struct {
 	mu    sync.Mutex
 	byKey map[string]cas.Entry
 }
 
-func (s *records) Get(_ context.Context, key string) (cas.Entry, error) {
+func (s *mapStore) Get(_ context.Context, key string) (cas.Entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e := s.byKey[key]
@@ -153,7 +159,7 @@ func (s *records) Get(_ context.Context, key string) (cas.Entry, error) {
 	return e, nil
 }
 
-func (s *records) Swap(_ context.Context, key, version string, data []byte) (string, error) {
+func (s *mapStore) Swap(_ context.Context, key, version string, data []byte) (string, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byKey[key].Version != version {
@@ -167,12 +173,12 @@ func TestBackendKeepsNoBuffer(t *testing.T) {
 	for name, open := range map[string]func(t *testing.T) (backend.Backend, error){
 		"memory": func(*testing.T) (backend.Backend, error) { return memory.New(nil), nil },
 		"quorum": func(*testing.T) (backend.Backend, error) {
-			return quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), late(memory.New(nil))}, &quorum.Options{NodeTimeout: time.Minute})
+			return quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), delayLayer(memory.New(nil))}, &quorum.Options{NodeTimeout: time.Minute})
 		},
 		"cas": func(t *testing.T) (backend.Backend, error) {
 			var r request
-			defer r.end(t, "New")
-			return cas.New(&records{byKey: map[string]cas.Entry{}}, &cas.Options{Name: r.text("records")})
+			defer r.wantBuffersFree(t, "New")
+			return cas.New(&mapStore{byKey: map[string]cas.Entry{}}, &cas.Options{Name: r.lendString("records")})
 		},
 		"move": func(*testing.T) (backend.Backend, error) { return move.New(memory.New(nil), memory.New(nil)) },
 		"retry": func(*testing.T) (backend.Backend, error) {
@@ -215,10 +221,10 @@ func TestMoveKeepsNoBufferOfAFailedAttempt(t *testing.T) {
 		b, err := move.New(fails(backend.OpRelease, backend.ErrUnavailable), fails(backend.OpAcquire, backend.ErrHeld))
 		must(t, err)
 		var r request
-		if _, err := b.Acquire(t.Context(), r.lease(leaseOf(key, "first"))); !errors.Is(err, backend.ErrUnavailable) {
+		if _, err := b.Acquire(t.Context(), r.lendLease(leaseOf(key, "first"))); !errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("got %v, want the error of the undo", err)
 		}
-		r.end(t, "Acquire")
+		r.wantBuffersFree(t, "Acquire")
 	})
 }
 
@@ -230,10 +236,10 @@ func openRedis(t *testing.T, servers []*redistest.Server) backend.Backend {
 	}
 	o := &redis.Options{MaxTTL: time.Hour, Unguarded: len(servers) > 1, Logger: slog.New(slog.DiscardHandler)}
 	o.Quorum.NodeTimeout = time.Minute
-	b, err := redis.Open(t.Context(), o, r.list(urls...)...)
+	b, err := redis.Open(t.Context(), o, r.lendStrings(urls...)...)
 	must(t, err)
 	t.Cleanup(func() { b.Close(context.Background()) })
-	r.end(t, "Open")
+	r.wantBuffersFree(t, "Open")
 	return b
 }
 
@@ -246,15 +252,15 @@ func TestRedisKeepsNoBuffer(t *testing.T) {
 // A request whose caller has given up goes on until the server answers.
 func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
 	servers := redistest.Start(t, redistest.Redis8, 1)
-	for _, v := range verbs {
+	for _, v := range backendCalls {
 		t.Run(v.name, func(t *testing.T) {
-			d := newDirect(openRedis(t, servers))
+			d := newDirectCaller(openRedis(t, servers))
 			servers[0].Freeze()
 			defer servers[0].Thaw()
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
 			_ = v.call(ctx, d) // some verbs hide the deadline in their results
-			d.end(t, v.name)
+			d.wantBuffersFree(t, v.name)
 			runtime.KeepAlive(d)
 		})
 	}

@@ -19,14 +19,14 @@ type request struct {
 	lists   [][]string
 }
 
-// loan tells whether a buffer is still in use.
-type loan struct {
-	text string
-	used func() bool
+// lentBuffer tells whether a buffer is still in use.
+type lentBuffer struct {
+	text  string
+	inUse func() bool
 }
 
-// text returns s as a view of a new buffer.
-func (r *request) text(s string) string {
+// lendString returns s as a view of a new buffer.
+func (r *request) lendString(s string) string {
 	if s == "" {
 		return ""
 	}
@@ -35,37 +35,37 @@ func (r *request) text(s string) string {
 	return unsafe.String(&buffer[0], len(buffer))
 }
 
-// list returns a new slice with views of all.
-func (r *request) list(all ...string) []string {
+// lendStrings returns a new slice with views of all.
+func (r *request) lendStrings(all ...string) []string {
 	list := make([]string, len(all))
 	for i, s := range all {
-		list[i] = r.text(s)
+		list[i] = r.lendString(s)
 	}
 	r.lists = append(r.lists, list)
 	return list
 }
 
-func (r *request) lease(l backend.Lease) backend.Lease {
-	l.Key = r.text(l.Key)
-	l.Owner = r.text(l.Owner)
-	l.Ticket = r.text(l.Ticket)
+func (r *request) lendLease(l backend.Lease) backend.Lease {
+	l.Key = r.lendString(l.Key)
+	l.Owner = r.lendString(l.Owner)
+	l.Ticket = r.lendString(l.Ticket)
 	return l
 }
 
-func (r *request) holder() backend.Holder {
-	return backend.Holder{Host: r.text("host"), Process: r.text("program"), Label: r.text(label)}
+func (r *request) lendHolder() backend.Holder {
+	return backend.Holder{Host: r.lendString("host"), Process: r.lendString("program"), Label: r.lendString(label)}
 }
 
 // overwrite uses all buffers for another request, and gives them up.
-func (r *request) overwrite() (loans []loan) {
+func (r *request) overwrite() (loans []lentBuffer) {
 	for _, list := range r.lists {
 		first := weak.Make(&list[0])
-		loans = append(loans, loan{"a slice", func() bool { return first.Value() != nil }})
+		loans = append(loans, lentBuffer{"a slice", func() bool { return first.Value() != nil }})
 		clear(list)
 	}
 	for _, buffer := range r.buffers {
 		first := weak.Make(&buffer[0])
-		loans = append(loans, loan{string(buffer), func() bool { return first.Value() != nil }})
+		loans = append(loans, lentBuffer{string(buffer), func() bool { return first.Value() != nil }})
 		for i := range buffer {
 			buffer[i] = 'x'
 		}
@@ -74,8 +74,8 @@ func (r *request) overwrite() (loans []loan) {
 	return loans
 }
 
-// end overwrites the buffers, and fails the test if one is still in use.
-func (r *request) end(t *testing.T, after string) {
+// wantBuffersFree overwrites the buffers, and fails the test if one is still in use.
+func (r *request) wantBuffersFree(t *testing.T, after string) {
 	t.Helper()
 	loans := r.overwrite()
 	if len(loans) == 0 {
@@ -83,7 +83,7 @@ func (r *request) end(t *testing.T, after string) {
 	}
 	for range 3 { // a sync.Pool keeps its values through one collection
 		runtime.GC()
-		loans = slices.DeleteFunc(loans, func(l loan) bool { return !l.used() })
+		loans = slices.DeleteFunc(loans, func(l lentBuffer) bool { return !l.inUse() })
 		if len(loans) == 0 {
 			return
 		}

@@ -32,33 +32,33 @@ type caller struct {
 
 func newCaller(t *testing.T) *caller {
 	c := &caller{t: t, ctx: t.Context(), store: memory.New(nil)}
-	c.s = c.session(c.store, nil)
+	c.s = c.newSession(c.store, nil)
 	return c
 }
 
-func (c *caller) session(b backend.Backend, o *mutex.Options) *mutex.Session {
+func (c *caller) newSession(b backend.Backend, o *mutex.Options) *mutex.Session {
 	s, err := mutex.NewSession(b, o)
 	must(c.t, err)
 	c.t.Cleanup(func() { s.Close(context.Background()) })
 	return s
 }
 
-func (c *caller) options() mutex.LockOptions { return mutex.LockOptions{Label: c.text(label)} }
+func (c *caller) options() mutex.LockOptions { return mutex.LockOptions{Label: c.lendString(label)} }
 
-// unlock ends what a row has locked.
-type unlock func(context.Context) error
+// unlockFunc ends what a row has locked.
+type unlockFunc func(context.Context) error
 
-func (c *caller) lock(m mutex.Mutex) unlock {
+func (c *caller) mustLock(m mutex.Mutex) unlockFunc {
 	must(c.t, m.Lock(c.ctx))
 	return m.Unlock
 }
 
-func (c *caller) held(h interface{ Unlock(context.Context) error }, err error) unlock {
+func (c *caller) mustHold(h interface{ Unlock(context.Context) error }, err error) unlockFunc {
 	must(c.t, err)
 	return h.Unlock
 }
 
-func (c *caller) lockRedsync(m *redsync.Mutex) unlock {
+func (c *caller) lockRedsync(m *redsync.Mutex) unlockFunc {
 	must(c.t, m.Lock())
 	return func(ctx context.Context) error {
 		_, err := m.UnlockContext(ctx)
@@ -66,98 +66,98 @@ func (c *caller) lockRedsync(m *redsync.Mutex) unlock {
 	}
 }
 
-func (c *caller) obtained(l *redislock.Lock, err error) unlock {
+func (c *caller) mustObtain(l *redislock.Lock, err error) unlockFunc {
 	must(c.t, err)
 	return l.Release
 }
 
-// lockRows has each call that takes a key or a label for a lock of a session. The adapters that are missing
+// lockCases has each call that takes a key or a label for a lock of a session. The adapters that are missing
 // take a mutex, and no string.
-var lockRows = []struct {
+var lockCases = []struct {
 	name   string
 	locked []string // the keys in the store
 	label  string
-	lock   func(c *caller) unlock
+	lock   func(c *caller) unlockFunc
 }{
-	{"NewSession", []string{key}, label, func(c *caller) unlock {
-		return c.lock(c.session(c.store, &mutex.Options{Label: c.text(label)}).Mutex(key))
+	{"NewSession", []string{key}, label, func(c *caller) unlockFunc {
+		return c.mustLock(c.newSession(c.store, &mutex.Options{Label: c.lendString(label)}).Mutex(key))
 	}},
-	{"New", []string{key}, label, func(c *caller) unlock {
-		m, err := mutex.New(c.store, c.text(key), &mutex.Options{Label: c.text(label)})
+	{"New", []string{key}, label, func(c *caller) unlockFunc {
+		m, err := mutex.New(c.store, c.lendString(key), &mutex.Options{Label: c.lendString(label)})
 		must(c.t, err)
-		return c.lock(m)
+		return c.mustLock(m)
 	}},
-	{"Mutex", []string{key}, label, func(c *caller) unlock {
-		return c.lock(c.s.Mutex(c.text(key)).With(c.options()))
+	{"Mutex", []string{key}, label, func(c *caller) unlockFunc {
+		return c.mustLock(c.s.Mutex(c.lendString(key)).With(c.options()))
 	}},
-	{"WithDefaults", []string{key}, label, func(c *caller) unlock {
-		return c.lock(c.s.Mutex(key).WithDefaults(c.options()))
+	{"WithDefaults", []string{key}, label, func(c *caller) unlockFunc {
+		return c.mustLock(c.s.Mutex(key).WithDefaults(c.options()))
 	}},
-	{"ForLeader", []string{key}, label, func(c *caller) unlock {
-		return c.held(c.s.Mutex(c.text(key)).With(c.options()).ForLeader().Hold(c.ctx))
+	{"ForLeader", []string{key}, label, func(c *caller) unlockFunc {
+		return c.mustHold(c.s.Mutex(c.lendString(key)).With(c.options()).ForLeader().Hold(c.ctx))
 	}},
-	{"RWMutex", []string{key}, label, func(c *caller) unlock {
-		return c.lock(c.s.RWMutex(c.text(key)).With(c.options()))
+	{"RWMutex", []string{key}, label, func(c *caller) unlockFunc {
+		return c.mustLock(c.s.RWMutex(c.lendString(key)).With(c.options()))
 	}},
-	{"reader", []string{key}, "", func(c *caller) unlock {
-		return c.held(c.s.RWMutex(c.text(key)).WithDefaults(c.options()).RHold(c.ctx))
+	{"reader", []string{key}, "", func(c *caller) unlockFunc {
+		return c.mustHold(c.s.RWMutex(c.lendString(key)).WithDefaults(c.options()).RHold(c.ctx))
 	}},
-	{"All", []string{key, "order-2"}, label, func(c *caller) unlock {
-		return c.held(c.s.All(c.list("order-2", key, key)...).With(c.options()).Hold(c.ctx))
+	{"All", []string{key, "order-2"}, label, func(c *caller) unlockFunc {
+		return c.mustHold(c.s.All(c.lendStrings("order-2", key, key)...).With(c.options()).Hold(c.ctx))
 	}},
-	{"Semaphore", []string{key + "#0"}, label, func(c *caller) unlock {
-		return c.held(c.s.Semaphore(c.text(key), 1).With(c.options()).Acquire(c.ctx, 1))
+	{"Semaphore", []string{key + "#0"}, label, func(c *caller) unlockFunc {
+		return c.mustHold(c.s.Semaphore(c.lendString(key), 1).With(c.options()).Acquire(c.ctx, 1))
 	}},
-	{"Import", []string{key}, "", func(c *caller) unlock {
-		h, err := c.session(c.store, nil).Mutex(key).Hold(c.ctx)
+	{"Import", []string{key}, "", func(c *caller) unlockFunc {
+		h, err := c.newSession(c.store, nil).Mutex(key).Hold(c.ctx)
 		must(c.t, err)
 		credential, _, err := h.Export(c.ctx, time.Minute)
 		must(c.t, err)
-		return c.held(c.s.Import(c.ctx, mutex.Credential(c.text(string(credential)))))
+		return c.mustHold(c.s.Import(c.ctx, mutex.Credential(c.lendString(string(credential)))))
 	}},
-	{"Prefix", []string{"shop/" + key}, "", func(c *caller) unlock {
-		return c.lock(c.session(backend.Wrap(c.store, backend.Prefix(c.text("shop/"))), nil).Mutex(key))
+	{"Prefix", []string{"shop/" + key}, "", func(c *caller) unlockFunc {
+		return c.mustLock(c.newSession(backend.Wrap(c.store, backend.Prefix(c.lendString("shop/"))), nil).Mutex(key))
 	}},
-	{"certmagiclock.Lock", []string{key}, label, func(c *caller) unlock {
+	{"certmagiclock.Lock", []string{key}, label, func(c *caller) unlockFunc {
 		l := certmagiclock.New(c.s).With(c.options())
-		must(c.t, l.Lock(c.ctx, c.text(key)))
-		must(c.t, l.RenewLockLease(c.ctx, c.text(key), time.Minute))
+		must(c.t, l.Lock(c.ctx, c.lendString(key)))
+		must(c.t, l.RenewLockLease(c.ctx, c.lendString(key), time.Minute))
 		return func(ctx context.Context) error { return l.Unlock(ctx, key) }
 	}},
-	{"certmagiclock.TryLock", []string{key}, "", func(c *caller) unlock {
+	{"certmagiclock.TryLock", []string{key}, "", func(c *caller) unlockFunc {
 		l := certmagiclock.New(c.s)
-		_, err := l.TryLock(c.ctx, c.text(key))
+		_, err := l.TryLock(c.ctx, c.lendString(key))
 		must(c.t, err)
 		return func(ctx context.Context) error { return l.Unlock(ctx, key) }
 	}},
-	{"gocronlock", []string{key}, label, func(c *caller) unlock {
+	{"gocronlock", []string{key}, label, func(c *caller) unlockFunc {
 		l := gocronlock.NewLocker[gocronlock.Lock](c.s).With(c.options())
 		c.t.Cleanup(func() { runtime.KeepAlive(l) })
-		return c.held(l.Lock(c.ctx, c.text(key)))
+		return c.mustHold(l.Lock(c.ctx, c.lendString(key)))
 	}},
-	{"tusdlock", []string{"tusd/" + key}, label, func(c *caller) unlock {
-		l := tusdlock.NewWithPrefix[tusdlock.Lock](c.s, c.text("tusd/"), mutex.ErrHeld).With(c.options())
+	{"tusdlock", []string{"tusd/" + key}, label, func(c *caller) unlockFunc {
+		l := tusdlock.NewWithPrefix[tusdlock.Lock](c.s, c.lendString("tusd/"), mutex.ErrHeld).With(c.options())
 		c.t.Cleanup(func() { runtime.KeepAlive(l) })
-		upload, err := l.NewLock(c.text(key))
+		upload, err := l.NewLock(c.lendString(key))
 		must(c.t, err)
 		must(c.t, upload.Lock(c.ctx, func() {}))
 		return func(context.Context) error { return upload.Unlock() }
 	}},
-	{"redsync.Renewing", []string{key}, "", func(c *caller) unlock {
-		return c.lockRedsync(redsync.Renewing(c.s).NewMutex(c.text(key)))
+	{"redsync.Renewing", []string{key}, "", func(c *caller) unlockFunc {
+		return c.lockRedsync(redsync.Renewing(c.s).NewMutex(c.lendString(key)))
 	}},
-	{"redislock.On", []string{key, "order-2"}, "", func(c *caller) unlock {
-		return c.obtained(redislock.On(c.s).ObtainMulti(c.ctx, c.list(key, "order-2"), time.Hour, &redislock.Options{Metadata: c.text(label)}))
+	{"redislock.On", []string{key, "order-2"}, "", func(c *caller) unlockFunc {
+		return c.mustObtain(redislock.On(c.s).ObtainMulti(c.ctx, c.lendStrings(key, "order-2"), time.Hour, &redislock.Options{Metadata: c.lendString(label)}))
 	}},
 }
 
 func TestLockOutlastsTheCallersBuffers(t *testing.T) {
-	for _, row := range lockRows {
+	for _, row := range lockCases {
 		t.Run(row.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCaller(t)
 				unlock := row.lock(c)
-				c.end(t, row.name)
+				c.wantBuffersFree(t, row.name)
 
 				time.Sleep(time.Minute) // several terms
 				for _, key := range row.locked {
@@ -182,31 +182,31 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 // A caller that has given up leaves work behind, and its error may be logged later.
 func TestFailedCallKeepsNoBuffer(t *testing.T) {
 	for name, call := range map[string]func(c *caller) error{
-		"Lock": func(c *caller) error { return c.s.Mutex(c.text(key)).Lock(c.ctx) },
+		"Lock": func(c *caller) error { return c.s.Mutex(c.lendString(key)).Lock(c.ctx) },
 		"Lead": func(c *caller) error {
-			return c.s.Mutex(c.text(key)).Lead(c.ctx, func(context.Context) error { return nil })
+			return c.s.Mutex(c.lendString(key)).Lead(c.ctx, func(context.Context) error { return nil })
 		},
 		"Inspect": func(c *caller) error {
 			<-c.ctx.Done()
-			_, err := c.s.Inspect(c.ctx, c.text(key))
+			_, err := c.s.Inspect(c.ctx, c.lendString(key))
 			return err
 		},
 		"List": func(c *caller) error {
 			<-c.ctx.Done()
-			_, err := c.s.List(c.ctx, c.text(key))
+			_, err := c.s.List(c.ctx, c.lendString(key))
 			return err
 		},
-		"Revoke": func(c *caller) error { return c.s.Revoke(c.ctx, c.text(key), 1) },
+		"Revoke": func(c *caller) error { return c.s.Revoke(c.ctx, c.lendString(key), 1) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCaller(t)
-				c.lock(c.session(c.store, nil).Mutex(key))
+				c.mustLock(c.newSession(c.store, nil).Mutex(key))
 				ctx, cancel := context.WithTimeout(c.ctx, time.Second)
 				defer cancel()
 				c.ctx = ctx
 				err := call(c)
-				c.end(t, name)
+				c.wantBuffersFree(t, name)
 				if failed, ok := errors.AsType[*backend.Error](err); !ok || failed.Key != key {
 					t.Errorf("got %v, want an error about %q", err, key)
 				}
@@ -220,25 +220,25 @@ func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 	client := redistest.Start(t, redistest.Redis8, 1)[0].Client()
 	rs := redsync.New(goredis.NewPool(client))
 	patient := []redsync.Option{redsync.WithExpiry(time.Hour)}
-	for name, lock := range map[string]func(c *caller) unlock{
-		"NewMutex": func(c *caller) unlock { return c.lockRedsync(rs.NewMutex(c.text(key), patient...)) },
-		"WithGenValueFunc": func(c *caller) unlock {
-			value := redsync.WithGenValueFunc(func() (string, error) { return c.text("value"), nil })
+	for name, lock := range map[string]func(c *caller) unlockFunc{
+		"NewMutex": func(c *caller) unlockFunc { return c.lockRedsync(rs.NewMutex(c.lendString(key), patient...)) },
+		"WithGenValueFunc": func(c *caller) unlockFunc {
+			value := redsync.WithGenValueFunc(func() (string, error) { return c.lendString("value"), nil })
 			return c.lockRedsync(rs.NewMutex(key, append(patient, value)...))
 		},
-		"WithValue": func(c *caller) unlock {
+		"WithValue": func(c *caller) unlockFunc {
 			must(c.t, client.Set(c.ctx, key, "value", time.Hour).Err())
-			m := rs.NewMutex(key, redsync.WithValue(c.text("value")))
+			m := rs.NewMutex(key, redsync.WithValue(c.lendString("value")))
 			return func(ctx context.Context) error {
 				_, err := m.UnlockContext(ctx)
 				return err
 			}
 		},
-		"Obtain": func(c *caller) unlock {
-			return c.obtained(redislock.Obtain(c.ctx, client, c.text(key), time.Hour, &redislock.Options{Token: c.text("token"), Metadata: c.text(label)}))
+		"Obtain": func(c *caller) unlockFunc {
+			return c.mustObtain(redislock.Obtain(c.ctx, client, c.lendString(key), time.Hour, &redislock.Options{Token: c.lendString("token"), Metadata: c.lendString(label)}))
 		},
-		"ObtainMulti": func(c *caller) unlock {
-			l, err := redislock.ObtainMulti(c.ctx, client, c.list(key, "order-2"), time.Hour, nil)
+		"ObtainMulti": func(c *caller) unlockFunc {
+			l, err := redislock.ObtainMulti(c.ctx, client, c.lendStrings(key, "order-2"), time.Hour, nil)
 			must(c.t, err)
 			slices.Reverse(l.Keys()) // the result is the caller's too
 			if l.Key() != key {
@@ -251,7 +251,7 @@ func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 			must(t, client.FlushAll(t.Context()).Err())
 			c := &caller{t: t, ctx: t.Context()}
 			unlock := lock(c)
-			c.end(t, name)
+			c.wantBuffersFree(t, name)
 			must(t, unlock(c.ctx))
 			if left, err := client.Keys(c.ctx, "*").Result(); err != nil || len(left) > 0 {
 				t.Errorf("after the unlock: got %q, %v; want no key", left, err)

@@ -11,25 +11,25 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// enough is how many turns each worker must get after the faults have ended.
-const enough = 3
+// minCalmTurns is how many turns each worker must get after the faults have ended.
+const minCalmTurns = 3
 
-// waitForAll checks that every key is acquired again soon after the faults and the quarantines have
+// checkProgress checks that every key is acquired again soon after the faults and the quarantines have
 // ended. Except on a quorum, it also checks that every waiter gets its turns.
-func (w *world) waitForAll(calm int64) (problems []string) {
-	before := w.resource.turnsOf()
+func (w *world) checkProgress(calm int64) (problems []string) {
+	before := w.resource.turnsByWorker()
 	if w.hasQueue() {
 		for _, s := range w.clients {
-			if err := s.patient(); err != nil {
+			if err := s.announceCalm(); err != nil {
 				problems = append(problems, err.Error())
 			}
 		}
 	}
-	limit := w.delay() + 2*w.TTL + 2*time.Minute // the machine may be busy
+	limit := w.quarantineTime() + 2*w.TTL + 2*time.Minute // the machine may be busy
 	for deadline := time.Now().Add(limit); ; time.Sleep(20 * time.Millisecond) {
-		waiting := w.ungot(calm)
+		waiting := w.unacquiredKeys(calm)
 		if w.hasQueue() {
-			waiting = append(waiting, w.starving(before)...)
+			waiting = append(waiting, w.starvingWorkers(before)...)
 		}
 		if len(waiting) == 0 {
 			return problems
@@ -41,10 +41,10 @@ func (w *world) waitForAll(calm int64) (problems []string) {
 }
 
 // hasQueue reports whether waiters are served from a queue.
-func (c config) hasQueue() bool { return !c.isQuorum() && c.own() }
+func (c config) hasQueue() bool { return !c.isQuorum() && c.usesDistmutex() }
 
-func (w *world) ungot(since int64) (waiting []string) {
-	entered := w.resource.entered()
+func (w *world) unacquiredKeys(since int64) (waiting []string) {
+	entered := w.resource.lastHoldTimes()
 	for i := range w.Keys {
 		if key := fmt.Sprint("k", i); entered[key] < since {
 			waiting = append(waiting, "nobody got "+key)
@@ -53,12 +53,12 @@ func (w *world) ungot(since int64) (waiting []string) {
 	return waiting
 }
 
-func (w *world) starving(before map[string]int) (waiting []string) {
-	now := w.resource.turnsOf()
+func (w *world) starvingWorkers(before map[string]int) (waiting []string) {
+	now := w.resource.turnsByWorker()
 	for _, s := range w.clients {
 		for i := range w.Workers {
 			name := fmt.Sprintf("%s/%d", s.id(), i)
-			if n := now[name] - before[name]; n < enough {
+			if n := now[name] - before[name]; n < minCalmTurns {
 				waiting = append(waiting, fmt.Sprintf("%s had only %d turns", name, n))
 			}
 		}
@@ -74,22 +74,22 @@ func isPermanent(key string) bool {
 	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
 }
 
-// residue looks for keys that remain after all clients have ended: locks, once those that the
+// checkResidue looks for keys that remain after all clients have ended: locks, once those that the
 // faults left have expired; queues that were used after the faults; and keys that never expire.
-func (w *world) residue(calm int64) (problems []string) {
-	if !w.own() {
+func (w *world) checkResidue(calm int64) (problems []string) {
+	if !w.usesDistmutex() {
 		return nil
 	}
 	longer := time.Duration(0)
-	if w.Nodes == 1 && w.Mode == beyond {
+	if w.Nodes == 1 && w.Mode == modeBeyond {
 		longer = 8 * w.TTL // for which a clock that was set back prolongs what is there
 	}
 	// A late message to a node that has since lost or replaced its data creates a lock that nobody
 	// releases.
-	faulty := time.Duration(calm-w.clock.Now()) + network.Latest + w.TTL
+	faulty := time.Duration(calm-w.clock.Now()) + network.MaxHoldBack + w.TTL
 	time.Sleep(max(w.TTL/4, faulty) + longer)
 	for _, i := range w.nodesIn(primary) {
-		left, err := ask(w.host(i), leftover)
+		left, err := withClient(w.host(i), keyTTLs)
 		if err != nil {
 			problems = append(problems, fmt.Sprintf("node %d at the end: %v", i, err))
 		}
@@ -109,9 +109,9 @@ func (w *world) residue(calm int64) (problems []string) {
 	return problems
 }
 
-// leftover returns all keys with their remaining times: -1 means no expiry, and -2 that the key is
+// keyTTLs returns all keys with their remaining times: -1 means no expiry, and -2 that the key is
 // gone.
-func leftover(ctx context.Context, c *goredis.Client) (map[string]time.Duration, error) {
+func keyTTLs(ctx context.Context, c *goredis.Client) (map[string]time.Duration, error) {
 	lives := make(map[string]*goredis.DurationCmd)
 	pipe := c.Pipeline()
 	scan := c.Scan(ctx, 0, "*", 1000).Iterator()

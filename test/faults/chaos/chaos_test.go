@@ -25,11 +25,11 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// small is a run that fits into a test.
-func small(t *testing.T, f redistest.Flavour) config {
+// smallConfig is a run that fits into a test.
+func smallConfig(t *testing.T, f redistest.Flavour) config {
 	redistest.NeedsControl(t, f)
 	return config{
-		Flavour: f, Nodes: 5, Make: ours, Mode: minority, Seed: 1, Acquisitions: 20, Least: 5 * time.Second, Limit: 2 * time.Minute,
+		Flavour: f, Nodes: 5, Make: makeOurs, Mode: modeMinority, Seed: 1, Acquisitions: 20, Least: 5 * time.Second, Limit: 2 * time.Minute,
 		Clients: 4, Workers: 2, Keys: 3, Long: 20, TTL: 2 * time.Second, Dir: t.TempDir() + "/out",
 	}
 }
@@ -41,14 +41,14 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 		for _, nodes := range []string{"5", "1", "sentinels", "cluster"} {
 			t.Run(nodes, func(t *testing.T) {
 				t.Parallel()
-				c := small(t, f)
+				c := smallConfig(t, f)
 				if err := c.setServers(nodes); err != nil {
 					t.Fatal(err)
 				}
 				if !c.isQuorum() {
 					c.Workers, c.Long = 4, 2 // a longer queue
 				}
-				holdLaws(t, c)
+				wantLawsHold(t, c)
 			})
 		}
 	})
@@ -58,23 +58,23 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 func TestLawsHoldWithFailoverOptions(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		for make, nodes := range map[string]string{quarantined: "1", replicated: "sentinels"} {
+		for make, nodes := range map[string]string{makeQuarantine: "1", makeReplicas: "sentinels"} {
 			t.Run(make, func(t *testing.T) {
 				t.Parallel()
-				c := small(t, f)
+				c := smallConfig(t, f)
 				c.Make = make
-				c.Least = 5 * c.delay()
+				c.Least = 5 * c.quarantineTime()
 				c.Long = 2
 				if err := c.setServers(nodes); err != nil {
 					t.Fatal(err)
 				}
-				holdLaws(t, c)
+				wantLawsHold(t, c)
 			})
 		}
 	})
 }
 
-func holdLaws(t *testing.T, c config) {
+func wantLawsHold(t *testing.T, c config) {
 	r := run(t, c)
 	for _, failure := range r.failures() {
 		t.Error(failure)
@@ -82,5 +82,5 @@ func holdLaws(t *testing.T, c config) {
 	if r.granted == 0 || sum(r.faults) == 0 {
 		t.Errorf("%d acquisitions under %d faults: nothing was shown", r.granted, sum(r.faults))
 	}
-	t.Logf("%d acquisitions, %d faults, %d stale accesses refused", r.granted, sum(r.faults), r.seen.Stale)
+	t.Logf("%d acquisitions, %d faults, %d stale accesses refused", r.granted, sum(r.faults), r.accesses.Stale)
 }

@@ -38,8 +38,8 @@ type clientConfig struct {
 	Seed     uint64
 }
 
-// farewell is what a client process prints on its standard output before it exits.
-type farewell struct {
+// exitReport is what a client process prints on its standard output before it exits.
+type exitReport struct {
 	Leaked int // goroutines that outlived the locks
 	Error  string
 }
@@ -75,19 +75,19 @@ func clientMain(text string) error {
 	}
 	var all sync.WaitGroup
 	for i := range c.Workers {
-		w := &worker{c: c, name: fmt.Sprint(i), calm: calm, l: l, log: history.NewLog(file, history.NewClock()), dice: rand.New(rand.NewPCG(c.Seed, uint64(i)))}
+		w := &worker{c: c, name: fmt.Sprint(i), calm: calm, l: l, log: history.NewLog(file, history.NewClock()), rng: rand.New(rand.NewPCG(c.Seed, uint64(i)))}
 		if w.resource, err = dialResource(c.Resource); err != nil {
 			return err
 		}
 		all.Go(func() { w.work(ctx) })
 	}
 	all.Wait()
-	return json.NewEncoder(os.Stdout).Encode(leave(l, c, before))
+	return json.NewEncoder(os.Stdout).Encode(closeAndCountLeaks(l, c, before))
 }
 
-// leave closes everything, and checks a little later what is still running.
-func leave(l locker, c clientConfig, before int) farewell {
-	var f farewell
+// closeAndCountLeaks closes everything, and checks a little later what is still running.
+func closeAndCountLeaks(l locker, c clientConfig, before int) exitReport {
+	var f exitReport
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute) // the machine may be busy
 	defer cancel()
 	if err := l.close(ctx); err != nil {
@@ -102,8 +102,8 @@ func leave(l locker, c clientConfig, before int) farewell {
 	return f
 }
 
-// ownKey is the prefix of the locks that only one worker takes.
-const ownKey = "own:"
+// uncontendedPrefix is the prefix of the locks that only one worker takes.
+const uncontendedPrefix = "own:"
 
 // worker takes locks, one after the other, and uses the resource under them.
 type worker struct {
@@ -111,16 +111,16 @@ type worker struct {
 	name     string
 	calm     <-chan struct{}
 	l        locker
-	resource *access
+	resource *resourceConn
 	log      *history.Log
-	dice     *rand.Rand
+	rng      *rand.Rand
 }
 
 func (w *worker) work(ctx context.Context) {
 	for n := 0; ctx.Err() == nil; n++ {
-		key := fmt.Sprint("k", w.dice.IntN(w.c.Keys))
-		if w.dice.IntN(10) == 0 {
-			key = fmt.Sprint(ownKey, w.c.ID, ".", w.name)
+		key := fmt.Sprint("k", w.rng.IntN(w.c.Keys))
+		if w.rng.IntN(10) == 0 {
+			key = fmt.Sprint(uncontendedPrefix, w.c.ID, ".", w.name)
 		}
 		id := fmt.Sprintf("%s/%s.%d", w.c.ID, w.name, n)
 		w.log.Add(history.Invoke, id, key)
@@ -128,11 +128,11 @@ func (w *worker) work(ctx context.Context) {
 		h, err := w.l.lock(limit, key)
 		cancel()
 		if err != nil {
-			w.log.Add(history.Refuse, id, word(err))
-			time.Sleep(time.Duration(w.dice.Int64N(int64(30 * time.Millisecond))))
+			w.log.Add(history.Refuse, id, errorClass(err))
+			time.Sleep(time.Duration(w.rng.Int64N(int64(30 * time.Millisecond))))
 			continue
 		}
-		w.log.Add(history.Grant, id, h.token(), w.log.Of(h.end))
+		w.log.Add(history.Grant, id, h.token(), w.log.Of(h.validUntil))
 		w.hold(id, key, h)
 	}
 }
@@ -142,7 +142,7 @@ func (w *worker) waitLimit(ctx context.Context) (context.Context, context.Cancel
 	if w.isCalm() {
 		return context.WithCancel(ctx)
 	}
-	if w.c.Hold > 0 && w.dice.IntN(8) > 0 {
+	if w.c.Hold > 0 && w.rng.IntN(8) > 0 {
 		return context.WithTimeout(ctx, w.c.TTL/8) // or all would be waiting, and none would try a forgotten lock
 	}
 	return context.WithTimeout(ctx, 4*w.c.TTL)
@@ -166,35 +166,35 @@ func (w *worker) hold(id, key string, h hold) {
 		watch.Go(func() {
 			select {
 			case <-lost:
-				w.log.Add(history.Lose, id, w.log.Of(h.end))
+				w.log.Add(history.Lose, id, w.log.Of(h.validUntil))
 			case <-over:
 			}
 		})
 	}
-	long := time.Now().Add(w.length())
-	for w.use(id, key, h) && time.Now().Before(long) {
-		time.Sleep(time.Duration(w.dice.Int64N(int64(w.c.TTL / 20))))
+	long := time.Now().Add(w.pickHoldTime())
+	for w.useResource(id, key, h) && time.Now().Before(long) {
+		time.Sleep(time.Duration(w.rng.Int64N(int64(w.c.TTL / 20))))
 	}
-	w.log.Add(history.Release, id, w.log.Of(h.end))
+	w.log.Add(history.Release, id, w.log.Of(h.validUntil))
 	close(over)
 	watch.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), w.c.TTL)
 	defer cancel()
 	if err := h.unlock(ctx); err != nil {
-		w.log.Add(history.Done, id, word(err))
+		w.log.Add(history.Done, id, errorClass(err))
 	} else {
 		w.log.Add(history.Done, id, "ok")
 	}
 }
 
-// length chooses how long a lock is held: usually for a moment, sometimes for most of a term, and
+// pickHoldTime chooses how long a lock is held: usually for a moment, sometimes for most of a term, and
 // for longer if the lock renews itself.
-func (w *worker) length() time.Duration {
+func (w *worker) pickHoldTime() time.Duration {
 	longest := time.Millisecond
-	switch at := w.dice.IntN(100); {
+	switch at := w.rng.IntN(100); {
 	case w.c.Hold > 0 && !w.isCalm():
 		longest = w.c.Hold
-	case at < w.c.Long && isOurs(w.c.Make) && w.dice.IntN(20) == 0:
+	case at < w.c.Long && isOurs(w.c.Make) && w.rng.IntN(20) == 0:
 		longest = 15 * w.c.TTL // some dozens of renewals, while nodes forget it
 	case at < w.c.Long && isOurs(w.c.Make):
 		longest = 2 * w.c.TTL
@@ -203,32 +203,32 @@ func (w *worker) length() time.Duration {
 	case at < 4*w.c.Long:
 		longest = w.c.TTL / 4
 	}
-	return time.Duration(w.dice.Int64N(int64(longest)))
+	return time.Duration(w.rng.Int64N(int64(longest)))
 }
 
-// use checks that the lock is held, reads, pauses and writes. Like most programs, it does not
+// useResource checks that the lock is held, reads, pauses and writes. Like most programs, it does not
 // notice a loss between these steps. It returns false if the hold should end.
-func (w *worker) use(id, key string, h hold) bool {
+func (w *worker) useResource(id, key string, h hold) bool {
 	now := w.log.Now()
-	if !h.stands() {
+	if !h.isValid() {
 		return false
 	}
-	w.log.AddAt(now, history.Believe, id, w.log.Of(h.end))
+	w.log.AddAt(now, history.Believe, id, w.log.Of(h.validUntil))
 	version, ok, err := w.resource.do("read", key, id, h.token(), 0)
 	if err != nil || !ok {
 		return false
 	}
 	longest := 3 * time.Millisecond
-	if w.dice.IntN(10) == 0 {
+	if w.rng.IntN(10) == 0 {
 		longest = w.c.TTL / 10
 	}
-	time.Sleep(time.Duration(w.dice.Int64N(int64(longest))))
+	time.Sleep(time.Duration(w.rng.Int64N(int64(longest))))
 	_, ok, err = w.resource.do("write", key, id, h.token(), version)
 	return err == nil && ok
 }
 
-// word classifies an error in one word.
-func word(err error) string {
+// errorClass classifies an error in one word.
+func errorClass(err error) string {
 	var quarantine *quorum.UncountedError
 	switch {
 	case errors.As(err, &quarantine):

@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/machine"
 )
 
-// slot is one client: its networks, which persist, and its process, which is killed and restarted.
-type slot struct {
+// clientSlot is one client: its networks, which persist, and its process, which is killed and restarted.
+type clientSlot struct {
 	number  int
 	config  clientConfig
 	proxies []*network.Proxy // one for each node
@@ -31,21 +31,21 @@ type slot struct {
 	exited      chan error
 	incarnation int
 	logs        []string         // of all incarnations
-	deaths      map[string]int64 // when a killed incarnation had certainly ended
-	last        *farewell        // of the last incarnation
+	killedAt    map[string]int64 // when a killed incarnation had certainly ended
+	lastReport  *exitReport      // of the last incarnation
 }
 
 // id is the name of the process that runs, or ran last.
-func (s *slot) id() string {
+func (s *clientSlot) id() string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.idLocked()
 }
 
-func (s *slot) idLocked() string { return fmt.Sprintf("c%d.%d", s.number, s.incarnation) }
+func (s *clientSlot) idLocked() string { return fmt.Sprintf("c%d.%d", s.number, s.incarnation) }
 
 // start starts a process unless one is running.
-func (s *slot) start(dir string) error {
+func (s *clientSlot) start(dir string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd != nil {
@@ -79,25 +79,25 @@ func (s *slot) start(dir string) error {
 	if err != nil {
 		cmd.Process.Kill()
 	}
-	go s.await(cmd, out, s.exited)
+	go s.awaitExit(cmd, out, s.exited)
 	return err
 }
 
-// await reads the final output of a process, and waits for its exit.
-func (s *slot) await(cmd *exec.Cmd, out io.Reader, exited chan<- error) {
-	var f farewell
+// awaitExit reads the final output of a process, and waits for its exit.
+func (s *clientSlot) awaitExit(cmd *exec.Cmd, out io.Reader, exited chan<- error) {
+	var f exitReport
 	heard := json.NewDecoder(out).Decode(&f)
 	err := cmd.Wait()
 	if heard == nil {
 		s.mu.Lock()
-		s.last = &f
+		s.lastReport = &f
 		s.mu.Unlock()
 	}
 	exited <- err
 }
 
 // kill kills the process, and records when it had ended.
-func (s *slot) kill() {
+func (s *clientSlot) kill() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd == nil {
@@ -105,12 +105,12 @@ func (s *slot) kill() {
 	}
 	s.cmd.Process.Kill()
 	<-s.exited
-	s.deaths[s.idLocked()] = s.clock.Now()
+	s.killedAt[s.idLocked()] = s.clock.Now()
 	s.cmd = nil
 }
 
 // signal stops or continues the process. It does nothing if there is none, or if it is suspended.
-func (s *slot) signal(sig syscall.Signal) {
+func (s *clientSlot) signal(sig syscall.Signal) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd != nil && (sig == syscall.SIGKILL || s.machine == nil || !s.machine.Asleep()) {
@@ -118,9 +118,9 @@ func (s *slot) signal(sig syscall.Signal) {
 	}
 }
 
-// patient tells the process that the faults are over, so that its workers wait for each lock until
+// announceCalm tells the process that the faults are over, so that its workers wait for each lock until
 // they get it.
-func (s *slot) patient() error {
+func (s *clientSlot) announceCalm() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.cmd == nil {
@@ -131,7 +131,7 @@ func (s *slot) patient() error {
 }
 
 // stop asks the process to end, and kills it if it does not.
-func (s *slot) stop(limit time.Duration) error {
+func (s *clientSlot) stop(limit time.Duration) error {
 	s.mu.Lock()
 	cmd, exited := s.cmd, s.exited
 	if cmd != nil {
@@ -156,8 +156,8 @@ func (s *slot) stop(limit time.Duration) error {
 	}
 }
 
-// holds reads what all incarnations saw.
-func (s *slot) holds() (all []history.Hold, err error) {
+// readHolds reads what all incarnations saw.
+func (s *clientSlot) readHolds() (all []history.Hold, err error) {
 	for _, name := range s.logs {
 		file, err := os.Open(name)
 		if errors.Is(err, os.ErrNotExist) {
@@ -172,7 +172,7 @@ func (s *slot) holds() (all []history.Hold, err error) {
 			return nil, fmt.Errorf("%s: %w", name, err)
 		}
 		for i := range holds {
-			holds[i].Killed = s.deaths[holds[i].Client()]
+			holds[i].Killed = s.killedAt[holds[i].Client()]
 		}
 		all = append(all, holds...)
 	}

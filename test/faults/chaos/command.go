@@ -9,8 +9,8 @@ import (
 	"testing"
 )
 
-// command stands in for a testing.TB, so that a program can start servers with redistest.
-type command struct {
+// commandTB stands in for a testing.TB, so that a program can start servers with redistest.
+type commandTB struct {
 	testing.TB // nil: only the methods that redistest calls are implemented
 
 	results  []summary
@@ -19,29 +19,29 @@ type command struct {
 	cleanups []func()
 }
 
-// stop is the value with which FailNow panics.
-type stop struct{}
+// failNowPanic is the value with which FailNow panics.
+type failNowPanic struct{}
 
-// recoverStop is deferred by each goroutine that may call FailNow.
-func recoverStop() {
-	if p := recover(); p != nil && p != (stop{}) {
+// recoverFailNow is deferred by each goroutine that may call FailNow.
+func recoverFailNow() {
+	if p := recover(); p != nil && p != (failNowPanic{}) {
 		panic(p)
 	}
 }
 
-// sub runs f with cleanups of its own.
-func (c *command) sub(f func(*command)) {
-	s := &command{}
+// runSubtest runs f with cleanups of its own.
+func (c *commandTB) runSubtest(f func(*commandTB)) {
+	s := &commandTB{}
 	func() {
 		defer s.cleanup()
-		defer recoverStop()
+		defer recoverFailNow()
 		f(s)
 	}()
 	c.results = append(c.results, s.results...)
 	c.failed = c.failed || s.Failed()
 }
 
-func (c *command) cleanup() {
+func (c *commandTB) cleanup() {
 	c.mu.Lock()
 	all := c.cleanups
 	c.mu.Unlock()
@@ -50,13 +50,13 @@ func (c *command) cleanup() {
 	}
 }
 
-func (c *command) Cleanup(f func()) {
+func (c *commandTB) Cleanup(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cleanups = append(c.cleanups, f)
 }
 
-func (c *command) TempDir() string {
+func (c *commandTB) TempDir() string {
 	dir, err := os.MkdirTemp("", "distmutex-chaos")
 	if err != nil {
 		c.Fatal(err)
@@ -65,42 +65,42 @@ func (c *command) TempDir() string {
 	return dir
 }
 
-func (c *command) Context() context.Context { return context.Background() }
-func (c *command) Name() string             { return "chaos" }
-func (c *command) Helper()                  {}
+func (c *commandTB) Context() context.Context { return context.Background() }
+func (c *commandTB) Name() string             { return "chaos" }
+func (c *commandTB) Helper()                  {}
 
-func (c *command) Failed() bool {
+func (c *commandTB) Failed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.failed
 }
 
-func (c *command) FailNow() {
+func (c *commandTB) FailNow() {
 	c.fail()
-	panic(stop{})
+	panic(failNowPanic{})
 }
 
-func (c *command) fail() {
+func (c *commandTB) fail() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.failed = true
 }
 
-func (c *command) Log(args ...any)                 { fmt.Fprintln(os.Stderr, args...) }
-func (c *command) Logf(format string, args ...any) { c.Log(fmt.Sprintf(format, args...)) }
+func (c *commandTB) Log(args ...any)                 { fmt.Fprintln(os.Stderr, args...) }
+func (c *commandTB) Logf(format string, args ...any) { c.Log(fmt.Sprintf(format, args...)) }
 
-func (c *command) Error(args ...any) {
+func (c *commandTB) Error(args ...any) {
 	c.Log(args...)
 	c.fail()
 }
 
-func (c *command) Errorf(format string, args ...any) { c.Error(fmt.Sprintf(format, args...)) }
+func (c *commandTB) Errorf(format string, args ...any) { c.Error(fmt.Sprintf(format, args...)) }
 
-func (c *command) Fatal(args ...any) {
+func (c *commandTB) Fatal(args ...any) {
 	c.Log(args...)
 	c.FailNow()
 }
 
-func (c *command) Fatalf(format string, args ...any) { c.Fatal(fmt.Sprintf(format, args...)) }
-func (c *command) Skip(args ...any)                  { c.Fatal(args...) }
-func (c *command) Skipf(format string, args ...any)  { c.Fatalf(format, args...) }
+func (c *commandTB) Fatalf(format string, args ...any) { c.Fatal(fmt.Sprintf(format, args...)) }
+func (c *commandTB) Skip(args ...any)                  { c.Fatal(args...) }
+func (c *commandTB) Skipf(format string, args ...any)  { c.Fatalf(format, args...) }

@@ -17,19 +17,19 @@ import (
 // A control for one node. A waiter learns late that it was passed the lock, and can't reach the
 // server. If its term counts from that message, the next waiter holds the lock at the same time,
 // and the harness must find that. With the real backend it must find nothing.
-func TestStaleNewsIsFound(t *testing.T) {
+func TestLateGrantMessageIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	for make, want := range map[string]bool{eager: true, ours: false} {
+	for make, want := range map[string]bool{makeEager: true, makeOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			heard, found := false, false
 			for range 8 { // a slow machine may miss the moment
-				c := small(t, f)
+				c := smallConfig(t, f)
 				c.Nodes, c.Make, c.Clients = 1, make, 3
 				var lost int
-				heard, found, lost = hearLate(t, newWorld(t, c))
+				heard, found, lost = delayGrantMessage(t, newWorld(t, c))
 				t.Logf("had the lock by stale news %v, two in %v, updates lost %d", heard, found, lost)
 				if lost > 0 {
 					t.Errorf("%d updates were lost in spite of tokens", lost)
@@ -45,11 +45,11 @@ func TestStaleNewsIsFound(t *testing.T) {
 	}
 }
 
-// hearLate delays the message of a grant until much of its term is over, and blocks all other
+// delayGrantMessage delays the message of a grant until much of its term is over, and blocks all other
 // messages. It reports whether the waiter became a holder, whether the history has two holders at
 // once, and how many updates the resource lost. A waiter whose own request is in progress at that
 // moment does not get the message.
-func hearLate(t *testing.T, w *world) (heard, found bool, lost int) {
+func delayGrantMessage(t *testing.T, w *world) (heard, found bool, lost int) {
 	name := filepath.Join(w.Dir, "control.log")
 	file, err := os.Create(name)
 	if err != nil {
@@ -57,7 +57,7 @@ func hearLate(t *testing.T, w *world) (heard, found bool, lost int) {
 	}
 	defer file.Close()
 	log := history.NewLog(file, w.clock)
-	a, b, c := newSide(t, w, w.clients[0], log), newSide(t, w, w.clients[1], log), newSide(t, w, w.clients[2], log)
+	a, b, c := newControlClient(t, w, w.clients[0], log), newControlClient(t, w, w.clients[1], log), newControlClient(t, w, w.clients[2], log)
 	limit := time.Now().Add(6 * w.TTL)
 	first := a.lock("c0.1/0.1", "k", limit)
 	if first == nil {
@@ -70,13 +70,13 @@ func hearLate(t *testing.T, w *world) (heard, found bool, lost int) {
 	w.awaitQueued(t, 2)
 	b.cut(0)
 	passed := time.Now()
-	log.Add(history.Release, "c0.1/0.1", log.Of(first.end))
+	log.Add(history.Release, "c0.1/0.1", log.Of(first.validUntil))
 	if err := first.unlock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	time.Sleep(w.TTL * 4 / 10) // shorter than the waiter's own polling interval
-	b.where.proxies[0].Hold(true, false)
-	time.AfterFunc(2*w.TTL, func() { b.where.proxies[0].Hold(false, false) })
+	b.slot.proxies[0].Hold(true, false)
+	time.AfterFunc(2*w.TTL, func() { b.slot.proxies[0].Hold(false, false) })
 	if h := <-second; h != nil {
 		heard = time.Since(passed) < w.TTL
 		old, _, _ := b.r.do("read", "k", "c1.1/0.1", h.token(), 0)
@@ -86,14 +86,14 @@ func hearLate(t *testing.T, w *world) (heard, found bool, lost int) {
 		}
 		b.r.do("write", "k", "c1.1/0.1", h.token(), old) // it checked the lock earlier, and was slow
 	}
-	return heard, two(t, name), w.resource.count().Lost
+	return heard, hasTwoHolders(t, name), w.resource.count().Lost
 }
 
 // awaitQueued waits until the queue has the given number of waiters.
 func (w *world) awaitQueued(t *testing.T, want int64) {
 	t.Helper()
 	for range 500 {
-		n, err := ask(w.host(0), func(ctx context.Context, c *goredis.Client) (int64, error) {
+		n, err := withClient(w.host(0), func(ctx context.Context, c *goredis.Client) (int64, error) {
 			return c.ZCard(ctx, "distmutex:1:line\x00{k}\x00").Result()
 		})
 		if err != nil {
@@ -107,7 +107,7 @@ func (w *world) awaitQueued(t *testing.T, want int64) {
 	t.Fatalf("the queue does not have %d waiters", want)
 }
 
-func two(t *testing.T, log string) bool {
+func hasTwoHolders(t *testing.T, log string) bool {
 	file, err := os.Open(log)
 	if err != nil {
 		t.Fatal(err)

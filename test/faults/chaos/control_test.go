@@ -18,20 +18,20 @@ func TestTwoHoldersAreFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
-	for make, want := range map[string]bool{redlock: true, unguarded: true, ours: false} {
+	for make, want := range map[string]bool{makeRedlock: true, makeUnguarded: true, makeOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found := false
 			for ttl := 2 * time.Second; ttl <= 16*time.Second && !found; ttl *= 2 { // a slow machine needs longer
-				c := small(t, f)
+				c := smallConfig(t, f)
 				c.Make, c.Clients, c.TTL = make, 2, ttl
 				var lost int
-				found, lost = forgetBetween(t, newWorld(t, c))
+				found, lost = flushSharedNode(t, newWorld(t, c))
 				t.Logf("TTL %v: two in %v, updates lost %d", ttl, found, lost)
-				if found && make == redlock && lost == 0 {
+				if found && make == makeRedlock && lost == 0 {
 					t.Error("the resource saw no lost update")
 				}
-				if found && make != redlock && lost > 0 {
+				if found && make != makeRedlock && lost > 0 {
 					t.Errorf("%d updates were lost in spite of tokens", lost)
 				}
 				if !want {
@@ -45,15 +45,15 @@ func TestTwoHoldersAreFound(t *testing.T) {
 	}
 }
 
-// side is one client of a control.
-type side struct {
-	l     locker
-	r     *access
-	log   *history.Log
-	where *slot
+// controlClient is one client of a control.
+type controlClient struct {
+	l    locker
+	r    *resourceConn
+	log  *history.Log
+	slot *clientSlot
 }
 
-func newSide(t *testing.T, w *world, s *slot, log *history.Log) side {
+func newControlClient(t *testing.T, w *world, s *clientSlot, log *history.Log) controlClient {
 	s.config.Make = w.Make
 	l, err1 := newLocker(s.config)
 	r, err2 := dialResource(s.config.Resource)
@@ -66,24 +66,24 @@ func newSide(t *testing.T, w *world, s *slot, log *history.Log) side {
 		defer cancel()
 		l.close(ctx) // half of its nodes do not answer
 	})
-	return side{l, r, log, s}
+	return controlClient{l, r, log, s}
 }
 
 // cut disconnects a side from two nodes.
-func (s side) cut(nodes ...int) {
+func (s controlClient) cut(nodes ...int) {
 	for _, n := range nodes {
-		s.where.proxies[n].Hold(true, true)
+		s.slot.proxies[n].Hold(true, true)
 	}
 }
 
 // lock tries to get the lock until a deadline.
-func (s side) lock(id, key string, until time.Time) hold {
+func (s controlClient) lock(id, key string, until time.Time) hold {
 	ctx, cancel := context.WithDeadline(context.Background(), until)
 	defer cancel()
 	s.log.Add(history.Invoke, id, key)
 	for ctx.Err() == nil {
 		if h, err := s.l.lock(ctx, key); err == nil {
-			s.log.Add(history.Grant, id, h.token(), s.log.Of(h.end))
+			s.log.Add(history.Grant, id, h.token(), s.log.Of(h.validUntil))
 			return h
 		}
 		time.Sleep(10 * time.Millisecond)
@@ -91,14 +91,14 @@ func (s side) lock(id, key string, until time.Time) hold {
 	return nil
 }
 
-// forgetBetween lets one side hold a lock, makes the shared node forget it, and
+// flushSharedNode lets one side hold a lock, makes the shared node forget it, and
 // lets the other side try. It says whether the history has two holders, and how
 // many updates the resource lost.
-func forgetBetween(t *testing.T, w *world) (found bool, lost int) {
+func flushSharedNode(t *testing.T, w *world) (found bool, lost int) {
 	var text bytes.Buffer
 	log := history.NewLog(&text, w.clock)
-	a, b := newSide(t, w, w.clients[0], log), newSide(t, w, w.clients[1], log)
-	for _, s := range []side{a, b} { // each has seen all nodes
+	a, b := newControlClient(t, w, w.clients[0], log), newControlClient(t, w, w.clients[1], log)
+	for _, s := range []controlClient{a, b} { // each has seen all nodes
 		if h := s.lock("c9.1/0.0", "warm", time.Now().Add(w.TTL)); h != nil {
 			h.unlock(context.Background())
 		}
@@ -116,7 +116,7 @@ func forgetBetween(t *testing.T, w *world) (found bool, lost int) {
 	if err := w.host(2).do("flushall"); err != nil {
 		t.Fatal(err)
 	}
-	if other := b.lock("c1.1/0.1", "k", h.end()); other != nil {
+	if other := b.lock("c1.1/0.1", "k", h.validUntil()); other != nil {
 		now, _, _ := b.r.do("read", "k", "c1.1/0.1", other.token(), 0)
 		b.r.do("write", "k", "c1.1/0.1", other.token(), now)
 	}

@@ -19,15 +19,15 @@ type incident struct {
 }
 
 var incidents = []incident{
-	{"server restarts empty", "1", restartEmpty, []string{ours}, []string{quarantined}},
-	{"server restarts from an older log", "1", restartFromOlderLog, []string{ours}, []string{quarantined}},
-	{"address moves to a lagging replica", "1", moveAddress, []string{ours}, []string{quarantined}},
-	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{ours}, []string{quarantined, replicated}},
-	{"primary crashes", "sentinels", crashPrimary, []string{ours}, []string{quarantined, replicated}},
-	{"primary is cut off", "sentinels", cutOffPrimary, []string{ours, quarantined}, []string{replicated}},
-	{"failover without a pause", "sentinels", failOverUnpaused, []string{ours}, []string{replicated}},
-	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{ours}},
-	{"shards crash", "cluster", crashShards, []string{ours}, []string{quarantined}},
+	{"server restarts empty", "1", restartEmpty, []string{makeOurs}, []string{makeQuarantine}},
+	{"server restarts from an older log", "1", restartFromOlderLog, []string{makeOurs}, []string{makeQuarantine}},
+	{"address moves to a lagging replica", "1", moveAddress, []string{makeOurs}, []string{makeQuarantine}},
+	{"primary restarts from an older snapshot", "sentinels", restartFromOlderSnapshot, []string{makeOurs}, []string{makeQuarantine, makeReplicas}},
+	{"primary crashes", "sentinels", crashPrimary, []string{makeOurs}, []string{makeQuarantine, makeReplicas}},
+	{"primary is cut off", "sentinels", cutOffPrimary, []string{makeOurs, makeQuarantine}, []string{makeReplicas}},
+	{"failover without a pause", "sentinels", failOverUnpaused, []string{makeOurs}, []string{makeReplicas}},
+	{"failover after a pause", "sentinels", pauseThenFailOver, nil, []string{makeOurs}},
+	{"shards crash", "cluster", crashShards, []string{makeOurs}, []string{makeQuarantine}},
 }
 
 const incidentTTL = 4 * time.Second
@@ -63,7 +63,7 @@ func (in incident) wantLaws(t *testing.T, f redistest.Flavour, make string) {
 // wantTwoHolders also tries longer terms, since on a slow machine all holds may end before the failover does.
 func (in incident) wantTwoHolders(t *testing.T, f redistest.Flavour, make string) {
 	for ttl := incidentTTL; ttl <= 4*incidentTTL; ttl *= 2 {
-		if r := in.run(t, f, make, ttl); len(r.twoIn) > 0 {
+		if r := in.run(t, f, make, ttl); len(r.overlaps) > 0 {
 			return
 		}
 	}
@@ -72,7 +72,7 @@ func (in incident) wantTwoHolders(t *testing.T, f redistest.Flavour, make string
 
 // run causes the incident while most locks are held, and many have waiters.
 func (in incident) run(t *testing.T, f redistest.Flavour, make string, ttl time.Duration) result {
-	c := small(t, f)
+	c := smallConfig(t, f)
 	c.Make = make
 	c.TTL = ttl
 	c.Hold = 3 * ttl / 2
@@ -86,17 +86,17 @@ func (in incident) run(t *testing.T, f redistest.Flavour, make string, ttl time.
 	for _, s := range w.clients {
 		s.config.Sleeps = false // no incident needs it, and it slows the client down
 	}
-	w.start()
+	w.startClients()
 	begun := time.Now()
 	w.await("each client has had a lock", func() bool {
-		return !slices.ContainsFunc(w.clients, func(s *slot) bool { return w.resource.turnsAt(s.number) == 0 })
+		return !slices.ContainsFunc(w.clients, func(s *clientSlot) bool { return w.resource.turnsOfClient(s.number) == 0 })
 	})
 
-	s := &strike{Fault: in.name, Client: -1, From: w.clock.Now()}
+	s := &injection{Fault: in.name, Client: -1, From: w.clock.Now()}
 	in.do(w)
 	s.To = w.clock.Now()
-	r := w.finish(begun, []*strike{s})
-	t.Logf("TTL %v: %d acquisitions, %d beside another holder", ttl, r.granted, len(r.twoIn))
+	r := w.finish(begun, []*injection{s})
+	t.Logf("TTL %v: %d acquisitions, %d beside another holder", ttl, r.granted, len(r.overlaps))
 	return r
 }
 
@@ -120,30 +120,30 @@ func (w *world) silenceHalf(nodes []int) (heal func()) {
 	return func() { set(false) }
 }
 
-// unnoticed hides a loss of data from half of the clients. No renewal tells them, so they rely on
+// hideDataLoss hides a loss of data from half of the clients. No renewal tells them, so they rely on
 // their locks for the whole term.
-func (w *world) unnoticed(lose func()) {
+func (w *world) hideDataLoss(lose func()) {
 	heal := w.silenceHalf(w.nodesIn(anyRole))
 	lose()
 	time.Sleep(w.TTL)
 	heal()
 }
 
-// age lets a copy of the data become stale: it lacks some locks, and has others that have ended.
-func (w *world) age() { time.Sleep(3 * w.TTL / 4) }
+// waitUntilStale lets a copy of the data become stale: it lacks some locks, and has others that have ended.
+func (w *world) waitUntilStale() { time.Sleep(3 * w.TTL / 4) }
 
-// lag disconnects replicas from their primaries, by a login that fails.
-func (w *world) lag(replicas ...*host) {
+// makeReplicasLag disconnects replicas from their primaries, by a login that fails.
+func (w *world) makeReplicasLag(replicas ...*host) {
 	for _, h := range replicas {
 		w.must(h.do("config", "set", "masteruser", "nobody", "masterauth", "wrong"))
 		w.must(h.do("client", "kill", "type", "master"))
 	}
-	w.age()
+	w.waitUntilStale()
 }
 
 func restartEmpty(w *world) {
 	h := w.host(0)
-	w.unnoticed(func() {
+	w.hideDataLoss(func() {
 		h.Kill()
 		w.must(h.wipe())
 		h.Restart()
@@ -153,10 +153,10 @@ func restartEmpty(w *world) {
 func restartFromOlderLog(w *world) {
 	h := w.host(0)
 	w.must(h.copyData())
-	w.age()
-	w.unnoticed(func() {
+	w.waitUntilStale()
+	w.hideDataLoss(func() {
 		h.Kill()
-		w.must(h.putBack())
+		w.must(h.restoreData())
 		h.Restart()
 	})
 }
@@ -164,11 +164,11 @@ func restartFromOlderLog(w *world) {
 // moveAddress is the failover of a managed service.
 func moveAddress(w *world) {
 	w.must(w.spare.follow(w.host(0)))
-	w.lag(w.spare)
-	w.unnoticed(func() {
+	w.makeReplicasLag(w.spare)
+	w.hideDataLoss(func() {
 		w.host(0).Kill()
-		w.must(w.spare.lead())
-		w.replace(0)
+		w.must(w.spare.becomePrimary())
+		w.swapWithSpare(0)
 	})
 }
 
@@ -177,8 +177,8 @@ func moveAddress(w *world) {
 func restartFromOlderSnapshot(w *world) {
 	h := w.hostsIn(primary)[0]
 	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })
-	w.age()
-	w.unnoticed(h.Restart)
+	w.waitUntilStale()
+	w.hideDataLoss(h.Restart)
 }
 
 // crashPrimary promotes a lagging replica, although the other one has confirmed every write.
@@ -186,10 +186,10 @@ func crashPrimary(w *world) {
 	old := w.hostsIn(primary)[0]
 	lagging := w.hostsIn(replica)[0]
 	w.must(lagging.do("config", "set", "replica-priority", 1))
-	w.lag(lagging)
-	w.unnoticed(func() {
+	w.makeReplicasLag(lagging)
+	w.hideDataLoss(func() {
 		old.Kill()
-		w.failedOver(old.Server, w.promoteReplica().Server)
+		w.recordFailover(old.Server, w.promoteReplica().Server)
 	})
 }
 
@@ -197,12 +197,12 @@ func crashPrimary(w *world) {
 func crashShards(w *world) {
 	old := w.hostsIn(primary)[:2]
 	lagging := w.hostsIn(replica)[:2]
-	w.lag(lagging...)
-	w.unnoticed(func() {
+	w.makeReplicasLag(lagging...)
+	w.hideDataLoss(func() {
 		for i, next := range lagging {
 			old[i].Kill()
 			w.must(next.do("cluster", "failover", "takeover"))
-			w.failedOver(old[i].Server, next.Server)
+			w.recordFailover(old[i].Server, next.Server)
 		}
 	})
 }
@@ -215,7 +215,7 @@ func cutOffPrimary(w *world) {
 	w.must(old.do("acl", "setuser", "default", "-psync", "-sync", "-replicaof", "-slaveof"))
 	w.must(old.do("client", "kill", "type", "replica"))
 	next := w.promoteReplica()
-	time.Sleep(w.delay() + 2*w.TTL)
+	time.Sleep(w.quarantineTime() + 2*w.TTL)
 	w.must(old.do("acl", "setuser", "default", "+@all"))
 	heal()
 	w.awaitDemotion(old, next)
@@ -259,5 +259,5 @@ func (w *world) useDefaultPeriods() {
 
 func (w *world) awaitDemotion(old, next *host) {
 	w.await("the sentinels demote the old primary", func() bool { return old.replication("role") == "slave" })
-	w.failedOver(old.Server, next.Server)
+	w.recordFailover(old.Server, next.Server)
 }

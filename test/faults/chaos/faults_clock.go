@@ -4,31 +4,31 @@ import "time"
 
 // clockAhead lasts longer than any lease, because a jump that is undone earlier may go unnoticed.
 // When a node's clock is set back, its locks last that much longer.
-func clockAhead(n *nemesis, s *strike) {
-	by := n.TTL + time.Duration(s.dice.Int64N(int64(5*n.TTL)))
-	if n.Mode == beyond && n.Nodes > 1 && s.dice.IntN(2) == 0 {
+func clockAhead(n *nemesis, s *injection) {
+	by := n.TTL + time.Duration(s.rng.Int64N(int64(5*n.TTL)))
+	if n.Mode == modeBeyond && n.Nodes > 1 && s.rng.IntN(2) == 0 {
 		by = time.Hour
 	}
 	n.setClocks(s, by)
-	s.pause(n.delay(), n.delay()+n.TTL)
+	s.pause(n.quarantineTime(), n.quarantineTime()+n.TTL)
 	n.setClocks(s, 0)
 }
 
-func clockBack(n *nemesis, s *strike) {
-	n.setClocks(s, -n.TTL/10-time.Duration(s.dice.Int64N(int64(5*n.TTL))))
+func clockBack(n *nemesis, s *injection) {
+	n.setClocks(s, -n.TTL/10-time.Duration(s.rng.Int64N(int64(5*n.TTL))))
 	s.pause(50*ms, 2*n.TTL)
 	n.setClocks(s, 0)
 }
 
-// drift makes clocks run too fast and then too slow, or the other way round, by a fraction of the
+// driftClocks makes clocks run too fast and then too slow, or the other way round, by a fraction of the
 // elapsed time.
-func drift(share float64) func(*nemesis, *strike) {
-	return func(n *nemesis, s *strike) {
+func driftClocks(share float64) func(*nemesis, *injection) {
+	return func(n *nemesis, s *injection) {
 		rate := share
-		if s.dice.IntN(2) == 0 {
+		if s.rng.IntN(2) == 0 {
 			rate = -share
 		}
-		half := 1250*ms + time.Duration(s.dice.Int64N(int64(5*time.Second)))
+		half := 1250*ms + time.Duration(s.rng.Int64N(int64(5*time.Second)))
 		began := time.Now()
 		for t := time.Duration(0); t < 2*half; t = time.Since(began) {
 			n.setClocks(s, time.Duration(rate*float64(min(t, 2*half-t))))
@@ -38,10 +38,10 @@ func drift(share float64) func(*nemesis, *strike) {
 	}
 }
 
-// standStill stops clocks, by setting them back every few milliseconds. Afterwards it corrects them
+// stopClocks stops clocks, by setting them back every few milliseconds. Afterwards it corrects them
 // in one step.
-func standStill(n *nemesis, s *strike) {
-	length := 50*ms + time.Duration(s.dice.Int64N(int64(3*n.TTL)))
+func stopClocks(n *nemesis, s *injection) {
+	length := 50*ms + time.Duration(s.rng.Int64N(int64(3*n.TTL)))
 	began := time.Now()
 	for t := time.Duration(0); t < length; t = time.Since(began) {
 		n.setClocks(s, -t)
@@ -50,7 +50,7 @@ func standStill(n *nemesis, s *strike) {
 	n.setClocks(s, 0)
 }
 
-func (n *nemesis) setClocks(s *strike, ahead time.Duration) {
+func (n *nemesis) setClocks(s *injection, ahead time.Duration) {
 	for _, node := range s.Nodes {
 		n.host(node).SetClock(ahead)
 	}

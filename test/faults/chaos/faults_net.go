@@ -7,18 +7,18 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// usual is the probability of each kind of fault for a message.
-const usual = 0.003
+// baseFaultRate is the probability of each kind of fault for a message.
+const baseFaultRate = 0.003
 
-func (n *nemesis) background(share float64) {
+func (n *nemesis) setMessageFaultRate(share float64) {
 	for _, s := range n.world.clients {
 		for _, p := range s.proxies {
-			p.Random(rates(share))
+			p.Random(messageFaultRates(share))
 		}
 	}
 }
 
-func rates(share float64) network.Rates {
+func messageFaultRates(share float64) network.Rates {
 	pushes := min(20*share, 0.25) // which end no connection
 	return network.Rates{
 		LoseRequest: share, LoseReply: share, Late: share, Twice: share,
@@ -26,63 +26,63 @@ func rates(share float64) network.Rates {
 	}
 }
 
-func (n *nemesis) client(s *strike) *slot { return n.world.clients[s.Client] }
+func (n *nemesis) client(s *injection) *clientSlot { return n.world.clients[s.Client] }
 
-func lossy(n *nemesis, s *strike) {
+func degradeClientNetwork(n *nemesis, s *injection) {
 	set := func(share float64) {
 		for _, p := range n.client(s).proxies {
-			p.Random(rates(share))
+			p.Random(messageFaultRates(share))
 		}
 	}
 	set(0.05)
 	s.pause(100*ms, 2*n.TTL)
-	set(usual)
+	set(baseFaultRate)
 }
 
-func slow(n *nemesis, s *strike) {
-	delay := time.Duration(1+s.dice.IntN(60)) * ms
-	n.networks(s.Nodes[0], func(p *network.Proxy) { p.Delay(delay, delay); p.Jitter(delay) })
+func slowDownNode(n *nemesis, s *injection) {
+	delay := time.Duration(1+s.rng.IntN(60)) * ms
+	n.eachProxyTo(s.Nodes[0], func(p *network.Proxy) { p.Delay(delay, delay); p.Jitter(delay) })
 	s.pause(100*ms, 3*n.TTL)
-	n.networks(s.Nodes[0], func(p *network.Proxy) { p.Delay(0, 0); p.Jitter(0) })
+	n.eachProxyTo(s.Nodes[0], func(p *network.Proxy) { p.Delay(0, 0); p.Jitter(0) })
 }
 
 // silence stops messages in some directions for a while. Messages in flight are lost, or arrive
 // late.
-func (n *nemesis) silence(s *strike, there, back bool, proxies []*network.Proxy) {
+func (n *nemesis) silence(s *injection, there, back bool, proxies []*network.Proxy) {
 	for _, p := range proxies {
 		p.Hold(there, back)
 	}
 	s.pause(50*ms, 5*n.TTL/2)
 	for _, p := range proxies {
-		if s.dice.IntN(2) == 0 {
+		if s.rng.IntN(2) == 0 {
 			p.Cut()
 		}
 		p.Hold(false, false)
 	}
 }
 
-func (n *nemesis) all(node int) (proxies []*network.Proxy) {
-	n.networks(node, func(p *network.Proxy) { proxies = append(proxies, p) })
+func (n *nemesis) proxiesTo(node int) (proxies []*network.Proxy) {
+	n.eachProxyTo(node, func(p *network.Proxy) { proxies = append(proxies, p) })
 	return proxies
 }
 
-func cutNode(n *nemesis, s *strike) {
-	if s.dice.IntN(2) == 0 {
-		n.silence(s, true, true, n.all(s.Nodes[0]))
+func cutNode(n *nemesis, s *injection) {
+	if s.rng.IntN(2) == 0 {
+		n.silence(s, true, true, n.proxiesTo(s.Nodes[0]))
 		return
 	}
-	n.networks(s.Nodes[0], func(p *network.Proxy) { p.Refuse(true); p.Cut() })
+	n.eachProxyTo(s.Nodes[0], func(p *network.Proxy) { p.Refuse(true); p.Cut() })
 	s.pause(50*ms, 2*n.TTL)
-	n.networks(s.Nodes[0], func(p *network.Proxy) { p.Refuse(false) })
+	n.eachProxyTo(s.Nodes[0], func(p *network.Proxy) { p.Refuse(false) })
 }
 
-func oneWay(n *nemesis, s *strike) {
-	there := s.dice.IntN(2) == 0
-	n.silence(s, there, !there, n.all(s.Nodes[0]))
+func cutOneWay(n *nemesis, s *injection) {
+	there := s.rng.IntN(2) == 0
+	n.silence(s, there, !there, n.proxiesTo(s.Nodes[0]))
 }
 
-func cutClient(n *nemesis, s *strike) {
-	some := s.dice.Perm(n.Nodes)[:1+s.dice.IntN(max(1, n.Nodes/2))]
+func cutClient(n *nemesis, s *injection) {
+	some := s.rng.Perm(n.Nodes)[:1+s.rng.IntN(max(1, n.Nodes/2))]
 	var proxies []*network.Proxy
 	for _, node := range some {
 		proxies = append(proxies, n.client(s).proxies[node])
@@ -90,9 +90,9 @@ func cutClient(n *nemesis, s *strike) {
 	n.silence(s, true, true, proxies)
 }
 
-// sides are the networks that a partition cuts: every other client reaches the
+// partitionProxies are the networks that a partition cuts: every other client reaches the
 // middle node and two others, the rest the middle and the other two.
-func (n *nemesis) sides(middle int) (proxies []*network.Proxy) {
+func (n *nemesis) partitionProxies(middle int) (proxies []*network.Proxy) {
 	for i, c := range n.world.clients {
 		for far := range 2 {
 			node := (middle + 1 + far + 2*(i%2)) % n.Nodes
@@ -102,17 +102,17 @@ func (n *nemesis) sides(middle int) (proxies []*network.Proxy) {
 	return proxies
 }
 
-func bridge(n *nemesis, s *strike) {
+func bridgePartition(n *nemesis, s *injection) {
 	s.Client = -1
-	n.silence(s, true, true, n.sides(s.dice.IntN(n.Nodes)))
+	n.silence(s, true, true, n.partitionProxies(s.rng.IntN(n.Nodes)))
 }
 
 // bridgeAnd wipes the one node that both sides of a partition share, once a holder has its lock
 // there.
-func bridgeAnd(forget func(*nemesis, *strike)) func(*nemesis, *strike) {
-	return func(n *nemesis, s *strike) {
+func bridgeAnd(forget func(*nemesis, *injection)) func(*nemesis, *injection) {
+	return func(n *nemesis, s *injection) {
 		s.Client = -1
-		cut := n.sides(s.Nodes[0])
+		cut := n.partitionProxies(s.Nodes[0])
 		for _, p := range cut {
 			p.Hold(true, true)
 		}
@@ -125,21 +125,21 @@ func bridgeAnd(forget func(*nemesis, *strike)) func(*nemesis, *strike) {
 	}
 }
 
-func pauseClient(n *nemesis, s *strike) {
+func pauseClient(n *nemesis, s *injection) {
 	c := n.client(s)
 	c.signal(syscall.SIGSTOP)
 	s.pause(20*ms, 5*n.TTL/2)
 	c.signal(syscall.SIGCONT)
 }
 
-// trap acts just after a request, a reply or a push has been forwarded, or after a while if there
+// atRandomMessage acts just after a request, a reply or a push has been forwarded, or after a while if there
 // is none.
-func (n *nemesis) trap(s *strike, act func()) {
+func (n *nemesis) atRandomMessage(s *injection, act func()) {
 	hit := make(chan struct{})
 	primaries := n.nodesIn(primary)
-	p := n.client(s).proxies[primaries[s.dice.IntN(len(primaries))]]
-	at := network.Moment(s.dice.IntN(network.Moments))
-	p.Trap(at, 1+s.dice.IntN(10), func() {
+	p := n.client(s).proxies[primaries[s.rng.IntN(len(primaries))]]
+	at := network.Moment(s.rng.IntN(network.Moments))
+	p.Trap(at, 1+s.rng.IntN(10), func() {
 		act()
 		close(hit)
 	})
@@ -151,26 +151,26 @@ func (n *nemesis) trap(s *strike, act func()) {
 	}
 }
 
-func trapPause(n *nemesis, s *strike) {
+func pauseAtMessage(n *nemesis, s *injection) {
 	c := n.client(s)
-	n.trap(s, func() { c.signal(syscall.SIGSTOP) })
+	n.atRandomMessage(s, func() { c.signal(syscall.SIGSTOP) })
 	s.pause(20*ms, 5*n.TTL/2)
 	c.signal(syscall.SIGCONT)
 }
 
-func killClient(n *nemesis, s *strike) {
+func killClient(n *nemesis, s *injection) {
 	n.client(s).kill()
-	n.revive(s)
+	n.restartClient(s)
 }
 
-func trapKill(n *nemesis, s *strike) {
+func killAtMessage(n *nemesis, s *injection) {
 	c := n.client(s)
-	n.trap(s, func() { c.signal(syscall.SIGKILL) })
+	n.atRandomMessage(s, func() { c.signal(syscall.SIGKILL) })
 	c.kill()
-	n.revive(s)
+	n.restartClient(s)
 }
 
-func (n *nemesis) revive(s *strike) {
+func (n *nemesis) restartClient(s *injection) {
 	s.pause(0, 500*ms)
 	if err := n.client(s).start(n.Dir); err != nil {
 		n.tb.Errorf("start client %d again: %v", s.Client, err)

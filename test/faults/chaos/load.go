@@ -19,18 +19,18 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// every is how often a server is killed under load.
-const every = 20 * time.Second
+// killInterval is how often a server is killed under load.
+const killInterval = 20 * time.Second
 
-// counted counts the renewals of a backend.
-type counted struct {
+// renewalCounter counts the renewals of a backend.
+type renewalCounter struct {
 	backend.Backend
 	renewals, failed atomic.Int64
 }
 
-func (c *counted) Unwrap() backend.Backend { return c.Backend }
+func (c *renewalCounter) Unwrap() backend.Backend { return c.Backend }
 
-func (c *counted) Renew(ctx context.Context, held backend.Lease) error {
+func (c *renewalCounter) Renew(ctx context.Context, held backend.Lease) error {
 	err := c.Backend.Renew(ctx, held)
 	c.renewals.Add(1)
 	if err != nil {
@@ -50,7 +50,7 @@ func runLoad(tb testing.TB, c config, holds int) {
 	}
 	q, session := openLoad(tb, c, hosts)
 	all := holdMany(tb, session, holds)
-	fmt.Printf("%s: %d holds of TTL %v on %d nodes, one killed and restarted every %v\n", c.Flavour, len(all), c.TTL, c.Nodes, every)
+	fmt.Printf("%s: %d holds of TTL %v on %d nodes, one killed and restarted every %v\n", c.Flavour, len(all), c.TTL, c.Nodes, killInterval)
 	fmt.Println("| after | lost | renewals/s | failed/s | CPU | RSS | heap | goroutines |\n|--:|--:|--:|--:|--:|--:|--:|--:|")
 	stop := make(chan struct{})
 	var killing sync.WaitGroup
@@ -59,14 +59,14 @@ func runLoad(tb testing.TB, c config, holds int) {
 			select {
 			case <-stop:
 				return
-			case <-time.After(every):
+			case <-time.After(killInterval):
 			}
 			hosts[i%c.Nodes].Kill()
 			time.Sleep(time.Second)
 			hosts[i%c.Nodes].Restart()
 		}
 	})
-	watch(c.Limit, q, all)
+	printLoadStats(c.Limit, q, all)
 	close(stop)
 	killing.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -74,12 +74,12 @@ func runLoad(tb testing.TB, c config, holds int) {
 	if err := session.Close(ctx); err != nil {
 		tb.Errorf("close: %v", err)
 	}
-	if lost, why := lostOf(all, true); lost > 0 {
+	if lost, why := countLost(all, true); lost > 0 {
 		tb.Errorf("%d of %d holds were lost, the first: %v", lost, len(all), why)
 	}
 }
 
-func openLoad(tb testing.TB, c config, hosts []*host) (*counted, *mutex.Session) {
+func openLoad(tb testing.TB, c config, hosts []*host) (*renewalCounter, *mutex.Session) {
 	tb.Helper()
 	var urls []string
 	for _, h := range hosts {
@@ -89,13 +89,13 @@ func openLoad(tb testing.TB, c config, hosts []*host) (*counted, *mutex.Session)
 	if err != nil {
 		tb.Fatal(err)
 	}
-	tb.Cleanup(func() { b.(server).Close(context.Background()) })
+	tb.Cleanup(func() { b.(closableBackend).Close(context.Background()) })
 	if q, several := b.(*redis.Quorum); several {
 		if err := q.DeclareNew(tb.Context()); err != nil {
 			tb.Fatal(err)
 		}
 	}
-	layer := &counted{Backend: b}
+	layer := &renewalCounter{Backend: b}
 	session, err := mutex.NewSession(layer, &mutex.Options{TTL: c.TTL})
 	if err != nil {
 		tb.Fatal(err)
@@ -129,8 +129,8 @@ func holdMany(tb testing.TB, session *mutex.Session, holds int) []*mutex.Hold {
 	return all
 }
 
-// watch prints a line every half minute.
-func watch(limit time.Duration, q *counted, all []*mutex.Hold) {
+// printLoadStats prints a line every half minute.
+func printLoadStats(limit time.Duration, q *renewalCounter, all []*mutex.Hold) {
 	begun, last := time.Now(), time.Now()
 	var before, failed int64
 	cpu := cpuTime()
@@ -138,7 +138,7 @@ func watch(limit time.Duration, q *counted, all []*mutex.Hold) {
 		time.Sleep(min(limit, 30*time.Second))
 		now, took := time.Now(), time.Since(last).Seconds()
 		r, f, used := q.renewals.Load(), q.failed.Load(), cpuTime()
-		lost, _ := lostOf(all, false)
+		lost, _ := countLost(all, false)
 		var mem runtime.MemStats
 		runtime.ReadMemStats(&mem)
 		fmt.Printf("| %v | %d | %.0f | %.1f | %.0f %% | %d MB | %d MB | %d |\n", now.Sub(begun).Round(time.Second), lost,
@@ -147,9 +147,9 @@ func watch(limit time.Duration, q *counted, all []*mutex.Hold) {
 	}
 }
 
-// lostOf counts the lost holds, and returns the reason of the first. After the session is closed,
+// countLost counts the lost holds, and returns the reason of the first. After the session is closed,
 // it counts those that were lost before.
-func lostOf(all []*mutex.Hold, closed bool) (n int, why error) {
+func countLost(all []*mutex.Hold, closed bool) (n int, why error) {
 	for _, h := range all {
 		err := h.Err()
 		if err != nil && !(closed && strings.Contains(err.Error(), string(mutex.Closed))) {

@@ -31,46 +31,48 @@ type locker interface {
 // hold is a lock that was granted.
 type hold interface {
 	token() int64
-	end() time.Time
+	validUntil() time.Time
 	lost() <-chan struct{} // nil: it does not say
-	stands() bool
+	isValid() bool
 	unlock(ctx context.Context) error
 }
 
 // The makes.
 const (
-	ours        = "ours"
-	quarantined = "quarantine" // distmutex with Options.Quarantine
-	replicated  = "replicas"   // distmutex with Options.Replicas of 1
-	unguarded   = "unguarded"  // a quorum of distmutex without its quarantine
-	eager       = "eager"      // distmutex with the mistake that hurry plants
-	redlock     = "redlock"
-	redSync     = "redsync"
+	makeOurs       = "ours"
+	makeQuarantine = "quarantine" // distmutex with Options.Quarantine
+	makeReplicas   = "replicas"   // distmutex with Options.Replicas of 1
+	makeUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
+	makeEager      = "eager"      // distmutex with the mistake that hurry plants
+	makeRedlock    = "redlock"
+	makeRedsync    = "redsync"
 )
 
 // isOurs reports whether an implementation is distmutex, with or without a planted mistake.
-func isOurs(make string) bool { return isSound(make) || make == unguarded || make == eager }
+func isOurs(make string) bool { return isSound(make) || make == makeUnguarded || make == makeEager }
 
 // isSound reports whether an implementation is distmutex with no planted mistake.
-func isSound(make string) bool { return make == ours || make == quarantined || make == replicated }
+func isSound(make string) bool {
+	return make == makeOurs || make == makeQuarantine || make == makeReplicas
+}
 
 // newLocker connects one implementation to servers. The harness sets the times, and all other
 // options keep their defaults.
 func newLocker(c clientConfig) (locker, error) {
 	switch c.Make {
-	case ours, quarantined, replicated, unguarded, eager:
-		return newOurs(c)
-	case redlock:
+	case makeOurs, makeQuarantine, makeReplicas, makeUnguarded, makeEager:
+		return newOurLocker(c)
+	case makeRedlock:
 		nodes := clientsOf(c, func(o *goredis.UniversalOptions) {
 			o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.MaxRetries = c.TTL/20, c.TTL/20, c.TTL/20, -1
 		})
-		return &plain{nodes, c.TTL}, nil
-	case redSync:
+		return &redlockLocker{nodes, c.TTL}, nil
+	case makeRedsync:
 		var pools []rsredis.Pool
 		for _, n := range clientsOf(c, nil) {
 			pools = append(pools, rsgoredis.NewPool(n))
 		}
-		return &redSyncer{redsync.New(pools...), c.TTL}, nil
+		return &redsyncLocker{redsync.New(pools...), c.TTL}, nil
 	}
 	return nil, fmt.Errorf("no make of lock is called %q", c.Make)
 }
@@ -110,15 +112,15 @@ func urlsOf(c clientConfig, query string) (urls []string) {
 	return urls
 }
 
-// server is a distmutex backend on one server or several.
-type server interface {
+// closableBackend is a distmutex backend on one server or several.
+type closableBackend interface {
 	backend.Backend
 	Close(ctx context.Context) error
 }
 
-type own struct {
+type ourLocker struct {
 	nodes   []goredis.UniversalClient
-	b       server
+	b       closableBackend
 	session *mutex.Session
 }
 
@@ -126,19 +128,19 @@ func serverOptions(ttl time.Duration) *redis.Options {
 	return &redis.Options{MaxTTL: ttl, Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: ttl / 2}}
 }
 
-// newOurs creates a session. Half of the processes use package retry, half use RESP2, and half let
+// newOurLocker creates a session. Half of the processes use package retry, half use RESP2, and half let
 // leases linger. Except on one server, client 5 does not use the queue, like a client of an earlier
 // release.
-func newOurs(c clientConfig) (locker, error) {
+func newOurLocker(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
-	o.Unguarded, o.Unordered = c.Make == unguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
+	o.Unguarded, o.Unordered = c.Make == makeUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
 	nodes, s, err := connect(c, o)
 	if err != nil {
 		return nil, err
 	}
 	var b backend.Backend = s
-	if c.Make == eager {
-		b = backend.Wrap(b, hasten)
+	if c.Make == makeEager {
+		b = backend.Wrap(b, plantLateStart)
 	}
 	if c.Seed%2 == 1 {
 		b = backend.Wrap(b, retry.Middleware(retry.FullJitter(5*time.Millisecond, c.TTL/4)))
@@ -148,19 +150,19 @@ func newOurs(c clientConfig) (locker, error) {
 		mo.Linger = 20 * time.Millisecond
 	}
 	session, err := mutex.NewSession(b, mo)
-	return &own{nodes, s, session}, err
+	return &ourLocker{nodes, s, session}, err
 }
 
 // connect creates a backend for the servers. Two of three clients connect by URL, as most programs
 // do. If a server refuses that, they pass their own clients instead.
-func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, server, error) {
+func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, closableBackend, error) {
 	version := 2 + int(c.Seed/100%2)
 	if c.Seed/100%3 > 0 {
 		query := fmt.Sprintf("?protocol=%d&dial_timeout=%[2]v&read_timeout=%[2]v&write_timeout=%[2]v", version, c.TTL/2)
 		switch c.Make {
-		case quarantined:
+		case makeQuarantine:
 			query += "&quarantine=true"
-		case replicated:
+		case makeReplicas:
 			query += "&replicas=1"
 		}
 		s, err := redis.Open(context.Background(), o, urlsOf(c, query)...)
@@ -175,9 +177,9 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, serve
 		o.DialTimeout, o.ReadTimeout, o.WriteTimeout, o.Protocol = c.TTL/2, c.TTL/2, c.TTL/2, version
 	})
 	switch c.Make {
-	case quarantined:
+	case makeQuarantine:
 		o.Quarantine = true
-	case replicated:
+	case makeReplicas:
 		o.Replicas = 1
 	}
 	if len(nodes) == 1 {
@@ -188,15 +190,15 @@ func connect(c clientConfig, o *redis.Options) ([]goredis.UniversalClient, serve
 	return nodes, s, err
 }
 
-func (l *own) lock(ctx context.Context, key string) (hold, error) {
+func (l *ourLocker) lock(ctx context.Context, key string) (hold, error) {
 	h, err := l.session.Mutex(key).Hold(ctx)
 	if err != nil {
 		return nil, err
 	}
-	return ownHold{h}, nil
+	return ourHold{h}, nil
 }
 
-func (l *own) close(ctx context.Context) error {
+func (l *ourLocker) close(ctx context.Context) error {
 	errs := []error{l.session.Close(ctx), l.b.Close(ctx)}
 	for _, n := range l.nodes {
 		errs = append(errs, n.Close())
@@ -204,38 +206,38 @@ func (l *own) close(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-type ownHold struct{ *mutex.Hold }
+type ourHold struct{ *mutex.Hold }
 
-func (h ownHold) token() int64                     { return int64(h.Token()) }
-func (h ownHold) end() time.Time                   { return h.Until() }
-func (h ownHold) lost() <-chan struct{}            { return h.Lost() }
-func (h ownHold) stands() bool                     { return h.Err() == nil }
-func (h ownHold) unlock(ctx context.Context) error { return h.Unlock(ctx) }
+func (h ourHold) token() int64                     { return int64(h.Token()) }
+func (h ourHold) validUntil() time.Time            { return h.Until() }
+func (h ourHold) lost() <-chan struct{}            { return h.Lost() }
+func (h ourHold) isValid() bool                    { return h.Err() == nil }
+func (h ourHold) unlock(ctx context.Context) error { return h.Unlock(ctx) }
 
-// redSyncer is go-redsync/redsync.
-type redSyncer struct {
+// redsyncLocker is go-redsync/redsync.
+type redsyncLocker struct {
 	*redsync.Redsync
 	ttl time.Duration
 }
 
-type syncHold struct{ *redsync.Mutex }
+type redsyncHold struct{ *redsync.Mutex }
 
-func (l *redSyncer) lock(ctx context.Context, key string) (hold, error) {
+func (l *redsyncLocker) lock(ctx context.Context, key string) (hold, error) {
 	m := l.NewMutex(key, redsync.WithExpiry(l.ttl))
 	if err := m.LockContext(ctx); err != nil {
 		return nil, err
 	}
-	return syncHold{m}, nil
+	return redsyncHold{m}, nil
 }
 
-func (l *redSyncer) close(context.Context) error { return nil }
+func (l *redsyncLocker) close(context.Context) error { return nil }
 
-func (h syncHold) token() int64          { return 0 }
-func (h syncHold) end() time.Time        { return h.Until() }
-func (h syncHold) lost() <-chan struct{} { return nil }
-func (h syncHold) stands() bool          { return time.Now().Before(h.Until()) }
+func (h redsyncHold) token() int64          { return 0 }
+func (h redsyncHold) validUntil() time.Time { return h.Until() }
+func (h redsyncHold) lost() <-chan struct{} { return nil }
+func (h redsyncHold) isValid() bool         { return time.Now().Before(h.Until()) }
 
-func (h syncHold) unlock(ctx context.Context) error {
+func (h redsyncHold) unlock(ctx context.Context) error {
 	_, err := h.UnlockContext(ctx)
 	return err
 }

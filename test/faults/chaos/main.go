@@ -40,27 +40,27 @@ func main() {
 		}
 		return
 	}
-	all := &command{}
-	flags().run(all)
+	all := &commandTB{}
+	parseFlags().run(all)
 	if all.Failed() {
 		os.Exit(1)
 	}
 }
 
-// request is what the command line asks for.
-type request struct {
+// commandLine is what the command line asks for.
+type commandLine struct {
 	config
 	flavours, nodes, makes, modes, only string
 	load                                int
 }
 
-func flags() *request {
-	r := new(request)
+func parseFlags() *commandLine {
+	r := new(commandLine)
 	c := &r.config
 	flag.StringVar(&r.flavours, "flavour", "all", "redis7, redis8, valkey9, several with commas, or all")
 	flag.StringVar(&r.nodes, "nodes", "5", "servers: 5 or 3, a quorum; 1, with a queue of waiters; sentinels; cluster; or several with commas")
-	flag.StringVar(&r.makes, "client", ours, "ours, quarantine, replicas, unguarded, eager, redlock, redsync, or several with commas")
-	flag.StringVar(&r.modes, "mode", minority, "minority: faults under which exclusion is promised; beyond: more; or both with a comma")
+	flag.StringVar(&r.makes, "client", makeOurs, "ours, quarantine, replicas, unguarded, eager, redlock, redsync, or several with commas")
+	flag.StringVar(&r.modes, "mode", modeMinority, "minority: faults under which exclusion is promised; beyond: more; or both with a comma")
 	flag.StringVar(&r.only, "only", "", "names of `faults`, with commas; empty: all")
 	flag.Uint64Var(&c.Seed, "seed", 1, "what the faults are drawn from")
 	flag.IntVar(&c.Acquisitions, "acquisitions", 20000, "how many end a run")
@@ -76,7 +76,7 @@ func flags() *request {
 	return r
 }
 
-func (r *request) run(all *command) {
+func (r *commandLine) run(all *commandTB) {
 	if r.only != "" {
 		r.Only = strings.Split(r.only, ",")
 	}
@@ -93,7 +93,7 @@ func (r *request) run(all *command) {
 				all.Error(err)
 				return
 			}
-			r.each(all)
+			r.runFlavour(all)
 		}
 	}
 	if r.load == 0 {
@@ -101,8 +101,8 @@ func (r *request) run(all *command) {
 	}
 }
 
-// each runs all implementations and modes on one flavour, or the load test.
-func (r *request) each(all *command) {
+// runFlavour runs all implementations and modes on one flavour, or the load test.
+func (r *commandLine) runFlavour(all *commandTB) {
 	if r.load > 0 && r.Topology != independent {
 		all.Errorf("-load needs a number of servers, not %s", r.Topology)
 		return
@@ -110,25 +110,25 @@ func (r *request) each(all *command) {
 	if r.load > 0 {
 		c := r.config
 		c.TTL *= 10 // as by default
-		all.sub(func(tb *command) { runLoad(tb, c, r.load) })
+		all.runSubtest(func(tb *commandTB) { runLoad(tb, c, r.load) })
 		return
 	}
 	for mode := range strings.SplitSeq(r.modes, ",") {
-		if mode == beyond && r.Topology != independent {
-			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, beyond)
+		if mode == modeBeyond && r.Topology != independent {
+			all.Logf("not checked: -nodes %s has no faults of mode %s", r.Topology, modeBeyond)
 			continue
 		}
 		for client := range strings.SplitSeq(r.makes, ",") {
 			c := r.config
 			c.Make, c.Mode = client, mode
 			c.Dir = filepath.Join(c.Dir, c.name())
-			all.sub(func(tb *command) {
+			all.runSubtest(func(tb *commandTB) {
 				found := run(tb, c)
 				s := found.summary()
 				tb.results = append(tb.results, s)
 				fmt.Fprintf(os.Stderr, "%s: %d acquisitions in %v, two in: %d, stale refused: %d, lost updates: %d, longest wait %v, Jain %.2f\n",
-					c.name(), found.granted, found.took.Round(time.Second), len(found.twoIn)+len(found.undue), found.seen.Stale, found.seen.Lost,
-					found.longest.Round(ms), s.Jain)
+					c.name(), found.granted, found.took.Round(time.Second), len(found.overlaps)+len(found.allowedOverlaps), found.accesses.Stale, found.accesses.Lost,
+					found.longestWait.Round(ms), s.Jain)
 				for _, f := range found.failures() {
 					tb.Errorf("%s: %s", c.name(), f)
 				}

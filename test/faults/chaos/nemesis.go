@@ -10,50 +10,50 @@ import (
 
 // The modes of a run.
 const (
-	minority = "minority" // faults under which doc/guarantees.md promises exclusion
-	beyond   = "beyond"   // worse faults: only tokens and the resource stay correct
+	modeMinority = "minority" // faults under which doc/guarantees.md promises exclusion
+	modeBeyond   = "beyond"   // worse faults: only tokens and the resource stay correct
 )
 
 // fault is one kind of fault.
 type fault struct {
-	name   string // with its number in the catalogue of faults
-	weight int
-	nodes  int  // how many nodes it affects at once
-	role   role // that they have
-	least  int  // how many independent nodes there have to be
+	name     string // with its number in the catalogue of faults
+	weight   int
+	nodes    int  // how many nodes it affects at once
+	role     role // that they have
+	minNodes int  // how many independent nodes there have to be
 
-	bad       bool // they count towards the limit of unhealthy nodes
-	forgets   bool // they may have forgotten locks, so they are unhealthy until those have ended
-	keeps     bool // they have forgotten nothing, but a quorum can't know that
-	newTenure bool // they restart or are promoted, which Options.Quarantine notices
-	alone     bool // all other nodes must be healthy
-	clients   bool // it befalls clients
-	steady    bool // it needs clients that were running before, and keep running
-	clock     bool // it sets a server's clock
-	sleeps    bool // it needs a client that can be suspended
-	beyond    bool // it is outside the promise
+	unhealthy          bool // they count towards the limit of unhealthy nodes
+	mayLoseLocks       bool // they may have forgotten locks, so they are unhealthy until those have ended
+	keepsData          bool // they have forgotten nothing, but a quorum can't know that
+	newTenure          bool // they restart or are promoted, which Options.Quarantine notices
+	needsOthersHealthy bool // all other nodes must be healthy
+	hitsClients        bool // it befalls clients
+	needsSteadyClients bool // it needs clients that were running before, and keep running
+	setsClock          bool // it sets a server's clock
+	suspendsClient     bool // it needs a client that can be suspended
+	beyondGuarantees   bool // it is outside the promise
 
-	do func(*nemesis, *strike)
+	inject func(*nemesis, *injection)
 }
 
-// strike is one fault that happened.
-type strike struct {
+// injection is one fault that happened.
+type injection struct {
 	Fault  string
 	Nodes  []int
 	Client int // −1: none, or all
 	From   int64
 	To     int64
 
-	kind  fault
-	dice  *rand.Rand
-	ctx   context.Context
-	undue bool // it turned out to exceed the guarantees
-	void  bool // it did not come about
+	kind               fault
+	rng                *rand.Rand
+	ctx                context.Context
+	exceededGuarantees bool // it turned out to exceed the guarantees
+	aborted            bool // it did not come about
 }
 
 // pause takes a random time, mostly a short one, or until the run ends.
-func (s *strike) pause(shortest, longest time.Duration) {
-	share := s.dice.Float64()
+func (s *injection) pause(shortest, longest time.Duration) {
+	share := s.rng.Float64()
 	select {
 	case <-s.ctx.Done():
 	case <-time.After(shortest + time.Duration(float64(longest-shortest)*share*share*share)):
@@ -63,24 +63,24 @@ func (s *strike) pause(shortest, longest time.Duration) {
 // nemesis injects faults into a world.
 type nemesis struct {
 	*world
-	faults []fault
-	dice   *rand.Rand
-	wg     sync.WaitGroup
-	moving sync.Mutex // one promotion at a time: there is one spare
+	faults  []fault
+	rng     *rand.Rand
+	wg      sync.WaitGroup
+	spareMu sync.Mutex // one promotion at a time: there is one spare
 
-	lock    sync.Mutex
-	taken   []bool // a fault affects the node
-	bad     int
-	steady  int // strikes in progress that need steady clients
-	shaking int // strikes in progress that affect clients
-	past    []*strike
+	lock           sync.Mutex
+	nodeReserved   []bool // a fault affects the node
+	unhealthyNodes int
+	steadyFaults   int // strikes in progress that need steady clients
+	clientFaults   int // strikes in progress that affect clients
+	started        []*injection
 }
 
 func newNemesis(w *world) *nemesis {
-	n := &nemesis{world: w, taken: make([]bool, w.Nodes), dice: rand.New(rand.NewPCG(w.Seed, 2))}
+	n := &nemesis{world: w, nodeReserved: make([]bool, w.Nodes), rng: rand.New(rand.NewPCG(w.Seed, 2))}
 	for _, f := range w.catalogue() {
 		only := len(w.Only) == 0 && f.weight > 0 || slices.Contains(w.Only, f.name)
-		if only && w.can(f) && n.fits(f) {
+		if only && w.supports(f) && n.fitsMode(f) {
 			n.faults = append(n.faults, f)
 		}
 	}
@@ -93,40 +93,40 @@ func newNemesis(w *world) *nemesis {
 // catalogue lists the faults of the world's topology. Of the common faults, sentinels and clusters
 // get those that lose no data and need no quorum. TestFailover makes them lose data.
 func (w *world) catalogue() []fault {
-	common := catalogue(w.Nodes)
+	common := commonFaults(w.Nodes)
 	if w.Topology != independent {
-		common = slices.DeleteFunc(common, func(f fault) bool { return f.forgets || f.beyond || f.least > 0 })
+		common = slices.DeleteFunc(common, func(f fault) bool { return f.mayLoseLocks || f.beyondGuarantees || f.minNodes > 0 })
 	}
-	return append(common, w.special...)
+	return append(common, w.topologyFaults...)
 }
 
-// can reports whether the world has what a fault needs.
-func (w *world) can(f fault) bool {
-	return w.Nodes >= f.least && (!f.clock || w.moves) && (!f.sleeps || len(w.sleepers()) > 0)
+// supports reports whether the world has what a fault needs.
+func (w *world) supports(f fault) bool {
+	return w.Nodes >= f.minNodes && (!f.setsClock || w.canSetClocks) && (!f.suspendsClient || len(w.suspendableClients()) > 0)
 }
 
-// fits reports whether a fault belongs to the mode. Nothing is guaranteed for a single node that
+// fitsMode reports whether a fault belongs to the mode. Nothing is guaranteed for a single node that
 // loses data or whose clock is set, except for what Options.Quarantine covers. Beyond the guarantees
 // tokens still rise, unless a clock far ahead has pushed the counters and they are then lost. A run
 // therefore has only one of these two faults.
-func (n *nemesis) fits(f fault) bool {
+func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
-	forgets := f.forgets && !(one && f.keeps)
+	forgets := f.mayLoseLocks && !(one && f.keepsData)
 	switch {
-	case n.Mode == minority && n.Make == quarantined && f.newTenure:
+	case n.Mode == modeMinority && n.Make == makeQuarantine && f.newTenure:
 		return true
-	case n.Mode == minority:
-		return !f.beyond && !(one && forgets)
+	case n.Mode == modeMinority:
+		return !f.beyondGuarantees && !(one && forgets)
 	case n.Seed%2 == 0:
-		return !forgets || f.clock
+		return !forgets || f.setsClock
 	}
-	return !f.clock
+	return !f.setsClock
 }
 
-// mostBad returns how many nodes may be unhealthy at once. A single node may be: it has no majority
+// maxUnhealthy returns how many nodes may be unhealthy at once. A single node may be: it has no majority
 // to lose, and is just unavailable.
-func (n *nemesis) mostBad() int {
-	if n.Mode == minority && n.Nodes > 1 {
+func (n *nemesis) maxUnhealthy() int {
+	if n.Mode == modeMinority && n.Nodes > 1 {
 		return n.Nodes - (n.Nodes/2 + 1)
 	}
 	return n.Nodes/2 + 1
@@ -134,16 +134,16 @@ func (n *nemesis) mostBad() int {
 
 // run injects faults until ctx ends, then waits until everything is healthy again.
 func (n *nemesis) run(ctx context.Context) {
-	n.background(usual)
-	f := n.draw()
+	n.setMessageFaultRate(baseFaultRate)
+	f := n.pickFault()
 	for ctx.Err() == nil {
-		seed, wait := n.dice.Uint64(), time.Duration(n.dice.Int64N(int64(500*time.Millisecond)))
+		seed, wait := n.rng.Uint64(), time.Duration(n.rng.Int64N(int64(500*time.Millisecond)))
 		s := n.begin(ctx, f, seed)
 		if s != nil {
-			n.wg.Go(func() { n.strike(s) })
+			n.wg.Go(func() { n.inject(s) })
 		}
 		if s != nil || n.Nodes == 1 || f.nodes < n.Nodes { // a fault of all nodes waits until the other faults are over
-			f = n.draw()
+			f = n.pickFault()
 		}
 		select {
 		case <-ctx.Done():
@@ -151,19 +151,19 @@ func (n *nemesis) run(ctx context.Context) {
 		}
 	}
 	n.wg.Wait()
-	n.background(0)
+	n.setMessageFaultRate(0)
 }
 
-// draw chooses a fault by weight. It prefers a missing one, so that a short run does not depend on luck.
-func (n *nemesis) draw() fault {
-	if missing := n.missing(); len(missing) > 0 && n.dice.IntN(4) == 0 {
-		return missing[n.dice.IntN(len(missing))]
+// pickFault chooses a fault by weight. It prefers a missing one, so that a short run does not depend on luck.
+func (n *nemesis) pickFault() fault {
+	if missing := n.missingFaults(); len(missing) > 0 && n.rng.IntN(4) == 0 {
+		return missing[n.rng.IntN(len(missing))]
 	}
 	sum := 0
 	for _, f := range n.faults {
 		sum += max(1, f.weight)
 	}
-	at := n.dice.IntN(sum)
+	at := n.rng.IntN(sum)
 	for _, f := range n.faults {
 		if at -= max(1, f.weight); at < 0 {
 			return f
@@ -173,61 +173,61 @@ func (n *nemesis) draw() fault {
 }
 
 // begin reserves what a fault affects. It returns nil if that would exceed the limits.
-func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *strike {
+func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *injection {
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	s := &strike{Fault: f.name, Client: -1, kind: f, dice: rand.New(rand.NewPCG(seed, 3)), ctx: ctx}
+	s := &injection{Fault: f.name, Client: -1, kind: f, rng: rand.New(rand.NewPCG(seed, 3)), ctx: ctx}
 	suitable := n.nodesIn(f.role)
-	for _, node := range s.dice.Perm(n.Nodes) {
-		if len(s.Nodes) < f.nodes && !n.taken[node] && slices.Contains(suitable, node) {
+	for _, node := range s.rng.Perm(n.Nodes) {
+		if len(s.Nodes) < f.nodes && !n.nodeReserved[node] && slices.Contains(suitable, node) {
 			s.Nodes = append(s.Nodes, node)
 		}
 	}
-	inside := n.Mode == minority
+	inside := n.Mode == modeMinority
 	switch {
 	case len(s.Nodes) < f.nodes,
-		f.bad && !f.alone && n.bad+f.nodes > n.mostBad(),
-		f.alone && n.bad > 0,
-		inside && f.clients && n.steady > 0,
-		inside && f.steady && n.shaking > 0:
+		f.unhealthy && !f.needsOthersHealthy && n.unhealthyNodes+f.nodes > n.maxUnhealthy(),
+		f.needsOthersHealthy && n.unhealthyNodes > 0,
+		inside && f.hitsClients && n.steadyFaults > 0,
+		inside && f.needsSteadyClients && n.clientFaults > 0:
 		return nil
 	}
 	n.reserve(f, s, 1)
-	n.past = append(n.past, s)
+	n.started = append(n.started, s)
 	s.From = n.world.clock.Now()
 	return s
 }
 
 // reserve reserves or frees what a strike needs.
-func (n *nemesis) reserve(f fault, s *strike, by int) {
+func (n *nemesis) reserve(f fault, s *injection, by int) {
 	for _, node := range s.Nodes {
-		n.taken[node] = by > 0
+		n.nodeReserved[node] = by > 0
 	}
-	if f.bad {
-		n.bad += by * f.nodes
+	if f.unhealthy {
+		n.unhealthyNodes += by * f.nodes
 	}
-	if f.steady {
-		n.steady += by
+	if f.needsSteadyClients {
+		n.steadyFaults += by
 	}
-	if f.clients {
-		n.shaking += by
+	if f.hitsClients {
+		n.clientFaults += by
 	}
 }
 
-func (n *nemesis) strike(s *strike) {
-	defer recoverStop()
+func (n *nemesis) inject(s *injection) {
+	defer recoverFailNow()
 	f := s.kind
-	if f.clients {
-		s.Client = s.dice.IntN(len(n.world.clients))
+	if f.hitsClients {
+		s.Client = s.rng.IntN(len(n.world.clients))
 	}
-	f.do(n, s)
+	f.inject(n, s)
 	n.lock.Lock()
 	s.To = n.world.clock.Now()
 	n.lock.Unlock()
-	if f.forgets && (n.Nodes > 1 || n.Make == quarantined) {
+	if f.mayLoseLocks && (n.Nodes > 1 || n.Make == makeQuarantine) {
 		select {
 		case <-s.ctx.Done():
-		case <-time.After(n.delay()):
+		case <-time.After(n.quarantineTime()):
 		}
 	}
 	n.lock.Lock()
@@ -237,18 +237,18 @@ func (n *nemesis) strike(s *strike) {
 
 // failed records that a fault could not be injected, for example because another fault kept its
 // server from answering.
-func (s *strike) failed(err error) bool {
-	s.void = s.void || err != nil
+func (s *injection) failed(err error) bool {
+	s.aborted = s.aborted || err != nil
 	return err != nil
 }
 
-// missing returns the topology's own faults that were asked for, and have not happened yet.
-func (n *nemesis) missing() (faults []fault) {
+// missingFaults returns the topology's own faults that were asked for, and have not happened yet.
+func (n *nemesis) missingFaults() (faults []fault) {
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	for _, f := range n.special {
+	for _, f := range n.topologyFaults {
 		wanted := slices.ContainsFunc(n.faults, func(g fault) bool { return g.name == f.name })
-		happened := slices.ContainsFunc(n.past, func(s *strike) bool { return s.Fault == f.name && s.To != 0 && !s.void })
+		happened := slices.ContainsFunc(n.started, func(s *injection) bool { return s.Fault == f.name && s.To != 0 && !s.aborted })
 		if wanted && !happened {
 			faults = append(faults, f)
 		}
@@ -256,9 +256,9 @@ func (n *nemesis) missing() (faults []fault) {
 	return faults
 }
 
-// strikes lists what happened.
-func (n *nemesis) strikes() []*strike {
+// injections lists what happened.
+func (n *nemesis) injections() []*injection {
 	n.lock.Lock()
 	defer n.lock.Unlock()
-	return slices.DeleteFunc(slices.Clone(n.past), func(s *strike) bool { return s.void })
+	return slices.DeleteFunc(slices.Clone(n.started), func(s *injection) bool { return s.aborted })
 }

@@ -20,23 +20,23 @@ type resource struct {
 	log *history.Log
 	wg  sync.WaitGroup
 
-	mu    sync.Mutex
-	rows  map[string]*row
-	holds map[string]bool // that came
-	turns map[string]int  // of each worker, at contended keys
-	seen  seen
+	mu        sync.Mutex
+	rows      map[string]*row
+	seenHolds map[string]bool // that came
+	turns     map[string]int  // of each worker, at contended keys
+	counts    accessCounts
 }
 
 // row is the counter of one key.
 type row struct {
-	version int
-	token   int64  // the largest seen
-	owner   string // the hold that has it
-	entered int64  // when a new hold last came, in the machine's nanoseconds
+	version    int
+	token      int64  // the largest seen
+	owner      string // the hold that has it
+	lastHoldAt int64  // when a new hold last came, in the machine's nanoseconds
 }
 
-// seen is what the resource counts.
-type seen struct {
+// accessCounts is what the resource counts.
+type accessCounts struct {
 	Holds  int // that read at least once
 	Reads  int
 	Writes int
@@ -50,7 +50,7 @@ func newResource(log *history.Log) (*resource, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := &resource{ln: ln, log: log, rows: make(map[string]*row), holds: make(map[string]bool), turns: make(map[string]int)}
+	r := &resource{ln: ln, log: log, rows: make(map[string]*row), seenHolds: make(map[string]bool), turns: make(map[string]int)}
 	r.wg.Go(func() {
 		for {
 			c, err := ln.Accept()
@@ -98,29 +98,29 @@ func (r *resource) access(verb, key, hold string, token int64, base int) string 
 		r.rows[key] = w
 	}
 	if token != 0 && token < w.token {
-		r.seen.Stale++
+		r.counts.Stale++
 		r.log.Add("stale", hold, key, verb, token, w.token)
 		return "stale"
 	}
 	if token != 0 && token == w.token && hold != w.owner {
-		r.seen.Mixed++
+		r.counts.Mixed++
 		r.log.Add("mixed", hold, key, verb, token, w.owner)
 	}
 	w.token, w.owner = max(w.token, token), hold
-	if !r.holds[hold] {
-		r.holds[hold] = true
-		r.seen.Holds++
-		w.entered = r.log.Now()
-		if !strings.HasPrefix(key, ownKey) {
+	if !r.seenHolds[hold] {
+		r.seenHolds[hold] = true
+		r.counts.Holds++
+		w.lastHoldAt = r.log.Now()
+		if !strings.HasPrefix(key, uncontendedPrefix) {
 			r.turns[hold[:strings.LastIndexByte(hold, '.')]]++
 		}
 	}
 	if verb == "read" {
-		r.seen.Reads++
+		r.counts.Reads++
 	} else {
-		r.seen.Writes++
+		r.counts.Writes++
 		if base != w.version {
-			r.seen.Lost++
+			r.counts.Lost++
 			r.log.Add("lost", hold, key, base, w.version)
 		}
 		w.version++
@@ -130,32 +130,32 @@ func (r *resource) access(verb, key, hold string, token int64, base int) string 
 }
 
 // count returns the counts so far.
-func (r *resource) count() seen {
+func (r *resource) count() accessCounts {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.seen
+	return r.counts
 }
 
-// entered returns when each key last had a new hold.
-func (r *resource) entered() map[string]int64 {
+// lastHoldTimes returns when each key last had a new hold.
+func (r *resource) lastHoldTimes() map[string]int64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	at := make(map[string]int64)
 	for key, w := range r.rows {
-		at[key] = w.entered
+		at[key] = w.lastHoldAt
 	}
 	return at
 }
 
-// turnsOf returns how many holds each worker has had.
-func (r *resource) turnsOf() map[string]int {
+// turnsByWorker returns how many holds each worker has had.
+func (r *resource) turnsByWorker() map[string]int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return maps.Clone(r.turns)
 }
 
-// turnsAt returns how many holds a client has had, in all its incarnations.
-func (r *resource) turnsAt(client int) (n int) {
+// turnsOfClient returns how many holds a client has had, in all its incarnations.
+func (r *resource) turnsOfClient(client int) (n int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	prefix := fmt.Sprintf("c%d.", client)
@@ -167,22 +167,22 @@ func (r *resource) turnsAt(client int) (n int) {
 	return n
 }
 
-// access is a client's connection to the resource.
-type access struct {
+// resourceConn is a client's connection to the resource.
+type resourceConn struct {
 	c  net.Conn
 	in *bufio.Reader
 }
 
-func dialResource(addr string) (*access, error) {
+func dialResource(addr string) (*resourceConn, error) {
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
 		return nil, err
 	}
-	return &access{c, bufio.NewReader(c)}, nil
+	return &resourceConn{c, bufio.NewReader(c)}, nil
 }
 
 // do reads or writes. It returns false if the resource refused.
-func (a *access) do(verb, key, hold string, token int64, base int) (version int, ok bool, err error) {
+func (a *resourceConn) do(verb, key, hold string, token int64, base int) (version int, ok bool, err error) {
 	if _, err := fmt.Fprintln(a.c, verb, key, hold, token, base); err != nil {
 		return 0, false, err
 	}

@@ -18,53 +18,53 @@ import (
 // result is what a run found.
 type result struct {
 	config
-	took     time.Duration
-	seen     seen
-	faults   map[string]int // how often each came about
-	attempts int
-	granted  int
-	refused  map[string]int
-	late     time.Duration // the longest delay of a loss notice after the end of validity
-	latency  []time.Duration
-	calm     int64         // when the faults were over
-	longest  time.Duration // wait of the callers that got the lock
-	patient  time.Duration // the same, after the faults had ended
-	windows  int
+	took            time.Duration
+	accesses        accessCounts
+	faults          map[string]int // how often each came about
+	attempts        int
+	granted         int
+	refused         map[string]int
+	maxLossDelay    time.Duration // the longest delay of a loss notice after the end of validity
+	latency         []time.Duration
+	faultsEndedAt   int64         // when the faults were over
+	longestWait     time.Duration // wait of the callers that got the lock
+	longestCalmWait time.Duration // the same, after the faults had ended
+	windows         int
 
-	twoIn    []history.Violation
-	undue    []history.Violation // two holders where the guarantees allow that
-	laws     []history.Violation // other laws
-	problems []string
-	strikes  []*strike
-	holds    []history.Hold
+	overlaps        []history.Violation
+	allowedOverlaps []history.Violation // two holders where the guarantees allow that
+	otherViolations []history.Violation // other laws
+	problems        []string
+	injections      []*injection
+	holds           []history.Hold
 }
 
-func (r *result) judge(w *world, strikes []*strike, all []history.Hold) {
-	r.strikes, r.holds = strikes, all
+func (r *result) judge(w *world, injections []*injection, all []history.Hold) {
+	r.injections, r.holds = injections, all
 	r.countHolds()
 	r.countFaults(w)
 	for _, v := range history.TwoHolders(all) {
-		if w.promised(strikes, v) {
-			r.twoIn = append(r.twoIn, v)
+		if w.exclusionPromised(injections, v) {
+			r.overlaps = append(r.overlaps, v)
 		} else {
-			r.undue = append(r.undue, v)
+			r.allowedOverlaps = append(r.allowedOverlaps, v)
 		}
 	}
 	var linear []history.Violation
-	linear, r.windows = history.Linear(all, r.own())
-	if len(r.twoIn)+len(r.undue) == 0 {
-		r.laws = append(r.laws, linear...) // otherwise they report the same violation twice
+	linear, r.windows = history.CheckLinearizable(all, r.usesDistmutex())
+	if len(r.overlaps)+len(r.allowedOverlaps) == 0 {
+		r.otherViolations = append(r.otherViolations, linear...) // otherwise they report the same violation twice
 	}
-	r.laws = append(r.laws, history.Truth(all)...)
-	if !r.own() {
+	r.otherViolations = append(r.otherViolations, history.CheckValidity(all)...)
+	if !r.usesDistmutex() {
 		return
 	}
-	r.laws = append(r.laws, history.Tokens(all)...)
-	if r.seen.Mixed > 0 {
-		r.problems = append(r.problems, fmt.Sprintf("%d accesses with another's token", r.seen.Mixed))
+	r.otherViolations = append(r.otherViolations, history.CheckTokens(all)...)
+	if r.accesses.Mixed > 0 {
+		r.problems = append(r.problems, fmt.Sprintf("%d accesses with another's token", r.accesses.Mixed))
 	}
-	if r.seen.Lost > 0 {
-		r.problems = append(r.problems, fmt.Sprintf("%d updates were lost", r.seen.Lost))
+	if r.accesses.Lost > 0 {
+		r.problems = append(r.problems, fmt.Sprintf("%d updates were lost", r.accesses.Lost))
 	}
 }
 
@@ -75,17 +75,17 @@ func (r *result) countHolds() {
 		case h.Granted():
 			r.granted++
 			wait := time.Duration(h.Returned - h.Invoked)
-			if r.longest = max(r.longest, wait); h.Invoked >= r.calm {
-				r.patient = max(r.patient, wait)
+			if r.longestWait = max(r.longestWait, wait); h.Invoked >= r.faultsEndedAt {
+				r.longestCalmWait = max(r.longestCalmWait, wait)
 			}
-			if strings.HasPrefix(h.Key, ownKey) { // nobody contends
+			if strings.HasPrefix(h.Key, uncontendedPrefix) { // nobody contends
 				r.latency = append(r.latency, wait)
 			}
 		case h.Refused != "":
 			r.refused[h.Refused]++
 		}
-		if h.Lost != 0 && !paused(r.strikes, h) {
-			r.late = max(r.late, time.Duration(h.Lost-h.Until))
+		if h.Lost != 0 && !wasPaused(r.injections, h) {
+			r.maxLossDelay = max(r.maxLossDelay, time.Duration(h.Lost-h.Until))
 		}
 	}
 	slices.Sort(r.latency)
@@ -96,7 +96,7 @@ func (r *result) countHolds() {
 func (r *result) fairness() float64 {
 	turns := make(map[string]float64)
 	for _, h := range r.holds {
-		if h.Granted() && !strings.HasPrefix(h.Key, ownKey) {
+		if h.Granted() && !strings.HasPrefix(h.Key, uncontendedPrefix) {
 			turns[h.Worker()]++
 		}
 	}
@@ -109,7 +109,7 @@ func (r *result) fairness() float64 {
 
 func (r *result) countFaults(w *world) {
 	r.faults = make(map[string]int)
-	for _, s := range r.strikes {
+	for _, s := range r.injections {
 		r.faults[s.Fault]++
 	}
 	r.faults["request lost"] = int(w.counts.LostRequests.Load())
@@ -121,35 +121,35 @@ func (r *result) countFaults(w *world) {
 	r.faults["push twice"] = int(w.counts.TwicePushes.Load())
 }
 
-// promised reports whether exclusion was guaranteed at the time of a violation: the mode must
+// exclusionPromised reports whether exclusion was guaranteed at the time of a violation: the mode must
 // guarantee it, and no fault shortly before may have exceeded the guarantees.
-func (w *world) promised(strikes []*strike, v history.Violation) bool {
-	if w.Mode != minority {
+func (w *world) exclusionPromised(injections []*injection, v history.Violation) bool {
+	if w.Mode != modeMinority {
 		return false
 	}
-	return !slices.ContainsFunc(strikes, func(s *strike) bool {
-		return s.undue && s.From <= v.To && v.From <= s.To+int64(w.delay())
+	return !slices.ContainsFunc(injections, func(s *injection) bool {
+		return s.exceededGuarantees && s.From <= v.To && v.From <= s.To+int64(w.quarantineTime())
 	})
 }
 
-// paused reports whether the holder's process was stopped when it should have been told.
-func paused(strikes []*strike, h history.Hold) bool {
-	return slices.ContainsFunc(strikes, func(s *strike) bool {
-		return s.kind.clients && s.Client >= 0 && s.From <= h.Lost && h.Until <= s.To && strings.HasPrefix(h.ID, fmt.Sprintf("c%d.", s.Client))
+// wasPaused reports whether the holder's process was stopped when it should have been told.
+func wasPaused(injections []*injection, h history.Hold) bool {
+	return slices.ContainsFunc(injections, func(s *injection) bool {
+		return s.kind.hitsClients && s.Client >= 0 && s.From <= h.Lost && h.Until <= s.To && strings.HasPrefix(h.ID, fmt.Sprintf("c%d.", s.Client))
 	})
 }
 
 // failures describes the guarantees that distmutex broke.
 func (r *result) failures() (all []string) {
-	if !r.own() {
+	if !r.usesDistmutex() {
 		return nil
 	}
 	if isSound(r.Make) {
-		for _, v := range r.twoIn {
+		for _, v := range r.overlaps {
 			all = append(all, v.String())
 		}
 	}
-	for _, v := range r.laws {
+	for _, v := range r.otherViolations {
 		all = append(all, v.String())
 	}
 	return append(all, r.problems...)
@@ -177,19 +177,19 @@ type summary struct {
 func (r *result) summary() summary {
 	s := summary{
 		Flavour: string(r.Flavour), Make: r.Make, Mode: r.Mode, Topology: r.Topology, Nodes: r.Nodes, Seed: r.Seed, Seconds: r.took.Seconds(),
-		Attempts: r.attempts, Granted: r.granted, Holds: r.seen.Holds,
-		Writes: r.seen.Writes, Refused: r.seen.Stale, Lost: r.seen.Lost, Mixed: r.seen.Mixed,
-		TwoIn: len(r.twoIn), TwoInUnpromised: len(r.undue), Problems: r.problems,
+		Attempts: r.attempts, Granted: r.granted, Holds: r.accesses.Holds,
+		Writes: r.accesses.Writes, Refused: r.accesses.Stale, Lost: r.accesses.Lost, Mixed: r.accesses.Mixed,
+		TwoIn: len(r.overlaps), TwoInUnpromised: len(r.allowedOverlaps), Problems: r.problems,
 		Faults: r.faults, Unsuccessful: r.refused, Windows: r.windows,
-		P50: r.percentile(50), P99: r.percentile(99), LatestLoss: r.late.String(),
-		LongestWait: r.longest.String(), LongestCalmWait: r.patient.String(), Jain: r.fairness(),
+		P50: r.percentile(50), P99: r.percentile(99), LatestLoss: r.maxLossDelay.String(),
+		LongestWait: r.longestWait.String(), LongestCalmWait: r.longestCalmWait.String(), Jain: r.fairness(),
 	}
 	var longest int64
-	for _, v := range slices.Concat(r.twoIn, r.undue) {
+	for _, v := range slices.Concat(r.overlaps, r.allowedOverlaps) {
 		longest = max(longest, v.To-v.From)
 	}
 	s.Longest = time.Duration(longest).String()
-	for _, v := range r.laws {
+	for _, v := range r.otherViolations {
 		s.Laws = append(s.Laws, v.String())
 	}
 	return s
@@ -209,16 +209,16 @@ func (r *result) write() error {
 		return err
 	}
 	errs := []error{os.WriteFile(r.file(".json"), append(text, '\n'), 0o600)}
-	all := slices.Concat(r.laws, r.twoIn, r.undue)
+	all := slices.Concat(r.otherViolations, r.overlaps, r.allowedOverlaps)
 	for i, v := range all[:min(len(all), 10)] {
 		p := history.NewPicture(v, r.holds, r.marks())
 		name := fmt.Sprint("-violation-", i+1)
-		errs = append(errs, create(r.file(name+".txt"), p.Text), create(r.file(name+".html"), p.HTML))
+		errs = append(errs, writeFile(r.file(name+".txt"), p.Text), writeFile(r.file(name+".html"), p.HTML))
 	}
 	return errors.Join(errs...)
 }
 
-func create(name string, write func(io.Writer) error) error {
+func writeFile(name string, write func(io.Writer) error) error {
 	file, err := os.Create(name)
 	if err != nil {
 		return err
@@ -227,7 +227,7 @@ func create(name string, write func(io.Writer) error) error {
 }
 
 func (r *result) marks() (all []history.Mark) {
-	for _, s := range r.strikes {
+	for _, s := range r.injections {
 		label := s.Fault
 		if len(s.Nodes) > 0 {
 			label += fmt.Sprint(" nodes ", s.Nodes)

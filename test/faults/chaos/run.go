@@ -17,7 +17,7 @@ import (
 func run(tb testing.TB, c config) result {
 	tb.Helper()
 	w := newWorld(tb, c)
-	w.start()
+	w.startClients()
 	return w.run()
 }
 
@@ -28,44 +28,44 @@ func (w *world) run() result {
 	tb.Helper()
 	begun := time.Now()
 	n := newNemesis(w)
-	w.unleash(n)
+	w.runNemesis(n)
 	if tb.Failed() {
 		tb.FailNow() // the servers may be left in any state
 	}
-	for _, f := range n.missing() {
+	for _, f := range n.missingFaults() {
 		tb.Errorf("the run has ended without the fault %q", f.name)
 	}
-	return w.finish(begun, n.strikes())
+	return w.finish(begun, n.injections())
 }
 
 // finish checks that work goes on after the faults, stops the clients, and judges their histories.
-func (w *world) finish(begun time.Time, strikes []*strike) result {
+func (w *world) finish(begun time.Time, injections []*injection) result {
 	tb := w.tb
 	tb.Helper()
 	r := result{config: w.config, took: time.Since(begun)}
-	time.Sleep(network.Latest) // what was held back has arrived, or is lost
-	r.calm = w.clock.Now()
-	r.problems = append(r.problems, w.waitForAll(r.calm)...)
-	r.problems = append(r.problems, w.stop()...)
-	r.problems = append(r.problems, w.residue(r.calm)...)
-	r.seen = w.resource.count()
+	time.Sleep(network.MaxHoldBack) // what was held back has arrived, or is lost
+	r.faultsEndedAt = w.clock.Now()
+	r.problems = append(r.problems, w.checkProgress(r.faultsEndedAt)...)
+	r.problems = append(r.problems, w.stopClients()...)
+	r.problems = append(r.problems, w.checkResidue(r.faultsEndedAt)...)
+	r.accesses = w.resource.count()
 	var all []history.Hold
 	for _, s := range w.clients {
-		holds, err := s.holds()
+		holds, err := s.readHolds()
 		if err != nil {
 			tb.Errorf("the history can't be read: %v", err)
 		}
 		all = append(all, holds...)
 	}
-	r.judge(w, strikes, all)
+	r.judge(w, injections, all)
 	if err := r.write(); err != nil {
 		tb.Error(err)
 	}
 	return r
 }
 
-// unleash lets the nemesis work until there are enough acquisitions and faults, or the time is up.
-func (w *world) unleash(n *nemesis) {
+// runNemesis lets the nemesis work until there are enough acquisitions and faults, or the time is up.
+func (w *world) runNemesis(n *nemesis) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.Limit)
 	defer cancel()
 	done := make(chan struct{})
@@ -75,7 +75,7 @@ func (w *world) unleash(n *nemesis) {
 	}()
 	begun := time.Now()
 	finished := func() bool {
-		return time.Since(begun) >= w.Least && w.resource.count().Holds >= w.Acquisitions && len(n.missing()) == 0
+		return time.Since(begun) >= w.Least && w.resource.count().Holds >= w.Acquisitions && len(n.missingFaults()) == 0
 	}
 	for ctx.Err() == nil && !w.tb.Failed() && !finished() {
 		select {
@@ -87,8 +87,8 @@ func (w *world) unleash(n *nemesis) {
 	<-done
 }
 
-// stop shuts all clients down cleanly.
-func (w *world) stop() (problems []string) {
+// stopClients shuts all clients down cleanly.
+func (w *world) stopClients() (problems []string) {
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	for _, s := range w.clients {
@@ -101,13 +101,13 @@ func (w *world) stop() (problems []string) {
 			switch {
 			case err != nil:
 				problems = append(problems, err.Error())
-			case s.last == nil:
+			case s.lastReport == nil:
 				problems = append(problems, fmt.Sprintf("client %d said no farewell", s.number))
-			case !w.own():
-			case s.last.Leaked > 0:
-				problems = append(problems, fmt.Sprintf("client %d left %d goroutines", s.number, s.last.Leaked))
-			case s.last.Error != "":
-				problems = append(problems, fmt.Sprintf("client %d could not close: %s", s.number, s.last.Error))
+			case !w.usesDistmutex():
+			case s.lastReport.Leaked > 0:
+				problems = append(problems, fmt.Sprintf("client %d left %d goroutines", s.number, s.lastReport.Leaked))
+			case s.lastReport.Error != "":
+				problems = append(problems, fmt.Sprintf("client %d could not close: %s", s.number, s.lastReport.Error))
 			}
 		})
 	}
@@ -115,7 +115,7 @@ func (w *world) stop() (problems []string) {
 	return problems
 }
 
-func (c config) own() bool { return isOurs(c.Make) }
+func (c config) usesDistmutex() bool { return isOurs(c.Make) }
 
 func (c config) name() string {
 	servers := fmt.Sprintf("%sx%d", c.Flavour, c.Nodes)

@@ -35,12 +35,12 @@ func newHost(tb testing.TB, f redistest.Flavour, dir string) *host {
 }
 
 const (
-	data  = "appendonlydir"
-	older = "older"
+	dataDir   = "appendonlydir"
+	backupDir = "older"
 )
 
 // wipe deletes what is on the disk of a server that is down.
-func (h *host) wipe() error { return os.RemoveAll(filepath.Join(h.dir, data)) }
+func (h *host) wipe() error { return os.RemoveAll(filepath.Join(h.dir, dataDir)) }
 
 // copyData saves what the server has written so far. The server does not rewrite its files from
 // then on, until it is restarted.
@@ -49,7 +49,7 @@ func (h *host) copyData() error {
 		return err
 	}
 	for tidying := true; tidying; {
-		info, err := ask(h, func(ctx context.Context, c *goredis.Client) (string, error) {
+		info, err := withClient(h, func(ctx context.Context, c *goredis.Client) (string, error) {
 			return c.Info(ctx, "persistence").Result()
 		})
 		if err != nil {
@@ -58,35 +58,35 @@ func (h *host) copyData() error {
 		tidying = !strings.Contains(info, "aof_rewrite_in_progress:0") || !strings.Contains(info, "aof_rewrite_scheduled:0")
 		time.Sleep(10 * time.Millisecond)
 	}
-	if err := os.RemoveAll(filepath.Join(h.dir, older)); err != nil {
+	if err := os.RemoveAll(filepath.Join(h.dir, backupDir)); err != nil {
 		return err
 	}
-	return os.CopyFS(filepath.Join(h.dir, older), os.DirFS(filepath.Join(h.dir, data)))
+	return os.CopyFS(filepath.Join(h.dir, backupDir), os.DirFS(filepath.Join(h.dir, dataDir)))
 }
 
-// putBack replaces the data of a server that is down with what was kept.
-func (h *host) putBack() error {
-	return errors.Join(h.wipe(), os.Rename(filepath.Join(h.dir, older), filepath.Join(h.dir, data)))
+// restoreData replaces the data of a server that is down with what was kept.
+func (h *host) restoreData() error {
+	return errors.Join(h.wipe(), os.Rename(filepath.Join(h.dir, backupDir), filepath.Join(h.dir, dataDir)))
 }
 
 // do sends a command directly, bypassing the faulty networks.
 func (h *host) do(args ...any) error {
-	_, err := ask(h, func(ctx context.Context, c *goredis.Client) (any, error) { return c.Do(ctx, args...).Result() })
+	_, err := withClient(h, func(ctx context.Context, c *goredis.Client) (any, error) { return c.Do(ctx, args...).Result() })
 	if err != nil && !errors.Is(err, goredis.Nil) {
 		return fmt.Errorf("%v: %w", args[0], err)
 	}
 	return nil
 }
 
-// insist repeats do until it succeeds.
-func (h *host) insist(args ...any) {
+// doUntilOK repeats do until it succeeds.
+func (h *host) doUntilOK(args ...any) {
 	for h.do(args...) != nil {
 		time.Sleep(10 * time.Millisecond)
 	}
 }
 
-// ask calls f with a connection to the server.
-func ask[T any](h *host, f func(context.Context, *goredis.Client) (T, error)) (T, error) {
+// withClient calls f with a connection to the server.
+func withClient[T any](h *host, f func(context.Context, *goredis.Client) (T, error)) (T, error) {
 	c := goredis.NewClient(&goredis.Options{Addr: h.Addr, MaxRetries: -1, DisableIdentity: true})
 	defer c.Close()
 	return f(context.Background(), c)
@@ -99,7 +99,7 @@ func (h *host) follow(primary *host) error {
 		return err
 	}
 	for range 500 {
-		info, err := ask(h, func(ctx context.Context, c *goredis.Client) (string, error) {
+		info, err := withClient(h, func(ctx context.Context, c *goredis.Client) (string, error) {
 			return c.Info(ctx, "replication").Result()
 		})
 		if err == nil && strings.Contains(info, "master_link_status:up") {
@@ -110,5 +110,5 @@ func (h *host) follow(primary *host) error {
 	return errors.New("the copy did not come")
 }
 
-// lead ends follow: the server keeps what it has, and takes writes.
-func (h *host) lead() error { return h.do("replicaof", "no", "one") }
+// becomePrimary ends follow: the server keeps what it has, and takes writes.
+func (h *host) becomePrimary() error { return h.do("replicaof", "no", "one") }

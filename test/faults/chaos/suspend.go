@@ -6,12 +6,12 @@ import (
 	"time"
 )
 
-// sleeps reports whether a client has its own machine, which can be suspended. Most don't, because
+// isSuspendable reports whether a client has its own machine, which can be suspended. Most don't, because
 // reading a clock is much slower there.
-func sleeps(number int) bool { return number%5 == 1 }
+func isSuspendable(number int) bool { return number%5 == 1 }
 
-// sleepers are the clients that can be suspended.
-func (w *world) sleepers() (all []*slot) {
+// suspendableClients are the clients that can be suspended.
+func (w *world) suspendableClients() (all []*clientSlot) {
 	for _, s := range w.clients {
 		if s.config.Sleeps {
 			all = append(all, s)
@@ -20,8 +20,8 @@ func (w *world) sleepers() (all []*slot) {
 	return all
 }
 
-// start starts all clients. If suspension is unavailable, they run without it.
-func (w *world) start() {
+// startClients starts all clients. If suspension is unavailable, they run without it.
+func (w *world) startClients() {
 	w.tb.Helper()
 	for _, s := range w.clients {
 		err := s.start(w.Dir)
@@ -38,7 +38,7 @@ func (w *world) start() {
 }
 
 // suspend suspends the process, and returns the function that resumes it.
-func (s *slot) suspend() (resume func(), err error) {
+func (s *clientSlot) suspend() (resume func(), err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	m := s.machine
@@ -52,23 +52,23 @@ func (s *slot) suspend() (resume func(), err error) {
 	}, m.Suspend()
 }
 
-// sleeper is one of the clients that can be suspended.
-func (n *nemesis) sleeper(s *strike) *slot {
-	able := n.sleepers()
-	c := able[s.dice.IntN(len(able))]
+// pickSuspendable is one of the clients that can be suspended.
+func (n *nemesis) pickSuspendable(s *injection) *clientSlot {
+	able := n.suspendableClients()
+	c := able[s.rng.IntN(len(able))]
 	s.Client = c.number
 	return c
 }
 
 // suspendClient suspends a machine, regardless of other faults of its process.
-func suspendClient(n *nemesis, s *strike) { n.suspend(s, n.sleeper(s), 50*ms) }
+func suspendClient(n *nemesis, s *injection) { n.suspend(s, n.pickSuspendable(s), 50*ms) }
 
 // suspendHolder suspends a machine for longer than a lease, just after one of its workers has got a
 // lock.
-func suspendHolder(n *nemesis, s *strike) {
-	c := n.sleeper(s)
-	before := n.resource.turnsAt(c.number)
-	for begun := time.Now(); n.resource.turnsAt(c.number) == before; time.Sleep(ms) {
+func suspendHolder(n *nemesis, s *injection) {
+	c := n.pickSuspendable(s)
+	before := n.resource.turnsOfClient(c.number)
+	for begun := time.Now(); n.resource.turnsOfClient(c.number) == before; time.Sleep(ms) {
 		if s.ctx.Err() != nil || time.Since(begun) > 4*n.TTL {
 			s.failed(context.DeadlineExceeded)
 			return
@@ -77,7 +77,7 @@ func suspendHolder(n *nemesis, s *strike) {
 	n.suspend(s, c, 5*n.TTL/4)
 }
 
-func (n *nemesis) suspend(s *strike, c *slot, shortest time.Duration) {
+func (n *nemesis) suspend(s *injection, c *clientSlot, shortest time.Duration) {
 	resume, err := c.suspend()
 	if s.failed(err) {
 		return

@@ -14,26 +14,26 @@ import (
 func TestSuspendedHolderIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
-	for make, want := range map[string]bool{redlock: true, ours: false} {
+	for make, want := range map[string]bool{makeRedlock: true, makeOurs: false} {
 		t.Run(make, func(t *testing.T) {
 			t.Parallel()
 			found, strikes := false, 0
 			for seed := range 5 {
-				c := small(t, f)
+				c := smallConfig(t, f)
 				c.Make, c.Seed, c.Only = make, uint64(seed), []string{"client suspended as it comes in"}
 				c.Clients, c.Keys, c.Long, c.Acquisitions, c.Least = 2, 1, 25, 1, 15*time.Second // time for some
 				w := newWorld(t, c)
-				w.start()
-				if len(w.sleepers()) == 0 {
+				w.startClients()
+				if len(w.suspendableClients()) == 0 {
 					t.Skip("not checked: no machine can be suspended")
 				}
 				r := w.run()
-				found = found || len(r.twoIn) > 0
+				found = found || len(r.overlaps) > 0
 				strikes += r.faults[c.Only[0]]
 				for _, failure := range r.failures() {
 					t.Error(failure)
 				}
-				t.Logf("seed %d: two in %d times, %d suspensions", seed, len(r.twoIn), r.faults[c.Only[0]])
+				t.Logf("seed %d: two in %d times, %d suspensions", seed, len(r.overlaps), r.faults[c.Only[0]])
 				if found || !want && strikes > 0 {
 					break
 				}

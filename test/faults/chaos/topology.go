@@ -68,21 +68,21 @@ func (w *world) startIndependent() {
 		w.hosts = append(w.hosts, newHost(w.tb, w.Flavour, filepath.Join(dir, fmt.Sprint(i))))
 	}
 	w.spare = newHost(w.tb, w.Flavour, filepath.Join(dir, "spare"))
-	w.moves = true
+	w.canSetClocks = true
 	for _, h := range append(slices.Clone(w.hosts), w.spare) {
 		if err := h.FixedClock(); err != nil {
 			w.tb.Logf("not checked: what comes of clocks that are moved: %v", err)
-			w.moves = false
+			w.canSetClocks = false
 			break
 		}
 	}
-	if err := w.declare(); err != nil {
+	if err := w.declareNew(); err != nil {
 		w.tb.Fatal(err)
 	}
 }
 
-// add makes nodes of running servers.
-func (w *world) add(r role, servers ...*redistest.Server) {
+// addNodes makes nodes of running servers.
+func (w *world) addNodes(r role, servers ...*redistest.Server) {
 	for _, s := range servers {
 		w.hosts = append(w.hosts, &host{Server: s, role: r})
 	}
@@ -108,8 +108,8 @@ func (w *world) hostsIn(r role) (hosts []*host) {
 	return hosts
 }
 
-// failedOver records that two servers have changed roles.
-func (w *world) failedOver(old, next *redistest.Server) {
+// recordFailover records that two servers have changed roles.
+func (w *world) recordFailover(old, next *redistest.Server) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, h := range w.hosts {
@@ -122,8 +122,8 @@ func (w *world) failedOver(old, next *redistest.Server) {
 	}
 }
 
-// entrances returns the nodes whose addresses a client is configured with.
-func (w *world) entrances() []int {
+// seedNodes returns the nodes whose addresses a client is configured with.
+func (w *world) seedNodes() []int {
 	if w.Topology == sentinels {
 		return w.nodesIn(sentinel)
 	}
@@ -131,7 +131,7 @@ func (w *world) entrances() []int {
 }
 
 // hideServers makes a client learn the addresses of its own proxies in place of the servers'.
-func (w *world) hideServers(s *slot) {
+func (w *world) hideServers(s *clientSlot) {
 	var servers []string
 	for _, h := range w.hosts {
 		servers = append(servers, h.Addr)
@@ -157,9 +157,9 @@ func (w *world) awaitEach(r role, what string, done func(*host) bool) {
 	}
 }
 
-// field returns one value from the reply to a command such as INFO, or "" if there is none.
-func (h *host) field(name string, command ...any) string {
-	text, _ := ask(h, func(ctx context.Context, c *goredis.Client) (string, error) { return c.Do(ctx, command...).Text() })
+// infoField returns one value from the reply to a command such as INFO, or "" if there is none.
+func (h *host) infoField(name string, command ...any) string {
+	text, _ := withClient(h, func(ctx context.Context, c *goredis.Client) (string, error) { return c.Do(ctx, command...).Text() })
 	for line := range strings.Lines(text) {
 		if value, found := strings.CutPrefix(line, name+":"); found {
 			return strings.TrimSpace(value)
@@ -168,7 +168,7 @@ func (h *host) field(name string, command ...any) string {
 	return ""
 }
 
-func (h *host) replication(name string) string { return h.field(name, "info", "replication") }
+func (h *host) replication(name string) string { return h.infoField(name, "info", "replication") }
 
 // linked reports whether a replica is connected to its primary.
 func (h *host) linked() bool { return h.replication("master_link_status") == "up" }

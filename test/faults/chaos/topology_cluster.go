@@ -11,8 +11,8 @@ import (
 // nodeTimeout is the cluster's. A shard can fail over only once in twice that time, even on request.
 const nodeTimeout = 5 * time.Second
 
-// shards changes a cluster. Each of its faults takes all nodes, so only one runs at a time.
-type shards struct {
+// clusterFaults changes a cluster. Each of its faults takes all nodes, so only one runs at a time.
+type clusterFaults struct {
 	*redistest.Cluster
 	lastFailover map[int]time.Time // by shard
 }
@@ -20,46 +20,46 @@ type shards struct {
 // startCluster starts a cluster that fails over only on request.
 func (w *world) startCluster() {
 	w.tb.Helper()
-	c := &shards{
+	c := &clusterFaults{
 		Cluster:      redistest.StartCluster(w.tb, w.Flavour, 3, 3, "--cluster-allow-replica-migration", "no"),
 		lastFailover: make(map[int]time.Time),
 	}
-	w.add(primary, c.Masters...)
-	w.add(replica, c.Replicas...)
+	w.addNodes(primary, c.Masters...)
+	w.addNodes(replica, c.Replicas...)
 	for _, h := range w.hosts {
-		h.insist("config", "set", "cluster-replica-no-failover", "yes", "cluster-node-timeout", nodeTimeout.Milliseconds())
+		h.doUntilOK("config", "set", "cluster-replica-no-failover", "yes", "cluster-node-timeout", nodeTimeout.Milliseconds())
 	}
 	all := len(w.hosts)
-	w.special = []fault{
-		{name: "planned failover", weight: 5, nodes: all, role: anyRole, do: c.failOver},
-		{name: "slot moved key by key", weight: 8, nodes: all, role: anyRole, do: c.moveKeys},
+	w.topologyFaults = []fault{
+		{name: "planned failover", weight: 5, nodes: all, role: anyRole, inject: c.failOver},
+		{name: "slot moved key by key", weight: 8, nodes: all, role: anyRole, inject: c.moveKeys},
 	}
 	if w.Flavour != redistest.Redis7 {
-		w.special = append(w.special, fault{name: "slot moved atomically", weight: 4, nodes: all, role: anyRole, do: c.moveAtomically})
+		w.topologyFaults = append(w.topologyFaults, fault{name: "slot moved atomically", weight: 4, nodes: all, role: anyRole, inject: c.moveAtomically})
 	}
 }
 
 // failOver sends CLUSTER FAILOVER to the shard of a contended lock, which loses no data.
-func (c *shards) failOver(n *nemesis, s *strike) {
+func (c *clusterFaults) failOver(n *nemesis, s *injection) {
 	shard := slices.Index(c.Masters, c.Owner(n.contendedKey(s)))
 	if time.Since(c.lastFailover[shard]) < 2*nodeTimeout {
-		s.void = true
+		s.aborted = true
 		return
 	}
 	n.awaitAgreement()
 	c.FailOver(shard)
 	c.lastFailover[shard] = time.Now()
-	n.failedOver(c.Replicas[shard], c.Masters[shard])
+	n.recordFailover(c.Replicas[shard], c.Masters[shard])
 }
 
 // moveKeys moves the slot of a contended lock slowly, so that the lock, its counter and its queue
 // are on different servers for a while.
-func (c *shards) moveKeys(n *nemesis, s *strike) {
+func (c *clusterFaults) moveKeys(n *nemesis, s *injection) {
 	n.awaitAgreement()
 	key := n.contendedKey(s)
 	m := c.Migrate(key)
 	s.pause(0, n.TTL)
-	m.Keys(func(string) bool { return s.dice.IntN(2) == 0 })
+	m.Keys(func(string) bool { return s.rng.IntN(2) == 0 })
 	s.pause(50*ms, 3*n.TTL)
 	m.Keys(nil)
 	s.pause(0, n.TTL)
@@ -67,24 +67,24 @@ func (c *shards) moveKeys(n *nemesis, s *strike) {
 	c.awaitOwner(n, key, m.To)
 }
 
-func (c *shards) moveAtomically(n *nemesis, s *strike) {
+func (c *clusterFaults) moveAtomically(n *nemesis, s *injection) {
 	n.awaitAgreement()
 	key := n.contendedKey(s)
 	c.awaitOwner(n, key, c.MigrateAtonce(key))
 }
 
 // awaitOwner also waits for the replicas. One that was promoted too early would not claim the slot.
-func (c *shards) awaitOwner(n *nemesis, key string, owner *redistest.Server) {
+func (c *clusterFaults) awaitOwner(n *nemesis, key string, owner *redistest.Server) {
 	n.awaitEach(anyRole, "a server knows the slot's new owner", func(h *host) bool { return c.OwnerBy(h.Server, key) == owner })
 }
 
 // awaitAgreement waits until a cluster has got over earlier faults, as an operator does before a change.
 func (w *world) awaitAgreement() {
-	epoch := func(h *host) string { return h.field("cluster_current_epoch", "cluster", "info") }
+	epoch := func(h *host) string { return h.infoField("cluster_current_epoch", "cluster", "info") }
 	w.awaitEach(replica, "a replica is linked", (*host).linked)
 	w.awaitEach(anyRole, "the cluster is up, and has one epoch", func(h *host) bool {
-		return h.field("cluster_state", "cluster", "info") == "ok" && epoch(h) == epoch(w.host(0))
+		return h.infoField("cluster_state", "cluster", "info") == "ok" && epoch(h) == epoch(w.host(0))
 	})
 }
 
-func (n *nemesis) contendedKey(s *strike) string { return fmt.Sprint("k", s.dice.IntN(n.Keys)) }
+func (n *nemesis) contendedKey(s *injection) string { return fmt.Sprint("k", s.rng.IntN(n.Keys)) }

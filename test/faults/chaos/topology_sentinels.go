@@ -12,22 +12,22 @@ import (
 func (w *world) startSentinels() {
 	w.tb.Helper()
 	s := redistest.StartSentinels(w.tb, w.Flavour, 2, 3)
-	w.add(primary, s.Primary)
-	w.add(replica, s.Replicas...)
-	w.add(sentinel, s.Sentinels...)
-	w.special = []fault{
-		{name: "planned failover", weight: 4, nodes: len(w.hosts), role: anyRole, do: failOverPaused},
-		{name: "sentinel frozen", weight: 4, nodes: 1, role: sentinel, bad: true, do: freeze},
-		{name: "sentinel cut off", weight: 4, nodes: 1, role: sentinel, bad: true, do: cutNode},
+	w.addNodes(primary, s.Primary)
+	w.addNodes(replica, s.Replicas...)
+	w.addNodes(sentinel, s.Sentinels...)
+	w.topologyFaults = []fault{
+		{name: "planned failover", weight: 4, nodes: len(w.hosts), role: anyRole, inject: failOverPaused},
+		{name: "sentinel frozen", weight: 4, nodes: 1, role: sentinel, unhealthy: true, inject: freezeNodes},
+		{name: "sentinel cut off", weight: 4, nodes: 1, role: sentinel, unhealthy: true, inject: cutNode},
 	}
 }
 
 // failOverPaused loses no data: the primary takes no write from before the promotion until it is a
 // replica. SENTINEL FAILOVER alone would leave two primaries for some seconds.
-func failOverPaused(n *nemesis, _ *strike) {
+func failOverPaused(n *nemesis, _ *injection) {
 	old := n.hostsIn(primary)[0]
 	n.awaitEach(replica, "a replica is linked", (*host).linked)
-	old.insist("client", "pause", time.Hour.Milliseconds(), "write")
+	old.doUntilOK("client", "pause", time.Hour.Milliseconds(), "write")
 	n.awaitEach(replica, "a replica has all writes", func(h *host) bool {
 		offset := old.replication("master_repl_offset")
 		return offset != "" && h.replication("slave_repl_offset") == offset
@@ -36,11 +36,11 @@ func failOverPaused(n *nemesis, _ *strike) {
 
 	// The sentinels can't demote it: the pause blocks their connections at the next PUBLISH.
 	ip, port, _ := strings.Cut(next.Addr, ":")
-	old.insist("replicaof", ip, port)
-	old.insist("client", "unpause")
-	n.failedOver(old.Server, next.Server)
+	old.doUntilOK("replicaof", ip, port)
+	old.doUntilOK("client", "unpause")
+	n.recordFailover(old.Server, next.Server)
 	n.awaitEach(sentinel, "a sentinel has finished the failover", func(h *host) bool {
-		return strings.Contains(h.field("master0", "info", "sentinel"), "address="+next.Addr)
+		return strings.Contains(h.infoField("master0", "info", "sentinel"), "address="+next.Addr)
 	})
 }
 

@@ -20,7 +20,7 @@ func TestClientsDialOnlyTheirProxies(t *testing.T) {
 	effort.Long(t, "chaos")
 	for _, on := range []topology{sentinels, cluster} {
 		t.Run(string(on), func(t *testing.T) {
-			c := small(t, redistest.Redis8)
+			c := smallConfig(t, redistest.Redis8)
 			c.Topology = on
 			c.Only = []string{"planned failover"}
 			w := newWorld(t, c)
@@ -44,7 +44,7 @@ func TestClientsDialOnlyTheirProxies(t *testing.T) {
 			write()
 			before := w.nodesIn(primary)
 			n := newNemesis(w)
-			n.strike(n.begin(t.Context(), n.draw(), 1))
+			n.inject(n.begin(t.Context(), n.pickFault(), 1))
 			if slices.Equal(w.nodesIn(primary), before) {
 				t.Errorf("the primaries are still %v after a failover", before)
 			}

@@ -41,21 +41,21 @@ type config struct {
 // world is everything that takes part in a run.
 type world struct {
 	config
-	tb       testing.TB
-	clock    history.Clock
-	counts   network.Counts
-	resource *resource
-	clients  []*slot
-	moves    bool    // the servers' clocks can be set
-	special  []fault // of the topology; a run goes on until each has happened
+	tb             testing.TB
+	clock          history.Clock
+	counts         network.Counts
+	resource       *resource
+	clients        []*clientSlot
+	canSetClocks   bool    // the servers' clocks can be set
+	topologyFaults []fault // of the topology; a run goes on until each has happened
 
 	mu    sync.Mutex
 	hosts []*host
 	spare *host
 }
 
-// delay returns how long a node is quarantined.
-func (c config) delay() time.Duration { return c.TTL + backend.Drift(c.TTL) + 2*time.Second }
+// quarantineTime returns how long a node is quarantined.
+func (c config) quarantineTime() time.Duration { return c.TTL + backend.Drift(c.TTL) + 2*time.Second }
 
 // newWorld starts everything but the clients' processes.
 func newWorld(tb testing.TB, c config) *world {
@@ -79,8 +79,8 @@ func newWorld(tb testing.TB, c config) *world {
 	return w
 }
 
-// declare calls DeclareNew for the servers of a quorum.
-func (w *world) declare() error {
+// declareNew calls DeclareNew for the servers of a quorum.
+func (w *world) declareNew() error {
 	if w.Nodes == 1 {
 		return nil
 	}
@@ -99,11 +99,11 @@ func (w *world) declare() error {
 	return errors.Join(errs...)
 }
 
-func (w *world) newSlot(number int) *slot {
-	s := &slot{number: number, clock: w.clock, deaths: make(map[string]int64)}
+func (w *world) newSlot(number int) *clientSlot {
+	s := &clientSlot{number: number, clock: w.clock, killedAt: make(map[string]int64)}
 	s.config = clientConfig{
 		Make: w.Make, Topology: w.Topology, Resource: w.resource.addr(), Keys: w.Keys, Workers: w.Workers, Long: w.Long, TTL: w.TTL,
-		Hold: w.Hold, Sleeps: sleeps(number), Seed: w.Seed*1000 + uint64(number)*100,
+		Hold: w.Hold, Sleeps: isSuspendable(number), Seed: w.Seed*1000 + uint64(number)*100,
 	}
 	for i, h := range w.hosts {
 		p, err := network.New(h.Addr, w.Seed*1000+uint64(number*w.Nodes+i), &w.counts)
@@ -113,7 +113,7 @@ func (w *world) newSlot(number int) *slot {
 		w.tb.Cleanup(p.Close)
 		s.proxies = append(s.proxies, p)
 	}
-	for _, node := range w.entrances() {
+	for _, node := range w.seedNodes() {
 		s.config.Nodes = append(s.config.Nodes, s.proxies[node].Addr)
 	}
 	if w.Topology != independent {
@@ -130,8 +130,8 @@ func (w *world) host(node int) *host {
 	return w.hosts[node]
 }
 
-// replace swaps a node's server with the spare one, for all clients.
-func (w *world) replace(node int) {
+// swapWithSpare swaps a node's server with the spare one, for all clients.
+func (w *world) swapWithSpare(node int) {
 	w.mu.Lock()
 	w.hosts[node], w.spare = w.spare, w.hosts[node]
 	addr := w.hosts[node].Addr
@@ -142,8 +142,8 @@ func (w *world) replace(node int) {
 	}
 }
 
-// networks calls f for the networks between all clients and one node.
-func (w *world) networks(node int, f func(*network.Proxy)) {
+// eachProxyTo calls f for the networks between all clients and one node.
+func (w *world) eachProxyTo(node int, f func(*network.Proxy)) {
 	for _, s := range w.clients {
 		f(s.proxies[node])
 	}

@@ -22,17 +22,17 @@ func TestAdviceOnNewServersWorks(t *testing.T) {
 		for query, servers := range map[string]int{"?quarantine=true&max_ttl=10s": 1, "?max_ttl=10s": 3} {
 			t.Run(query, func(t *testing.T) {
 				t.Parallel()
-				declared := openNewServers(t, start(t, f, servers), query)
-				check(t, declared.backend.DeclareNew(t.Context()))
-				check(t, declared.lock.TryLock(t.Context()))
+				declared := openLoggingClient(t, startServers(t, f, servers), query)
+				must(t, declared.backend.DeclareNew(t.Context()))
+				must(t, declared.lock.TryLock(t.Context()))
 
-				used := openNewServers(t, start(t, f, servers), query)
+				used := openLoggingClient(t, startServers(t, f, servers), query)
 				wantError(t, used.lock.TryLock(t.Context()), advice)
 				eventually(t, "the warning has the advice", func() bool { return strings.Contains(used.logged(t), advice) })
 				if err := used.backend.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 					t.Errorf("DeclareNew after the first use: got %v, want ErrNotNew", err)
 				}
-				check(t, used.lock.Lock(t.Context()))
+				must(t, used.lock.Lock(t.Context()))
 			})
 		}
 	})
@@ -54,22 +54,22 @@ func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onServers(t, func(t *testing.T, f redistest.Flavour) {
 				for query, n := range map[string]int{"?quarantine=true&max_ttl=10m": 1, "?max_ttl=10m": 3} {
-					servers := start(t, f, n)
-					p := openNewServers(t, servers, query)
+					servers := startServers(t, f, n)
+					p := openLoggingClient(t, servers, query)
 					if c.declared {
-						check(t, p.backend.DeclareNew(t.Context()))
+						must(t, p.backend.DeclareNew(t.Context()))
 					}
 					if c.locks && p.lock.TryLock(t.Context()) == nil {
-						check(t, p.lock.Unlock(t.Context()))
+						must(t, p.lock.Unlock(t.Context()))
 					}
 					for _, s := range servers {
 						if c.saved {
-							do(t, s, "save")
+							mustDo(t, s, "save")
 						}
 						s.Restart()
 					}
 					if c.newClient {
-						p = openNewServers(t, servers, query)
+						p = openLoggingClient(t, servers, query)
 					}
 					var refusal *redis.QuarantineError
 					eventually(t, "the quarantine refuses a lock", func() bool { return errors.As(p.lock.TryLock(t.Context()), &refusal) })
@@ -89,36 +89,36 @@ func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
 	}
 }
 
-// newServers is a program on servers that have never held a lock.
-type newServers struct {
+// loggingClient is a program on servers that have never held a lock.
+type loggingClient struct {
 	backend interface{ DeclareNew(context.Context) error }
 	lock    mutex.Mutex
 	logFile string
 }
 
-func openNewServers(t *testing.T, servers []*redistest.Server, query string) newServers {
+func openLoggingClient(t *testing.T, servers []*redistest.Server, query string) loggingClient {
 	t.Helper()
 	var urls []string
 	for _, s := range servers {
 		urls = append(urls, urlOf(s)+query+"&read_timeout=30s&dial_timeout=30s")
 	}
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { log.Close() })
 	o := &redis.Options{Logger: slog.New(slog.NewTextHandler(log, nil))}
 	o.Quorum.NodeTimeout = redistest.Patience
 	b, err := redis.Open(t.Context(), o, urls...)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { backend.Close(context.Background(), b) })
 	s, err := mutex.NewSession(b, nil)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { s.Close(context.Background()) })
-	return newServers{backend: b.(interface{ DeclareNew(context.Context) error }), lock: s.Mutex("k"), logFile: log.Name()}
+	return loggingClient{backend: b.(interface{ DeclareNew(context.Context) error }), lock: s.Mutex("k"), logFile: log.Name()}
 }
 
-func (n newServers) logged(t *testing.T) string {
+func (n loggingClient) logged(t *testing.T) string {
 	t.Helper()
 	text, err := os.ReadFile(n.logFile)
-	check(t, err)
+	must(t, err)
 	return string(text)
 }

@@ -9,38 +9,38 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func info(t *testing.T, s *redistest.Server, section, field string) string {
+func infoField(t *testing.T, s *redistest.Server, section, field string) string {
 	return s.Look().InfoMap(t.Context(), section).Item(section, field)
 }
 
 // outlastQuarantine returns when a server has run for longer than a short quarantine.
 func outlastQuarantine(t *testing.T, s *redistest.Server) {
 	eventually(t, "the server is old enough", func() bool {
-		seconds, _ := strconv.Atoi(info(t, s, "Server", "uptime_in_seconds"))
+		seconds, _ := strconv.Atoi(infoField(t, s, "Server", "uptime_in_seconds"))
 		return seconds >= 5
 	})
 }
 
-func TestWhenAQuarantineBegins(t *testing.T) {
+func TestQuarantineBeginsAtStartOrAtFirstAttempt(t *testing.T) {
 	const atStart, atFirstAttempt = true, false
 	alone := func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
-		s := start(t, f, 1)[0]
-		return s, urlOf(s) + short
+		s := startServers(t, f, 1)[0]
+		return s, urlOf(s) + shortQuarantine
 	}
 	withReplica := func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
-		s := start(t, f, 2)
-		follow(t, s[0], s[1])
-		return s[0], urlOf(s[0]) + short
+		s := startServers(t, f, 2)
+		attachReplicas(t, s[0], s[1])
+		return s[0], urlOf(s[0]) + shortQuarantine
 	}
 	shard := func(replicas int) func(*testing.T, redistest.Flavour) (*redistest.Server, string) {
 		return func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
 			c := redistest.StartCluster(t, f, 1, replicas)
-			return c.Masters[0], c.URL() + short
+			return c.Masters[0], c.URL() + shortQuarantine
 		}
 	}
 	for name, c := range map[string]struct {
-		deploy func(*testing.T, redistest.Flavour) (primary *redistest.Server, url string)
-		early  bool
+		deploy        func(*testing.T, redistest.Flavour) (primary *redistest.Server, url string)
+		beginsAtStart bool
 	}{
 		"one server":               {alone, atStart},
 		"a primary with a replica": {withReplica, atStart},
@@ -52,13 +52,13 @@ func TestWhenAQuarantineBegins(t *testing.T) {
 		}, atFirstAttempt},
 		"a primary that has restarted from its file": {func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
 			s, url := withReplica(t, f)
-			do(t, s, "save")
+			mustDo(t, s, "save")
 			s.Restart()
 			return s, url
 		}, atFirstAttempt},
 		"a single server that has restarted from its file": {func(t *testing.T, f redistest.Flavour) (*redistest.Server, string) {
 			s, url := alone(t, f)
-			do(t, s, "save")
+			mustDo(t, s, "save")
 			s.Restart()
 			return s, url
 		}, atStart},
@@ -67,8 +67,8 @@ func TestWhenAQuarantineBegins(t *testing.T) {
 			onServers(t, func(t *testing.T, f redistest.Flavour) {
 				primary, url := c.deploy(t, f)
 				outlastQuarantine(t, primary)
-				if err := try(t, open(t, url), "k"); c.early {
-					check(t, err)
+				if err := tryAcquire(t, mustOpen(t, url), "k"); c.beginsAtStart {
+					must(t, err)
 				} else {
 					wantQuarantine(t, "Acquire", err)
 				}
@@ -79,31 +79,31 @@ func TestWhenAQuarantineBegins(t *testing.T) {
 
 func TestReplicasThatComeAndGoQuarantineAPromotedServer(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 2)
+		s := startServers(t, f, 2)
 		promote(t, s[0])
-		b := openNew(t, urlOf(s[0])+long)
-		check(t, try(t, b, "alone"))
-		follow(t, s[0], s[1])
-		wantQuarantine(t, "Acquire after the first replica", try(t, b, "k"))
+		b := openAndDeclareNew(t, urlOf(s[0])+longQuarantine)
+		must(t, tryAcquire(t, b, "alone"))
+		attachReplicas(t, s[0], s[1])
+		wantQuarantine(t, "Acquire after the first replica", tryAcquire(t, b, "k"))
 
 		endQuarantine(t, s[0])
-		check(t, try(t, b, "with a replica"))
-		do(t, s[0], "config", "set", "repl-backlog-ttl", 1)
+		must(t, tryAcquire(t, b, "with a replica"))
+		mustDo(t, s[0], "config", "set", "repl-backlog-ttl", 1)
 		s[1].Kill()
-		eventually(t, "the backlog is freed", func() bool { return info(t, s[0], "Replication", "repl_backlog_active") == "0" })
-		wantQuarantine(t, "Acquire without a backlog", try(t, b, "k"))
+		eventually(t, "the backlog is freed", func() bool { return infoField(t, s[0], "Replication", "repl_backlog_active") == "0" })
+		wantQuarantine(t, "Acquire without a backlog", tryAcquire(t, b, "k"))
 	})
 }
 
 func TestPromotedServerWithACopyKeepsItsTenureWhenAReplicaConnects(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 2)
-		follow(t, s[0], s[1])
-		eventually(t, "the replica has its copy", func() bool { return info(t, s[1], "Replication", "master_link_status") == "up" })
+		s := startServers(t, f, 2)
+		attachReplicas(t, s[0], s[1])
+		eventually(t, "the replica has its copy", func() bool { return infoField(t, s[1], "Replication", "master_link_status") == "up" })
 		promote(t, s[1])
-		b := openNew(t, urlOf(s[1])+long)
-		follow(t, s[1], s[0])
-		check(t, try(t, b, "k"))
+		b := openAndDeclareNew(t, urlOf(s[1])+longQuarantine)
+		attachReplicas(t, s[1], s[0])
+		must(t, tryAcquire(t, b, "k"))
 	})
 }
 
@@ -114,9 +114,9 @@ func TestPromotedShardWithoutABacklogIsQuarantined(t *testing.T) {
 		outlastQuarantine(t, c.Replicas[0])
 		c.FailOver(0)
 		promoted := c.Masters[0]
-		do(t, promoted, "config", "set", "repl-backlog-ttl", 1)
+		mustDo(t, promoted, "config", "set", "repl-backlog-ttl", 1)
 		c.Replicas[0].Kill()
-		eventually(t, "the backlog is freed", func() bool { return info(t, promoted, "Replication", "repl_backlog_active") == "0" })
-		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+short), "k"))
+		eventually(t, "the backlog is freed", func() bool { return infoField(t, promoted, "Replication", "repl_backlog_active") == "0" })
+		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, c.URL()+shortQuarantine), "k"))
 	})
 }

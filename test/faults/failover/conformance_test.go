@@ -15,13 +15,13 @@ func TestConformance(t *testing.T) {
 	redistest.NeedsControl(t, f)
 	for name, query := range map[string]string{"Quarantine": "?quarantine=true", "Replicas": "?replicas=1"} {
 		t.Run(name, func(t *testing.T) {
-			s := start(t, f, 3)
-			follow(t, s[0], s[1:]...)
+			s := startServers(t, f, 3)
+			attachReplicas(t, s[0], s[1:]...)
 			url := urlOf(s[0]) + query
-			openNew(t, url)
+			openAndDeclareNew(t, url)
 			conformance.Run(t, conformance.Harness{
-				New:   func(t testing.TB) backend.Backend { return open(t, url) },
-				Peer:  func(t testing.TB, _ backend.Backend) backend.Backend { return open(t, url) },
+				New:   func(t testing.TB) backend.Backend { return mustOpen(t, url) },
+				Peer:  func(t testing.TB, _ backend.Backend) backend.Backend { return mustOpen(t, url) },
 				Wakes: true,
 			})
 		})

@@ -15,61 +15,61 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-func TestRestartFromAnOlderFile(t *testing.T) {
+func TestRestartFromAnOlderFileBeginsAQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
-		b := openNew(t, urlOf(s)+long)
-		survivor := acquire(t, b, lease(b, "survivor"))
-		do(t, s, "save")
-		forgotten := acquire(t, b, lease(b, "forgotten"))
+		s := startServers(t, f, 1)[0]
+		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
+		survivor := mustAcquire(t, b, newLease(b, "survivor"))
+		mustDo(t, s, "save")
+		forgotten := mustAcquire(t, b, newLease(b, "forgotten"))
 		s.Restart()
 
 		eventually(t, "the survivor is renewed", func() bool { return b.Renew(t.Context(), survivor) == nil })
 		if err := b.Renew(t.Context(), forgotten); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("the renewal of a forgotten lock: got %v, want ErrLost", err)
 		}
-		for verb, err := range attempts(t, b, survivor) {
+		for verb, err := range tryEachAcquisition(t, b, survivor) {
 			wantQuarantine(t, verb, err)
 		}
 		if err := b.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("DeclareNew: got %v, want ErrNotNew", err)
 		}
-		check(t, try(t, open(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // a second holder
+		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // a second holder
 	})
 }
 
 func TestQuarantineOutlastsAForgottenLock(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 2)
+		s := startServers(t, f, 2)
 		replicaOf(t, s[1], redistest.Unused(t))
 		var aside []bool
 		var o redis.Options
 		o.Quorum.OnNode = func(s backend.NodeState) { aside = append(aside, s.Aside) }
-		old := openNew(t, urlOf(s[0])+short)
-		first := acquire(t, old, lease(old, "k"))
+		old := openAndDeclareNew(t, urlOf(s[0])+shortQuarantine)
+		first := mustAcquire(t, old, newLease(old, "k"))
 		promote(t, s[1])
 
-		b := openWith(t, o, urlOf(s[1])+short)
-		second := acquire(t, b, lease(b, "k"))
+		b := mustOpenWith(t, o, urlOf(s[1])+shortQuarantine)
+		second := mustAcquire(t, b, newLease(b, "k"))
 		if after := time.Since(first.Start); after < 3*time.Second || second.Token <= first.Token {
 			t.Errorf("token %d came %v after token %d", second.Token, after, first.Token)
 		}
 		if !slices.Equal(aside, []bool{true, false}) {
 			t.Errorf("OnNode got %v, want set aside and in use again", aside)
 		}
-		check(t, try(t, open(t, urlOf(s[1])+short), "of a later client"))
+		must(t, tryAcquire(t, mustOpen(t, urlOf(s[1])+shortQuarantine), "of a later client"))
 	})
 }
 
 func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 2)
+		s := startServers(t, f, 2)
 		replicaOf(t, s[1], redistest.Unused(t))
 		time.Sleep(5 * time.Second)
-		check(t, try(t, open(t, urlOf(s[0])+short), "k"))
+		must(t, tryAcquire(t, mustOpen(t, urlOf(s[0])+shortQuarantine), "k"))
 		promote(t, s[1])
-		follow(t, s[1], s[0]) // which erases the second replication ID
-		wantQuarantine(t, "Acquire", try(t, open(t, urlOf(s[1])+short), "k"))
+		attachReplicas(t, s[1], s[0]) // which erases the second replication ID
+		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, urlOf(s[1])+shortQuarantine), "k"))
 	})
 }
 
@@ -77,57 +77,57 @@ func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
 func TestPrimaryThatIsElectedAgainIsQuarantined(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		for _, command := range []string{"slaveof", "replicaof"} {
-			used, idle := start(t, f, 1)[0], start(t, f, 1)[0]
-			b := openNew(t, urlOf(used)+long)
-			held := acquire(t, b, lease(b, "k"))
-			do(t, used, command, "no", "one")
-			for verb, err := range attempts(t, b, held) {
+			used, idle := startServers(t, f, 1)[0], startServers(t, f, 1)[0]
+			b := openAndDeclareNew(t, urlOf(used)+longQuarantine)
+			held := mustAcquire(t, b, newLease(b, "k"))
+			mustDo(t, used, command, "no", "one")
+			for verb, err := range tryEachAcquisition(t, b, held) {
 				wantQuarantine(t, verb, err)
 			}
-			check(t, b.Renew(t.Context(), held))
-			wantQuarantine(t, "Acquire of a later client", try(t, open(t, urlOf(used)+long), "later"))
+			must(t, b.Renew(t.Context(), held))
+			wantQuarantine(t, "Acquire of a later client", tryAcquire(t, mustOpen(t, urlOf(used)+longQuarantine), "later"))
 
-			b = openNew(t, urlOf(idle)+long)
-			do(t, idle, command, "no", "one")
-			wantQuarantine(t, "the first Acquire after DeclareNew", try(t, b, "k"))
+			b = openAndDeclareNew(t, urlOf(idle)+longQuarantine)
+			mustDo(t, idle, command, "no", "one")
+			wantQuarantine(t, "the first Acquire after DeclareNew", tryAcquire(t, b, "k"))
 		}
 	})
 }
 
 func TestOnlyANewElectionBeginsAQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
+		s := startServers(t, f, 1)[0]
 		promote(t, s)
-		b := openNew(t, urlOf(s)+long)
-		check(t, try(t, b, "after DeclareNew"))
+		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
+		must(t, tryAcquire(t, b, "after DeclareNew"))
 
 		endQuarantine(t, s) // as an earlier release records a tenure, without its elections
-		b = open(t, urlOf(s)+long)
-		check(t, try(t, b, "after an upgrade"))
+		b = mustOpen(t, urlOf(s)+longQuarantine)
+		must(t, tryAcquire(t, b, "after an upgrade"))
 
-		do(t, s, "config", "resetstat")
-		check(t, try(t, b, "after the count was reset"))
+		mustDo(t, s, "config", "resetstat")
+		must(t, tryAcquire(t, b, "after the count was reset"))
 
 		promote(t, s) // the count is what it was at first
-		wantQuarantine(t, "Acquire", try(t, b, "after an election"))
+		wantQuarantine(t, "Acquire", tryAcquire(t, b, "after an election"))
 	})
 }
 
 func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
-		b := openNew(t, urlOf(s)+long)
-		held := acquire(t, b, lease(b, "k"))
+		s := startServers(t, f, 1)[0]
+		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
+		held := mustAcquire(t, b, newLease(b, "k"))
 		waited := make(chan error, 1)
 		go func() {
-			_, err := b.Wait(t.Context(), lease(b, "k"))
+			_, err := b.Wait(t.Context(), newLease(b, "k"))
 			waited <- err
 		}()
 		eventually(t, "the waiter is in the queue", func() bool {
 			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
 		})
-		follow(t, s, start(t, f, 1)...) // a first replica changes the ID, and connections stay
-		check(t, b.Release(t.Context(), held))
+		attachReplicas(t, s, startServers(t, f, 1)...) // a first replica changes the ID, and connections stay
+		must(t, b.Release(t.Context(), held))
 		wantQuarantine(t, "Wait", <-waited)
 	})
 }
@@ -140,28 +140,28 @@ func TestOnlyThePromotedShardIsQuarantined(t *testing.T) {
 			keys[c.Owner(strconv.Itoa(i))] = strconv.Itoa(i)
 		}
 		moved, other := keys[c.Masters[0]], keys[c.Masters[1]]
-		b := openNew(t, c.URL()+long)
-		held := acquire(t, b, lease(b, moved))
+		b := openAndDeclareNew(t, c.URL()+longQuarantine)
+		held := mustAcquire(t, b, newLease(b, moved))
 		c.FailOver(0)
 		eventually(t, "the hold is renewed", func() bool { return b.Renew(t.Context(), held) == nil })
-		wantQuarantine(t, "Acquire", try(t, b, "{"+moved+"}free"))
-		check(t, try(t, b, other))
+		wantQuarantine(t, "Acquire", tryAcquire(t, b, "{"+moved+"}free"))
+		must(t, tryAcquire(t, b, other))
 	})
 }
 
-func TestCostOfAQuarantine(t *testing.T) {
+func TestQuarantineCostsOneScriptAndABoundedRecord(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
-		b := openNew(t, urlOf(s)+long)
-		check(t, try(t, b, "first"))
-		do(t, s, "config", "resetstat")
-		check(t, try(t, b, "second"))
+		s := startServers(t, f, 1)[0]
+		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
+		must(t, tryAcquire(t, b, "first"))
+		mustDo(t, s, "config", "resetstat")
+		must(t, tryAcquire(t, b, "second"))
 		if stats := s.Look().Info(t.Context(), "commandstats").Val(); !strings.Contains(stats, "cmdstat_evalsha:calls=1,") {
 			t.Errorf("got %s, want one script for a free lock", stats)
 		}
 
-		do(t, s, "set", tenuresKey, strings.Repeat("earlier 1\n", 7000))
-		wantQuarantine(t, "Acquire without a record", try(t, open(t, urlOf(s)+long), "third"))
+		mustDo(t, s, "set", tenuresKey, strings.Repeat("earlier 1\n", 7000))
+		wantQuarantine(t, "Acquire without a record", tryAcquire(t, mustOpen(t, urlOf(s)+longQuarantine), "third"))
 		if n := s.Look().StrLen(t.Context(), tenuresKey).Val(); n != 64<<10 {
 			t.Errorf("the record has %d bytes, want it cut to 64 KiB", n)
 		}
@@ -170,30 +170,30 @@ func TestCostOfAQuarantine(t *testing.T) {
 
 func TestUnfitServersAndUsersAreRefused(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
+		s := startServers(t, f, 1)[0]
 		refused := func(user, reason string) {
 			t.Helper()
-			_, err := redis.Open(t.Context(), nil, "redis://"+user+":pw@"+s.Addr+long+"&read_timeout=30s")
+			_, err := redis.Open(t.Context(), nil, "redis://"+user+":pw@"+s.Addr+longQuarantine+"&read_timeout=30s")
 			wantError(t, err, reason)
 			c := goredis.NewClient(&goredis.Options{Addr: s.Addr, Username: user, Password: "pw"})
 			defer c.Close()
 			b, err := redis.New(c, &redis.Options{Quarantine: true})
-			check(t, err)
+			must(t, err)
 			defer b.Close(t.Context())
-			wantError(t, try(t, b, "app:k"), reason)
+			wantError(t, tryAcquire(t, b, "app:k"), reason)
 		}
-		do(t, s, "acl", "setuser", "blind", "on", ">pw", "~*", "+@all", "-info")
+		mustDo(t, s, "acl", "setuser", "blind", "on", ">pw", "~*", "+@all", "-info")
 		refused("blind", "info")
-		do(t, s, "acl", "setuser", "app", "on", ">pw", "~app:*", "~distmutex:1:*{app:*", "+@all")
+		mustDo(t, s, "acl", "setuser", "app", "on", ">pw", "~app:*", "~distmutex:1:*{app:*", "+@all")
 		refused("app", "~distmutex:1:tenures*")
-		do(t, s, "acl", "setuser", "app", "~distmutex:1:tenures*")
-		check(t, try(t, openNew(t, "redis://app:pw@"+s.Addr+long), "app:other"))
-		do(t, s, "config", "set", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
+		mustDo(t, s, "acl", "setuser", "app", "~distmutex:1:tenures*")
+		must(t, tryAcquire(t, openAndDeclareNew(t, "redis://app:pw@"+s.Addr+longQuarantine), "app:other"))
+		mustDo(t, s, "config", "set", "maxmemory", "1gb", "maxmemory-policy", "allkeys-lru")
 		refused("app", "noeviction")
 	})
 }
 
-func TestInvalidSettings(t *testing.T) {
+func TestInvalidSettingsAreRefused(t *testing.T) {
 	addr := redistest.Unused(t)
 	url, second := "redis://"+addr, "redis://"+redistest.Unused(t)
 	for _, c := range []struct {
@@ -201,9 +201,9 @@ func TestInvalidSettings(t *testing.T) {
 		urls    []string
 		reason  string
 	}{
-		{redis.Options{Plain: true}, []string{url + long}, "Plain"},
-		{redis.Options{Unsharded: true}, []string{url + long}, "Unsharded"},
-		{redis.Options{Unguarded: true}, []string{url + long}, "Unguarded"},
+		{redis.Options{Plain: true}, []string{url + longQuarantine}, "Plain"},
+		{redis.Options{Unsharded: true}, []string{url + longQuarantine}, "Unsharded"},
+		{redis.Options{Unguarded: true}, []string{url + longQuarantine}, "Unguarded"},
 		{redis.Options{Quarantine: true}, []string{url + "?quarantine=false"}, "contradicts"},
 		{redis.Options{}, []string{url + "?quarantine"}, "neither true nor false"},
 		{redis.Options{}, []string{url + "?db=0;quarantine=true"}, "not separated"},
@@ -219,7 +219,7 @@ func TestInvalidSettings(t *testing.T) {
 		{redis.Options{}, []string{"redis+sentinel://" + addr + "/name?maxttl=10s"}, "max_ttl"},
 		{redis.Options{}, []string{url + "?max_ttl=10"}, "such as 10s"},
 		{redis.Options{}, []string{url + "?max_ttl=10s", second + "?max_ttl=20s"}, "contradicts"},
-		{redis.Options{}, []string{url + long, second}, "quorum"},
+		{redis.Options{}, []string{url + longQuarantine, second}, "quorum"},
 	} {
 		_, err := redis.Open(t.Context(), &c.options, c.urls...)
 		wantError(t, err, c.reason)

@@ -11,30 +11,30 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-const confirmed = "?replicas=1&max_ttl=10m"
+const oneReplicaQuery = "?replicas=1&max_ttl=10m"
 
 func TestCutOffPrimaryPromisesNothing(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s, ctx := start(t, f, 3), t.Context()
-		follow(t, s[0], s[1], s[2])
-		b := openNew(t, urlOf(s[0])+confirmed)
+		s, ctx := startServers(t, f, 3), t.Context()
+		attachReplicas(t, s[0], s[1], s[2])
+		b := openAndDeclareNew(t, urlOf(s[0])+oneReplicaQuery)
 		s[2].Freeze() // one may be down
-		held := acquire(t, b, lease(b, "k"))
-		reader := lease(b, "shared")
+		held := mustAcquire(t, b, newLease(b, "k"))
+		reader := newLease(b, "shared")
 		reader.Reader = true
-		reader = acquire(t, b, reader)
+		reader = mustAcquire(t, b, reader)
 		s[1].Freeze()
 
 		again := held
 		again.TTL = time.Second // it extends nothing, and its connection has not written
-		_, repeated := open(t, urlOf(s[0])+confirmed).Wait(ctx, again)
+		_, repeated := mustOpen(t, urlOf(s[0])+oneReplicaQuery).Wait(ctx, again)
 		errs := map[string]error{
 			"a repeated Wait":   repeated,
 			"Renew":             b.Renew(ctx, held),
 			"Renew of a reader": b.Renew(ctx, reader),
 			"Park":              b.Park(ctx, held, time.Hour, backend.Holder{}),
 		}
-		for _, errs := range []map[string]error{errs, attempts(t, b, held)} {
+		for _, errs := range []map[string]error{errs, tryEachAcquisition(t, b, held)} {
 			for verb, err := range errs {
 				if !errors.Is(err, backend.ErrUnavailable) {
 					t.Errorf("%s: got %v, want ErrUnavailable", verb, err)
@@ -42,58 +42,58 @@ func TestCutOffPrimaryPromisesNothing(t *testing.T) {
 			}
 		}
 		s[1].Thaw()
-		acquire(t, b, lease(b, "afterwards"))
+		mustAcquire(t, b, newLease(b, "afterwards"))
 	})
 }
 
 func TestQuarantineBeginsWithAMajority(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 3)
-		follow(t, s[0], s[1], s[2])
+		s := startServers(t, f, 3)
+		attachReplicas(t, s[0], s[1], s[2])
 		promote(t, s[1])
-		b := open(t, urlOf(s[1])+short+"&replicas=1")
-		wantError(t, try(t, b, "k"), "only 0 of 1 replicas")
-		weaker := open(t, urlOf(s[1])+short)
-		acquire(t, weaker, lease(weaker, "other")) // its quarantine must not count
-		follow(t, s[1], s[2])
-		wantQuarantine(t, "Acquire", try(t, b, "k"))
-		acquire(t, b, lease(b, "k"))
+		b := mustOpen(t, urlOf(s[1])+shortQuarantine+"&replicas=1")
+		wantError(t, tryAcquire(t, b, "k"), "only 0 of 1 replicas")
+		weaker := mustOpen(t, urlOf(s[1])+shortQuarantine)
+		mustAcquire(t, weaker, newLease(weaker, "other")) // its quarantine must not count
+		attachReplicas(t, s[1], s[2])
+		wantQuarantine(t, "Acquire", tryAcquire(t, b, "k"))
+		mustAcquire(t, b, newLease(b, "k"))
 	})
 }
 
 func TestReplicasAreRefusedWhereTheyCannotWork(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 4)
-		follow(t, s[0], s[1:]...)
-		do(t, s[0], "acl", "setuser", "default", "-wait")
+		s := startServers(t, f, 4)
+		attachReplicas(t, s[0], s[1:]...)
+		mustDo(t, s[0], "acl", "setuser", "default", "-wait")
 		for reason, url := range map[string]string{
-			"no majority of 4":      urlOf(s[0]) + confirmed,
+			"no majority of 4":      urlOf(s[0]) + oneReplicaQuery,
 			"allow +wait":           urlOf(s[0]) + "?replicas=2",
 			"not a valid number":    urlOf(s[0]) + "?replicas=-1",
-			"not work on a cluster": "redis+cluster://" + s[0].Addr + confirmed,
+			"not work on a cluster": "redis+cluster://" + s[0].Addr + oneReplicaQuery,
 		} {
 			_, err := redis.Open(t.Context(), nil, url+"&read_timeout=30s")
 			wantError(t, err, reason)
 		}
-		do(t, s[0], "acl", "setuser", "default", "+wait")
-		check(t, try(t, openNew(t, urlOf(s[0])+"?replicas=2&max_ttl=10m"), "k"))
+		mustDo(t, s[0], "acl", "setuser", "default", "+wait")
+		must(t, tryAcquire(t, openAndDeclareNew(t, urlOf(s[0])+"?replicas=2&max_ttl=10m"), "k"))
 	})
 }
 
-// announce lets a replica appear in its primary's list with the port of another, as behind one gateway.
-func announce(t *testing.T, replica, as *redistest.Server) {
+// announcePortOf lets a replica appear in its primary's list with the port of another, as behind one gateway.
+func announcePortOf(t *testing.T, replica, as *redistest.Server) {
 	_, port, _ := strings.Cut(as.Addr, ":")
-	do(t, replica, "config", "set", "replica-announce-port", port)
+	mustDo(t, replica, "config", "set", "replica-announce-port", port)
 }
 
 func TestThirdReplicaIsAnOutage(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 4)
-		follow(t, s[0], s[1], s[2])
-		b := openNew(t, urlOf(s[0])+confirmed)
-		follow(t, s[0], s[1:]...)
-		_, atOpen := redis.Open(t.Context(), nil, urlOf(s[0])+confirmed+"&read_timeout=30s")
-		errs := attempts(t, b, backend.Lease{Key: "k", Owner: "parked", Token: 1, TTL: time.Minute, Start: time.Now()})
+		s := startServers(t, f, 4)
+		attachReplicas(t, s[0], s[1], s[2])
+		b := openAndDeclareNew(t, urlOf(s[0])+oneReplicaQuery)
+		attachReplicas(t, s[0], s[1:]...)
+		_, atOpen := redis.Open(t.Context(), nil, urlOf(s[0])+oneReplicaQuery+"&read_timeout=30s")
+		errs := tryEachAcquisition(t, b, backend.Lease{Key: "k", Owner: "parked", Token: 1, TTL: time.Minute, Start: time.Now()})
 		errs["Open"] = atOpen
 		for verb, err := range errs {
 			if _, invalid := errors.AsType[*backend.InvalidError](err); invalid || !errors.Is(err, backend.ErrUnavailable) {
@@ -102,7 +102,7 @@ func TestThirdReplicaIsAnOutage(t *testing.T) {
 			wantError(t, err, "set replicas=2")
 		}
 		s[3].Freeze() // its connection stays in the list
-		acquire(t, b, lease(b, "k"))
+		mustAcquire(t, b, newLease(b, "k"))
 		if info := s[0].Look().Info(t.Context(), "replication").Val(); strings.Count(info, "state=online") != 3 {
 			t.Errorf("the lock came only when the dead connection had gone: %s", info)
 		}
@@ -111,26 +111,26 @@ func TestThirdReplicaIsAnOutage(t *testing.T) {
 
 func TestOpenCountsAnAddressOnce(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 4)
-		announce(t, s[3], s[2])
-		follow(t, s[0], s[1:]...)
-		b := open(t, urlOf(s[0])+confirmed)
-		wantError(t, try(t, b, "k"), "no majority of 4") // both connections live, so they are two replicas
+		s := startServers(t, f, 4)
+		announcePortOf(t, s[3], s[2])
+		attachReplicas(t, s[0], s[1:]...)
+		b := mustOpen(t, urlOf(s[0])+oneReplicaQuery)
+		wantError(t, tryAcquire(t, b, "k"), "no majority of 4") // both connections live, so they are two replicas
 	})
 }
 
 func TestDeadConnectionBeginsNoQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 3)
-		announce(t, s[2], s[1])
-		follow(t, s[0], s[1], s[2])
-		b := open(t, urlOf(s[0])+short+"&replicas=2")
+		s := startServers(t, f, 3)
+		announcePortOf(t, s[2], s[1])
+		attachReplicas(t, s[0], s[1], s[2])
+		b := mustOpen(t, urlOf(s[0])+shortQuarantine+"&replicas=2")
 		s[2].Freeze()
-		wantError(t, try(t, b, "k"), "of 2 replicas")
+		wantError(t, tryAcquire(t, b, "k"), "of 2 replicas")
 		if record := s[0].Look().Get(t.Context(), tenuresKey).Val(); record != "" {
 			t.Errorf("a quarantine has begun with one replica: %s", record)
 		}
 		s[2].Thaw()
-		acquire(t, b, lease(b, "k"))
+		mustAcquire(t, b, newLease(b, "k"))
 	})
 }

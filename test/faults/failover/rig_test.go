@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	long  = "?quarantine=true&max_ttl=10m" // outlasts a test
-	short = "?quarantine=true&max_ttl=1s"
+	longQuarantine  = "?quarantine=true&max_ttl=10m" // outlasts a test
+	shortQuarantine = "?quarantine=true&max_ttl=1s"
 
 	tenuresKey = "distmutex:1:tenures\x00"
 )
@@ -34,7 +34,7 @@ func onServers(t *testing.T, test func(*testing.T, redistest.Flavour)) {
 	})
 }
 
-func check(t testing.TB, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
@@ -66,36 +66,36 @@ func eventually(t *testing.T, what string, done func() bool) {
 
 func urlOf(s *redistest.Server) string { return "redis://" + s.Addr }
 
-// open takes a URL that has a query.
-func open(t testing.TB, url string) *redis.Backend { return openWith(t, redis.Options{}, url) }
+// mustOpen takes a URL that has a query.
+func mustOpen(t testing.TB, url string) *redis.Backend { return mustOpenWith(t, redis.Options{}, url) }
 
-func openWith(t testing.TB, o redis.Options, url string) *redis.Backend {
+func mustOpenWith(t testing.TB, o redis.Options, url string) *redis.Backend {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
 	b, err := redis.Open(t.Context(), &o, url+"&read_timeout=30s&dial_timeout=30s")
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { b.Close(context.Background()) })
 	return b.(*redis.Backend)
 }
 
-func openNew(t *testing.T, url string) *redis.Backend {
+func openAndDeclareNew(t *testing.T, url string) *redis.Backend {
 	t.Helper()
-	b := open(t, url)
-	check(t, b.DeclareNew(t.Context()))
+	b := mustOpen(t, url)
+	must(t, b.DeclareNew(t.Context()))
 	return b
 }
 
-func lease(b *redis.Backend, key string) backend.Lease {
+func newLease(b *redis.Backend, key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: rand.Text(), TTL: b.MaxTTL(), Start: time.Now()}
 }
 
-func try(t *testing.T, b *redis.Backend, key string) error {
-	_, err := b.Acquire(t.Context(), lease(b, key))
+func tryAcquire(t *testing.T, b *redis.Backend, key string) error {
+	_, err := b.Acquire(t.Context(), newLease(b, key))
 	return err
 }
 
-// acquire repeats an attempt while the server is unavailable.
-func acquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backend.Lease) {
+// mustAcquire repeats an attempt while the server is unavailable.
+func mustAcquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backend.Lease) {
 	t.Helper()
 	var err error
 	eventually(t, "the server is available", func() bool {
@@ -103,44 +103,44 @@ func acquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backend.L
 		held, err = b.Acquire(t.Context(), want)
 		return !errors.Is(err, backend.ErrUnavailable)
 	})
-	check(t, err)
+	must(t, err)
 	return held
 }
 
-// attempts tries each way to begin a hold, and returns the errors by their names.
-func attempts(t *testing.T, b *redis.Backend, held backend.Lease) map[string]error {
+// tryEachAcquisition tries each way to begin a hold, and returns the errors by their names.
+func tryEachAcquisition(t *testing.T, b *redis.Backend, held backend.Lease) map[string]error {
 	ctx := t.Context()
-	reader := lease(b, "read")
+	reader := newLease(b, "read")
 	reader.Reader = true
-	errs := map[string]error{"Acquire": try(t, b, "free")}
+	errs := map[string]error{"Acquire": tryAcquire(t, b, "free")}
 	_, errs["Acquire of a reader"] = b.Acquire(ctx, reader)
-	_, errs["Wait"] = b.Wait(ctx, lease(b, "awaited"))
+	_, errs["Wait"] = b.Wait(ctx, newLease(b, "awaited"))
 	_, errs["Wait of a reader"] = b.Wait(ctx, reader)
-	_, errs["Transfer"] = b.Transfer(ctx, held, lease(b, held.Key))
-	results, err := b.AcquireBatch(ctx, []backend.Lease{lease(b, "first"), lease(b, "second")})
-	check(t, err)
+	_, errs["Transfer"] = b.Transfer(ctx, held, newLease(b, held.Key))
+	results, err := b.AcquireBatch(ctx, []backend.Lease{newLease(b, "first"), newLease(b, "second")})
+	must(t, err)
 	errs["first of a batch"], errs["second of a batch"] = results[0].Err, results[1].Err
 	return errs
 }
 
-func do(t *testing.T, s *redistest.Server, command ...any) {
+func mustDo(t *testing.T, s *redistest.Server, command ...any) {
 	t.Helper()
-	check(t, s.Client().Do(t.Context(), command...).Err())
+	must(t, s.Client().Do(t.Context(), command...).Err())
 }
 
-func start(t *testing.T, f redistest.Flavour, n int) []*redistest.Server {
+func startServers(t *testing.T, f redistest.Flavour, n int) []*redistest.Server {
 	return redistest.Start(t, f, n, "--repl-diskless-sync-delay", "0", "--repl-diskless-sync", "no")
 }
 
 func replicaOf(t *testing.T, replica *redistest.Server, addr string) {
 	host, port, _ := strings.Cut(addr, ":")
-	do(t, replica, "replicaof", host, port)
+	mustDo(t, replica, "replicaof", host, port)
 }
 
-func promote(t *testing.T, s *redistest.Server) { do(t, s, "replicaof", "no", "one") }
+func promote(t *testing.T, s *redistest.Server) { mustDo(t, s, "replicaof", "no", "one") }
 
-// follow returns when the primary has exactly these replicas.
-func follow(t *testing.T, primary *redistest.Server, replicas ...*redistest.Server) {
+// attachReplicas returns when the primary has exactly these replicas.
+func attachReplicas(t *testing.T, primary *redistest.Server, replicas ...*redistest.Server) {
 	t.Helper()
 	for _, r := range replicas {
 		replicaOf(t, r, primary.Addr)

@@ -17,13 +17,13 @@ func newSession(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session
 	t.Helper()
 	o.Report = func(string, error) {} // these tests lose holds on purpose
 	s, err := mutex.NewSession(b, &o)
-	check(t, err)
+	must(t, err)
 	t.Cleanup(func() { s.Close(context.Background()) })
 	return s
 }
 
-// sessionAttempts takes a lock of each kind, and returns the errors by their names.
-func sessionAttempts(ctx context.Context, s *mutex.Session) map[string]error {
+// tryEachLockKind takes a lock of each kind, and returns the errors by their names.
+func tryEachLockKind(ctx context.Context, s *mutex.Session) map[string]error {
 	errs := map[string]error{}
 	errs["Lock"] = s.Mutex("mutex").Lock(ctx)
 	errs["RLock"] = s.RWMutex("shared").RLock(ctx)
@@ -38,17 +38,17 @@ func sessionAttempts(ctx context.Context, s *mutex.Session) map[string]error {
 
 func TestSessionGetsNoForgottenLock(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s := start(t, f, 1)[0]
-		first := newSession(t, openNew(t, urlOf(s)+long), mutex.Options{TTL: time.Minute})
-		for verb, err := range sessionAttempts(t.Context(), first) {
+		s := startServers(t, f, 1)[0]
+		first := newSession(t, openAndDeclareNew(t, urlOf(s)+longQuarantine), mutex.Options{TTL: time.Minute})
+		for verb, err := range tryEachLockKind(t.Context(), first) {
 			if err != nil {
 				t.Fatalf("%s before the restart: %v", verb, err)
 			}
 		}
 		s.Restart()
 
-		second := newSession(t, open(t, urlOf(s)+long), mutex.Options{TTL: time.Minute, Patience: -1})
-		for verb, err := range sessionAttempts(t.Context(), second) {
+		second := newSession(t, mustOpen(t, urlOf(s)+longQuarantine), mutex.Options{TTL: time.Minute, Patience: -1})
+		for verb, err := range tryEachLockKind(t.Context(), second) {
 			wantQuarantine(t, verb, err)
 		}
 	})
@@ -56,30 +56,30 @@ func TestSessionGetsNoForgottenLock(t *testing.T) {
 
 func TestCredentialOutlastsAQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		s, ctx := start(t, f, 1)[0], t.Context()
+		s, ctx := startServers(t, f, 1)[0], t.Context()
 		options := mutex.Options{TTL: time.Minute, Patience: -1}
-		exporter := newSession(t, openNew(t, urlOf(s)+long), options)
+		exporter := newSession(t, openAndDeclareNew(t, urlOf(s)+longQuarantine), options)
 		export := func(key string) mutex.Credential {
 			h, err := exporter.Mutex(key).Hold(ctx)
-			check(t, err)
+			must(t, err)
 			credential, _, err := h.Export(ctx, time.Hour)
-			check(t, err)
-			check(t, h.Unlock(ctx))
+			must(t, err)
+			must(t, h.Unlock(ctx))
 			return credential
 		}
 		survivor := export("survivor")
-		do(t, s, "save")
+		mustDo(t, s, "save")
 		forgotten := export("forgotten")
 		s.Restart()
 
-		importer := newSession(t, open(t, urlOf(s)+long), options)
+		importer := newSession(t, mustOpen(t, urlOf(s)+longQuarantine), options)
 		_, err := importer.Import(ctx, survivor)
 		wantQuarantine(t, "Import", err)
 
 		endQuarantine(t, s)
 		h, err := importer.Import(ctx, survivor)
-		check(t, err)
-		check(t, h.Unlock(ctx))
+		must(t, err)
+		must(t, h.Unlock(ctx))
 		if _, err := importer.Import(ctx, forgotten); !errors.Is(err, mutex.ErrLost) {
 			t.Errorf("Import of a forgotten lock: got %v, want ErrLost", err)
 		}
@@ -89,5 +89,5 @@ func TestCredentialOutlastsAQuarantine(t *testing.T) {
 // endQuarantine backdates the tenure of a server, for clients without Replicas.
 func endQuarantine(t *testing.T, s *redistest.Server) {
 	id := s.Client().InfoMap(t.Context(), "replication").Item("Replication", "master_replid")
-	do(t, s, "set", tenuresKey, id+"/0 0\n")
+	mustDo(t, s, "set", tenuresKey, id+"/0 0\n")
 }

@@ -15,9 +15,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// twoShards starts a cluster with replicas. It returns the primary that has the common record of tenures, and
+// startTwoShards starts a cluster with replicas. It returns the primary that has the common record of tenures, and
 // a key of the other shard. That shard goes on while the first is down.
-func twoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common *redistest.Server, key string) {
+func startTwoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common *redistest.Server, key string) {
 	c = redistest.StartCluster(t, f, 2, 2, "--cluster-require-full-coverage", "no")
 	common = c.Owner(tenuresKey)
 	for i := 0; key == "" || c.Owner(key) == common; i++ {
@@ -26,8 +26,8 @@ func twoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common 
 	return c, common, key
 }
 
-// ownRecord returns the key of a shard's own record.
-func ownRecord(t *testing.T, s *redistest.Server) string {
+// ownRecordKey returns the key of a shard's own record.
+func ownRecordKey(t *testing.T, s *redistest.Server) string {
 	t.Helper()
 	keys := s.Look().Keys(t.Context(), "distmutex:1:tenures?{*").Val()
 	if len(keys) != 1 {
@@ -36,15 +36,15 @@ func ownRecord(t *testing.T, s *redistest.Server) string {
 	return keys[0]
 }
 
-// recordAsReleased declares a primary new as release 945bb77c does: in the common record, without elections.
-func recordAsReleased(t *testing.T, common, primary *redistest.Server) {
-	do(t, common, "set", tenuresKey, info(t, primary, "Replication", "master_replid")+"/0 0\n")
+// recordInOldFormat declares a primary new as release 945bb77c does: in the common record, without elections.
+func recordInOldFormat(t *testing.T, common, primary *redistest.Server) {
+	mustDo(t, common, "set", tenuresKey, infoField(t, primary, "Replication", "master_replid")+"/0 0\n")
 }
 
 // awaitCommonRecord returns when the common record has the tenure of a primary.
 func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Server) {
 	t.Helper()
-	id := info(t, primary, "Replication", "master_replid")
+	id := infoField(t, primary, "Replication", "master_replid")
 	eventually(t, "the common record has the tenure", func() bool {
 		return strings.Contains(c.Owner(tenuresKey).Look().Get(t.Context(), tenuresKey).Val(), id+"/0 ")
 	})
@@ -53,9 +53,9 @@ func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Se
 // tryWithCommonRecord is try for a new client that depends on the common record. It makes up to three attempts,
 // since each waits only a second for that record, which may be too short on a busy machine.
 func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
-	b := open(t, url)
+	b := mustOpen(t, url)
 	for range 3 {
-		if err = try(t, b, key); backend.UnavailableFor(err) == 0 {
+		if err = tryAcquire(t, b, key); backend.UnavailableFor(err) == 0 {
 			break
 		}
 	}
@@ -64,96 +64,96 @@ func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
 
 func TestDeclaredShardNeedsNoOtherShard(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
-		openNew(t, c.URL()+long)
-		b := open(t, c.URL()+long)
+		c, common, key := startTwoShards(t, f)
+		openAndDeclareNew(t, c.URL()+longQuarantine)
+		b := mustOpen(t, c.URL()+longQuarantine)
 		common.Kill()
-		acquire(t, b, lease(b, key)) // a quarantine would outlast the test
+		mustAcquire(t, b, newLease(b, key)) // a quarantine would outlast the test
 	})
 }
 
 func TestShardTakesOverTheRecordOfAnEarlierRelease(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
-		recordAsReleased(t, common, c.Owner(key))
-		check(t, tryWithCommonRecord(t, c.URL()+long, key))
-		do(t, common, "del", tenuresKey)
-		check(t, try(t, open(t, c.URL()+long), "{"+key+"}later"))
+		c, common, key := startTwoShards(t, f)
+		recordInOldFormat(t, common, c.Owner(key))
+		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, key))
+		mustDo(t, common, "del", tenuresKey)
+		must(t, tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), "{"+key+"}later"))
 	})
 }
 
 func TestQuarantineOfAShardEndsWhileAnotherIsDown(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
-		b := open(t, c.URL()+short)
+		c, common, key := startTwoShards(t, f)
+		b := mustOpen(t, c.URL()+shortQuarantine)
 		common.Kill()
-		wantQuarantine(t, "Acquire", try(t, b, key))
-		acquire(t, b, lease(b, key))
+		wantQuarantine(t, "Acquire", tryAcquire(t, b, key))
+		mustAcquire(t, b, newLease(b, key))
 	})
 }
 
 func TestReshardingBeginsNoQuarantine(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
-		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+long), key))
+		c, common, key := startTwoShards(t, f)
+		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), key))
 		awaitCommonRecord(t, c, c.Owner(key))
-		recordAsReleased(t, common, c.Owner(key)) // ends the quarantine
-		check(t, tryWithCommonRecord(t, c.URL()+long, key))
+		recordInOldFormat(t, common, c.Owner(key)) // ends the quarantine
+		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, key))
 
-		m := c.Migrate(ownRecord(t, c.Owner(key)))
+		m := c.Migrate(ownRecordKey(t, c.Owner(key)))
 		m.Keys(nil)
 		m.End()
-		check(t, tryWithCommonRecord(t, c.URL()+long, "{"+key+"}later"))
-		ownRecord(t, c.Owner(key))
+		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, "{"+key+"}later"))
+		ownRecordKey(t, c.Owner(key))
 	})
 }
 
 // Each shard's record names the tenure that was declared new, and the promoted replica has a copy of it.
 func TestRecordOfAShardDoesNotCoverItsNextPrimary(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, _, key := twoShards(t, f)
-		openNew(t, c.URL()+long)
+		c, _, key := startTwoShards(t, f)
+		openAndDeclareNew(t, c.URL()+longQuarantine)
 		c.FailOver(slices.Index(c.Masters, c.Owner(key)))
-		wantQuarantine(t, "Acquire", try(t, open(t, c.URL()+long), key))
+		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), key))
 	})
 }
 
 // The client never times out, so a wait for the frozen shard would outlast the context.
 func TestSilentShardDelaysNeitherAQuarantineNorClose(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
+		c, common, key := startTwoShards(t, f)
 		ctx, cancel := context.WithTimeout(t.Context(), redistest.Patience)
 		defer cancel()
-		opened, err := redis.Open(ctx, nil, c.URL()+short+"&read_timeout=1h")
-		check(t, err)
+		opened, err := redis.Open(ctx, nil, c.URL()+shortQuarantine+"&read_timeout=1h")
+		must(t, err)
 		b := opened.(*redis.Backend)
 		_, err = b.Inspect(ctx, key) // go-redis may ask any node before its first command
-		check(t, err)
+		must(t, err)
 		common.Freeze()
 		defer common.Thaw()
-		_, err = b.Acquire(ctx, lease(b, key))
+		_, err = b.Acquire(ctx, newLease(b, key))
 		if backend.UnavailableFor(err) > 2500*time.Millisecond {
 			t.Errorf("got %v, want a quarantine of 3s less the wait for the common record", err)
 		}
 		for backend.UnavailableFor(err) > 0 {
-			_, err = b.Acquire(ctx, lease(b, key))
+			_, err = b.Acquire(ctx, newLease(b, key))
 		}
-		check(t, errors.Join(err, b.Close(ctx), ctx.Err()))
+		must(t, errors.Join(err, b.Close(ctx), ctx.Err()))
 	})
 }
 
 func TestNewClientRefillsTheCommonRecord(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, common, key := twoShards(t, f)
-		openNew(t, c.URL()+long)
-		do(t, common, "del", tenuresKey)
-		check(t, try(t, open(t, c.URL()+long), key))
+		c, common, key := startTwoShards(t, f)
+		openAndDeclareNew(t, c.URL()+longQuarantine)
+		mustDo(t, common, "del", tenuresKey)
+		must(t, tryAcquire(t, mustOpen(t, c.URL()+longQuarantine), key))
 		awaitCommonRecord(t, c, c.Owner(key))
 
-		m := c.Migrate(ownRecord(t, c.Owner(key)))
+		m := c.Migrate(ownRecordKey(t, c.Owner(key)))
 		m.Keys(nil)
 		m.End()
-		check(t, tryWithCommonRecord(t, c.URL()+long, "{"+key+"}later"))
+		must(t, tryWithCommonRecord(t, c.URL()+longQuarantine, "{"+key+"}later"))
 	})
 }
 
@@ -169,27 +169,27 @@ func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 		key := "lock" + strconv.Itoa(i)
 		keys[c.Owner(key) == source] = key
 	}
-	b := open(t, c.URL()+short)
+	b := mustOpen(t, c.URL()+shortQuarantine)
 	for _, key := range keys {
 		outlastQuarantine(t, c.Owner(key))
-		check(t, try(t, b, key))
+		must(t, tryAcquire(t, b, key))
 		awaitCommonRecord(t, c, c.Owner(key))
 	}
 	c.MigrateAtonce(firstRecord)
-	check(t, tryWithCommonRecord(t, c.URL()+short, "{"+keys[false]+"}later"))
-	wantQuarantine(t, "Acquire on the source", try(t, b, "{"+keys[true]+"}later"))
+	must(t, tryWithCommonRecord(t, c.URL()+shortQuarantine, "{"+keys[false]+"}later"))
+	wantQuarantine(t, "Acquire on the source", tryAcquire(t, b, "{"+keys[true]+"}later"))
 }
 
 func TestOutageIsPartialWhileAnotherShardServes(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
-		c, other, key := twoShards(t, f)
-		b := openNew(t, c.URL()+long)
+		c, other, key := startTwoShards(t, f)
+		b := openAndDeclareNew(t, c.URL()+longQuarantine)
 		for _, replica := range c.Replicas {
 			replica.Kill()
 		}
 		awaitOutage := func(what string, partial bool) {
 			eventually(t, what, func() bool {
-				failed, ok := errors.AsType[*backend.Error](try(t, b, key))
+				failed, ok := errors.AsType[*backend.Error](tryAcquire(t, b, key))
 				return ok && errors.Is(failed, backend.ErrUnavailable) && failed.Partial == partial
 			})
 		}

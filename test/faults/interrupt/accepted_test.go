@@ -9,17 +9,17 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An excuse accepts that a key stays taken for a term in one kind of run. It covers no other
+// acceptedGap accepts that a key stays taken for a term in one kind of run. It covers no other
 // finding. It goes by what has happened, and not by the number of a request, since jitter and the order
 // of goroutines vary.
-type excuse struct {
+type acceptedGap struct {
 	name    string
 	applies func(*run) bool
 }
 
-// accepted is tried in order, and the comments give the reasons. make long fails if an entry no longer
+// acceptedGaps is tried in order, and the comments give the reasons. make long fails if an entry no longer
 // occurs.
-var accepted = []excuse{
+var acceptedGaps = []acceptedGap{
 	// The caller gets the error, and may call Unlock again. The session does not repeat the release,
 	// since it sends nothing for a hold after its Unlock (law 7), and nothing after Close. It happens on
 	// cas and wherever else the client gives up a request at its deadline.
@@ -30,15 +30,15 @@ var accepted = []excuse{
 	// Redis can't refuse an owner for ever. A tombstone ends, and a lease that ends with its term or its
 	// park leaves none. The late grant is like that of a holder that has died.
 	{"an acquire arrives over a term late", func(r *run) bool {
-		late := r.wire.slowest()
-		return r.sc.store.onRedis() && strings.HasSuffix(late.during, "Hold") && late.delay > ttl
+		late := r.wire.slowestArrival()
+		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
 	}},
 
 	// Redis counts a park from the request's arrival. An absolute end would make MinHold and Export
 	// depend on the client's idea of the server's clock, and so could end them early.
 	{"a late park lasts longer by its delay", func(r *run) bool {
-		parks := r.sc.minHold || r.row.parks
-		return parks && r.sc.store.onRedis() && r.gap <= r.wire.slowest().delay+2*clientTimeout
+		parks := r.sc.minHold || r.row.usesPark
+		return parks && r.sc.store.onRedis() && r.longestGap <= r.wire.slowestArrival().delay+2*clientTimeout
 	}},
 
 	// These keep the stored format of redsync and redislock, which has no tombstones. Like the originals,
@@ -46,22 +46,22 @@ var accepted = []excuse{
 	{"an adapter talks to Redis itself", func(r *run) bool { return strings.Contains(r.row.name, ".New") }},
 
 	// Without scripts, no command can check a tombstone and set the key in one step.
-	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.slowest().arrives }},
+	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.slowestArrival().arrives }},
 
 	// A session takes a repetition that times out for a sign of overload, and pauses for seconds. It may
 	// have a grant meanwhile of which it does not know, and gets that grant with its next request.
 	{"the caller backs off after two faults", func(r *run) bool {
-		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silent })
-		return len(r.wire.plan) == 2 && timesOut && r.afterGap == "the program"
+		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silentTimeout })
+		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
 	}},
 
 	// A request has failed, and the one that was to repeat or undo it has timed out. The lease then ends
 	// with its term at the latest (law 10), also one that was kept for the session's next goroutine.
 	{"a request and its repetition both fail", func(r *run) bool {
 		p := r.wire.plan
-		firstFails := len(p) == 2 && slices.Contains([]mishap{broken, silent, abandoned}, p[0].mishap)
+		firstFails := len(p) == 2 && slices.Contains([]mishap{brokenConnection, silentTimeout, abandonedRequest}, p[0].mishap)
 		sameServer := firstFails && p[0].request.server == p[1].request.server
-		return sameServer && p[1].mishap == silent && r.gap <= ttl+clientTimeout
+		return sameServer && p[1].mishap == silentTimeout && r.longestGap <= ttl+clientTimeout
 	}},
 }
 
@@ -70,7 +70,7 @@ var accepted = []excuse{
 func (r *run) expiredInAnOutage(err error) bool {
 	lost, ok := errors.AsType[*mutex.LostError](err)
 	p := r.wire.plan
-	return ok && lost.Reason == mutex.Expired && len(p) == 2 && p[0].mishap == silent && p[1].mishap == silent
+	return ok && lost.Reason == mutex.Expired && len(p) == 2 && p[0].mishap == silentTimeout && p[1].mishap == silentTimeout
 }
 
 // importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If one has
@@ -84,8 +84,8 @@ func (r *run) importLostTwoNodes(call string, err error) bool {
 	return len(p) == 2 && p[0].request.server != p[1].request.server
 }
 
-func excuseFor(r *run) (name string, ok bool) {
-	for _, e := range accepted {
+func acceptedGapFor(r *run) (name string, ok bool) {
+	for _, e := range acceptedGaps {
 		if e.applies(r) {
 			return e.name, true
 		}

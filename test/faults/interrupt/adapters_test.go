@@ -29,96 +29,96 @@ import (
 
 // The stores of the adapters' rows. Those that talk to Redis themselves contend with a session there.
 var (
-	onSession    = []string{"redis-resending"}
-	onOne        = []string{"plain", "plain-resending"}
-	onOneOrThree = []string{"plain", "plain-resending", "quorum", "quorum-resending"}
+	sessionStores        = []string{"redis-resending"}
+	plainStores          = []string{"plain", "plain-resending"}
+	plainAndQuorumStores = []string{"plain", "plain-resending", "quorum", "quorum-resending"}
 )
 
 // adapterRows have the calls that follow another library, or package sync. They are for the search alone.
 var adapterRows = []row{
-	{name: "Locker", lock: single, only: onSession, program: func(r *run) {
+	{name: "Locker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := mutex.Locker(context.Background(), r.s.Mutex(key))
-		r.guarded(noError(l.Lock), noError(l.Unlock))
-		r.syncTry(l.TryLock, l.Unlock)
+		r.workUnderLock(noError(l.Lock), noError(l.Unlock))
+		r.workUnderTryLock(l.TryLock, l.Unlock)
 	}},
-	{name: "RWLocker", lock: single, only: onSession, program: func(r *run) {
+	{name: "RWLocker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := mutex.RWLocker(context.Background(), r.s.RWMutex(key))
-		r.guarded(noError(l.Lock), noError(l.Unlock))
-		r.syncTry(l.TryLock, l.Unlock)
+		r.workUnderLock(noError(l.Lock), noError(l.Unlock))
+		r.workUnderTryLock(l.TryLock, l.Unlock)
 	}},
-	{name: "RWLocker-reader", lock: readByProgram, only: onSession, program: func(r *run) {
+	{name: "RWLocker-reader", lock: readByProgram, onlyStores: sessionStores, program: func(r *run) {
 		l := mutex.RWLocker(context.Background(), r.s.RWMutex(key))
-		r.guarded(noError(l.RLock), noError(l.RUnlock))
-		r.syncTry(l.TryRLock, l.RUnlock)
+		r.workUnderLock(noError(l.RLock), noError(l.RUnlock))
+		r.workUnderTryLock(l.TryRLock, l.RUnlock)
 	}},
 
-	{name: "certmagic", lock: single, only: onSession, program: func(r *run) {
+	{name: "certmagic", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := certmagiclock.New(r.s)
 		unlock := func() error { return errors.Join(l.RenewLockLease(r.ctx, key, ttl), l.Unlock(r.ctx, key)) }
-		r.guarded(func() error { return l.Lock(r.ctx, key) }, unlock)
-		r.guarded(func() error { return errorUnless(l.TryLock(r.ctx, key)) }, unlock)
+		r.workUnderLock(func() error { return l.Lock(r.ctx, key) }, unlock)
+		r.workUnderLock(func() error { return errorUnless(l.TryLock(r.ctx, key)) }, unlock)
 	}},
-	{name: "cron", lock: single, only: onSession, program: func(r *run) {
+	{name: "cron", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		wrap := cronlock.Wrapper[cronlock.Job](r.ctx, r.s.Mutex(key), nil)
-		r.call("Run", foreign, noError(wrap(cronJob(r.workBriefly)).Run))
+		r.call("Run", uncheckedResult, noError(wrap(cronJob(r.workBriefly)).Run))
 	}},
-	{name: "gocron", lock: single, only: onSession, program: func(r *run) {
+	{name: "gocron", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		var held gocronlock.Lock
 		l := gocronlock.NewLocker[gocronlock.Lock](r.s)
-		r.guarded(func() (err error) { held, err = l.Lock(r.ctx, key); return err }, func() error { return held.Unlock(r.ctx) })
+		r.workUnderLock(func() (err error) { held, err = l.Lock(r.ctx, key); return err }, func() error { return held.Unlock(r.ctx) })
 	}},
-	{name: "gocron-elector", lock: single, only: onSession, program: func(r *run) {
+	{name: "gocron-elector", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		e := gocronlock.NewElector(r.s.Mutex(key))
-		r.guarded(func() error { return e.IsLeader(r.ctx) }, func() error { return r.s.Close(context.Background()) })
+		r.workUnderLock(func() error { return e.IsLeader(r.ctx) }, func() error { return r.s.Close(context.Background()) })
 	}},
-	{name: "goose", lock: single, only: onSession, program: func(r *run) {
+	{name: "goose", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := gooselock.New(r.s.Mutex(key))
-		r.guarded(func() error { return l.Lock(r.ctx, nil) }, func() error { return l.Unlock(r.ctx, nil) })
-		r.guarded(func() error { return l.SessionLock(r.ctx, nil) }, func() error { return l.SessionUnlock(r.ctx, nil) })
+		r.workUnderLock(func() error { return l.Lock(r.ctx, nil) }, func() error { return l.Unlock(r.ctx, nil) })
+		r.workUnderLock(func() error { return l.SessionLock(r.ctx, nil) }, func() error { return l.SessionUnlock(r.ctx, nil) })
 	}},
-	{name: "migrate", lock: single, only: onSession, program: func(r *run) {
-		d := migratelock.New[database](nil, r.s.Mutex(key), 0)
-		r.guarded(d.Lock, d.Unlock)
+	{name: "migrate", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
+		d := migratelock.New[migrateDriver](nil, r.s.Mutex(key), 0)
+		r.workUnderLock(d.Lock, d.Unlock)
 	}},
-	{name: "tusd", lock: single, only: onSession, program: func(r *run) {
+	{name: "tusd", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		for _, l := range []*tusdlock.Locker[tusdlock.Lock]{
 			//lint:ignore SA1019 released programs still call it
 			tusdlock.New[tusdlock.Lock](r.s, errRefused),
 			tusdlock.NewWithPrefix[tusdlock.Lock](r.s, "", errRefused),
 		} {
 			upload := must(l.NewLock(key))
-			r.guarded(func() error { return upload.Lock(r.ctx, func() {}) }, upload.Unlock)
+			r.workUnderLock(func() error { return upload.Lock(r.ctx, func() {}) }, upload.Unlock)
 		}
 	}},
 
-	{name: "redsync.New", lock: single, only: onOneOrThree, program: func(r *run) { r.redsync(r.redsyncOnServers(viaV9)) }},
-	{name: "redsync.New-v8", lock: single, only: []string{"plain-resending"}, program: func(r *run) { r.redsync(r.redsyncOnServers(viaV8)) }},
-	{name: "redsync.New-redigo", lock: single, only: []string{"plain"}, program: func(r *run) { r.redsync(r.redsyncOnServers(viaRedigo)) }},
-	{name: "redsync.New-own-values", lock: single, only: onOne, program: func(r *run) {
-		r.redsync(r.redsyncOnServers(viaV9), redsync.WithGenValueFunc(func() (string, error) { return rand.Text(), nil }))
+	{name: "redsync.New", lock: singleLock, onlyStores: plainAndQuorumStores, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaV9)) }},
+	{name: "redsync.New-v8", lock: singleLock, onlyStores: []string{"plain-resending"}, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaV8)) }},
+	{name: "redsync.New-redigo", lock: singleLock, onlyStores: []string{"plain"}, program: func(r *run) { r.playRedsync(r.redsyncOnServers(viaRedigo)) }},
+	{name: "redsync.New-own-values", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
+		r.playRedsync(r.redsyncOnServers(viaV9), redsync.WithGenValueFunc(func() (string, error) { return rand.Text(), nil }))
 	}},
-	{name: "redsync.New-try", lock: single, only: onOne, program: func(r *run) {
+	{name: "redsync.New-try", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
 		m := r.redsyncOnServers(viaV9).NewMutex(key, redsync.WithExpiry(ttl))
 		unlock := func() error { return errorUnless(m.Unlock()) }
-		r.guarded(m.TryLock, unlock)
-		r.guarded(func() error { return m.TryLockContext(r.ctx) }, unlock)
-		r.guarded(m.Lock, func() error { return errors.Join(errorUnless(m.Valid()), errorUnless(m.Extend()), unlock()) })
+		r.workUnderLock(m.TryLock, unlock)
+		r.workUnderLock(func() error { return m.TryLockContext(r.ctx) }, unlock)
+		r.workUnderLock(m.Lock, func() error { return errors.Join(errorUnless(m.Valid()), errorUnless(m.Extend()), unlock()) })
 	}},
-	{name: "redsync.On", lock: single, only: onSession, program: func(r *run) { r.redsync(redsync.On(r.s)) }},
-	{name: "redsync.Renewing", lock: single, only: onSession, program: func(r *run) { r.redsync(redsync.Renewing(r.s)) }},
+	{name: "redsync.On", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedsync(redsync.On(r.s)) }},
+	{name: "redsync.Renewing", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedsync(redsync.Renewing(r.s)) }},
 
-	{name: "redislock.New", lock: single, only: onOne, program: func(r *run) { r.redislock(redislock.New(r.wire.underTest().redis(0))) }},
-	{name: "redislock.New-multi", lock: group, only: onOne, program: func(r *run) { r.redislock(redislock.New(r.wire.underTest().redis(0))) }},
-	{name: "redislock.New-functions", lock: single, only: onOne, program: func(r *run) {
-		client := r.wire.underTest().redis(0)
+	{name: "redislock.New", lock: singleLock, onlyStores: plainStores, program: func(r *run) { r.playRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
+	{name: "redislock.New-multi", lock: groupLock, onlyStores: plainStores, program: func(r *run) { r.playRedislock(redislock.New(r.wire.hostUnderTest().redis(0))) }},
+	{name: "redislock.New-functions", lock: singleLock, onlyStores: plainStores, program: func(r *run) {
+		client := r.wire.hostUnderTest().redis(0)
 		var l *redislock.Lock
 		release := func() error { return l.Release(r.ctx) }
-		r.guarded(func() (err error) { l, err = redislock.Obtain(r.ctx, client, key, ttl, nil); return err }, release)
-		r.guarded(func() (err error) { l, err = redislock.ObtainMulti(r.ctx, client, []string{key}, ttl, nil); return err }, release)
+		r.workUnderLock(func() (err error) { l, err = redislock.Obtain(r.ctx, client, key, ttl, nil); return err }, release)
+		r.workUnderLock(func() (err error) { l, err = redislock.ObtainMulti(r.ctx, client, []string{key}, ttl, nil); return err }, release)
 	}},
-	{name: "redislock.On", lock: single, only: onSession, program: func(r *run) { r.redislock(redislock.On(r.s)) }},
-	{name: "redislock.On-multi", lock: group, only: onSession, program: func(r *run) { r.redislock(redislock.On(r.s)) }},
-	{name: "redislock.Renewing", lock: single, only: onSession, program: func(r *run) { r.redislock(redislock.Renewing(r.s)) }},
+	{name: "redislock.On", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.On(r.s)) }},
+	{name: "redislock.On-multi", lock: groupLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.On(r.s)) }},
+	{name: "redislock.Renewing", lock: singleLock, onlyStores: sessionStores, program: func(r *run) { r.playRedislock(redislock.Renewing(r.s)) }},
 }
 
 var errRefused = errors.New("the call has returned false")
@@ -136,9 +136,9 @@ type cronJob func()
 
 func (j cronJob) Run() { j() }
 
-// database is a driver of golang-migrate. Locking does not call it.
-type database interface {
-	Open(url string) (database, error)
+// migrateDriver is a driver of golang-migrate. Locking does not call it.
+type migrateDriver interface {
+	Open(url string) (migrateDriver, error)
 	Close() error
 	Lock() error
 	Unlock() error
@@ -148,11 +148,11 @@ type database interface {
 	Drop() error
 }
 
-// guarded works between two calls that return no handle.
-func (r *run) guarded(lock, unlock func() error) {
-	if r.call("Lock", foreign, lock) == nil {
+// workUnderLock works between two calls that return no handle.
+func (r *run) workUnderLock(lock, unlock func() error) {
+	if r.call("Lock", uncheckedResult, lock) == nil {
 		r.workBriefly()
-		r.call("Unlock", foreign, unlock)
+		r.call("Unlock", uncheckedResult, unlock)
 	}
 }
 
@@ -164,13 +164,13 @@ func (r *run) workBriefly() {
 	r.work(context.Background(), r.enter("the program", c), shortWork)
 }
 
-func (r *run) syncTry(try func() bool, unlock func()) {
-	r.guarded(func() error { return errorUnless(try(), nil) }, noError(unlock))
+func (r *run) workUnderTryLock(try func() bool, unlock func()) {
+	r.workUnderLock(func() error { return errorUnless(try(), nil) }, noError(unlock))
 }
 
 // redsyncOnServers returns a Redsync with a pool for each server of the store.
 func (r *run) redsyncOnServers(pool func(*host, int) redsyncredis.Pool) *redsync.Redsync {
-	h := r.wire.underTest()
+	h := r.wire.hostUnderTest()
 	var pools []redsyncredis.Pool
 	for _, i := range r.sc.store.layout.redis[0] {
 		pools = append(pools, pool(h, i))
@@ -182,7 +182,7 @@ func viaV9(h *host, server int) redsyncredis.Pool { return poolv9.NewPool(h.redi
 
 func viaV8(h *host, server int) redsyncredis.Pool {
 	c := goredisv8.NewClient(&goredisv8.Options{Addr: addressOf(server), Dialer: h.dialer(server), ReadTimeout: clientTimeout})
-	h.own(c)
+	h.closeAtEnd(c)
 	return poolv8.NewPool(c)
 }
 
@@ -192,36 +192,36 @@ func viaRedigo(h *host, server int) redsyncredis.Pool {
 		conn := must(dial(context.Background(), "", ""))
 		return redigo.NewConn(conn, clientTimeout, clientTimeout), nil
 	}}
-	h.own(p)
+	h.closeAtEnd(p)
 	return poolredigo.NewPool(p)
 }
 
-// redsync locks, works, extends the lock, works again and unlocks.
-func (r *run) redsync(rs *redsync.Redsync, options ...redsync.Option) {
+// playRedsync locks, works, extends the lock, works again and unlocks.
+func (r *run) playRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 	options = append(options, redsync.WithExpiry(ttl), redsync.WithRetryDelay(3*shortWork), redsync.WithTries(10))
 	m := rs.NewMutex(key, options...)
-	if r.call("Lock", foreign, func() error { return m.LockContext(r.ctx) }) != nil {
+	if r.call("Lock", uncheckedResult, func() error { return m.LockContext(r.ctx) }) != nil {
 		return
 	}
-	term := newTerm(m.Until())
+	term := newKnownExpiry(m.Until())
 	c := r.enter("the program", claimUntil(term.end, map[string]backend.Token{key: m.FencingToken()}))
 	time.Sleep(shortWork / 2)
-	if r.call("Extend", foreign, func() error { return errorUnless(m.ExtendContext(r.ctx)) }) == nil {
+	if r.call("Extend", uncheckedResult, func() error { return errorUnless(m.ExtendContext(r.ctx)) }) == nil {
 		term.set(m.Until())
 	}
-	r.call("Valid", foreign, func() error { return errorUnless(m.ValidContext(r.ctx)) })
+	r.call("Valid", uncheckedResult, func() error { return errorUnless(m.ValidContext(r.ctx)) })
 	r.work(r.ctx, c, shortWork/2)
-	r.call("Unlock", foreign, func() error { return errorUnless(m.UnlockContext(r.ctx)) })
+	r.call("Unlock", uncheckedResult, func() error { return errorUnless(m.UnlockContext(r.ctx)) })
 }
 
-// redislock obtains the row's keys, works, refreshes them for a longer term, works again and releases them.
-func (r *run) redislock(client *redislock.Client) {
+// playRedislock obtains the row's keys, works, refreshes them for a longer term, works again and releases them.
+func (r *run) playRedislock(client *redislock.Client) {
 	const first = ttl * 3 / 4
 	keys := r.row.lock.keys
 	o := &redislock.Options{RetryStrategy: redislock.LimitRetry(redislock.LinearBackoff(3*shortWork), 10)}
-	term := newTerm(time.Now().Add(first))
+	term := newKnownExpiry(time.Now().Add(first))
 	var l *redislock.Lock
-	err := r.call("Obtain", foreign, func() (err error) {
+	err := r.call("Obtain", uncheckedResult, func() (err error) {
 		if len(keys) == 1 {
 			l, err = client.Obtain(r.ctx, key, first, o)
 		} else {
@@ -241,29 +241,29 @@ func (r *run) redislock(client *redislock.Client) {
 	c := r.enter("the program", believes)
 	time.Sleep(shortWork / 2)
 	asked := time.Now()
-	if r.call("Refresh", foreign, func() error { return l.Refresh(r.ctx, ttl, nil) }) == nil {
+	if r.call("Refresh", uncheckedResult, func() error { return l.Refresh(r.ctx, ttl, nil) }) == nil {
 		term.set(asked.Add(ttl))
 	}
-	r.call("TTL", foreign, func() error { _, err := l.TTL(r.ctx); return err })
+	r.call("TTL", uncheckedResult, func() error { _, err := l.TTL(r.ctx); return err })
 	r.work(r.ctx, c, shortWork/2)
-	r.call("Unlock", foreign, func() error { return l.Release(r.ctx) })
+	r.call("Unlock", uncheckedResult, func() error { return l.Release(r.ctx) })
 }
 
-// A term is the end of a lock as its caller knows it. The checks read it from other goroutines.
-type term struct {
+// knownExpiry is the end of a lock as its caller knows it. The checks read it from other goroutines.
+type knownExpiry struct {
 	mu    sync.Mutex
 	until time.Time
 }
 
-func newTerm(until time.Time) *term { return &term{until: until} }
+func newKnownExpiry(until time.Time) *knownExpiry { return &knownExpiry{until: until} }
 
-func (t *term) set(until time.Time) {
+func (t *knownExpiry) set(until time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.until = until
 }
 
-func (t *term) end() time.Time {
+func (t *knownExpiry) end() time.Time {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.until

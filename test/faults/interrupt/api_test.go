@@ -19,10 +19,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-const module = "github.com/distmutex/distmutex/"
+const modulePrefix = "github.com/distmutex/distmutex/"
 
-// tables are the files with rows and stores. An entry point has a row if one of them names it.
-var tables = []string{"calls_test.go", "readers_test.go", "locks_test.go", "sequences_test.go", "adapters_test.go", "stores_test.go", "run_test.go"}
+// rowFiles are the files with rows and stores. An entry point has a row if one of them names it.
+var rowFiles = []string{"calls_test.go", "readers_test.go", "locks_test.go", "sequences_test.go", "adapters_test.go", "stores_test.go", "run_test.go"}
 
 // withoutRow has a reason for each entry point that needs no row. The patterns are those of path.Match.
 var withoutRow = map[string][]string{
@@ -49,7 +49,7 @@ var withoutRow = map[string][]string{
 func TestEachEntryPointHasARow(t *testing.T) {
 	effort.Full(t, "the list of entry points")
 	api := loadAPI(t)
-	used := api.usedIn(t, tables)
+	used := api.usedIn(t, rowFiles)
 	needed := map[string]bool{}
 	for _, f := range api.entryPoints() {
 		if used(f) {
@@ -58,7 +58,7 @@ func TestEachEntryPointHasARow(t *testing.T) {
 		if pattern := patternFor(nameOf(f)); pattern != "" {
 			needed[pattern] = true
 		} else {
-			t.Errorf("%s has no row: call it in one of %v, or give a reason in withoutRow", nameOf(f), tables)
+			t.Errorf("%s has no row: call it in one of %v, or give a reason in withoutRow", nameOf(f), rowFiles)
 		}
 	}
 	for _, patterns := range withoutRow {
@@ -84,7 +84,7 @@ func patternFor(name string) string {
 
 // nameOf returns a name such as adapters/redsync.Mutex.Lock.
 func nameOf(f *types.Func) string {
-	name := strings.TrimPrefix(f.Pkg().Path(), module)
+	name := strings.TrimPrefix(f.Pkg().Path(), modulePrefix)
 	if receiver := receiverOf(f); receiver != nil {
 		name += "." + receiver.Obj().Name()
 	}
@@ -104,8 +104,8 @@ func receiverOf(f *types.Func) *types.Named {
 	return named
 }
 
-// api is what the compiler knows of our public packages.
-type api struct {
+// publicAPI is what the compiler knows of our public packages.
+type publicAPI struct {
 	files    *token.FileSet
 	importer types.Importer
 	packages []*types.Package
@@ -113,10 +113,10 @@ type api struct {
 }
 
 // loadAPI finds the packages by their folders, so that it also finds a new one.
-func loadAPI(t *testing.T) api {
+func loadAPI(t *testing.T) publicAPI {
 	var public []string
-	for _, name := range goList(t, "-C", root, "./...", module+"adapters/...") {
-		if isLibrary(strings.TrimPrefix(name+"/", module)) {
+	for _, name := range goList(t, "-C", rootDir, "./...", modulePrefix+"adapters/...") {
+		if isLibrary(strings.TrimPrefix(name+"/", modulePrefix)) {
 			public = append(public, name)
 		}
 	}
@@ -127,12 +127,12 @@ func loadAPI(t *testing.T) api {
 		exports[name] = file
 	}
 
-	a := api{files: token.NewFileSet()}
+	a := publicAPI{files: token.NewFileSet()}
 	a.importer = importer.ForCompiler(a.files, "gc", func(name string) (io.ReadCloser, error) { return os.Open(exports[name]) })
 	for _, name := range public {
 		a.packages = append(a.packages, must(a.importer.Import(name)))
 	}
-	a.backend = must(a.importer.Import(module + "backend")).Scope().Lookup("Backend").Type().Underlying().(*types.Interface)
+	a.backend = must(a.importer.Import(modulePrefix + "backend")).Scope().Lookup("Backend").Type().Underlying().(*types.Interface)
 	return a
 }
 
@@ -161,9 +161,9 @@ func raceFlag() string {
 	return "-race=false"
 }
 
-func (a api) entryPoints() (all []*types.Func) {
+func (a publicAPI) entryPoints() (all []*types.Func) {
 	for _, p := range a.packages {
-		locks := p.Path() == module+"mutex" || strings.HasPrefix(p.Path(), module+"adapters/")
+		locks := p.Path() == modulePrefix+"mutex" || strings.HasPrefix(p.Path(), modulePrefix+"adapters/")
 		for _, f := range exportedFuncs(p) {
 			if locks && !isGetter(f) || a.makesBackend(f) {
 				all = append(all, f)
@@ -201,18 +201,18 @@ func isGetter(f *types.Func) bool {
 }
 
 // makesBackend reports whether f returns a backend or a layer.
-func (a api) makesBackend(f *types.Func) bool {
+func (a publicAPI) makesBackend(f *types.Func) bool {
 	results := f.Signature().Results()
 	if results.Len() == 0 {
 		return false
 	}
 	first := results.At(0).Type()
-	return types.Implements(first, a.backend) || first.String() == module+"backend.Middleware"
+	return types.Implements(first, a.backend) || first.String() == modulePrefix+"backend.Middleware"
 }
 
 // usedIn returns a function that reports whether some files of this package name a function. A method
 // of a hold also counts if it belongs to the interface handle, through which the rows call it.
-func (a api) usedIn(t *testing.T, names []string) func(*types.Func) bool {
+func (a publicAPI) usedIn(t *testing.T, names []string) func(*types.Func) bool {
 	var files []*ast.File
 	for _, name := range must(filepath.Glob("*_test.go")) {
 		files = append(files, must(parser.ParseFile(a.files, name, nil, parser.SkipObjectResolution)))

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// probed is the n of a semaphore that is large enough for probes.
-const probed = 34
+// probedSemaphoreSize is the n of a semaphore that is large enough for probes.
+const probedSemaphoreSize = 34
 
 // batchingTap is a tap that offers Park and batches.
 type batchingTap struct {
@@ -24,36 +24,36 @@ func (t batchingTap) Batches(self backend.Backend) bool {
 
 // AcquireBatch is one step. A fault of the network hits it by its first lease.
 func (t batchingTap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	if ctx.Value(contender{}) != nil {
+	if ctx.Value(contenderKey{}) != nil {
 		return backend.Resolve(t.b).AcquireBatch(ctx, wants)
 	}
 	for _, want := range wants[1:] {
-		defer t.r.claimOwner("batch", want)()
+		defer t.r.beginOwnerCall("batch", want)()
 	}
 	results, err := intercept(ctx, t.tap, "batch", wants[0], func() ([]backend.Result, error) {
 		return backend.Resolve(t.b).AcquireBatch(ctx, wants)
 	})
-	return orFailed(results, len(wants), err), nil
+	return resultsOrError(results, len(wants), err), nil
 }
 
 func (t batchingTap) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
-	if ctx.Value(contender{}) != nil {
+	if ctx.Value(contenderKey{}) != nil {
 		return backend.Resolve(t.b).Probe(ctx, keys)
 	}
 	return intercept(ctx, t.tap, "probe", backend.Lease{Key: keys[0]}, func() ([]backend.Stamp, error) { return backend.Resolve(t.b).Probe(ctx, keys) })
 }
 
-// orFailed returns the results, or err for each of n leases.
-func orFailed(results []backend.Result, n int, err error) []backend.Result {
+// resultsOrError returns the results, or err for each of n leases.
+func resultsOrError(results []backend.Result, n int, err error) []backend.Result {
 	if err != nil {
 		return slices.Repeat([]backend.Result{{Err: err}}, n)
 	}
 	return results
 }
 
-func (k link) Batches(self backend.Backend) bool { return self == k }
+func (k remoteNode) Batches(self backend.Backend) bool { return self == k }
 
-func (k link) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (k remoteNode) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results, err := send(ctx, k, "acquire", wants[0], func(ctx context.Context, first backend.Lease) ([]backend.Result, error) {
 		arrived := slices.Clone(wants)
 		if !first.Start.Equal(wants[0].Start) { // the request is late
@@ -63,10 +63,10 @@ func (k link) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backen
 		}
 		return k.node.AcquireBatch(ctx, arrived)
 	})
-	return orFailed(results, len(wants), err), nil
+	return resultsOrError(results, len(wants), err), nil
 }
 
-func (k link) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (k remoteNode) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return send(ctx, k, "probe", backend.Lease{Key: keys[0]}, func(ctx context.Context, _ backend.Lease) ([]backend.Stamp, error) {
 		return k.node.Probe(ctx, keys)
 	})

@@ -13,56 +13,56 @@ import (
 // or through run.hold or run.do, which also check what the call grants.
 type row struct {
 	name        string
-	lock        lock
+	lock        lockSpec
 	program     func(*run)
 	prepare     func(*run) (program func(*run)) // instead of program, for a set-up that no fault strikes
 	options     mutex.Options                   // of the session under test
-	only        []string                        // the stores on which the search plays it, if they are not the usual ones
+	onlyStores  []string                        // the stores on which the search plays it, if they are not the usual ones
 	contentions []contention                    // likewise for its contenders
 
-	collects   bool // it waits for some keys while it has others, so it also runs behind a hung goroutine
-	batches    bool // it uses batches if the backend offers them
-	parks      bool // it uses Park even without MinHold
-	leads      bool // MinHold counts from the grant, since the leader describes itself before its function runs
-	ownOptions bool // its MinHold comes from With, not from the session
-	noHold     bool // it holds nothing, so MinHold makes no difference
-	imports    bool // another process gives it the lock
+	collectsKeys bool // it waits for some keys while it has others, so it also runs behind a hung goroutine
+	usesBatches  bool // it uses batches if the backend offers them
+	usesPark     bool // it uses Park even without MinHold
+	leads        bool // MinHold counts from the grant, since the leader describes itself before its function runs
+	ownOptions   bool // its MinHold comes from With, not from the session
+	noHold       bool // it holds nothing, so MinHold makes no difference
+	imports      bool // another process gives it the lock
 }
 
 // rows has at least one row for each public call of package mutex that reaches the backend.
 var rows = []row{
-	{name: "Lock", lock: single, program: func(r *run) { lockAndUnlock(r, "Lock", patient, (*mutex.Leased).Lock) }},
-	{name: "TryLock", lock: single, program: func(r *run) { lockAndUnlock(r, "TryLock", tries, (*mutex.Leased).TryLock) }},
-	{name: "Hold", lock: single, contentions: []contention{ahead, behind, crowd}, program: func(r *run) {
-		r.hold("Hold", patient, func() (handle, error) { return r.s.Mutex(key).Hold(r.ctx) })
+	{name: "Lock", lock: singleLock, program: func(r *run) { lockAndUnlock(r, "Lock", waitsForBackend, (*mutex.Leased).Lock) }},
+	{name: "TryLock", lock: singleLock, program: func(r *run) { lockAndUnlock(r, "TryLock", failsIfHeld, (*mutex.Leased).TryLock) }},
+	{name: "Hold", lock: singleLock, contentions: []contention{aheadInRace, behindInRace, twoContenders}, program: func(r *run) {
+		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.Mutex(key).Hold(r.ctx) })
 	}},
-	{name: "TryHold", lock: single, program: func(r *run) {
-		r.hold("TryHold", tries, func() (handle, error) { return r.s.Mutex(key).TryHold(r.ctx) })
+	{name: "TryHold", lock: singleLock, program: func(r *run) {
+		r.hold("TryHold", failsIfHeld, func() (handle, error) { return r.s.Mutex(key).TryHold(r.ctx) })
 	}},
-	{name: "Unlock", lock: single, prepare: holding(nil, unlock)},
-	{name: "Unlock-during-renewal", lock: single, prepare: holding(untilRenewal, unlock)},
-	{name: "Do", lock: single, program: func(r *run) {
-		r.do("Do", patient, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Do(r.ctx, f) })
+	{name: "Unlock", lock: singleLock, prepare: prepareHold(nil, leaveAndUnlock)},
+	{name: "Unlock-during-renewal", lock: singleLock, prepare: prepareHold(untilRenewal, leaveAndUnlock)},
+	{name: "Do", lock: singleLock, program: func(r *run) {
+		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Do(r.ctx, f) })
 	}},
-	{name: "Do-long", lock: single, program: func(r *run) {
-		r.do("Do", patient, longWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Do(r.ctx, f) })
+	{name: "Do-long", lock: singleLock, program: func(r *run) {
+		r.do("Do", waitsForBackend, longWork, func(f func(context.Context) error) error { return r.s.Mutex(key).Do(r.ctx, f) })
 	}},
-	{name: "TryDo", lock: single, program: func(r *run) {
-		r.do("TryDo", tries|patient, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).TryDo(r.ctx, f) })
+	{name: "TryDo", lock: singleLock, program: func(r *run) {
+		r.do("TryDo", failsIfHeld|waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Mutex(key).TryDo(r.ctx, f) })
 	}},
-	{name: "Lead", lock: single, leads: true, program: func(r *run) {
+	{name: "Lead", lock: singleLock, leads: true, program: func(r *run) {
 		m := r.s.Mutex(key).With(mutex.LockOptions{MinHold: r.ownOptions().MinHold})
-		r.do("Lead", patient, longWork, func(f func(context.Context) error) error { return m.Lead(r.ctx, f) })
+		r.do("Lead", waitsForBackend, longWork, func(f func(context.Context) error) error { return m.Lead(r.ctx, f) })
 	}},
 
-	{name: "All.Hold", lock: group, collects: true, batches: true, program: func(r *run) {
-		r.hold("Hold", patient, func() (handle, error) { return r.s.All(groupKeys...).Hold(r.ctx) })
+	{name: "All.Hold", lock: groupLock, collectsKeys: true, usesBatches: true, program: func(r *run) {
+		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.All(groupKeys...).Hold(r.ctx) })
 	}},
-	{name: "All.TryHold", lock: group, batches: true, program: func(r *run) {
-		r.hold("TryHold", tries, func() (handle, error) { return r.s.All(groupKeys...).TryHold(r.ctx) })
+	{name: "All.TryHold", lock: groupLock, usesBatches: true, program: func(r *run) {
+		r.hold("TryHold", failsIfHeld, func() (handle, error) { return r.s.All(groupKeys...).TryHold(r.ctx) })
 	}},
-	{name: "All.Do", lock: group, program: func(r *run) {
-		r.do("Do", patient, shortWork, func(f func(context.Context) error) error {
+	{name: "All.Do", lock: groupLock, program: func(r *run) {
+		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error {
 			return r.s.All(groupKeys...).Do(r.ctx, func(ctx context.Context, _ *mutex.Holds) error { return f(ctx) })
 		})
 	}},
@@ -70,57 +70,57 @@ var rows = []row{
 	acquireRow("Semaphore.Acquire-one", 1, 2),
 	acquireRow("Semaphore.Acquire-some", 2, 3),
 	acquireRow("Semaphore.Acquire-all", 2, 2),
-	{name: "Semaphore.TryAcquire", lock: slots(2, 3), program: func(r *run) {
-		r.hold("TryAcquire", tries, func() (handle, error) { return r.s.Semaphore(pool, 3).TryAcquire(r.ctx, 2) })
+	{name: "Semaphore.TryAcquire", lock: semaphoreLock(2, 3), program: func(r *run) {
+		r.hold("TryAcquire", failsIfHeld, func() (handle, error) { return r.s.Semaphore(semaphoreKey, 3).TryAcquire(r.ctx, 2) })
 	}},
-	acquireRow("Semaphore.Acquire-probed", 1, probed),
-	{name: "Semaphore.TryAcquire-probed", lock: slots(3, probed), batches: true, program: func(r *run) {
-		r.hold("TryAcquire", tries, func() (handle, error) { return r.s.Semaphore(pool, probed).TryAcquire(r.ctx, 3) })
+	acquireRow("Semaphore.Acquire-probed", 1, probedSemaphoreSize),
+	{name: "Semaphore.TryAcquire-probed", lock: semaphoreLock(3, probedSemaphoreSize), usesBatches: true, program: func(r *run) {
+		r.hold("TryAcquire", failsIfHeld, func() (handle, error) { return r.s.Semaphore(semaphoreKey, probedSemaphoreSize).TryAcquire(r.ctx, 3) })
 	}},
-	{name: "Semaphore.Do", lock: slots(2, 2), program: func(r *run) {
-		r.do("Do", patient, shortWork, func(f func(context.Context) error) error { return r.s.Semaphore(pool, 2).Do(r.ctx, 2, f) })
+	{name: "Semaphore.Do", lock: semaphoreLock(2, 2), program: func(r *run) {
+		r.do("Do", waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.Semaphore(semaphoreKey, 2).Do(r.ctx, 2, f) })
 	}},
 
-	{name: "Renew", lock: single, prepare: holding(untilRenewalIsNear, renew)},
-	{name: "Export", lock: single, parks: true, prepare: holding(nil, export)},
-	{name: "Export-before-renewal", lock: single, parks: true, prepare: holding(untilRenewalIsNear, export)},
-	{name: "Export-during-renewal", lock: single, parks: true, prepare: holding(untilRenewal, export)},
-	{name: "Import", lock: single, parks: true, imports: true, prepare: importing},
-	{name: "Revoke", lock: single, noHold: true, prepare: revoking},
-	{name: "Close", lock: single, prepare: holding(nil, closeSession)},
-	{name: "Close-during-renewal", lock: single, prepare: holding(untilRenewal, closeSession)},
-	{name: "Wanted", lock: single, noHold: true, prepare: holding(nil, func(r *run, h *mutex.Hold, c *claim) {
+	{name: "Renew", lock: singleLock, prepare: prepareHold(untilRenewalIsNear, renewAndUnlock)},
+	{name: "Export", lock: singleLock, usesPark: true, prepare: prepareHold(nil, exportAndImport)},
+	{name: "Export-before-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(untilRenewalIsNear, exportAndImport)},
+	{name: "Export-during-renewal", lock: singleLock, usesPark: true, prepare: prepareHold(untilRenewal, exportAndImport)},
+	{name: "Import", lock: singleLock, usesPark: true, imports: true, prepare: prepareImport},
+	{name: "Revoke", lock: singleLock, noHold: true, prepare: prepareRevoke},
+	{name: "Close", lock: singleLock, prepare: prepareHold(nil, closeSession)},
+	{name: "Close-during-renewal", lock: singleLock, prepare: prepareHold(untilRenewal, closeSession)},
+	{name: "Wanted", lock: singleLock, noHold: true, prepare: prepareHold(nil, func(r *run, h *mutex.Hold, c *claim) {
 		r.call("Wanted", 0, func() error { _, err := h.Wanted(r.ctx); return err })
-		unlock(r, h, c)
+		leaveAndUnlock(r, h, c)
 	})},
-	{name: "Inspect", lock: single, noHold: true, prepare: watching(func(r *run, token backend.Token) (bool, error) {
+	{name: "Inspect", lock: singleLock, noHold: true, prepare: prepareInspection(func(r *run, token backend.Token) (bool, error) {
 		seen, err := r.s.Inspect(r.ctx, key)
 		return seen.Held && seen.Token == token, err
 	})},
-	{name: "List", lock: single, noHold: true, prepare: watching(func(r *run, token backend.Token) (bool, error) {
+	{name: "List", lock: singleLock, noHold: true, prepare: prepareInspection(func(r *run, token backend.Token) (bool, error) {
 		all, err := r.s.List(r.ctx, "")
 		return len(all) == 1 && all[0].Key == key && all[0].Token == token, err
 	})},
-	{name: "Leader", lock: single, noHold: true, prepare: watching(func(r *run, token backend.Token) (bool, error) {
+	{name: "Leader", lock: singleLock, noHold: true, prepare: prepareInspection(func(r *run, token backend.Token) (bool, error) {
 		leader, err := r.s.Mutex(key).Leader(r.ctx)
 		return leader.Elected && leader.Token == token, err
 	})},
-	{name: "Follow", lock: single, noHold: true, prepare: following},
-	{name: "Semaphore.Inspect", lock: slots(2, 2), noHold: true, prepare: watching(func(r *run, _ backend.Token) (bool, error) {
-		seen, err := r.s.Semaphore(pool, 2).Inspect(r.ctx)
+	{name: "Follow", lock: singleLock, noHold: true, prepare: prepareFollow},
+	{name: "Semaphore.Inspect", lock: semaphoreLock(2, 2), noHold: true, prepare: prepareInspection(func(r *run, _ backend.Token) (bool, error) {
+		seen, err := r.s.Semaphore(semaphoreKey, 2).Inspect(r.ctx)
 		return len(seen.Held) == 2, err
 	})},
 
-	{name: "With", lock: single, ownOptions: true, program: func(r *run) {
-		r.do("TryDo", tries|patient, shortWork, func(f func(context.Context) error) error {
+	{name: "With", lock: singleLock, ownOptions: true, program: func(r *run) {
+		r.do("TryDo", failsIfHeld|waitsForBackend, shortWork, func(f func(context.Context) error) error {
 			return r.s.Mutex(key).With(r.ownOptions()).TryDo(r.ctx, f)
 		})
 	}},
-	{name: "All.With", lock: group, ownOptions: true, program: func(r *run) {
-		r.hold("Hold", patient, func() (handle, error) { return r.s.All(groupKeys...).With(r.ownOptions()).Hold(r.ctx) })
+	{name: "All.With", lock: groupLock, ownOptions: true, program: func(r *run) {
+		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.All(groupKeys...).With(r.ownOptions()).Hold(r.ctx) })
 	}},
-	{name: "Semaphore.With", lock: slots(2, 2), ownOptions: true, program: func(r *run) {
-		r.hold("Acquire", patient, func() (handle, error) { return r.s.Semaphore(pool, 2).With(r.ownOptions()).Acquire(r.ctx, 2) })
+	{name: "Semaphore.With", lock: semaphoreLock(2, 2), ownOptions: true, program: func(r *run) {
+		r.hold("Acquire", waitsForBackend, func() (handle, error) { return r.s.Semaphore(semaphoreKey, 2).With(r.ownOptions()).Acquire(r.ctx, 2) })
 	}},
 }
 
@@ -133,12 +133,12 @@ func (r *run) ownOptions() mutex.LockOptions {
 	return o
 }
 
-// watching prepares a program that looks at a lock which another process holds all the time. look
+// prepareInspection prepares a program that looks at a lock which another process holds all the time. look
 // makes the call, and reports whether its result is true.
-func watching(look func(*run, backend.Token) (bool, error)) func(*run) func(*run) {
+func prepareInspection(look func(*run, backend.Token) (bool, error)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
-		h := must(r.row.lock.whole(r.ctx, r.otherProcess(), mutex.LockOptions{}))
-		time.Sleep(time.Second + slack) // the holder has described itself
+		h := must(r.row.lock.takeAll(r.ctx, r.otherProcess(), mutex.LockOptions{}))
+		time.Sleep(time.Second + timingSlack) // the holder has described itself
 		return func(r *run) {
 			defer h.Unlock(context.Background())
 			r.call(r.row.name, 0, func() error {
@@ -152,8 +152,8 @@ func watching(look func(*run, backend.Token) (bool, error)) func(*run) func(*run
 	}
 }
 
-// following prepares a program that follows a leader until that resigns.
-func following(r *run) func(*run) {
+// prepareFollow prepares a program that follows a leader until that resigns.
+func prepareFollow(r *run) func(*run) {
 	leader := must(r.otherProcess().Mutex(key).Hold(r.ctx))
 	return func(r *run) {
 		r.others.Go(func() {
@@ -163,9 +163,9 @@ func following(r *run) func(*run) {
 		ctx, stop := context.WithCancel(r.ctx)
 		defer stop()
 		resigned := false
-		r.call("Follow", patient, func() error {
+		r.call("Follow", waitsForBackend, func() error {
 			err := r.s.Mutex(key).Follow(ctx, func(l mutex.Leader) {
-				r.step(function, backend.Lease{}, func() error { return nil })
+				r.step(functionStep, backend.Lease{}, func() error { return nil })
 				if resigned = l.Token != leader.Token(); !resigned {
 					return
 				}
@@ -185,7 +185,7 @@ func following(r *run) func(*run) {
 	}
 }
 
-func lockAndUnlock(r *run, name string, m manner, lock func(*mutex.Leased, context.Context) error) {
+func lockAndUnlock(r *run, name string, m callKind, lock func(*mutex.Leased, context.Context) error) {
 	l := r.s.Mutex(key)
 	if r.call(name, m, func() error { return lock(l, r.ctx) }) != nil {
 		return
@@ -195,22 +195,22 @@ func lockAndUnlock(r *run, name string, m manner, lock func(*mutex.Leased, conte
 		r.failf("%s returned nil, but Current has no hold", name)
 		return
 	}
-	r.work(r.ctx, r.begin(h), shortWork)
+	r.work(r.ctx, r.enterAsProgram(h), shortWork)
 	r.call("Unlock", 0, func() error { return l.Unlock(r.ctx) })
 }
 
 func acquireRow(name string, weight, n int) row {
-	return row{name: name, lock: slots(weight, n), collects: true, batches: n == probed, program: func(r *run) {
-		r.hold("Acquire", patient, func() (handle, error) { return r.s.Semaphore(pool, n).Acquire(r.ctx, weight) })
+	return row{name: name, lock: semaphoreLock(weight, n), collectsKeys: true, usesBatches: n == probedSemaphoreSize, program: func(r *run) {
+		r.hold("Acquire", waitsForBackend, func() (handle, error) { return r.s.Semaphore(semaphoreKey, n).Acquire(r.ctx, weight) })
 	}}
 }
 
-// holding prepares a program that begins with a hold. The program calls wait, if there is one,
+// prepareHold prepares a program that begins with a hold. The program calls wait, if there is one,
 // and then end.
-func holding(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run) func(*run) {
+func prepareHold(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
 		h := must(r.s.Mutex(key).Hold(r.ctx))
-		c := r.begin(h)
+		c := r.enterAsProgram(h)
 		return func(r *run) {
 			if wait != nil {
 				wait(r)
@@ -224,7 +224,7 @@ func holding(wait func(*run), end func(*run, *mutex.Hold, *claim)) func(*run) fu
 func untilRenewal(r *run) {
 	select {
 	case <-r.renewing:
-		time.Sleep(latency / 2)
+		time.Sleep(oneWayLatency / 2)
 	case <-time.After(ttl): // a fault has ended the hold
 	}
 }
@@ -233,33 +233,33 @@ func untilRenewal(r *run) {
 // call waits for a lost message.
 func untilRenewalIsNear(*run) { time.Sleep(ttl/3 - readTimeout + shortWork) }
 
-func unlock(r *run, h *mutex.Hold, c *claim) {
+func leaveAndUnlock(r *run, h *mutex.Hold, c *claim) {
 	r.leave(c)
 	r.unlock(h)
 }
 
 func closeSession(r *run, h *mutex.Hold, c *claim) {
 	r.leave(c)
-	r.note(&r.closed, "the program closes the session")
+	r.noteEvent(&r.closed, "the program closes the session")
 	if r.call("Close", 0, func() error { return r.s.Close(r.ctx) }) == nil && h.Err() == nil {
 		r.failf("Close returned nil, but the hold goes on")
 	}
 }
 
-func renew(r *run, h *mutex.Hold, c *claim) {
+func renewAndUnlock(r *run, h *mutex.Hold, c *claim) {
 	before := h.Until()
 	err := r.call("Renew", 0, func() error { return h.Renew(r.ctx) })
 	if err == nil && !h.Until().After(before) && h.Err() == nil {
 		r.failf("Renew returned nil, but the hold has gained no validity")
 	}
-	unlock(r, h, c)
+	leaveAndUnlock(r, h, c)
 }
 
-func export(r *run, h *mutex.Hold, c *claim) {
+func exportAndImport(r *run, h *mutex.Hold, c *claim) {
 	var credential mutex.Credential
 	var until time.Time
 	asked := time.Now()
-	err := r.call("Export", 0, func() (err error) { credential, until, err = h.Export(r.ctx, travel); return err })
+	err := r.call("Export", 0, func() (err error) { credential, until, err = h.Export(r.ctx, exportTime); return err })
 	if err != nil {
 		if h.Err() != nil && !r.happened(&r.closed, &r.cut) {
 			r.failf("the hold did not go on after a failed Export: %v", h.Err())
@@ -267,22 +267,22 @@ func export(r *run, h *mutex.Hold, c *claim) {
 		r.leave(c)
 		// The key may be parked. Only a release ends that, and MinHold sends none.
 		if r.unlock(h) != nil && r.happened(&r.dropped, &r.cut, &r.panicked, &r.exited) || r.sc.minHold {
-			r.allowKeeping(time.Now().Add(travel))
+			r.allowKeeping(time.Now().Add(exportTime))
 		}
 		return
 	}
-	r.note(&r.exported, "the hold is exported")
+	r.noteEvent(&r.exported, "the hold is exported")
 	r.noteUse(until)
 	r.forget(c)
 	r.unlock(h)
-	want := min(travel, maxTTL)
+	want := min(exportTime, maxTTL)
 	if r.sc.park {
-		want = travel
+		want = exportTime
 	}
-	if got := until.Sub(asked); got < want-slack {
+	if got := until.Sub(asked); got < want-timingSlack {
 		r.failf("the credential is good for %v, want %v", got, want)
 	}
-	time.Sleep(time.Until(until) - slack)
+	time.Sleep(time.Until(until) - timingSlack)
 	imported, err := r.otherProcess().Import(context.Background(), credential)
 	if err != nil {
 		r.failf("Import just before the time that Export gave: %v", err)
@@ -291,9 +291,9 @@ func export(r *run, h *mutex.Hold, c *claim) {
 	_ = imported.Unlock(context.Background())
 }
 
-func importing(r *run) func(*run) {
+func prepareImport(r *run) func(*run) {
 	giver := must(r.oneSidedProcess().Mutex(key).Hold(r.ctx))
-	credential, until, err := giver.Export(r.ctx, travel)
+	credential, until, err := giver.Export(r.ctx, exportTime)
 	must(0, err)
 	must(0, giver.Unlock(r.ctx))
 	return func(r *run) {
@@ -301,7 +301,7 @@ func importing(r *run) func(*run) {
 			imported := false
 			defer func() {
 				if !imported {
-					r.allowKeeping(until.Add(slack))
+					r.allowKeeping(until.Add(timingSlack))
 				}
 			}()
 			h, err := r.s.Import(r.ctx, credential)
@@ -313,9 +313,9 @@ func importing(r *run) func(*run) {
 	}
 }
 
-func revoking(r *run) func(*run) {
+func prepareRevoke(r *run) func(*run) {
 	victim := must(r.otherProcess().Mutex(key).Hold(r.ctx))
-	c := r.enter("the victim", single.claim(victim))
+	c := r.enter("the victim", singleLock.claim(victim))
 	return func(r *run) {
 		r.noteUse(victim.Until())
 		err := r.call("Revoke", 0, func() error { return r.s.Revoke(r.ctx, key, victim.Token()) })

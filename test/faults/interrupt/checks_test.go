@@ -10,33 +10,33 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// slack covers a few round trips, and the random pauses between them.
-const slack = 500 * time.Millisecond
+// timingSlack covers a few round trips, and the random pauses between them.
+const timingSlack = 500 * time.Millisecond
 
-// ledger is what the checks remember. run.mu guards it.
-type ledger struct {
-	calls       map[string]string        // by owner: the verb in progress
-	claims      []*claim                 // the critical sections in progress
-	granted     time.Time                // the program's latest grant
-	mayKeep     time.Time                // until when MinHold or Export was asked to keep the lock
-	mustKeep    map[string]func() bool   // by key: whether MinHold still has to keep it
-	entered     bool                     // the program has had the lock
-	tokens      map[string]backend.Token // by key: the largest so far
-	inUse       time.Time                // until when somebody had a reason to keep the lock
-	unconfirmed []string                 // the public calls whose error has left the outcome unknown
-	gap         time.Duration            // the longest for which a key stayed taken although nobody used it; zero unless over longGap
-	afterGap    string                   // who got the lock at the end of that gap
+// checkState is what the checks remember. run.mu guards it.
+type checkState struct {
+	callByOwner    map[string]string        // by owner: the verb in progress
+	claims         []*claim                 // the critical sections in progress
+	lastGrantAt    time.Time                // the program's latest grant
+	mayKeepUntil   time.Time                // until when MinHold or Export was asked to keep the lock
+	mustKeep       map[string]func() bool   // by key: whether MinHold still has to keep it
+	entered        bool                     // the program has had the lock
+	maxTokenByKey  map[string]backend.Token // by key: the largest so far
+	inUseUntil     time.Time                // until when somebody had a reason to keep the lock
+	unconfirmed    []string                 // the public calls whose error has left the outcome unknown
+	longestGap     time.Duration            // the longest for which a key stayed taken although nobody used it; zero unless over longGap
+	holderAfterGap string                   // who got the lock at the end of that gap
 }
 
-func newLedger() ledger {
-	return ledger{calls: map[string]string{}, mustKeep: map[string]func() bool{}, tokens: map[string]backend.Token{}}
+func newCheckState() checkState {
+	return checkState{callByOwner: map[string]string{}, mustKeep: map[string]func() bool{}, maxTokenByKey: map[string]backend.Token{}}
 }
 
-// claimOwner checks that no other call for the owner is in progress, until done is called.
-func (r *run) claimOwner(verb string, l backend.Lease) (done func()) {
+// beginOwnerCall checks that no other call for the owner is in progress, until done is called.
+func (r *run) beginOwnerCall(verb string, l backend.Lease) (done func()) {
 	r.mu.Lock()
-	other, busy := r.calls[l.Owner]
-	r.calls[l.Owner] = verb
+	other, busy := r.callByOwner[l.Owner]
+	r.callByOwner[l.Owner] = verb
 	r.mu.Unlock()
 	if busy {
 		r.failf("%s of %s began during a %s for the same owner", verb, l.Key, other)
@@ -44,22 +44,22 @@ func (r *run) claimOwner(verb string, l backend.Lease) (done func()) {
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		delete(r.calls, l.Owner)
+		delete(r.callByOwner, l.Owner)
 	}
 }
 
-// manner says how a public call treats a held lock and an unavailable backend.
-type manner int
+// callKind says how a public call treats a held lock and an unavailable backend.
+type callKind int
 
 const (
-	tries   manner = 1 << iota // it returns ErrHeld if another has the lock
-	patient                    // it waits for the backend until it has the lock
-	foreign                    // its errors and its time are not checked: they follow another library, or another context
+	failsIfHeld     callKind = 1 << iota // it returns ErrHeld if another has the lock
+	waitsForBackend                      // it waits for the backend until it has the lock
+	uncheckedResult                      // its errors and its time are not checked: they follow another library, or another context
 )
 
 // call makes a public call, and checks that its error names the right cause and comes in time.
 // It returns errPanic if the call panicked.
-func (r *run) call(name string, m manner, f func() error) (err error) {
+func (r *run) call(name string, m callKind, f func() error) (err error) {
 	began, panicked := time.Now(), r.happened(&r.panicked)
 	r.logf("%s is called", name)
 	r.setCalling(name)
@@ -78,7 +78,7 @@ func (r *run) call(name string, m manner, f func() error) (err error) {
 		case !returned: // it has passed the panic or the Goexit on
 		case !panicked && r.happened(&r.panicked):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
-		case m&foreign == 0:
+		case m&uncheckedResult == 0:
 			if wrong := r.wrongCause(m, err); wrong != "" && !r.importLostTwoNodes(name, err) {
 				r.failf("%s returned %q, %s", name, err, wrong)
 			}
@@ -93,7 +93,7 @@ func (r *run) call(name string, m manner, f func() error) (err error) {
 func (r *run) setCalling(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.calling = name
+	r.currentCall = name
 }
 
 func (r *run) noteResult(name string, err error) {
@@ -105,7 +105,7 @@ func (r *run) noteResult(name string, err error) {
 }
 
 // wrongCause says what is wrong with the error of a call, or returns "".
-func (r *run) wrongCause(m manner, err error) string {
+func (r *run) wrongCause(m callKind, err error) string {
 	if err == nil {
 		return ""
 	}
@@ -127,9 +127,9 @@ func (r *run) wrongCause(m manner, err error) string {
 		return "but its context has not ended"
 	case closed && r.closed.IsZero():
 		return "but the session is open"
-	case held && r.sc.contention == free:
+	case held && r.sc.contention == noContender:
 		return "but nobody else wants the lock"
-	case held && m&tries == 0 && !cancelled && !closed:
+	case held && m&failsIfHeld == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
 	case lost && !r.doubled.IsZero(): // its client can't know that a copy of the release has freed the key
 	case lost && r.cut.IsZero() && r.panicked.IsZero():
@@ -138,7 +138,7 @@ func (r *run) wrongCause(m manner, err error) string {
 		return "but its context has no deadline"
 	case unavailable && !faultyNet:
 		return "but the backend always answered"
-	case m&patient != 0 && r.exited.IsZero() && !r.entered && !held && !cancelled && !closed:
+	case m&waitsForBackend != 0 && r.exited.IsZero() && !r.entered && !held && !cancelled && !closed:
 		return "but it should wait for the backend, or name what ended the wait"
 	case !cancelled && !closed && !held && !lost && !faultyNet: // any other error means that no answer came
 		return "which names no known cause"
@@ -149,8 +149,8 @@ func (r *run) wrongCause(m manner, err error) string {
 // checkPrompt checks that a call returned soon after its context ended. One that asks for a lock
 // must also do so when its session is closed. During an outage, or behind a silent request on
 // the wire, a release may wait one more second for its answer.
-func (r *run) checkPrompt(name string, m manner, began time.Time) {
-	limit := slack
+func (r *run) checkPrompt(name string, m callKind, began time.Time) {
+	limit := timingSlack
 	if r.happened(&r.cut) || r.wire != nil {
 		limit += time.Second
 	}
@@ -167,11 +167,11 @@ func (r *run) checkPrompt(name string, m manner, began time.Time) {
 
 // A claim is what a caller believes after a call has returned nil.
 type claim struct {
-	who    string
-	want   int                      // how many keys it asked for
-	tokens map[string]backend.Token // of the keys that it has
-	err    func() error             // not nil once the caller has been told of a loss
-	until  func() time.Time         // the end of its validity
+	who        string
+	keysWanted int                      // how many keys it asked for
+	tokens     map[string]backend.Token // of the keys that it has
+	err        func() error             // not nil once the caller has been told of a loss
+	until      func() time.Time         // the end of its validity
 
 	shared   bool // the caller is a reader
 	oneSided bool // in a move, it may have the keys in only one of the stores
@@ -186,7 +186,7 @@ func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
 		}
 		return mutex.ErrLost
 	}
-	return claim{want: len(tokens), tokens: tokens, err: err, until: until}
+	return claim{keysWanted: len(tokens), tokens: tokens, err: err, until: until}
 }
 
 // enter begins a critical section.
@@ -216,8 +216,8 @@ func (r *run) enter(who string, c claim) *claim {
 func (r *run) checkTokens(c *claim) {
 	for key, token := range c.tokens {
 		r.mu.Lock()
-		earlier := r.tokens[key]
-		r.tokens[key] = max(earlier, token)
+		earlier := r.maxTokenByKey[key]
+		r.maxTokenByKey[key] = max(earlier, token)
 		r.mu.Unlock()
 		if token != 0 && token <= earlier && !c.shared {
 			r.failf("%s has token %d for %s, but an earlier hold had %d", c.who, token, key, earlier)
@@ -239,13 +239,13 @@ func (r *run) forget(c *claim) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.claims = slices.DeleteFunc(r.claims, func(other *claim) bool { return other == c })
-	r.inUse = latest(r.inUse, time.Now())
+	r.inUseUntil = latest(r.inUseUntil, time.Now())
 }
 
 // checkClaim checks that the caller has all that it asked for, unless it was told of a loss.
 func (r *run) checkClaim(c *claim) {
-	if len(c.tokens) != c.want {
-		r.failf("%s asked for %d keys and got nil, but has %v", c.who, c.want, c.tokens)
+	if len(c.tokens) != c.keysWanted {
+		r.failf("%s asked for %d keys and got nil, but has %v", c.who, c.keysWanted, c.tokens)
 	}
 	if c.err() != nil {
 		return
@@ -253,12 +253,12 @@ func (r *run) checkClaim(c *claim) {
 	r.mu.Lock()
 	claims := slices.Clone(r.claims)
 	r.mu.Unlock()
-	total := c.want
+	total := c.keysWanted
 	for _, other := range claims {
 		if other == c || other.err() != nil {
 			continue
 		}
-		total += other.want
+		total += other.keysWanted
 		for key := range c.tokens {
 			if _, both := other.tokens[key]; both {
 				r.failf("%s and %s both have %s", c.who, other.who, key)
@@ -283,13 +283,13 @@ func (r *run) checkClaim(c *claim) {
 
 // expectMinHold notes that MinHold counts from since for the keys of c.
 func (r *run) expectMinHold(c claim, since time.Time) {
-	withoutRenewal := since.Add(maxTTL - slack)
+	withoutRenewal := since.Add(maxTTL - timingSlack)
 	for key := range c.tokens {
 		r.allowKeeping(since.Add(minHold))
 		if c.err() != nil {
 			continue
 		}
-		r.expectKeeping(key, since.Add(minHold-slack), func() bool {
+		r.expectKeeping(key, since.Add(minHold-timingSlack), func() bool {
 			// A closed session renews nothing, so without Park it can keep a key for one term only.
 			return r.happened(&r.cut, &r.panicked, &r.exited, &r.exported) || !r.sc.park && r.happened(&r.closed) && !time.Now().Before(withoutRenewal)
 		})
@@ -303,14 +303,14 @@ func (r *run) noteGrant() {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.granted = time.Now()
+	r.lastGrantAt = time.Now()
 }
 
 // allowKeeping lets the lock stay locked until the given time.
 func (r *run) allowKeeping(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mayKeep = latest(r.mayKeep, until)
+	r.mayKeepUntil = latest(r.mayKeepUntil, until)
 }
 
 // expectKeeping checks that key stays locked, and that nobody gets it, until the given time or
@@ -324,7 +324,7 @@ func (r *run) expectKeeping(key string, until time.Time, excused func() bool) {
 		for _, at := range []time.Time{until.Add(-minHold / 2), until} {
 			time.Sleep(time.Until(at))
 			if promised() && len(r.lockedKeys([]string{key})) == 0 {
-				r.failf("%s is free, although MinHold should keep it for another %v", key, time.Until(until)+slack)
+				r.failf("%s is free, although MinHold should keep it for another %v", key, time.Until(until)+timingSlack)
 				return
 			}
 		}
@@ -335,10 +335,10 @@ func (r *run) expectKeeping(key string, until time.Time, excused func() bool) {
 // although the program has collected some keys and waits for the rest behind it.
 func (r *run) checkOthersGetIn() {
 	time.Sleep(time.Second)
-	const limit = 2*maxHold + outage + 2*ttl
+	const limit = 2*maxHold + outageLength + 2*ttl
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	h, err := r.row.lock.whole(ctx, r.otherProcess(), mutex.LockOptions{})
+	h, err := r.row.lock.takeAll(ctx, r.otherProcess(), mutex.LockOptions{})
 	if err != nil {
 		r.failf("another process is still blocked after %v, with a MaxHold of %v: %v", limit, maxHold, err)
 		return
@@ -353,14 +353,14 @@ const longGap = ttl / 2
 func (r *run) noteUse(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.inUse = latest(r.inUse, until)
+	r.inUseUntil = latest(r.inUseUntil, until)
 }
 
 // checkNoLongGap notes if a caller that gets the lock now has waited for a key that nobody used.
 // That is no failure by itself: the search decides whether the faults excuse it.
 func (r *run) checkNoLongGap(who string) {
 	r.mu.Lock()
-	gap := time.Since(latest(r.born, latest(r.inUse, r.mayKeep)))
+	gap := time.Since(latest(r.runStart, latest(r.inUseUntil, r.mayKeepUntil)))
 	unused := len(r.claims) == 0
 	r.mu.Unlock()
 	if !unused || gap <= longGap {
@@ -369,8 +369,8 @@ func (r *run) checkNoLongGap(who string) {
 	r.logf("BLOCKED: the lock was unused for %v before %s got it", gap, who)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if gap > r.gap {
-		r.gap, r.afterGap = gap, who
+	if gap > r.longestGap {
+		r.longestGap, r.holderAfterGap = gap, who
 	}
 }
 
@@ -381,7 +381,7 @@ func (r *run) checkNextCallerGetsIn() {
 		return
 	}
 	r.mu.Lock()
-	kept := r.mayKeep
+	kept := r.mayKeepUntil
 	r.mu.Unlock()
 	time.Sleep(max(time.Until(kept), 0) + 3*clientTimeout) // for repetitions in the background
 	r.stopFaults()
@@ -390,10 +390,10 @@ func (r *run) checkNextCallerGetsIn() {
 		r.noteUse(time.Now()) // only the wait that follows counts as a gap
 	}
 
-	limit := ttl + r.wire.slowest().delay + slack // a late park counts from its arrival
+	limit := ttl + r.wire.slowestArrival().delay + timingSlack // a late park counts from its arrival
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	h, err := r.row.lock.whole(ctx, r.otherProcess(), mutex.LockOptions{})
+	h, err := r.row.lock.takeAll(ctx, r.otherProcess(), mutex.LockOptions{})
 	if err != nil {
 		r.failf("the next caller is blocked for more than a term: %v", err)
 		return
@@ -409,13 +409,13 @@ func (r *run) checkNothingLeft() {
 		if !r.finishes("a contender", r.others.Wait) {
 			return
 		}
-		before := r.hasStruck()
-		time.Sleep(time.Until(r.deadline()))
-		if before == r.hasStruck() {
+		before := r.wasInjected()
+		time.Sleep(time.Until(r.freeDeadline()))
+		if before == r.wasInjected() {
 			break
 		}
 	}
-	if locked := r.lockedKeys(r.row.lock.stored()); len(locked) > 0 {
+	if locked := r.lockedKeys(r.row.lock.storedKeys()); len(locked) > 0 {
 		r.failf("%v are still locked", locked)
 	}
 	r.stopFaults()
@@ -425,27 +425,27 @@ func (r *run) checkNothingLeft() {
 	}
 }
 
-func (r *run) hasStruck() bool {
+func (r *run) wasInjected() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.struck
+	return r.injected
 }
 
-// deadline is when all keys must be free, given that all callers are done and the backend answers.
-func (r *run) deadline() time.Time {
+// freeDeadline is when all keys must be free, given that all callers are done and the backend answers.
+func (r *run) freeDeadline() time.Time {
 	deadline := time.Now()
 	// After Close, nobody releases the contender's lease when its short MinHold ends.
-	abandoned := r.sc.minHold && r.sc.contention == goroutine && r.happened(&r.closed)
+	abandoned := r.sc.minHold && r.sc.contention == otherGoroutineContends && r.happened(&r.closed)
 	if abandoned || r.happened(&r.dropped, &r.cut, &r.panicked, &r.exited) {
 		deadline = deadline.Add(ttl)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	kept := r.mayKeep
+	kept := r.mayKeepUntil
 	if r.fault.fate == requestLate { // the time that a request asks for counts from its arrival
-		kept = kept.Add(outage)
+		kept = kept.Add(outageLength)
 	}
-	return latest(deadline, kept).Add(slack)
+	return latest(deadline, kept).Add(timingSlack)
 }
 
 // lockedKeys returns those of keys that no other process could get now.
@@ -466,11 +466,11 @@ func (r *run) storesWhere(key string, ok func(backend.Inspection) bool) (n int) 
 	return n
 }
 
-// A view looks directly at the nodes of one store.
-type view []backend.Inspector
+// storeView looks directly at the nodes of one store.
+type storeView []backend.Inspector
 
 // majority reports whether ok is true of key on most nodes.
-func (v view) majority(key string, ok func(backend.Inspection) bool) bool {
+func (v storeView) majority(key string, ok func(backend.Inspection) bool) bool {
 	n := 0
 	for _, node := range v {
 		if ok(must(node.Inspect(context.Background(), key))) {

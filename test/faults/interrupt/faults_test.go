@@ -23,61 +23,61 @@ type step struct {
 }
 
 const (
-	function = "function" // the caller's function
-	pause    = "pause"    // a wait: time passes between two other events
+	functionStep = "function" // the caller's function
+	pauseStep    = "pause"    // a wait: time passes between two other events
 )
 
 func (s step) String() string { return fmt.Sprintf("%s-%d", s.verb, s.n) }
 
-// moment says when a fault strikes, relative to its step.
-type moment int
+// faultTiming says when a fault strikes, relative to its step.
+type faultTiming int
 
 const (
-	before     moment = iota // just before the step takes effect
-	after                    // just after; the reply still arrives
-	unanswered               // just after; the backend returns the context's error if that has ended
-	halfway                  // in the middle of a pause
+	beforeStep          faultTiming = iota // just before the step takes effect
+	afterStep                              // just after; the reply still arrives
+	afterStepUnanswered                    // just after; the backend returns the context's error if that has ended
+	midPause                               // in the middle of a pause
 )
 
 // A fault is one way to interrupt a step.
 type fault struct {
 	name    string
-	when    moment
-	strike  func(*run)      // nil if the fault is only a fate
-	fate    fate            // of the step's own messages
+	when    faultTiming
+	inject  func(*run)      // nil if the fault is only a fate
+	fate    messageFate     // of the step's own messages
 	applies func(step) bool // to which steps
 }
 
-var faults = []fault{
-	{name: "context-ends-before", when: before, strike: (*run).endContext, applies: inProgram},
-	{name: "context-ends-after", when: after, strike: (*run).endContext, applies: inProgram},
-	{name: "context-ends-unanswered", when: unanswered, strike: (*run).endContext, applies: func(s step) bool { return inProgram(s) && isRequest(s) }},
-	{name: "context-ends-halfway", when: halfway, strike: (*run).endContext, applies: isPause},
-	{name: "close-before", when: before, strike: (*run).closeSession, applies: always},
-	{name: "close-after", when: after, strike: (*run).closeSession, applies: always},
-	{name: "close-unanswered", when: unanswered, strike: (*run).closeSession, applies: isRequest},
-	{name: "close-halfway", when: halfway, strike: (*run).closeSession, applies: isPause},
-	{name: "panic-before", when: before, strike: (*run).panicNow, applies: onCaller},
-	{name: "panic-after", when: after, strike: (*run).panicNow, applies: onCaller},
-	{name: "goexit-before", when: before, strike: (*run).exitNow, applies: offCaller},
-	{name: "goexit-after", when: after, strike: (*run).exitNow, applies: offCaller},
+var stepFaults = []fault{
+	{name: "context-ends-before", when: beforeStep, inject: (*run).endContext, applies: inProgram},
+	{name: "context-ends-after", when: afterStep, inject: (*run).endContext, applies: inProgram},
+	{name: "context-ends-unanswered", when: afterStepUnanswered, inject: (*run).endContext, applies: func(s step) bool { return inProgram(s) && isRequest(s) }},
+	{name: "context-ends-halfway", when: midPause, inject: (*run).endContext, applies: isPause},
+	{name: "close-before", when: beforeStep, inject: (*run).closeSession, applies: anyStep},
+	{name: "close-after", when: afterStep, inject: (*run).closeSession, applies: anyStep},
+	{name: "close-unanswered", when: afterStepUnanswered, inject: (*run).closeSession, applies: isRequest},
+	{name: "close-halfway", when: midPause, inject: (*run).closeSession, applies: isPause},
+	{name: "panic-before", when: beforeStep, inject: (*run).panicNow, applies: isOnCallerGoroutine},
+	{name: "panic-after", when: afterStep, inject: (*run).panicNow, applies: isOnCallerGoroutine},
+	{name: "goexit-before", when: beforeStep, inject: (*run).exitNow, applies: isBackgroundRequest},
+	{name: "goexit-after", when: afterStep, inject: (*run).exitNow, applies: isBackgroundRequest},
 	{name: "request-lost", fate: requestLost, applies: isRequest},
 	{name: "reply-lost", fate: replyLost, applies: isRequest},
-	{name: "request-late", fate: requestLate, strike: (*run).startOutage, applies: isRequest},
-	{name: "outage-after", when: after, strike: (*run).startOutage, applies: always},
-	{name: "outage-then-context-ends", when: before, strike: (*run).startOutageAndGiveUp, applies: func(s step) bool { return inProgram(s) && isRequest(s) }},
+	{name: "request-late", fate: requestLate, inject: (*run).startOutage, applies: isRequest},
+	{name: "outage-after", when: afterStep, inject: (*run).startOutage, applies: anyStep},
+	{name: "outage-then-context-ends", when: beforeStep, inject: (*run).startOutageAndGiveUp, applies: func(s step) bool { return inProgram(s) && isRequest(s) }},
 }
 
-func always(step) bool      { return true }
+func anyStep(step) bool     { return true }
 func inProgram(s step) bool { return !s.background }
-func isPause(s step) bool   { return s.verb == pause }
-func isRequest(s step) bool { return s.verb != pause && s.verb != function }
+func isPause(s step) bool   { return s.verb == pauseStep }
+func isRequest(s step) bool { return s.verb != pauseStep && s.verb != functionStep }
 
 // A panic in background work ends the process, as in any Go program, and its leases end with their
 // terms. So panics strike only the caller's goroutine. On the others, runtime.Goexit unwinds the
 // stack in the same way.
-func onCaller(s step) bool  { return s.onCaller }
-func offCaller(s step) bool { return isRequest(s) && !s.onCaller }
+func isOnCallerGoroutine(s step) bool { return s.onCaller }
+func isBackgroundRequest(s step) bool { return isRequest(s) && !s.onCaller }
 
 // isCaller reports whether this goroutine is inside a public call of the program.
 func isCaller() bool {
@@ -89,36 +89,36 @@ func isCaller() bool {
 
 var errPanic = errors.New("injected panic")
 
-// yield lets all other goroutines react to a fault before the step goes on.
-func yield() { time.Sleep(time.Microsecond) }
+// letOthersRun lets all other goroutines react to a fault before the step goes on.
+func letOthersRun() { time.Sleep(time.Microsecond) }
 
 func (r *run) endContext() {
-	r.note(&r.cancelled, "the context ends")
+	r.noteEvent(&r.cancelled, "the context ends")
 	r.cancel()
-	yield()
+	letOthersRun()
 }
 
 func (r *run) closeSession() {
-	r.note(&r.closed, "the session is closed")
+	r.noteEvent(&r.closed, "the session is closed")
 	r.others.Go(func() { _ = r.s.Close(context.Background()) })
-	yield()
+	letOthersRun()
 }
 
 func (r *run) panicNow() {
-	r.note(&r.panicked, "panic")
+	r.noteEvent(&r.panicked, "panic")
 	panic(errPanic)
 }
 
 func (r *run) exitNow() {
-	r.note(&r.exited, "runtime.Goexit")
+	r.noteEvent(&r.exited, "runtime.Goexit")
 	runtime.Goexit()
 }
 
 func (r *run) startOutage() {
-	r.note(&r.cut, "an outage begins")
+	r.noteEvent(&r.cut, "an outage begins")
 	r.net.cut()
 	r.others.Go(func() {
-		time.Sleep(outage)
+		time.Sleep(outageLength)
 		r.net.restore()
 		r.logf("the outage ends")
 	})
@@ -137,20 +137,20 @@ func (r *run) startOutageAndGiveUp() {
 func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 	s, f := r.nextStep(verb)
 	if f.fate != delivered {
-		r.note(&r.dropped, f.name)
-		defer r.net.doom(l.Key, l.Owner, f.fate)()
+		r.noteEvent(&r.dropped, f.name)
+		defer r.net.setFate(l.Key, l.Owner, f.fate)()
 	}
-	if f.strike != nil && f.when == before {
-		f.strike(r)
+	if f.inject != nil && f.when == beforeStep {
+		f.inject(r)
 	}
 	r.logf("%v %s begins (owner %.6s)", s, l.Key, l.Owner)
 	err := do()
 	r.logf("%v %s ends: %v", s, l.Key, err)
-	r.record(s)
-	if f.strike != nil && f.when != before {
-		f.strike(r)
+	r.recordStep(s)
+	if f.inject != nil && f.when != beforeStep {
+		f.inject(r)
 	}
-	return f.when == unanswered
+	return f.when == afterStepUnanswered
 }
 
 // nextStep counts a step, and returns its fault, which is zero for all steps but one. Steps before
@@ -158,11 +158,11 @@ func (r *run) step(verb string, l backend.Lease, do func() error) (drop bool) {
 func (r *run) nextStep(verb string) (step, fault) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.began.IsZero() || r.over {
+	if r.programStart.IsZero() || r.faultsStopped {
 		return step{verb: verb}, fault{}
 	}
-	r.counts[verb]++
-	s := step{verb: verb, n: r.counts[verb], begin: time.Since(r.began), background: r.ended}
+	r.stepsByVerb[verb]++
+	s := step{verb: verb, n: r.stepsByVerb[verb], begin: time.Since(r.programStart), background: r.programEnded}
 	isTarget := verb == r.target.verb && s.n == r.target.n
 	if isTarget || r.fault.name == "" {
 		s.onCaller = isCaller()
@@ -170,34 +170,34 @@ func (r *run) nextStep(verb string) (step, fault) {
 	if !isTarget || !r.fault.applies(s) {
 		return s, fault{}
 	}
-	r.struck = true
+	r.injected = true
 	return s, r.fault
 }
 
-func (r *run) record(s step) {
+func (r *run) recordStep(s step) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if s.n > 0 {
-		s.end = time.Since(r.began)
+		s.end = time.Since(r.programStart)
 		r.steps = append(r.steps, s)
 	}
 }
 
-// strikePause injects the fault of a pause. Waits inside package mutex can't be intercepted, so
+// injectInPause injects the fault of a pause. Waits inside package mutex can't be intercepted, so
 // it goes by the times of the undisturbed run.
-func (r *run) strikePause() {
+func (r *run) injectInPause() {
 	p := r.target
-	at := map[moment]time.Duration{before: p.end - time.Microsecond, after: p.end, halfway: (p.begin + p.end) / 2}
+	at := map[faultTiming]time.Duration{beforeStep: p.end - time.Microsecond, afterStep: p.end, midPause: (p.begin + p.end) / 2}
 	time.Sleep(at[r.fault.when])
 	r.mu.Lock()
-	r.struck = true
+	r.injected = true
 	r.mu.Unlock()
-	r.fault.strike(r)
+	r.fault.inject(r)
 }
 
-// pauses returns the waits of a program that took this long: the gaps between the beginnings and
+// findPauses returns the waits of a program that took this long: the gaps between the beginnings and
 // ends of its steps that are longer than a few round trips.
-func pauses(steps []step, took time.Duration) []step {
+func findPauses(steps []step, took time.Duration) []step {
 	events := []time.Duration{0, took}
 	for _, s := range steps {
 		events = append(events, min(s.begin, took), min(s.end, took))
@@ -205,8 +205,8 @@ func pauses(steps []step, took time.Duration) []step {
 	slices.Sort(events)
 	var gaps []step
 	for i, end := range events[1:] {
-		if begin := events[i]; end-begin > 20*latency {
-			gaps = append(gaps, step{verb: pause, n: len(gaps) + 1, begin: begin, end: end})
+		if begin := events[i]; end-begin > 20*oneWayLatency {
+			gaps = append(gaps, step{verb: pauseStep, n: len(gaps) + 1, begin: begin, end: end})
 		}
 	}
 	return gaps

@@ -15,27 +15,27 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-var all = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
+var allScenarios = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
 
-// usual are the scenarios that get faults without -all. Outside make long, only the first does. All
+// defaultScenarios are the scenarios that get faults without -all. Outside make long, only the first does. All
 // others still run once without a fault.
-var usual = []scenario{
-	{nodes: 1, contention: process, minHold: true, park: true},
-	{nodes: 1, contention: free, park: true},
-	{nodes: 1, contention: goroutine, minHold: true},
-	{nodes: 3, contention: process, minHold: true, park: true},
-	{nodes: 1, contention: process, minHold: true, park: true, batch: true},
-	{nodes: 1, contention: free, park: true, batch: true},
-	{nodes: 3, contention: free, park: true, batch: true},
+var defaultScenarios = []scenario{
+	{nodes: 1, contention: otherProcessContends, minHold: true, park: true},
+	{nodes: 1, contention: noContender, park: true},
+	{nodes: 1, contention: otherGoroutineContends, minHold: true},
+	{nodes: 3, contention: otherProcessContends, minHold: true, park: true},
+	{nodes: 1, contention: otherProcessContends, minHold: true, park: true, batch: true},
+	{nodes: 1, contention: noContender, park: true, batch: true},
+	{nodes: 3, contention: noContender, park: true, batch: true},
 }
 
 // getsFaults reports whether this run of the test interrupts a row in a scenario.
 func getsFaults(row row, sc scenario) bool {
-	chosen := usual
+	chosen := defaultScenarios
 	if !effort.IsLong() {
-		chosen = usual[:1]
+		chosen = defaultScenarios[:1]
 	}
-	return *all || slices.ContainsFunc(chosen, func(c scenario) bool {
+	return *allScenarios || slices.ContainsFunc(chosen, func(c scenario) bool {
 		if row.noHold {
 			c.minHold, c.park = false, true
 		}
@@ -49,39 +49,39 @@ func TestInterrupt(t *testing.T) {
 	for _, row := range slices.Concat(rows, readerRows) {
 		t.Run(row.name, func(t *testing.T) {
 			t.Parallel()
-			for _, sc := range scenarios(row) {
+			for _, sc := range scenariosFor(row) {
 				t.Run(sc.String(), func(t *testing.T) { interruptEachStep(t, row, sc) })
 			}
 		})
 	}
 }
 
-// scenarios returns the settings that make a difference to a row.
-func scenarios(row row) (list []scenario) {
+// scenariosFor returns the settings that make a difference to a row.
+func scenariosFor(row row) (list []scenario) {
 	for _, nodes := range []int{1, 3} {
-		for _, c := range []contention{free, process, goroutine} {
+		for _, c := range []contention{noContender, otherProcessContends, otherGoroutineContends} {
 			list = append(list, scenario{nodes: nodes, contention: c, park: true})
-			if row.parks {
+			if row.usesPark {
 				list = append(list, scenario{nodes: nodes, contention: c})
 			}
 			if !row.noHold {
 				list = append(list, scenario{nodes: nodes, contention: c, minHold: true, park: true}, scenario{nodes: nodes, contention: c, minHold: true})
 			}
 		}
-		if row.collects {
-			list = append(list, scenario{nodes: nodes, contention: hung, park: true})
+		if row.collectsKeys {
+			list = append(list, scenario{nodes: nodes, contention: contenderHangs, park: true})
 		}
 	}
-	if row.batches {
+	if row.usesBatches {
 		for _, sc := range slices.Clone(list) {
 			if sc.batch = true; sc.park {
 				list = append(list, sc)
 			}
 		}
 	}
-	if len(row.lock.keys) == probed { // the others would show nothing new, with a step for each slot
+	if len(row.lock.keys) == probedSemaphoreSize { // the others would show nothing new, with a step for each slot
 		list = slices.DeleteFunc(list, func(sc scenario) bool {
-			return !sc.batch || sc.contention != free && (sc.contention != process || sc.nodes > 1)
+			return !sc.batch || sc.contention != noContender && (sc.contention != otherProcessContends || sc.nodes > 1)
 		})
 	}
 	return list
@@ -91,14 +91,14 @@ func scenarios(row row) (list []scenario) {
 // each fault that applies to it. It stops after the first step that fails.
 func interruptEachStep(t *testing.T, row row, sc scenario) {
 	undisturbed := &run{row: row, sc: sc}
-	if check(t, undisturbed); t.Failed() || !getsFaults(row, sc) {
+	if executeAndReport(t, undisturbed); t.Failed() || !getsFaults(row, sc) {
 		return
 	}
-	for _, s := range append(undisturbed.steps, pauses(undisturbed.steps, undisturbed.took)...) {
+	for _, s := range append(undisturbed.steps, findPauses(undisturbed.steps, undisturbed.programDuration)...) {
 		ok := t.Run(s.String(), func(t *testing.T) {
-			for _, f := range faults {
+			for _, f := range stepFaults {
 				if f.applies(s) {
-					t.Run(f.name, func(t *testing.T) { interrupt(t, row, sc, s, f) })
+					t.Run(f.name, func(t *testing.T) { runWithFault(t, row, sc, s, f) })
 				}
 			}
 		})
@@ -108,21 +108,21 @@ func interruptEachStep(t *testing.T, row row, sc scenario) {
 	}
 }
 
-// interrupt runs a row with one fault. Random pauses and the order of goroutines vary the steps a
+// runWithFault runs a row with one fault. Random pauses and the order of goroutines vary the steps a
 // little, so it may take several runs to reach the step.
-func interrupt(t *testing.T, row row, sc scenario, s step, f fault) {
+func runWithFault(t *testing.T, row row, sc scenario, s step, f fault) {
 	const attempts = 5
 	for range attempts {
 		r := &run{row: row, sc: sc, target: s, fault: f}
-		if check(t, r); t.Failed() || r.hasStruck() {
+		if executeAndReport(t, r); t.Failed() || r.wasInjected() {
 			return
 		}
 	}
 	t.Skipf("step %v did not occur again in %d runs", s, attempts)
 }
 
-// check executes r, and reports its problems.
-func check(t *testing.T, r *run) {
+// executeAndReport executes r, and reports its problems.
+func executeAndReport(t *testing.T, r *run) {
 	if inBubble(t, r); len(r.problems) > 0 {
 		t.Errorf("%s\nto repeat it: go test ./test/faults/interrupt -all -run '%s'", r.report(), patternOf(t.Name()))
 	}

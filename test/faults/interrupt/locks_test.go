@@ -19,16 +19,16 @@ type handle interface {
 	Unlock(context.Context) error
 }
 
-// A lock describes what a row locks: a key, a group or a semaphore.
-type lock struct {
-	keys    []string // that a caller can have
-	other   []string // that package mutex locks for itself
-	markers []string // that it keeps for up to markerLife after their last use
-	want    int      // how many of keys the program asks for
-	reader  party    // who of the two only reads
+// lockSpec describes what a row locks: a key, a group or a semaphore.
+type lockSpec struct {
+	keys         []string // that a caller can have
+	internalKeys []string // that package mutex locks for itself
+	markers      []string // that it keeps for up to markerLife after their last use
+	keysWanted   int      // how many of keys the program asks for
+	reader       party    // who of the two only reads
 
-	part  taker // takes enough to block the program
-	whole taker // takes all keys
+	takePart takeFunc // takes enough to block the program
+	takeAll  takeFunc // takes all keys
 }
 
 type party int
@@ -39,50 +39,50 @@ const (
 	theContender
 )
 
-type taker func(context.Context, *mutex.Session, mutex.LockOptions) (handle, error)
+type takeFunc func(context.Context, *mutex.Session, mutex.LockOptions) (handle, error)
 
 const markerLife = 2 * time.Second
 
 const (
-	key  = "job"
-	pool = "pool"
+	key          = "job"
+	semaphoreKey = "pool"
 )
 
 var (
-	single = lock{keys: []string{key}, want: 1, part: holdKey(key), whole: holdKey(key)}
+	singleLock = lockSpec{keys: []string{key}, keysWanted: 1, takePart: holdKey(key), takeAll: holdKey(key)}
 
 	groupKeys = []string{"a", "b", "c"}
-	group     = lock{keys: groupKeys, want: len(groupKeys), part: holdKey("b"),
-		whole: func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
+	groupLock = lockSpec{keys: groupKeys, keysWanted: len(groupKeys), takePart: holdKey("b"),
+		takeAll: func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
 			return s.All(groupKeys...).With(o).Hold(ctx)
 		}}
 )
 
-func holdKey(key string) taker {
+func holdKey(key string) takeFunc {
 	return func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
 		return s.Mutex(key).With(o).Hold(ctx)
 	}
 }
 
-// slots is the lock of a program that wants weight of n slots.
-func slots(weight, n int) lock {
-	acquire := func(weight int) taker {
+// semaphoreLock is the lock of a program that wants weight of n slots.
+func semaphoreLock(weight, n int) lockSpec {
+	acquire := func(weight int) takeFunc {
 		return func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
-			return s.Semaphore(pool, n).With(o).Acquire(ctx, weight)
+			return s.Semaphore(semaphoreKey, n).With(o).Acquire(ctx, weight)
 		}
 	}
-	l := lock{other: []string{pool + "#door"}, markers: []string{pool + "#n1", pool + "#n2"}, want: weight, part: acquire(n - weight + 1), whole: acquire(n)}
+	l := lockSpec{internalKeys: []string{semaphoreKey + "#door"}, markers: []string{semaphoreKey + "#n1", semaphoreKey + "#n2"}, keysWanted: weight, takePart: acquire(n - weight + 1), takeAll: acquire(n)}
 	for i := range n {
-		l.keys = append(l.keys, fmt.Sprint(pool, "#", i))
+		l.keys = append(l.keys, fmt.Sprint(semaphoreKey, "#", i))
 	}
 	return l
 }
 
-// stored returns all keys that may be locked during a run.
-func (l lock) stored() []string { return slices.Concat(l.keys, l.other) }
+// storedKeys returns all keys that may be locked during a run.
+func (l lockSpec) storedKeys() []string { return slices.Concat(l.keys, l.internalKeys) }
 
 // claim returns what h says that its caller has.
-func (l lock) claim(h handle) claim {
+func (l lockSpec) claim(h handle) claim {
 	c := claim{err: h.Err, until: h.Until, tokens: map[string]backend.Token{}}
 	switch h := h.(type) {
 	case *mutex.Hold:
@@ -94,7 +94,7 @@ func (l lock) claim(h handle) claim {
 			}
 		}
 	}
-	c.want = len(c.tokens)
+	c.keysWanted = len(c.tokens)
 	return c
 }
 
@@ -105,21 +105,21 @@ func (r *run) claimOf(h handle) claim {
 		for _, key := range r.row.lock.keys {
 			c.tokens[key] = 0
 		}
-		c.want = len(c.tokens)
+		c.keysWanted = len(c.tokens)
 	}
 	return c
 }
 
-// begin starts the program's critical section under h.
-func (r *run) begin(h handle) *claim {
+// enterAsProgram starts the program's critical section under h.
+func (r *run) enterAsProgram(h handle) *claim {
 	c := r.claimOf(h)
-	c.want = r.row.lock.want
+	c.keysWanted = r.row.lock.keysWanted
 	c.shared = r.row.lock.reader == theProgram
 	since := time.Now()
 	r.mu.Lock()
 	r.entered = true
 	if r.row.leads {
-		since = r.granted
+		since = r.lastGrantAt
 	}
 	r.mu.Unlock()
 	entered := r.enter("the program", c)
@@ -136,14 +136,14 @@ func (r *run) work(ctx context.Context, c *claim, d time.Duration) {
 }
 
 // hold makes a call that returns a handle, works under it, and unlocks it.
-func (r *run) hold(name string, m manner, get func() (handle, error)) {
+func (r *run) hold(name string, m callKind, get func() (handle, error)) {
 	var h handle
 	if r.call(name, m, func() (err error) { h, err = get(); return err }) != nil {
 		return
 	}
 	ctx, cancel := h.Context(r.ctx)
 	defer cancel()
-	r.work(ctx, r.begin(h), shortWork)
+	r.work(ctx, r.enterAsProgram(h), shortWork)
 	r.unlock(h)
 }
 
@@ -152,13 +152,13 @@ func (r *run) unlock(h handle) error {
 }
 
 // do makes a call that runs a function under the lock. The function works for d.
-func (r *run) do(name string, m manner, d time.Duration, call func(f func(context.Context) error) error) {
+func (r *run) do(name string, m callKind, d time.Duration, call func(f func(context.Context) error) error) {
 	ran := false
 	f := func(ctx context.Context) error {
 		ran = true
-		c := r.begin(handleOf(ctx))
+		c := r.enterAsProgram(handleOf(ctx))
 		defer r.leave(c)
-		r.step(function, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
+		r.step(functionStep, backend.Lease{}, func() error { sleep.For(ctx, d); return nil })
 		return nil
 	}
 	if err := r.call(name, m, func() error { return call(f) }); err == nil && !ran {

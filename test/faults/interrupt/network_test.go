@@ -13,17 +13,17 @@ import (
 )
 
 const (
-	latency     = 200 * time.Microsecond // one way
-	readTimeout = 500 * time.Millisecond // how long a client waits for a reply that never comes
+	oneWayLatency = 200 * time.Microsecond // one way
+	readTimeout   = 500 * time.Millisecond // how long a client waits for a reply that never comes
 )
 
 var errNoAnswer = fmt.Errorf("%w: no answer", backend.ErrUnavailable)
 
-// fate is what the network does to a message.
-type fate int
+// messageFate is what the network does to a message.
+type messageFate int
 
 const (
-	delivered fate = iota
+	delivered messageFate = iota
 	requestLost
 	replyLost
 	requestLate // it arrives when the outage ends
@@ -31,28 +31,28 @@ const (
 
 // network connects one process to the nodes. Its zero value is healthy.
 type network struct {
-	mu     sync.Mutex
-	down   bool
-	doomed *doomed
-	late   []func()
+	mu   sync.Mutex
+	down bool
+	rule *fateRule
+	late []func()
 }
 
-// doomed selects the messages of one backend call. A quorum sends one to each node, and may add
+// fateRule selects the messages of one backend call. A quorum sends one to each node, and may add
 // a suffix to the owner.
-type doomed struct {
+type fateRule struct {
 	key, owner string
-	fate       fate
+	fate       messageFate
 }
 
-// doom gives the messages of an owner a fate, until stop is called.
-func (n *network) doom(key, owner string, f fate) (stop func()) {
+// setFate gives the messages of an owner a fate, until stop is called.
+func (n *network) setFate(key, owner string, f messageFate) (stop func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.doomed = &doomed{key, owner, f}
+	n.rule = &fateRule{key, owner, f}
 	return func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
-		n.doomed = nil
+		n.rule = nil
 	}
 }
 
@@ -68,7 +68,7 @@ func (n *network) cut() {
 func (n *network) restore() {
 	n.mu.Lock()
 	late := n.late
-	n.late, n.doomed = nil, nil
+	n.late, n.rule = nil, nil
 	n.mu.Unlock()
 	for _, deliver := range late {
 		deliver()
@@ -79,10 +79,10 @@ func (n *network) restore() {
 }
 
 // route decides the fate of a request, and keeps deliver if it is late.
-func (n *network) route(l backend.Lease, deliver func()) fate {
+func (n *network) route(l backend.Lease, deliver func()) messageFate {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if d := n.doomed; d != nil && d.key == l.Key && strings.HasPrefix(l.Owner, d.owner) {
+	if d := n.rule; d != nil && d.key == l.Key && strings.HasPrefix(l.Owner, d.owner) {
 		if d.fate == requestLate {
 			n.late = append(n.late, deliver)
 		}
@@ -100,15 +100,15 @@ func (n *network) isDown() bool {
 	return n.down
 }
 
-// link is a memory node behind a network. Like Redis, it limits terms, and counts the term of a
+// remoteNode is a memory node behind a network. Like Redis, it limits terms, and counts the term of a
 // late request from its arrival.
-type link struct {
+type remoteNode struct {
 	net  *network
 	node *memory.Backend
 }
 
 // send carries one request to the node, and its reply back.
-func send[T any](ctx context.Context, k link, op string, l backend.Lease, request func(context.Context, backend.Lease) (T, error)) (T, error) {
+func send[T any](ctx context.Context, k remoteNode, op string, l backend.Lease, request func(context.Context, backend.Lease) (T, error)) (T, error) {
 	var none T
 	if l.TTL > maxTTL {
 		return none, &backend.InvalidError{Field: "TTL", Reason: fmt.Sprintf("is %v, more than %v", l.TTL, maxTTL)}
@@ -124,9 +124,9 @@ func send[T any](ctx context.Context, k link, op string, l backend.Lease, reques
 		_, _ = request(ctx, l)
 	})
 	if f == delivered || f == replyLost {
-		time.Sleep(latency)
+		time.Sleep(oneWayLatency)
 		reply, err := request(ctx, l)
-		time.Sleep(latency)
+		time.Sleep(oneWayLatency)
 		if f == delivered && !k.net.isDown() {
 			return reply, err
 		}
@@ -138,44 +138,44 @@ func send[T any](ctx context.Context, k link, op string, l backend.Lease, reques
 }
 
 // sendVoid is send for a request whose reply is only an error.
-func sendVoid(ctx context.Context, k link, op string, l backend.Lease, request func(context.Context, backend.Lease) error) error {
+func sendVoid(ctx context.Context, k remoteNode, op string, l backend.Lease, request func(context.Context, backend.Lease) error) error {
 	_, err := send(ctx, k, op, l, func(ctx context.Context, l backend.Lease) (struct{}, error) {
 		return struct{}{}, request(ctx, l)
 	})
 	return err
 }
 
-func (link) MaxTTL() time.Duration { return maxTTL }
+func (remoteNode) MaxTTL() time.Duration { return maxTTL }
 
-func (k link) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+func (k remoteNode) Acquire(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 	return send(ctx, k, "acquire", l, k.node.Acquire)
 }
 
-func (k link) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
+func (k remoteNode) Wait(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 	return send(ctx, k, "wait", l, k.node.Wait)
 }
 
-func (k link) Renew(ctx context.Context, l backend.Lease) error {
+func (k remoteNode) Renew(ctx context.Context, l backend.Lease) error {
 	return sendVoid(ctx, k, "renew", l, k.node.Renew)
 }
 
-func (k link) Release(ctx context.Context, l backend.Lease) error {
+func (k remoteNode) Release(ctx context.Context, l backend.Lease) error {
 	return sendVoid(ctx, k, "release", l, k.node.Release)
 }
 
-func (k link) Describe(ctx context.Context, l backend.Lease, by backend.Holder) error {
+func (k remoteNode) Describe(ctx context.Context, l backend.Lease, by backend.Holder) error {
 	return sendVoid(ctx, k, "describe", l, func(ctx context.Context, l backend.Lease) error {
 		return k.node.Describe(ctx, l, by)
 	})
 }
 
-func (k link) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
+func (k remoteNode) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
 	return sendVoid(ctx, k, "park", l, func(ctx context.Context, l backend.Lease) error {
 		return backend.Resolve(k.node).Park(ctx, l, d, by)
 	})
 }
 
-func (k link) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (k remoteNode) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err // CanTransfer sends nothing
 	}
@@ -184,19 +184,19 @@ func (k link) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lea
 	})
 }
 
-func (k link) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+func (k remoteNode) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	return send(ctx, k, "revoke", backend.Lease{Key: key}, func(ctx context.Context, _ backend.Lease) (time.Duration, error) {
 		return k.node.Revoke(ctx, key, token)
 	})
 }
 
-func (k link) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (k remoteNode) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	return send(ctx, k, "inspect", backend.Lease{Key: key}, func(ctx context.Context, _ backend.Lease) (backend.Inspection, error) {
 		return k.node.Inspect(ctx, key)
 	})
 }
 
-func (k link) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
+func (k remoteNode) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	return send(ctx, k, "list", backend.Lease{Key: prefix}, func(ctx context.Context, _ backend.Lease) ([]backend.Listing, error) {
 		return backend.Resolve(k.node).List(ctx, prefix)
 	})

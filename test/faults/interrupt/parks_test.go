@@ -24,7 +24,7 @@ type jobStore func() backend.Backend
 
 func memoryJobStore() jobStore {
 	node := memory.New(nil)
-	return func() backend.Backend { return link{new(network), node} }
+	return func() backend.Backend { return remoteNode{new(network), node} }
 }
 
 func quorumJobStore() jobStore {
@@ -33,20 +33,20 @@ func quorumJobStore() jobStore {
 }
 
 func casJobStore() jobStore {
-	table := jobTable{newTable()}
+	table := slowTable{newTable()}
 	return func() backend.Backend { return must(cas.New(table, nil)) }
 }
 
-// jobTable is a table whose requests take time.
-type jobTable struct{ *table }
+// slowTable is a table whose requests take time.
+type slowTable struct{ *table }
 
-func (s jobTable) Get(ctx context.Context, key string) (cas.Entry, error) {
-	time.Sleep(latency)
+func (s slowTable) Get(ctx context.Context, key string) (cas.Entry, error) {
+	time.Sleep(oneWayLatency)
 	return s.table.Get(ctx, key)
 }
 
-func (s jobTable) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	time.Sleep(latency)
+func (s slowTable) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
+	time.Sleep(oneWayLatency)
 	return s.table.Swap(ctx, key, version, data)
 }
 
@@ -59,9 +59,9 @@ func onEachStore(t *testing.T, f func(t *testing.T, store jobStore, replicated b
 	}
 }
 
-// jobHost starts a process. Each call of its backend passes before, which may be nil and may fail
+// startJobHost starts a process. Each call of its backend passes before, which may be nil and may fail
 // it. The test ends the process unless it has called exit.
-func jobHost(t *testing.T, b backend.Backend, o mutex.Options, before func(backend.Call) error) (s *mutex.Session, exit func()) {
+func startJobHost(t *testing.T, b backend.Backend, o mutex.Options, before func(backend.Call) error) (s *mutex.Session, exit func()) {
 	if before != nil {
 		b = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 			if err := before(c); err != nil {
@@ -94,12 +94,12 @@ func runJob(s *mutex.Session, key string, minHold, d time.Duration) error {
 func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
 		const minHold = 55 * time.Second
-		other, _ := jobHost(t, store(), mutex.Options{}, nil)
+		other, _ := startJobHost(t, store(), mutex.Options{}, nil)
 		for d := 40 * time.Second; d < minHold; d += time.Second {
 			begin := time.Now()
 			var host sync.WaitGroup
 			host.Go(func() {
-				s, exit := jobHost(t, store(), mutex.Options{}, nil)
+				s, exit := startJobHost(t, store(), mutex.Options{}, nil)
 				defer exit()
 				if err := runJob(s, key, minHold, d); err != nil {
 					t.Errorf("the job of %v: %v", d, err)
@@ -126,7 +126,7 @@ func TestParksDelayNoRenewal(t *testing.T) {
 		var slow atomic.Bool
 		var repeats atomic.Int64
 		serving := make(chan struct{}, 64)
-		s, _ := jobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
+		s, _ := startJobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
 			serving <- struct{}{}
 			defer func() { <-serving }()
 			if c.Op == backend.OpPark && slow.Load() {
@@ -157,7 +157,7 @@ func TestRevokeIsQuickAfterParksHaveFailed(t *testing.T) {
 		t.Run(fmt.Sprint(failures), func(t *testing.T) {
 			onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
 				var parks atomic.Int64
-				s, _ := jobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
+				s, _ := startJobHost(t, store(), mutex.Options{}, func(c backend.Call) error {
 					if c.Op == backend.OpPark && parks.Add(1) <= failures {
 						return errNoAnswer
 					}
@@ -167,7 +167,7 @@ func TestRevokeIsQuickAfterParksHaveFailed(t *testing.T) {
 					t.Fatal(err)
 				}
 				time.Sleep(time.Minute)
-				operator, _ := jobHost(t, store(), mutex.Options{}, nil)
+				operator, _ := startJobHost(t, store(), mutex.Options{}, nil)
 				seen, err := operator.Inspect(t.Context(), key)
 				if err != nil || !seen.Held || seen.Parked != (parks.Load() > failures) || failures < 100 && !seen.Parked {
 					t.Fatalf("after %d calls of Park: %+v, %v", parks.Load(), seen, err)
@@ -189,7 +189,7 @@ func TestRevokeIsQuickAfterParksHaveFailed(t *testing.T) {
 func TestNextLeaderFollowsAtOnceDespiteMinHold(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
 		for host := range 2 {
-			s, exit := jobHost(t, store(), mutex.Options{MinHold: time.Hour}, nil)
+			s, exit := startJobHost(t, store(), mutex.Options{MinHold: time.Hour}, nil)
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if err := s.Mutex(key).Lead(ctx, func(context.Context) error { return nil }); err != nil {
 				t.Errorf("host %d: %v", host+1, err)
@@ -200,18 +200,18 @@ func TestNextLeaderFollowsAtOnceDespiteMinHold(t *testing.T) {
 	})
 }
 
-// forgetful grants everything and stores nothing, so that only the session's memory is measured.
-type forgetful struct{ requests *atomic.Int64 }
+// statelessBackend grants everything and stores nothing, so that only the session's memory is measured.
+type statelessBackend struct{ requests *atomic.Int64 }
 
-func (f forgetful) count() error { f.requests.Add(1); return nil }
+func (f statelessBackend) count() error { f.requests.Add(1); return nil }
 
-func (f forgetful) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) {
+func (f statelessBackend) Acquire(_ context.Context, l backend.Lease) (backend.Lease, error) {
 	return l, f.count()
 }
-func (f forgetful) Renew(context.Context, backend.Lease) error   { return f.count() }
-func (f forgetful) Release(context.Context, backend.Lease) error { return f.count() }
-func (forgetful) MaxTTL() time.Duration                          { return maxTTL }
-func (f forgetful) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
+func (f statelessBackend) Renew(context.Context, backend.Lease) error   { return f.count() }
+func (f statelessBackend) Release(context.Context, backend.Lease) error { return f.count() }
+func (statelessBackend) MaxTTL() time.Duration                          { return maxTTL }
+func (f statelessBackend) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
 	return f.count()
 }
 
@@ -229,7 +229,7 @@ func TestParkedKeysCostNothing(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		var requests atomic.Int64
-		s, exit := jobHost(t, forgetful{&requests}, mutex.Options{}, nil)
+		s, exit := startJobHost(t, statelessBackend{&requests}, mutex.Options{}, nil)
 		before := heap()
 		for i := range keys {
 			if err := runJob(s, fmt.Sprint("order/", i), 24*time.Hour, 0); err != nil {

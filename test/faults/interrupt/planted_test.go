@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/plant"
 )
 
-// root is the directory of the root module.
-const root = "../../.."
+// rootDir is the directory of the root module.
+const rootDir = "../../.."
 
 // A plantedFault takes out the mend of a fault that once allowed two holders.
 type plantedFault struct {
@@ -25,23 +25,23 @@ var plantedFaults = []plantedFault{
 	{
 		name: "a late Obtain shortens a refreshed lock", // mended by 671f5290
 		cell: "plain-resending/redislock.New/ahead-in-a-race",
-		edit: plant.Edit{Dir: root + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
+		edit: plant.Edit{Dir: rootDir + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
 	},
 	{
 		// A client of Redis or cas would hide this one, since it guards against its own late release.
 		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
 		cell: "move-from-careless/Hold/ahead-in-a-race",
-		edit: plant.Edit{Dir: root + "/backend/move", Old: "b.spent.add(l, f)"},
+		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.spent.add(l, f)"},
 	},
 	{
 		name: "all tries of redsync have one value", // mended by 84c62b7e
 		cell: "plain/redsync.New/behind-in-a-race",
-		edit: plant.Edit{Dir: root + "/adapters/redsync", Old: "c.prefix, c.tries", New: "c.prefix, 1"},
+		edit: plant.Edit{Dir: rootDir + "/adapters/redsync", Old: "c.prefix, c.tries", New: "c.prefix, 1"},
 	},
 	{
 		name: "the reply to a release hides a copy that is under way", // mended by 6102c371
 		cell: "redis-resending/Acquire-after-Release/free",
-		edit: plant.Edit{Dir: root + "/backend/redis", Function: "drop", Old: "case s.strayRelease:", New: "case false:"},
+		edit: plant.Edit{Dir: rootDir + "/backend/redis", Function: "drop", Old: "case s.strayRelease:", New: "case false:"},
 	},
 }
 

@@ -25,7 +25,7 @@ type transport func(ctx context.Context, request func() error) error
 // stormStores return a function that connects one more process.
 var stormStores = map[string]func() func(transport) backend.Backend{
 	"memory":            func() func(transport) backend.Backend { return stormNode(memory.New(nil)) },
-	"exclusive":         func() func(transport) backend.Backend { return stormNode(exclusive{memory.New(nil)}) },
+	"exclusive":         func() func(transport) backend.Backend { return stormNode(exclusiveOnlyBackend{memory.New(nil)}) },
 	"cas":               func() func(transport) backend.Backend { return stormTable(true) },
 	"cas-without-clock": func() func(transport) backend.Backend { return stormTable(false) },
 	"quorum": func() func(transport) backend.Backend {
@@ -48,26 +48,26 @@ func stormNode(node backend.Backend) func(transport) backend.Backend {
 	}
 }
 
-// exclusive knows no readers, and no Wait.
-type exclusive struct{ backend.Backend }
+// exclusiveOnlyBackend knows no readers, and no Wait.
+type exclusiveOnlyBackend struct{ backend.Backend }
 
-func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (e exclusiveOnlyBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	want.Reader = false
 	return e.Backend.Acquire(ctx, want)
 }
 
 func stormTable(clock bool) func(transport) backend.Backend {
-	table := jobTable{newTable()}
-	return func(carry transport) backend.Backend { return must(cas.New(farTable{table, carry, clock}, nil)) }
+	table := slowTable{newTable()}
+	return func(carry transport) backend.Backend { return must(cas.New(remoteTable{table, carry, clock}, nil)) }
 }
 
-type farTable struct {
-	table jobTable
+type remoteTable struct {
+	table slowTable
 	carry transport
 	clock bool
 }
 
-func (f farTable) Get(ctx context.Context, key string) (e cas.Entry, err error) {
+func (f remoteTable) Get(ctx context.Context, key string) (e cas.Entry, err error) {
 	err = f.carry(ctx, func() (err error) { e, err = f.table.Get(ctx, key); return err })
 	if !f.clock {
 		e.Earliest, e.Latest = time.Time{}, time.Time{}
@@ -75,7 +75,7 @@ func (f farTable) Get(ctx context.Context, key string) (e cas.Entry, err error) 
 	return e, err
 }
 
-func (f farTable) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
+func (f remoteTable) Swap(ctx context.Context, key, version string, data []byte) (next string, err error) {
 	err = f.carry(ctx, func() (err error) { next, err = f.table.Swap(ctx, key, version, data); return err })
 	return next, err
 }
@@ -86,10 +86,10 @@ type storm struct {
 	calm atomic.Bool
 	down atomic.Bool // the store restarts
 
-	mu       sync.Mutex
-	inside   map[*mutex.Hold]bool // whether it writes
-	token    backend.Token
-	together bool
+	mu          sync.Mutex
+	activeHolds map[*mutex.Hold]bool // whether it writes
+	token       backend.Token
+	sawOverlap  bool
 }
 
 const stormTTL = 2 * time.Second
@@ -105,7 +105,7 @@ func (s *storm) transport(dead *atomic.Bool) transport {
 		err := errNoAnswer
 		sleep.For(ctx, time.Until(time.Unix(0, resumes.Load())))
 		if ctx.Err() == nil && roll >= 4 && !dead.Load() && !s.down.Load() {
-			time.Sleep(latency)
+			time.Sleep(oneWayLatency)
 			if answer := request(); roll >= 12 && !dead.Load() {
 				err = answer
 			}
@@ -116,7 +116,7 @@ func (s *storm) transport(dead *atomic.Bool) transport {
 		if err == errNoAnswer {
 			sleep.For(ctx, readTimeout/5)
 		}
-		if sleep.For(ctx, time.Until(time.Unix(0, resumes.Load()))+latency) {
+		if sleep.For(ctx, time.Until(time.Unix(0, resumes.Load()))+oneWayLatency) {
 			return err
 		}
 		return ctx.Err()
@@ -130,11 +130,11 @@ func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 	if h.Err() != nil {
 		return func() {}
 	}
-	for other, otherWrites := range s.inside {
+	for other, otherWrites := range s.activeHolds {
 		if other.Err() != nil {
 			continue
 		}
-		if s.together = true; writes || otherWrites {
+		if s.sawOverlap = true; writes || otherWrites {
 			s.t.Errorf("a hold that writes (%v) has begun beside one that writes (%v)", writes, otherWrites)
 		}
 	}
@@ -144,11 +144,11 @@ func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 		}
 		s.token = h.Token()
 	}
-	s.inside[h] = writes
+	s.activeHolds[h] = writes
 	return func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		delete(s.inside, h)
+		delete(s.activeHolds, h)
 	}
 }
 
@@ -205,8 +205,8 @@ func TestReadersAndWritersInAStorm(t *testing.T) {
 }
 
 func runStorm(t *testing.T, connect func(transport) backend.Backend) {
-	s := &storm{t: t, inside: map[*mutex.Hold]bool{}}
-	ctx, cancel := context.WithTimeout(t.Context(), forever)
+	s := &storm{t: t, activeHolds: map[*mutex.Hold]bool{}}
+	ctx, cancel := context.WithTimeout(t.Context(), hangLimit)
 	defer cancel()
 	var processes sync.WaitGroup
 	var kill [4]context.CancelFunc
@@ -228,9 +228,9 @@ func runStorm(t *testing.T, connect func(transport) backend.Backend) {
 	}
 	s.calm.Store(true)
 	if processes.Wait(); ctx.Err() != nil {
-		t.Errorf("%v were not enough for all callers to get three turns after the storm", forever)
+		t.Errorf("%v were not enough for all callers to get three turns after the storm", hangLimit)
 	}
-	if !s.together {
+	if !s.sawOverlap {
 		t.Error("no two readers were ever inside together")
 	}
 	time.Sleep(time.Minute) // for the last requests

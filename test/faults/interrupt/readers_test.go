@@ -10,25 +10,25 @@ import (
 // MinHold does not apply to readers.
 var readerRows = []row{
 	{name: "RHold", lock: readByProgram, noHold: true, program: func(r *run) {
-		r.hold("RHold", patient, func() (handle, error) { return r.s.RWMutex(key).RHold(r.ctx) })
+		r.hold("RHold", waitsForBackend, func() (handle, error) { return r.s.RWMutex(key).RHold(r.ctx) })
 	}},
 	{name: "TryRHold", lock: readByProgram, noHold: true, program: func(r *run) {
-		r.hold("TryRHold", tries, func() (handle, error) { return r.s.RWMutex(key).TryRHold(r.ctx) })
+		r.hold("TryRHold", failsIfHeld, func() (handle, error) { return r.s.RWMutex(key).TryRHold(r.ctx) })
 	}},
 	{name: "RDo-long", lock: readByProgram, noHold: true, program: func(r *run) {
-		r.do("RDo", patient, longWork, func(f func(context.Context) error) error { return r.s.RWMutex(key).RDo(r.ctx, f) })
+		r.do("RDo", waitsForBackend, longWork, func(f func(context.Context) error) error { return r.s.RWMutex(key).RDo(r.ctx, f) })
 	}},
 	{name: "TryRDo", lock: readByProgram, noHold: true, program: func(r *run) {
-		r.do("TryRDo", tries|patient, shortWork, func(f func(context.Context) error) error { return r.s.RWMutex(key).TryRDo(r.ctx, f) })
+		r.do("TryRDo", failsIfHeld|waitsForBackend, shortWork, func(f func(context.Context) error) error { return r.s.RWMutex(key).TryRDo(r.ctx, f) })
 	}},
 	{name: "Hold-behind-reader", lock: readByContender, noHold: true, program: func(r *run) {
-		r.hold("Hold", patient, func() (handle, error) { return r.s.RWMutex(key).Hold(r.ctx) })
+		r.hold("Hold", waitsForBackend, func() (handle, error) { return r.s.RWMutex(key).Hold(r.ctx) })
 	}},
 }
 
-var readByProgram = lock{keys: []string{key}, want: 1, reader: theProgram, part: holdKey(key), whole: holdKey(key)}
+var readByProgram = lockSpec{keys: []string{key}, keysWanted: 1, reader: theProgram, takePart: holdKey(key), takeAll: holdKey(key)}
 
-var readByContender = lock{keys: []string{key}, want: 1, reader: theContender, whole: holdKey(key),
-	part: func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
+var readByContender = lockSpec{keys: []string{key}, keysWanted: 1, reader: theContender, takeAll: holdKey(key),
+	takePart: func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
 		return s.RWMutex(key).With(o).RHold(ctx)
 	}}

@@ -15,31 +15,31 @@ import (
 )
 
 const (
-	ttl     = 10 * time.Second
-	maxTTL  = 15 * time.Second
-	minHold = 22 * time.Second // more than maxTTL, so it takes a park or several renewals
-	travel  = 22 * time.Second // of an exported hold; likewise
-	maxHold = 12 * time.Second // only where a goroutine hangs
-	outage  = 15 * time.Second // longer than a term, and well within Options.Patience
+	ttl          = 10 * time.Second
+	maxTTL       = 15 * time.Second
+	minHold      = 22 * time.Second // more than maxTTL, so it takes a park or several renewals
+	exportTime   = 22 * time.Second // of an exported hold; likewise
+	maxHold      = 12 * time.Second // only where a goroutine hangs
+	outageLength = 15 * time.Second // longer than a term, and well within Options.Patience
 
 	shortWork = 50 * time.Millisecond
 	longWork  = ttl + time.Second // the hold ends unless it is renewed
-	forever   = 10 * time.Minute
+	hangLimit = 10 * time.Minute
 )
 
 // contention says who else wants the lock.
 type contention string
 
 const (
-	free      contention = "free"
-	process   contention = "other-process"
-	goroutine contention = "other-goroutine" // of the same session
-	hung      contention = "hung-goroutine"  // of the same session; it holds a part past MaxHold
+	noContender            contention = "free"
+	otherProcessContends   contention = "other-process"
+	otherGoroutineContends contention = "other-goroutine" // of the same session
+	contenderHangs         contention = "hung-goroutine"  // of the same session; it holds a part past MaxHold
 
 	// Another process asks at the same moment. The program is nearer to most servers, or farther.
-	ahead  contention = "ahead-in-a-race"
-	behind contention = "behind-in-a-race"
-	crowd  contention = "crowd" // a goroutine of the same session, and another process
+	aheadInRace   contention = "ahead-in-a-race"
+	behindInRace  contention = "behind-in-a-race"
+	twoContenders contention = "crowd" // a goroutine of the same session, and another process
 )
 
 // A scenario is the setting in which a row runs.
@@ -83,7 +83,7 @@ type run struct {
 	bubble string
 
 	nodes    []*memory.Backend
-	views    []view          // one for each store in which the program's locks are kept
+	views    []storeView     // one for each store in which the program's locks are kept
 	net      network         // of the session under test; other processes have healthy ones
 	s        *mutex.Session  // under test
 	b        backend.Backend // below s, in the search
@@ -93,17 +93,17 @@ type run struct {
 	others   sync.WaitGroup // contenders, faults and checks that are still to come
 	closers  []func(context.Context) error
 
-	mu          sync.Mutex
-	born, began time.Time     // the run, and its program
-	took        time.Duration // the program
-	ended, over bool          // the program, and the checks
-	counts      map[string]int
-	steps       []step
-	struck      bool
-	log         []logLine
-	problems    []string
-	calling     string // the public call that the program is in
-	ledger
+	mu                          sync.Mutex
+	runStart, programStart      time.Time     // the run, and its program
+	programDuration             time.Duration // the program
+	programEnded, faultsStopped bool          // the program, and the checks
+	stepsByVerb                 map[string]int
+	steps                       []step
+	injected                    bool
+	log                         []logLine
+	problems                    []string
+	currentCall                 string // the public call that the program is in
+	checkState
 
 	// When each thing happened to the session; zero if it did not.
 	cancelled, closed, panicked, exited, dropped, doubled, cut, exported time.Time
@@ -118,7 +118,7 @@ type logLine struct {
 
 // execute does the whole run. It must be called in a synctest bubble.
 func (r *run) execute() {
-	r.born, r.counts, r.ledger = time.Now(), map[string]int{}, newLedger()
+	r.runStart, r.stepsByVerb, r.checkState = time.Now(), map[string]int{}, newCheckState()
 	r.renewing = make(chan struct{})
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	r.startStores()
@@ -132,16 +132,16 @@ func (r *run) execute() {
 	r.startContenders()
 
 	r.mu.Lock()
-	r.began = time.Now()
+	r.programStart = time.Now()
 	r.mu.Unlock()
 	if isPause(r.target) {
-		r.others.Go(r.strikePause)
+		r.others.Go(r.injectInPause)
 	}
 	if !r.finishes("the program", func() { program(r) }) {
 		return
 	}
 	r.mu.Lock()
-	r.ended, r.took = true, time.Since(r.began)
+	r.programEnded, r.programDuration = true, time.Since(r.programStart)
 	r.mu.Unlock()
 	r.cancel() // as callers do; background work must not depend on it
 	if r.wire != nil {
@@ -155,13 +155,13 @@ func (r *run) startStores() {
 		r.views = r.sc.store.layout.views(r.wire)
 		return
 	}
-	var all view
+	var all storeView
 	for range r.sc.nodes {
 		node := memory.New(nil)
 		r.nodes = append(r.nodes, node)
 		all = append(all, node)
 	}
-	r.views = []view{all}
+	r.views = []storeView{all}
 }
 
 // finishes reports whether f returns, and fails the run if it does not.
@@ -171,8 +171,8 @@ func (r *run) finishes(what string, f func()) bool {
 		defer finish()
 		f()
 	}()
-	if sleep.For(done, forever) {
-		r.failf("%s has not ended after %v", what, forever)
+	if sleep.For(done, hangLimit) {
+		r.failf("%s has not ended after %v", what, hangLimit)
 		return false
 	}
 	return true
@@ -197,7 +197,7 @@ func (r *run) shutDown() {
 func (r *run) stopFaults() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.over = true
+	r.faultsStopped = true
 }
 
 func (r *run) sessionUnderTest() *mutex.Session {
@@ -205,11 +205,11 @@ func (r *run) sessionUnderTest() *mutex.Session {
 	if r.sc.minHold && !r.row.ownOptions {
 		o.MinHold = minHold
 	}
-	if r.sc.contention == hung {
+	if r.sc.contention == contenderHangs {
 		o.MaxHold = maxHold
 	}
 	if r.wire != nil {
-		r.b = r.sc.store.open(r.wire.underTest())
+		r.b = r.sc.store.open(r.wire.hostUnderTest())
 		return r.sessionOn(r.b, o)
 	}
 	return r.newSession(&r.net, o, func(b backend.Backend) backend.Backend {
@@ -226,13 +226,13 @@ func (r *run) sessionUnderTest() *mutex.Session {
 // otherProcess returns a session that no fault strikes.
 func (r *run) otherProcess() *mutex.Session {
 	if r.wire != nil {
-		return r.sessionOn(r.sc.store.open(r.wire.other()), mutex.Options{})
+		return r.sessionOn(r.sc.store.open(r.wire.otherHost()), mutex.Options{})
 	}
 	return r.newSession(new(network), mutex.Options{}, func(b backend.Backend) backend.Backend {
 		if r.sc.park {
 			return b
 		}
-		return tap{&run{ledger: newLedger()}, b} // a run that never begins only hides Park
+		return tap{&run{checkState: newCheckState()}, b} // a run that never begins only hides Park
 	})
 }
 
@@ -241,13 +241,13 @@ func (r *run) oneSidedProcess() *mutex.Session {
 	if r.wire == nil || r.sc.store.oneSide == nil {
 		return r.otherProcess()
 	}
-	return r.sessionOn(r.sc.store.oneSide(r.wire.other()), mutex.Options{})
+	return r.sessionOn(r.sc.store.oneSide(r.wire.otherHost()), mutex.Options{})
 }
 
 func (r *run) newSession(net *network, o mutex.Options, layer backend.Middleware) *mutex.Session {
 	var links []backend.Backend
 	for _, node := range r.nodes {
-		links = append(links, link{net, node})
+		links = append(links, remoteNode{net, node})
 	}
 	if len(links) == 1 {
 		return r.sessionOn(layer(links[0]), o)
@@ -273,8 +273,8 @@ func (r *run) atEnd(closeIt func(context.Context) error) {
 	r.closers = append(r.closers, closeIt)
 }
 
-// contender is the key that marks the context of the contender.
-type contender struct{}
+// contenderKey is the key that marks the context of the contender.
+type contenderKey struct{}
 
 // startContenders returns when the contenders hold the lock or wait for it. In a race it returns at once.
 func (r *run) startContenders() {
@@ -284,14 +284,14 @@ func (r *run) startContenders() {
 		rival = r.otherProcess
 	}
 	switch r.sc.contention {
-	case ahead, behind:
+	case aheadInRace, behindInRace:
 		start(rival())
 		return
-	case process:
+	case otherProcessContends:
 		start(rival())
-	case goroutine, hung:
+	case otherGoroutineContends, contenderHangs:
 		start(r.s)
-	case crowd:
+	case twoContenders:
 		start(r.s)
 		time.Sleep(shortWork / 4)
 		start(rival())
@@ -301,12 +301,12 @@ func (r *run) startContenders() {
 
 // contend takes a part of the lock, so that the program can't have it, and gives it back.
 func (r *run) contend(s *mutex.Session) {
-	ctx := context.WithValue(context.Background(), contender{}, true)
+	ctx := context.WithValue(context.Background(), contenderKey{}, true)
 	var o mutex.LockOptions
 	if r.sc.minHold {
 		o.MinHold = 4 * shortWork // the session's would add only a long wait
 	}
-	h, err := r.row.lock.part(ctx, s, o)
+	h, err := r.row.lock.takePart(ctx, s, o)
 	if err != nil {
 		if s != r.s {
 			r.failf("the other process did not get the lock: %v", err)
@@ -317,7 +317,7 @@ func (r *run) contend(s *mutex.Session) {
 	believes.shared = r.row.lock.reader == theContender
 	believes.oneSided = s != r.s
 	c := r.enter("the contender", believes)
-	if r.sc.contention == hung {
+	if r.sc.contention == contenderHangs {
 		r.checkOthersGetIn()
 	} else {
 		time.Sleep(2 * shortWork)
@@ -326,8 +326,8 @@ func (r *run) contend(s *mutex.Session) {
 	_ = h.Unlock(ctx)
 }
 
-// note records when something first happened.
-func (r *run) note(when *time.Time, what string) {
+// noteEvent records when something first happened.
+func (r *run) noteEvent(when *time.Time, what string) {
 	r.logf("* %s", what)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -351,7 +351,7 @@ func (r *run) happened(when ...*time.Time) bool {
 func (r *run) logf(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.log = append(r.log, logLine{time.Since(r.born), format, args})
+	r.log = append(r.log, logLine{time.Since(r.runStart), format, args})
 }
 
 func (r *run) failf(format string, args ...any) {

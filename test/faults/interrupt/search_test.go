@@ -21,10 +21,10 @@ import (
 )
 
 var (
-	depth  = flag.Int("faults", 0, "the search puts up to so many faults into one run")
-	sample = flag.Int("sample", 1, "the search adds a further fault only to one in so many runs")
-	replay = flag.String("plan", "", "the search makes only the run with these faults, and prints it")
-	worker = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
+	maxFaults   = flag.Int("faults", 0, "the search puts up to so many faults into one run")
+	sampleOneIn = flag.Int("sample", 1, "the search adds a further fault only to one in so many runs")
+	replayPlan  = flag.String("plan", "", "the search makes only the run with these faults, and prints it")
+	isWorker    = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
 )
 
 // searchRows are the rows of TestInterrupt, and those that need a wire or whose errors it can't check.
@@ -34,14 +34,14 @@ var searchRows = slices.Concat(rows, readerRows, sequenceRows, adapterRows)
 // named store/row/scenario.
 func TestSearch(t *testing.T) {
 	effort.Full(t, "the search for late and repeated requests")
-	if *depth < 0 || *depth > 2 || *sample < 1 {
+	if *maxFaults < 0 || *maxFaults > 2 || *sampleOneIn < 1 {
 		t.Fatal("-faults must be 0, 1 or 2, and -sample at least 1")
 	}
 	silenceLogs(t)
 	previous := debug.SetGCPercent(800)
 	t.Cleanup(func() { debug.SetGCPercent(previous) })
 
-	var all summary
+	var all searchSummary
 	t.Cleanup(func() { all.check(t) })
 	for _, s := range stores {
 		for _, row := range searchRows {
@@ -49,7 +49,7 @@ func TestSearch(t *testing.T) {
 				continue
 			}
 			for _, sc := range scenariosOnWire(s, row) {
-				all.cells++
+				all.totalCells++
 				t.Run(cellName(row, sc), func(t *testing.T) { searchCell(t, row, sc, &all) })
 			}
 		}
@@ -83,20 +83,20 @@ func scenariosOnWire(s *store, row row) []scenario {
 		}
 		return list
 	case row.prepare != nil: // somebody has the lock already
-		return []scenario{with(process)}
+		return []scenario{with(otherProcessContends)}
 	case row.name == "TryHold":
-		kept := with(ahead)
+		kept := with(aheadInRace)
 		kept.minHold = true
-		return []scenario{with(ahead), with(behind), kept}
+		return []scenario{with(aheadInRace), with(behindInRace), kept}
 	}
-	return []scenario{with(ahead), with(behind)}
+	return []scenario{with(aheadInRace), with(behindInRace)}
 }
 
 // searchCell searches one row in one scenario. Runs fix the random numbers of the whole process, so a
 // search with faults gets a process of its own, and several of those run at a time.
-func searchCell(t *testing.T, row row, sc scenario, all *summary) {
-	if *replay != "" {
-		p, err := parsePlan(*replay)
+func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
+	if *replayPlan != "" {
+		p, err := parsePlan(*replayPlan)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,14 +106,14 @@ func searchCell(t *testing.T, row row, sc scenario, all *summary) {
 		}
 		return
 	}
-	var found result
-	if *worker || *depth == 0 {
+	var found cellResult
+	if *isWorker || *maxFaults == 0 {
 		found = search(t, row, sc)
 	} else {
 		t.Parallel()
-		found = searchInChild(t, must(os.Executable()), t.Name(), *depth)
+		found = searchInChild(t, must(os.Executable()), t.Name(), *maxFaults)
 	}
-	if *worker {
+	if *isWorker {
 		fmt.Printf("%s%s\n", resultMark, must(json.Marshal(found)))
 		return
 	}
@@ -124,8 +124,8 @@ func searchCell(t *testing.T, row row, sc scenario, all *summary) {
 	}
 }
 
-// A result is what the search of one cell has found.
-type result struct {
+// cellResult is what the search of one cell has found.
+type cellResult struct {
 	Runs     [3]int         // by the number of their faults
 	Accepted map[string]int // runs, by the name of their entry in accepted
 	Failures []failure
@@ -146,8 +146,8 @@ const maxFailures = 3
 const resultMark = "result "
 
 // searchInChild has a test binary search one cell, on one core.
-func searchInChild(t *testing.T, binary, test string, faults int) (found result) {
-	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+patternOf(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sample))
+func searchInChild(t *testing.T, binary, test string, faults int) (found cellResult) {
+	cmd := exec.CommandContext(t.Context(), binary, "-test.run="+patternOf(test), "-worker", fmt.Sprint("-faults=", faults), fmt.Sprint("-sample=", *sampleOneIn))
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	for line := range bytes.Lines(out) {
@@ -171,30 +171,30 @@ func play(t *testing.T, row row, sc scenario, p plan) *run {
 
 // A searcher makes every run of a cell, depth first. Each run shows the choices from which the next ones differ.
 type searcher struct {
-	t     *testing.T
-	row   row
-	sc    scenario
-	wrong int // runs that have failed a check
-	gaps  int // runs in which a key stayed taken without an excuse
-	result
+	t          *testing.T
+	row        row
+	sc         scenario
+	failedRuns int // runs that have failed a check
+	gapRuns    int // runs in which a key stayed taken without an excuse
+	cellResult
 }
 
-func search(t *testing.T, row row, sc scenario) result {
-	s := searcher{t: t, row: row, sc: sc, result: result{Accepted: map[string]int{}}}
+func search(t *testing.T, row row, sc scenario) cellResult {
+	s := searcher{t: t, row: row, sc: sc, cellResult: cellResult{Accepted: map[string]int{}}}
 	s.visit(nil, 0)
-	return s.result
+	return s.cellResult
 }
 
 // visit makes the run of a plan, and all runs that differ from it at its choices from the given one on.
 func (s *searcher) visit(p plan, from int) {
-	if s.wrong >= maxFailures {
+	if s.failedRuns >= maxFailures {
 		return
 	}
 	r := play(s.t, s.row, s.sc, p)
 	s.Runs[len(p)]++
-	addsFault := s.judge(r) && len(p) < *depth
+	addsFault := s.judge(r) && len(p) < *maxFaults
 	if addsFault && len(p) > 0 {
-		addsFault = rand.N(*sample) == 0
+		addsFault = rand.N(*sampleOneIn) == 0
 	}
 	choices := r.wire.choices
 	for i, c := range choices {
@@ -202,11 +202,11 @@ func (s *searcher) visit(p plan, from int) {
 		case i < from:
 		case c.arrives:
 			later := slices.Clone(p)
-			later[p.index(c.request)].yields = c.yielded + 1
+			later[p.index(c.request)].minOvertakers = c.overtakers + 1
 			s.visit(later, i)
 		case addsFault && isNear(p, choices[:i+1]):
 			for _, m := range mishapsAfter(p) {
-				if m != abandoned || c.during != "" {
+				if m != abandonedRequest || c.duringCall != "" {
 					s.visit(append(slices.Clone(p), wireFault{request: c.request, mishap: m}), i+1)
 				}
 			}
@@ -218,7 +218,7 @@ func (s *searcher) visit(p plan, from int) {
 // late request, which halves the number of pairs.
 func mishapsAfter(p plan) []mishap {
 	if len(p) > 0 {
-		return []mishap{broken, silent}
+		return []mishap{brokenConnection, silentTimeout}
 	}
 	return mishaps
 }
@@ -238,17 +238,17 @@ func isNear(p plan, choices []choice) bool {
 // judge records what a run has found, and reports whether that is nothing.
 func (s *searcher) judge(r *run) (clean bool) {
 	var count *int
-	switch name, excused := excuseFor(r); {
+	switch name, excused := acceptedGapFor(r); {
 	case len(r.problems) > 0:
-		count = &s.wrong
-	case r.gap == 0:
+		count = &s.failedRuns
+	case r.longestGap == 0:
 		return true
 	case excused:
 		s.Accepted[name]++
 		return false
 	default:
 		r.problems = append(r.problems, "a key stayed taken although nobody used it: mend that, or give the reason in accepted_test.go")
-		count = &s.gaps
+		count = &s.gapRuns
 	}
 	if *count++; *count <= maxFailures {
 		s.Failures = append(s.Failures, failure{r.wire.plan.String(), r.problems, r.report()})
@@ -256,9 +256,9 @@ func (s *searcher) judge(r *run) (clean bool) {
 	return false
 }
 
-// summary adds up the results of all cells.
-type summary struct {
-	cells int // in the whole search
+// searchSummary adds up the results of all cells.
+type searchSummary struct {
+	totalCells int // in the whole search
 
 	mu       sync.Mutex
 	searched int
@@ -267,7 +267,7 @@ type summary struct {
 	accepted map[string]int
 }
 
-func (s *summary) add(found result) {
+func (s *searchSummary) add(found cellResult) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.accepted == nil {
@@ -284,14 +284,14 @@ func (s *summary) add(found result) {
 }
 
 // check prints the figures. After a complete search with pairs, each accepted finding must have occurred.
-func (s *summary) check(t *testing.T) {
-	if *worker || *depth == 0 {
+func (s *searchSummary) check(t *testing.T) {
+	if *isWorker || *maxFaults == 0 {
 		return
 	}
 	fmt.Printf("%d of %d cells: %d runs with one fault and %d with two, in %v of CPU time\n",
-		s.searched, s.cells, s.runs[1], s.runs[2], s.cpu.Round(time.Second))
-	complete := s.searched == s.cells && *depth == 2 && *sample == 1 && !t.Failed()
-	for _, a := range accepted {
+		s.searched, s.totalCells, s.runs[1], s.runs[2], s.cpu.Round(time.Second))
+	complete := s.searched == s.totalCells && *maxFaults == 2 && *sampleOneIn == 1 && !t.Failed()
+	for _, a := range acceptedGaps {
 		fmt.Printf("%7d accepted: %s\n", s.accepted[a.name], a.name)
 		if complete && s.accepted[a.name] == 0 {
 			t.Errorf("%q no longer occurs: remove it from accepted_test.go, and from the manual", a.name)

@@ -30,9 +30,9 @@ type store struct {
 	redis7  bool // the servers have no DELEX
 	plain   bool // it uses redis.Options.Plain, so it can't park, transfer or revoke
 
-	allRows bool     // it gets every row, and not only the essential ones
-	rows    []string // if set, it gets only these
-	without []string // rows that it does not support
+	allRows         bool     // it gets every row, and not only the essential ones
+	rows            []string // if set, it gets only these
+	unsupportedRows []string // rows that it does not support
 }
 
 // An opener makes the backend of a process.
@@ -50,24 +50,24 @@ var stores = []*store{
 	{name: "plain7", open: plainRedis, layout: oneRedis, plain: true, resends: true, redis7: true},
 	{name: "quorum", open: redisQuorum(redis.Options{}), layout: threeRedis},
 	{name: "quorum-resending", open: redisQuorum(redis.Options{}), layout: threeRedis, resends: true},
-	{name: "cas", open: casOnTable, layout: layout{table: true}, allRows: true, without: []string{"List"}},
+	{name: "cas", open: casOnTable, layout: layout{table: true}, allRows: true, unsupportedRows: []string{"List"}},
 
-	{name: "move", open: moving(redisAt(0), redisAt(1)), layout: twoRedis},
-	{name: "move-beside-old", open: moving(redisAt(0), redisAt(1)), oneSide: redisAt(0), layout: twoRedis, resends: true},
-	{name: "move-beside-new", open: moving(redisAt(0), redisAt(1)), oneSide: redisAt(1), layout: twoRedis, resends: true},
-	{name: "move-to-cas", open: moving(redisAt(0), casOnTable), oneSide: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
-	{name: "move-from-plain", open: moving(plainRedis, redisAt(1)), oneSide: redisAt(1), layout: twoRedis, plain: true},
-	{name: "retry-move-from-plain", open: retrying(moving(plainRedis, redisAt(1))), oneSide: redisAt(1), layout: twoRedis, plain: true},
-	{name: "move-from-careless", open: retrying(moving(careless, redisAt(1))), oneSide: redisAt(1),
+	{name: "move", open: openMove(redisAt(0), redisAt(1)), layout: twoRedis},
+	{name: "move-beside-old", open: openMove(redisAt(0), redisAt(1)), oneSide: redisAt(0), layout: twoRedis, resends: true},
+	{name: "move-beside-new", open: openMove(redisAt(0), redisAt(1)), oneSide: redisAt(1), layout: twoRedis, resends: true},
+	{name: "move-to-cas", open: openMove(redisAt(0), casOnTable), oneSide: casOnTable, layout: layout{redis: [][]int{{0}}, table: true}},
+	{name: "move-from-plain", open: openMove(plainRedis, redisAt(1)), oneSide: redisAt(1), layout: twoRedis, plain: true},
+	{name: "retry-move-from-plain", open: withRetry(openMove(plainRedis, redisAt(1))), oneSide: redisAt(1), layout: twoRedis, plain: true},
+	{name: "move-from-careless", open: withRetry(openMove(openCareless, redisAt(1))), oneSide: redisAt(1),
 		layout: layout{redis: [][]int{{1}}, memory: true}, rows: []string{"Hold"}},
 
-	{name: "retry", open: retrying(redisAt(0)), layout: oneRedis},
-	{name: "fencing", open: fenced(redisAt(0)), layout: oneRedis, resends: true, without: []string{"Revoke"}},
-	{name: "fencing-plain", open: fenced(plainRedis), layout: oneRedis, resends: true, plain: true},
-	{name: "prefix-telemetry", open: observed(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenant}},
-	{name: "own-layer", open: remembering(redisAt(0)), layout: oneRedis, resends: true, without: []string{"Export", "Import"}},
-	{name: "own-prefix", open: prefixing(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenant}, resends: true,
-		without: []string{"Export", "Import", "Revoke"}},
+	{name: "retry", open: withRetry(redisAt(0)), layout: oneRedis},
+	{name: "fencing", open: withFencing(redisAt(0)), layout: oneRedis, resends: true, unsupportedRows: []string{"Revoke"}},
+	{name: "fencing-plain", open: withFencing(plainRedis), layout: oneRedis, resends: true, plain: true},
+	{name: "prefix-telemetry", open: withTelemetryAndPrefix(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenantPrefix}},
+	{name: "own-layer", open: withRememberingLayer(redisAt(0)), layout: oneRedis, resends: true, unsupportedRows: []string{"Export", "Import"}},
+	{name: "own-prefix", open: withPrefixingLayer(redisAt(0)), layout: layout{redis: [][]int{{0}}, prefix: tenantPrefix}, resends: true,
+		unsupportedRows: []string{"Export", "Import", "Revoke"}},
 }
 
 // essentialRows are played on every store. Between them, they lock, wait, renew, park, transfer and revoke.
@@ -79,13 +79,13 @@ var essentialRows = []string{
 // plays reports whether the search plays a row on the store.
 func (s *store) plays(row row) bool {
 	switch {
-	case row.only != nil:
-		return slices.Contains(row.only, s.name)
+	case row.onlyStores != nil:
+		return slices.Contains(row.onlyStores, s.name)
 	case s.rows != nil:
 		return slices.Contains(s.rows, row.name)
-	case len(row.lock.keys) == probed: // a request for each slot, of the kinds that smaller semaphores send too
+	case len(row.lock.keys) == probedSemaphoreSize: // a request for each slot, of the kinds that smaller semaphores send too
 		return false
-	case slices.Contains(s.without, row.name), s.plain && (row.parks || row.name == "Revoke"):
+	case slices.Contains(s.unsupportedRows, row.name), s.plain && (row.usesPark || row.name == "Revoke"):
 		return false
 	}
 	return s.allRows || slices.Contains(essentialRows, row.name)
@@ -111,22 +111,22 @@ const (
 	memoryServer = 0
 	tableServer  = 1
 	tokenServer  = 3
-	tenant       = "tenant/"
+	tenantPrefix = "tenant/"
 )
 
-func (l layout) views(w *wire) (views []view) {
+func (l layout) views(w *wire) (views []storeView) {
 	for _, servers := range l.redis {
-		var v view
+		var v storeView
 		for _, i := range servers {
 			v = append(v, redisKeys{w.redisServer(i), l.prefix})
 		}
 		views = append(views, v)
 	}
 	if l.table {
-		views = append(views, view{casOn(storageAt(w, tableServer, newTable))})
+		views = append(views, storeView{casOn(storageAt(w, tableServer, newTable))})
 	}
 	if l.memory {
-		views = append(views, view{storageAt(w, memoryServer, newMemoryNode)})
+		views = append(views, storeView{storageAt(w, memoryServer, newMemoryNode)})
 	}
 	return views
 }
@@ -154,12 +154,12 @@ func casOn(s cas.Store) *cas.Backend {
 	return must(cas.New(s, &cas.Options{Check: func(context.Context) error { return nil }}))
 }
 
-func moving(from, to opener) opener {
+func openMove(from, to opener) opener {
 	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
 }
 
-// retrying gives up each call before its client would, and repeats it.
-func retrying(open opener) opener {
+// withRetry gives up each call before its client would, and repeats it.
+func withRetry(open opener) opener {
 	impatient := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		limited, cancel := context.WithTimeout(ctx, clientTimeout/4)
 		defer cancel()
@@ -174,17 +174,17 @@ func retrying(open opener) opener {
 	}
 }
 
-func fenced(open opener) opener {
+func withFencing(open opener) opener {
 	return func(h *host) backend.Backend {
 		return fencing.Middleware(must(redis.NewTokens(h.redis(tokenServer))))(open(h))
 	}
 }
 
-// observed has our layers that pass each call on once.
-func observed(open opener) opener {
+// withTelemetryAndPrefix has our layers that pass each call on once.
+func withTelemetryAndPrefix(open opener) opener {
 	return func(h *host) backend.Backend {
 		measure := must(telemetry.New(nil))
-		return backend.Wrap(open(h), measure.Middleware, telemetry.Log(slog.Default()), backend.Prefix(tenant))
+		return backend.Wrap(open(h), measure.Middleware, telemetry.Log(slog.Default()), backend.Prefix(tenantPrefix))
 	}
 }
 
@@ -195,7 +195,7 @@ type rememberingLayer struct {
 	owners sync.Map
 }
 
-func remembering(open opener) opener {
+func withRememberingLayer(open opener) opener {
 	return func(h *host) backend.Backend { return &rememberingLayer{Backend: open(h)} }
 }
 
@@ -216,27 +216,27 @@ func (l *rememberingLayer) Renew(ctx context.Context, held backend.Lease) error 
 // prefixingLayer is written by hand, and changes keys. A call that bypasses it gets the wrong key.
 type prefixingLayer struct{ backend.Backend }
 
-func prefixing(open opener) opener {
+func withPrefixingLayer(open opener) opener {
 	return func(h *host) backend.Backend { return prefixingLayer{open(h)} }
 }
 
-func ofTenant(l backend.Lease) backend.Lease {
-	l.Key = tenant + l.Key
+func addTenantPrefix(l backend.Lease) backend.Lease {
+	l.Key = tenantPrefix + l.Key
 	return l
 }
 
 func (l prefixingLayer) Unwrap() backend.Backend { return l.Backend }
 
 func (l prefixingLayer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	got, err := l.Backend.Acquire(ctx, ofTenant(want))
+	got, err := l.Backend.Acquire(ctx, addTenantPrefix(want))
 	got.Key = want.Key
 	return got, err
 }
 
 func (l prefixingLayer) Renew(ctx context.Context, held backend.Lease) error {
-	return l.Backend.Renew(ctx, ofTenant(held))
+	return l.Backend.Renew(ctx, addTenantPrefix(held))
 }
 
 func (l prefixingLayer) Release(ctx context.Context, held backend.Lease) error {
-	return l.Backend.Release(ctx, ofTenant(held))
+	return l.Backend.Release(ctx, addTenantPrefix(held))
 }

@@ -21,9 +21,9 @@ type parkingTap struct{ tap }
 // intercept makes call a step.
 func intercept[T any](ctx context.Context, t tap, verb string, l backend.Lease, call func() (T, error)) (reply T, err error) {
 	if l.Owner != "" && verb != "describe" { // Describe may overlap other calls
-		defer t.r.claimOwner(verb, l)()
+		defer t.r.beginOwnerCall(verb, l)()
 	}
-	if asks := verb == "acquire" || verb == "wait"; asks && ctx.Value(contender{}) != nil {
+	if asks := verb == "acquire" || verb == "wait"; asks && ctx.Value(contenderKey{}) != nil {
 		return call() // the contender's polls are no steps of the program
 	}
 	drop := t.r.step(verb, l, func() error {

@@ -33,7 +33,7 @@ type carelessClient struct {
 	calls map[string]int // by owner
 }
 
-func careless(h *host) backend.Backend {
+func openCareless(h *host) backend.Backend {
 	return &carelessClient{host: h, node: storageAt(h.wire, memoryServer, newMemoryNode), calls: map[string]int{}}
 }
 
@@ -52,7 +52,7 @@ func (c *carelessClient) begin(l backend.Lease) (overtaken func() bool) {
 
 func (c *carelessClient) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	overtaken := c.begin(want)
-	return ask(ctx, c.host, memoryServer, "acquire", func() (backend.Lease, error) {
+	return roundTrip(ctx, c.host, memoryServer, "acquire", func() (backend.Lease, error) {
 		if overtaken() {
 			return backend.Lease{}, errNoAnswer
 		}
@@ -62,7 +62,7 @@ func (c *carelessClient) Acquire(ctx context.Context, want backend.Lease) (backe
 
 func (c *carelessClient) Renew(ctx context.Context, held backend.Lease) error {
 	overtaken := c.begin(held)
-	_, err := ask(ctx, c.host, memoryServer, "renew", func() (none struct{}, _ error) {
+	_, err := roundTrip(ctx, c.host, memoryServer, "renew", func() (none struct{}, _ error) {
 		if overtaken() {
 			return none, errNoAnswer
 		}
@@ -73,12 +73,12 @@ func (c *carelessClient) Renew(ctx context.Context, held backend.Lease) error {
 
 func (c *carelessClient) Release(ctx context.Context, held backend.Lease) error {
 	c.begin(held)
-	_, err := ask(ctx, c.host, memoryServer, "release", func() (none struct{}, _ error) {
+	_, err := roundTrip(ctx, c.host, memoryServer, "release", func() (none struct{}, _ error) {
 		return none, c.node.Release(context.Background(), held)
 	})
 	return err
 }
 
 func (c *carelessClient) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	return ask(ctx, c.host, memoryServer, "inspect", func() (backend.Inspection, error) { return c.node.Inspect(context.Background(), key) })
+	return roundTrip(ctx, c.host, memoryServer, "inspect", func() (backend.Inspection, error) { return c.node.Inspect(context.Background(), key) })
 }

@@ -102,7 +102,7 @@ func (h *host) redis(i int) *goredis.Client {
 		o.ContextTimeoutEnabled = true
 	}
 	c := goredis.NewClient(o)
-	h.own(c)
+	h.closeAtEnd(c)
 	return c
 }
 
@@ -196,7 +196,7 @@ func (c *connection) serve(requests <-chan pipeline) {
 			carryOut := func(answer bool) { c.carryOut(p, answer) }
 			m := c.host.send(c.server, request{name: p.String(), carryOut: carryOut, once: p.endsWatch()})
 			lost = m.isLate()
-			if m == broken {
+			if m == brokenConnection {
 				_ = c.end.Close()
 			}
 		}
@@ -217,8 +217,8 @@ func (c *connection) carryOut(p pipeline, answer bool) {
 // A pipeline is the commands of one request.
 type pipeline [][]string
 
-// upkeep are the commands that name no key.
-var upkeep = []string{"hello", "client", "ping", "info", "time", "script", "command", "subscribe", "unsubscribe"}
+// keylessCommands are the commands that name no key.
+var keylessCommands = []string{"hello", "client", "ping", "info", "time", "script", "command", "subscribe", "unsubscribe"}
 
 // concernsLocks reports whether a request can have faults. One with a script that the server has yet to
 // learn can't, since only the first run of a process has that request.
@@ -230,7 +230,7 @@ func (p pipeline) concernsLocks() bool {
 			return false
 		}
 		keyless := strings.HasPrefix(name, "eval") && command[2] == "0"
-		concerns = concerns || !keyless && !slices.Contains(upkeep, name)
+		concerns = concerns || !keyless && !slices.Contains(keylessCommands, name)
 	}
 	return concerns
 }

@@ -55,13 +55,13 @@ func (h *host) table(server int) tableOnWire {
 }
 
 func (t tableOnWire) Get(ctx context.Context, key string) (cas.Entry, error) {
-	return ask(ctx, t.host, t.server, "get "+key, func() (cas.Entry, error) { return t.table.Get(ctx, key) })
+	return roundTrip(ctx, t.host, t.server, "get "+key, func() (cas.Entry, error) { return t.table.Get(ctx, key) })
 }
 
 // Swap reports a conflict with its own copy as package cas asks of a client that sends requests again.
 func (t tableOnWire) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	copies := 0
-	return ask(ctx, t.host, t.server, "swap "+key, func() (string, error) {
+	return roundTrip(ctx, t.host, t.server, "swap "+key, func() (string, error) {
 		copies++
 		next, err := t.table.Swap(ctx, key, version, data)
 		if err != nil {

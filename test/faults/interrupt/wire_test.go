@@ -18,19 +18,21 @@ const clientTimeout = 1200 * time.Millisecond
 type mishap string
 
 const (
-	slow  mishap = "slow"  // others overtake it, but it is answered in time
-	twice mishap = "twice" // the server carries it out twice, and the client gets the second reply
+	slowRequest       mishap = "slow"  // others overtake it, but it is answered in time
+	duplicatedRequest mishap = "twice" // the server carries it out twice, and the client gets the second reply
 
 	// After the others, the request is late. It arrives at once, which is a lost reply, or after any
 	// later request to its server, or never, which is a lost request.
-	broken    mishap = "broken"    // the connection breaks
-	silent    mishap = "silent"    // the client waits until its time-out
-	abandoned mishap = "abandoned" // it is silent, and the program's context ends
+	brokenConnection mishap = "broken"    // the connection breaks
+	silentTimeout    mishap = "silent"    // the client waits until its time-out
+	abandonedRequest mishap = "abandoned" // it is silent, and the program's context ends
 )
 
-var mishaps = []mishap{slow, twice, broken, silent, abandoned}
+var mishaps = []mishap{slowRequest, duplicatedRequest, brokenConnection, silentTimeout, abandonedRequest}
 
-func (m mishap) isLate() bool { return m == broken || m == silent || m == abandoned }
+func (m mishap) isLate() bool {
+	return m == brokenConnection || m == silentTimeout || m == abandonedRequest
+}
 
 // A requestID names the nth request of the process under test to a server.
 type requestID struct{ server, n int }
@@ -39,9 +41,9 @@ func (id requestID) String() string { return fmt.Sprintf("%d.%d", id.server, id.
 
 // A wireFault is a mishap of one request.
 type wireFault struct {
-	request requestID
-	mishap  mishap
-	yields  int // a late request lets at least so many others reach its server first
+	request       requestID
+	mishap        mishap
+	minOvertakers int // a late request lets at least so many others reach its server first
 }
 
 // A plan is all faults of a run in the search.
@@ -51,7 +53,7 @@ type plan []wireFault
 func (p plan) String() string {
 	var parts []string
 	for _, f := range p {
-		parts = append(parts, fmt.Sprintf("%v/%s/%d", f.request, f.mishap, f.yields))
+		parts = append(parts, fmt.Sprintf("%v/%s/%d", f.request, f.mishap, f.minOvertakers))
 	}
 	return strings.Join(parts, "+")
 }
@@ -59,7 +61,7 @@ func (p plan) String() string {
 func parsePlan(text string) (p plan, _ error) {
 	for part := range strings.SplitSeq(text, "+") {
 		var f wireFault
-		_, err := fmt.Sscanf(strings.ReplaceAll(part, "/", " "), "%d.%d %s %d", &f.request.server, &f.request.n, &f.mishap, &f.yields)
+		_, err := fmt.Sscanf(strings.ReplaceAll(part, "/", " "), "%d.%d %s %d", &f.request.server, &f.request.n, &f.mishap, &f.minOvertakers)
 		if err != nil || !slices.Contains(mishaps, f.mishap) {
 			return nil, fmt.Errorf("%q is no fault like 0.3/broken/1", part)
 		}
@@ -75,11 +77,11 @@ func (p plan) index(id requestID) int {
 
 // A choice is a point of a run at which another run can differ: a request is sent, or a late one arrives.
 type choice struct {
-	request requestID
-	during  string // the public call in which the program sent it, if any
-	arrives bool
-	yielded int           // to so many requests, if it arrives
-	delay   time.Duration // likewise
+	request    requestID
+	duringCall string // the public call in which the program sent it, if any
+	arrives    bool
+	overtakers int           // to so many requests, if it arrives
+	delay      time.Duration // likewise
 }
 
 // A wire connects the processes of a run to its servers. It gives the requests of the process under
@@ -88,11 +90,11 @@ type wire struct {
 	r    *run
 	plan plan
 
-	mu        sync.Mutex // a server holds it while it carries out a request
-	servers   [4]*server
-	processes int // besides the one under test
-	choices   []choice
-	closers   []io.Closer
+	mu             sync.Mutex // a server holds it while it carries out a request
+	servers        [4]*server
+	otherProcesses int // besides the one under test
+	choices        []choice
+	closers        []io.Closer
 }
 
 // A server is what the wire knows of a Redis server or a table.
@@ -121,9 +123,9 @@ type lateRequest struct {
 	sent    time.Time
 	chances int // to arrive, so far
 
-	snapshot string // of the server, at the last chance
-	polls    int    // chances with that snapshot
-	futile   bool   // the request has no effect on it
+	snapshot    string // of the server, at the last chance
+	polls       int    // chances with that snapshot
+	hasNoEffect bool   // the request has no effect on it
 }
 
 // A host is the place of one process on the wire.
@@ -137,30 +139,30 @@ type host struct {
 // Of two processes that race, each is nearer to some servers, so they split the votes of a quorum and
 // the stores of a move. No two latencies are equal, so that few events fall on one instant.
 var (
-	near   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
-	far    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
-	medium = [4]time.Duration{1301e3, 1907e3, 1753e3, 1409e3}
+	nearLatencies   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
+	farLatencies    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
+	mediumLatencies = [4]time.Duration{1301e3, 1907e3, 1753e3, 1409e3}
 )
 
-func (w *wire) underTest() *host {
-	if w.r.sc.contention == behind {
-		return &host{w, "the program", far, true}
+func (w *wire) hostUnderTest() *host {
+	if w.r.sc.contention == behindInRace {
+		return &host{w, "the program", farLatencies, true}
 	}
-	return &host{w, "the program", near, true}
+	return &host{w, "the program", nearLatencies, true}
 }
 
-// other returns the host of one more process, whose requests meet no faults.
-func (w *wire) other() *host {
+// otherHost returns the host of one more process, whose requests meet no faults.
+func (w *wire) otherHost() *host {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.processes++
-	h := &host{w, fmt.Sprint("process ", w.processes), medium, false}
+	w.otherProcesses++
+	h := &host{w, fmt.Sprint("process ", w.otherProcesses), mediumLatencies, false}
 	switch {
-	case w.processes > 1:
-	case w.r.sc.contention == behind:
-		h.latencies = near
+	case w.otherProcesses > 1:
+	case w.r.sc.contention == behindInRace:
+		h.latencies = nearLatencies
 	default:
-		h.latencies = far
+		h.latencies = farLatencies
 	}
 	return h
 }
@@ -179,15 +181,15 @@ func storageAt[S storage](w *wire, i int, start func() S) S {
 func (h *host) send(i int, req request) mishap {
 	f := h.faultOfNext(i)
 	if f.mishap != "" {
-		h.r.note(&h.r.dropped, fmt.Sprintf("request %v is %s", f.request, f.mishap))
+		h.r.noteEvent(&h.r.dropped, fmt.Sprintf("request %v is %s", f.request, f.mishap))
 	}
 	time.Sleep(h.latencies[i])
 	switch f.mishap {
-	case slow:
+	case slowRequest:
 		time.Sleep(3 * shortWork)
-	case twice:
-		h.r.note(&h.r.doubled, "a request is doubled")
-	case abandoned:
+	case duplicatedRequest:
+		h.r.noteEvent(&h.r.doubled, "a request is doubled")
+	case abandonedRequest:
 		h.r.endContext()
 	}
 
@@ -198,7 +200,7 @@ func (h *host) send(i int, req request) mishap {
 	switch {
 	case f.mishap.isLate():
 		s.late = append(s.late, &lateRequest{request: req, fault: f, sent: time.Now()})
-	case f.mishap == twice:
+	case f.mishap == duplicatedRequest:
 		req.carryOut(false)
 		req.carryOut(true)
 	default:
@@ -208,8 +210,8 @@ func (h *host) send(i int, req request) mishap {
 	return f.mishap
 }
 
-// ask sends one request to a server that is a Go value. The request goes on if ctx ends.
-func ask[T any](ctx context.Context, h *host, server int, name string, do func() (T, error)) (T, error) {
+// roundTrip sends one request to a server that is a Go value. The request goes on if ctx ends.
+func roundTrip[T any](ctx context.Context, h *host, server int, name string, do func() (T, error)) (T, error) {
 	type reply struct {
 		result T
 		err    error
@@ -225,7 +227,7 @@ func ask[T any](ctx context.Context, h *host, server int, name string, do func()
 		if !m.isLate() {
 			return
 		}
-		if m != broken {
+		if m != brokenConnection {
 			time.Sleep(clientTimeout)
 		}
 		replies <- reply{err: errNoAnswer}
@@ -243,8 +245,8 @@ func ask[T any](ctx context.Context, h *host, server int, name string, do func()
 // strike have a number.
 func (h *host) faultOfNext(i int) wireFault {
 	h.r.mu.Lock()
-	exposed := h.faulty && !h.r.began.IsZero() && !h.r.over
-	during := h.r.calling
+	exposed := h.faulty && !h.r.programStart.IsZero() && !h.r.faultsStopped
+	during := h.r.currentCall
 	h.r.mu.Unlock()
 	id := requestID{server: i}
 	if !exposed {
@@ -255,7 +257,7 @@ func (h *host) faultOfNext(i int) wireFault {
 	defer h.mu.Unlock()
 	h.servers[i].sent++
 	id.n = h.servers[i].sent
-	h.choices = append(h.choices, choice{request: id, during: during})
+	h.choices = append(h.choices, choice{request: id, duringCall: during})
 	if at := h.plan.index(id); at >= 0 {
 		return h.plan[at]
 	}
@@ -272,12 +274,12 @@ func (w *wire) deliverLate(s *server) {
 		}
 		late.carryOut(false)
 		if s.snapshot() == before {
-			late.futile = true
+			late.hasNoEffect = true
 			return late.once
 		}
 		w.r.logf("* request %v arrives", late.fault.request)
 		c := w.choices[slices.IndexFunc(w.choices, func(c choice) bool { return c.request == late.fault.request })]
-		c.arrives, c.yielded, c.delay = true, late.chances-1, time.Since(late.sent)
+		c.arrives, c.overtakers, c.delay = true, late.chances-1, time.Since(late.sent)
 		w.choices = append(w.choices, c)
 		return true
 	})
@@ -290,11 +292,11 @@ const maxPolls = 6
 // isDue counts a chance to arrive at a server with this snapshot, and reports whether to take it.
 func (l *lateRequest) isDue(snapshot string) bool {
 	if snapshot != l.snapshot {
-		l.snapshot, l.polls, l.futile = snapshot, 0, false
+		l.snapshot, l.polls, l.hasNoEffect = snapshot, 0, false
 	}
 	l.chances++
 	l.polls++
-	return l.chances > l.fault.yields && l.polls <= maxPolls && !l.futile
+	return l.chances > l.fault.minOvertakers && l.polls <= maxPolls && !l.hasNoEffect
 }
 
 // flush gives the late requests their last chance, after which they are lost.
@@ -309,8 +311,8 @@ func (w *wire) flush() {
 	}
 }
 
-// slowest returns the arrival with the longest delay, or zero if no late request has had an effect.
-func (w *wire) slowest() (c choice) {
+// slowestArrival returns the arrival with the longest delay, or zero if no late request has had an effect.
+func (w *wire) slowestArrival() (c choice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, other := range w.choices {
@@ -321,8 +323,8 @@ func (w *wire) slowest() (c choice) {
 	return c
 }
 
-// own makes the wire close a client at the end of the run.
-func (w *wire) own(c io.Closer) {
+// closeAtEnd makes the wire close a client at the end of the run.
+func (w *wire) closeAtEnd(c io.Closer) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.closers = append(w.closers, c)

@@ -11,13 +11,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-var steps = flag.Bool("steps", false, "print the steps of each counterexample; the search takes up to six times the states")
+var printSteps = flag.Bool("steps", false, "print the steps of each counterexample; the search takes up to six times the states")
 
 // property is the name of an assertion in a model.
 type property string
 
 const (
-	none           property = "none"
+	noViolation    property = "none"
 	exclusion      property = "exclusion"
 	parkKeepsOut   property = "parkKeepsOut"
 	importedOnce   property = "importedOnce"
@@ -57,8 +57,8 @@ var settings = []setting{
 		{"Release ignores the owner", "RELEASE_IGNORES_OWNER", exclusion},
 		{"a renewal overtakes the release of a late repair", "UNORDERED_REPAIR", exclusion},
 		{"a hold can outlive quick restarts", "CHECK_SURVIVAL", noRenewalByQuarantinedMajority},
-		{"alternative: no renewal counts in quarantine", "NO_PROMISES CHECK_SURVIVAL", none},
-		{"alternative: every grant is confirmed", "EVERY_RENEWAL_COUNTS CONFIRM_AFTER=0", none},
+		{"alternative: no renewal counts in quarantine", "NO_PROMISES CHECK_SURVIVAL", noViolation},
+		{"alternative: every grant is confirmed", "EVERY_RENEWAL_COUNTS CONFIRM_AFTER=0", noViolation},
 	}},
 	{"terms that differ", "exclusion.pml", "MAX_TTL=3 SHORT_TTL=2", []variant{
 		{"a quarantine of the shorter term", "QUARANTINE=2", exclusion},
@@ -105,14 +105,14 @@ var settings = []setting{
 
 	// A token often falls before two holds overlap. IGNORE_TOKENS lets the search go on to the overlap.
 	{"failover of one server", "failover.pml", "SERVERS=1", []variant{
-		{"restarts from older files", "OLDER_FILES", none},
+		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"a restart is not noticed", "RESTART_UNNOTICED IGNORE_TOKENS", exclusion},
 		{"a quarantine shorter than MaxTTL", "QUARANTINE=1", exclusion},
 		{"limit: a rival without the option", "RIVAL_WITHOUT_QUARANTINE IGNORE_TOKENS", exclusion},
 		{"limit: clocks differ by more than the quarantine", "SKEW=3", tokensRise},
 	}},
 	{"failover with Quarantine", "failover.pml", "", []variant{
-		{"restarts from older files", "OLDER_FILES", none},
+		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"a promoted server goes by its uptime", "PROMOTION_UNNOTICED IGNORE_TOKENS", exclusion},
 		{"a hand-over counts as a grant", "HAND_OVER_COUNTS IGNORE_TOKENS", exclusion},
 		{"limit: a replaced primary returns without REPLICAOF NO ONE", "ELECTION_UNNOTICED IGNORE_TOKENS", exclusion},
@@ -122,7 +122,7 @@ var settings = []setting{
 		{"limit: it acts after the promotion", "MAX_LAG=2 IGNORE_TOKENS", exclusion},
 	}},
 	{"failover with Replicas", "failover.pml", "TWO_PRIMARIES REPLICAS=1", []variant{
-		{"restarts from older files", "OLDER_FILES", none},
+		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"no quarantine", "QUARANTINE=0 IGNORE_TOKENS", exclusion},
 		{"no quarantine, but all replicas confirm", "QUARANTINE=0 SERVERS=2 IGNORE_TOKENS", exclusion},
 		{"the quarantine begins without replicas", "BEGINS_WITHOUT_REPLICAS IGNORE_TOKENS", exclusion},
@@ -138,34 +138,34 @@ var settings = []setting{
 	}},
 }
 
-// memory is the limit of a search, in MB. The searches run one at a time.
-const memory = "2000"
+// memoryLimitMB is the limit of a search, in MB. The searches run one at a time.
+const memoryLimitMB = "2000"
 
 func TestModel(t *testing.T) {
 	effort.Long(t, "the models")
 	spin := findSpin(t)
 	for _, s := range settings {
 		t.Run(s.name, func(t *testing.T) {
-			for _, v := range append([]variant{{"as in the code", "", none}}, s.variants...) {
-				t.Run(v.name, func(t *testing.T) { check(t, spin, s, v) })
+			for _, v := range append([]variant{{"as in the code", "", noViolation}}, s.variants...) {
+				t.Run(v.name, func(t *testing.T) { checkVariant(t, spin, s, v) })
 			}
 		})
 	}
 }
 
-func check(t *testing.T, spin string, s setting, v variant) {
+func checkVariant(t *testing.T, spin string, s setting, v variant) {
 	switches := s.switches + " " + v.switches
-	if *steps {
+	if *printSteps {
 		switches += " TRACE"
 	}
 	c := newChecker(t, spin, s.model, switches)
-	report := c.search(memory)
-	got, err := violated(report)
+	report := c.search(memoryLimitMB)
+	got, err := violatedProperty(report)
 	if err != nil {
 		t.Fatalf("%v:\n%s", err, report)
 	}
 	t.Logf("violated: %s; %s; %.1f s of CPU", got, statesLine.FindString(report), c.cpu.Seconds())
-	if *steps && got != none {
+	if *printSteps && got != noViolation {
 		t.Log("\n" + c.trace())
 	}
 	if got != v.violates {
@@ -176,13 +176,13 @@ func check(t *testing.T, spin string, s setting, v variant) {
 func TestIncompleteSearchIsNoProof(t *testing.T) {
 	effort.Long(t, "how Spin reports a search that was cut short")
 	c := newChecker(t, findSpin(t), "exclusion.pml", "")
-	whole := c.search(memory)
+	whole := c.search(memoryLimitMB)
 	for name, report := range map[string]string{
 		"too little memory": c.search("68"),
-		"too little depth":  c.search(memory, "-m5"),
+		"too little depth":  c.search(memoryLimitMB, "-m5"),
 		"half a report":     whole[:len(whole)*3/4],
 	} {
-		if got, err := violated(report); !errors.Is(err, errIncomplete) {
+		if got, err := violatedProperty(report); !errors.Is(err, errIncomplete) {
 			t.Errorf("%s: got %q, %v for this report:\n%s", name, got, err, report)
 		}
 	}

@@ -101,14 +101,14 @@ var (
 
 var errIncomplete = errors.New("the search is incomplete, and proves nothing")
 
-// violated returns the property that a report shows to be violated. It returns none only if the search
+// violatedProperty returns the property that a report shows to be violated. It returns none only if the search
 // has visited every state. The exit code of the search says nothing about that.
-func violated(report string) (property, error) {
+func violatedProperty(report string) (property, error) {
 	if m := violationLine.FindStringSubmatch(report); m != nil {
 		return property(m[1]), nil
 	}
 	if cutShort.MatchString(report) || !completeRun.MatchString(report) {
 		return "", errIncomplete
 	}
-	return none, nil
+	return noViolation, nil
 }

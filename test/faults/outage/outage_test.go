@@ -34,13 +34,13 @@ var testedStores = []struct {
 
 var testedPrograms = []struct {
 	name string
-	run  func(*scene)
+	run  func(*fixture)
 }{
-	{"Lock", (*scene).lockWithDeadline},
-	{"TryDo behind a Lock", (*scene).tryBehindLock},
-	{"holder", (*scene).holdInDo},
-	{"Locker that locks", (*scene).lockLocker},
-	{"Locker that holds", (*scene).holdLocker},
+	{"Lock", (*fixture).lockWithDeadline},
+	{"TryDo behind a Lock", (*fixture).tryBehindLock},
+	{"holder", (*fixture).holdInDo},
+	{"Locker that locks", (*fixture).lockLocker},
+	{"Locker that holds", (*fixture).holdLocker},
 }
 
 // measuredTime matches the times that depend on random pauses.
@@ -55,7 +55,7 @@ func TestProgramsAreToldWhatTheGoldenFileSays(t *testing.T) {
 			got = append(got, fmt.Sprintf("# %s %s", store.name, f))
 			for _, program := range testedPrograms {
 				synctest.Test(t, func(t *testing.T) {
-					s := newScene(t, store.open, f)
+					s := newFixture(t, store.open, f)
 					program.run(s)
 					got = append(got, program.name)
 					got = append(got, s.transcript()...)
@@ -90,21 +90,21 @@ func mustSucceed(t *testing.T, err error) {
 
 func doNothing(context.Context) error { return nil }
 
-// scene is one program on a store that is about to get a fault.
-type scene struct {
+// fixture is one program on a store that is about to get a fault.
+type fixture struct {
 	t       *testing.T
 	session *mutex.Session
 	lock    *mutex.Leased
 	fault   fault
 	inject  func(fault)
 
-	mu   sync.Mutex
-	told []string
+	mu       sync.Mutex
+	messages []string
 }
 
-func newScene(t *testing.T, open storeOpener, f fault) *scene {
+func newFixture(t *testing.T, open storeOpener, f fault) *fixture {
 	t.Cleanup(func() { time.Sleep(time.Minute) }) // lets abandoned requests end
-	s := &scene{t: t, fault: f}
+	s := &fixture{t: t, fault: f}
 	slog.SetDefault(slog.New(reportHandler{slog.DiscardHandler, s}))
 	b, inject := open(t)
 	s.inject = inject
@@ -128,7 +128,7 @@ func newScene(t *testing.T, open storeOpener, f fault) *scene {
 
 // beginFault gives the store its fault. In an overload, the program's next call has many others
 // before it and behind it.
-func (s *scene) beginFault() {
+func (s *fixture) beginFault() {
 	time.Sleep(100 * time.Millisecond) // lets the slowest node answer
 	s.inject(s.fault)
 	if s.fault == isOverloaded {
@@ -138,20 +138,20 @@ func (s *scene) beginFault() {
 	}
 }
 
-func (s *scene) flood(prefix string) {
+func (s *fixture) flood(prefix string) {
 	for i := range 50 {
 		go s.session.Mutex(fmt.Sprint(prefix, i)).Do(s.t.Context(), doNothing)
 	}
 }
 
-func (s *scene) lockWithDeadline() {
+func (s *fixture) lockWithDeadline() {
 	s.beginFault()
 	ctx, cancel := context.WithTimeout(s.t.Context(), 1500*time.Millisecond)
 	defer cancel()
 	s.noteResult(s.lock.Lock(ctx))
 }
 
-func (s *scene) tryBehindLock() {
+func (s *fixture) tryBehindLock() {
 	s.beginFault()
 	go s.lock.Do(s.t.Context(), doNothing)
 	time.Sleep(1500 * time.Millisecond)
@@ -161,7 +161,7 @@ func (s *scene) tryBehindLock() {
 // jobTime is longer than a lease lasts.
 const jobTime = 11 * time.Second
 
-func (s *scene) holdInDo() {
+func (s *fixture) holdInDo() {
 	s.noteResult(s.lock.Do(s.t.Context(), func(context.Context) error {
 		s.beginFault()
 		time.Sleep(jobTime)
@@ -169,7 +169,7 @@ func (s *scene) holdInDo() {
 	}))
 }
 
-func (s *scene) lockLocker() {
+func (s *fixture) lockLocker() {
 	s.beginFault()
 	go func() {
 		defer func() { _ = recover() }() // Lock panics when the scene ends
@@ -178,7 +178,7 @@ func (s *scene) lockLocker() {
 	time.Sleep(jobTime)
 }
 
-func (s *scene) holdLocker() {
+func (s *fixture) holdLocker() {
 	locker := mutex.Locker(s.t.Context(), s.lock)
 	locker.Lock()
 	defer locker.Unlock()
@@ -187,7 +187,7 @@ func (s *scene) holdLocker() {
 }
 
 // noteResult notes the text of a call's error, and what a program can test it for.
-func (s *scene) noteResult(err error) {
+func (s *fixture) noteResult(err error) {
 	if err == nil {
 		return
 	}
@@ -205,36 +205,36 @@ func (s *scene) noteResult(err error) {
 	s.note("is", matches)
 }
 
-func (s *scene) note(label string, value any) {
+func (s *fixture) note(label string, value any) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	text := measuredTime.ReplaceAllString(fmt.Sprint(value), "$1 …s")
-	s.told = append(s.told, fmt.Sprintf("  %-6s%s", label, text))
+	s.messages = append(s.messages, fmt.Sprintf("  %-6s%s", label, text))
 }
 
-func (s *scene) transcript() []string {
+func (s *fixture) transcript() []string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.told) == 0 {
+	if len(s.messages) == 0 {
 		return []string{"  no error"}
 	}
-	return slices.Clone(s.told)
+	return slices.Clone(s.messages)
 }
 
 // reportHandler notes what the session logs. It leaves out the warnings of a quorum about its
 // nodes, which come in any order.
 type reportHandler struct {
 	slog.Handler
-	scene *scene
+	fixture *fixture
 }
 
 func (h reportHandler) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelError }
 
 func (h reportHandler) Handle(_ context.Context, r slog.Record) error {
-	h.scene.note("log", r.Message)
+	h.fixture.note("log", r.Message)
 	for attr := range r.Attrs {
 		if attr.Key == "error" {
-			h.scene.note(attr.Key, attr.Value)
+			h.fixture.note(attr.Key, attr.Value)
 		}
 	}
 	return nil

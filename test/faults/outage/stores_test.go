@@ -39,17 +39,17 @@ const (
 
 // faultSwitch has the fault of one server. Its zero value is healthy.
 type faultSwitch struct {
-	current atomic.Value
-	nearer  time.Duration // shortens the round trip, so that the nodes of a quorum answer in a fixed order
+	current   atomic.Value
+	headStart time.Duration // shortens the round trip, so that the nodes of a quorum answer in a fixed order
 }
 
 func (s *faultSwitch) has(f fault) bool { return s.current.Load() == f }
 
 func (s *faultSwitch) roundTrip() time.Duration {
 	if s.has(isOverloaded) {
-		return 70*time.Millisecond - s.nearer
+		return 70*time.Millisecond - s.headStart
 	}
-	return 5*time.Millisecond - s.nearer
+	return 5*time.Millisecond - s.headStart
 }
 
 func connectionRefused(addr net.Addr) error {
@@ -91,7 +91,7 @@ type redisServer struct {
 
 func startRedis(t *testing.T, number byte) *redisServer {
 	s := &redisServer{t: t, addr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, number), Port: 6379}} // never dialled
-	s.nearer = time.Duration(number) * time.Microsecond
+	s.headStart = time.Duration(number) * time.Microsecond
 	s.startProcess(time.Now().Add(-time.Hour))
 	return s
 }
@@ -163,18 +163,18 @@ func (s *redisServer) dial(context.Context, string, string) (net.Conn, error) {
 		return nil, err
 	}
 	s.conns = append(s.conns, conn)
-	return &socket{Conn: conn, server: s}, nil
+	return &fakeTCPConn{Conn: conn, server: s}, nil
 }
 
-// socket makes a connection in memory behave like one over TCP.
-type socket struct {
+// fakeTCPConn makes a connection in memory behave like one over TCP.
+type fakeTCPConn struct {
 	net.Conn
 	server    *redisServer
 	delivered chan struct{} // closed when the server has got the last Write; nil before the first
 }
 
 // Write returns at once. The server gets the bytes later, and in order.
-func (c *socket) Write(b []byte) (int, error) {
+func (c *fakeTCPConn) Write(b []byte) (int, error) {
 	if c.server.has(isFrozen) {
 		return len(b), nil
 	}
@@ -191,7 +191,7 @@ func (c *socket) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-func (c *socket) Read(b []byte) (int, error) {
+func (c *fakeTCPConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	switch {
 	case errors.Is(err, os.ErrDeadlineExceeded):
@@ -204,7 +204,7 @@ func (c *socket) Read(b []byte) (int, error) {
 
 // SyscallConn fails once the server has hung up. So go-redis drops an idle connection before its
 // next use, as it does when it peeks at a real socket.
-func (c *socket) SyscallConn() (syscall.RawConn, error) {
+func (c *fakeTCPConn) SyscallConn() (syscall.RawConn, error) {
 	return idleSocket{}, c.SetWriteDeadline(time.Time{})
 }
 

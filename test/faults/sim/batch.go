@@ -17,8 +17,8 @@ func (d *driver) Batches(self backend.Backend) bool { return self == d && d.w.pl
 func (d *driver) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results := make([]backend.Result, len(wants))
 	o, cut := d.owner(wants[0]), len(wants)
-	if r := rollsOf(d.w.plan.Seed, 21, d.n.id, o.client, o.key, o.n); r.percent(25) {
-		cut = 1 + r.n(len(wants))
+	if r := newRandStream(d.w.plan.Seed, 21, d.n.id, o.client, o.key, o.n); r.percent(25) {
+		cut = 1 + r.intN(len(wants))
 	}
 	var rest sync.WaitGroup
 	rest.Go(func() { d.sendBatch(ctx, wants[cut:], results[cut:]) })
@@ -35,17 +35,17 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 	for i, want := range wants {
 		o := d.owner(want)
 		if d.isSpent(o) {
-			results[i].Err = d.fail(opAcquire, want, backend.ErrHeld)
+			results[i].Err = d.wrapError(opAcquire, want, backend.ErrHeld)
 			continue
 		}
-		d.count(opAcquire, o)
+		d.countMessage(opAcquire, o)
 		at, owners, leases = append(at, i), append(owners, o), append(leases, want)
 	}
 	if len(at) == 0 {
 		return
 	}
 	sent := d.w.now()
-	all, settled, err := d.carry(ctx, opBatch, owners[0], func() (all reply) {
+	all, settled, err := d.roundTrip(ctx, opBatch, owners[0], func() (all reply) {
 		for j, o := range owners {
 			r := d.acquireOnNode(ctx, o, leases[j])
 			d.w.log.arrived(d.c.id, d.n.id, opAcquire, o, r)
@@ -58,7 +58,7 @@ func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results [
 		if err == nil {
 			r = all.parts[j]
 		}
-		results[i].Lease, results[i].Err = d.acquired(owners[j], leases[j], sent, r, settled, err)
+		results[i].Lease, results[i].Err = d.acquireResult(owners[j], leases[j], sent, r, settled, err)
 	}
 }
 
@@ -67,41 +67,41 @@ func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// ownInstant separates what the keys of a batch would do at the same time. Without a key, it lets
+// staggerByKey separates what the keys of a batch would do at the same time. Without a key, it lets
 // the quorum finish with a node's answer before it asks whether that node is quarantined.
-func (c *client) ownInstant(key string) {
+func (c *client) staggerByKey(key string) {
 	switch k := keyOf(key); {
 	case key == "":
 		time.Sleep(time.Nanosecond)
-	case c.w.plan.Batches && isPart(k):
+	case c.w.plan.Batches && isMultiKeyPart(k):
 		time.Sleep(time.Duration(k))
 	}
 }
 
-func (d identified) Batches(self backend.Backend) bool { return self == d && d.w.plan.Batches }
+func (d identifyingDriver) Batches(self backend.Backend) bool { return self == d && d.w.plan.Batches }
 
-func (w waiter) Batches(self backend.Backend) bool {
+func (w waitingDriver) Batches(self backend.Backend) bool {
 	return self == w && backend.Resolve(w.Backend).CanBatch()
 }
 
-func (w waiter) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+func (w waitingDriver) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	return backend.Resolve(w.Backend).AcquireBatch(ctx, wants)
 }
 
-func (w waiter) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (w waitingDriver) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return backend.Resolve(w.Backend).Probe(ctx, keys)
 }
 
-func (m *moments) Batches(self backend.Backend) bool {
+func (m *staggerLayer) Batches(self backend.Backend) bool {
 	return self == m && backend.Resolve(m.Backend).CanBatch()
 }
 
-func (m *moments) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
-	m.take(opBatch, wants[0])
+func (m *staggerLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
+	m.stagger(opBatch, wants[0])
 	return backend.Resolve(m.Backend).AcquireBatch(ctx, wants)
 }
 
-func (m *moments) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
+func (m *staggerLayer) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	return backend.Resolve(m.Backend).Probe(ctx, keys)
 }
 
@@ -115,14 +115,14 @@ func (t *tap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backen
 	first, nth := t.begin(opBatch, wants[0])
 	for _, want := range wants {
 		o := t.c.owner(want)
-		log.called(opAcquire, o)
+		log.countCall(opAcquire, o)
 		log.asked(o)
 	}
 	results, err := backend.Resolve(t.inner).AcquireBatch(ctx, wants)
 	for i, r := range results {
 		o := t.c.owner(wants[i])
 		t.acquired(o, wants[i], r.Lease, r.Err)
-		log.ret(t.c.id, opAcquire, o, r.Err)
+		log.recordReturn(t.c.id, opAcquire, o, r.Err)
 	}
 	t.end(opBatch, first, nth, err)
 	return results, err

@@ -20,41 +20,41 @@ import (
 // tallyMark begins the line with a child's result.
 const tallyMark = "tally "
 
-// bin is where children's binaries are, once there is one.
-var bin = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "sim") })
+// binaryDir is where children's binaries are, once there is one.
+var binaryDir = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "sim") })
 
 func TestMain(m *testing.M) {
 	flag.Parse()
 	debug.SetGCPercent(800) // the heap is small, and collecting it takes a quarter of the time
 	status := m.Run()
-	if !*sum {
-		if dir, err := bin(); err == nil {
+	if !*printTally {
+		if dir, err := binaryDir(); err == nil {
 			os.RemoveAll(dir)
 		}
 	}
 	os.Exit(status)
 }
 
-var plain struct {
+var unchangedBuild struct {
 	once   sync.Once
 	binary string
 }
 
-// unchanged is the binary of the code as it is.
-func unchanged(t *testing.T) string {
+// unchangedBinary is the binary of the code as it is.
+func unchangedBinary(t *testing.T) string {
 	t.Helper()
-	plain.once.Do(func() { plain.binary = build(t, "plain", "", here) })
-	if plain.binary == "" {
+	unchangedBuild.once.Do(func() { unchangedBuild.binary = buildTestBinary(t, "plain", "", simDir) })
+	if unchangedBuild.binary == "" {
 		t.Fatal("the simulation was not built")
 	}
-	return plain.binary
+	return unchangedBuild.binary
 }
 
-// build compiles a package's tests without the race detector, which slows the
+// buildTestBinary compiles a package's tests without the race detector, which slows the
 // simulation down, over the files of an overlay, if there is one.
-func build(t *testing.T, name, overlay, pkg string) string {
+func buildTestBinary(t *testing.T, name, overlay, pkg string) string {
 	t.Helper()
-	dir, err := bin()
+	dir, err := binaryDir()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +64,7 @@ func build(t *testing.T, name, overlay, pkg string) string {
 		args = append(args, "-overlay", overlay)
 	}
 	cmd := exec.Command("go", append(args, "./"+pkg)...)
-	cmd.Dir = root
+	cmd.Dir = rootDir
 	cmd.Env = append(os.Environ(), "GOFLAGS=-race=false")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("go %s: %v\n%s", strings.Join(cmd.Args[1:], " "), err, out)
@@ -72,10 +72,10 @@ func build(t *testing.T, name, overlay, pkg string) string {
 	return binary
 }
 
-// child runs schedules in a process of its own, on one core, where nothing decides
+// runInChild runs schedules in a process of its own, on one core, where nothing decides
 // an order but the schedule.
-func child(ctx context.Context, binary string, flags ...string) (tally, error) {
-	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *former), fmt.Sprint("-duels=", *duels)}, flags...)...)
+func runInChild(ctx context.Context, binary string, flags ...string) (tally, error) {
+	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *useFormerPlans), fmt.Sprint("-duels=", *useDuels)}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
 	out, err := cmd.CombinedOutput()
 	var all tally
@@ -87,9 +87,9 @@ func child(ctx context.Context, binary string, flags ...string) (tally, error) {
 	return all, fmt.Errorf("no result: %w\n%s", err, out[max(0, len(out)-4000):])
 }
 
-// shared runs seeds from first on in batches, on all cores, until next says that
+// runOnAllCores runs seeds from first on in batches, on all cores, until next says that
 // it is enough.
-func shared(t *testing.T, binary string, batch int64, flag string, next func() (first int64, ok bool)) tally {
+func runOnAllCores(t *testing.T, binary string, batch int64, flag string, next func() (first int64, ok bool)) tally {
 	t.Helper()
 	var (
 		mu      sync.Mutex
@@ -105,7 +105,7 @@ func shared(t *testing.T, binary string, batch int64, flag string, next func() (
 				if !ok {
 					return
 				}
-				some, err := child(t.Context(), binary, flag, fmt.Sprint("-first=", from), fmt.Sprint("-schedules=", batch))
+				some, err := runInChild(t.Context(), binary, flag, fmt.Sprint("-first=", from), fmt.Sprint("-schedules=", batch))
 				mu.Lock()
 				all.merge(some)
 				mu.Unlock()
@@ -120,8 +120,8 @@ func shared(t *testing.T, binary string, batch int64, flag string, next func() (
 	return all
 }
 
-// upTo gives batches of n seeds in all.
-func upTo(first, n, batch int64) func() (int64, bool) {
+// batchesUpTo gives batches of n seeds in all.
+func batchesUpTo(first, n, batch int64) func() (int64, bool) {
 	from := first
 	return func() (int64, bool) {
 		from += batch
@@ -129,8 +129,8 @@ func upTo(first, n, batch int64) func() (int64, bool) {
 	}
 }
 
-// during gives batches until the time is over.
-func during(first, batch int64, d time.Duration) func() (int64, bool) {
+// batchesDuring gives batches until the time is over.
+func batchesDuring(first, batch int64, d time.Duration) func() (int64, bool) {
 	from, begun := first, time.Now()
 	return func() (int64, bool) {
 		from += batch

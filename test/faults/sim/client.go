@@ -26,9 +26,9 @@ type client struct {
 
 	mu          sync.Mutex
 	session     *mutex.Session
-	jobs        *mutex.Session // keeps its key for as long as the plan says
+	jobSession  *mutex.Session // keeps its key for as long as the plan says
 	suspensions []suspension
-	owners      [locks]int // how many were drawn for each key
+	ownersDrawn [numLocks]int // how many were drawn for each key
 }
 
 func newClient(w *world, id int) (*client, error) {
@@ -37,10 +37,10 @@ func newClient(w *world, id int) (*client, error) {
 	for _, n := range w.nodes {
 		var b backend.Backend = newDriver(c, n)
 		if w.plan.Identify {
-			b = identified{driver: b.(*driver)}
+			b = identifyingDriver{driver: b.(*driver)}
 		}
 		if w.plan.Waiters {
-			b = waiter{b}
+			b = waitingDriver{b}
 		}
 		members = append(members, b)
 	}
@@ -51,16 +51,16 @@ func newClient(w *world, id int) (*client, error) {
 	c.separateKeys()
 	layers := []backend.Middleware{func(b backend.Backend) backend.Backend { return newTap(c, b) }}
 	if c.plan.Retry {
-		layers = append(layers, retry.Middleware(c.pace), c.moments)
+		layers = append(layers, retry.Middleware(c.newBackOff), c.newStaggerLayer)
 	}
 	if w.plan.Source {
-		layers = append(layers, fencing.Middleware(source{c}), c.moments)
+		layers = append(layers, fencing.Middleware(tokenSource{c}), c.newStaggerLayer)
 	}
 	c.layers = backend.Wrap(c.nodes, layers...)
 	if err := c.openJobs(); err != nil {
 		return nil, err
 	}
-	return c, c.open()
+	return c, c.openSession()
 }
 
 func (c *client) onNode(s backend.NodeState) {
@@ -71,12 +71,12 @@ func (c *client) onNode(s backend.NodeState) {
 	c.w.log.event("client", c.id, text)
 }
 
-// open begins a session.
-func (c *client) open() error {
+// openSession begins a session.
+func (c *client) openSession() error {
 	s, err := mutex.NewSession(c.layers, &mutex.Options{
-		TTL: c.ttl(), Wait: c.pace,
+		TTL: c.ttl(), Wait: c.newBackOff,
 		MinHold: c.plan.MinHold, MaxHold: c.maxHold(), RenewEvery: c.plan.RenewEvery,
-		HandOver: c.plan.HandOver, Linger: c.plan.Linger, Report: c.report,
+		HandOver: c.plan.HandOver, Linger: c.plan.Linger, Report: c.ignoreReport,
 	})
 	if err != nil {
 		return err
@@ -89,8 +89,8 @@ func (c *client) open() error {
 	return nil
 }
 
-// report keeps the errors of background work out of the test's output. The checks see their causes.
-func (c *client) report(string, error) {}
+// ignoreReport keeps the errors of background work out of the test's output. The checks see their causes.
+func (c *client) ignoreReport(string, error) {}
 
 func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
 
@@ -104,35 +104,35 @@ func (c *client) maxHold() time.Duration {
 	return 4 * c.w.plan.TTL
 }
 
-func (c *client) now() *mutex.Session {
+func (c *client) currentSession() *mutex.Session {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.session
 }
 
-// pace is the client's retry.Policy.
-func (c *client) pace() backoff.BackOff {
-	return &pace{rolls: rollsOf(c.w.plan.Seed, 4, c.id, int(c.w.now())), most: 5 * ms}
+// newBackOff is the client's retry.Policy.
+func (c *client) newBackOff() backoff.BackOff {
+	return &seededBackOff{rng: newRandStream(c.w.plan.Seed, 4, c.id, int(c.w.now())), maxDelay: 5 * ms}
 }
 
-// pace waits a random time that grows.
-type pace struct {
-	rolls rolls
-	most  time.Duration
+// seededBackOff waits a random time that grows.
+type seededBackOff struct {
+	rng      randStream
+	maxDelay time.Duration
 }
 
-func (p *pace) Reset() {}
+func (p *seededBackOff) Reset() {}
 
-func (p *pace) NextBackOff() time.Duration {
-	p.most = min(2*p.most, 80*ms)
-	return ms + p.rolls.below(p.most)
+func (p *seededBackOff) NextBackOff() time.Duration {
+	p.maxDelay = min(2*p.maxDelay, 80*ms)
+	return ms + p.rng.below(p.maxDelay)
 }
 
-// rest blocks while the client is stopped. It also sleeps for a moment, which separates events that
+// sleepWhenRunning blocks while the client is stopped. It also sleeps for a moment, which separates events that
 // would fall into one instant.
-func (c *client) rest(moment time.Duration) {
+func (c *client) sleepWhenRunning(moment time.Duration) {
 	for now := c.w.now(); ; now = c.w.now() {
-		wake := c.w.stopped(c.id, now)
+		wake := c.w.stoppedUntil(c.id, now)
 		if wake <= now {
 			break
 		}
@@ -141,10 +141,10 @@ func (c *client) rest(moment time.Duration) {
 	time.Sleep(moment)
 }
 
-// point is a rest with a moment drawn from where it is.
-func (c *client) point(ids ...int) {
-	r := rollsOf(c.w.plan.Seed, append([]int{5, c.id}, ids...)...)
-	c.rest(1 + r.below(200*time.Microsecond))
+// schedulePoint is a rest with a moment drawn from where it is.
+func (c *client) schedulePoint(ids ...int) {
+	r := newRandStream(c.w.plan.Seed, append([]int{5, c.id}, ids...)...)
+	c.sleepWhenRunning(1 + r.below(200*time.Microsecond))
 }
 
 // owner is the name of l's owner.
@@ -152,23 +152,23 @@ func (c *client) owner(l backend.Lease) owner {
 	return c.w.owner(c.id, keyOf(l.Key), l.Owner, l.Reader)
 }
 
-func (c *client) dead() bool { return c.w.now() >= c.w.death(c.id) }
+func (c *client) isDead() bool { return c.w.now() >= c.w.diesAt(c.id) }
 
-// source is a fencing.Source somewhere on the network.
-type source struct{ c *client }
+// tokenSource is a fencing.Source somewhere on the network.
+type tokenSource struct{ c *client }
 
-func (s source) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
+func (s tokenSource) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 	w := s.c.w
-	s.c.ownInstant(key)
-	k, nth := keyOf(key), w.draws(s.c.id)
-	r := rollsOf(w.plan.Seed, 6, s.c.id, nth)
-	there, back, lost := r.below(w.plan.Latency), r.below(w.plan.Latency), r.percent(s.c.plan.Loss) && w.now() < horizon
-	s.c.rest(there + 1)
-	if s.c.dead() || lost {
+	s.c.staggerByKey(key)
+	k, nth := keyOf(key), w.countSourceCall(s.c.id)
+	r := newRandStream(w.plan.Seed, 6, s.c.id, nth)
+	there, back, lost := r.below(w.plan.Latency), r.below(w.plan.Latency), r.percent(s.c.plan.Loss) && w.now() < faultsEnd
+	s.c.sleepWhenRunning(there + 1)
+	if s.c.isDead() || lost {
 		<-ctx.Done()
 		return 0, ctx.Err()
 	}
-	token := w.next(k, floor)
-	s.c.rest(back + 1)
+	token := w.nextSourceToken(k, floor)
+	s.c.sleepWhenRunning(back + 1)
 	return token, ctx.Err()
 }

@@ -21,23 +21,23 @@ type driver struct {
 	n *node
 
 	mu       sync.Mutex
-	sent     map[call]int
-	doubt    map[owner]bool // an acquire of it may still arrive
+	sent     map[callKey]int
+	inDoubt  map[owner]bool // an acquire of it may still arrive
 	released map[owner]bool
 	spent    map[owner]bool // refused for good
-	watch    watch
+	watch    clockEstimate
 
-	identity singleflight.Group // by instant
-	guard    singleflight.Group // likewise
+	identityCalls singleflight.Group // by instant
+	guardCalls    singleflight.Group // likewise
 }
 
-type call struct {
+type callKey struct {
 	op    op
 	owner owner
 }
 
 func newDriver(c *client, n *node) *driver {
-	return &driver{w: c.w, c: c, n: n, sent: make(map[call]int), doubt: make(map[owner]bool), released: make(map[owner]bool), spent: make(map[owner]bool)}
+	return &driver{w: c.w, c: c, n: n, sent: make(map[callKey]int), inDoubt: make(map[owner]bool), released: make(map[owner]bool), spent: make(map[owner]bool)}
 }
 
 // Name is for quorum's errors.
@@ -46,11 +46,11 @@ func (d *driver) Name() string { return fmt.Sprint("n", d.n.id) }
 // MaxTTL implements backend.TTLLimiter: after a longer term, a node that forgot it would count.
 func (d *driver) MaxTTL() time.Duration { return maxTTL }
 
-// count counts a message, and returns how many like it were sent before.
-func (d *driver) count(op op, o owner) int {
+// countMessage counts a message, and returns how many like it were sent before.
+func (d *driver) countMessage(op op, o owner) int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	id := call{op, o}
+	id := callKey{op, o}
 	d.sent[id]++
 	switch {
 	case op == opRelease, op == opSweep:
@@ -64,69 +64,69 @@ func (d *driver) count(op op, o owner) int {
 	return d.sent[id] - 1
 }
 
-func (d *driver) suspect(o owner) {
+func (d *driver) markInDoubt(o owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.doubt[o] = true
+	d.inDoubt[o] = true
 }
 
 func (d *driver) doubts(o owner) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.doubt[o]
+	return d.inDoubt[o]
 }
 
-// term is a client's term as the node counts it.
-func (d *driver) term(ttl time.Duration) time.Duration {
+// termOnNode is a client's term as the node counts it.
+func (d *driver) termOnNode(ttl time.Duration) time.Duration {
 	return ttl + time.Duration(int64(ttl)/1000*int64(d.c.plan.Rate)/1000)
 }
 
-func (d *driver) fail(op op, l backend.Lease, err error) error {
+func (d *driver) wrapError(op op, l backend.Lease, err error) error {
 	return &backend.Error{Op: op.String(), Key: l.Key, Node: d.Name(), Err: err}
 }
 
 func (d *driver) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	o := d.owner(want)
 	if d.isSpent(o) {
-		return backend.Lease{}, d.fail(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{}, d.wrapError(opAcquire, want, backend.ErrHeld)
 	}
 	sent := d.w.now()
-	r, settled, err := d.carry(ctx, opAcquire, o, func() reply { return d.acquireOnNode(ctx, o, want) })
-	return d.acquired(o, want, sent, r, settled, err)
+	r, settled, err := d.roundTrip(ctx, opAcquire, o, func() reply { return d.acquireOnNode(ctx, o, want) })
+	return d.acquireResult(o, want, sent, r, settled, err)
 }
 
 // acquireOnNode is what the node does when an acquire arrives.
 func (d *driver) acquireOnNode(ctx context.Context, o owner, want backend.Lease) reply {
 	hint := Stamp(want.Start.Sub(d.w.begun) + d.c.plan.Offset)
-	r := d.n.acquire(o, want, hint, d.term(want.TTL), quorum.IsRepair(ctx))
+	r := d.n.acquire(o, want, hint, d.termOnNode(want.TTL), quorum.IsRepair(ctx))
 	d.w.log.acquired(d.n.id, o, r)
 	return r
 }
 
-// acquired turns what carry returned into the result of Acquire.
-func (d *driver) acquired(o owner, want backend.Lease, sent time.Duration, r reply, settled bool, err error) (backend.Lease, error) {
+// acquireResult turns what carry returned into the result of Acquire.
+func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, r reply, settled bool, err error) (backend.Lease, error) {
 	if !settled {
-		d.suspect(o)
+		d.markInDoubt(o)
 	}
 	if err != nil {
-		return backend.Lease{}, d.fail(opAcquire, want, err)
+		return backend.Lease{}, d.wrapError(opAcquire, want, err)
 	}
-	if err := d.uncounted(r, sent); err != nil {
-		return backend.Lease{}, d.fail(opAcquire, want, err)
+	if err := d.checkQuarantine(r, sent); err != nil {
+		return backend.Lease{}, d.wrapError(opAcquire, want, err)
 	}
-	if r.status == no {
+	if r.status == statusNo {
 		if d.doubts(o) {
-			d.spend(o)
+			d.markSpent(o)
 			go d.sweep(o)
 		}
-		return backend.Lease{Token: r.token, TTL: r.left, Shared: r.shared}, d.fail(opAcquire, want, backend.ErrHeld)
+		return backend.Lease{Token: r.token, TTL: r.left, Shared: r.shared}, d.wrapError(opAcquire, want, backend.ErrHeld)
 	}
 	want.Token, want.First, want.Shared = r.token, r.first, r.shared
 	return want, nil
 }
 
-// spend records that only a release may still be sent for the owner.
-func (d *driver) spend(o owner) {
+// markSpent records that only a release may still be sent for the owner.
+func (d *driver) markSpent(o owner) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.spent[o] = true
@@ -143,24 +143,24 @@ func (d *driver) isSpent(o owner) bool {
 func (d *driver) sweep(o owner) {
 	ctx, cancel := context.WithTimeout(context.Background(), d.w.plan.NodeTimeout)
 	defer cancel()
-	_, _, _ = d.carry(ctx, opSweep, o, func() reply { return d.n.release(o, true, false, "") })
+	_, _, _ = d.roundTrip(ctx, opSweep, o, func() reply { return d.n.release(o, true, false, "") })
 }
 
 func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	o := d.owner(held)
 	if d.isSpent(o) {
-		return d.fail(opRenew, held, backend.ErrLost) // what is on its way may bring the lock, and takes it
+		return d.wrapError(opRenew, held, backend.ErrLost) // what is on its way may bring the lock, and takes it
 	}
-	r, _, err := d.carry(ctx, opRenew, o, func() reply {
-		r := d.n.renew(o, held.Token, d.term(held.TTL))
+	r, _, err := d.roundTrip(ctx, opRenew, o, func() reply {
+		r := d.n.renew(o, held.Token, d.termOnNode(held.TTL))
 		d.w.log.renewedOn(d.n.id, o, r)
 		return r
 	})
 	switch {
 	case err != nil:
-		return d.fail(opRenew, held, err)
-	case r.status != yes:
-		return d.fail(opRenew, held, backend.ErrLost)
+		return d.wrapError(opRenew, held, err)
+	case r.status != statusYes:
+		return d.wrapError(opRenew, held, backend.ErrLost)
 	}
 	return nil
 }
@@ -168,18 +168,18 @@ func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 func (d *driver) Release(ctx context.Context, held backend.Lease) error {
 	o, began := d.owner(held), time.Now()
 	tombstone := held.Token == 0 || d.doubts(o)
-	r, _, err := d.carry(ctx, opRelease, o, func() reply { return d.n.release(o, tombstone, held.Token > 0, held.Ticket) })
+	r, _, err := d.roundTrip(ctx, opRelease, o, func() reply { return d.n.release(o, tombstone, held.Token > 0, held.Ticket) })
 	switch {
 	case err != nil:
-		return d.fail(opRelease, held, err)
-	case r.status == yes, held.Token == 0, r.status == gone && !held.Ended(began):
+		return d.wrapError(opRelease, held, err)
+	case r.status == statusYes, held.Token == 0, r.status == statusFree && !held.Ended(began):
 		return nil
 	}
-	return d.fail(opRelease, held, backend.ErrLost)
+	return d.wrapError(opRelease, held, backend.ErrLost)
 }
 
-// identified is a driver whose node says who it is.
-type identified struct {
+// identifyingDriver is a driver whose node says who it is.
+type identifyingDriver struct {
 	_ bypass.Safe
 	*driver
 }
@@ -194,9 +194,9 @@ func (d *driver) owner(l backend.Lease) owner {
 
 // Identity sends one message for all calls of an instant. It names no owner, so only the scheduler
 // would decide which call gets which fate.
-func (d identified) Identity(ctx context.Context) (string, error) {
-	_, err, _ := d.identity.Do(d.w.now().String(), func() (any, error) {
-		_, _, err := d.carry(ctx, opIdentity, none, func() reply { return reply{} })
+func (d identifyingDriver) Identity(ctx context.Context) (string, error) {
+	_, err, _ := d.identityCalls.Do(d.w.now().String(), func() (any, error) {
+		_, _, err := d.roundTrip(ctx, opIdentity, noOwner, func() reply { return reply{} })
 		return nil, err
 	})
 	if err != nil {
@@ -205,4 +205,4 @@ func (d identified) Identity(ctx context.Context) (string, error) {
 	return d.Name(), nil
 }
 
-func (d identified) Unwrap() backend.Backend { return d.driver }
+func (d identifyingDriver) Unwrap() backend.Backend { return d.driver }

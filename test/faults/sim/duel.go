@@ -9,7 +9,7 @@ import "time"
 // three or four faults in one hold. Its clients also have equal terms, so an attempt can't outlast
 // the term of a rival.
 func Duel(seed int64) Plan {
-	r := rollsOf(seed, 50)
+	r := newRandStream(seed, 50)
 	p := Plan{
 		Seed: seed, Mode: Amnesia, Brief: true,
 		TTL: maxTTL, NodeTimeout: maxTTL, Latency: ms / 4, Life: day,
@@ -24,13 +24,13 @@ func Duel(seed int64) Plan {
 	// request that is later than reach gets another token, so the other nodes are asked again, and
 	// that would hide a grant that is out of date.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
-	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.n(8)] {
-		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-sway, sway), Rate: r.around(4000), Shares: true})
-		p.Faults = append(p.Faults, restartOf(&r, i, beat))
+	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
+		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000), Shares: true})
+		p.Faults = append(p.Faults, drawRestart(&r, i, beat))
 	}
 	for i, ttl := range []time.Duration{beat, r.between(beat, maxTTL).Truncate(ms)} {
-		p.Clients = append(p.Clients, p.duelist(&r, ttl, beat))
-		for range len(p.Nodes) - p.need() { // as many as a client should survive
+		p.Clients = append(p.Clients, p.drawDuelist(&r, ttl, beat))
+		for range len(p.Nodes) - p.majority() { // as many as a client should survive
 			p.Faults = append(p.Faults, p.wanderingFault(&r, i, beat)...)
 		}
 	}
@@ -40,20 +40,20 @@ func Duel(seed int64) Plan {
 // duelBeats is the length of a duel, in the shorter of its two terms.
 const duelBeats = 6
 
-// duelist draws a client that asks for the lock at the beginning, and keeps it for most of the duel.
-func (p *Plan) duelist(r *rolls, ttl, beat time.Duration) ClientPlan {
+// drawDuelist draws a client that asks for the lock at the beginning, and keeps it for most of the duel.
+func (p *Plan) drawDuelist(r *randStream, ttl, beat time.Duration) ClientPlan {
 	const writes = 4
 	length := duelBeats * beat
 	s := Step{
-		Verb:    []Verb{Hold, Lock, TryLock, Do}[r.n(4)],
+		Verb:    []Verb{Hold, Lock, TryLock, Do}[r.intN(4)],
 		Pause:   r.below(beat / 2),
 		Timeout: length,
 		Writes:  writes,
 		Work:    r.between(length/2, length) / writes,
 	}
 	if p.Readers {
-		s.Key = Shared
-		s.Verb = []Verb{Hold, Read}[r.n(2)]
+		s.Key = SharedKey
+		s.Verb = []Verb{Hold, Read}[r.intN(2)]
 	}
 	return ClientPlan{
 		TTL:         ttl,
@@ -64,10 +64,10 @@ func (p *Plan) duelist(r *rolls, ttl, beat time.Duration) ClientPlan {
 	}
 }
 
-// restartOf draws a quick restart of a node, usually with a loss of data.
-func restartOf(r *rolls, node int, beat time.Duration) Fault {
+// drawRestart draws a quick restart of a node, usually with a loss of data.
+func drawRestart(r *randStream, node int, beat time.Duration) Fault {
 	f := Fault{
-		Kind:  []Kind{Wipe, Wipe, Wipe, Flush, Rewind, Crash}[r.n(6)],
+		Kind:  []FaultKind{Wipe, Wipe, Wipe, Flush, Rewind, Crash}[r.intN(6)],
 		Node:  node,
 		For:   r.below(beat / 4),
 		By:    r.below(beat),
@@ -81,14 +81,14 @@ func restartOf(r *rolls, node int, beat time.Duration) Fault {
 
 // wanderingFault draws trouble that moves from one of a client's links to another, so that the
 // client has to rely on changing majorities.
-func (p *Plan) wanderingFault(r *rolls, client int, beat time.Duration) (all []Fault) {
+func (p *Plan) wanderingFault(r *randStream, client int, beat time.Duration) (all []Fault) {
 	c := &p.Clients[client]
-	node := r.n(len(p.Nodes))
+	node := r.intN(len(p.Nodes))
 	for at := time.Duration(0); at < duelBeats*beat; {
 		f := Fault{
 			Kind: Detour, Client: client, Node: node, At: at,
 			For: r.below(3 * c.TTL),
-			Way: []Way{Requests, Requests, Requests, Replies, Both}[r.n(5)],
+			Way: []Way{Requests, Requests, Requests, Replies, Both}[r.intN(5)],
 			By:  r.between(beat, 5*beat),
 		}
 		if f.By > c.NodeTimeout && r.percent(80) {
@@ -97,7 +97,7 @@ func (p *Plan) wanderingFault(r *rolls, client int, beat time.Duration) (all []F
 		all = append(all, f)
 
 		at += f.For + r.below(beat)
-		node = (node + 1 + r.n(len(p.Nodes)-1)) % len(p.Nodes)
+		node = (node + 1 + r.intN(len(p.Nodes)-1)) % len(p.Nodes)
 	}
 	return all
 }

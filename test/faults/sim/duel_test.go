@@ -11,19 +11,19 @@ import (
 const duelsInFull = 1000
 
 // faultsForDuels are the faults that the plans of sim.Make don't show.
-var faultsForDuels = []fault{
+var faultsForDuels = []plantedFault{
 	{"every renewal of a quarantined node counts", sim.Exclusion, duelsInFull, []edit{
 		{quorumPkg.in("judgeRenewal"), "nr.checkQuarantine(ctx)", "error(nil)"},
 	}},
 }
 
 // All laws hold in duels.
-func TestDuels(t *testing.T) {
-	alone(t)
+func TestDuelsKeepAllLaws(t *testing.T) {
+	skipIfSingleSeed(t)
 	effort.Full(t, "duels")
 	var all tally
 	for i := range effort.Rounds[int64](10 * duelsInFull) {
-		p := sim.Duel(*first + i)
+		p := sim.Duel(*firstSeed + i)
 		all.add(p, sim.Run(t, p, false))
 	}
 	t.Log(all.String())

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// replay runs one seed and shows all of it.
-func replay(t *testing.T, seed int64) {
+// replaySeed runs one seed and shows all of it.
+func replaySeed(t *testing.T, seed int64) {
 	p := planOf(seed)
 	r := sim.Run(t, p, true)
 	t.Logf("%v\n%s\ntrace %x", &p, strings.Join(r.Timeline, "\n"), r.Hash)
@@ -16,12 +16,12 @@ func replay(t *testing.T, seed int64) {
 		t.Error(b)
 	}
 	if len(r.Breaches) > 0 {
-		explain(t, seed, r.Breaches[0].Law)
+		logShrunkPlan(t, seed, r.Breaches[0].Law)
 	}
 }
 
-// explain shows the smallest part of a seed's schedule that still breaks the law.
-func explain(t *testing.T, seed int64, law sim.Law) {
+// logShrunkPlan shows the smallest part of a seed's schedule that still breaks the law.
+func logShrunkPlan(t *testing.T, seed int64, law sim.Law) {
 	t.Helper()
 	p := sim.Shrink(planOf(seed), func(p sim.Plan) bool {
 		r := sim.Run(t, p, false)
@@ -29,5 +29,5 @@ func explain(t *testing.T, seed int64, law sim.Law) {
 	})
 	r := sim.Run(t, p, true)
 	t.Logf("what is left of it when all is left out that %s can do without; run it by\n\n    go test ./test/faults/sim -run TestSchedules -duels=%t -seed=%d\n\n%v\n%s",
-		law, *duels, seed, &p, strings.Join(r.Timeline, "\n"))
+		law, *useDuels, seed, &p, strings.Join(r.Timeline, "\n"))
 }

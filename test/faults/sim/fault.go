@@ -2,25 +2,25 @@ package sim
 
 import "time"
 
-// Kind is what goes wrong.
-type Kind int
+// FaultKind is what goes wrong.
+type FaultKind int
 
 const (
-	Cut    Kind = iota // messages between some clients and some nodes do not arrive
-	Lag                // a node, or the way to it, is slow
-	Refuse             // a client's connections to a node fail at once
-	Detour             // messages between a client and a node take longer
-	Freeze             // a node does nothing, and then all that came meanwhile
-	Stop               // a client process does nothing for a while
-	Die                // a client process ends
-	Sleep              // a client's machine is suspended: see suspend
-	Crash              // a node ends and comes back with its data
-	Wipe               // it comes back without
-	Rewind             // it comes back as it was a little earlier
-	Flush              // a node forgets all it has while it runs
-	Leap               // a node's clock jumps
-	Steal              // somebody deletes a lock by hand
-	kinds
+	Cut    FaultKind = iota // messages between some clients and some nodes do not arrive
+	Lag                     // a node, or the way to it, is slow
+	Refuse                  // a client's connections to a node fail at once
+	Detour                  // messages between a client and a node take longer
+	Freeze                  // a node does nothing, and then all that came meanwhile
+	Stop                    // a client process does nothing for a while
+	Die                     // a client process ends
+	Sleep                   // a client's machine is suspended: see suspend
+	Crash                   // a node ends and comes back with its data
+	Wipe                    // it comes back without
+	Rewind                  // it comes back as it was a little earlier
+	Flush                   // a node forgets all it has while it runs
+	Leap                    // a node's clock jumps
+	Steal                   // somebody deletes a lock by hand
+	numFaultKinds
 )
 
 // Way selects the messages that a Cut stops, or a Detour delays.
@@ -34,7 +34,7 @@ const (
 
 // Fault is one thing that goes wrong at a time.
 type Fault struct {
-	Kind    Kind
+	Kind    FaultKind
 	At, For time.Duration
 	Node    int
 	Client  int
@@ -49,19 +49,19 @@ type Fault struct {
 	Lurks bool
 }
 
-// fault draws one that any plan may have.
-func (p *Plan) fault(r *rolls) Fault {
+// drawFault draws one that any plan may have.
+func (p *Plan) drawFault(r *randStream) Fault {
 	f := Fault{
-		Kind:   []Kind{Cut, Cut, Cut, Lag, Freeze, Stop, Stop, Crash, Crash, Die}[r.n(10)],
-		At:     r.below(horizon * 3 / 4),
+		Kind:   []FaultKind{Cut, Cut, Cut, Lag, Freeze, Stop, Stop, Crash, Crash, Die}[r.intN(10)],
+		At:     r.below(faultsEnd * 3 / 4),
 		For:    r.below(400 * ms),
-		Node:   r.n(len(p.Nodes)),
-		Client: r.n(len(p.Clients)),
+		Node:   r.intN(len(p.Nodes)),
+		Client: r.intN(len(p.Clients)),
 	}
 	switch f.Kind {
 	case Cut:
-		f.Clients, f.Nodes = r.some(len(p.Clients), 50), r.some(len(p.Nodes), 40)
-		f.Way = []Way{Both, Both, Requests, Replies}[r.n(4)]
+		f.Clients, f.Nodes = r.subset(len(p.Clients), 50), r.subset(len(p.Nodes), 40)
+		f.Way = []Way{Both, Both, Requests, Replies}[r.intN(4)]
 	case Lag:
 		f.By = r.below(p.TTL / 2)
 	case Die:
@@ -72,17 +72,17 @@ func (p *Plan) fault(r *rolls) Fault {
 	if f.Kind == Stop && r.percent(40) {
 		f.For = p.TTL + r.below(p.TTL)
 	}
-	f.For = min(f.For, horizon-f.At)
+	f.For = min(f.For, faultsEnd-f.At)
 	return f
 }
 
-// own draws the faults that are the point of the plan's mode.
-func (p *Plan) own(r *rolls) (all []Fault) {
-	for range 1 + r.n(4) {
-		f := Fault{At: r.below(horizon * 3 / 4), For: r.below(100 * ms), Node: r.n(len(p.Nodes))}
+// drawModeFaults draws the faults that are the point of the plan's mode.
+func (p *Plan) drawModeFaults(r *randStream) (all []Fault) {
+	for range 1 + r.intN(4) {
+		f := Fault{At: r.below(faultsEnd * 3 / 4), For: r.below(100 * ms), Node: r.intN(len(p.Nodes))}
 		switch {
 		case p.Mode == Amnesia || p.Wild == Forgetful:
-			f.Kind = []Kind{Wipe, Wipe, Rewind, Flush}[r.n(4)]
+			f.Kind = []FaultKind{Wipe, Wipe, Rewind, Flush}[r.intN(4)]
 			f.By = r.below(300 * ms)
 		case p.Mode == Jump:
 			f.Kind, f.By = Leap, time.Hour
@@ -93,7 +93,7 @@ func (p *Plan) own(r *rolls) (all []Fault) {
 				f.By = time.Hour
 			}
 		case p.Wild == Stealing:
-			f.Kind, f.Key = Steal, r.n(keys)
+			f.Kind, f.Key = Steal, r.intN(numSingleKeys)
 		default:
 			return nil
 		}
@@ -102,6 +102,6 @@ func (p *Plan) own(r *rolls) (all []Fault) {
 	return all
 }
 
-var kindNames = [kinds]string{"cut", "lag", "refuse", "detour", "freeze", "stop", "die", "sleep", "crash", "wipe", "rewind", "flush", "leap", "steal"}
+var kindNames = [numFaultKinds]string{"cut", "lag", "refuse", "detour", "freeze", "stop", "die", "sleep", "crash", "wipe", "rewind", "flush", "leap", "steal"}
 
-func (k Kind) String() string { return kindNames[k] }
+func (k FaultKind) String() string { return kindNames[k] }

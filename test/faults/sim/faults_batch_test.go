@@ -2,8 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// batches are faults in how a quorum asks its nodes for several keys at once.
-var batches = []fault{
+// batchFaults are faults in how a quorum asks its nodes for several keys at once.
+var batchFaults = []plantedFault{
 	{"a node that grants one key of a batch grants all", sim.Validity, 500, []edit{
 		{quorumPkg, "*r = got[i]", "if *r = got[i]; got[0].Err == nil {\n*r = got[0]\n}"},
 	}},

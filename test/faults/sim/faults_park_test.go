@@ -2,8 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// parks are faults in how a quorum parks a lock and ends a park.
-var parks = []fault{
+// parkFaults are faults in how a quorum parks a lock and ends a park.
+var parkFaults = []plantedFault{
 	{"a park without a majority succeeds", sim.Validity, 1500, []edit{
 		{quorumPkg.in("Park"), "switch {\ncase err == nil:", "if !backend.IsDefinite(err) {\nerr = nil\n}\nswitch {\ncase err == nil:"},
 	}},

@@ -2,8 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// votes are faults in how answers are counted.
-var votes = []fault{
+// voteFaults are faults in how answers are counted.
+var voteFaults = []plantedFault{
 	{"half of the nodes are enough", sim.Exclusion, 300, []edit{
 		{quorumPkg, "q := &Backend{majority: len(nodes)/2 + 1,", "q := &Backend{majority: max(1, len(nodes)/2),"},
 	}},
@@ -54,8 +54,8 @@ var votes = []fault{
 	}},
 }
 
-// tokens are faults in how the token is chosen.
-var tokens = []fault{
+// tokenFaults are faults in how the token is chosen.
+var tokenFaults = []plantedFault{
 	{"no raise", sim.Tokens, 1000, []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}},
@@ -68,13 +68,13 @@ var tokens = []fault{
 	}},
 	{"nodes forget their counters with the lock", sim.Tokens, 1000, []edit{
 		{modelPkg, "max(l.CounterEnds, t.Now+t.TTL+t.CounterLife)", "t.Now+t.TTL"},
-		unclamped[0],
+		skipClamp[0],
 	}},
-	{"clocks of clients are believed", sim.Tokens, 300, unclamped},
+	{"clocks of clients are believed", sim.Tokens, 300, skipClamp},
 }
 
-// releases are faults in how what is not needed is given back.
-var releases = []fault{
+// releaseFaults are faults in how what is not needed is given back.
+var releaseFaults = []plantedFault{
 	{"released by name", sim.Exclusion, 100, []edit{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},
 	}},

@@ -11,18 +11,18 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// sharing are faults in how readers and writers are kept apart.
-var sharing = []fault{
+// sharingFaults are faults in how readers and writers are kept apart.
+var sharingFaults = []plantedFault{
 	{"a node lets readers pass a waiting writer", sim.Progress, 300, []edit{
 		{simPkg, "return before(q.turn) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
 	}},
 }
 
 // These situations went wrong in other libraries.
-func TestSituationsOfReaders(t *testing.T) {
-	alone(t)
+func TestReadersKeepAllLawsInKnownHardCases(t *testing.T) {
+	skipIfSingleSeed(t)
 	does := func(verb sim.Verb, pause, work time.Duration) []sim.Step {
-		return []sim.Step{{Verb: verb, Key: sim.Shared, Pause: pause, Timeout: time.Second, Writes: 10, Work: work / 10}}
+		return []sim.Step{{Verb: verb, Key: sim.SharedKey, Pause: pause, Timeout: time.Second, Writes: 10, Work: work / 10}}
 	}
 	for name, s := range map[string]struct {
 		programs [][]sim.Step // one for each client
@@ -38,7 +38,7 @@ func TestSituationsOfReaders(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := calm(3)
+			p := faultlessPlan(3)
 			p.Waiters, p.Faults = true, s.faults
 			for i := range p.Nodes {
 				p.Nodes[i].Shares = true
@@ -51,7 +51,7 @@ func TestSituationsOfReaders(t *testing.T) {
 			for _, b := range r.Breaches {
 				t.Error(b)
 			}
-			writers := regexp.MustCompile(fmt.Sprintf(`holds [A-Z]%d\.`, sim.Shared)).FindAllString(strings.Join(r.Timeline, "\n"), -1)
+			writers := regexp.MustCompile(fmt.Sprintf(`holds [A-Z]%d\.`, sim.SharedKey)).FindAllString(strings.Join(r.Timeline, "\n"), -1)
 			if got, want := r.Reads+len(writers), len(slices.Concat(s.programs...)); got != want {
 				t.Errorf("%d steps got the lock, want all %d", got, want)
 			}

@@ -2,8 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// revocations are faults in how a lock is taken from its holder.
-var revocations = []fault{
+// revocationFaults are faults in how a lock is taken from its holder.
+var revocationFaults = []plantedFault{
 	{"a revocation deletes the lock", sim.Exclusion, 300, []edit{
 		{simPkg, "l.Holder = nobody", "l.Delete()"},
 	}},

@@ -2,8 +2,8 @@ package sim_test
 
 import "github.com/distmutex/distmutex/test/faults/sim"
 
-// transfers are faults in how a hold moves to another client.
-var transfers = []fault{
+// transferFaults are faults in how a hold moves to another client.
+var transferFaults = []plantedFault{
 	{"the importer has the giver's token", sim.Tokens, 300, []edit{
 		{simPkg, "max(to.Token, from.Token+1)", "0"},
 		{simPkg, "r.token, _ = l.Grant(to, n.term(term), least, Stamp(now))", "l.Counter--\nr.token, _ = l.Grant(to, n.term(term), 0, 0)"},

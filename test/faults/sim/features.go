@@ -5,14 +5,14 @@ import (
 	"time"
 )
 
-// later draws suspensions and short-lived counters. Like the other features in this file, it has a
+// drawSleepsAndCounters draws suspensions and short-lived counters. Like the other features in this file, it has a
 // random stream of its own, so the seeds of regression tests keep their schedules when the feature
 // is left out (see Former).
-func (p *Plan) later() {
-	r := rollsOf(p.Seed, 10)
+func (p *Plan) drawSleepsAndCounters() {
+	r := newRandStream(p.Seed, 10)
 	if r.percent(35) {
-		for range 1 + r.n(3) {
-			p.Faults = append(p.Faults, p.sleep(&r))
+		for range 1 + r.intN(3) {
+			p.Faults = append(p.Faults, p.drawSleep(&r))
 		}
 	}
 	// A clock that leapt by hours leaves tokens behind that only a counter remembers.
@@ -23,9 +23,9 @@ func (p *Plan) later() {
 	}
 }
 
-// sleep draws a time for which a client's machine is suspended.
-func (p *Plan) sleep(r *rolls) Fault {
-	f := Fault{Kind: Sleep, Client: r.n(len(p.Clients)), At: r.below(horizon * 3 / 4), By: r.between(ms, p.TTL/2)}
+// drawSleep draws a time for which a client's machine is suspended.
+func (p *Plan) drawSleep(r *randStream) Fault {
+	f := Fault{Kind: Sleep, Client: r.intN(len(p.Clients)), At: r.below(faultsEnd * 3 / 4), By: r.between(ms, p.TTL/2)}
 	if r.percent(50) {
 		f.By = r.between(p.TTL/2, 3*p.TTL)
 	}
@@ -35,26 +35,26 @@ func (p *Plan) sleep(r *rolls) Fault {
 	return f
 }
 
-// queue draws whether nodes keep queues.
-func (p *Plan) queue() {
-	r := rollsOf(p.Seed, 12)
+// drawQueues draws whether nodes keep queues.
+func (p *Plan) drawQueues() {
+	r := newRandStream(p.Seed, 12)
 	p.Queues = r.percent(70)
 }
 
-// several draws the programs that take several locks at once.
-func (p *Plan) several() {
-	r := rollsOf(p.Seed, 13)
+// drawMultiKeyPrograms draws the programs that take several locks at once.
+func (p *Plan) drawMultiKeyPrograms() {
+	r := newRandStream(p.Seed, 13)
 	if !r.percent(30) {
 		return
 	}
 	p.Several = true
 	for i := range p.Clients {
 		c := &p.Clients[i]
-		for range 1 + r.n(2) {
+		for range 1 + r.intN(2) {
 			var all []Step
-			for range 1 + r.n(3) {
-				s := p.step(&r)
-				s.Verb, s.Key, s.Keep = []Verb{Slots, Group}[r.n(2)], 1+r.n(slots), false
+			for range 1 + r.intN(3) {
+				s := p.drawStep(&r)
+				s.Verb, s.Key, s.Keep = []Verb{Slots, Group}[r.intN(2)], 1+r.intN(semaphoreSlots), false
 				all = append(all, s)
 			}
 			c.Programs = append(c.Programs, all)
@@ -62,9 +62,9 @@ func (p *Plan) several() {
 	}
 }
 
-// jobs draws a job that all clients start at about the same time, and an election.
-func (p *Plan) jobs() {
-	r := rollsOf(p.Seed, 14)
+// drawJobs draws a job that all clients start at about the same time, and an election.
+func (p *Plan) drawJobs() {
+	r := newRandStream(p.Seed, 14)
 	if !r.percent(30) {
 		return
 	}
@@ -72,7 +72,7 @@ func (p *Plan) jobs() {
 	first := r.below(200 * ms)
 	for i := range p.Clients {
 		c := &p.Clients[i]
-		job, lead := p.step(&r), p.step(&r)
+		job, lead := p.drawStep(&r), p.drawStep(&r)
 		job.Verb, job.Pause, job.Work, job.Key = Job, first+r.below(p.Every/2), r.below(5*ms), 0
 		lead.Verb, lead.Key = Lead, 0
 		again := job
@@ -81,49 +81,49 @@ func (p *Plan) jobs() {
 	}
 }
 
-// gifts draws the programs that export a hold to another client.
-func (p *Plan) gifts() {
-	r := rollsOf(p.Seed, 16)
+// drawExports draws the programs that export a hold to another client.
+func (p *Plan) drawExports() {
+	r := newRandStream(p.Seed, 16)
 	if p.Gifts = r.percent(30); !p.Gifts {
 		return
 	}
 	for i := range p.Clients {
-		s := p.step(&r)
-		s.Verb, s.Key, s.Keep = Give, gift, false
+		s := p.drawStep(&r)
+		s.Verb, s.Key, s.Keep = Give, exportKey, false
 		p.Clients[i].Programs = append(p.Clients[i].Programs, []Step{s, s})
 	}
 }
 
-// revocations draws the programs that hold a lock for too long, and those that revoke it.
-func (p *Plan) revocations() {
-	r := rollsOf(p.Seed, 17)
+// drawRevocations draws the programs that hold a lock for too long, and those that revoke it.
+func (p *Plan) drawRevocations() {
+	r := newRandStream(p.Seed, 17)
 	if p.Revokes = r.percent(30) && !p.Source; !p.Revokes { // nodes don't know the tokens of a Source
 		return
 	}
 	for i := range p.Clients {
 		c := &p.Clients[i]
-		hold, revoke := p.step(&r), p.step(&r)
-		hold.Verb, hold.Key, hold.Keep = Hold, stuck, r.percent(50)
-		revoke.Verb, revoke.Key = Revoke, stuck
+		hold, revoke := p.drawStep(&r), p.drawStep(&r)
+		hold.Verb, hold.Key, hold.Keep = Hold, revokeKey, r.percent(50)
+		revoke.Verb, revoke.Key = Revoke, revokeKey
 		c.Programs = append(c.Programs, []Step{hold, hold}, []Step{revoke, revoke})
 	}
 }
 
-// parks draws whether nodes can park.
-func (p *Plan) parks() {
-	r := rollsOf(p.Seed, 18)
+// drawParks draws whether nodes can park.
+func (p *Plan) drawParks() {
+	r := newRandStream(p.Seed, 18)
 	p.Parks = r.percent(50)
 }
 
-// batches draws whether nodes offer batches.
-func (p *Plan) batches() {
-	r := rollsOf(p.Seed, 22)
+// drawBatches draws whether nodes offer batches.
+func (p *Plan) drawBatches() {
+	r := newRandStream(p.Seed, 22)
 	p.Batches = r.percent(75)
 }
 
-// shortens draws whether a release shortens the counter.
-func (p *Plan) shortens() {
-	r := rollsOf(p.Seed, 31)
+// drawShortens draws whether a release shortens the counter.
+func (p *Plan) drawShortens() {
+	r := newRandStream(p.Seed, 31)
 	p.Shortens = r.percent(40)
 }
 
@@ -133,10 +133,10 @@ func (p Plan) Single() Plan {
 	q := p.clone()
 	q.Several, q.Every, q.Gifts, q.Revokes, q.Parks = false, 0, false, false, false
 	q.Shortens, q.Readers = false, false
-	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Key == Shared })
+	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Key == SharedKey })
 	for i := range q.Clients {
 		c := &q.Clients[i]
-		c.Programs = slices.DeleteFunc(c.Programs, func(all []Step) bool { return len(all) > 0 && (all[0].Verb > Close || all[0].Key >= keys) })
+		c.Programs = slices.DeleteFunc(c.Programs, func(all []Step) bool { return len(all) > 0 && (all[0].Verb > Close || all[0].Key >= numSingleKeys) })
 	}
 	return q
 }
@@ -148,9 +148,9 @@ func (p Plan) Hinting() Plan {
 	return q
 }
 
-// linger draws the clients that use Options.Linger.
-func (p *Plan) linger() {
-	r := rollsOf(p.Seed, 11)
+// drawLinger draws the clients that use Options.Linger.
+func (p *Plan) drawLinger() {
+	r := newRandStream(p.Seed, 11)
 	for i := range p.Clients {
 		c := &p.Clients[i]
 		longest := c.HandOver

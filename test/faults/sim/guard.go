@@ -9,7 +9,7 @@ import (
 
 // quarantineEnds returns the time from which the node counts again, or zero if it counts now. n.mu is held.
 func (n *node) quarantineEnds() time.Duration {
-	until := n.born + delay
+	until := n.dataLostAt + quarantineTime
 	if n.w.plan.Wild == Forgetful || n.w.now() >= until {
 		return 0
 	}
@@ -19,25 +19,25 @@ func (n *node) quarantineEnds() time.Duration {
 // Quarantined implements quorum.Guard. Like Identity, it sends one message for all calls of an instant.
 func (d *driver) Quarantined(ctx context.Context) error {
 	sent := d.w.now()
-	_, err, _ := d.guard.Do(sent.String(), func() (any, error) {
-		r, _, err := d.carry(ctx, opGuard, none, func() reply {
+	_, err, _ := d.guardCalls.Do(sent.String(), func() (any, error) {
+		r, _, err := d.roundTrip(ctx, opGuard, noOwner, func() reply {
 			r := reply{clock: d.n.clock(), until: d.n.quarantineEnds()}
 			if r.until > 0 {
-				r.status = quarantined
+				r.status = statusQuarantined
 			}
 			return r
 		})
 		if err != nil {
 			return nil, err
 		}
-		return nil, d.uncounted(r, sent)
+		return nil, d.checkQuarantine(r, sent)
 	})
 	return err
 }
 
-// uncounted notes the clock in a reply, and returns an error if the node is quarantined.
-func (d *driver) uncounted(r reply, sent time.Duration) error {
-	ranAhead := d.look(r, sent)
+// checkQuarantine notes the clock in a reply, and returns an error if the node is quarantined.
+func (d *driver) checkQuarantine(r reply, sent time.Duration) error {
+	ranAhead := d.observeClock(r, sent)
 	switch {
 	case r.until > 0:
 		return &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())}

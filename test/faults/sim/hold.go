@@ -15,19 +15,19 @@ import (
 // hold one lease one after the other.
 type hold struct {
 	*attempt
-	w      *world
-	token  backend.Token
-	asked  time.Duration // when nobody had been told of it for certain
-	told   time.Duration // when the holder had it
-	ended  time.Duration // when it unlocked, was told of the loss, or died
-	lostAt time.Duration // when its context ended by itself
-	limit  time.Duration // by MaxHold
-	kept   time.Duration // by MinHold, if it was unlocked in time
-	good   bool          // its term had not ended when it was unlocked
+	w             *world
+	token         backend.Token
+	askedAt       time.Duration // when nobody had been told of it for certain
+	grantedAt     time.Duration // when the holder had it
+	endedAt       time.Duration // when it unlocked, was told of the loss, or died
+	lostAt        time.Duration // when its context ended by itself
+	maxHoldEnd    time.Duration // by MaxHold
+	keptFor       time.Duration // by MinHold, if it was unlocked in time
+	validAtUnlock bool          // its term had not ended when it was unlocked
 
-	reader  bool
-	session *mutex.Session // nil if it is not known
-	left    time.Duration  // when its holder stopped working, whatever had become of the lease
+	reader      bool
+	session     *mutex.Session // nil if it is not known
+	workEndedAt time.Duration  // when its holder stopped working, whatever had become of the lease
 }
 
 // begin notes that the client has a lock now, with this token.
@@ -38,24 +38,24 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 		l.mu.Unlock()
 		l.breach(Truth, "client %d was given lock %d with token %d, which nobody granted it", c.id, key, token)
 		l.mu.Lock()
-		a = &attempt{owner: owner{c.id, key, 0}, first: token, token: token}
+		a = &attempt{owner: owner{c.id, key, 0}, firstToken: token, token: token}
 	}
-	h := &hold{attempt: a, w: l.w, token: token, asked: a.asked, told: l.w.now(), limit: a.start + c.maxHold()}
-	if a.last != nil { // its lease was left to this one
-		h.limit = h.told + c.maxHold()
+	h := &hold{attempt: a, w: l.w, token: token, askedAt: a.askedAt, grantedAt: l.w.now(), maxHoldEnd: a.start + c.maxHold()}
+	if a.lastHold != nil { // its lease was left to this one
+		h.maxHoldEnd = h.grantedAt + c.maxHold()
 		if l.w.plan.Excludes() { // else another may have come between
-			h.asked = a.last.ended
+			h.askedAt = a.lastHold.endedAt
 		}
-		l.turns++
+		l.handOvers++
 	}
-	if isPart(key) || key == leader { // MaxHold counts from when the caller has all keys, or the leader has its name
-		h.limit = h.told + c.maxHold()
+	if isMultiKeyPart(key) || key == leaderKey { // MaxHold counts from when the caller has all keys, or the leader has its name
+		h.maxHoldEnd = h.grantedAt + c.maxHold()
 	}
-	h.ended = h.told
-	a.last = h
+	h.endedAt = h.grantedAt
+	a.lastHold = h
 	l.holds = append(l.holds, h)
 	l.record("holds", c.id, -1, opApp, a.owner, int(token), "holds "+a.owner.String())
-	over := h.told >= min(a.until, h.limit) && !l.w.wasStopped(c.id, a.start, h.told)
+	over := h.grantedAt >= min(a.until, h.maxHoldEnd) && !l.w.wasStopped(c.id, a.start, h.grantedAt)
 	l.mu.Unlock()
 	if over {
 		l.breach(Truth, "%v was given when its validity was over", a.owner)
@@ -66,19 +66,19 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 // grantOf is the attempt that was granted the token; l.mu is held.
 func (l *ledger) grantOf(client, key int, token backend.Token) *attempt {
 	for _, a := range l.attempts {
-		if a.client == client && a.key == key && a.first <= token && token <= a.token {
+		if a.client == client && a.key == key && a.firstToken <= token && token <= a.token {
 			return a
 		}
 	}
 	return nil
 }
 
-// validity is the end of the hold's validity, as the answers of the quorum have it.
-func (h *hold) validity() time.Duration {
+// validUntil is the end of the hold's validity, as the answers of the quorum have it.
+func (h *hold) validUntil() time.Duration {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
-	until, _ := h.terms()
-	return min(until, h.limit)
+	until, _ := h.leaseEnds()
+	return min(until, h.maxHoldEnd)
 }
 
 // check asks the hold whether it lasts, and says so. It must not last longer, nor
@@ -87,33 +87,33 @@ func (h *hold) check(m *mutex.Hold, ctx context.Context) bool {
 	now := h.w.now()
 	lasts := m.Err() == nil
 	until := m.Until().Sub(h.w.begun)
-	valid := h.validity()
+	valid := h.validUntil()
 	switch {
 	case lasts && now > valid:
-		h.w.log.breach(Told, "%v ended at %v, and its holder is not told", h.owner, short(valid))
+		h.w.log.breach(Told, "%v ended at %v, and its holder is not told", h.owner, roundToMicros(valid))
 	case lasts && until > valid:
-		h.w.log.breach(Validity, "%v is said to last until %v, and does until %v", h.owner, short(until), short(valid))
+		h.w.log.breach(Validity, "%v is said to last until %v, and does until %v", h.owner, roundToMicros(until), roundToMicros(valid))
 	}
 	return lasts && ctx.Err() == nil
 }
 
-// lost is called when the hold's context ends by itself.
-func (h *hold) lost() {
+// noteLoss is called when the hold's context ends by itself.
+func (h *hold) noteLoss() {
 	now := h.w.now()
 	h.w.log.mu.Lock()
 	h.lostAt = now
-	_, alarm := h.terms()
-	valid := min(alarm, h.limit) // no timer runs while a machine sleeps
+	_, alarm := h.leaseEnds()
+	valid := min(alarm, h.maxHoldEnd) // no timer runs while a machine sleeps
 	h.w.log.mu.Unlock()
-	due := max(valid, h.told+ms/10) // it may be over when it is told of
-	if wake := h.w.goesOn(h.client, h.told); wake > h.told {
+	due := max(valid, h.grantedAt+ms/10) // it may be over when it is told of
+	if wake := h.w.resumesAt(h.client, h.grantedAt); wake > h.grantedAt {
 		due = max(due, wake+ms) // by a call that was stopped on its way back
 	}
-	if h.w.wasStopped(h.client, h.start, h.told) {
-		due = max(due, h.told+ms) // both come as soon as the process goes on, in either order
+	if h.w.wasStopped(h.client, h.start, h.grantedAt) {
+		due = max(due, h.grantedAt+ms) // both come as soon as the process goes on, in either order
 	}
 	if now > due {
-		h.w.log.breach(Told, "%v ended at %v, and its holder was told at %v", h.owner, short(valid), short(now))
+		h.w.log.breach(Told, "%v ended at %v, and its holder was told at %v", h.owner, roundToMicros(valid), roundToMicros(now))
 	}
 }
 
@@ -121,23 +121,23 @@ func (h *hold) lost() {
 // hold says.
 func (h *hold) end(until time.Time, lasts bool) {
 	now := h.w.now()
-	valid := h.validity()
+	valid := h.validUntil()
 	h.w.log.mu.Lock()
-	h.ended = min(now, until.Sub(h.w.begun), h.w.death(h.client))
+	h.endedAt = min(now, until.Sub(h.w.begun), h.w.diesAt(h.client))
 	if h.lostAt > 0 {
-		h.ended = min(h.ended, h.lostAt)
+		h.endedAt = min(h.endedAt, h.lostAt)
 	}
-	h.good, h.left = lasts && now < valid, now
+	h.validAtUnlock, h.workEndedAt = lasts && now < valid, now
 	h.w.log.mu.Unlock()
 	h.w.log.event("client", h.client, "ends "+h.owner.String())
 }
 
-// unlocked judges the answer to Unlock.
-func (h *hold) unlocked(err error, kept time.Duration) {
+// checkUnlock judges the answer to Unlock.
+func (h *hold) checkUnlock(err error, kept time.Duration) {
 	switch {
-	case err == nil && !h.good:
+	case err == nil && !h.validAtUnlock:
 		h.w.log.breach(Truth, "%v was unlocked without an error after its end", h.owner)
-	case err == nil && !h.w.wasStopped(h.client, h.start, h.told): // else some of it had gone
+	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt): // else some of it had gone
 		h.keep(kept)
 	case errors.Is(err, mutex.ErrNotLocked):
 		h.w.log.breach(Truth, "%v is said not to be locked", h.owner)
@@ -148,7 +148,7 @@ func (h *hold) unlocked(err error, kept time.Duration) {
 func (h *hold) keep(d time.Duration) {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
-	h.kept = d - h.w.clients[h.client].slept(h.told)
+	h.keptFor = d - h.w.clients[h.client].suspendedSince(h.grantedAt)
 }
 
 // resource is what a lock protects. It takes no token smaller than the largest it
@@ -170,7 +170,7 @@ func (r *resource) write(h *hold) {
 			switch {
 			case other != h && other.token == h.token:
 				l.breach(Fence, "%v and %v write with one token", other, h)
-			case other != h && h.told < other.asked:
+			case other != h && h.grantedAt < other.askedAt:
 				l.breach(Fence, "%v writes after %v", h, other)
 			}
 		}
@@ -183,7 +183,7 @@ func (r *resource) write(h *hold) {
 	defer l.mu.Unlock()
 	l.writes++
 	if err != nil {
-		l.stale++
+		l.staleWrites++
 	}
-	l.record("writes", h.client, -1, opApp, h.owner, word(err), "writes, "+map[bool]string{true: "taken", false: "refused"}[err == nil])
+	l.record("writes", h.client, -1, opApp, h.owner, errorClass(err), "writes, "+map[bool]string{true: "taken", false: "refused"}[err == nil])
 }

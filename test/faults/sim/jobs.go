@@ -15,10 +15,10 @@ func (c *client) openJobs() (err error) {
 	if p.Every == 0 {
 		return nil
 	}
-	c.jobs, err = mutex.NewSession(c.layers, &mutex.Options{TTL: p.TTL, Wait: c.pace, MinHold: p.Every, MaxHold: c.maxHold(), Report: c.report})
+	c.jobSession, err = mutex.NewSession(c.layers, &mutex.Options{TTL: p.TTL, Wait: c.newBackOff, MinHold: p.Every, MaxHold: c.maxHold(), Report: c.ignoreReport})
 	if err == nil {
-		c.replaceClock(c.jobs)
-		c.replaceOwners(c.jobs)
+		c.replaceClock(c.jobSession)
+		c.replaceOwners(c.jobSession)
 	}
 	return err
 }
@@ -26,8 +26,8 @@ func (c *client) openJobs() (err error) {
 // keptUntil is until when MinHold keeps the key. That of a job can be longer than a term,
 // and then faults may prevent its renewal.
 func (h *hold) keptUntil() time.Duration {
-	end := h.told + h.kept*99/100
-	if h.key == job && h.told < horizon {
+	end := h.grantedAt + h.keptFor*99/100
+	if h.key == jobKey && h.grantedAt < faultsEnd {
 		sure := h.until
 		if h.w.plan.Mode == Rough { // no node loses its data
 			sure = max(sure, h.parkedUntil)
@@ -38,11 +38,11 @@ func (h *hold) keptUntil() time.Duration {
 }
 
 // lead leads until its work is done, however often it loses the lock meanwhile.
-func (u *use) lead(ctx context.Context, s *mutex.Session) error {
+func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	w, leads, sawLoss := u.c.w, false, false
 	var lost error
-	err := u.do(ctx, leader, func(ctx context.Context, f func(context.Context) error) error {
-		lost = s.Mutex(keyName(leader)).With(mutex.LockOptions{MinHold: u.c.plan.MinHold}).Lead(ctx, func(ctx context.Context) error {
+	err := u.do(ctx, leaderKey, func(ctx context.Context, f func(context.Context) error) error {
+		lost = s.Mutex(keyName(leaderKey)).With(mutex.LockOptions{MinHold: u.c.plan.MinHold}).Lead(ctx, func(ctx context.Context) error {
 			if leads {
 				w.log.breach(Truth, "client %d leads again before it has ended", u.c.id)
 			}
@@ -59,33 +59,33 @@ func (u *use) lead(ctx context.Context, s *mutex.Session) error {
 	return err
 }
 
-// tick has all clients start their job within MinHold when the faults are over: one runs it.
-func (w *world) tick() {
+// checkJobRunsOnce has all clients start their job within MinHold when the faults are over: one runs it.
+func (w *world) checkJobRunsOnce() {
 	if w.plan.Every == 0 {
 		return
 	}
 	begun := w.now()
 	var all sync.WaitGroup
 	for _, c := range w.clients {
-		if c.dead() {
+		if c.isDead() {
 			continue
 		}
 		all.Go(func() {
-			r := rollsOf(w.plan.Seed, 15, c.id)
+			r := newRandStream(w.plan.Seed, 15, c.id)
 			time.Sleep(r.below(w.plan.Every * 3 / 4))
-			u := &use{c: c, step: Step{Verb: Job, Timeout: w.plan.TTL, Writes: 1, Work: ms}, name: [2]int{6, 0}}
+			u := &stepRun{c: c, step: Step{Verb: Job, Timeout: w.plan.TTL, Writes: 1, Work: ms}, name: [2]int{6, 0}}
 			u.run()
 		})
 	}
 	all.Wait()
-	if n := w.log.jobRuns(begun); n != 1 && w.plan.progress() && w.plan.Excludes() {
+	if n := w.log.jobRuns(begun); n != 1 && w.plan.promisesProgress() && w.plan.Excludes() {
 		w.log.breach(Progress, "the job ran %d times within %v", n, w.plan.Every)
 	}
 	time.Sleep(w.plan.Every)
 	w.settle()
 	for _, c := range w.clients {
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		if err := c.jobs.Close(ctx); err != nil && !c.dead() {
+		if err := c.jobSession.Close(ctx); err != nil && !c.isDead() {
 			w.log.breach(Quiet, "client %d did not close its jobs: %v", c.id, err)
 		}
 		cancel()
@@ -98,7 +98,7 @@ func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, h := range l.holds {
-		if h.key == job && h.told >= then && (n == 0 || l.jobSplit[h.client] < then) {
+		if h.key == jobKey && h.grantedAt >= then && (n == 0 || l.jobSplit[h.client] < then) {
 			n++
 		}
 	}

@@ -30,38 +30,38 @@ type Breach struct {
 
 func (b Breach) String() string { return string(b.Law) + ": " + b.Text }
 
-// judge looks at all holds together.
-func (l *ledger) judge() {
+// checkAllHolds looks at all holds together.
+func (l *ledger) checkAllHolds() {
 	for i, b := range l.holds {
-		l.crowd(b)
+		l.checkSemaphoreLimit(b)
 		for _, a := range l.holds[:i] {
 			if a.key == b.key {
-				l.pair(a, b)
-				l.pair(b, a)
+				l.checkPair(a, b)
+				l.checkPair(b, a)
 			}
 		}
 	}
 }
 
-// pair judges a before b.
-func (l *ledger) pair(a, b *hold) {
+// checkPair judges a before b.
+func (l *ledger) checkPair(a, b *hold) {
 	p := l.w.plan
 	switch {
 	case a.reader || b.reader:
-		l.readerAndWriter(a, b)
-	case p.Excludes() && a.told <= b.told && b.told < a.ended && b.told < b.ended:
+		l.checkPairWithReader(a, b)
+	case p.Excludes() && a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt && b.grantedAt < b.endedAt:
 		l.breach(Exclusion, "%v and %v", a, b)
-	case a.token == b.token && a.told <= b.told:
+	case a.token == b.token && a.grantedAt <= b.grantedAt:
 		l.breach(Tokens, "%v and %v share a token", a, b)
-	case a.told < b.asked && a.token > b.token:
+	case a.grantedAt < b.askedAt && a.token > b.token:
 		l.breach(Tokens, "%v, then %v", a, b)
-	case p.Excludes() && a.kept > 0 && a.client != b.client && a.told <= b.told && b.told < a.keptUntil() && b.told < b.ended:
-		l.breach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.kept, b)
+	case p.Excludes() && a.keptFor > 0 && a.client != b.client && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt:
+		l.breach(Exclusion, "%v, which was to be kept for %v, and %v", a, a.keptFor, b)
 	}
 }
 
-// quiet looks for what is left.
-func (w *world) quiet() {
+// checkNothingLeft looks for what is left.
+func (w *world) checkNothingLeft() {
 	for _, n := range w.nodes {
 		n.mu.Lock()
 		for key := range n.data {
@@ -78,9 +78,9 @@ func (w *world) quiet() {
 
 func (h *hold) String() string {
 	if h.reader {
-		return fmt.Sprintf("a reader of %c [%v to %v]", 'A'+h.client, short(h.told), short(h.ended))
+		return fmt.Sprintf("a reader of %c [%v to %v]", 'A'+h.client, roundToMicros(h.grantedAt), roundToMicros(h.endedAt))
 	}
-	return fmt.Sprintf("%v [token %d, asked %v, held %v to %v]", h.owner, h.token, short(h.asked), short(h.told), short(h.ended))
+	return fmt.Sprintf("%v [token %d, asked %v, held %v to %v]", h.owner, h.token, roundToMicros(h.askedAt), roundToMicros(h.grantedAt), roundToMicros(h.endedAt))
 }
 
-func short(d time.Duration) time.Duration { return d.Round(time.Microsecond) }
+func roundToMicros(d time.Duration) time.Duration { return d.Round(time.Microsecond) }

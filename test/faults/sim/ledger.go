@@ -16,48 +16,48 @@ import (
 type ledger struct {
 	w *world
 
-	mu       sync.Mutex
-	attempts map[owner]*attempt
-	holds    []*hold
-	jobSplit map[int]time.Duration // by client: when its job last met a split vote
-	writes   int
-	stale    int
-	turns    int // holds of a lease that another had before
-	reads    int // holds of readers
-	together int // pairs of them that overlapped, of different clients
-	net      Net
-	breaches []Breach
-	hash     uint64
-	lines    []line // if they are wanted
+	mu             sync.Mutex
+	attempts       map[owner]*attempt
+	holds          []*hold
+	jobSplit       map[int]time.Duration // by client: when its job last met a split vote
+	writes         int
+	staleWrites    int
+	handOvers      int // holds of a lease that another had before
+	reads          int // holds of readers
+	readerOverlaps int // pairs of them that overlapped, of different clients
+	net            MessageCounts
+	breaches       []Breach
+	hash           uint64
+	lines          []timelineEvent // if they are wanted
 }
 
 // attempt is one owner, as the layer below package mutex saw it.
 type attempt struct {
 	owner
-	calls       [ops]int
-	asked       time.Duration // when it was first acquired
-	start       time.Duration // of its first term
-	until       time.Duration // the end of its validity
-	parkedUntil time.Duration // the end of its last confirmed park
-	alarm       time.Duration // the same by a clock that stands still in a sleep, as timers go by
-	first       backend.Token // of its first grant
-	token       backend.Token // of the last; all between belong to it
-	last        *hold         // the one of its holds that began last
-	answered    uint          // nodes that granted or refused, as a set
-	refusals    uint
-	losses      uint // nodes that answered a renewal that it is lost
-	closed      bool // its release was asked for
+	calls         [numOps]int
+	askedAt       time.Duration // when it was first acquired
+	start         time.Duration // of its first term
+	until         time.Duration // the end of its validity
+	parkedUntil   time.Duration // the end of its last confirmed park
+	timerDeadline time.Duration // the same by a clock that stands still in a sleep, as timers go by
+	firstToken    backend.Token // of its first grant
+	token         backend.Token // of the last; all between belong to it
+	lastHold      *hold         // the one of its holds that began last
+	answered      uint          // nodes that granted or refused, as a set
+	refusals      uint
+	losses        uint // nodes that answered a renewal that it is lost
+	releaseCalled bool // its release was asked for
 }
 
 func newLedger(w *world) *ledger {
 	return &ledger{w: w, attempts: make(map[owner]*attempt), jobSplit: make(map[int]time.Duration)}
 }
 
-// at is the attempt of an owner; l.mu is held.
-func (l *ledger) at(o owner) *attempt {
+// attemptOf is the attempt of an owner; l.mu is held.
+func (l *ledger) attemptOf(o owner) *attempt {
 	a := l.attempts[o]
 	if a == nil {
-		a = &attempt{owner: o, asked: -1}
+		a = &attempt{owner: o, askedAt: -1}
 		l.attempts[o] = a
 	}
 	return a
@@ -66,17 +66,17 @@ func (l *ledger) at(o owner) *attempt {
 func (l *ledger) breach(law Law, format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	text := fmt.Sprintf("at %v: ", short(l.w.now())) + fmt.Sprintf(format, args...)
+	text := fmt.Sprintf("at %v: ", roundToMicros(l.w.now())) + fmt.Sprintf(format, args...)
 	l.breaches = append(l.breaches, Breach{law, text})
-	l.record("breach", -1, -1, opApp, none, 0, text)
+	l.record("breach", -1, -1, opApp, noOwner, 0, text)
 }
 
-// called notes a call of the library to its backend, and how many there were.
-func (l *ledger) called(op op, o owner) int {
+// countCall notes a call of the library to its backend, and how many there were.
+func (l *ledger) countCall(op op, o owner) int {
 	l.mu.Lock()
-	a := l.at(o)
-	closed := a.closed
-	a.closed = closed || op == opRelease
+	a := l.attemptOf(o)
+	closed := a.releaseCalled
+	a.releaseCalled = closed || op == opRelease
 	a.calls[op]++
 	nth := a.calls[op]
 	l.mu.Unlock()
@@ -89,8 +89,8 @@ func (l *ledger) called(op op, o owner) int {
 func (l *ledger) asked(o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if a := l.at(o); a.asked < 0 {
-		a.asked = l.w.now()
+	if a := l.attemptOf(o); a.askedAt < 0 {
+		a.askedAt = l.w.now()
 	}
 }
 
@@ -100,9 +100,9 @@ func (l *ledger) granted(o owner, want, got backend.Lease) {
 		got.Start = want.Start
 	}
 	l.mu.Lock()
-	a := l.at(o)
-	if a.first == 0 {
-		a.start, a.first = got.Start.Sub(l.w.begun), got.Token
+	a := l.attemptOf(o)
+	if a.firstToken == 0 {
+		a.start, a.firstToken = got.Start.Sub(l.w.begun), got.Token
 	}
 	a.token = max(a.token, got.Token)
 	until := a.extend(l.w, got.Start.Sub(l.w.begun), min(got.TTL, want.TTL))
@@ -112,37 +112,37 @@ func (l *ledger) granted(o owner, want, got backend.Lease) {
 
 func (l *ledger) renewed(o owner, held backend.Lease) {
 	l.mu.Lock()
-	until := l.at(o).extend(l.w, held.Start.Sub(l.w.begun), held.TTL)
+	until := l.attemptOf(o).extend(l.w, held.Start.Sub(l.w.begun), held.TTL)
 	l.mu.Unlock()
 	l.checkKept(o, until)
 }
 
 // extend takes a term that began then, and says when its validity ends.
 func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
-	end := start + validity(ttl)
-	until := end - w.clients[a.client].slept(start)
-	a.alarm, a.until = max(a.alarm, end), max(a.until, until)
+	end := start + validPartOf(ttl)
+	until := end - w.clients[a.client].suspendedSince(start)
+	a.timerDeadline, a.until = max(a.timerDeadline, end), max(a.until, until)
 	return until
 }
 
-// validity returns how much of a term a holder may rely on. It does not use the library's formula,
+// validPartOf returns how much of a term a holder may rely on. It does not use the library's formula,
 // which it checks.
-func validity(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
+func validPartOf(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
 
 // checkKept checks that a majority keeps the owner's lock until then. A node that lost the lock by a
 // fault counts as keeping it.
 func (l *ledger) checkKept(o owner, until time.Duration) {
-	if !l.w.plan.validity() || l.w.now() >= until {
+	if !l.w.plan.promisesValidity() || l.w.now() >= until {
 		return
 	}
 	good := 0
 	for _, n := range l.w.nodes {
-		if kept, forgot := n.holds(o); forgot || kept >= until-2*time.Microsecond {
+		if kept, forgot := n.keepsUntil(o); forgot || kept >= until-2*time.Microsecond {
 			good++
 		}
 	}
-	if good < l.w.plan.need() {
-		l.breach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, short(until), good, len(l.w.nodes))
+	if good < l.w.plan.majority() {
+		l.breach(Validity, "%v is said to hold until %v, and %d of %d nodes keep it so long", o, roundToMicros(until), good, len(l.w.nodes))
 	}
 }
 
@@ -150,17 +150,17 @@ func (l *ledger) checkKept(o owner, until time.Duration) {
 func (l *ledger) acquired(node int, o owner, r reply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	a := l.at(o)
-	if r.status != quarantined {
+	a := l.attemptOf(o)
+	if r.status != statusQuarantined {
 		a.answered |= 1 << node
 	}
-	if r.status == no {
+	if r.status == statusNo {
 		a.refusals |= 1 << node
 	}
 }
 
 func (l *ledger) renewedOn(node int, o owner, r reply) {
-	if r.status != yes {
+	if r.status != statusYes {
 		l.gaveUp(node, o)
 	}
 }
@@ -169,50 +169,50 @@ func (l *ledger) renewedOn(node int, o owner, r reply) {
 func (l *ledger) gaveUp(node int, o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.at(o).losses |= 1 << node
+	l.attemptOf(o).losses |= 1 << node
 }
 
-// refused checks that an ErrHeld is definite.
-func (l *ledger) refused(o owner, split bool) {
+// checkRefusal checks that an ErrHeld is definite.
+func (l *ledger) checkRefusal(o owner, split bool) {
 	l.mu.Lock()
-	if split && o.key == job {
+	if split && o.key == jobKey {
 		l.jobSplit[o.client] = l.w.now()
 	}
-	answered, refusals := l.at(o).answered, l.at(o).refusals
+	answered, refusals := l.attemptOf(o).answered, l.attemptOf(o).refusals
 	l.mu.Unlock()
-	if n := bits.OnesCount(answered); n < l.w.plan.need() || refusals == 0 {
+	if n := bits.OnesCount(answered); n < l.w.plan.majority() || refusals == 0 {
 		l.breach(Truth, "%v is said to be refused: %d of %d nodes answered", o, n, len(l.w.nodes))
 	}
 }
 
-// lost checks that an ErrLost is definite.
-func (l *ledger) lost(o owner) {
+// checkLoss checks that an ErrLost is definite.
+func (l *ledger) checkLoss(o owner) {
 	l.mu.Lock()
-	losses := l.at(o).losses
+	losses := l.attemptOf(o).losses
 	l.mu.Unlock()
-	if n := bits.OnesCount(losses); n <= len(l.w.nodes)-l.w.plan.need() {
+	if n := bits.OnesCount(losses); n <= len(l.w.nodes)-l.w.plan.majority() {
 		l.breach(Truth, "%v is said to be lost: %d of %d nodes say so", o, n, len(l.w.nodes))
 	}
 }
 
-// released checks that a confirmed release freed the lock.
-func (l *ledger) released(o owner) {
-	if !l.w.plan.validity() {
+// checkRelease checks that a confirmed release freed the lock.
+func (l *ledger) checkRelease(o owner) {
+	if !l.w.plan.promisesValidity() {
 		return
 	}
 	left := 0
 	for _, n := range l.w.nodes {
-		if kept, forgot := n.holds(o); kept > 0 && !forgot {
+		if kept, forgot := n.keepsUntil(o); kept > 0 && !forgot {
 			left++
 		}
 	}
-	if left >= l.w.plan.need() {
+	if left >= l.w.plan.majority() {
 		l.breach(Truth, "%v is said to be released: %d of %d nodes keep it", o, left, len(l.w.nodes))
 	}
 }
 
-// word returns the index of an error's kind in words.
-func word(err error) int {
+// errorClass returns the index of an error's kind in words.
+func errorClass(err error) int {
 	switch {
 	case err == nil:
 		return 0

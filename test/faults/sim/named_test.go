@@ -11,27 +11,27 @@ import (
 	"time"
 )
 
-const here = "test/faults/sim"
+const simDir = "test/faults/sim"
 
-// schedule is a trace by which an earlier wording of the design broke, as a test.
+// namedSchedule is a trace by which an earlier wording of the design broke, as a test.
 // Planted with that wording, the test fails, and its output has the sign.
-type schedule struct {
-	name, pkg, test, sign string
-	wording               []edit
+type namedSchedule struct {
+	name, pkg, test, wantOutput string
+	edits                       []edit
 }
 
-// named are those that doc/dev/background/cases.md explains. That nobody is raised but the owner is
+// namedSchedules are those that doc/dev/background/cases.md explains. That nobody is raised but the owner is
 // up to the nodes, and has no wording here.
-var named = []schedule{
-	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", unraised},
+var namedSchedules = []namedSchedule{
+	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipRaise},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) && r.value.Token >= s.token }"},
 		{quorumPkg.in("nextToken"), "r.value.Token <= s.token", "true"},
 	}},
-	{"a reader takes the largest token", "backend/quorum", "TestWriterIsAboveAReaderWhoseNodesDisagree", "the writer has", []edit{
+	{"a reader takes the largest token", "backend/quorum", "TestWriterTokenExceedsReaderTokenWhenNodesDisagree", "the writer has", []edit{
 		{quorumPkg, "s.token = onMajority(tokens, s.need)", "s.token = slices.Max(tokens)"},
 	}},
-	{"a reader's floor reaches the nodes", "backend/quorum", "TestReaderOnNodesThatDoNotShare", "sign of a repair", []edit{
+	{"a reader's floor reaches the nodes", "backend/quorum", "TestReaderIsSharedOnlyIfANodeShares", "sign of a repair", []edit{
 		{quorumPkg, "b.want.Token = 0", ""},
 	}},
 	{"readers are revoked with one token", "backend/quorum", "TestRevokeEndsReadersWhoseNodesDisagree", "Revoke: got", []edit{
@@ -43,7 +43,7 @@ var named = []schedule{
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
 		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
 	}},
-	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(unraised, []edit{
+	{"a clock jump", "backend/quorum", "TestTokensIncreaseOverAClockJump", "token ", slices.Concat(skipRaise, []edit{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 	})},
 	{"a release overtakes its acquire", "backend/quorum", "TestReleaseComesBehindItsAcquire", "hold a key after the release", []edit{
@@ -57,9 +57,9 @@ var named = []schedule{
 		{quorumPkg.in("run"), "nr.server.invalidate()", "if timedOut {\nnr.server.invalidate()\n}"},
 	}},
 
-	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", ofGranting},
-	{"the same, where a third node stood there", here, "TestPlans/majority_of_the_granting", "tokens:", ofGranting},
-	{"a node stores the first token of a range", here, "TestPlans/range_of_tokens", "tokens:", []edit{
+	{"a majority of the nodes that granted", "backend/quorum", "TestTokenNeedsAMajorityOfTheConfiguredNodes", "want 10, then 11", majorityOfGranting},
+	{"the same, where a third node stood there", simDir, "TestPlans/majority_of_the_granting", "tokens:", majorityOfGranting},
+	{"a node stores the first token of a range", simDir, "TestPlans/range_of_tokens", "tokens:", []edit{
 		{modelPkg, "l.startTerm(t, token)\nl.Holder = o", `	stored := token
 	if l.Holder == o && l.Counter > 0 {
 		stored = l.Counter
@@ -68,73 +68,73 @@ var named = []schedule{
 	l.Holder = o
 `},
 	}},
-	{"clients' clocks over a wiped minority", here, "TestPlans/fast_clock_and_a_wipe", "tokens:", unclamped},
-	{"clients' clocks over counters that ended", here, "TestPlans/fast_clock_and_ended_counters", "tokens:", unclamped},
-	{"a counter shortened from the release on", here, "TestPlans/token_ahead_of_a_shortened_counter", "tokens:", []edit{
+	{"clients' clocks over a wiped minority", simDir, "TestPlans/fast_clock_and_a_wipe", "tokens:", skipClamp},
+	{"clients' clocks over counters that ended", simDir, "TestPlans/fast_clock_and_ended_counters", "tokens:", skipClamp},
+	{"a counter shortened from the release on", simDir, "TestPlans/token_ahead_of_a_shortened_counter", "tokens:", []edit{
 		{modelPkg, "now+ahead+keep", "now+0*ahead+keep"},
 	}},
-	{"a counter that ends when the clock reaches it", here, "TestPlans/slow_clock_and_a_shortened_counter", "tokens:", []edit{
+	{"a counter that ends when the clock reaches it", simDir, "TestPlans/slow_clock_and_a_shortened_counter", "tokens:", []edit{
 		{simPkg, "keepCounter = reach + ms", "keepCounter = ms"},
 	}},
 	{"a term from the answer, in a quorum", "backend/quorum", "TestTermCountsFromTheFirstMessageThoughItIsRaised", "want no longer than", []edit{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
 	}},
-	{"a repetition with a clock of its own", "retry", "TestRepeatsKeepTheMomentOfTheCall", "has Start", []edit{
+	{"a repetition with a clock of its own", "retry", "TestRetriesKeepTheStartOfTheFirstAttempt", "has Start", []edit{
 		{retryPkg, "if again, err := tries.note(", "l.Start = time.Now()\nif again, err := tries.note("},
 	}},
-	{"a repetition of what was given back", here, "TestPlans/slow_release", "protocol:", []edit{
+	{"a repetition of what was given back", simDir, "TestPlans/slow_release", "protocol:", []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
 	{"a repeated call is aimed anew", "backend/quorum", "TestRepeatHasTheFirstToken", "late: token", []edit{
 		{quorumPkg, "before.token >= want.Token", "false"},
 	}},
-	{"an acquire behind its release", here, "TestPlans/late_acquire", "quiet:", noTombstones},
-	{"the same, and no tombstone", here, "TestPlans/late_acquire", "quiet:", []edit{
+	{"an acquire behind its release", simDir, "TestPlans/late_acquire", "quiet:", noTombstones},
+	{"the same, and no tombstone", simDir, "TestPlans/late_acquire", "quiet:", []edit{
 		{simPkg, "held.Token == 0 || d.doubts(o)", "held.Token == 0"},
 	}},
 }
 
 // Wordings that more than one schedule is about.
 var (
-	unraised = []edit{
+	skipRaise = []edit{
 		{quorumPkg, "b.raise()", ""},
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}
-	ofGranting = []edit{
+	majorityOfGranting = []edit{
 		{quorumPkg, "b.raise()", "if !b.hasMajority() {\nb.raise()\n}"},
 		{quorumPkg, "s.countFunc(s.isAtToken) >= s.need", "s.countFunc(s.isAtToken) >= s.count(isOK)/2+1"},
 		{quorumPkg, "onMajority(terms, s.need)", "onMajority(terms, len(terms))"},
 	}
-	unclamped    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
+	skipClamp    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
 )
 
 // Each schedule notices the wording that broke.
 func TestNamedSchedules(t *testing.T) {
-	long(t)
-	for _, s := range slices.Concat(named, namedInMutex, slips) {
+	skipUnlessLong(t)
+	for _, s := range slices.Concat(namedSchedules, namedInMutex, unsimulatedFaults) {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			builders <- struct{}{}
-			defer func() { <-builders }()
-			binary := build(t, "named-"+strings.ReplaceAll(s.name, " ", "-"), plant(t, s.wording), s.pkg)
+			buildSlots <- struct{}{}
+			defer func() { <-buildSlots }()
+			binary := buildTestBinary(t, "named-"+strings.ReplaceAll(s.name, " ", "-"), overlayWith(t, s.edits), s.pkg)
 			defer os.Remove(binary)
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a fault may hang it
 			defer cancel()
 			// In some the order of goroutines hides the fault once in seventy times.
 			cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.count=4", "-test.failfast", "-test.run", "^"+strings.ReplaceAll(s.test, "/", "$/^")+"$")
-			cmd.Dir = filepath.Join(root, filepath.FromSlash(s.pkg))
+			cmd.Dir = filepath.Join(rootDir, filepath.FromSlash(s.pkg))
 			out, err := cmd.CombinedOutput()
-			if err == nil || !strings.Contains(string(out), "--- FAIL: "+s.test) || !strings.Contains(string(out), s.sign) {
+			if err == nil || !strings.Contains(string(out), "--- FAIL: "+s.test) || !strings.Contains(string(out), s.wantOutput) {
 				t.Errorf("%s does not notice it: %v\n%s", s.test, err, out[max(0, len(out)-4000):])
 			}
 		})
 	}
 }
 
-// scripts are the same wordings in the scripts of a Redis server, and who plants
+// scriptMutants are the same wordings in the scripts of a Redis server, and who plants
 // them there: TestMutantsOfTheScriptsAreNoticed does if they are in its table.
-var scripts = map[string]string{
+var scriptMutants = map[string]string{
 	"the last token of a range is not stored":  `a counter that is not stored"`,
 	"a client's clock is not clamped":          `a client's clock that is believed"`,
 	"a repetition does not renew":              `a repeat that does not renew"`,
@@ -144,12 +144,12 @@ var scripts = map[string]string{
 }
 
 func TestNamedSchedulesOfTheScripts(t *testing.T) {
-	alone(t)
-	text, err := os.ReadFile(filepath.Join(root, "backend", "redis", "script_mutants_test.go"))
+	skipIfSingleSeed(t)
+	text, err := os.ReadFile(filepath.Join(rootDir, "backend", "redis", "script_mutants_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, mutant := range scripts {
+	for name, mutant := range scriptMutants {
 		if !strings.Contains(string(text), mutant+":") {
 			t.Errorf("%s: no mutant %s", name, mutant)
 		}

@@ -27,7 +27,7 @@ const (
 	opInspect
 	opBatch
 	opGuard
-	ops
+	numOps
 )
 
 var opNames = [...]string{"acquire", "renew", "release", "wait", "sweep", "identity", "draw", "app", "wake", "transfer", "revoke", "park", "inspect", "batch", "guard"}
@@ -39,54 +39,54 @@ var (
 	errSilent  = fmt.Errorf("%w: no answer", backend.ErrUnavailable)
 )
 
-// fate is what happens to one message and its answer.
-type fate struct {
-	there, back time.Duration
-	twice       time.Duration // the request arrives once more, this much earlier or later
-	lost, mute  bool          // the request, or its answer, is lost
-	refused     bool          // if the node is down, that is said
-	rest        time.Duration // a moment of its own
+// messageFate is what happens to one message and its answer.
+type messageFate struct {
+	requestDelay, replyDelay time.Duration
+	duplicateDelay           time.Duration // the request arrives once more, this much earlier or later
+	requestLost, replyLost   bool          // the request, or its answer, is lost
+	refused                  bool          // if the node is down, that is said
+	jitter                   time.Duration // a moment of its own
 }
 
-// fate draws what happens to a message from what it is: how often this client has sent this verb
+// drawFate draws what happens to a message from what it is: how often this client has sent this verb
 // for this owner to this node.
-func (d *driver) fate(op op, o owner, nth int) fate {
+func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 	p, now := d.w.plan, d.w.now()
-	r := rollsOf(p.Seed, 2, d.c.id, d.n.id, int(op), o.client, o.key, o.n, nth)
-	f := fate{
-		there:   20*time.Microsecond + r.below(p.Latency),
-		back:    20*time.Microsecond + r.below(p.Latency),
-		refused: r.percent(50),
-		rest:    1 + r.below(50*time.Microsecond),
+	r := newRandStream(p.Seed, 2, d.c.id, d.n.id, int(op), o.client, o.key, o.n, nth)
+	f := messageFate{
+		requestDelay: 20*time.Microsecond + r.below(p.Latency),
+		replyDelay:   20*time.Microsecond + r.below(p.Latency),
+		refused:      r.percent(50),
+		jitter:       1 + r.below(50*time.Microsecond),
 	}
 	slow, twice := r.percent(p.Slow), r.percent(p.Twice)
 	late, lag := r.below(2*p.TTL), d.w.lag(d.n.id, now)
 	lost, mute := r.percent(d.c.plan.Loss), r.percent(d.c.plan.Loss)
-	if now >= horizon {
+	if now >= faultsEnd {
 		return f
 	}
-	f.lost, f.mute = lost, mute
-	f.there += r.below(lag) + d.w.detour(d.c.id, d.n.id, Requests, now)
-	f.back += r.below(lag) + d.w.detour(d.c.id, d.n.id, Replies, now)
+	f.requestLost, f.replyLost = lost, mute
+	f.requestDelay += r.below(lag) + d.w.detour(d.c.id, d.n.id, Requests, now)
+	f.replyDelay += r.below(lag) + d.w.detour(d.c.id, d.n.id, Replies, now)
 	if slow {
-		f.there += late
+		f.requestDelay += late
 	}
 	if twice {
-		f.twice = 1 + r.below(p.TTL)
+		f.duplicateDelay = 1 + r.below(p.TTL)
 	}
 	return f
 }
 
-// carry sends one request and waits for its answer. The request goes on after ctx has ended, as on
+// roundTrip sends one request and waits for its answer. The request goes on after ctx has ended, as on
 // a real network. settled is false if a copy of it may still arrive.
-func (d *driver) carry(ctx context.Context, op op, o owner, do func() reply) (r reply, settled bool, err error) {
-	nth := d.count(op, o)
-	f := d.fate(op, o, nth)
-	d.c.rest(f.rest)
+func (d *driver) roundTrip(ctx context.Context, op op, o owner, do func() reply) (r reply, settled bool, err error) {
+	nth := d.countMessage(op, o)
+	f := d.drawFate(op, o, nth)
+	d.c.sleepWhenRunning(f.jitter)
 	w := d.w
 	if w.refuses(d.c.id, d.n.id, w.now()) {
-		w.log.sent(d.c.id, d.n.id, op, o, fate{lost: true})
-		d.c.rest(f.rest)
+		w.log.sent(d.c.id, d.n.id, op, o, messageFate{requestLost: true})
+		d.c.sleepWhenRunning(f.jitter)
 		return reply{}, true, errRefused
 	}
 	w.log.sent(d.c.id, d.n.id, op, o, f)
@@ -95,31 +95,31 @@ func (d *driver) carry(ctx context.Context, op op, o owner, do func() reply) (r 
 	arrive := func(last bool) func() {
 		return func() { d.arrive(f, op, o, do, last, answers, refused) }
 	}
-	if !f.lost {
-		w.after(f.there, arrive(f.twice == 0))
+	if !f.requestLost {
+		w.after(f.requestDelay, arrive(f.duplicateDelay == 0))
 	}
-	if f.twice != 0 {
-		w.after(f.there+f.twice, arrive(true))
+	if f.duplicateDelay != 0 {
+		w.after(f.requestDelay+f.duplicateDelay, arrive(true))
 	}
 	select {
 	case r := <-answers:
-		return r, f.twice == 0, nil
+		return r, f.duplicateDelay == 0, nil
 	case <-refused:
-		return reply{}, f.twice == 0, errRefused
+		return reply{}, f.duplicateDelay == 0, errRefused
 	case <-ctx.Done():
-		time.Sleep(f.rest)
+		time.Sleep(f.jitter)
 		return reply{}, false, fmt.Errorf("%w: %w", errSilent, ctx.Err())
 	}
 }
 
 // arrive delivers a request to the node, now or when it thaws.
-func (d *driver) arrive(f fate, op op, o owner, do func() reply, last bool, answers chan<- reply, refused chan<- struct{}) {
+func (d *driver) arrive(f messageFate, op op, o owner, do func() reply, last bool, answers chan<- reply, refused chan<- struct{}) {
 	w, now := d.w, d.w.now()
-	if w.cut(d.c.id, d.n.id, Requests, now) {
+	if w.isCut(d.c.id, d.n.id, Requests, now) {
 		return
 	}
-	if thaw := w.frozen(d.n.id, now); thaw > now {
-		w.after(thaw-now+f.rest, func() { d.arrive(f, op, o, do, last, answers, refused) })
+	if thaw := w.frozenUntil(d.n.id, now); thaw > now {
+		w.after(thaw-now+f.jitter, func() { d.arrive(f, op, o, do, last, answers, refused) })
 		return
 	}
 	d.n.mu.Lock()
@@ -133,27 +133,27 @@ func (d *driver) arrive(f fate, op op, o owner, do func() reply, last bool, answ
 	r := do()
 	d.n.mu.Unlock()
 	w.log.arrived(d.c.id, d.n.id, op, o, r)
-	if op == opAcquire && r.status == yes {
-		d.n.ambush(o)
+	if op == opAcquire && r.status == statusYes {
+		d.n.triggerLurkingFault(o)
 	}
-	if last && !f.mute {
+	if last && !f.replyLost {
 		d.reply(f, func() { answers <- r })
 	}
 }
 
 // reply delivers an answer, or the news of a release.
-func (d *driver) reply(f fate, deliver func()) {
-	d.w.after(f.back, func() { d.deliver(f, deliver) })
+func (d *driver) reply(f messageFate, deliver func()) {
+	d.w.after(f.replyDelay, func() { d.deliver(f, deliver) })
 }
 
 // deliver hands an answer over, now or when the client goes on.
-func (d *driver) deliver(f fate, deliver func()) {
+func (d *driver) deliver(f messageFate, deliver func()) {
 	w, now := d.w, d.w.now()
-	if w.cut(d.c.id, d.n.id, Replies, now) {
+	if w.isCut(d.c.id, d.n.id, Replies, now) {
 		return
 	}
-	if wake := w.stopped(d.c.id, now); wake > now {
-		w.after(wake-now+f.rest, func() { d.deliver(f, deliver) })
+	if wake := w.stoppedUntil(d.c.id, now); wake > now {
+		w.after(wake-now+f.jitter, func() { d.deliver(f, deliver) })
 		return
 	}
 	deliver()

@@ -11,58 +11,58 @@ import (
 // node is a simulated Redis server: its locks, a clock of its own by which they end, and the
 // quarantine and the queues of a node of a quorum.
 type node struct {
-	w      *world
-	id     int
-	rate   float64 // of its clock
-	shares bool
+	w         *world
+	id        int
+	clockRate float64 // of its clock
+	shares    bool
 
-	mu      sync.Mutex
-	offset  time.Duration // of its clock, jumps included
-	data    data
-	past    []snapshot
-	born    time.Duration // when it last lost data
-	down    bool
-	lurking []Fault                 // see Fault.Lurks
-	forgot  map[owner]bool          // locks that it lost before their terms ended
-	dead    map[owner]time.Duration // owners that were released, and until when no grant may follow
-	waiting []*listener
-	queues  [locks]queue
+	mu            sync.Mutex
+	clockOffset   time.Duration // of its clock, jumps included
+	data          nodeData
+	snapshots     []snapshot
+	dataLostAt    time.Duration // when it last lost data
+	down          bool
+	lurking       []Fault                 // see Fault.Lurks
+	forgot        map[owner]bool          // locks that it lost before their terms ended
+	releasedUntil map[owner]time.Duration // owners that were released, and until when no grant may follow
+	waiting       []*listener
+	queues        [numLocks]queue
 }
 
-// data is all that a node keeps. It is copied as a whole.
-type data [locks]redismodel.Lock[owner]
+// nodeData is all that a node keeps. It is copied as a whole.
+type nodeData [numLocks]redismodel.Lock[owner]
 
 type snapshot struct {
 	at   time.Duration
-	data data
+	data nodeData
 }
 
 // status is what a node answers.
 type status int
 
 const (
-	yes status = iota
-	no
-	gone
-	quarantined
+	statusYes status = iota
+	statusNo
+	statusFree
+	statusQuarantined
 )
 
 // reply is an answer, with the node's clock when it was given.
 type reply struct {
-	status   status
-	token    backend.Token
-	first    backend.Token // no earlier hold had the tokens from this one on
-	left     time.Duration
-	parked   bool
-	shared   bool // readers have the lock
-	position int  // in the queue
-	clock    time.Duration
-	until    time.Duration // the end of the node's quarantine
-	parts    []reply       // of a batch, one for each key
+	status        status
+	token         backend.Token
+	first         backend.Token // no earlier hold had the tokens from this one on
+	left          time.Duration
+	parked        bool
+	shared        bool // readers have the lock
+	queuePosition int  // in the queue
+	clock         time.Duration
+	until         time.Duration // the end of the node's quarantine
+	parts         []reply       // of a batch, one for each key
 }
 
 func newNode(w *world, id int, p NodePlan) *node {
-	n := &node{w: w, id: id, rate: 1 + float64(p.Rate)/1e6, shares: p.Shares, offset: p.Offset, born: -day, forgot: make(map[owner]bool), dead: make(map[owner]time.Duration)}
+	n := &node{w: w, id: id, clockRate: 1 + float64(p.Rate)/1e6, shares: p.Shares, clockOffset: p.Offset, dataLostAt: -day, forgot: make(map[owner]bool), releasedUntil: make(map[owner]time.Duration)}
 	for i := range n.data {
 		n.data[i].Counter, n.data[i].CounterEnds = p.Counter, day
 		if w.plan.Fresh {
@@ -75,11 +75,11 @@ func newNode(w *world, id int, p NodePlan) *node {
 
 // clock is the node's clock, since the beginning.
 func (n *node) clock() time.Duration {
-	return time.Duration(float64(n.w.now())*n.rate) + n.offset
+	return time.Duration(float64(n.w.now())*n.clockRate) + n.clockOffset
 }
 
 // save notes the state for a Rewind.
-func (n *node) save() { n.past = append(n.past, snapshot{n.w.now(), n.data}) }
+func (n *node) save() { n.snapshots = append(n.snapshots, snapshot{n.w.now(), n.data}) }
 
 // lock is what the node has for the key now.
 func (n *node) lock(key int) *redismodel.Lock[owner] { return n.data[key].At(n.clock()) }
@@ -92,17 +92,17 @@ func (n *node) term(ttl time.Duration) redismodel.Term {
 // acquire is one attempt. Its hint is the client's clock in microseconds.
 func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term time.Duration, isRepair bool) reply {
 	now := n.clock()
-	r := reply{status: yes, clock: now, until: n.quarantineEnds()}
+	r := reply{status: statusYes, clock: now, until: n.quarantineEnds()}
 	if r.until > 0 && !isRepair {
-		r.status = quarantined
+		r.status = statusQuarantined
 		return r
 	}
-	if n.reads(o) {
+	if n.treatsAsReader(o) {
 		return n.acquireShared(o, want, hint, term, r)
 	}
 	l := n.lock(o.key)
-	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.enter(o.key, want.Ticket) {
-		r.status, r.token, r.shared = no, l.Counter, len(l.Readers()) > 0
+	if l.Refuses(o, now) || l.IsFree() && (want.Token == 0 || want.Ticket != "") && !n.admit(o.key, want.Ticket) {
+		r.status, r.token, r.shared = statusNo, l.Counter, len(l.Readers()) > 0
 		if !l.IsFree() && l.Holder != o {
 			r.left = l.Ends - now
 		}
@@ -112,28 +112,28 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 	r.token, r.first = l.Grant(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(now), reach))
 	n.save()
 	if r.until > 0 {
-		r.status = quarantined
+		r.status = statusQuarantined
 	}
 	return r
 }
 
 // checkNotReleased is called before a grant.
 func (n *node) checkNotReleased(o owner) {
-	if until, ok := n.dead[o]; ok && n.clock() < until {
+	if until, ok := n.releasedUntil[o]; ok && n.clock() < until {
 		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
 	}
 }
 
 // statusOf is the answer to a renewal or a release.
-var statusOf = map[redismodel.Outcome]status{redismodel.Done: yes, redismodel.Free: gone, redismodel.Taken: no}
+var statusOf = map[redismodel.Outcome]status{redismodel.Done: statusYes, redismodel.Free: statusFree, redismodel.Taken: statusNo}
 
 func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
 	renew := n.lock(o.key).Renew
-	if n.reads(o) {
+	if n.treatsAsReader(o) {
 		renew = n.lock(o.key).RenewShared
 	}
 	r := reply{status: statusOf[renew(o, n.term(term), token)], clock: n.clock()}
-	if r.status == yes {
+	if r.status == statusYes {
 		n.save()
 	}
 	return r
@@ -144,22 +144,22 @@ func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
 // queue.
 func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	release := n.lock(o.key).Release
-	if n.reads(o) {
+	if n.treatsAsReader(o) {
 		release = n.lock(o.key).ReleaseShared
 	}
 	r := reply{status: statusOf[release(o)], clock: n.clock()}
-	freed := r.status == yes && n.lock(o.key).IsFree()
+	freed := r.status == statusYes && n.lock(o.key).IsFree()
 	if freed && n.w.plan.Shortens {
 		n.lock(o.key).ShortenCounter(r.clock, Stamp(r.clock), keepCounter)
 	}
 	switch {
 	case ticket != "":
-		n.yield(o.key, ticket, freed)
-	case freed && granted && n.offer(o.key):
+		n.leaveQueue(o.key, ticket, freed)
+	case freed && granted && n.offerTurn(o.key):
 	case freed:
-		n.tell(o.key, news{})
+		n.notifyWaiters(o.key, wakeUp{})
 	}
-	n.dead[o] = 1000 * day // whoever sends no tombstone knows that nothing follows
+	n.releasedUntil[o] = 1000 * day // whoever sends no tombstone knows that nothing follows
 	if tombstone {
 		n.addTombstone(o)
 	}
@@ -170,20 +170,20 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 // addTombstone makes the node refuse any acquire of the owner that arrives later.
 func (n *node) addTombstone(o owner) {
 	until := n.clock() + 2*maxTTL
-	n.dead[o] = until
+	n.releasedUntil[o] = until
 	n.data[o.key].AddTombstone(o, until)
 }
 
 // Stamp is a clock as a token.
 func Stamp(clock time.Duration) backend.Token { return backend.Token((epoch + clock).Microseconds()) }
 
-// holds returns until when the node keeps the owner's lock, or zero if it does not, and whether a
+// keepsUntil returns until when the node keeps the owner's lock, or zero if it does not, and whether a
 // fault ever took away the lock or a part of its term.
-func (n *node) holds(o owner) (until time.Duration, forgot bool) {
+func (n *node) keepsUntil(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if ends, ok := holdersOf(n.lock(o.key))[o]; ok {
-		return n.w.now() + time.Duration(float64(ends-n.clock())/n.rate), n.forgot[o]
+		return n.w.now() + time.Duration(float64(ends-n.clock())/n.clockRate), n.forgot[o]
 	}
 	return 0, n.forgot[o]
 }

@@ -5,17 +5,17 @@ import (
 	"time"
 )
 
-// lurk keeps a fault for ambush.
-func (n *node) lurk(f Fault) {
+// addLurkingFault keeps a fault for ambush.
+func (n *node) addLurkingFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lurking = append(n.lurking, f)
 }
 
-// ambush is called after a grant. If the lock is disputed, it sets off the next fault that lurks.
-func (n *node) ambush(granted owner) {
+// triggerLurkingFault is called after a grant. If the lock is disputed, it sets off the next fault that lurks.
+func (n *node) triggerLurkingFault(granted owner) {
 	n.mu.Lock()
-	armed := len(n.lurking) > 0 && n.w.now()+n.lurking[0].For < horizon
+	armed := len(n.lurking) > 0 && n.w.now()+n.lurking[0].For < faultsEnd
 	n.mu.Unlock()
 	disputes := func(other *node) bool { return other.hasRivalOf(granted) }
 	if !armed || !slices.ContainsFunc(n.w.nodes, disputes) {
@@ -26,7 +26,7 @@ func (n *node) ambush(granted owner) {
 	f := n.lurking[0]
 	n.lurking = n.lurking[1:]
 	n.mu.Unlock()
-	n.suffer(f)
+	n.applyFault(f)
 }
 
 // hasRivalOf reports whether the node keeps the owner's lock for another client.
@@ -41,22 +41,22 @@ func (n *node) hasRivalOf(o owner) bool {
 	return false
 }
 
-// suffer does to the node what f says; for a crash, the end of it comes later.
-func (n *node) suffer(f Fault) {
+// applyFault does to the node what f says; for a crash, the end of it comes later.
+func (n *node) applyFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	switch f.Kind {
 	case Crash, Wipe, Rewind, Flush:
-		n.queues = [locks]queue{}
+		n.queues = [numLocks]queue{}
 	}
 	switch f.Kind {
 	case Crash, Wipe, Rewind:
 		n.down = true
 		n.w.after(f.For, func() { n.restart(f) })
 	case Flush:
-		n.forget(data{})
+		n.replaceData(nodeData{})
 	case Leap:
-		n.leap(f.By)
+		n.jumpClock(f.By)
 	case Steal:
 		for o := range holdersOf(n.lock(f.Key)) {
 			n.forgot[o] = true
@@ -76,16 +76,16 @@ func (n *node) restart(f Fault) {
 	n.down = false
 	switch f.Kind {
 	case Wipe:
-		n.forget(data{})
+		n.replaceData(nodeData{})
 	case Rewind:
-		n.forget(n.before(n.w.now() - f.For - f.By))
+		n.replaceData(n.dataAt(n.w.now() - f.For - f.By))
 	}
 	n.w.log.event("node", n.id, "is back")
 }
 
-// before is the state as it was then.
-func (n *node) before(at time.Duration) (d data) {
-	for _, s := range n.past {
+// dataAt is the state as it was then.
+func (n *node) dataAt(at time.Duration) (d nodeData) {
+	for _, s := range n.snapshots {
 		if s.at <= at {
 			d = s.data
 		}
@@ -93,24 +93,24 @@ func (n *node) before(at time.Duration) (d data) {
 	return d
 }
 
-// forget puts an older state in place of the present one, which the node will not
+// replaceData puts an older state in place of the present one, which the node will not
 // remember for as long as the delay lasts.
-func (n *node) forget(d data) {
+func (n *node) replaceData(d nodeData) {
 	for key := range n.data { // what it has now, and what comes back
-		for _, state := range []*data{&n.data, &d} {
+		for _, state := range []*nodeData{&n.data, &d} {
 			for o := range holdersOf(&state[key]) {
 				n.forgot[o] = true
 			}
 		}
 	}
-	clear(n.dead)
-	n.data, n.born = d, n.w.now()
+	clear(n.releasedUntil)
+	n.data, n.dataLostAt = d, n.w.now()
 	n.save()
 }
 
-// leap moves the node's clock. What ends by it ends earlier.
-func (n *node) leap(by time.Duration) {
-	n.offset += by
+// jumpClock moves the node's clock. What ends by it ends earlier.
+func (n *node) jumpClock(by time.Duration) {
+	n.clockOffset += by
 	now := n.clock()
 	for _, l := range n.data {
 		for o, ends := range holdersOf(&l) {

@@ -13,15 +13,15 @@ import (
 // revokedReaders is the client of the owner that keeps a lock after its readers were revoked.
 const revokedReaders = -1
 
-// reads reports whether the node treats the owner as a reader.
-func (n *node) reads(o owner) bool { return n.shares && n.w.isReader(o) }
+// treatsAsReader reports whether the node treats the owner as a reader.
+func (n *node) treatsAsReader(o owner) bool { return n.shares && n.w.isReader(o) }
 
 // acquireShared is the rest of acquire for a reader.
 func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, term time.Duration, r reply) reply {
 	l, q := n.lock(o.key), n.queue(o.key)
 	repair := want.Token > 0 && want.Ticket == ""
 	if l.RefusesReader(o, r.clock) || l.ReadsUntil(o) == 0 && !repair && q.writerAhead(want.Ticket) {
-		r.status, r.token, r.shared = no, l.Counter, len(l.Readers()) > 0
+		r.status, r.token, r.shared = statusNo, l.Counter, len(l.Readers()) > 0
 		if !l.IsFree() {
 			r.left = l.Ends - r.clock
 		}
@@ -34,14 +34,14 @@ func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, te
 	r.token, r.shared = l.GrantShared(o, n.term(term), want.Token, redismodel.Clamp(hint, Stamp(r.clock), reach)), true
 	n.save()
 	if r.until > 0 {
-		r.status = quarantined
+		r.status = statusQuarantined
 	}
 	return r
 }
 
 // writerAhead reports whether a writer waits before the ticket, or has its turn.
 func (q *queue) writerAhead(ticket string) bool {
-	before := func(other string) bool { return other != "" && !q.readers[other] && ahead(other, ticket) < 0 }
+	before := func(other string) bool { return other != "" && !q.readers[other] && compareTickets(other, ticket) < 0 }
 	return before(q.turn) || slices.ContainsFunc(q.tickets, before)
 }
 
@@ -52,19 +52,19 @@ func (n *node) mayRead(key int, ticket string) bool {
 		q.readers = make(map[string]bool)
 	}
 	q.readers[ticket] = true
-	if n.lock(key).Holder != none || q.writerAhead(ticket) {
+	if n.lock(key).Holder != noOwner || q.writerAhead(ticket) {
 		return false
 	}
 	q.drop(ticket)
 	return true
 }
 
-// callReaders tells the readers at the head of the queue that it is their turn, unless a writer is
+// wakeReaders tells the readers at the head of the queue that it is their turn, unless a writer is
 // before them.
-func (n *node) callReaders(key int) {
+func (n *node) wakeReaders(key int) {
 	q := n.queue(key)
-	for len(q.tickets) > 0 && q.readers[q.tickets[0]] && n.lock(key).Holder == none && !q.writerAhead(q.tickets[0]) {
-		n.tell(key, news{ticket: q.tickets[0]})
+	for len(q.tickets) > 0 && q.readers[q.tickets[0]] && n.lock(key).Holder == noOwner && !q.writerAhead(q.tickets[0]) {
+		n.notifyWaiters(key, wakeUp{ticket: q.tickets[0]})
 		q.tickets = q.tickets[1:]
 	}
 }
@@ -73,7 +73,7 @@ func (n *node) callReaders(key int) {
 func (n *node) revokeReaders(key int, token backend.Token) reply {
 	l, now := n.lock(key), n.clock()
 	if l.ReadersToken != token {
-		return reply{status: gone, clock: now}
+		return reply{status: statusFree, clock: now}
 	}
 	for _, o := range l.Readers() {
 		n.forgot[o] = true
@@ -81,7 +81,7 @@ func (n *node) revokeReaders(key int, token backend.Token) reply {
 	}
 	l.ReplaceReaders(owner{revokedReaders, key, -int(token)})
 	n.save()
-	return reply{status: yes, clock: now, left: l.Ends - now}
+	return reply{status: statusYes, clock: now, left: l.Ends - now}
 }
 
 // shortenReaders ends the terms of a client's readers so much earlier.
@@ -98,7 +98,7 @@ func shortenReaders(l *redismodel.Lock[owner], client int, by time.Duration) {
 
 // holdersOf returns the writer or the readers of a lock, with the ends of their terms.
 func holdersOf(l *redismodel.Lock[owner]) map[owner]time.Duration {
-	if l.Holder != none {
+	if l.Holder != noOwner {
 		return map[owner]time.Duration{l.Holder: l.Ends}
 	}
 	all := make(map[owner]time.Duration)

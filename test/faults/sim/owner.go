@@ -6,8 +6,8 @@ import "fmt"
 // nth one that a client was seen to use for a key.
 type owner struct{ client, key, n int }
 
-// none is no owner; real ones begin with 1.
-var none owner
+// noOwner is no owner; real ones begin with 1.
+var noOwner owner
 
 func (o owner) String() string {
 	return fmt.Sprintf("%c%d.%d", 'A'+rune(o.client), o.key, o.n)
@@ -20,8 +20,8 @@ func (w *world) owner(client, key int, bytes string, reader bool) owner {
 	defer w.mu.Unlock()
 	o, ok := w.owners[bytes]
 	if !ok {
-		w.drawn[client][key]++
-		o = owner{client, key, w.drawn[client][key]}
+		w.ownerCounts[client][key]++
+		o = owner{client, key, w.ownerCounts[client][key]}
 		w.owners[bytes] = o
 		if reader {
 			w.readers[o] = true

@@ -12,7 +12,7 @@ import (
 // park keeps the owner's lock for at least d.
 func (n *node) park(o owner, token backend.Token, d time.Duration) reply {
 	r := reply{status: statusOf[n.lock(o.key).ParkFor(o, n.term(d), token)], clock: n.clock()}
-	if r.status == yes {
+	if r.status == statusYes {
 		n.save()
 	}
 	return r
@@ -35,28 +35,28 @@ func (n *node) tokenOf(key int) backend.Token {
 func (n *node) inspect(key int) reply {
 	l := n.lock(key)
 	if l.IsFree() {
-		return reply{status: gone, clock: n.clock()}
+		return reply{status: statusFree, clock: n.clock()}
 	}
-	return reply{status: yes, clock: n.clock(), token: n.tokenOf(key), left: l.Ends - n.clock(), parked: l.IsParked(),
-		shared: l.Holder == none || l.Holder.client == revokedReaders}
+	return reply{status: statusYes, clock: n.clock(), token: n.tokenOf(key), left: l.Ends - n.clock(), parked: l.IsParked(),
+		shared: l.Holder == noOwner || l.Holder.client == revokedReaders}
 }
 
 // Park implements backend.Parker.
 func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duration, _ backend.Holder) error {
 	o := d.owner(held)
 	if d.isSpent(o) {
-		return d.fail(opPark, held, backend.ErrLost)
+		return d.wrapError(opPark, held, backend.ErrLost)
 	}
-	r, _, err := d.carry(ctx, opPark, o, func() reply {
-		r := d.n.park(o, held.Token, d.term(park))
+	r, _, err := d.roundTrip(ctx, opPark, o, func() reply {
+		r := d.n.park(o, held.Token, d.termOnNode(park))
 		d.w.log.renewedOn(d.n.id, o, r)
 		return r
 	})
-	if err == nil && r.status != yes {
+	if err == nil && r.status != statusYes {
 		err = backend.ErrLost
 	}
 	if err != nil {
-		return d.fail(opPark, held, err)
+		return d.wrapError(opPark, held, err)
 	}
 	return nil
 }
@@ -64,26 +64,26 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 // Inspect implements backend.Inspector, in plans with parks and for readers. The quorum needs it to recognize
 // leftovers, and to decide between two transfers.
 func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if !d.w.plan.Parks && keyOf(key) != Shared {
+	if !d.w.plan.Parks && keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported
 	}
 	k := keyOf(key)
-	r, _, err := d.carry(ctx, opInspect, owner{d.c.id, k, 0}, func() reply { return d.n.inspect(k) })
+	r, _, err := d.roundTrip(ctx, opInspect, owner{d.c.id, k, 0}, func() reply { return d.n.inspect(k) })
 	if err != nil {
-		return backend.Inspection{}, d.fail(opInspect, backend.Lease{Key: key}, err)
+		return backend.Inspection{}, d.wrapError(opInspect, backend.Lease{Key: key}, err)
 	}
-	seen := backend.Inspection{Held: r.status == yes, Token: r.token, Left: r.left, Parked: r.parked, Waiting: -1}
+	seen := backend.Inspection{Held: r.status == statusYes, Token: r.token, Left: r.left, Parked: r.parked, Waiting: -1}
 	if r.shared {
 		seen.Readers = 1 // nothing here depends on their number
 	}
 	return seen, nil
 }
 
-func (w waiter) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
+func (w waitingDriver) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	return backend.Resolve(w.Backend).Park(ctx, held, d, by)
 }
 
-func (w waiter) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
+func (w waitingDriver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	return backend.Resolve(w.Backend).Inspect(ctx, key)
 }
 
@@ -97,7 +97,7 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	case err == nil:
 		t.c.w.log.parked(o, held.Start.Sub(t.c.w.begun), d)
 	case errors.Is(err, backend.ErrLost):
-		t.c.w.log.lost(o)
+		t.c.w.log.checkLoss(o)
 	}
 	t.end(opPark, o, nth, err)
 	return err
@@ -106,25 +106,25 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 // parked checks that a majority keeps a lock that the quorum has parked. The holder's validity stays
 // as it is, so the checks of a hold fail if package mutex adds a park to it.
 func (l *ledger) parked(o owner, start, d time.Duration) {
-	until := start + validity(d) - l.w.clients[o.client].slept(start)
+	until := start + validPartOf(d) - l.w.clients[o.client].suspendedSince(start)
 	l.mu.Lock()
-	a := l.at(o)
+	a := l.attemptOf(o)
 	a.parkedUntil = max(a.parkedUntil, until)
 	l.mu.Unlock()
 	l.checkKept(o, until)
 }
 
-// nightly plays a job that is parked for much longer than any term, when the faults are over. Each
+// checkNightlyJob plays a job that is parked for much longer than any term, when the faults are over. Each
 // run is a session of its own, which ends at once.
 //
 // The park has to outlast the restarts of a minority. If its session lives, it has to outlast those
 // of all nodes. At last an operator revokes it, while one node is down, and removes the leftover.
-func (w *world) nightly() {
-	if p := w.plan; !p.Parks || !p.validity() || p.Source || len(w.nodes) < 3 {
+func (w *world) checkNightlyJob() {
+	if p := w.plan; !p.Parks || !p.promisesValidity() || p.Source || len(w.nodes) < 3 {
 		return // nodes don't know the tokens of a Source
 	}
-	r := rollsOf(w.plan.Seed, 19)
-	c := w.other(w.clients[0])
+	r := newRandStream(w.plan.Seed, 19)
+	c := w.nextLiveClient(w.clients[0])
 	first, token, err := c.runNightly()
 	if err != nil {
 		w.log.breach(Progress, "client %d did not run the nightly job: %v", c.id, err)
@@ -133,30 +133,30 @@ func (w *world) nightly() {
 	restarts := len(w.nodes)
 	if r.percent(50) {
 		c.closeNightly(first)
-		restarts -= w.plan.need()
+		restarts -= w.plan.majority()
 	}
-	for i, begin := 0, r.n(len(w.nodes)); i < restarts; i++ {
-		w.nodes[(begin+i)%len(w.nodes)].suffer(Fault{Kind: Wipe, For: ms})
-		time.Sleep(delay + maxTTL)
+	for i, begin := 0, r.intN(len(w.nodes)); i < restarts; i++ {
+		w.nodes[(begin+i)%len(w.nodes)].applyFault(Fault{Kind: Wipe, For: ms})
+		time.Sleep(quarantineTime + maxTTL)
 	}
 	c.closeNightly(first)
-	c = w.other(c)
+	c = w.nextLiveClient(c)
 	if _, _, err := c.runNightly(); !errors.Is(err, backend.ErrHeld) {
 		w.log.breach(Exclusion, "after %d restarts, client %d gets %v for the parked job", restarts, c.id, err)
 	}
-	c.revokeNightly(token, restarts == len(w.nodes), w.nodes[r.n(len(w.nodes))])
+	c.revokeNightly(token, restarts == len(w.nodes), w.nodes[r.intN(len(w.nodes))])
 	w.settle()
 }
 
 // runNightly runs the job in a new session, and returns that if it did.
 func (c *client) runNightly() (s *mutex.Session, token backend.Token, err error) {
-	s, err = mutex.NewSession(c.layers, &mutex.Options{TTL: c.w.plan.TTL, Wait: c.pace, MinHold: time.Minute, MaxHold: c.maxHold(), Report: c.report})
+	s, err = mutex.NewSession(c.layers, &mutex.Options{TTL: c.w.plan.TTL, Wait: c.newBackOff, MinHold: time.Minute, MaxHold: c.maxHold(), Report: c.ignoreReport})
 	if err != nil {
 		return nil, 0, err
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*c.w.plan.TTL)
 	defer cancel()
-	err = s.Mutex(keyName(nightly)).TryDo(ctx, func(ctx context.Context) error {
+	err = s.Mutex(keyName(nightlyKey)).TryDo(ctx, func(ctx context.Context) error {
 		token = mutex.FromContext(ctx).Token()
 		return nil
 	})
@@ -173,16 +173,16 @@ func (c *client) closeNightly(s *mutex.Session) {
 	if err := s.Close(ctx); err != nil {
 		c.w.log.breach(Quiet, "client %d did not close its nightly job: %v", c.id, err)
 	}
-	c.point(int(opApp), 19)
+	c.schedulePoint(int(opApp), 19)
 }
 
 // meetLeftover tries the job while so many nodes are down that it needs the one with the leftover.
 func (c *client) meetLeftover(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
-	for i := range len(w.nodes) - w.plan.need() {
+	for i := range len(w.nodes) - w.plan.majority() {
 		down = append(down, w.nodes[(leftover.id+1+i)%len(w.nodes)])
-		down[i].suffer(crash)
+		down[i].applyFault(crash)
 	}
 	if _, _, err := c.runNightly(); errors.Is(err, backend.ErrHeld) || !errors.Is(err, backend.ErrUnavailable) {
 		w.log.breach(Truth, "a leftover and %d dead nodes are said to be %v", len(down), err)
@@ -200,11 +200,11 @@ func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 	revoke := func() error {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*w.plan.TTL)
 		defer cancel()
-		return c.now().Revoke(ctx, keyName(nightly), token)
+		return c.currentSession().Revoke(ctx, keyName(nightlyKey), token)
 	}
 	crash := Fault{Kind: Crash, For: time.Hour}
 	if onAll {
-		missed.suffer(crash)
+		missed.applyFault(crash)
 	}
 	if err := revoke(); err != nil {
 		w.log.breach(Progress, "client %d did not revoke the parked job: %v", c.id, err)

@@ -7,22 +7,22 @@ import (
 )
 
 const (
-	ms      = time.Millisecond
-	maxTTL  = 400 * ms   // the longest term of any client
-	reach   = maxTTL / 4 // how far from its own clock a node lets a client's floor be
-	sway    = 25 * ms    // how far a sane node's clock is off at most
-	keys    = 2          // locks that are taken one by one
-	horizon = 1500 * ms  // when the faults end
-	day     = 24 * time.Hour
+	ms             = time.Millisecond
+	maxTTL         = 400 * ms   // the longest term of any client
+	reach          = maxTTL / 4 // how far from its own clock a node lets a client's floor be
+	maxClockOffset = 25 * ms    // how far a sane node's clock is off at most
+	numSingleKeys  = 2          // locks that are taken one by one
+	faultsEnd      = 1500 * ms  // when the faults end
+	day            = 24 * time.Hour
 )
 
-// delay is how long a node that may have forgotten something does not count. It
+// quarantineTime is how long a node that may have forgotten something does not count. It
 // covers the longest term, and the counters that were lost: 2 reach + 2 sway.
-const delay = maxTTL + maxTTL/100 + 2*ms + 4*sway
+const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 
-// Shortest is the shortest Life of a counter that does not end while a node which
+// MinCounterLife is the shortest Life of a counter that does not end while a node which
 // forgot it may be away.
-const Shortest = 2*delay + maxTTL
+const MinCounterLife = 2*quarantineTime + maxTTL
 
 // keepCounter is how long a shortened counter outlives its token. No clock is set back here, so the
 // CounterLife in it is next to nothing.
@@ -47,7 +47,7 @@ const (
 	Racing         // clocks at rates beyond the drift allowance
 	Jumping        // any clocks jump ahead by any time
 	Stealing       // locks are deleted by hand
-	wilds
+	numWilds
 )
 
 // Plan is one schedule: everything that is drawn before the run. The fate of each message is drawn
@@ -110,14 +110,14 @@ type ClientPlan struct {
 // Excludes reports whether no two holds may overlap.
 func (p *Plan) Excludes() bool { return p.Wild == Tame }
 
-// validity reports whether a majority must keep a lock for as long as its holder was told.
-func (p *Plan) validity() bool { return p.Wild == Tame && p.Mode != Jump }
+// promisesValidity reports whether a majority must keep a lock for as long as its holder was told.
+func (p *Plan) promisesValidity() bool { return p.Wild == Tame && p.Mode != Jump }
 
-// progress reports whether a majority of the nodes is healthy at the end.
-func (p *Plan) progress() bool { return !p.Clocks || p.Wild != Racing && p.Wild != Jumping }
+// promisesProgress reports whether a majority of the nodes is healthy at the end.
+func (p *Plan) promisesProgress() bool { return !p.Clocks || p.Wild != Racing && p.Wild != Jumping }
 
-// exportFor is for how long a client exports a hold.
-func (p *Plan) exportFor() time.Duration {
+// exportTime is for how long a client exports a hold.
+func (p *Plan) exportTime() time.Duration {
 	if p.Parks {
 		return 2 * maxTTL
 	}
@@ -127,61 +127,61 @@ func (p *Plan) exportFor() time.Duration {
 // longestPark is how long a node may keep a leftover.
 func (p *Plan) longestPark() time.Duration {
 	if p.Parks {
-		return max(p.Every, p.exportFor())
+		return max(p.Every, p.exportTime())
 	}
 	return 0
 }
 
-// need is a majority.
-func (p *Plan) need() int { return len(p.Nodes)/2 + 1 }
+// majority is a majority.
+func (p *Plan) majority() int { return len(p.Nodes)/2 + 1 }
 
 // Make draws the plan of a seed.
 func Make(seed int64) Plan {
-	r := rollsOf(seed, 1)
-	p := Plan{Seed: seed, Mode: []Mode{Rough, Rough, Rough, Rough, Amnesia, Amnesia, Amnesia, Jump, Beyond, Beyond}[r.n(10)]}
+	r := newRandStream(seed, 1)
+	p := Plan{Seed: seed, Mode: []Mode{Rough, Rough, Rough, Rough, Amnesia, Amnesia, Amnesia, Jump, Beyond, Beyond}[r.intN(10)]}
 	if p.Mode == Beyond {
-		p.Wild = Forgetful + Wild(r.n(int(wilds-Forgetful)))
+		p.Wild = Forgetful + Wild(r.intN(int(numWilds-Forgetful)))
 	}
-	size := []int{3, 3, 3, 3, 5, 5, 5, 5, 4, 1}[r.n(10)]
+	size := []int{3, 3, 3, 3, 5, 5, 5, 5, 4, 1}[r.intN(10)]
 	if p.Mode == Jump {
-		size = []int{3, 5}[r.n(2)]
+		size = []int{3, 5}[r.intN(2)]
 	}
 	p.TTL = r.between(100, 400).Truncate(1) * ms
-	p.Latency = []time.Duration{ms / 2, ms, 2 * ms, 5 * ms}[r.n(4)]
+	p.Latency = []time.Duration{ms / 2, ms, 2 * ms, 5 * ms}[r.intN(4)]
 	p.NodeTimeout = 20*p.Latency + r.between(20*ms, 100*ms)
-	p.Slow = []int{0, 0, 2, 10}[r.n(4)]
-	p.Twice = []int{0, 0, 1, 5}[r.n(4)]
-	p.Life = []time.Duration{Shortest, day, day, day}[r.n(4)]
+	p.Slow = []int{0, 0, 2, 10}[r.intN(4)]
+	p.Twice = []int{0, 0, 1, 5}[r.intN(4)]
+	p.Life = []time.Duration{MinCounterLife, day, day, day}[r.intN(4)]
 	p.Waiters, p.Identify, p.Source = r.percent(70), r.percent(40), r.percent(10)
 	p.Clocks = p.Mode == Jump || r.percent(50)
 	for range size {
-		p.Nodes = append(p.Nodes, p.node(&r))
+		p.Nodes = append(p.Nodes, p.drawNode(&r))
 	}
-	for range 2 + r.n(3) {
-		p.Clients = append(p.Clients, p.client(&r))
+	for range 2 + r.intN(3) {
+		p.Clients = append(p.Clients, p.drawClient(&r))
 	}
-	for range r.n(7) {
-		p.Faults = append(p.Faults, p.fault(&r))
+	for range r.intN(7) {
+		p.Faults = append(p.Faults, p.drawFault(&r))
 	}
-	p.Faults = append(p.Faults, p.own(&r)...)
-	p.later()
-	p.linger()
-	p.queue()
-	p.several()
-	p.jobs()
-	p.gifts()
-	p.revocations()
-	p.parks()
-	p.batches()
-	p.shortens()
-	p.readers()
+	p.Faults = append(p.Faults, p.drawModeFaults(&r)...)
+	p.drawSleepsAndCounters()
+	p.drawLinger()
+	p.drawQueues()
+	p.drawMultiKeyPrograms()
+	p.drawJobs()
+	p.drawExports()
+	p.drawRevocations()
+	p.drawParks()
+	p.drawBatches()
+	p.drawShortens()
+	p.drawReaders()
 	return p
 }
 
-// node draws a node's clock: with the clients' it stays within the drift allowance
+// drawNode draws a node's clock: with the clients' it stays within the drift allowance
 // of 1 %, unless they are Racing.
-func (p *Plan) node(r *rolls) NodePlan {
-	n := NodePlan{Offset: r.between(-sway, sway), Rate: r.around(4000)}
+func (p *Plan) drawNode(r *randStream) NodePlan {
+	n := NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000)}
 	if p.Wild == Racing {
 		n.Rate = r.around(60_000)
 	}
@@ -193,20 +193,20 @@ func (p *Plan) node(r *rolls) NodePlan {
 		case p.Wild == Forgetful:
 			ahead = time.Microsecond // else who comes after the wipe gets less
 		case p.Life == day && p.Mode != Amnesia:
-			ahead = 2 * horizon
+			ahead = 2 * faultsEnd
 		}
 		n.Counter = Stamp(r.below(ahead))
 	}
 	return n
 }
 
-func (p *Plan) client(r *rolls) ClientPlan {
-	c := ClientPlan{Rate: r.around(4000), Loss: []int{0, 1, 3, 6}[r.n(4)], Retry: r.percent(50)}
+func (p *Plan) drawClient(r *randStream) ClientPlan {
+	c := ClientPlan{Rate: r.around(4000), Loss: []int{0, 1, 3, 6}[r.intN(4)], Retry: r.percent(50)}
 	switch {
 	case p.Wild == Forgetful || p.Mode == Jump:
 		// Then tokens, or the median of the clocks, rest on the clients' too.
 	case r.percent(30):
-		c.Offset = []time.Duration{-time.Hour, -10 * time.Second, 150 * ms, 10 * time.Second, time.Hour}[r.n(5)]
+		c.Offset = []time.Duration{-time.Hour, -10 * time.Second, 150 * ms, 10 * time.Second, time.Hour}[r.intN(5)]
 	default:
 		c.Offset = r.between(-20*ms, 20*ms)
 	}
@@ -216,17 +216,17 @@ func (p *Plan) client(r *rolls) ClientPlan {
 	if r.percent(20) {
 		c.MaxHold = p.TTL + r.below(p.TTL)
 	}
-	switch r.n(10) {
+	switch r.intN(10) {
 	case 0:
 		c.RenewEvery = -1
 	case 1:
 		c.RenewEvery = p.TTL / 2
 	}
 	if c.MinHold == 0 {
-		c.HandOver = []time.Duration{0, 0, p.TTL, 2 * p.TTL, -1}[r.n(5)]
+		c.HandOver = []time.Duration{0, 0, p.TTL, 2 * p.TTL, -1}[r.intN(5)]
 	}
-	for range []int{1, 1, 1, 2, 4}[r.n(5)] {
-		c.Programs = append(c.Programs, p.program(r))
+	for range []int{1, 1, 1, 2, 4}[r.intN(5)] {
+		c.Programs = append(c.Programs, p.drawProgram(r))
 	}
 	return c
 }

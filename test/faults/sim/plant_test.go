@@ -22,12 +22,12 @@ type scope struct {
 // in narrows the scope to a function, for code that occurs elsewhere too.
 func (s scope) in(function string) scope { return scope{s.dir, function} }
 
-// plant returns an overlay for go build with the edits.
-func plant(t *testing.T, edits []edit) string {
+// overlayWith returns an overlay for go build with the edits.
+func overlayWith(t *testing.T, edits []edit) string {
 	t.Helper()
 	var all []planter.Edit
 	for _, e := range edits {
-		all = append(all, planter.Edit{Dir: filepath.Join(root, e.scope.dir), Function: e.scope.function, Old: e.old, New: e.new})
+		all = append(all, planter.Edit{Dir: filepath.Join(rootDir, e.scope.dir), Function: e.scope.function, Old: e.old, New: e.new})
 	}
 	return planter.Overlay(t, all...)
 }

@@ -9,14 +9,14 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// greet makes the client's first contact, if its nodes say who they are: all who
+// makeFirstContact makes the client's first contact, if its nodes say who they are: all who
 // call meanwhile wait for that, and would go on in one instant.
-func (c *client) greet() {
+func (c *client) makeFirstContact() {
 	if !c.w.plan.Identify {
 		return
 	}
-	c.point(int(opApp))
-	u := &use{c: c, step: Step{Verb: TryLock, Timeout: c.w.plan.NodeTimeout, Writes: 1}, name: [2]int{9, 0}}
+	c.schedulePoint(int(opApp))
+	u := &stepRun{c: c, step: Step{Verb: TryLock, Timeout: c.w.plan.NodeTimeout, Writes: 1}, name: [2]int{9, 0}}
 	u.run()
 }
 
@@ -24,17 +24,17 @@ func (c *client) greet() {
 func (c *client) run(id int) {
 	for i, s := range c.plan.Programs[id] {
 		time.Sleep(s.Pause + time.Duration(1+c.id))
-		c.point(int(opApp), id, i)
-		if now := c.w.now(); now >= horizon || c.dead() {
+		c.schedulePoint(int(opApp), id, i)
+		if now := c.w.now(); now >= faultsEnd || c.isDead() {
 			return
 		}
-		u := &use{c: c, step: s, name: [2]int{id, i}}
+		u := &stepRun{c: c, step: s, name: [2]int{id, i}}
 		u.run()
 	}
 }
 
-// use is one step of a program.
-type use struct {
+// stepRun is one step of a program.
+type stepRun struct {
 	c    *client
 	step Step
 	name [2]int
@@ -42,10 +42,10 @@ type use struct {
 	session *mutex.Session
 }
 
-func (u *use) run() {
+func (u *stepRun) run() {
 	ctx, cancel := context.WithTimeout(context.Background(), u.step.Timeout)
 	defer cancel()
-	s := u.c.now()
+	s := u.c.currentSession()
 	u.session = s
 	if u.step.Verb == Close {
 		u.close(ctx, s)
@@ -56,13 +56,13 @@ func (u *use) run() {
 	var err error
 	switch u.step.Verb {
 	case Slots, Group:
-		err = u.several(ctx, s)
+		err = u.holdSeveral(ctx, s)
 	case Job:
-		err = u.do(ctx, job, u.c.jobs.Mutex(keyName(job)).TryDo, u.c.w.plan.Every)
+		err = u.do(ctx, jobKey, u.c.jobSession.Mutex(keyName(jobKey)).TryDo, u.c.w.plan.Every)
 	case Give:
 		var h *mutex.Hold
-		if h, err = s.Mutex(keyName(gift)).Hold(ctx); err == nil {
-			_ = u.give(ctx, h) // faults may prevent it
+		if h, err = s.Mutex(keyName(exportKey)).Hold(ctx); err == nil {
+			_ = u.exportHold(ctx, h) // faults may prevent it
 		}
 	case Revoke:
 		_ = u.revoke(ctx, s) // often nobody has the lock
@@ -91,48 +91,48 @@ func (u *use) run() {
 		}
 	}
 	if err != nil {
-		u.failed(ctx, begun, err)
+		u.checkLockError(ctx, begun, err)
 	}
 }
 
 // do uses the resource of a key within run, which is Do or the like.
-func (u *use) do(ctx context.Context, key int, run func(context.Context, func(context.Context) error) error, kept time.Duration) error {
+func (u *stepRun) do(ctx context.Context, key int, run func(context.Context, func(context.Context) error) error, kept time.Duration) error {
 	var rec *hold
 	err := run(ctx, func(hctx context.Context) error {
 		token, _ := fencing.FromContext(hctx)
 		rec = u.c.w.log.begin(u.c, key, token)
-		defer context.AfterFunc(hctx, rec.lost)()
+		defer context.AfterFunc(hctx, rec.noteLoss)()
 		for i := range u.step.Writes {
-			u.c.point(int(opApp), u.name[0], u.name[1], i)
-			if hctx.Err() != nil || u.c.dead() {
+			u.c.schedulePoint(int(opApp), u.name[0], u.name[1], i)
+			if hctx.Err() != nil || u.c.isDead() {
 				break
 			}
 			time.Sleep(u.step.Work)
 			u.c.w.resources[key].write(rec)
 		}
-		rec.end(rec.reliable(), !errors.Is(context.Cause(hctx), mutex.ErrLost))
+		rec.end(rec.reliableUntil(), !errors.Is(context.Cause(hctx), mutex.ErrLost))
 		return nil
 	})
 	if rec != nil {
-		rec.unlocked(err, kept)
+		rec.checkUnlock(err, kept)
 		return nil
 	}
 	return err
 }
 
 // close ends the session, for all who use it, and begins another.
-func (u *use) close(ctx context.Context, s *mutex.Session) {
+func (u *stepRun) close(ctx context.Context, s *mutex.Session) {
 	if err := s.Close(ctx); err != nil {
 		u.c.w.log.event("client", u.c.id, "close: unknown outcome")
 	}
-	if err := u.c.open(); err != nil {
+	if err := u.c.openSession(); err != nil {
 		u.c.w.log.breach(Truth, "a session did not open: %v", err)
 	}
 }
 
-// failed judges the error of a Lock: that of the context is told at once and as
+// checkLockError judges the error of a Lock: that of the context is told at once and as
 // what it is.
-func (u *use) failed(ctx context.Context, begun time.Duration, err error) {
+func (u *stepRun) checkLockError(ctx context.Context, begun time.Duration, err error) {
 	w := u.c.w
 	ended := ctx.Err() != nil
 	late := w.now() - begun - u.step.Timeout
@@ -147,38 +147,38 @@ func (u *use) failed(ctx context.Context, begun time.Duration, err error) {
 }
 
 // hold uses the resource while the lock is held, and unlocks.
-func (u *use) hold(h *mutex.Hold, unlock func(context.Context) error) {
+func (u *stepRun) hold(h *mutex.Hold, unlock func(context.Context) error) {
 	u.holdAs(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
 }
 
 // holdAs is hold for one that the ledger knows already. A reader writes nothing.
-func (u *use) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
+func (u *stepRun) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
 	c := u.c
 	rec.session = u.session
 	ctx, cancel := h.Context(context.Background())
 	defer cancel()
-	stop := context.AfterFunc(ctx, rec.lost)
+	stop := context.AfterFunc(ctx, rec.noteLoss)
 	for i := range u.step.Writes {
 		time.Sleep(u.step.Work)
-		c.point(int(opApp), u.name[0], u.name[1], i)
-		if c.dead() || !rec.check(h, ctx) {
+		c.schedulePoint(int(opApp), u.name[0], u.name[1], i)
+		if c.isDead() || !rec.check(h, ctx) {
 			break
 		}
 		if i == u.step.Writes-1 {
 			time.Sleep(u.step.Stop) // stopped between the check and the use
 		}
-		if !c.dead() && !rec.reader {
+		if !c.isDead() && !rec.reader {
 			c.w.resources[u.step.Key].write(rec)
 		}
 	}
-	if u.step.Keep || c.dead() {
+	if u.step.Keep || c.isDead() {
 		<-ctx.Done()
-		c.point(int(opApp), u.name[0], u.name[1])
+		c.schedulePoint(int(opApp), u.name[0], u.name[1])
 	}
 	stop()
 	lasts := h.Err() == nil
 	rec.end(h.Until(), lasts)
-	if c.dead() {
+	if c.isDead() {
 		return
 	}
 	uctx, done := context.WithTimeout(context.Background(), c.w.plan.NodeTimeout)
@@ -190,31 +190,31 @@ func (u *use) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) erro
 	if rec.reader {
 		kept = 0
 	}
-	rec.unlocked(unlock(uctx), kept)
+	rec.checkUnlock(unlock(uctx), kept)
 }
 
-// givesUp cancels a Lock somewhere on the way. It leaves nothing behind.
-func (c *client) givesUp(key int) {
-	r := rollsOf(c.w.plan.Seed, 8, c.id, key)
-	u := &use{c: c, step: Step{Verb: Hold, Key: key, Timeout: 1 + r.below(5*c.w.plan.Latency), Writes: 1}, name: [2]int{8, key}}
+// lockAndCancel cancels a Lock somewhere on the way. It leaves nothing behind.
+func (c *client) lockAndCancel(key int) {
+	r := newRandStream(c.w.plan.Seed, 8, c.id, key)
+	u := &stepRun{c: c, step: Step{Verb: Hold, Key: key, Timeout: 1 + r.below(5*c.w.plan.Latency), Writes: 1}, name: [2]int{8, key}}
 	u.run()
 }
 
-// getsLock takes a lock when the faults are over, in good time.
-func (c *client) getsLock(key int) {
+// checkGetsLock takes a lock when the faults are over, in good time.
+func (c *client) checkGetsLock(key int) {
 	w := c.w
 	time.Sleep(time.Duration(1 + 100*c.id + key))
-	c.givesUp(key)
+	c.lockAndCancel(key)
 	patience := 2*w.plan.TTL + time.Duration(len(w.clients))*1500*ms
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	m := c.now().Mutex(keyName(key))
+	m := c.currentSession().Mutex(keyName(key))
 	h, err := m.Hold(ctx)
 	if err != nil && w.plan.Mode == Jump {
 		h, err = m.Hold(ctx) // the first may have found out only now whose clock is ahead
 	}
 	switch {
-	case err != nil && !w.plan.progress():
+	case err != nil && !w.plan.promisesProgress():
 		time.Sleep(250 * ms) // longer than any grace, for which the session keeps its place after missed deadlines
 		return
 	case err != nil:

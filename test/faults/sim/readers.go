@@ -11,23 +11,23 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// readers draws the programs that read and write one key, and which nodes share it.
-func (p *Plan) readers() {
-	r := rollsOf(p.Seed, 40)
+// drawReaders draws the programs that read and write one key, and which nodes share it.
+func (p *Plan) drawReaders() {
+	r := newRandStream(p.Seed, 40)
 	if p.Readers = r.percent(35); !p.Readers {
 		return
 	}
-	sharing := []int{100, 100, 100, 100, 50, 0}[r.n(6)]
+	sharing := []int{100, 100, 100, 100, 50, 0}[r.intN(6)]
 	for i := range p.Nodes {
 		p.Nodes[i].Shares = r.percent(sharing)
 	}
 	for i := range p.Clients {
 		c := &p.Clients[i]
-		for range 1 + r.n(3) {
+		for range 1 + r.intN(3) {
 			var all []Step
-			for range 2 + r.n(4) {
-				s := p.step(&r)
-				s.Verb, s.Key = []Verb{Read, Read, Read, ReadDo, ReadDo, TryRead, Hold, Lock, TryLock}[r.n(9)], Shared
+			for range 2 + r.intN(4) {
+				s := p.drawStep(&r)
+				s.Verb, s.Key = []Verb{Read, Read, Read, ReadDo, ReadDo, TryRead, Hold, Lock, TryLock}[r.intN(9)], SharedKey
 				if r.percent(3) && !p.Source {
 					s.Verb = RevokeReaders
 				}
@@ -38,13 +38,13 @@ func (p *Plan) readers() {
 	}
 	if p.Wild == Stealing {
 		for i := range p.Nodes {
-			p.Faults = append(p.Faults, Fault{Kind: Steal, At: r.below(horizon / 4), Node: i, Key: Shared})
+			p.Faults = append(p.Faults, Fault{Kind: Steal, At: r.below(faultsEnd / 4), Node: i, Key: SharedKey})
 		}
 	}
 }
 
 // read has the lock as a reader for one step.
-func (u *use) read(ctx context.Context, m *mutex.RWMutex) error {
+func (u *stepRun) read(ctx context.Context, m *mutex.RWMutex) error {
 	get := m.RHold
 	switch u.step.Verb {
 	case ReadDo:
@@ -60,15 +60,15 @@ func (u *use) read(ctx context.Context, m *mutex.RWMutex) error {
 }
 
 // readDo reads within RDo, where it also locks once more.
-func (u *use) readDo(ctx context.Context, m *mutex.RWMutex) error {
+func (u *stepRun) readDo(ctx context.Context, m *mutex.RWMutex) error {
 	var rec *hold
 	err := m.RDo(ctx, func(hctx context.Context) error {
 		h := mutex.FromContext(hctx)
 		rec = u.c.w.log.beginRead(u.c, u.c.maxHold())
 		rec.session = u.session
-		u.c.point(int(opApp), u.name[0], u.name[1])
+		u.c.schedulePoint(int(opApp), u.name[0], u.name[1])
 		time.Sleep(u.step.Work)
-		if rec.check(h, hctx) && !u.c.dead() {
+		if rec.check(h, hctx) && !u.c.isDead() {
 			err := m.RDo(hctx, func(context.Context) error { return nil })
 			if err != nil && hctx.Err() == nil {
 				u.c.w.log.breach(Progress, "%v could not read once more: %v", rec, err)
@@ -80,29 +80,29 @@ func (u *use) readDo(ctx context.Context, m *mutex.RWMutex) error {
 	if rec == nil {
 		return err
 	}
-	rec.unlocked(err, 0)
+	rec.checkUnlock(err, 0)
 	return nil
 }
 
 // revokeReaders revokes whatever has the shared key.
 func revokeReaders(ctx context.Context, s *mutex.Session) error {
-	seen, err := s.Inspect(ctx, keyName(Shared))
+	seen, err := s.Inspect(ctx, keyName(SharedKey))
 	if err != nil || !seen.Held {
 		return errors.Join(err, errNobody)
 	}
-	return s.Revoke(ctx, keyName(Shared), seen.Token)
+	return s.Revoke(ctx, keyName(SharedKey), seen.Token)
 }
 
 // beginRead notes that a goroutine of the client reads now. It has no token that would show under
 // which lease, so it may rely on the longest of its client's.
 func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
 	now := l.w.now()
-	h := &hold{attempt: &attempt{owner: owner{c.id, Shared, 0}}, w: l.w, reader: true, asked: now, told: now, ended: now, limit: now + maxHold}
+	h := &hold{attempt: &attempt{owner: owner{c.id, SharedKey, 0}}, w: l.w, reader: true, askedAt: now, grantedAt: now, endedAt: now, maxHoldEnd: now + maxHold}
 	l.mu.Lock()
 	for a := range l.readLeases(c.id) {
 		h.start = max(h.start, a.start)
 	}
-	until, _ := h.terms()
+	until, _ := h.leaseEnds()
 	l.holds = append(l.holds, h)
 	l.reads++
 	l.record("holds", c.id, -1, opApp, h.owner, 0, "reads")
@@ -117,43 +117,43 @@ func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
 func (l *ledger) readLeases(client int) func(func(*attempt) bool) {
 	return func(yield func(*attempt) bool) {
 		for _, a := range l.attempts {
-			if a.client == client && a.first > 0 && l.w.isReader(a.owner) && !yield(a) {
+			if a.client == client && a.firstToken > 0 && l.w.isReader(a.owner) && !yield(a) {
 				return
 			}
 		}
 	}
 }
 
-// terms returns the end of the validity of the hold's lease, and its alarm; l.mu is held.
-func (h *hold) terms() (until, alarm time.Duration) {
+// leaseEnds returns the end of the validity of the hold's lease, and its alarm; l.mu is held.
+func (h *hold) leaseEnds() (until, alarm time.Duration) {
 	if !h.reader {
-		return h.until, h.alarm
+		return h.until, h.timerDeadline
 	}
 	for a := range h.w.log.readLeases(h.client) {
-		until, alarm = max(until, a.until), max(alarm, a.alarm)
+		until, alarm = max(until, a.until), max(alarm, a.timerDeadline)
 	}
 	return until, alarm
 }
 
-// readerAndWriter judges a before b, one of which reads.
-func (l *ledger) readerAndWriter(a, b *hold) {
-	overlap := a.told <= b.told && b.told < a.ended && b.told < b.ended
+// checkPairWithReader judges a before b, one of which reads.
+func (l *ledger) checkPairWithReader(a, b *hold) {
+	overlap := a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt && b.grantedAt < b.endedAt
 	switch {
 	case a.reader && b.reader:
 		if overlap && a.client != b.client {
-			l.together++
+			l.readerOverlaps++
 		}
-	case a.session != nil && a.session == b.session && a.told <= b.told && b.told < a.left:
+	case a.session != nil && a.session == b.session && a.grantedAt <= b.grantedAt && b.grantedAt < a.workEndedAt:
 		l.breach(Apart, "%v and %v, of one session", a, b)
-	case l.w.plan.Excludes() && (overlap || a.kept > 0 && a.told <= b.told && b.told < a.keptUntil() && b.told < b.ended):
+	case l.w.plan.Excludes() && (overlap || a.keptFor > 0 && a.grantedAt <= b.grantedAt && b.grantedAt < a.keptUntil() && b.grantedAt < b.endedAt):
 		l.breach(Apart, "%v and %v", a, b)
 	}
 }
 
-// read checks that readers and writers get their turns when the faults are over.
-func (w *world) read() {
+// checkReaders checks that readers and writers get their turns when the faults are over.
+func (w *world) checkReaders() {
 	p := w.plan
-	if !p.Readers || !p.progress() {
+	if !p.Readers || !p.promisesProgress() {
 		return
 	}
 	sharing := 0
@@ -162,7 +162,7 @@ func (w *world) read() {
 			sharing++
 		}
 	}
-	live := slices.DeleteFunc(slices.Clone(w.clients), (*client).dead)
+	live := slices.DeleteFunc(slices.Clone(w.clients), (*client).isDead)
 	patience := 2*p.TTL + time.Duration(len(live))*1500*ms
 	if sharing == len(p.Nodes) {
 		w.readTogether(live, patience)
@@ -185,7 +185,7 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 		if c.plan.RenewEvery < 0 {
 			continue
 		}
-		h, err := c.now().RWMutex(keyName(Shared)).With(mutex.LockOptions{MaxHold: day}).RHold(ctx)
+		h, err := c.currentSession().RWMutex(keyName(SharedKey)).With(mutex.LockOptions{MaxHold: day}).RHold(ctx)
 		if err != nil {
 			w.log.breach(Progress, "client %d did not join the readers in %v: %v", c.id, patience, err)
 			continue
@@ -194,7 +194,7 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 		holds = append(holds, h)
 		defer func() {
 			rec.end(h.Until(), h.Err() == nil)
-			rec.unlocked(h.Unlock(context.Background()), 0)
+			rec.checkUnlock(h.Unlock(context.Background()), 0)
 		}()
 	}
 	time.Sleep(2 * w.plan.TTL)
@@ -203,12 +203,12 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 			w.log.breach(Progress, "a reader did not outlast a term with all well: %v", err)
 		}
 	}
-	if len(holds) == 0 || w.plan.Source || !w.plan.validity() {
+	if len(holds) == 0 || w.plan.Source || !w.plan.promisesValidity() {
 		return
 	}
 	revoking, cancel := context.WithTimeout(context.Background(), 10*w.plan.TTL)
 	defer cancel()
-	if err := revokeReaders(revoking, clients[0].now()); err != nil {
+	if err := revokeReaders(revoking, clients[0].currentSession()); err != nil {
 		w.log.breach(Progress, "the readers were not revoked: %v", err)
 	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
 		w.log.breach(Apart, "a reader goes on after it was revoked")
@@ -226,8 +226,8 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 			all.Go(func() {
 				time.Sleep(time.Duration(i) * length / 2)
 				for n := 0; reading.Err() == nil; n++ {
-					c.point(int(opApp), 60+i, n)
-					u := &use{c: c, step: Step{Verb: Read, Key: Shared, Timeout: patience, Writes: 1, Work: length}, name: [2]int{60 + i, n}}
+					c.schedulePoint(int(opApp), 60+i, n)
+					u := &stepRun{c: c, step: Step{Verb: Read, Key: SharedKey, Timeout: patience, Writes: 1, Work: length}, name: [2]int{60 + i, n}}
 					u.run()
 				}
 			})
@@ -237,8 +237,8 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 	c := clients[int(w.plan.Seed)%len(clients)]
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()
-	u := &use{c: c, session: c.now(), step: Step{Key: Shared, Writes: 1, Work: ms}, name: [2]int{62, 0}}
-	h, err := c.now().Mutex(keyName(Shared)).Hold(ctx)
+	u := &stepRun{c: c, session: c.currentSession(), step: Step{Key: SharedKey, Writes: 1, Work: ms}, name: [2]int{62, 0}}
+	h, err := c.currentSession().Mutex(keyName(SharedKey)).Hold(ctx)
 	if stop(); err == nil {
 		u.hold(h, h.Unlock)
 	} else {
@@ -249,11 +249,11 @@ func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 
 // Inspect is offered for the shared key only, since a reader's hold shows no token to revoke it by.
 func (t *tap) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
-	if keyOf(key) != Shared {
+	if keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported
 	}
-	t.c.point(int(opInspect), Shared)
+	t.c.schedulePoint(int(opInspect), SharedKey)
 	seen, err := backend.Resolve(t.inner).Inspect(ctx, key)
-	t.c.point(int(opInspect), Shared, 1)
+	t.c.schedulePoint(int(opInspect), SharedKey, 1)
 	return seen, err
 }

@@ -11,24 +11,24 @@ import (
 )
 
 var (
-	replays = flag.Int64("replays", 200, "how many seeds TestReplay runs twice")
-	many    = flag.Int64("many", 1200, "how many seeds TestManySchedules runs")
-	soak    = flag.Duration("soak", 0, "how long TestSoak runs; zero: not at all")
+	replaySeedCount = flag.Int64("replays", 200, "how many seeds TestReplay runs twice")
+	manySeedCount   = flag.Int64("many", 1200, "how many seeds TestManySchedules runs")
+	soakTime        = flag.Duration("soak", 0, "how long TestSoak runs; zero: not at all")
 )
 
-const batch = 100 // seeds that a child runs
+const seedsPerChild = 100 // seeds that a child runs
 
 // The same seed makes the same events in the same instants. The children run this binary:
 // under the race detector the scheduler shuffles what it could run next, so whatever
 // depends on that shows.
 func TestReplay(t *testing.T) {
-	long(t)
+	skipUnlessLong(t)
 	self, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
 	}
-	n := *replays
-	all := shared(t, self, batch/10, "-twice", upTo(*first, n, batch/10))
+	n := *replaySeedCount
+	all := runOnAllCores(t, self, seedsPerChild/10, "-twice", batchesUpTo(*firstSeed, n, seedsPerChild/10))
 	if int64(all.Schedules) < n {
 		t.Errorf("%d seeds were run twice, want %d", all.Schedules, n)
 	}
@@ -37,43 +37,43 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// again runs a plan once more and compares. r needs its timeline, since a rare difference may not come again.
-func (s *tally) again(t *testing.T, p sim.Plan, r sim.Report) {
+// checkReplay runs a plan once more and compares. r needs its timeline, since a rare difference may not come again.
+func (s *tally) checkReplay(t *testing.T, p sim.Plan, r sim.Report) {
 	if second := sim.Run(t, p, true); second.Hash != r.Hash {
-		s.Broken = append(s.Broken, broken{p.Seed, "replay", "two runs differ" + sim.Difference(r, second)})
+		s.Broken = append(s.Broken, seedBreach{p.Seed, "replay", "two runs differ" + sim.Difference(r, second)})
 	}
 }
 
 // All laws hold on thousands of schedules, without the race detector.
 func TestManySchedules(t *testing.T) {
-	long(t)
-	all := shared(t, unchanged(t), batch, "-twice=false", upTo(*first+*replays, *many, batch))
+	skipUnlessLong(t)
+	all := runOnAllCores(t, unchangedBinary(t), seedsPerChild, "-twice=false", batchesUpTo(*firstSeed+*replaySeedCount, *manySeedCount, seedsPerChild))
 	t.Log(all.String())
-	judge(t, all)
+	wantNoBreaches(t, all)
 }
 
 // As many schedules as there is time for, on all cores: make soak.
 func TestSoak(t *testing.T) {
-	if *soak == 0 {
+	if *soakTime == 0 {
 		t.Skip("not a test of its own: make soak uses it to run more seeds of TestSchedules")
 	}
 	begun := time.Now()
-	all := shared(t, unchanged(t), batch, "-twice=false", during(*first, batch, *soak))
-	t.Logf("%v\n%.0f schedules a second, from seed %d", &all, float64(all.Schedules)/time.Since(begun).Seconds(), *first)
-	judge(t, all)
+	all := runOnAllCores(t, unchangedBinary(t), seedsPerChild, "-twice=false", batchesDuring(*firstSeed, seedsPerChild, *soakTime))
+	t.Logf("%v\n%.0f schedules a second, from seed %d", &all, float64(all.Schedules)/time.Since(begun).Seconds(), *firstSeed)
+	wantNoBreaches(t, all)
 }
 
-// long skips a test that takes minutes outside make long.
-func long(t *testing.T) {
+// skipUnlessLong skips a test that takes minutes outside make long.
+func skipUnlessLong(t *testing.T) {
 	t.Helper()
-	alone(t)
+	skipIfSingleSeed(t)
 	effort.Long(t, "long simulations, and planted faults")
 }
 
-// alone skips a test that is none of one seed's.
-func alone(t *testing.T) {
+// skipIfSingleSeed skips a test that is none of one seed's.
+func skipIfSingleSeed(t *testing.T) {
 	t.Helper()
-	if *seed != 0 {
+	if *singleSeed != 0 {
 		t.Skip("-seed runs TestSchedules alone")
 	}
 }

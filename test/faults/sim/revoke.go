@@ -16,11 +16,11 @@ func (n *node) revoke(key int, token backend.Token) reply {
 	if len(l.Readers()) > 0 {
 		return n.revokeReaders(key, token)
 	}
-	r := reply{status: yes, clock: now}
+	r := reply{status: statusYes, clock: now}
 	nobody := owner{l.Holder.client, key, -int(token)} // whose sleep still shortens the term
 	switch {
-	case l.Holder == none, l.Holder != nobody && n.tokenOf(key) != token:
-		r.status = gone
+	case l.Holder == noOwner, l.Holder != nobody && n.tokenOf(key) != token:
+		r.status = statusFree
 	case l.Holder != nobody:
 		n.forgot[l.Holder] = true
 		n.addTombstone(l.Holder)
@@ -35,24 +35,24 @@ func (n *node) revoke(key int, token backend.Token) reply {
 // Revoke implements backend.Revoker.
 func (d *driver) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	k := keyOf(key)
-	r, _, err := d.carry(ctx, opRevoke, owner{d.c.id, k, 0}, func() reply { return d.n.revoke(k, token) })
-	if err == nil && r.status != yes {
+	r, _, err := d.roundTrip(ctx, opRevoke, owner{d.c.id, k, 0}, func() reply { return d.n.revoke(k, token) })
+	if err == nil && r.status != statusYes {
 		err = backend.ErrLost
 	}
 	if err != nil {
-		return 0, d.fail(opRevoke, backend.Lease{Key: key}, err)
+		return 0, d.wrapError(opRevoke, backend.Lease{Key: key}, err)
 	}
 	return r.left, nil
 }
 
-func (w waiter) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
+func (w waitingDriver) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 	return backend.Resolve(w.Backend).Revoke(ctx, key, token)
 }
 
 func (t *tap) Revoke(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
-	t.c.point(int(opRevoke), keyOf(key))
+	t.c.schedulePoint(int(opRevoke), keyOf(key))
 	left, err := backend.Resolve(t.inner).Revoke(ctx, key, token)
-	t.c.point(int(opRevoke), keyOf(key), 1)
+	t.c.schedulePoint(int(opRevoke), keyOf(key), 1)
 	return left, err
 }
 
@@ -60,15 +60,15 @@ var errNobody = errors.New("nobody has the lock")
 
 // revoke takes the lock from whoever has it. When that is done, the holder must not rely on
 // it any more.
-func (u *use) revoke(ctx context.Context, s *mutex.Session) error {
+func (u *stepRun) revoke(ctx context.Context, s *mutex.Session) error {
 	w := u.c.w
-	h := w.log.holder(stuck)
+	h := w.log.holder(revokeKey)
 	if h == nil {
 		return errNobody
 	}
-	err := s.Revoke(ctx, keyName(stuck), h.token)
-	if err == nil && w.plan.Excludes() && w.log.holder(stuck) == h && w.now() < h.validity() {
-		w.log.breach(Exclusion, "%v was revoked, and lasts until %v", h.owner, short(h.validity()))
+	err := s.Revoke(ctx, keyName(revokeKey), h.token)
+	if err == nil && w.plan.Excludes() && w.log.holder(revokeKey) == h && w.now() < h.validUntil() {
+		w.log.breach(Exclusion, "%v was revoked, and lasts until %v", h.owner, roundToMicros(h.validUntil()))
 	}
 	return err
 }
@@ -79,7 +79,7 @@ func (l *ledger) holder(key int) *hold {
 	defer l.mu.Unlock()
 	for i := len(l.holds) - 1; i >= 0; i-- {
 		if h := l.holds[i]; h.key == key {
-			if h.ended > h.told || h.lostAt > 0 {
+			if h.endedAt > h.grantedAt || h.lostAt > 0 {
 				return nil
 			}
 			return h
@@ -88,20 +88,20 @@ func (l *ledger) holder(key int) *hold {
 	return nil
 }
 
-// revoke has a lock taken from a client that never unlocks when the faults are over, while
+// checkRevoke has a lock taken from a client that never unlocks when the faults are over, while
 // another waits for it.
-func (w *world) revoke() {
-	if !w.plan.Revokes || !w.plan.progress() {
+func (w *world) checkRevoke() {
+	if !w.plan.Revokes || !w.plan.promisesProgress() {
 		return
 	}
-	a := w.other(w.clients[0])
-	b := w.other(a)
+	a := w.nextLiveClient(w.clients[0])
+	b := w.nextLiveClient(a)
 	if a == b {
 		return
 	}
 	var all sync.WaitGroup
 	takes := func(c *client, after time.Duration, keep bool) {
-		u := &use{c: c, step: Step{Verb: Hold, Key: stuck, Timeout: 10 * w.plan.TTL, Writes: 1, Work: ms, Keep: keep}, name: [2]int{4, c.id}}
+		u := &stepRun{c: c, step: Step{Verb: Hold, Key: revokeKey, Timeout: 10 * w.plan.TTL, Writes: 1, Work: ms, Keep: keep}, name: [2]int{4, c.id}}
 		all.Go(func() {
 			time.Sleep(after)
 			u.run()
@@ -110,10 +110,10 @@ func (w *world) revoke() {
 	takes(a, 1, true)
 	takes(b, 40*ms, false)
 	time.Sleep(60*ms + 7)
-	u := &use{c: b, name: [2]int{3, b.id}}
+	u := &stepRun{c: b, name: [2]int{3, b.id}}
 	ctx, cancel := context.WithTimeout(context.Background(), 3*w.plan.TTL)
 	defer cancel()
-	if err := u.revoke(ctx, b.now()); err != nil {
+	if err := u.revoke(ctx, b.currentSession()); err != nil {
 		w.log.breach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
 	}
 	all.Wait()

@@ -2,12 +2,12 @@ package sim
 
 import "time"
 
-// rolls is a stream of numbers that depends on nothing but what it was made of
+// randStream is a stream of numbers that depends on nothing but what it was made of
 // (splitmix64).
-type rolls struct{ x uint64 }
+type randStream struct{ x uint64 }
 
-func rollsOf(seed int64, ids ...int) rolls {
-	r := rolls{uint64(seed)}
+func newRandStream(seed int64, ids ...int) randStream {
+	r := randStream{uint64(seed)}
 	for _, id := range ids {
 		r.x = r.next() ^ uint64(id)
 	}
@@ -15,7 +15,7 @@ func rollsOf(seed int64, ids ...int) rolls {
 	return r
 }
 
-func (r *rolls) next() uint64 {
+func (r *randStream) next() uint64 {
 	r.x += 0x9e3779b97f4a7c15
 	return mix(r.x)
 }
@@ -26,27 +26,27 @@ func mix(z uint64) uint64 {
 	return z ^ z>>31
 }
 
-// n is a number below n.
-func (r *rolls) n(n int) int { return int(r.next() >> 1 % uint64(n)) }
+// intN is a number below n.
+func (r *randStream) intN(n int) int { return int(r.next() >> 1 % uint64(n)) }
 
 // percent is true p times in a hundred.
-func (r *rolls) percent(p int) bool { return r.n(100) < p }
+func (r *randStream) percent(p int) bool { return r.intN(100) < p }
 
 // below is a time below d, to the nanosecond.
-func (r *rolls) below(d time.Duration) time.Duration {
+func (r *randStream) below(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0
 	}
-	return time.Duration(r.n(int(d)))
+	return time.Duration(r.intN(int(d)))
 }
 
-func (r *rolls) between(lo, hi time.Duration) time.Duration { return lo + r.below(hi-lo) }
+func (r *randStream) between(lo, hi time.Duration) time.Duration { return lo + r.below(hi-lo) }
 
 // around is a number from -most to most.
-func (r *rolls) around(most int) int { return r.n(2*most+1) - most }
+func (r *randStream) around(most int) int { return r.intN(2*most+1) - most }
 
-// some is a set of numbers below n, each in it p times in a hundred.
-func (r *rolls) some(n, p int) (set uint) {
+// subset is a set of numbers below n, each in it p times in a hundred.
+func (r *randStream) subset(n, p int) (set uint) {
 	for i := range n {
 		if r.percent(p) {
 			set |= 1 << i

@@ -13,15 +13,15 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// fault is a mistake in the algorithm, planted into a copy of the source.
-type fault struct {
-	name  string
-	law   sim.Law // that catches it
-	seeds int64   // within so many seeds
-	edits []edit
+// plantedFault is a mistake in the algorithm, planted into a copy of the source.
+type plantedFault struct {
+	name     string
+	law      sim.Law // that catches it
+	maxSeeds int64   // within so many seeds
+	edits    []edit
 }
 
-var faults = slices.Concat(votes, tokens, releases, transfers, revocations, parks, batches, sharing, faultsInMutex)
+var plantedFaults = slices.Concat(voteFaults, tokenFaults, releaseFaults, transferFaults, revocationFaults, parkFaults, batchFaults, sharingFaults, faultsInMutex)
 
 // The packages in which faults are planted, besides mutex.
 var (
@@ -34,42 +34,42 @@ var (
 	simPkg     = scope{dir: "test/faults/sim"}
 )
 
-// root is the module's directory.
-const root = "../../.."
+// rootDir is the module's directory.
+const rootDir = "../../.."
 
-// builders is how many faults are compiled and run at a time.
-var builders = make(chan struct{}, runtime.NumCPU())
+// buildSlots is how many faults are compiled and run at a time.
+var buildSlots = make(chan struct{}, runtime.NumCPU())
 
 // Each fault is found, by the law that it breaks.
 func TestSeededFaults(t *testing.T) {
-	long(t)
-	if len(faults) < 20 {
-		t.Errorf("%d faults are planted, want at least 20", len(faults))
+	skipUnlessLong(t)
+	if len(plantedFaults) < 20 {
+		t.Errorf("%d faults are planted, want at least 20", len(plantedFaults))
 	}
-	findFaults(t, faults, "-duels=false")
+	findFaults(t, plantedFaults, "-duels=false")
 	findFaults(t, faultsForDuels, "-duels")
 }
 
 // findFaults plants each fault in a subtest, and runs the plans that the flag selects.
-func findFaults(t *testing.T, faults []fault, plans string) {
+func findFaults(t *testing.T, faults []plantedFault, plans string) {
 	for _, f := range faults {
 		t.Run(strings.ReplaceAll(f.name, " ", "-"), func(t *testing.T) {
 			t.Parallel()
-			builders <- struct{}{}
-			defer func() { <-builders }()
-			binary := build(t, t.Name()[strings.Index(t.Name(), "/")+1:], plant(t, f.edits), here)
+			buildSlots <- struct{}{}
+			defer func() { <-buildSlots }()
+			binary := buildTestBinary(t, t.Name()[strings.Index(t.Name(), "/")+1:], overlayWith(t, f.edits), simDir)
 			defer os.Remove(binary)
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a fault may hang it
 			defer cancel()
-			all, err := child(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.seeds))
+			all, err := runInChild(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.maxSeeds))
 			if err != nil {
 				t.Fatal(err)
 			}
-			b := all.broke(f.law)
+			b := all.firstBreach(f.law)
 			if b == nil {
-				t.Fatalf("%s does not notice it in %d seeds; others: %v", f.law, f.seeds, laws(all))
+				t.Fatalf("%s does not notice it in %d seeds; others: %v", f.law, f.maxSeeds, breachesByLaw(all))
 			}
-			t.Logf("seed %d of at most %d: %s: %s", b.Seed, f.seeds, b.Law, b.Text)
+			t.Logf("seed %d of at most %d: %s: %s", b.Seed, f.maxSeeds, b.Law, b.Text)
 		})
 	}
 }
@@ -77,16 +77,16 @@ func findFaults(t *testing.T, faults []fault, plans string) {
 // Only make long runs the planted faults, so this tells at once that a change has left one without
 // its text.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
-	for _, f := range slices.Concat(faults, faultsForDuels) {
-		t.Run(f.name, func(t *testing.T) { plant(t, f.edits) })
+	for _, f := range slices.Concat(plantedFaults, faultsForDuels) {
+		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })
 	}
-	for _, s := range slices.Concat(named, namedInMutex, slips) {
-		t.Run(s.name, func(t *testing.T) { plant(t, s.wording) })
+	for _, s := range slices.Concat(namedSchedules, namedInMutex, unsimulatedFaults) {
+		t.Run(s.name, func(t *testing.T) { overlayWith(t, s.edits) })
 	}
 }
 
-// laws counts the breaches.
-func laws(all tally) map[sim.Law]int {
+// breachesByLaw counts the breaches.
+func breachesByLaw(all tally) map[sim.Law]int {
 	n := make(map[sim.Law]int)
 	for _, b := range all.Broken {
 		n[b.Law]++

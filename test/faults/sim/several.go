@@ -16,12 +16,12 @@ func (s *Step) group() []string {
 	return append(all[n:len(all):len(all)], all[:n]...)
 }
 
-// several takes several locks at once, and uses what each protects.
-func (u *use) several(ctx context.Context, s *mutex.Session) error {
+// holdSeveral takes several locks at once, and uses what each protects.
+func (u *stepRun) holdSeveral(ctx context.Context, s *mutex.Session) error {
 	var hs *mutex.Holds
 	var err error
 	if u.step.Verb == Slots {
-		hs, err = s.Semaphore("pool", slots).Acquire(ctx, u.step.Key)
+		hs, err = s.Semaphore("pool", semaphoreSlots).Acquire(ctx, u.step.Key)
 	} else {
 		hs, err = s.All(u.step.group()...).Hold(ctx)
 	}
@@ -34,13 +34,13 @@ func (u *use) several(ctx context.Context, s *mutex.Session) error {
 	defer cancel()
 	stop := context.AfterFunc(hctx, func() {
 		for _, rec := range all {
-			rec.lost()
+			rec.noteLoss()
 		}
 	})
 	for i := range u.step.Writes {
 		time.Sleep(u.step.Work)
-		c.point(int(opApp), u.name[0], u.name[1], i)
-		if hctx.Err() != nil || c.dead() {
+		c.schedulePoint(int(opApp), u.name[0], u.name[1], i)
+		if hctx.Err() != nil || c.isDead() {
 			break
 		}
 		for _, rec := range all {
@@ -49,23 +49,23 @@ func (u *use) several(ctx context.Context, s *mutex.Session) error {
 	}
 	stop()
 	for _, rec := range all {
-		rec.end(rec.reliable(), !errors.Is(context.Cause(hctx), mutex.ErrLost))
+		rec.end(rec.reliableUntil(), !errors.Is(context.Cause(hctx), mutex.ErrLost))
 	}
-	if c.dead() {
+	if c.isDead() {
 		return nil
 	}
 	uctx, done := context.WithTimeout(context.Background(), c.w.plan.NodeTimeout)
 	defer done()
 	err = hs.Unlock(uctx)
 	for _, rec := range all {
-		rec.unlocked(err, 0)
+		rec.checkUnlock(err, 0)
 	}
 	return nil
 }
 
 // beginAll notes that the client has several locks now.
 func (l *ledger) beginAll(c *client, hs *mutex.Holds) (all []*hold) {
-	for key := keys; key < locks; key++ {
+	for key := numSingleKeys; key < numLocks; key++ {
 		if token := hs.Token(keyName(key)); token > 0 {
 			all = append(all, l.begin(c, key, token))
 		}
@@ -73,38 +73,38 @@ func (l *ledger) beginAll(c *client, hs *mutex.Holds) (all []*hold) {
 	return all
 }
 
-// crowd judges how many slots of the semaphore were in use when b was had.
-func (l *ledger) crowd(b *hold) {
+// checkSemaphoreLimit judges how many slots of the semaphore were in use when b was had.
+func (l *ledger) checkSemaphoreLimit(b *hold) {
 	n := 0
 	for _, a := range l.holds {
-		if isSlot(a.key) && a.told <= b.told && b.told < a.ended {
+		if isSlot(a.key) && a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt {
 			n++
 		}
 	}
-	if isSlot(b.key) && n > slots && l.w.plan.Excludes() {
+	if isSlot(b.key) && n > semaphoreSlots && l.w.plan.Excludes() {
 		l.breach(Limit, "%d slots are in use with %v", n, b)
 	}
 }
 
-// together has everybody who is left take several locks at once when the faults are over:
+// checkMultiKeyProgress has everybody who is left take several locks at once when the faults are over:
 // they must not wait for each other for ever.
-func (w *world) together() {
-	if !w.plan.Several || !w.plan.progress() {
+func (w *world) checkMultiKeyProgress() {
+	if !w.plan.Several || !w.plan.promisesProgress() {
 		return
 	}
 	var all sync.WaitGroup
 	for _, c := range w.clients {
-		if c.dead() {
+		if c.isDead() {
 			continue
 		}
 		for i, verb := range []Verb{Slots, Group} {
 			all.Go(func() {
-				c.point(int(opApp), 7, i)
+				c.schedulePoint(int(opApp), 7, i)
 				patience := 2*w.plan.TTL + time.Duration(len(w.clients))*1500*ms
 				ctx, cancel := context.WithTimeout(context.Background(), patience)
 				defer cancel()
-				u := &use{c: c, step: Step{Verb: verb, Key: slots - c.id%2, Writes: 1, Work: 5 * ms}, name: [2]int{7, i}}
-				if err := u.several(ctx, c.now()); err != nil {
+				u := &stepRun{c: c, step: Step{Verb: verb, Key: semaphoreSlots - c.id%2, Writes: 1, Work: 5 * ms}, name: [2]int{7, i}}
+				if err := u.holdSeveral(ctx, c.currentSession()); err != nil {
 					w.log.breach(Progress, "client %d did not get %v in %v: %v", c.id, &u.step, patience, err)
 				}
 			})

@@ -12,7 +12,7 @@ import (
 func Shrink(p Plan, fails func(Plan) bool) Plan {
 	for again := true; again; {
 		again = false
-		for _, less := range p.smaller() {
+		for _, less := range p.smallerPlans() {
 			if fails(less) {
 				p, again = less, true
 				break
@@ -22,9 +22,9 @@ func Shrink(p Plan, fails func(Plan) bool) Plan {
 	return p
 }
 
-// smaller is the plan without one of its parts, for each of them; the largest
+// smallerPlans is the plan without one of its parts, for each of them; the largest
 // come first.
-func (p *Plan) smaller() (all []Plan) {
+func (p *Plan) smallerPlans() (all []Plan) {
 	with := func(change func(*Plan)) {
 		q := p.clone()
 		change(&q)
@@ -80,23 +80,23 @@ func (p *Plan) clone() Plan {
 }
 
 var (
-	modes = [...]string{"rough", "amnesia under delayed restart", "one clock leaps", "beyond"}
-	wild  = [wilds]string{"", ": nodes forget and count", ": clocks race", ": clocks leap", ": locks are stolen"}
+	modeNames = [...]string{"rough", "amnesia under delayed restart", "one clock leaps", "beyond"}
+	wildNames = [numWilds]string{"", ": nodes forget and count", ": clocks race", ": clocks leap", ": locks are stolen"}
 )
 
 // String is the schedule, readably.
 func (p *Plan) String() string {
 	var s strings.Builder
 	fmt.Fprintf(&s, "seed %d, %s%s: %d nodes, term %v, node time-out %v, up to %v one way, %d%% late, %d%% twice, queues %t, parks %t, batches %t, shortened counters %t\n",
-		p.Seed, modes[p.Mode], wild[p.Wild], len(p.Nodes), p.TTL, short(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
+		p.Seed, modeNames[p.Mode], wildNames[p.Wild], len(p.Nodes), p.TTL, roundToMicros(p.NodeTimeout), p.Latency, p.Slow, p.Twice, p.Queues, p.Parks, p.Batches, p.Shortens)
 	for i, n := range p.Nodes {
-		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast, shares %t\n", i, short(n.Offset), n.Rate, n.Shares)
+		fmt.Fprintf(&s, "  n%d: clock %v off and %d ppm fast, shares %t\n", i, roundToMicros(n.Offset), n.Rate, n.Shares)
 	}
 	for i, c := range p.Clients {
 		fmt.Fprintf(&s, "  %c: clock %v off and %d ppm fast, loses %d%%, lingers %v\n",
-			'A'+i, short(c.Offset), c.Rate, c.Loss, short(c.Linger))
+			'A'+i, roundToMicros(c.Offset), c.Rate, c.Loss, roundToMicros(c.Linger))
 		if c.TTL > 0 {
-			fmt.Fprintf(&s, "    term %v, node time-out %v\n", c.TTL, short(c.NodeTimeout))
+			fmt.Fprintf(&s, "    term %v, node time-out %v\n", c.TTL, roundToMicros(c.NodeTimeout))
 		}
 		for _, steps := range c.Programs {
 			fmt.Fprintf(&s, "    %v\n", steps)
@@ -108,27 +108,27 @@ func (p *Plan) String() string {
 	return s.String()
 }
 
-var verbNames = [verbs]string{"hold", "lock", "try", "do", "close", "slots", "group", "job", "lead", "give", "revoke", "read", "try to read", "read in RDo", "revoke readers"}
+var verbNames = [numVerbs]string{"hold", "lock", "try", "do", "close", "slots", "group", "job", "lead", "give", "revoke", "read", "try to read", "read in RDo", "revoke readers"}
 
 func (s Step) String() string {
 	return fmt.Sprintf("%s %d (after %v, within %v, %d writes after %v, stop %v)",
-		verbNames[s.Verb], s.Key, short(s.Pause), short(s.Timeout), s.Writes, short(s.Work), short(s.Stop))
+		verbNames[s.Verb], s.Key, roundToMicros(s.Pause), roundToMicros(s.Timeout), s.Writes, roundToMicros(s.Work), roundToMicros(s.Stop))
 }
 
 func (f *Fault) String() string {
-	at := fmt.Sprintf("%v at %v for %v: ", f.Kind, short(f.At), short(f.For))
+	at := fmt.Sprintf("%v at %v for %v: ", f.Kind, roundToMicros(f.At), roundToMicros(f.For))
 	if f.Lurks {
 		at = "lurking " + at
 	}
 	switch f.Kind {
 	case Refuse, Detour:
-		return at + fmt.Sprintf("%c and n%d, way %d, by %v", 'A'+f.Client, f.Node, f.Way, short(f.By))
+		return at + fmt.Sprintf("%c and n%d, way %d, by %v", 'A'+f.Client, f.Node, f.Way, roundToMicros(f.By))
 	case Cut:
 		return at + fmt.Sprintf("clients %b from nodes %b, way %d", f.Clients, f.Nodes, f.Way)
 	case Stop, Die:
 		return at + string(rune('A'+f.Client))
 	case Sleep:
-		return at + fmt.Sprintf("%c for %v", 'A'+f.Client, short(f.By))
+		return at + fmt.Sprintf("%c for %v", 'A'+f.Client, roundToMicros(f.By))
 	}
 	return at + fmt.Sprintf("n%d by %v", f.Node, f.By.Round(time.Microsecond))
 }

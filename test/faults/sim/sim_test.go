@@ -12,24 +12,24 @@ import (
 )
 
 var (
-	seed    = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
-	first   = flag.Int64("first", 1, "the first seed")
-	count   = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
-	until   = flag.String("until", "", "end at the first breach of this law")
-	twice   = flag.Bool("twice", false, "run each seed twice, and compare")
-	sum     = flag.Bool("tally", false, "print the sum of all runs as JSON")
-	readers = flag.Bool("readers", false, "skip the seeds that have no readers")
-	duels   = flag.Bool("duels", false, "draw plans with sim.Duel")
-	former  = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
+	singleSeed     = flag.Int64("seed", 0, "run this seed alone, and show its timeline")
+	firstSeed      = flag.Int64("first", 1, "the first seed")
+	seedCount      = flag.Int64("schedules", effort.Rounds[int64](100), "how many seeds TestSchedules runs in this process")
+	stopAtLaw      = flag.String("until", "", "end at the first breach of this law")
+	runTwice       = flag.Bool("twice", false, "run each seed twice, and compare")
+	printTally     = flag.Bool("tally", false, "print the sum of all runs as JSON")
+	onlyReaders    = flag.Bool("readers", false, "skip the seeds that have no readers")
+	useDuels       = flag.Bool("duels", false, "draw plans with sim.Duel")
+	useFormerPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
 // planOf is a seed's plan, as the flags have it.
 func planOf(seed int64) sim.Plan {
-	if *duels {
+	if *useDuels {
 		return sim.Duel(seed)
 	}
 	p := sim.Make(seed)
-	if *former {
+	if *useFormerPlans {
 		p = p.Former()
 	}
 	return p
@@ -40,13 +40,13 @@ type tally struct {
 	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
 
 	Hash   uint64 // of all events; a change that keeps the behaviour keeps it too
-	Net    sim.Net
+	Net    sim.MessageCounts
 	Faults map[string]int
-	Broken []broken `json:",omitempty"`
+	Broken []seedBreach `json:",omitempty"`
 }
 
-// broken is a seed that broke a law.
-type broken struct {
+// seedBreach is a seed that broke a law.
+type seedBreach struct {
 	Seed int64
 	Law  sim.Law
 	Text string
@@ -70,7 +70,7 @@ func (s *tally) add(p sim.Plan, r sim.Report) {
 		s.Faults[f.Kind.String()]++
 	}
 	for _, b := range r.Breaches {
-		s.Broken = append(s.Broken, broken{p.Seed, b.Law, b.Text})
+		s.Broken = append(s.Broken, seedBreach{p.Seed, b.Law, b.Text})
 	}
 }
 
@@ -101,8 +101,8 @@ func (s *tally) String() string {
 		s.Schedules, s.Attempts, s.Holds, s.Turns, s.Reads, s.Writes, s.Stale, s.Net.Messages, s.Net.Lost, s.Net.Mute, s.Net.Twice, s.Faults)
 }
 
-// broke is the first breach of a law.
-func (s *tally) broke(law sim.Law) *broken {
+// firstBreach is the first breach of a law.
+func (s *tally) firstBreach(law sim.Law) *seedBreach {
 	for i := range s.Broken {
 		if s.Broken[i].Law == law {
 			return &s.Broken[i]
@@ -115,26 +115,26 @@ func (s *tally) broke(law sim.Law) *broken {
 // makes it slow: TestReplay and TestManySchedules run more without it. With -seed it
 // runs one again.
 func TestSchedules(t *testing.T) {
-	if *seed != 0 {
-		replay(t, *seed)
+	if *singleSeed != 0 {
+		replaySeed(t, *singleSeed)
 		return
 	}
 	var all tally
-	for s := *first; s < *first+*count; s++ {
+	for s := *firstSeed; s < *firstSeed+*seedCount; s++ {
 		p := planOf(s)
-		if *readers && !p.Readers {
+		if *onlyReaders && !p.Readers {
 			continue
 		}
-		r := sim.Run(t, p, *twice)
+		r := sim.Run(t, p, *runTwice)
 		all.add(p, r)
-		if *twice {
-			all.again(t, p, r)
+		if *runTwice {
+			all.checkReplay(t, p, r)
 		}
-		if all.broke(sim.Law(*until)) != nil {
+		if all.firstBreach(sim.Law(*stopAtLaw)) != nil {
 			break
 		}
 	}
-	if *sum {
+	if *printTally {
 		text, err := json.Marshal(all)
 		if err != nil {
 			t.Fatal(err)
@@ -143,12 +143,12 @@ func TestSchedules(t *testing.T) {
 		return
 	}
 	t.Log(all.String())
-	judge(t, all)
+	wantNoBreaches(t, all)
 }
 
 // In this seed, two requests ask a node for its identity in the same instant.
 func TestIdentityRequestsOfOneInstantReplay(t *testing.T) {
-	long(t)
+	skipUnlessLong(t)
 	p := sim.Make(677)
 	first := sim.Run(t, p, false)
 	for range 3 {
@@ -160,7 +160,7 @@ func TestIdentityRequestsOfOneInstantReplay(t *testing.T) {
 
 // These seeds once broke a law. Each runs with the features that the simulation had at that time.
 func TestSeedsThatBrokeALaw(t *testing.T) {
-	alone(t)
+	skipIfSingleSeed(t)
 	for _, s := range []int64{
 		100000293, 100000752, 100059936, 100189880, // acquired behind a refill that was undone
 		100074268, 100189612, 100371180, // MinHold of a grant that came late
@@ -196,17 +196,17 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 	}
 }
 
-// judge fails the test if a law was broken, and shows the schedule of the first.
-func judge(t *testing.T, all tally) {
+// wantNoBreaches fails the test if a law was broken, and shows the schedule of the first.
+func wantNoBreaches(t *testing.T, all tally) {
 	t.Helper()
 	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0
-	if len(all.Faults) == 0 || narrow && !*duels { // a duel has one goroutine for each client
+	if len(all.Faults) == 0 || narrow && !*useDuels { // a duel has one goroutine for each client
 		t.Errorf("the schedules show too little: %v", &all)
 	}
 	for _, b := range all.Broken {
 		t.Errorf("seed %d: %s: %s", b.Seed, b.Law, b.Text)
 	}
 	if len(all.Broken) > 0 {
-		explain(t, all.Broken[0].Seed, all.Broken[0].Law)
+		logShrunkPlan(t, all.Broken[0].Seed, all.Broken[0].Law)
 	}
 }

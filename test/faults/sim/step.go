@@ -21,7 +21,7 @@ const (
 	TryRead
 	ReadDo
 	RevokeReaders
-	verbs
+	numVerbs
 )
 
 // Step is one thing that a client does.
@@ -37,20 +37,20 @@ type Step struct {
 	Hasty   bool          // it unlocks with a context that has ended
 }
 
-func (p *Plan) program(r *rolls) []Step {
+func (p *Plan) drawProgram(r *randStream) []Step {
 	var all []Step
-	for range 2 + r.n(5) {
-		all = append(all, p.step(r))
+	for range 2 + r.intN(5) {
+		all = append(all, p.drawStep(r))
 	}
 	return all
 }
 
-func (p *Plan) step(r *rolls) Step {
+func (p *Plan) drawStep(r *randStream) Step {
 	s := Step{
-		Verb:    []Verb{Hold, Hold, Lock, Lock, TryLock, Do}[r.n(6)],
+		Verb:    []Verb{Hold, Hold, Lock, Lock, TryLock, Do}[r.intN(6)],
 		Pause:   r.below(60 * ms),
 		Timeout: r.between(20*ms, 500*ms),
-		Writes:  1 + r.n(3),
+		Writes:  1 + r.intN(3),
 		Work:    r.below(30 * ms),
 		Keep:    r.percent(8),
 		Hasty:   r.percent(10),

@@ -27,11 +27,11 @@ func (c *client) suspend(by time.Duration) {
 	for _, n := range c.w.nodes {
 		n.shorten(c.id, by)
 	}
-	c.w.log.slept(c.id, by)
+	c.w.log.deductSuspension(c.id, by)
 }
 
-// slept is how long the machine has been suspended since an instant.
-func (c *client) slept(since time.Duration) (d time.Duration) {
+// suspendedSince is how long the machine has been suspended since an instant.
+func (c *client) suspendedSince(since time.Duration) (d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, n := range c.suspensions {
@@ -45,31 +45,31 @@ func (c *client) slept(since time.Duration) (d time.Duration) {
 // replaceClock makes the session ask the client's machine how long it was suspended, in place of
 // the kernel. No program may do that, so there is no option for it.
 func (c *client) replaceClock(s *mutex.Session) {
-	(*clock.Clock)(field(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.slept(-1) })
+	(*clock.Clock)(unexportedField(reflect.ValueOf(s), "clock").UnsafePointer()).Simulate(func() time.Duration { return c.suspendedSince(-1) })
 }
 
 // replaceOwners makes the session draw its owners from a stream for each key. With one stream, the
 // scheduler would decide which of a semaphore's slots gets which owner, and so which random pauses.
 func (c *client) replaceOwners(s *mutex.Session) {
-	acquirer := field(reflect.ValueOf(s), "acquirer")
-	*(*func(string) string)(field(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
+	acquirer := unexportedField(reflect.ValueOf(s), "acquirer")
+	*(*func(string) string)(unexportedField(acquirer, "ownerFor").Addr().UnsafePointer()) = func(key string) string {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		k := keyOf(key)
-		c.owners[k]++
-		r := rollsOf(c.w.plan.Seed, 20, c.id, k, c.owners[k])
-		return fmt.Sprintf("%08x-%d-%d-%d", r.n(1<<31), c.id, k, c.owners[k])
+		c.ownersDrawn[k]++
+		r := newRandStream(c.w.plan.Seed, 20, c.id, k, c.ownersDrawn[k])
+		return fmt.Sprintf("%08x-%d-%d-%d", r.intN(1<<31), c.id, k, c.ownersDrawn[k])
 	}
 }
 
 // separateKeys gives the quorum's requests for each key of a batch an instant of their own.
 func (c *client) separateKeys() {
-	*(*func(string))(field(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.ownInstant
+	*(*func(string))(unexportedField(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.staggerByKey
 }
 
-// field returns an unexported field of the struct that v points to. The compiler does not notice
+// unexportedField returns an unexported field of the struct that v points to. The compiler does not notice
 // when that is renamed, so the panic says what to do.
-func field(v reflect.Value, name string) reflect.Value {
+func unexportedField(v reflect.Value, name string) reflect.Value {
 	f := v.Elem().FieldByName(name)
 	if !f.IsValid() {
 		panic(fmt.Sprintf("sim: %v has no field %q: use its new name in suspend.go", v.Type(), name))
@@ -82,8 +82,8 @@ func (n *node) shorten(client int, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for i := range n.data {
-		l, passed := &n.data[i], time.Duration(float64(by)*n.rate)
-		if shortenReaders(l, client, passed); l.Holder != none && l.Holder.client == client {
+		l, passed := &n.data[i], time.Duration(float64(by)*n.clockRate)
+		if shortenReaders(l, client, passed); l.Holder != noOwner && l.Holder.client == client {
 			l.Ends -= passed
 			if l.IsParked() {
 				l.Park.Ends -= passed
@@ -94,8 +94,8 @@ func (n *node) shorten(client int, by time.Duration) {
 	n.save()
 }
 
-// slept takes what a client's machine slept from what it may rely on.
-func (l *ledger) slept(client int, by time.Duration) {
+// deductSuspension takes what a client's machine slept from what it may rely on.
+func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.mu.Lock()
 	for _, a := range l.attempts {
 		if a.client == client {
@@ -104,20 +104,20 @@ func (l *ledger) slept(client int, by time.Duration) {
 		}
 	}
 	for _, h := range l.holds {
-		if h.client == client && l.w.now() < h.told+h.kept {
-			h.kept -= by
+		if h.client == client && l.w.now() < h.grantedAt+h.keptFor {
+			h.keptFor -= by
 		}
 	}
 	l.mu.Unlock()
-	l.event("client", client, "slept for "+short(by).String())
+	l.event("client", client, "slept for "+roundToMicros(by).String())
 }
 
-// reliable is until when a holder that looks at nothing but its context may rely
+// reliableUntil is until when a holder that looks at nothing but its context may rely
 // on the hold, as of now: after a sleep, less long than the context lasts.
-func (h *hold) reliable() time.Time {
+func (h *hold) reliableUntil() time.Time {
 	now := h.w.now()
-	if h.w.clients[h.client].slept(h.start) > 0 {
-		now = min(now, h.validity())
+	if h.w.clients[h.client].suspendedSince(h.start) > 0 {
+		now = min(now, h.validUntil())
 	}
 	return h.w.begun.Add(now)
 }

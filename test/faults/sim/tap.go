@@ -27,16 +27,16 @@ func (t *tap) Unwrap() backend.Backend { return t.inner }
 // begin is the client's way down with one call.
 func (t *tap) begin(op op, l backend.Lease) (owner, int) {
 	o := t.c.owner(l)
-	nth := t.c.w.log.called(op, o)
-	t.c.point(int(op), o.client, o.key, o.n, nth)
-	t.c.w.log.call(t.c.id, op, o)
+	nth := t.c.w.log.countCall(op, o)
+	t.c.schedulePoint(int(op), o.client, o.key, o.n, nth)
+	t.c.w.log.recordCall(t.c.id, op, o)
 	return o, nth
 }
 
 // end is the way back.
 func (t *tap) end(op op, o owner, nth int, err error) {
-	t.c.w.log.ret(t.c.id, op, o, err)
-	t.c.point(int(op), o.client, o.key, o.n, nth, 1)
+	t.c.w.log.recordReturn(t.c.id, op, o, err)
+	t.c.schedulePoint(int(op), o.client, o.key, o.n, nth, 1)
 }
 
 func (t *tap) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -54,7 +54,7 @@ func (t *tap) acquired(o owner, want, got backend.Lease, err error) {
 	case err == nil:
 		log.granted(o, want, got)
 	case errors.Is(err, backend.ErrHeld):
-		log.refused(o, errors.Is(err, backend.ErrSplit))
+		log.checkRefusal(o, errors.Is(err, backend.ErrSplit))
 	}
 }
 
@@ -65,7 +65,7 @@ func (t *tap) Renew(ctx context.Context, held backend.Lease) error {
 	case err == nil:
 		t.c.w.log.renewed(o, held)
 	case errors.Is(err, backend.ErrLost):
-		t.c.w.log.lost(o)
+		t.c.w.log.checkLoss(o)
 	}
 	t.end(opRenew, o, nth, err)
 	return err
@@ -75,7 +75,7 @@ func (t *tap) Release(ctx context.Context, held backend.Lease) error {
 	o, nth := t.begin(opRelease, held)
 	err := t.inner.Release(ctx, held)
 	if err == nil {
-		t.c.w.log.released(o)
+		t.c.w.log.checkRelease(o)
 	}
 	t.end(opRelease, o, nth, err)
 	return err
@@ -91,9 +91,9 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 // Observe stops a stopped client wherever package mutex calls its observer.
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	key, op := keyOf(e.Key), len(e.Op) // lengths differ enough
-	if e.Op == mutex.OpEnded && (isPart(key) || e.Reader) {
+	if e.Op == mutex.OpEnded && (isMultiKeyPart(key) || e.Reader) {
 		return ctx, func(error) {} // the scheduler chooses who tells of it, so that takes no time
 	}
-	t.c.point(9, key, op)
-	return ctx, func(error) { t.c.point(9, key, op, 1) }
+	t.c.schedulePoint(9, key, op)
+	return ctx, func(error) { t.c.schedulePoint(9, key, op, 1) }
 }

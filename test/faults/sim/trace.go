@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// line is one event of the timeline.
-type line struct {
+// timelineEvent is one event of the timeline.
+type timelineEvent struct {
 	at           time.Duration
 	kind         string
 	client, node int // -1: none
@@ -24,7 +24,7 @@ type line struct {
 // hash is a sum, so it does not depend on the order in which goroutines report
 // what happens in one instant. l.mu is held.
 func (l *ledger) record(kind string, client, node int, op op, o owner, result int, text string) {
-	e := line{l.w.now(), kind, client, node, op, o, result, text}
+	e := timelineEvent{l.w.now(), kind, client, node, op, o, result, text}
 	x := uint64(e.at)
 	for _, v := range []int{client, node, int(op), o.client, o.key, o.n, result} {
 		x = mix(x ^ uint64(v)*0x9e3779b97f4a7c15)
@@ -45,36 +45,36 @@ func (l *ledger) event(kind string, id int, text string) {
 	if kind == "node" {
 		client, node = -1, id
 	}
-	l.record(kind, client, node, opApp, none, 0, text)
+	l.record(kind, client, node, opApp, noOwner, 0, text)
 }
 
-// call and ret are the library's calls of its backend, and their returns.
-func (l *ledger) call(client int, op op, o owner) {
+// recordCall and ret are the library's calls of its backend, and their returns.
+func (l *ledger) recordCall(client int, op op, o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.record("call", client, -1, op, o, 0, "")
 }
 
-func (l *ledger) ret(client int, op op, o owner, err error) {
+func (l *ledger) recordReturn(client int, op op, o owner, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.record("return", client, -1, op, o, word(err), "")
+	l.record("return", client, -1, op, o, errorClass(err), "")
 }
 
 // sent is a message that a client has sent.
-func (l *ledger) sent(client, node int, op op, o owner, f fate) {
+func (l *ledger) sent(client, node int, op op, o owner, f messageFate) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.net.Messages++
 	text := ""
 	switch {
-	case f.lost:
+	case f.requestLost:
 		l.net.Lost++
 		text = ", and it is lost"
-	case f.twice != 0:
+	case f.duplicateDelay != 0:
 		l.net.Twice++
 		text = ", twice"
-	case f.mute:
+	case f.replyLost:
 		l.net.Mute++
 		text = ", and its answer is lost"
 	}
@@ -89,11 +89,11 @@ func (l *ledger) arrived(client, node int, op op, o owner, r reply) {
 }
 
 var (
-	words    = [...]string{"ok", "held", "lost", "context ended", "unknown"}
-	statuses = [...]string{"yes", "no", "free", "does not count"}
+	errorClassNames = [...]string{"ok", "held", "lost", "context ended", "unknown"}
+	statusNames     = [...]string{"yes", "no", "free", "does not count"}
 )
 
-func (e line) String() string {
+func (e timelineEvent) String() string {
 	at := fmt.Sprintf("%12.6f ms  ", float64(e.at)/1e6)
 	who := ""
 	if e.client >= 0 {
@@ -103,11 +103,11 @@ func (e line) String() string {
 	case e.kind == "call":
 		return at + fmt.Sprintf("%s        %v %v …", who, e.op, e.owner)
 	case e.kind == "return":
-		return at + fmt.Sprintf("%s        … %v %v: %s", who, e.op, e.owner, words[e.result])
+		return at + fmt.Sprintf("%s        … %v %v: %s", who, e.op, e.owner, errorClassNames[e.result])
 	case e.kind == "sends":
 		return at + fmt.Sprintf("%s ⇢ n%d     %v %v is sent%s", who, e.node, e.op, e.owner, e.text)
 	case e.kind == "node" && e.op != opApp:
-		s := at + fmt.Sprintf("%s → n%d   %v %v: %s", who, e.node, e.op, e.owner, statuses[e.result&255])
+		s := at + fmt.Sprintf("%s → n%d   %v %v: %s", who, e.node, e.op, e.owner, statusNames[e.result&255])
 		if token := e.result >> 8; token != 0 {
 			s += fmt.Sprintf(", token %d", token)
 		}
@@ -122,7 +122,7 @@ func (e line) String() string {
 
 // timeline is the events in order.
 func (l *ledger) timeline() (all []string) {
-	slices.SortStableFunc(l.lines, func(a, b line) int {
+	slices.SortStableFunc(l.lines, func(a, b timelineEvent) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.client, b.client), cmp.Compare(a.node, b.node), cmp.Compare(a.String(), b.String()))
 	})
 	for _, e := range l.lines {

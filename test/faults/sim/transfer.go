@@ -12,15 +12,15 @@ import (
 // tombstone in any case.
 func (n *node) transfer(from, to owner, least backend.Token, term time.Duration) reply {
 	now := n.clock()
-	r := reply{status: no, clock: now, until: n.quarantineEnds()}
+	r := reply{status: statusNo, clock: now, until: n.quarantineEnds()}
 	l := n.lock(to.key)
 	switch {
 	case l.Holder == to:
 		l.Ends = max(l.Ends, now+term)
-		r.status, r.token = yes, l.Counter
+		r.status, r.token = statusYes, l.Counter
 	case !l.IsFree() && l.Holder == from && !l.HasTombstone(to, now):
 		l.Delete()
-		r.status = yes
+		r.status = statusYes
 		r.token, _ = l.Grant(to, n.term(term), least, Stamp(now))
 	}
 	n.addTombstone(from)
@@ -34,29 +34,29 @@ func (d *driver) Transfer(ctx context.Context, from, to backend.Lease) (backend.
 		return backend.Lease{}, err
 	}
 	giver, o := d.owner(from), d.owner(to)
-	r, settled, err := d.carry(ctx, opTransfer, o, func() reply {
-		return d.n.transfer(giver, o, max(to.Token, from.Token+1), d.term(to.TTL))
+	r, settled, err := d.roundTrip(ctx, opTransfer, o, func() reply {
+		return d.n.transfer(giver, o, max(to.Token, from.Token+1), d.termOnNode(to.TTL))
 	})
 	if !settled {
-		d.suspect(o)
+		d.markInDoubt(o)
 	}
 	switch {
 	case err != nil:
-		return backend.Lease{}, d.fail(opTransfer, to, err)
+		return backend.Lease{}, d.wrapError(opTransfer, to, err)
 	case r.until > 0:
-		return backend.Lease{}, d.fail(opTransfer, to, &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())})
-	case r.status == no:
+		return backend.Lease{}, d.wrapError(opTransfer, to, &quorum.UncountedError{Reason: quorum.Recovering, Left: max(0, r.until-d.w.now())})
+	case r.status == statusNo:
 		if d.doubts(o) {
-			d.spend(o)
+			d.markSpent(o)
 			go d.sweep(o)
 		}
-		return backend.Lease{}, d.fail(opTransfer, to, backend.ErrLost)
+		return backend.Lease{}, d.wrapError(opTransfer, to, backend.ErrLost)
 	}
 	to.Token, to.First = r.token, r.token
 	return to, nil
 }
 
-func (w waiter) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
+func (w waitingDriver) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	return backend.Resolve(w.Backend).Transfer(ctx, from, to)
 }
 

@@ -7,23 +7,23 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// waiter is a driver whose node tells of releases.
-type waiter struct{ backend.Backend }
+// waitingDriver is a driver whose node tells of releases.
+type waitingDriver struct{ backend.Backend }
 
-func (w waiter) Unwrap() backend.Backend { return w.Backend }
+func (w waitingDriver) Unwrap() backend.Backend { return w.Backend }
 
 // Wait returns when the lock is free or was released, or its term has ended, and
 // after a while in any case; with a ticket, when it is its turn.
-func (w waiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (w waitingDriver) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	d, _ := backend.As[*driver](w.Backend)
 	o := d.owner(want)
-	woken := make(chan news, 16)
+	woken := make(chan wakeUp, 16)
 	l := d.listen(o, want.Ticket, woken)
-	defer d.n.leave(l)
+	defer d.n.removeListener(l)
 	var hint backend.Lease
 	for i := 0; ; i++ {
-		r, _, err := d.carry(ctx, opWait, o, func() reply { return d.n.look(o, want.Ticket) })
-		if err == nil && r.status == no {
+		r, _, err := d.roundTrip(ctx, opWait, o, func() reply { return d.n.pollLock(o, want.Ticket) })
+		if err == nil && r.status == statusNo {
 			if want.Ticket != "" {
 				hint.Key = want.Key
 			}
@@ -34,36 +34,36 @@ func (w waiter) Wait(ctx context.Context, want backend.Lease) (backend.Lease, er
 			}
 		}
 		if err != nil {
-			return backend.Lease{}, d.fail(opWait, want, err)
+			return backend.Lease{}, d.wrapError(opWait, want, err)
 		}
 		return hint, nil
 	}
 }
 
-// look reports whether it is worth trying.
-func (n *node) look(o owner, ticket string) reply {
+// pollLock reports whether it is worth trying.
+func (n *node) pollLock(o owner, ticket string) reply {
 	if ticket != "" {
 		return n.wait(o, ticket)
 	}
 	now, l := n.clock(), n.lock(o.key)
-	if l.IsFree() || l.Holder == o || l.Holder == none && n.reads(o) {
-		return reply{status: yes, clock: now}
+	if l.IsFree() || l.Holder == o || l.Holder == noOwner && n.treatsAsReader(o) {
+		return reply{status: statusYes, clock: now}
 	}
-	return reply{status: no, clock: now, left: l.Ends - now}
+	return reply{status: statusNo, clock: now, left: l.Ends - now}
 }
 
 // await reports whether it is the caller's turn, or is time to look again.
-func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan news) (bool, error) {
-	rolls := rollsOf(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
-	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.position)*10*ms+rolls.below(10*ms)))
+func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan wakeUp) (bool, error) {
+	rolls := newRandStream(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
+	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.queuePosition)*10*ms+rolls.below(10*ms)))
 	defer poll.Stop()
 	for {
 		select {
 		case x := <-woken:
 			switch {
-			case ticket == "", x.ticket == ticket && !x.look, x == news{} && r.position == 0:
+			case ticket == "", x.ticket == ticket && !x.lookAgain, x == wakeUp{} && r.queuePosition == 0:
 				return true, nil
-			case x.look:
+			case x.lookAgain:
 				return false, nil
 			}
 		case <-poll.C:
@@ -77,13 +77,13 @@ func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket st
 
 // listen subscribes to the news of the owner's key. That takes no message: a
 // subscription stands once for all waiters.
-func (d *driver) listen(o owner, ticket string, woken chan<- news) *listener {
+func (d *driver) listen(o owner, ticket string, woken chan<- wakeUp) *listener {
 	l := &listener{key: o.key, ticket: ticket}
 	nth := 0
-	l.tell = func(x news) {
-		f := d.fate(opWake, o, nth)
+	l.notify = func(x wakeUp) {
+		f := d.drawFate(opWake, o, nth)
 		nth++
-		if f.mute {
+		if f.replyLost {
 			return
 		}
 		d.reply(f, func() {

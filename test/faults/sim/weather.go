@@ -2,14 +2,14 @@ package sim
 
 import "time"
 
-// cut reports whether messages of one way between a client and a node get lost now.
+// isCut reports whether messages of one way between a client and a node get lost now.
 // Those of a dead client always do.
-func (w *world) cut(client, node int, way Way, now time.Duration) bool {
-	if now >= w.death(client) {
+func (w *world) isCut(client, node int, way Way, now time.Duration) bool {
+	if now >= w.diesAt(client) {
 		return true
 	}
 	for _, f := range w.plan.Faults {
-		if f.Kind == Cut && f.lasts(now) && f.Clients>>client&1 == 1 && f.Nodes>>node&1 == 1 && f.affects(way) {
+		if f.Kind == Cut && f.activeAt(now) && f.Clients>>client&1 == 1 && f.Nodes>>node&1 == 1 && f.affects(way) {
 			return true
 		}
 	}
@@ -22,32 +22,32 @@ func (f *Fault) stops(client int) bool {
 	return (f.Kind == Stop || f.Kind == Sleep) && f.Client == client
 }
 
-func (f *Fault) lasts(now time.Duration) bool { return f.At <= now && now < f.At+f.For }
+func (f *Fault) activeAt(now time.Duration) bool { return f.At <= now && now < f.At+f.For }
 
-// until is the end of the longest fault of this kind that lasts now.
-func (w *world) until(now time.Duration, is func(*Fault) bool) (end time.Duration) {
+// faultEnd is the end of the longest fault of this kind that lasts now.
+func (w *world) faultEnd(now time.Duration, is func(*Fault) bool) (end time.Duration) {
 	for i := range w.plan.Faults {
-		if f := &w.plan.Faults[i]; is(f) && f.lasts(now) {
+		if f := &w.plan.Faults[i]; is(f) && f.activeAt(now) {
 			end = max(end, f.At+f.For)
 		}
 	}
 	return end
 }
 
-// frozen is when the node thaws, if it is frozen now.
-func (w *world) frozen(node int, now time.Duration) time.Duration {
-	return w.until(now, func(f *Fault) bool { return f.Kind == Freeze && f.Node == node })
+// frozenUntil is when the node thaws, if it is frozen now.
+func (w *world) frozenUntil(node int, now time.Duration) time.Duration {
+	return w.faultEnd(now, func(f *Fault) bool { return f.Kind == Freeze && f.Node == node })
 }
 
-// stopped is when the client goes on, if it is stopped now.
-func (w *world) stopped(client int, now time.Duration) time.Duration {
-	return w.until(now, func(f *Fault) bool { return f.stops(client) })
+// stoppedUntil is when the client goes on, if it is stopped now.
+func (w *world) stoppedUntil(client int, now time.Duration) time.Duration {
+	return w.faultEnd(now, func(f *Fault) bool { return f.stops(client) })
 }
 
-// goesOn is when the client goes on, if one stop follows upon the other.
-func (w *world) goesOn(client int, now time.Duration) time.Duration {
+// resumesAt is when the client goes on, if one stop follows upon the other.
+func (w *world) resumesAt(client int, now time.Duration) time.Duration {
 	for {
-		wake := w.stopped(client, now)
+		wake := w.stoppedUntil(client, now)
 		if wake <= now {
 			return now
 		}
@@ -58,7 +58,7 @@ func (w *world) goesOn(client int, now time.Duration) time.Duration {
 // lag is how much longer messages of the node take now.
 func (w *world) lag(node int, now time.Duration) (by time.Duration) {
 	for _, f := range w.plan.Faults {
-		if f.Kind == Lag && f.Node == node && f.lasts(now) {
+		if f.Kind == Lag && f.Node == node && f.activeAt(now) {
 			by = max(by, f.By)
 		}
 	}
@@ -67,13 +67,13 @@ func (w *world) lag(node int, now time.Duration) (by time.Duration) {
 
 // refuses reports whether the client can't connect to the node now.
 func (w *world) refuses(client, node int, now time.Duration) bool {
-	return w.until(now, func(f *Fault) bool { return f.Kind == Refuse && f.isOnLink(client, node) }) > now
+	return w.faultEnd(now, func(f *Fault) bool { return f.Kind == Refuse && f.isOnLink(client, node) }) > now
 }
 
 // detour returns the extra time that a message between the client and the node takes now.
 func (w *world) detour(client, node int, way Way, now time.Duration) (by time.Duration) {
 	for _, f := range w.plan.Faults {
-		if f.Kind == Detour && f.isOnLink(client, node) && f.affects(way) && f.lasts(now) {
+		if f.Kind == Detour && f.isOnLink(client, node) && f.affects(way) && f.activeAt(now) {
 			by += f.By
 		}
 	}
@@ -84,8 +84,8 @@ func (f *Fault) isOnLink(client, node int) bool { return f.Client == client && f
 
 func (f *Fault) affects(way Way) bool { return f.Way == Both || f.Way == way }
 
-// death is when the client dies, or never.
-func (w *world) death(client int) time.Duration {
+// diesAt is when the client dies, or never.
+func (w *world) diesAt(client int) time.Duration {
 	at := 1000 * day
 	for _, f := range w.plan.Faults {
 		if f.Kind == Die && f.Client == client {

@@ -24,15 +24,15 @@ type world struct {
 
 	nodes     []*node
 	clients   []*client
-	resources [locks]*resource
+	resources [numLocks]*resource
 
-	mu      sync.Mutex
-	taken   map[time.Duration]bool // instants in which something happens
-	owners  map[string]owner
-	readers map[owner]bool
-	drawn   [][locks]int
-	tokens  [locks]backend.Token // of the Source
-	asked   []int                // draws from the Source, by client
+	mu           sync.Mutex
+	usedInstants map[time.Duration]bool // instants in which something happens
+	owners       map[string]owner
+	readers      map[owner]bool
+	ownerCounts  [][numLocks]int
+	sourceTokens [numLocks]backend.Token // of the Source
+	sourceCalls  []int                   // draws from the Source, by client
 }
 
 // Report is what came of a run.
@@ -46,12 +46,12 @@ type Report struct {
 	Together int // pairs of them that overlapped, of different clients
 	Writes   int
 	Stale    int // writes that the resource refused
-	Net      Net
+	Net      MessageCounts
 	Timeline []string
 }
 
-// Net counts messages from clients to nodes.
-type Net struct {
+// MessageCounts counts messages from clients to nodes.
+type MessageCounts struct {
 	Messages int
 	Lost     int // that never arrived
 	Mute     int // whose answer never did
@@ -89,7 +89,7 @@ func Run(t *testing.T, p Plan, trace bool) (r Report) {
 const longestRun = time.Hour
 
 func newWorld(p *Plan, trace bool) *world {
-	w := &world{plan: p, trace: trace, begun: time.Now(), taken: make(map[time.Duration]bool), owners: make(map[string]owner), readers: make(map[owner]bool), drawn: make([][locks]int, len(p.Clients)), asked: make([]int, len(p.Clients))}
+	w := &world{plan: p, trace: trace, begun: time.Now(), usedInstants: make(map[time.Duration]bool), owners: make(map[string]owner), readers: make(map[owner]bool), ownerCounts: make([][numLocks]int, len(p.Clients)), sourceCalls: make([]int, len(p.Clients))}
 	w.log = newLedger(w)
 	for i, n := range p.Nodes {
 		w.nodes = append(w.nodes, newNode(w, i, n))
@@ -109,10 +109,10 @@ func (w *world) after(d time.Duration, f func()) {
 	now := w.now()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	for w.taken[now+d] {
+	for w.usedInstants[now+d] {
 		d++
 	}
-	w.taken[now+d] = true
+	w.usedInstants[now+d] = true
 	time.AfterFunc(d, f)
 }
 
@@ -128,9 +128,9 @@ func (w *world) run() {
 	for _, f := range w.plan.Faults {
 		switch {
 		case f.Lurks:
-			w.after(f.At, func() { w.nodes[f.Node].lurk(f) })
+			w.after(f.At, func() { w.nodes[f.Node].addLurkingFault(f) })
 		case f.Kind >= Crash:
-			w.after(f.At, func() { w.nodes[f.Node].suffer(f) })
+			w.after(f.At, func() { w.nodes[f.Node].applyFault(f) })
 		case f.Kind == Sleep:
 			w.after(f.At, func() { w.clients[f.Client].suspend(f.By) })
 		}
@@ -138,36 +138,36 @@ func (w *world) run() {
 	var programs sync.WaitGroup
 	for _, c := range w.clients {
 		programs.Go(func() {
-			c.greet()
+			c.makeFirstContact()
 			for i := range c.plan.Programs {
 				programs.Go(func() { c.run(i) })
 			}
 		})
 	}
 	programs.Wait()
-	time.Sleep(max(0, horizon-w.now()) + delay + 2*maxTTL + w.plan.longestPark()) // the faults and their effects end
+	time.Sleep(max(0, faultsEnd-w.now()) + quarantineTime + 2*maxTTL + w.plan.longestPark()) // the faults and their effects end
 	if !w.plan.Brief {
-		w.recover()
-		w.together()
-		w.tick()
-		w.give()
-		w.revoke()
-		w.read()
-		w.nightly()
+		w.checkRecovery()
+		w.checkMultiKeyProgress()
+		w.checkJobRunsOnce()
+		w.checkExport()
+		w.checkRevoke()
+		w.checkReaders()
+		w.checkNightlyJob()
 	}
 	w.close()
-	w.log.judge()
+	w.log.checkAllHolds()
 }
 
-// recover has all clients take every lock once more, at the same time.
-func (w *world) recover() {
+// checkRecovery has all clients take every lock once more, at the same time.
+func (w *world) checkRecovery() {
 	var all sync.WaitGroup
 	for _, c := range w.clients {
-		if c.dead() {
+		if c.isDead() {
 			continue
 		}
-		for key := range keys {
-			all.Go(func() { c.getsLock(key) })
+		for key := range numSingleKeys {
+			all.Go(func() { c.checkGetsLock(key) })
 		}
 	}
 	all.Wait()
@@ -181,18 +181,18 @@ func (w *world) settle() {
 		settle = max(settle, max(c.MinHold, c.Linger)+4*w.plan.Latency+10*ms)
 	}
 	time.Sleep(settle)
-	w.quiet()
+	w.checkNothingLeft()
 }
 
 // close closes each client right after it has had a lock once more. Close must release a lease that
 // lingers, but not one that MinHold keeps. The bubble fails if a goroutine is left.
 func (w *world) close() {
 	for _, c := range w.clients {
-		if !c.dead() && c.plan.MinHold == 0 && !w.plan.Brief {
-			c.getsLock(0)
+		if !c.isDead() && c.plan.MinHold == 0 && !w.plan.Brief {
+			c.checkGetsLock(0)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
-		if err := c.now().Close(ctx); err != nil && !c.dead() {
+		if err := c.currentSession().Close(ctx); err != nil && !c.isDead() {
 			w.log.breach(Quiet, "client %d did not close: %v", c.id, err)
 		}
 		if err := c.nodes.Close(ctx); err != nil {
@@ -200,7 +200,7 @@ func (w *world) close() {
 		}
 		cancel()
 	}
-	w.quiet()
+	w.checkNothingLeft()
 }
 
 func (w *world) report() Report {
@@ -209,24 +209,24 @@ func (w *world) report() Report {
 	defer l.mu.Unlock()
 	return Report{
 		Breaches: l.breaches, Hash: l.hash, Attempts: len(l.attempts),
-		Holds: len(l.holds), Turns: l.turns, Reads: l.reads, Together: l.together, Writes: l.writes, Stale: l.stale, Net: l.net, Timeline: l.timeline(),
+		Holds: len(l.holds), Turns: l.handOvers, Reads: l.reads, Together: l.readerOverlaps, Writes: l.writes, Stale: l.staleWrites, Net: l.net, Timeline: l.timeline(),
 	}
 }
 
-// draws counts what a client asked the Source for.
-func (w *world) draws(client int) int {
+// countSourceCall counts what a client asked the Source for.
+func (w *world) countSourceCall(client int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.asked[client]++
-	return w.asked[client]
+	w.sourceCalls[client]++
+	return w.sourceCalls[client]
 }
 
-// next draws a token.
-func (w *world) next(key int, floor backend.Token) backend.Token {
+// nextSourceToken draws a token.
+func (w *world) nextSourceToken(key int, floor backend.Token) backend.Token {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.tokens[key] = max(w.tokens[key]+1, floor)
-	return w.tokens[key]
+	w.sourceTokens[key] = max(w.sourceTokens[key]+1, floor)
+	return w.sourceTokens[key]
 }
 
 // Broke reports whether a law was broken; "" is any law.
@@ -240,7 +240,7 @@ func (r *Report) Broke(law Law) bool {
 }
 
 // Add adds another's counts.
-func (n *Net) Add(o Net) {
+func (n *MessageCounts) Add(o MessageCounts) {
 	n.Messages += o.Messages
 	n.Lost += o.Lost
 	n.Mute += o.Mute

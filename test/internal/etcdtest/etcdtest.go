@@ -50,37 +50,37 @@ type Cluster struct {
 
 	program string
 	options Options
-	network *network
+	network *peerNetwork
 }
 
 // Member is one process of a cluster.
 type Member struct {
 	Addr string // the host and port for clients, without TLS
 
-	cluster *Cluster
-	name    string
-	dir     string
-	listens string // where it listens for its peers
-	peerURL string // where they reach it: a proxy, if there are any
-	process *os.Process
-	started time.Time
-	exited  chan struct{}
+	cluster        *Cluster
+	name           string
+	dir            string
+	peerListenAddr string // where it listens for its peers
+	peerURL        string // where they reach it: a proxy, if there are any
+	process        *os.Process
+	started        time.Time
+	exited         chan struct{}
 }
 
 // Start starts a cluster, and waits until each member serves requests.
 func Start(t testing.TB, o Options) *Cluster {
 	t.Helper()
-	c := &Cluster{program: find(t), options: o}
+	c := &Cluster{program: findEtcd(t), options: o}
 	if o.Separable {
-		c.network = newNetwork(t)
+		c.network = newPeerNetwork(t)
 	}
 	for i := range cmp.Or(o.Members, 1) {
-		m := &Member{cluster: c, name: fmt.Sprint("m", i), dir: t.TempDir(), Addr: ports.Reserve(t), listens: ports.Reserve(t)}
-		if m.peerURL = "http://" + m.listens; c.network != nil {
-			m.peerURL = c.network.proxy(t, m.listens)
+		m := &Member{cluster: c, name: fmt.Sprint("m", i), dir: t.TempDir(), Addr: ports.Reserve(t), peerListenAddr: ports.Reserve(t)}
+		if m.peerURL = "http://" + m.peerListenAddr; c.network != nil {
+			m.peerURL = c.network.proxy(t, m.peerListenAddr)
 		}
 		c.Members = append(c.Members, m)
-		m.endWith(t)
+		m.killOnCleanup(t)
 	}
 	for _, m := range c.Members {
 		m.launch(t, "new")
@@ -97,7 +97,7 @@ func Start(t testing.TB, o Options) *Cluster {
 	return c
 }
 
-func find(t testing.TB) string {
+func findEtcd(t testing.TB) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("not checked under -short: locks on a real etcd")
@@ -132,7 +132,7 @@ func (c *Cluster) Endpoints() []string {
 func (c *Cluster) Proxy(t testing.TB) string {
 	t.Helper()
 	m := &Member{cluster: c, name: "proxy", dir: t.TempDir(), Addr: ports.Reserve(t)}
-	m.endWith(t)
+	m.killOnCleanup(t)
 	m.run(t, "grpc-proxy", "start", "--endpoints="+strings.Join(c.Endpoints(), ","),
 		"--listen-addr="+m.Addr, "--advertise-client-url="+m.Addr, "--data-dir="+filepath.Join(m.dir, "data"))
 	m.Await(t)
@@ -150,7 +150,7 @@ func (c *Cluster) Client(t testing.TB) *clientv3.Client {
 func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	t.Helper()
 	config.Logger = zap.NewNop()
-	config.DialOptions = append(slices.Clip(config.DialOptions), grpc.WithNoProxy(), grpc.WithChainUnaryInterceptor(outlastStalls), grpc.WithConnectParams(grpc.ConnectParams{
+	config.DialOptions = append(slices.Clip(config.DialOptions), grpc.WithNoProxy(), grpc.WithChainUnaryInterceptor(retryAfterStall), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 10 * time.Millisecond, Multiplier: 1.5, MaxDelay: 100 * time.Millisecond},
 		MinConnectTimeout: 20 * time.Second,
 	}))
@@ -162,9 +162,9 @@ func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	return client
 }
 
-// outlastStalls repeats a request about a lease that etcd has refused because it was stalled for a
+// retryAfterStall repeats a request about a lease that etcd has refused because it was stalled for a
 // second. That limit has no flag, and such a request has done nothing.
-func outlastStalls(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func retryAfterStall(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	for {
 		if err := invoke(ctx, method, req, reply, conn, opts...); !errors.Is(err, rpctypes.ErrGRPCTimeoutWaitAppliedIndex) {
 			return err
@@ -175,35 +175,35 @@ func outlastStalls(ctx context.Context, method string, req, reply any, conn *grp
 // Leader waits until a member says that it is the leader and can prove it by a read.
 func (c *Cluster) Leader(t testing.TB) *Member {
 	t.Helper()
-	m, _ := c.leader(t)
+	m, _ := c.awaitLeader(t)
 	return m
 }
 
 // Term waits for a leader, and returns its Raft term.
 func (c *Cluster) Term(t testing.TB) uint64 {
 	t.Helper()
-	_, term := c.leader(t)
+	_, term := c.awaitLeader(t)
 	return term
 }
 
-func (c *Cluster) leader(t testing.TB) (_ *Member, term uint64) {
+func (c *Cluster) awaitLeader(t testing.TB) (_ *Member, term uint64) {
 	t.Helper()
 	client := c.Client(t)
 	defer client.Close()
 	answers := make([]error, len(c.Members))
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(50 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < waitLimit; time.Sleep(50 * time.Millisecond) {
 		for i, m := range c.Members {
 			if m.process == nil {
 				continue
 			}
-			ctx, cancel := context.WithTimeout(context.Background(), tryLimit(began))
+			ctx, cancel := context.WithTimeout(context.Background(), attemptTimeout(began))
 			s, err := client.Status(ctx, m.Addr)
 			cancel()
 			if err == nil && s.Leader != s.Header.MemberId {
 				err = fmt.Errorf("in term %d its leader is %x", s.RaftTerm, s.Leader)
 			}
 			if err == nil {
-				err = m.serves(t, tryLimit(began))
+				err = m.checkServing(t, attemptTimeout(began))
 			}
 			if err == nil {
 				return m, s.RaftTerm
@@ -211,7 +211,7 @@ func (c *Cluster) leader(t testing.TB) (_ *Member, term uint64) {
 			answers[i] = fmt.Errorf("%s: %w", m.name, err)
 		}
 	}
-	t.Fatalf("found no leader within %v:\n%v", patience, errors.Join(answers...))
+	t.Fatalf("found no leader within %v:\n%v", waitLimit, errors.Join(answers...))
 	return nil, 0
 }
 
@@ -221,11 +221,11 @@ func (c *Cluster) Follower(t testing.TB) *Member {
 	return c.Members[(slices.Index(c.Members, c.Leader(t))+1)%len(c.Members)]
 }
 
-const patience = time.Minute
+const waitLimit = time.Minute
 
-// tryLimit limits one request of a wait. It is short at first, since a frozen member never answers,
+// attemptTimeout limits one request of a wait. It is short at first, since a frozen member never answers,
 // and grows, since on a busy machine every answer is slow.
-func tryLimit(began time.Time) time.Duration { return time.Second + time.Since(began)/2 }
+func attemptTimeout(began time.Time) time.Duration { return time.Second + time.Since(began)/2 }
 
 func (m *Member) launch(t testing.TB, state string) {
 	t.Helper()
@@ -241,7 +241,7 @@ func (m *Member) launch(t testing.TB, state string) {
 	m.run(t, append([]string{
 		"--name=" + m.name, "--data-dir=" + filepath.Join(m.dir, "data"), "--log-level=info",
 		"--listen-client-urls=http://" + m.Addr, "--advertise-client-urls=http://" + m.Addr,
-		"--listen-peer-urls=http://" + m.listens, "--initial-advertise-peer-urls=" + m.peerURL,
+		"--listen-peer-urls=http://" + m.peerListenAddr, "--initial-advertise-peer-urls=" + m.peerURL,
 		"--initial-cluster=" + strings.Join(peers, ","), "--initial-cluster-state=" + state,
 		"--heartbeat-interval=50", "--election-timeout=" + election, "--strict-reconfig-check=false",
 		fmt.Sprint("--unsafe-no-fsync=", !c.options.Fsync),
@@ -263,8 +263,8 @@ func (m *Member) run(t testing.TB, args ...string) {
 	m.process, m.started = cmd.Process, time.Now()
 }
 
-// endWith kills m when the test ends, and shows its log if the test has failed.
-func (m *Member) endWith(t testing.TB) {
+// killOnCleanup kills m when the test ends, and shows its log if the test has failed.
+func (m *Member) killOnCleanup(t testing.TB) {
 	t.Cleanup(func() {
 		if m.Kill(); t.Failed() {
 			log, _ := os.ReadFile(filepath.Join(m.dir, "log"))
@@ -292,8 +292,8 @@ func lastLines(log string) string {
 	return strings.Join(kept, "\n")
 }
 
-// serves makes a linearizable read through m. A refusal for lack of a user is an answer too.
-func (m *Member) serves(t testing.TB, limit time.Duration) error {
+// checkServing makes a linearizable read through m. A refusal for lack of a user is an answer too.
+func (m *Member) checkServing(t testing.TB, limit time.Duration) error {
 	client := Connect(t, clientv3.Config{Endpoints: []string{m.Addr}})
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
@@ -308,14 +308,14 @@ func (m *Member) serves(t testing.TB, limit time.Duration) error {
 func (m *Member) Await(t testing.TB) {
 	t.Helper()
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		err := m.serves(t, tryLimit(began))
+		err := m.checkServing(t, attemptTimeout(began))
 		if err == nil {
 			return
 		}
 		select {
 		case <-m.exited:
 		default:
-			if time.Since(began) < patience {
+			if time.Since(began) < waitLimit {
 				continue
 			}
 		}
@@ -326,7 +326,7 @@ func (m *Member) Await(t testing.TB) {
 // Metric returns the value of one of the member's metrics, whose name includes its labels.
 func (m *Member) Metric(t testing.TB, name string) float64 {
 	t.Helper()
-	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: patience} // without an HTTP proxy
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: waitLimit} // without an HTTP proxy
 	resp, err := client.Get("http://" + m.Addr + "/metrics")
 	if err != nil {
 		t.Fatal(err)
@@ -370,7 +370,7 @@ func (m *Member) Replace(t testing.TB) {
 	}
 	client := Connect(t, clientv3.Config{Endpoints: []string{m.cluster.Leader(t).Addr}})
 	defer client.Close()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	list, err := client.MemberList(ctx)
 	if err != nil {

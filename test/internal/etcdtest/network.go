@@ -8,35 +8,35 @@ import (
 	"testing"
 )
 
-// network is a proxy in front of each member's port for peers. A member names itself in the first
+// peerNetwork is a proxy in front of each member's port for peers. A member names itself in the first
 // request of each connection for Raft, so the proxies can also break those that it makes.
-type network struct {
+type peerNetwork struct {
 	wg sync.WaitGroup
 
-	mu    sync.Mutex
-	cut   string // the URL of the member that is cut off
-	links map[*link]bool
+	mu        sync.Mutex
+	cutOffURL string // the URL of the member that is cut off
+	links     map[*peerLink]bool
 }
 
-// link is a connection between two members.
-type link struct {
-	to      string // a URL
-	request []byte // the first
-	conn    net.Conn
+// peerLink is a connection between two members.
+type peerLink struct {
+	targetURL    string // a URL
+	firstRequest []byte // the first
+	conn         net.Conn
 }
 
-func (l *link) involves(url string) bool {
-	return url != "" && (l.to == url || bytes.Contains(l.request, []byte("X-Peerurls: "+url+"\r\n")))
+func (l *peerLink) involves(url string) bool {
+	return url != "" && (l.targetURL == url || bytes.Contains(l.firstRequest, []byte("X-Peerurls: "+url+"\r\n")))
 }
 
-func newNetwork(t testing.TB) *network {
-	n := &network{links: make(map[*link]bool)}
+func newPeerNetwork(t testing.TB) *peerNetwork {
+	n := &peerNetwork{links: make(map[*peerLink]bool)}
 	t.Cleanup(n.wg.Wait) // after the members have ended
 	return n
 }
 
 // proxy returns a URL that leads to addr.
-func (n *network) proxy(t testing.TB, addr string) string {
+func (n *peerNetwork) proxy(t testing.TB, addr string) string {
 	t.Helper()
 	listener, err := net.Listen("tcp4", "127.0.0.1:0")
 	if err != nil {
@@ -50,17 +50,17 @@ func (n *network) proxy(t testing.TB, addr string) string {
 			if err != nil {
 				return
 			}
-			n.wg.Go(func() { n.carry(&link{to: url, conn: conn}, addr) })
+			n.wg.Go(func() { n.forward(&peerLink{targetURL: url, conn: conn}, addr) })
 		}
 	})
 	return url
 }
 
-func (n *network) carry(l *link, addr string) {
+func (n *peerNetwork) forward(l *peerLink, addr string) {
 	defer l.conn.Close()
 	buf := make([]byte, 4096)
 	size, err := l.conn.Read(buf)
-	if l.request = buf[:size]; err != nil || !n.admit(l) {
+	if l.firstRequest = buf[:size]; err != nil || !n.admit(l) {
 		return
 	}
 	defer func() {
@@ -74,26 +74,26 @@ func (n *network) carry(l *link, addr string) {
 	}
 	n.wg.Go(func() {
 		defer server.Close()
-		_, _ = server.Write(l.request)
+		_, _ = server.Write(l.firstRequest)
 		_, _ = io.Copy(server, l.conn)
 	})
 	_, _ = io.Copy(l.conn, server)
 }
 
-func (n *network) admit(l *link) bool {
+func (n *peerNetwork) admit(l *peerLink) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if l.involves(n.cut) {
+	if l.involves(n.cutOffURL) {
 		return false
 	}
 	n.links[l] = true
 	return true
 }
 
-func (n *network) cutOff(url string) (heal func()) {
+func (n *peerNetwork) cutOff(url string) (heal func()) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.cut = url
+	n.cutOffURL = url
 	for l := range n.links {
 		if l.involves(url) {
 			l.conn.Close()

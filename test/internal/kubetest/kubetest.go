@@ -31,7 +31,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
-const patience = 4 * time.Minute // the machine may be loaded
+const waitLimit = 4 * time.Minute // the machine may be loaded
 
 // Cluster is a running API server with RBAC, and a first namespace for locks.
 type Cluster struct {
@@ -67,17 +67,17 @@ func Start(t testing.TB) *Cluster {
 	if testing.Short() {
 		t.Skip("not checked with -short: locks on a real Kubernetes API server")
 	}
-	etcd, apiserver := find(t, "etcd"), find(t, "kube-apiserver")
-	c := &Cluster{dir: t.TempDir(), kubectl: find(t, "kubectl")}
+	etcd, apiserver := findProgram(t, "etcd"), findProgram(t, "kube-apiserver")
+	c := &Cluster{dir: t.TempDir(), kubectl: findProgram(t, "kubectl")}
 
 	clients, peers := "http://"+ports.Reserve(t), "http://"+ports.Reserve(t)
 	c.EtcdURL = clients
-	c.Etcd = &Process{program: etcd, log: c.path("etcd.log"), args: []string{
+	c.Etcd = &Process{program: etcd, logPath: c.path("etcd.log"), args: []string{
 		"--data-dir=" + c.path("etcd"), "--log-level=warn", "--heartbeat-interval=10", "--election-timeout=100",
 		"--listen-client-urls=" + clients, "--advertise-client-urls=" + clients,
 		"--listen-peer-urls=" + peers, "--initial-advertise-peer-urls=" + peers, "--initial-cluster=default=" + peers,
-	}, ready: func() error {
-		_, err := get(&rest.Config{Host: clients}, "/health")
+	}, checkReady: func() error {
+		_, err := httpGet(&rest.Config{Host: clients}, "/health")
 		return err
 	}}
 	t.Cleanup(c.Etcd.Kill)
@@ -87,24 +87,24 @@ func Start(t testing.TB) *Cluster {
 	must(t, err)
 	der, err := x509.MarshalECPrivateKey(key)
 	must(t, err)
-	keyFile := c.write(t, "accounts.key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
+	keyFile := c.writeFile(t, "accounts.key", pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: der}))
 	token := rand.Text()
 	c.Addr = ports.Reserve(t)
-	c.Admin = c.config(token)
+	c.Admin = c.restConfig(token)
 	_, port, _ := net.SplitHostPort(c.Addr)
-	c.APIServer = &Process{program: apiserver, log: c.path("apiserver.log"), args: []string{
+	c.APIServer = &Process{program: apiserver, logPath: c.path("apiserver.log"), args: []string{
 		"--etcd-servers=" + clients, "--bind-address=127.0.0.1", "--advertise-address=127.0.0.1", "--secure-port=" + port,
 		"--endpoint-reconciler-type=none", "--service-cluster-ip-range=10.0.0.0/24", "--cert-dir=" + c.dir,
-		"--authorization-mode=RBAC", "--token-auth-file=" + c.write(t, "tokens.csv", []byte(token+",admin,admin,system:masters\n")),
+		"--authorization-mode=RBAC", "--token-auth-file=" + c.writeFile(t, "tokens.csv", []byte(token+",admin,admin,system:masters\n")),
 		"--service-account-issuer=https://" + c.Addr, "--service-account-key-file=" + keyFile, "--service-account-signing-key-file=" + keyFile,
-	}, ready: func() error {
+	}, checkReady: func() error {
 		ca, err := os.ReadFile(c.path("apiserver.crt")) // the server writes it at its first start
 		if err != nil {
 			return err
 		}
-		config := c.config(token)
+		config := c.restConfig(token)
 		config.CAData = ca
-		if _, err = get(config, "/readyz"); err == nil && c.Admin.CAData == nil {
+		if _, err = httpGet(config, "/readyz"); err == nil && c.Admin.CAData == nil {
 			c.Admin.CAData = ca
 		}
 		return err
@@ -113,10 +113,10 @@ func Start(t testing.TB) *Cluster {
 	c.APIServer.Restart(t)
 
 	var version struct{ GitVersion string }
-	text, err := get(c.Admin, "/version")
+	text, err := httpGet(c.Admin, "/version")
 	must(t, cmp.Or(err, json.Unmarshal(text, &version)))
 	c.Version = "Kubernetes " + version.GitVersion
-	c.AdminKubeconfig = c.kubeconfig(t, "admin.kubeconfig", "default", token)
+	c.AdminKubeconfig = c.writeKubeconfig(t, "admin.kubeconfig", "default", token)
 	c.Namespace = c.NewNamespace(t, "locks")
 	return c
 }
@@ -128,10 +128,10 @@ func (c *Cluster) NewNamespace(t testing.TB, name string) *Namespace {
 	must(t, err)
 	c.Kubectl(t, fmt.Sprintf("apiVersion: v1\nkind: Namespace\nmetadata: {name: %q}\n---\n%s", name, role), "create", "-n", name, "-f", "-")
 	token := strings.TrimSpace(c.Kubectl(t, "", "create", "token", "-n", name, "distmutex"))
-	n := &Namespace{Name: name, Config: c.config(token), Kubeconfig: c.kubeconfig(t, name+".account.kubeconfig", name, token), URL: "kubernetes://" + name}
+	n := &Namespace{Name: name, Config: c.restConfig(token), Kubeconfig: c.writeKubeconfig(t, name+".account.kubeconfig", name, token), URL: "kubernetes://" + name}
 	n.Env = []string{"KUBECONFIG=" + n.Kubeconfig, "KUBERNETES_SERVICE_HOST=", "KUBERNETES_SERVICE_PORT="}
-	for deadline := time.Now().Add(patience); ; time.Sleep(20 * time.Millisecond) { // RBAC reads from a cache
-		if _, err := get(n.Config, "/apis/coordination.k8s.io/v1/namespaces/"+name+"/leases"); err == nil || time.Now().After(deadline) {
+	for deadline := time.Now().Add(waitLimit); ; time.Sleep(20 * time.Millisecond) { // RBAC reads from a cache
+		if _, err := httpGet(n.Config, "/apis/coordination.k8s.io/v1/namespaces/"+name+"/leases"); err == nil || time.Now().After(deadline) {
 			must(t, err)
 			return n
 		}
@@ -141,7 +141,7 @@ func (c *Cluster) NewNamespace(t testing.TB, name string) *Namespace {
 // Kubectl runs kubectl with all rights, and returns its output. It fails the test if kubectl fails.
 func (c *Cluster) Kubectl(t testing.TB, stdin string, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 	defer cancel()
 	var stderr strings.Builder
 	cmd := exec.CommandContext(ctx, c.kubectl, args...)
@@ -161,13 +161,13 @@ func Manifest(name string) string {
 
 func (c *Cluster) path(name string) string { return filepath.Join(c.dir, name) }
 
-func (c *Cluster) write(t testing.TB, name string, data []byte) (path string) {
+func (c *Cluster) writeFile(t testing.TB, name string, data []byte) (path string) {
 	t.Helper()
 	must(t, os.WriteFile(c.path(name), data, 0o600))
 	return c.path(name)
 }
 
-func (c *Cluster) config(token string) *rest.Config {
+func (c *Cluster) restConfig(token string) *rest.Config {
 	config := &rest.Config{Host: "https://" + c.Addr, BearerToken: token, QPS: -1}
 	if c.Admin != nil {
 		config.CAData = c.Admin.CAData
@@ -175,9 +175,9 @@ func (c *Cluster) config(token string) *rest.Config {
 	return config
 }
 
-func (c *Cluster) kubeconfig(t testing.TB, name, namespace, token string) (path string) {
+func (c *Cluster) writeKubeconfig(t testing.TB, name, namespace, token string) (path string) {
 	t.Helper()
-	return c.write(t, name, fmt.Appendf(nil, `apiVersion: v1
+	return c.writeFile(t, name, fmt.Appendf(nil, `apiVersion: v1
 kind: Config
 current-context: test
 contexts: [{name: test, context: {cluster: test, user: test, namespace: %q}}]
@@ -186,8 +186,8 @@ users: [{name: test, user: {token: %q}}]
 `, namespace, c.Admin.Host, c.path("apiserver.crt"), token))
 }
 
-// get returns the body of a reply with the status 200. It leaves no connection open.
-func get(config *rest.Config, path string) ([]byte, error) {
+// httpGet returns the body of a reply with the status 200. It leaves no connection open.
+func httpGet(config *rest.Config, path string) ([]byte, error) {
 	client, err := rest.HTTPClientFor(config)
 	if err != nil {
 		return nil, err

@@ -11,9 +11,9 @@ import (
 
 // Process is a server of the cluster.
 type Process struct {
-	program, log string
-	args         []string
-	ready        func() error
+	program, logPath string
+	args             []string
+	checkReady       func() error
 
 	cmd    *exec.Cmd
 	exited chan struct{}
@@ -32,7 +32,7 @@ func (p *Process) Kill() {
 // ready.
 func (p *Process) Restart(t testing.TB) {
 	t.Helper()
-	log, err := os.Create(p.log)
+	log, err := os.Create(p.logPath)
 	must(t, err)
 	defer log.Close()
 	cmd := exec.Command(p.program, p.args...)
@@ -48,21 +48,21 @@ func (p *Process) Restart(t testing.TB) {
 	must(t, <-started)
 	p.cmd, p.exited = cmd, exited
 
-	limit := time.After(patience)
-	for err = p.ready(); err != nil; err = p.ready() {
+	limit := time.After(waitLimit)
+	for err = p.checkReady(); err != nil; err = p.checkReady() {
 		select {
 		case <-time.After(100 * time.Millisecond):
 			continue
 		case <-exited:
 		case <-limit:
 		}
-		text, _ := os.ReadFile(p.log)
+		text, _ := os.ReadFile(p.logPath)
 		t.Fatalf("%s did not start: %v\n%s", filepath.Base(p.program), err, text[max(0, len(text)-4000):])
 	}
 }
 
-// find returns the path of a program that scripts/servers-heavy.sh has fetched, or that is on PATH.
-func find(t testing.TB, program string) string {
+// findProgram returns the path of a program that scripts/servers-heavy.sh has fetched, or that is on PATH.
+func findProgram(t testing.TB, program string) string {
 	t.Helper()
 	cache, _ := os.UserCacheDir()
 	for _, name := range []string{filepath.Join(cache, "distmutex", "servers-1", "bin", program), program} {

@@ -34,7 +34,7 @@ type Edit struct {
 // the test if an edit does not apply.
 func Overlay(t *testing.T, edits ...Edit) string {
 	t.Helper()
-	edited := make(map[string]*source)
+	edited := make(map[string]*sourceFile)
 	for _, e := range edits {
 		files, err := sourcesOf(e.Dir)
 		if err != nil {
@@ -73,7 +73,7 @@ func Overlay(t *testing.T, edits ...Edit) string {
 }
 
 // apply returns an edited copy of the file that contains the old code.
-func (e Edit) apply(files []*source) (*source, error) {
+func (e Edit) apply(files []*sourceFile) (*sourceFile, error) {
 	var places []string
 	var path, text string
 	for _, f := range files {
@@ -94,37 +94,37 @@ func (e Edit) apply(files []*source) (*source, error) {
 	return parse(path, text)
 }
 
-// A span is a range of bytes in a file.
-type span struct{ from, to int }
+// byteRange is a range of bytes in a file.
+type byteRange struct{ from, to int }
 
 // matches returns each occurrence of the old code in a file.
-func (e Edit) matches(f *source) []span {
+func (e Edit) matches(f *sourceFile) []byteRange {
 	if e.InString {
 		return f.findInStrings(e.Old)
 	}
 	return f.find(lex(e.Old))
 }
 
-// A source is a parsed Go file.
-type source struct {
+// sourceFile is a parsed Go file.
+type sourceFile struct {
 	path, text string
 	syntax     *ast.File
 	lexemes    []lexeme
 }
 
-// parsed maps a directory to its []*source, since a hundred edits look at the same few packages.
-var parsed sync.Map
+// sourceCache maps a directory to its []*source, since a hundred edits look at the same few packages.
+var sourceCache sync.Map
 
 // sourcesOf returns the files of an edit's directory, in a slice that the caller may change.
-func sourcesOf(dir string) ([]*source, error) {
-	if files, ok := parsed.Load(dir); ok {
-		return slices.Clone(files.([]*source)), nil
+func sourcesOf(dir string) ([]*sourceFile, error) {
+	if files, ok := sourceCache.Load(dir); ok {
+		return slices.Clone(files.([]*sourceFile)), nil
 	}
 	top, err := filepath.Abs(dir)
 	if err != nil {
 		return nil, err
 	}
-	var files []*source
+	var files []*sourceFile
 	err = filepath.WalkDir(top, func(path string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -145,38 +145,38 @@ func sourcesOf(dir string) ([]*source, error) {
 	if err != nil {
 		return nil, err
 	}
-	parsed.Store(dir, files)
+	sourceCache.Store(dir, files)
 	return slices.Clone(files), nil
 }
 
-func parse(path, text string) (*source, error) {
+func parse(path, text string) (*sourceFile, error) {
 	syntax, err := parser.ParseFile(token.NewFileSet(), path, text, parser.SkipObjectResolution)
 	if err != nil {
 		return nil, err
 	}
-	return &source{path, text, syntax, lex(text)}, nil
+	return &sourceFile{path, text, syntax, lex(text)}, nil
 }
 
 // find returns each occurrence of code in the file.
-func (s *source) find(code []lexeme) (matches []span) {
+func (s *sourceFile) find(code []lexeme) (matches []byteRange) {
 	same := func(a, b lexeme) bool { return a.text == b.text }
 	for i := range len(s.lexemes) - len(code) + 1 {
 		if window := s.lexemes[i : i+len(code)]; slices.EqualFunc(window, code, same) {
-			matches = append(matches, span{window[0].offset, window[len(window)-1].end()})
+			matches = append(matches, byteRange{window[0].offset, window[len(window)-1].end()})
 		}
 	}
 	return matches
 }
 
 // findInStrings returns each occurrence of text in the file's string literals.
-func (s *source) findInStrings(text string) (matches []span) {
+func (s *sourceFile) findInStrings(text string) (matches []byteRange) {
 	for _, l := range s.lexemes {
 		if l.text[0] != '"' && l.text[0] != '`' {
 			continue
 		}
 		for from := l.offset; from < l.end(); from++ {
 			if strings.HasPrefix(s.text[from:l.end()], text) {
-				matches = append(matches, span{from, from + len(text)})
+				matches = append(matches, byteRange{from, from + len(text)})
 			}
 		}
 	}
@@ -184,7 +184,7 @@ func (s *source) findInStrings(text string) (matches []span) {
 }
 
 // functionAt returns the name of the function around an offset, or "" if there is none.
-func (s *source) functionAt(offset int) string {
+func (s *sourceFile) functionAt(offset int) string {
 	pos := s.syntax.FileStart + token.Pos(offset)
 	for _, decl := range s.syntax.Decls {
 		if f, ok := decl.(*ast.FuncDecl); ok && f.Pos() <= pos && pos < f.End() {

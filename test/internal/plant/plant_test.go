@@ -24,7 +24,7 @@ func TestEditFindsCodeByItsTokens(t *testing.T) {
 		"a syntax error":             {edit: Edit{Old: "gg()", New: "gg("}},
 	} {
 		got := ""
-		edited, err := c.edit.apply([]*source{file})
+		edited, err := c.edit.apply([]*sourceFile{file})
 		if err == nil {
 			got = edited.text
 		}

@@ -34,11 +34,11 @@ type Server struct {
 	Addr    string
 	Version string // as "MinIO 2025-01-20"
 
-	dir     string
-	command func() *exec.Cmd
-	ready   func(context.Context) error
-	process *os.Process
-	exited  chan struct{}
+	dir        string
+	command    func() *exec.Cmd
+	checkReady func(context.Context) error
+	process    *os.Process
+	exited     chan struct{}
 }
 
 // URL returns the server's endpoint. Its host is an IP address, so the SDK puts the bucket into
@@ -71,8 +71,8 @@ func (s *Server) client(transport *http.Transport, change ...func(*s3.Options)) 
 	}, change...)
 }
 
-// once returns a client that repeats no request and keeps no connection.
-func (s *Server) once() *s3.Client {
+// oneShotClient returns a client that repeats no request and keeps no connection.
+func (s *Server) oneShotClient() *s3.Client {
 	return s.client(&http.Transport{DisableKeepAlives: true}, func(o *s3.Options) { o.Retryer = aws.NopRetryer{} })
 }
 
@@ -146,7 +146,7 @@ func (s *Server) start(cmd *exec.Cmd) error {
 
 func (s *Server) awaitReady(ctx context.Context) error {
 	for {
-		err := s.ready(ctx)
+		err := s.checkReady(ctx)
 		if err == nil {
 			return nil
 		}
@@ -160,14 +160,14 @@ func (s *Server) awaitReady(ctx context.Context) error {
 	}
 }
 
-// program returns a command that runs in the server's folder, and inherits no settings.
-func (s *Server) program(path string, args ...string) *exec.Cmd {
+// isolatedCommand returns a command that runs in the server's folder, and inherits no settings.
+func (s *Server) isolatedCommand(path string, args ...string) *exec.Cmd {
 	cmd := exec.Command(path, args...)
 	cmd.Dir, cmd.Env = s.dir, []string{"HOME=" + s.dir, "PATH=" + os.Getenv("PATH")}
 	return cmd
 }
 
-func output(t testing.TB, cmd *exec.Cmd) string {
+func commandOutput(t testing.TB, cmd *exec.Cmd) string {
 	t.Helper()
 	out, err := cmd.CombinedOutput()
 	if err != nil {
@@ -176,8 +176,8 @@ func output(t testing.TB, cmd *exec.Cmd) string {
 	return string(out)
 }
 
-// find returns the program that scripts/servers-heavy.sh has fetched, or the one on PATH.
-func find(t testing.TB, name string) string {
+// findProgram returns the program that scripts/servers-heavy.sh has fetched, or the one on PATH.
+func findProgram(t testing.TB, name string) string {
 	t.Helper()
 	if testing.Short() {
 		t.Skipf("not checked with -short: S3 locks on a real %s", name)

@@ -24,17 +24,17 @@ const KMSKey = "locks"
 // MinIO starts MinIO with one drive.
 func MinIO(t testing.TB) *Server {
 	t.Helper()
-	minio, s := find(t, "minio"), newServer(t)
-	s.Version = "MinIO " + regexp.MustCompile(`\d{4}-\d\d-\d\d`).FindString(output(t, s.program(minio, "--version")))
+	minio, s := findProgram(t, "minio"), newServer(t)
+	s.Version = "MinIO " + regexp.MustCompile(`\d{4}-\d\d-\d\d`).FindString(commandOutput(t, s.isolatedCommand(minio, "--version")))
 	s.command = func() *exec.Cmd {
-		cmd := s.program(minio, "server", "--quiet", "--address", s.Addr, filepath.Join(s.dir, "data"))
+		cmd := s.isolatedCommand(minio, "server", "--quiet", "--address", s.Addr, filepath.Join(s.dir, "data"))
 		cmd.Env = append(cmd.Env, "MINIO_ROOT_USER="+AccessKey, "MINIO_ROOT_PASSWORD="+SecretKey,
 			"MINIO_KMS_SECRET_KEY="+KMSKey+":"+base64.StdEncoding.EncodeToString([]byte(SecretKey[:32])),
 			"MINIO_UPDATE=off", "MINIO_BROWSER=off", "MINIO_CALLHOME_ENABLE=off")
 		return cmd
 	}
-	s.ready = func(ctx context.Context) error {
-		_, err := s.once().CreateBucket(ctx, &s3.CreateBucketInput{Bucket: new(Bucket)})
+	s.checkReady = func(ctx context.Context) error {
+		_, err := s.oneShotClient().CreateBucket(ctx, &s3.CreateBucketInput{Bucket: new(Bucket)})
 		if _, exists := errors.AsType[*types.BucketAlreadyOwnedByYou](err); exists {
 			return nil
 		}
@@ -60,17 +60,19 @@ api_bind_addr = %[4]q
 // Garage starts Garage with one node.
 func Garage(t testing.TB) *Server {
 	t.Helper()
-	path, s := find(t, "garage"), newServer(t)
+	path, s := findProgram(t, "garage"), newServer(t)
 	config := filepath.Join(s.dir, "garage.toml")
-	garage := func(args ...string) *exec.Cmd { return s.program(path, append([]string{"-c", config}, args...)...) }
-	s.Version, _, _ = strings.Cut(output(t, garage("--version")), " [") // a list of features follows
+	garage := func(args ...string) *exec.Cmd {
+		return s.isolatedCommand(path, append([]string{"-c", config}, args...)...)
+	}
+	s.Version, _, _ = strings.Cut(commandOutput(t, garage("--version")), " [") // a list of features follows
 	s.command = func() *exec.Cmd {
 		if err := os.WriteFile(config, fmt.Appendf(nil, garageConfig, ports.Reserve(t), SecretKey, Region, s.Addr), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		return garage("server")
 	}
-	s.ready = func(context.Context) error { return garage("status").Run() }
+	s.checkReady = func(context.Context) error { return garage("status").Run() }
 	s.launch(t)
 
 	id, err := garage("node", "id", "--quiet").Output()
@@ -78,10 +80,10 @@ func Garage(t testing.TB) *Server {
 		t.Fatal(err)
 	}
 	node, _, _ := strings.Cut(string(id), "@")
-	output(t, garage("layout", "assign", "--zone", "test", "--capacity", "1G", node))
-	output(t, garage("layout", "apply", "--version", "1"))
-	output(t, garage("key", "import", "--yes", AccessKey, SecretKey))
-	output(t, garage("bucket", "create", Bucket))
-	output(t, garage("bucket", "allow", "--read", "--write", "--owner", "--key", AccessKey, Bucket))
+	commandOutput(t, garage("layout", "assign", "--zone", "test", "--capacity", "1G", node))
+	commandOutput(t, garage("layout", "apply", "--version", "1"))
+	commandOutput(t, garage("key", "import", "--yes", AccessKey, SecretKey))
+	commandOutput(t, garage("bucket", "create", Bucket))
+	commandOutput(t, garage("bucket", "allow", "--read", "--write", "--owner", "--key", AccessKey, Bucket))
 	return s
 }

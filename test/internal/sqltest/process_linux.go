@@ -7,20 +7,20 @@ import (
 	"syscall"
 )
 
-// nobody runs PostgreSQL and PgBouncer if the tests run as root, which both refuse.
-const nobody = 65534
+// nobodyID runs PostgreSQL and PgBouncer if the tests run as root, which both refuse.
+const nobodyID = 65534
 
 func giveAway(dir string) error {
 	if os.Getuid() != 0 {
 		return nil
 	}
-	return os.Chown(dir, nobody, nobody)
+	return os.Chown(dir, nobodyID, nobodyID)
 }
 
 func unprivileged(program string, args ...string) *exec.Cmd {
 	cmd := exec.Command(program, args...)
 	if os.Getuid() == 0 {
-		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobody, Gid: nobody}}
+		cmd.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: nobodyID, Gid: nobodyID}}
 	}
 	return cmd
 }

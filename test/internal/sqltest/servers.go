@@ -16,7 +16,7 @@ const postgresDSN = "postgres://postgres@%s/postgres?sslmode=disable"
 
 var versionNumber = regexp.MustCompile(`\s(\d+\.[\d.]+)`)
 
-func version(name, output string) string {
+func formatVersion(name, output string) string {
 	if m := versionNumber.FindStringSubmatch(output); m != nil {
 		return name + " " + m[1]
 	}
@@ -28,13 +28,13 @@ func version(name, output string) string {
 func PostgreSQL(t testing.TB, settings ...string) *Server {
 	t.Helper()
 	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
-	unpacked, _ := filepath.Glob(filepath.Join(fetched("postgres"), "usr/lib/postgresql/*/bin/initdb"))
-	initdb := find(t, "DISTMUTEX_POSTGRES_BIN", "initdb", append(append(installed, unpacked...), "initdb")...)
+	unpacked, _ := filepath.Glob(filepath.Join(unpackedDir("postgres"), "usr/lib/postgresql/*/bin/initdb"))
+	initdb := findProgram(t, "DISTMUTEX_POSTGRES_BIN", "initdb", append(append(installed, unpacked...), "initdb")...)
 	s := newServer(t, "pgx", postgresDSN)
-	initdb = s.reachable(t, initdb, fetched("postgres"))
+	initdb = s.runnablePath(t, initdb, unpackedDir("postgres"))
 	postgres := filepath.Join(filepath.Dir(initdb), "postgres")
-	s.Version = version("PostgreSQL", s.output(t, exec.Command(postgres, "--version")))
-	s.output(t, unprivileged(initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-N", "--no-locale", "-E", "UTF8"))
+	s.Version = formatVersion("PostgreSQL", s.commandOutput(t, exec.Command(postgres, "--version")))
+	s.commandOutput(t, unprivileged(initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-N", "--no-locale", "-E", "UTF8"))
 	s.stopSignal = syscall.SIGQUIT // it removes its shared memory then
 	s.command = func(port string) *exec.Cmd {
 		args := []string{"-D", "data", "-h", "127.0.0.1", "-p", port, "-k", ""}
@@ -51,10 +51,10 @@ func PostgreSQL(t testing.TB, settings ...string) *Server {
 // Settings are lines of its configuration. Its DSN has pgx prepare no statements.
 func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 	t.Helper()
-	program := find(t, "DISTMUTEX_PGBOUNCER", "", filepath.Join(fetched("pgbouncer"), "server"), "pgbouncer")
+	program := findProgram(t, "DISTMUTEX_PGBOUNCER", "", filepath.Join(unpackedDir("pgbouncer"), "server"), "pgbouncer")
 	s := newServer(t, "pgx", postgresDSN+"&default_query_exec_mode=exec")
-	program = s.reachable(t, program, fetched("pgbouncer"))
-	s.Version = version("PgBouncer", s.output(t, exec.Command(program, "--version"))) + " in transaction mode, before " + pg.Version
+	program = s.runnablePath(t, program, unpackedDir("pgbouncer"))
+	s.Version = formatVersion("PgBouncer", s.commandOutput(t, exec.Command(program, "--version"))) + " in transaction mode, before " + pg.Version
 	host, pgPort, _ := net.SplitHostPort(pg.Addr)
 	s.command = func(port string) *exec.Cmd {
 		lines := append([]string{
@@ -75,10 +75,10 @@ func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 // By default it does not sync its writes to disk.
 func MySQL(t testing.TB, options ...string) *Server {
 	t.Helper()
-	program := find(t, "DISTMUTEX_MYSQLD", "", filepath.Join(fetched("mariadb"), "server"), "mariadbd", "mysqld")
+	program := findProgram(t, "DISTMUTEX_MYSQLD", "", filepath.Join(unpackedDir("mariadb"), "server"), "mariadbd", "mysqld")
 	s := newServer(t, "mysql", "root@tcp(%s)/mysql?interpolateParams=true")
-	base := filepath.Join(fetched("mariadb"), "usr")
-	if !strings.HasPrefix(program, fetched("mariadb")) {
+	base := filepath.Join(unpackedDir("mariadb"), "usr")
+	if !strings.HasPrefix(program, unpackedDir("mariadb")) {
 		target, err := filepath.EvalSymlinks(program)
 		if err != nil {
 			t.Fatal(err)
@@ -97,14 +97,14 @@ func MySQL(t testing.TB, options ...string) *Server {
 	command := func(args ...string) *exec.Cmd {
 		return exec.Command(program, append(common[:len(common):len(common)], args...)...)
 	}
-	if out := s.output(t, exec.Command(program, "--no-defaults", "--version")); strings.Contains(out, "MariaDB") {
-		s.Version, common = version("MariaDB", out), append(common, "--innodb-log-file-size=8M")
+	if out := s.commandOutput(t, exec.Command(program, "--no-defaults", "--version")); strings.Contains(out, "MariaDB") {
+		s.Version, common = formatVersion("MariaDB", out), append(common, "--innodb-log-file-size=8M")
 		bootstrap := command("--bootstrap")
-		bootstrap.Stdin = strings.NewReader(systemTables(t, base))
-		s.output(t, bootstrap)
+		bootstrap.Stdin = strings.NewReader(systemTablesSQL(t, base))
+		s.commandOutput(t, bootstrap)
 	} else {
-		s.Version, common = version("MySQL", out), append(common, "--loose-mysqlx=OFF")
-		s.output(t, command("--initialize-insecure"))
+		s.Version, common = formatVersion("MySQL", out), append(common, "--loose-mysqlx=OFF")
+		s.commandOutput(t, command("--initialize-insecure"))
 	}
 	s.command = func(port string) *exec.Cmd {
 		return command(append([]string{"--bind-address=127.0.0.1", "--port=" + port, "--socket=socket", "--max-connections=300"}, options...)...)
@@ -113,13 +113,13 @@ func MySQL(t testing.TB, options ...string) *Server {
 	if _, err := s.Open(t).Exec("CREATE DATABASE app"); err != nil {
 		t.Fatal(err)
 	}
-	s.dsn = strings.Replace(s.dsn, "/mysql?", "/app?", 1)
+	s.dsnFormat = strings.Replace(s.dsnFormat, "/mysql?", "/app?", 1)
 	return s
 }
 
-// systemTables returns the SQL that creates MariaDB's users and rights. Its own installer would
+// systemTablesSQL returns the SQL that creates MariaDB's users and rights. Its own installer would
 // need the programs of further packages.
-func systemTables(t testing.TB, base string) string {
+func systemTablesSQL(t testing.TB, base string) string {
 	t.Helper()
 	script := "CREATE DATABASE mysql;\nUSE mysql;\nSET @auth_root_socket=NULL;\n"
 	for _, name := range []string{"*_system_tables.sql", "*_system_tables_data.sql"} {

@@ -32,7 +32,7 @@ type Server struct {
 	Addr    string
 	Version string // as "PostgreSQL 15.4"
 
-	dsn        string // with %s for the address
+	dsnFormat  string // with %s for the address
 	dir        string
 	command    func(port string) *exec.Cmd
 	stopSignal os.Signal
@@ -42,10 +42,10 @@ type Server struct {
 
 // DSN returns the data source name for the server at addr: s.Addr, or a proxy's address. It ends
 // with a parameter, so more can be added with "&".
-func (s *Server) DSN(addr string) string { return fmt.Sprintf(s.dsn, addr) }
+func (s *Server) DSN(addr string) string { return fmt.Sprintf(s.dsnFormat, addr) }
 
 // UsePq makes lib/pq the driver of a PostgreSQL or PgBouncer.
-func (s *Server) UsePq() { s.Driver, s.dsn = "postgres", postgresDSN }
+func (s *Server) UsePq() { s.Driver, s.dsnFormat = "postgres", postgresDSN }
 
 // Open returns a pool that is closed when the test ends.
 func (s *Server) Open(t testing.TB) *sql.DB { return Open(t, s.Driver, s.DSN(s.Addr)) }
@@ -62,7 +62,7 @@ func Open(t testing.TB, driver, dsn string) *sql.DB {
 }
 
 // Kill ends the server by SIGKILL.
-func (s *Server) Kill() { s.signal(os.Kill) }
+func (s *Server) Kill() { s.stopWithSignal(os.Kill) }
 
 // Restart starts a server that was killed, with its data and at its address.
 func (s *Server) Restart(t testing.TB) {
@@ -70,7 +70,7 @@ func (s *Server) Restart(t testing.TB) {
 	s.launch(t)
 }
 
-func (s *Server) signal(sig os.Signal) {
+func (s *Server) stopWithSignal(sig os.Signal) {
 	if s.process == nil {
 		return
 	}
@@ -87,9 +87,9 @@ func newServer(t testing.TB, driver, dsn string) *Server {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &Server{Driver: driver, Addr: ports.Reserve(t), dsn: dsn, dir: dir, stopSignal: os.Kill}
+	s := &Server{Driver: driver, Addr: ports.Reserve(t), dsnFormat: dsn, dir: dir, stopSignal: os.Kill}
 	t.Cleanup(func() {
-		s.signal(s.stopSignal)
+		s.stopWithSignal(s.stopSignal)
 		os.RemoveAll(dir)
 	})
 	if err := giveAway(dir); err != nil {
@@ -120,7 +120,7 @@ func (s *Server) launch(t testing.TB) {
 		if err = s.awaitReady(ctx); err == nil {
 			return
 		}
-		if s.signal(s.stopSignal); ctx.Err() != nil {
+		if s.stopWithSignal(s.stopSignal); ctx.Err() != nil {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -149,15 +149,15 @@ func (s *Server) awaitReady(ctx context.Context) error {
 	}
 }
 
-// fetched returns the folder in which scripts/servers.sh unpacks a server.
-func fetched(name string) string {
+// unpackedDir returns the folder in which scripts/servers.sh unpacks a server.
+func unpackedDir(name string) string {
 	cache, _ := os.UserCacheDir()
 	return filepath.Join(cache, "distmutex", "servers-1", name)
 }
 
-// find returns the first of the programs that exists. If the variable env is set, it returns its
+// findProgram returns the first of the programs that exists. If the variable env is set, it returns its
 // value joined with suffix instead.
-func find(t testing.TB, env, suffix string, programs ...string) string {
+func findProgram(t testing.TB, env, suffix string, programs ...string) string {
 	t.Helper()
 	if value := os.Getenv(env); value != "" {
 		return filepath.Join(value, suffix)
@@ -175,9 +175,9 @@ func find(t testing.TB, env, suffix string, programs ...string) string {
 	return ""
 }
 
-// reachable returns a path of the program that the server's user can run. If the tests run as
+// runnablePath returns a path of the program that the server's user can run. If the tests run as
 // root, that user can't read root's cache, so a fetched server is copied.
-func (s *Server) reachable(t testing.TB, program, tree string) string {
+func (s *Server) runnablePath(t testing.TB, program, tree string) string {
 	t.Helper()
 	below, ok := strings.CutPrefix(program, tree)
 	if !ok || os.Getuid() != 0 {
@@ -190,8 +190,8 @@ func (s *Server) reachable(t testing.TB, program, tree string) string {
 	return filepath.Join(copied, below)
 }
 
-// output runs a program to its end in the server's folder.
-func (s *Server) output(t testing.TB, cmd *exec.Cmd) string {
+// commandOutput runs a program to its end in the server's folder.
+func (s *Server) commandOutput(t testing.TB, cmd *exec.Cmd) string {
 	t.Helper()
 	cmd.Dir = s.dir
 	out, err := cmd.CombinedOutput()

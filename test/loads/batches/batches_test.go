@@ -53,8 +53,8 @@ func newMeteredRedis(b *testing.B, f redistest.Flavour) *meteredRedis {
 
 var commandCalls = regexp.MustCompile(`cmdstat_(\S+):calls=(\d+)`)
 
-// report runs f, and reports what it has cost for each of n units. Commands include those of scripts.
-func (r *meteredRedis) report(b *testing.B, n float64, unit string, f func()) {
+// reportCost runs f, and reports what it has cost for each of n units. Commands include those of scripts.
+func (r *meteredRedis) reportCost(b *testing.B, n float64, unit string, f func()) {
 	r.admin.ConfigResetStat(b.Context())
 	r.writes.Store(0)
 	f()
@@ -96,30 +96,30 @@ func BenchmarkCosts(b *testing.B) {
 		run     func(*testing.B, *meteredRedis, *mutex.Session)
 	}{
 		{name: "100 free keys", run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
-			get := func() (*mutex.Holds, error) { return s.All(slots(100)...).Hold(b.Context()) }
+			get := func() (*mutex.Holds, error) { return s.All(slotKeys(100)...).Hold(b.Context()) }
 			_ = lock(b, get).Unlock(b.Context()) // connects, and loads the scripts
-			r.report(b, 1, "lock", func() { lock(b, get) })
+			r.reportCost(b, 1, "lock", func() { lock(b, get) })
 		}},
 		{name: "1 of 1000 slots free", run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
-			fill(b, r, slots(999))
+			fill(b, r, slotKeys(999))
 			cycles := func(n int) {
 				for range n {
 					_ = lock(b, func() (*mutex.Holds, error) { return s.Semaphore("k", 1000).Acquire(b.Context(), 1) }).Unlock(b.Context())
 				}
 			}
 			cycles(5)
-			r.report(b, 20, "cycle", func() { cycles(20) })
+			r.reportCost(b, 20, "cycle", func() { cycles(20) })
 		}},
 		{name: "idle waiter for 1000 slots", run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
-			fill(b, r, slots(1000))
+			fill(b, r, slotKeys(1000))
 			go s.Semaphore("k", 1000).Acquire(b.Context(), 1)
 			time.Sleep(2500 * time.Millisecond)
-			r.report(b, 4, "s", func() { time.Sleep(4 * time.Second) })
+			r.reportCost(b, 4, "s", func() { time.Sleep(4 * time.Second) })
 		}},
 		{name: "1000 holds", options: mutex.Options{RenewEvery: time.Second}, run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
-			lock(b, func() (*mutex.Holds, error) { return s.All(slots(1000)...).Hold(b.Context()) })
-			time.Sleep(2500 * time.Millisecond)                         // until all have described themselves
-			r.report(b, 3, "s", func() { time.Sleep(3 * time.Second) }) // about 1,000 renewals a second
+			lock(b, func() (*mutex.Holds, error) { return s.All(slotKeys(1000)...).Hold(b.Context()) })
+			time.Sleep(2500 * time.Millisecond)                             // until all have described themselves
+			r.reportCost(b, 3, "s", func() { time.Sleep(3 * time.Second) }) // about 1,000 renewals a second
 		}},
 	} {
 		for _, how := range []string{"batches", "single calls"} {
@@ -140,8 +140,8 @@ func BenchmarkCosts(b *testing.B) {
 	}
 }
 
-// slots returns the keys of the first n slots of the semaphore k.
-func slots(n int) []string {
+// slotKeys returns the keys of the first n slots of the semaphore k.
+func slotKeys(n int) []string {
 	keys := make([]string, n)
 	for i := range keys {
 		keys[i] = fmt.Sprint("k#", i)

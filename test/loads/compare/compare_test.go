@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// mark has no limiter, and keeps no place without a caller. Its figures show what those cost.
-	mark = "8b9103b"
+	// baselineCommit has no limiter, and keeps no place without a caller. Its figures show what those cost.
+	baselineCommit = "8b9103b"
 
-	// regressed is known to be worse than mark.
-	regressed = "6083a70f"
+	// regressedCommit is known to be worse than mark.
+	regressedCommit = "6083a70f"
 )
 
 func TestReleases(t *testing.T) {
@@ -28,42 +28,42 @@ func TestReleases(t *testing.T) {
 	if effort.IsLong() {
 		seeds = 8
 	}
-	built := make(map[string]*version)
-	released := func(t *testing.T, commit string) *version {
-		root := unpack(t, commit)
+	built := make(map[string]*builtVersion)
+	released := func(t *testing.T, commit string) *builtVersion {
+		root := unpackRelease(t, commit)
 		if built[root] == nil {
-			built[root] = build(t, root, seeds)
+			built[root] = buildMeasure(t, root, seeds)
 		}
 		return built[root]
 	}
-	c := comparison{today: build(t, "../../..", seeds), last: released(t, "last")}
-	c.lastCommit = filepath.Base(unpack(t, "last"))
+	c := comparison{today: buildMeasure(t, "../../..", seeds), last: released(t, "last")}
+	c.lastCommit = filepath.Base(unpackRelease(t, "last"))
 	if effort.IsLong() {
-		c.mark = released(t, mark)
+		c.baseline = released(t, baselineCommit)
 	}
 
 	t.Run("today", c.run)
 	t.Run("known regressions", func(t *testing.T) {
 		effort.Long(t, "that the comparison finds known regressions")
-		findKnownRegressions(t, released(t, regressed), c.mark)
+		findKnownRegressions(t, released(t, regressedCommit), c.baseline)
 	})
 }
 
 type comparison struct {
-	today, last *version
-	mark        *version // It is nil outside make long, since no verdict on today's code needs it.
+	today, last *builtVersion
+	baseline    *builtVersion // It is nil outside make long, since no verdict on today's code needs it.
 	lastCommit  string
 }
 
 func (c comparison) run(t *testing.T) {
 	kinds := c.today.kinds(t)
-	for _, p := range prices {
-		if !slices.ContainsFunc(kinds, p.kinds.covers) || p.reason == "" {
+	for _, p := range acceptedRegressions {
+		if !slices.ContainsFunc(kinds, p.kinds.matches) || p.reason == "" {
 			t.Errorf("the price for %q needs a kind of load that exists, and a reason", p.kinds)
 		}
 	}
-	for _, b := range bounds {
-		if !slices.ContainsFunc(kinds, b.kinds.covers) {
+	for _, b := range fixedBounds {
+		if !slices.ContainsFunc(kinds, b.kinds.matches) {
 			t.Errorf("the bound for %q needs a kind of load that exists", b.kinds)
 		}
 	}
@@ -75,36 +75,36 @@ func (c comparison) run(t *testing.T) {
 			today := c.today.runsOf(t, kind)
 			last := c.last.runsOf(t, kind)
 			accepted := acceptedFor(kind, c.lastCommit)
-			shown := []run{today(0), last(0)}
-			if c.mark != nil {
-				shown = append(shown, c.mark.runsOf(t, kind)(0))
+			shown := []loadRun{today(0), last(0)}
+			if c.baseline != nil {
+				shown = append(shown, c.baseline.runsOf(t, kind)(0))
 			}
-			rows[i] = row(kind, accepted, shown...)
+			rows[i] = formatRow(kind, accepted, shown...)
 			for f, best := range clearlyWorse(today, last, accepted) {
 				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
-					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, bySeed(f, today(0), last(0)))
+					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, formatBySeed(f, today(0), last(0)))
 			}
 			for f, worst := range outOfBounds(today, boundsFor(kind)) {
-				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, bySeed(f, today(0), last(0)))
+				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, formatBySeed(f, today(0), last(0)))
 			}
 		})
 	}
 }
 
 // findKnownRegressions shows that the loads and the margins are sharp enough.
-func findKnownRegressions(t *testing.T, bad, good *version) {
+func findKnownRegressions(t *testing.T, bad, good *builtVersion) {
 	for kind, f := range map[string]figure{
-		"slowdown/cas":     lost,   // the limiter takes uneven answers for overload
-		"hiccup/memory":    failed, // and does not recover
-		"crowd/memory":     use,    // places without a caller keep the lock idle
-		"long-read/memory": failed, // and stop readers
+		"slowdown/cas":     lostLocks,   // the limiter takes uneven answers for overload
+		"hiccup/memory":    failedCalls, // and does not recover
+		"crowd/memory":     utilization, // places without a caller keep the lock idle
+		"long-read/memory": failedCalls, // and stop readers
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()
 			after := bad.runsOf(t, kind)
 			before := good.runsOf(t, kind)
 			if _, found := clearlyWorse(after, before, nil)[f]; !found {
-				t.Errorf("%q of %s passes beside %s:\n%s", f, regressed, mark, bySeed(f, after(0), before(0)))
+				t.Errorf("%q of %s passes beside %s:\n%s", f, regressedCommit, baselineCommit, formatBySeed(f, after(0), before(0)))
 			}
 		})
 	}
@@ -112,8 +112,8 @@ func findKnownRegressions(t *testing.T, bad, good *version) {
 
 func (c comparison) printTable(rows []string) {
 	fmt.Printf("In percent: today / the last release, %.8s", c.lastCommit)
-	if c.mark != nil {
-		fmt.Printf(" / the mark, %s", mark)
+	if c.baseline != nil {
+		fmt.Printf(" / the mark, %s", baselineCommit)
 	}
 	fmt.Println(". A chosen price has a *.")
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
@@ -122,7 +122,7 @@ func (c comparison) printTable(rows []string) {
 	table.Flush()
 }
 
-func row(kind string, accepted map[figure]float64, runs ...run) string {
+func formatRow(kind string, accepted map[figure]float64, runs ...loadRun) string {
 	cells := []string{kind}
 	for _, f := range figures {
 		var means []string
@@ -140,7 +140,7 @@ func row(kind string, accepted map[figure]float64, runs ...run) string {
 	return strings.Join(cells, "\t") + "\n"
 }
 
-func bySeed(f figure, after, before run) string {
+func formatBySeed(f figure, after, before loadRun) string {
 	var lines strings.Builder
 	for seed, r := range after {
 		fmt.Fprintf(&lines, "seed %d: %5.1f, before %5.1f: %s\n", seed, r.Figures[f], before[seed].Figures[f], r.Drawn)

@@ -10,17 +10,17 @@ import (
 type figure string
 
 const (
-	lost   figure = "lost"   // of the locks that were held
-	failed figure = "failed" // of the calls that should succeed
-	use    figure = "use"    // of the time, a contended lock was worked under
-	share  figure = "share"  // the turns of the contender with the fewest, in percent of the mean
+	lostLocks     figure = "lost"   // of the locks that were held
+	failedCalls   figure = "failed" // of the calls that should succeed
+	utilization   figure = "use"    // of the time, a contended lock was worked under
+	smallestShare figure = "share"  // the turns of the contender with the fewest, in percent of the mean
 )
 
-var figures = []figure{lost, failed, use, share}
+var figures = []figure{lostLocks, failedCalls, utilization, smallestShare}
 
-// harm returns a number that grows as the value gets worse.
-func (f figure) harm(value float64) float64 {
-	if f == use || f == share {
+// badness returns a number that grows as the value gets worse.
+func (f figure) badness(value float64) float64 {
+	if f == utilization || f == smallestShare {
 		return -value
 	}
 	return value
@@ -29,9 +29,9 @@ func (f figure) harm(value float64) float64 {
 // margin returns the points by which a figure may be worse than the released value.
 func (f figure) margin(released float64) float64 {
 	switch f {
-	case lost:
+	case lostLocks:
 		return 2
-	case share:
+	case smallestShare:
 		return max(released/3, 5)
 	}
 	return 5
@@ -46,24 +46,24 @@ const maxRuns = 7
 //
 // A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both versions
 // run again for as long as a figure is under suspicion.
-func clearlyWorse(candidate, release func(n int) run, accepted map[figure]float64) map[figure]float64 {
+func clearlyWorse(candidate, release func(n int) loadRun, accepted map[figure]float64) map[figure]float64 {
 	best := make(map[figure]float64)
 	tolerated := make(map[figure]float64) // as a harm
 	for _, f := range figures {
 		best[f], _ = candidate(0).mean(f)
 		tolerated[f] = math.Inf(-1)
 		if value, ok := accepted[f]; ok {
-			tolerated[f] = f.harm(value)
+			tolerated[f] = f.badness(value)
 		}
 	}
 	for n := 0; n < maxRuns && len(best) > 0; n++ {
 		for f := range best {
-			if value, _ := candidate(n).mean(f); f.harm(value) < f.harm(best[f]) {
+			if value, _ := candidate(n).mean(f); f.badness(value) < f.badness(best[f]) {
 				best[f] = value
 			}
 			released, _ := release(n).mean(f)
-			tolerated[f] = max(tolerated[f], f.harm(released)+f.margin(released))
-			if f.harm(best[f]) <= tolerated[f] {
+			tolerated[f] = max(tolerated[f], f.badness(released)+f.margin(released))
+			if f.badness(best[f]) <= tolerated[f] {
 				delete(best, f)
 			}
 		}
@@ -71,7 +71,7 @@ func clearlyWorse(candidate, release func(n int) run, accepted map[figure]float6
 	return best
 }
 
-func TestOnlyAClearDifferenceCounts(t *testing.T) {
+func TestComparisonReportsOnlyClearRegressions(t *testing.T) {
 	type values = map[figure]float64
 	for _, c := range []struct {
 		name               string
@@ -79,21 +79,21 @@ func TestOnlyAClearDifferenceCounts(t *testing.T) {
 		candidate, release []float64 // the last value repeats
 		accepted, want     values
 	}{
-		{"more failures", failed, []float64{30, 20, 25}, []float64{1}, nil, values{failed: 20}},
-		{"fewer failures", failed, []float64{1}, []float64{30}, nil, nil},
-		{"within the margin", failed, []float64{5}, []float64{1}, nil, nil},
-		{"lost locks", lost, []float64{3}, []float64{0}, nil, values{lost: 3}},
-		{"less use", use, []float64{45}, []float64{91}, nil, values{use: 45}},
-		{"more use", use, []float64{91}, []float64{45}, nil, nil},
-		{"a small share has gone", share, []float64{0}, []float64{8}, nil, values{share: 0}},
-		{"the candidate's bad luck", lost, []float64{30, 30, 30, 30, 30, 30, 0}, []float64{0}, nil, nil},
-		{"the release's good luck", lost, []float64{30}, []float64{0, 0, 30}, nil, nil},
-		{"a price", use, []float64{70}, []float64{91}, values{use: 60}, nil},
-		{"beyond the price", use, []float64{50}, []float64{91}, values{use: 60}, values{use: 50}},
-		{"the price of another figure", lost, []float64{9}, []float64{0}, values{failed: 50}, values{lost: 9}},
+		{"more failures", failedCalls, []float64{30, 20, 25}, []float64{1}, nil, values{failedCalls: 20}},
+		{"fewer failures", failedCalls, []float64{1}, []float64{30}, nil, nil},
+		{"within the margin", failedCalls, []float64{5}, []float64{1}, nil, nil},
+		{"lost locks", lostLocks, []float64{3}, []float64{0}, nil, values{lostLocks: 3}},
+		{"less use", utilization, []float64{45}, []float64{91}, nil, values{utilization: 45}},
+		{"more use", utilization, []float64{91}, []float64{45}, nil, nil},
+		{"a small share has gone", smallestShare, []float64{0}, []float64{8}, nil, values{smallestShare: 0}},
+		{"the candidate's bad luck", lostLocks, []float64{30, 30, 30, 30, 30, 30, 0}, []float64{0}, nil, nil},
+		{"the release's good luck", lostLocks, []float64{30}, []float64{0, 0, 30}, nil, nil},
+		{"a price", utilization, []float64{70}, []float64{91}, values{utilization: 60}, nil},
+		{"beyond the price", utilization, []float64{50}, []float64{91}, values{utilization: 60}, values{utilization: 50}},
+		{"the price of another figure", lostLocks, []float64{9}, []float64{0}, values{failedCalls: 50}, values{lostLocks: 9}},
 	} {
-		runs := func(series []float64) func(int) run {
-			return func(n int) run { return run{{Figures: values{c.figure: series[min(n, len(series)-1)]}}} }
+		runs := func(series []float64) func(int) loadRun {
+			return func(n int) loadRun { return loadRun{{Figures: values{c.figure: series[min(n, len(series)-1)]}}} }
 		}
 		if got := clearlyWorse(runs(c.candidate), runs(c.release), c.accepted); !maps.Equal(got, c.want) {
 			t.Errorf("%s: got %v, want %v", c.name, got, c.want)

@@ -5,23 +5,23 @@ import (
 	"strings"
 )
 
-// pricesAgainst is the release with which the prices compare. They lapse with the next release, whose figures include them.
-const pricesAgainst = "f4833718"
+// acceptedAgainstCommit is the release with which the prices compare. They lapse with the next release, whose figures include them.
+const acceptedAgainstCommit = "f4833718"
 
-// price is a figure that we have chosen to make worse.
-type price struct {
-	kinds  pattern
-	figure figure
-	worst  float64 // the worst value that is accepted
-	reason string
+// acceptedRegression is a figure that we have chosen to make worse.
+type acceptedRegression struct {
+	kinds        kindPattern
+	figure       figure
+	worstAllowed float64 // the worst value that is accepted
+	reason       string
 }
 
-var prices []price
+var acceptedRegressions []acceptedRegression
 
-// pattern selects kinds of load, as path.Match does.
-type pattern string
+// kindPattern selects kinds of load, as path.Match does.
+type kindPattern string
 
-func (p pattern) covers(kind string) bool {
+func (p kindPattern) matches(kind string) bool {
 	matches, _ := path.Match(string(p), kind) // a bad pattern covers nothing, which fails the test
 	return matches
 }
@@ -29,9 +29,9 @@ func (p pattern) covers(kind string) bool {
 // acceptedFor returns the worst values that the prices allow a kind of load beside a release.
 func acceptedFor(kind, release string) map[figure]float64 {
 	accepted := make(map[figure]float64)
-	for _, p := range prices {
-		if p.kinds.covers(kind) && strings.HasPrefix(release, pricesAgainst) {
-			accepted[p.figure] = p.worst
+	for _, p := range acceptedRegressions {
+		if p.kinds.matches(kind) && strings.HasPrefix(release, acceptedAgainstCommit) {
+			accepted[p.figure] = p.worstAllowed
 		}
 	}
 	return accepted

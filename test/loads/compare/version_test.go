@@ -11,25 +11,25 @@ import (
 	"testing"
 )
 
-// version is the program in ./measure, built against one version of the root module.
-type version struct {
+// builtVersion is the program in ./measure, built against one version of the root module.
+type builtVersion struct {
 	program string
 	seeds   int
 
 	mu   sync.Mutex
-	runs map[string][]run // by kind of load
+	runs map[string][]loadRun // by kind of load
 }
 
-// run has a result for each seed of one kind of load.
-type run []result
+// loadRun has a result for each seed of one kind of load.
+type loadRun []seedResult
 
-type result struct {
+type seedResult struct {
 	Drawn   string
 	Figures map[figure]float64
 }
 
 // mean returns the mean of a figure over the seeds, and whether the kind of load has that figure.
-func (r run) mean(f figure) (mean float64, applies bool) {
+func (r loadRun) mean(f figure) (mean float64, applies bool) {
 	for _, seed := range r {
 		value, ok := seed.Figures[f]
 		mean += value / float64(len(r))
@@ -38,14 +38,14 @@ func (r run) mean(f figure) (mean float64, applies bool) {
 	return mean, applies
 }
 
-// unpack returns a folder with the source of a released commit. Its name is the commit's hash.
-func unpack(t *testing.T, commit string) string {
+// unpackRelease returns a folder with the source of a released commit. Its name is the commit's hash.
+func unpackRelease(t *testing.T, commit string) string {
 	t.Helper()
-	return strings.TrimSpace(output(t, "../../../scripts/released.sh", commit))
+	return strings.TrimSpace(commandOutput(t, "../../../scripts/released.sh", commit))
 }
 
-// build compiles without the race detector, which would make the loads too slow.
-func build(t *testing.T, root string, seeds int) *version {
+// buildMeasure compiles without the race detector, which would make the loads too slow.
+func buildMeasure(t *testing.T, root string, seeds int) *builtVersion {
 	t.Helper()
 	pattern, err := filepath.Abs("measure/*.go")
 	if err != nil {
@@ -57,18 +57,18 @@ func build(t *testing.T, root string, seeds int) *version {
 	}
 	program := filepath.Join(t.TempDir(), "measure")
 	// Files that are named one by one get their imports from the module in root, wherever they are.
-	output(t, "go", append([]string{"build", "-C", root, "-buildvcs=false", "-o", program}, files...)...)
-	return &version{program: program, seeds: seeds, runs: make(map[string][]run)}
+	commandOutput(t, "go", append([]string{"build", "-C", root, "-buildvcs=false", "-o", program}, files...)...)
+	return &builtVersion{program: program, seeds: seeds, runs: make(map[string][]loadRun)}
 }
 
-func (v *version) kinds(t *testing.T) []string {
+func (v *builtVersion) kinds(t *testing.T) []string {
 	t.Helper()
-	return strings.Fields(output(t, v.program))
+	return strings.Fields(commandOutput(t, v.program))
 }
 
 // runsOf returns a function that returns the nth run of a kind of load, and makes it if necessary.
-func (v *version) runsOf(t *testing.T, kind string) func(n int) run {
-	return func(n int) run {
+func (v *builtVersion) runsOf(t *testing.T, kind string) func(n int) loadRun {
+	return func(n int) loadRun {
 		v.mu.Lock()
 		runs := v.runs[kind]
 		v.mu.Unlock()
@@ -82,12 +82,12 @@ func (v *version) runsOf(t *testing.T, kind string) func(n int) run {
 	}
 }
 
-func (v *version) measure(t *testing.T, kind string) run {
+func (v *builtVersion) measure(t *testing.T, kind string) loadRun {
 	t.Helper()
 	// With one thread, virtual time is fastest, and the schedules depend least on the machine.
-	printed := output(t, v.program, "-test.cpu=1", "-test.timeout=15m", fmt.Sprint("-seeds=", v.seeds), kind)
+	printed := commandOutput(t, v.program, "-test.cpu=1", "-test.timeout=15m", fmt.Sprint("-seeds=", v.seeds), kind)
 	lines := json.NewDecoder(strings.NewReader(printed))
-	r := make(run, v.seeds)
+	r := make(loadRun, v.seeds)
 	for i := range r {
 		if err := lines.Decode(&r[i]); err != nil || len(r[i].Figures) == 0 {
 			t.Fatalf("seed %d has no figures (%v):\n%s", i, err, printed)
@@ -96,7 +96,7 @@ func (v *version) measure(t *testing.T, kind string) run {
 	return r
 }
 
-func output(t *testing.T, program string, args ...string) string {
+func commandOutput(t *testing.T, program string, args ...string) string {
 	t.Helper()
 	var complaints strings.Builder
 	cmd := exec.CommandContext(t.Context(), program, args...)

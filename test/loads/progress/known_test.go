@@ -32,12 +32,12 @@ func (k knownMiss) covers(s system, load progress.Load) bool {
 
 func (k knownMiss) explains(m progress.Miss) bool { return slices.Contains(k.figures, m.Figure) }
 
-func TestKnownMissesNameCells(t *testing.T) {
+func TestEachKnownMissMatchesASystemAndALoad(t *testing.T) {
 	for _, known := range knownMisses {
 		covered := func(s system) bool {
-			return slices.ContainsFunc(loads(), func(l progress.Load) bool { return known.covers(s, l) })
+			return slices.ContainsFunc(allLoads(), func(l progress.Load) bool { return known.covers(s, l) })
 		}
-		if !slices.ContainsFunc(systems(), covered) {
+		if !slices.ContainsFunc(allSystems(), covered) {
 			t.Errorf("no cell matches the system %q and the load %q", known.systems, known.loads)
 		}
 	}

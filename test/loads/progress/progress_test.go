@@ -15,13 +15,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
-func loads() []progress.Load { return append(progress.Loads(), progress.CompoundLoads()...) }
+func allLoads() []progress.Load { return append(progress.Loads(), progress.CompoundLoads()...) }
 
 func TestProgress(t *testing.T) {
-	for _, s := range systems() {
+	for _, s := range allSystems() {
 		t.Run(s.name, func(t *testing.T) {
-			s.level(t, "progress on some backends")
-			for _, load := range loads() {
+			s.requireEffort(t, "progress on some backends")
+			for _, load := range allLoads() {
 				t.Run(load.Name, func(t *testing.T) { checkCell(t, s, load) })
 			}
 		})

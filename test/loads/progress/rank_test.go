@@ -14,7 +14,7 @@ import (
 )
 
 func TestCallerThatComesBackKeepsItsRank(t *testing.T) {
-	for _, s := range systems() {
+	for _, s := range allSystems() {
 		hasOneOrder := s.traits&progress.Ordered != 0 && !strings.HasPrefix(s.name, "move quorum")
 		if !hasOneOrder || strings.HasSuffix(s.name, " down") {
 			continue

@@ -22,20 +22,20 @@ import (
 // The tests here have figures that the table of loads lacks: throughput and latency.
 
 // distantTable is a table at a round trip of about a millisecond.
-type distantTable struct{ *table }
+type distantTable struct{ *memoryTable }
 
-func travel() { time.Sleep(400*time.Microsecond + rand.N(200*time.Microsecond)) }
+func sleepOneWay() { time.Sleep(400*time.Microsecond + rand.N(200*time.Microsecond)) }
 
 func (d distantTable) Get(ctx context.Context, key string) (cas.Entry, error) {
-	travel()
-	defer travel()
-	return d.table.Get(ctx, key)
+	sleepOneWay()
+	defer sleepOneWay()
+	return d.memoryTable.Get(ctx, key)
 }
 
 func (d distantTable) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	travel()
-	defer travel()
-	return d.table.Swap(ctx, key, version, data)
+	sleepOneWay()
+	defer sleepOneWay()
+	return d.memoryTable.Swap(ctx, key, version, data)
 }
 
 // newProcess returns the lock of a new session, which ends with the test.
@@ -55,9 +55,9 @@ func (d distantTable) newProcess(t *testing.T, layers ...backend.Middleware) *mu
 	return s.RWMutex("catalogue")
 }
 
-// readFleet has goroutines of each process read in a loop, each time for about length, until the test ends.
+// startReaders has goroutines of each process read in a loop, each time for about length, until the test ends.
 // It tells done what the lock has cost each read.
-func readFleet(t *testing.T, open func() *mutex.RWMutex, processes, goroutines int, length time.Duration, done func(cost time.Duration)) {
+func startReaders(t *testing.T, open func() *mutex.RWMutex, processes, goroutines int, length time.Duration, done func(cost time.Duration)) {
 	var all sync.WaitGroup
 	for range processes {
 		m := open()
@@ -82,10 +82,10 @@ func readFleet(t *testing.T, open func() *mutex.RWMutex, processes, goroutines i
 
 func readsPerSecond(t *testing.T, processes, goroutines int, length time.Duration) (n int64) {
 	synctest.Test(t, func(t *testing.T) {
-		db := distantTable{newTable()}
+		db := distantTable{newMemoryTable()}
 		var reads atomic.Int64
 		open := func() *mutex.RWMutex { return db.newProcess(t) }
-		readFleet(t, open, processes, goroutines, length, func(time.Duration) { reads.Add(1) })
+		startReaders(t, open, processes, goroutines, length, func(time.Duration) { reads.Add(1) })
 		time.Sleep(2 * time.Second)
 		reads.Store(0)
 		time.Sleep(5 * time.Second)
@@ -94,7 +94,7 @@ func readsPerSecond(t *testing.T, processes, goroutines int, length time.Duratio
 	return n
 }
 
-func TestMoreProcessesReadMore(t *testing.T) {
+func TestReadThroughputGrowsWithProcesses(t *testing.T) {
 	effort.Full(t, "a fleet of readers")
 	few := readsPerSecond(t, 8, 2, 10*time.Millisecond)
 	many := readsPerSecond(t, 32, 2, 10*time.Millisecond)
@@ -109,12 +109,12 @@ func TestReadersRecoverFromAWriter(t *testing.T) {
 	for _, layers := range [][]backend.Middleware{nil, {fencing.Middleware(fencing.NewCounter(0))}} {
 		t.Run(fmt.Sprint("fenced: ", layers != nil), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				db := distantTable{newTable()}
+				db := distantTable{newMemoryTable()}
 				open := func() *mutex.RWMutex { return db.newProcess(t, layers...) }
 				var mu sync.Mutex
 				var costs []time.Duration
 				recovered := time.Now().Add(6 * time.Second)
-				readFleet(t, open, 24, 4, 100*time.Millisecond, func(cost time.Duration) {
+				startReaders(t, open, 24, 4, 100*time.Millisecond, func(cost time.Duration) {
 					mu.Lock()
 					defer mu.Unlock()
 					if time.Now().After(recovered) {

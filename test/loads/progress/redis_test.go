@@ -22,7 +22,7 @@ import (
 )
 
 // onRedis runs the real backend, with its client and its scripts, against miniredis.
-func onRedis(o redis.Options) starter {
+func onRedis(o redis.Options) storeStarter {
 	o.Logger = slog.New(slog.DiscardHandler)
 	return func(t *testing.T) progress.Open {
 		m := startRedis(t)
@@ -55,7 +55,7 @@ func startRedis(t *testing.T) *miniredis.Miniredis {
 
 	// Without a run_id a node is not guarded, and its Acquire ignores the queue. The uptime spares it the quarantine.
 	info := "run_id:" + rand.Text() + "\r\nuptime_in_seconds:86400\r\nrole:master\r\nmaster_replid:1\r\n"
-	age := redistest.Aging(m, time.Now)
+	age := redistest.ExpiryHook(m, time.Now)
 	m.Server().SetPreHook(func(c *server.Peer, command string, args ...string) (handled bool) {
 		if strings.EqualFold(command, "info") {
 			c.WriteBulk(info)

@@ -20,52 +20,52 @@ import (
 
 // system is a column of the table.
 type system struct {
-	name   string
-	start  starter
-	traits progress.Traits
-	level  func(testing.TB, string) // of package effort
+	name          string
+	start         storeStarter
+	traits        progress.Traits
+	requireEffort func(testing.TB, string) // of package effort
 }
 
-// starter makes empty stores, which end with the test.
-type starter func(*testing.T) progress.Open
+// storeStarter makes empty stores, which end with the test.
+type storeStarter func(*testing.T) progress.Open
 
-const fair = progress.Ordered | progress.Sharing
+const orderedAndSharing = progress.Ordered | progress.Sharing
 
-// stores run alone, and behind fencing.
-var stores = []system{
-	{"memory", inMemory, fair, effort.Full},
-	{"basic", basic, 0, effort.Full},
+// baseSystems run alone, and behind fencing.
+var baseSystems = []system{
+	{"memory", inMemory, orderedAndSharing, effort.Full},
+	{"basic", basicStore, 0, effort.Full},
 	{"quorum", quorumOfThree, progress.Sharing, effort.Full},
-	{"cas that wakes", casThatWakes, fair, effort.Full},
-	{"cas that polls", casThatPolls, fair, effort.Long},
-	{"cas with a coarse clock", casWithCoarseClock, fair, effort.Long},
-	{"redis", onRedis(redis.Options{}), fair, effort.Long},
+	{"cas that wakes", casThatWakes, orderedAndSharing, effort.Full},
+	{"cas that polls", casThatPolls, orderedAndSharing, effort.Long},
+	{"cas with a coarse clock", casWithCoarseClock, orderedAndSharing, effort.Long},
+	{"redis", onRedis(redis.Options{}), orderedAndSharing, effort.Long},
 	{"redis unordered", onRedis(redis.Options{Unordered: true}), progress.Sharing, effort.Long},
 }
 
-// sickQuorums have two healthy nodes of three.
-var sickQuorums = []system{
+// degradedQuorums have two healthy nodes of three.
+var degradedQuorums = []system{
 	{"quorum with a dead node", quorumWith(deadNode), progress.Sharing, effort.Long},
 	{"quorum with a slow node", quorumWith(slowNode), progress.Sharing, effort.Long},
 }
 
 // In a move, every second process uses both stores, and the others only one.
-var moves = []system{
-	{"move beside old", moving(inMemory, inMemory, oldStore), fair, effort.Full},
-	{"move beside new", moving(inMemory, inMemory, newStore), fair, effort.Full},
-	{"move with new down", moving(inMemory, down, oldStore), fair, effort.Full},
-	{"move with old down", moving(down, inMemory, newStore), fair, effort.Long},
-	{"move quorum to cas beside old", moving(quorumOfThree, casThatWakes, oldStore), progress.Sharing, effort.Long},
-	{"move quorum to cas beside new", moving(quorumOfThree, casThatWakes, newStore), fair, effort.Long},
+var moveSystems = []system{
+	{"move beside old", moveBetween(inMemory, inMemory, oldStore), orderedAndSharing, effort.Full},
+	{"move beside new", moveBetween(inMemory, inMemory, newStore), orderedAndSharing, effort.Full},
+	{"move with new down", moveBetween(inMemory, unavailableStore, oldStore), orderedAndSharing, effort.Full},
+	{"move with old down", moveBetween(unavailableStore, inMemory, newStore), orderedAndSharing, effort.Long},
+	{"move quorum to cas beside old", moveBetween(quorumOfThree, casThatWakes, oldStore), progress.Sharing, effort.Long},
+	{"move quorum to cas beside new", moveBetween(quorumOfThree, casThatWakes, newStore), orderedAndSharing, effort.Long},
 }
 
-func systems() (all []system) {
-	for _, s := range stores {
-		all = append(all, s, system{s.name + " fenced", fenced(s.start), s.traits, effort.Long})
+func allSystems() (all []system) {
+	for _, s := range baseSystems {
+		all = append(all, s, system{s.name + " fenced", withFencing(s.start), s.traits, effort.Long})
 	}
 	// Three servers make this the slowest system, so it does not run behind fencing too.
-	all = append(all, system{"redis quorum", redisQuorum, fair, effort.Long})
-	return slices.Concat(all, sickQuorums, moves)
+	all = append(all, system{"redis quorum", redisQuorum, orderedAndSharing, effort.Long})
+	return slices.Concat(all, degradedQuorums, moveSystems)
 }
 
 func inMemory(*testing.T) progress.Open {
@@ -73,15 +73,15 @@ func inMemory(*testing.T) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
 }
 
-// basic has only Acquire, Renew and Release, and knows no readers.
-func basic(*testing.T) progress.Open {
-	store := exclusive{memory.New(nil)}
+// basicStore has only Acquire, Renew and Release, and knows no readers.
+func basicStore(*testing.T) progress.Open {
+	store := exclusiveOnlyBackend{memory.New(nil)}
 	return func(p *progress.Process) (backend.Backend, error) { return p.Remote(store), nil }
 }
 
-type exclusive struct{ backend.Backend }
+type exclusiveOnlyBackend struct{ backend.Backend }
 
-func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
+func (e exclusiveOnlyBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	want.Reader = false
 	return e.Backend.Acquire(ctx, want)
 }
@@ -90,7 +90,7 @@ func (e exclusive) Acquire(ctx context.Context, want backend.Lease) (backend.Lea
 var quorumOfThree = quorumWith(inMemory)
 
 // quorumWith is a quorum of the given node and two in memory.
-func quorumWith(node starter) starter {
+func quorumWith(node storeStarter) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := node(t)
 		b, c := memory.New(nil), memory.New(nil)
@@ -105,12 +105,12 @@ func quorumWith(node starter) starter {
 }
 
 var (
-	deadNode = delayed(24 * time.Hour)        // silence is worse than a refused connection
-	slowNode = delayed(20 * time.Millisecond) // not slow enough to be set aside
+	deadNode = delayedStore(24 * time.Hour)        // silence is worse than a refused connection
+	slowNode = delayedStore(20 * time.Millisecond) // not slow enough to be set aside
 )
 
-// delayed is a store in memory that lets each request wait for d.
-func delayed(d time.Duration) starter {
+// delayedStore is a store in memory that lets each request wait for d.
+func delayedStore(d time.Duration) storeStarter {
 	delay := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if !sleep.For(ctx, d) {
 			return backend.Reply{}, ctx.Err()
@@ -123,13 +123,13 @@ func delayed(d time.Duration) starter {
 	}
 }
 
-func casThatWakes(*testing.T) progress.Open { return onStore(newTable()) }
-func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }{newTable()}) }
+func casThatWakes(*testing.T) progress.Open { return onStore(newMemoryTable()) }
+func casThatPolls(*testing.T) progress.Open { return onStore(struct{ cas.Store }{newMemoryTable()}) }
 
 // casWithCoarseClock knows the store's time to the second, as on Kubernetes and S3.
 func casWithCoarseClock(*testing.T) progress.Open {
-	coarse := newTable()
-	coarse.tick = time.Second
+	coarse := newMemoryTable()
+	coarse.clockResolution = time.Second
 	return onStore(coarse)
 }
 
@@ -137,7 +137,7 @@ func onStore(s cas.Store) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return cas.New(p.RemoteStore(s), nil) }
 }
 
-func fenced(start starter) starter {
+func withFencing(start storeStarter) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := start(t)
 		layer := fencing.Middleware(fencing.NewCounter(0))
@@ -156,8 +156,8 @@ const (
 	newStore
 )
 
-// moving is a fleet in which the processes with an even index use one store alone.
-func moving(from, to starter, alone int) starter {
+// moveBetween is a fleet in which the processes with an even index use one store alone.
+func moveBetween(from, to storeStarter, alone int) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := [2]progress.Open{from(t), to(t)}
 		return func(p *progress.Process) (backend.Backend, error) {
@@ -177,6 +177,6 @@ func moving(from, to starter, alone int) starter {
 	}
 }
 
-func down(*testing.T) progress.Open {
+func unavailableStore(*testing.T) progress.Open {
 	return func(p *progress.Process) (backend.Backend, error) { return p.Down(memory.New(nil)), nil }
 }

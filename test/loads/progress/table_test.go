@@ -9,37 +9,39 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// table is a cas.Store and a cas.Watcher in memory.
-type table struct {
-	tick time.Duration // of its clock
+// memoryTable is a cas.Store and a cas.Watcher in memory.
+type memoryTable struct {
+	clockResolution time.Duration // of its clock
 
 	mu     sync.Mutex
-	rows   map[string]row
+	rows   map[string]tableRow
 	writes int
 }
 
-type row struct {
+type tableRow struct {
 	cas.Entry
 	turn     string
 	replaced chan struct{}
 }
 
-func newTable() *table { return &table{tick: time.Microsecond, rows: make(map[string]row)} }
+func newMemoryTable() *memoryTable {
+	return &memoryTable{clockResolution: time.Microsecond, rows: make(map[string]tableRow)}
+}
 
-func (t *table) row(key string) row {
+func (t *memoryTable) row(key string) tableRow {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.rows[key]
 }
 
-func (t *table) Get(_ context.Context, key string) (cas.Entry, error) {
+func (t *memoryTable) Get(_ context.Context, key string) (cas.Entry, error) {
 	e := t.row(key).Entry
-	e.Earliest = time.Now().Truncate(t.tick)
-	e.Latest = e.Earliest.Add(t.tick)
+	e.Earliest = time.Now().Truncate(t.clockResolution)
+	e.Latest = e.Earliest.Add(t.clockResolution)
 	return e, nil
 }
 
-func (t *table) Swap(_ context.Context, key, version string, data []byte) (string, error) {
+func (t *memoryTable) Swap(_ context.Context, key, version string, data []byte) (string, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old, exists := t.rows[key]
@@ -51,11 +53,11 @@ func (t *table) Swap(_ context.Context, key, version string, data []byte) (strin
 	}
 	t.writes++
 	next := strconv.Itoa(t.writes)
-	t.rows[key] = row{cas.Entry{Data: data, Version: next}, cas.Turn(data), make(chan struct{})}
+	t.rows[key] = tableRow{cas.Entry{Data: data, Version: next}, cas.Turn(data), make(chan struct{})}
 	return next, nil
 }
 
-func (t *table) Watch(ctx context.Context, key, version, waiter string) error {
+func (t *memoryTable) Watch(ctx context.Context, key, version, waiter string) error {
 	for {
 		r := t.row(key)
 		if r.Version != version && r.turn == waiter {

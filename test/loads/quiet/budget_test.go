@@ -6,46 +6,46 @@ import (
 	"time"
 )
 
-// cost is what one call of a program may cost.
-type cost struct {
+// callBudget is what one call of a program may cost.
+type callBudget struct {
 	program  program
 	spans    float64
-	requests requests
+	requests requestsByStore
 }
 
-// requests has a number for each store.
-type requests struct{ oneServer, sentinels, cluster, quorum, postgreSQL, etcd float64 }
+// requestsByStore has a number for each store.
+type requestsByStore struct{ oneServer, sentinels, cluster, quorum, postgreSQL, etcd float64 }
 
-func (r requests) on(s store) float64 {
-	return map[store]float64{
+func (r requestsByStore) on(s storeKind) float64 {
+	return map[storeKind]float64{
 		oneServer: r.oneServer, sentinels: r.sentinels, cluster: r.cluster, quorumOf3: r.quorum, postgreSQL: r.postgreSQL, etcdMember: r.etcd,
 	}[s]
 }
 
-// rate is a limit that grows with the work and the time, so that it does not depend on the machine's speed.
-type rate struct {
+// allowance is a limit that grows with the work and the time, so that it does not depend on the machine's speed.
+type allowance struct {
 	perCall   float64
 	perSecond float64 // for each client
-	once      float64 // for each client
+	fixed     float64 // for each client
 }
 
-func (r rate) limit(u usage) int64 {
-	return int64(r.perCall*float64(u.calls) + clients*(r.perSecond*u.took.Seconds()+r.once))
+func (r allowance) limit(u usage) int64 {
+	return int64(r.perCall*float64(u.calls) + clientsPerProcess*(r.perSecond*u.took.Seconds()+r.fixed))
 }
 
 // budget limits a usage.
 type budget struct {
-	stderr, slog       rate // lines
-	opened, replaced   rate // connections
-	requests           rate
-	spans, failedSpans rate
+	stderr, slog       allowance // lines
+	opened, replaced   allowance // connections
+	requests           allowance
+	spans, failedSpans allowance
 }
 
 // usage is what a process has done during some time.
 type usage struct {
-	took  time.Duration
-	stall time.Duration // the longest time for which the process or the test stood still
-	calls int64
+	took         time.Duration
+	longestStall time.Duration // the longest time for which the process or the test stood still
+	calls        int64
 
 	stderr, slog       []string // the lines
 	opened, closed     int64    // connections
@@ -58,15 +58,15 @@ func (u usage) String() string {
 	return fmt.Sprintf("%d calls in %v: %d lines on stderr and %d in slog, %d connections opened and %d closed, "+
 		"%d requests, %d spans of which %d failed; the longest stall took %v",
 		u.calls, u.took.Round(time.Millisecond), len(u.stderr), len(u.slog), u.opened, u.closed,
-		u.requests, u.spans, u.failedSpans, u.stall.Round(time.Millisecond))
+		u.requests, u.spans, u.failedSpans, u.longestStall.Round(time.Millisecond))
 }
 
-// excess describes each count that is over its budget.
-func (b budget) excess(u usage) (found []string) {
+// overruns describes each count that is over its budget.
+func (b budget) overruns(u usage) (found []string) {
 	for _, c := range []struct {
 		what     string
 		got      int64
-		budget   rate
+		budget   allowance
 		examples []string
 	}{
 		{"lines on stderr", int64(len(u.stderr)), b.stderr, u.stderr},

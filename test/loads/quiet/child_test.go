@@ -37,8 +37,8 @@ import (
 // jobEnv has the job of a child, as JSON.
 const jobEnv = "DISTMUTEX_QUIET_JOB"
 
-// job is what a child has to do.
-type job struct {
+// childJob is what a child has to do.
+type childJob struct {
 	Program program
 	Key     string
 	Client  clientKind
@@ -56,13 +56,13 @@ const (
 // These are the only settings that differ from the README's. They keep a stall of the machine from
 // looking like a fault of the store, and put several renewals into a short run.
 const (
-	ttl        = 30 * time.Second
-	renewEvery = time.Second
-	timeout    = time.Minute
+	lockTTL        = 30 * time.Second
+	renewEvery     = time.Second
+	requestTimeout = time.Minute
 )
 
-// tally is a child's totals.
-type tally struct {
+// childTotals is a child's totals.
+type childTotals struct {
 	Calls, Spans, FailedSpans int64
 	Requests                  int64  // to PostgreSQL and etcd; the proxies count those to Redis
 	LastFailure               string // of a span
@@ -70,8 +70,8 @@ type tally struct {
 
 // A child's line on stderr is a tally or a record of slog if it has one of these prefixes.
 const (
-	tallyPrefix = "tally "
-	slogPrefix  = "time="
+	totalsPrefix = "tally "
+	slogPrefix   = "time="
 )
 
 func TestMain(m *testing.M) {
@@ -91,8 +91,8 @@ type child struct {
 	lastFailure                         atomic.Pointer[string]
 }
 
-func (c *child) tally() tally {
-	now := tally{Calls: c.calls.Load(), Requests: c.requests.Load(), Spans: c.spans.Load(), FailedSpans: c.failedSpans.Load()}
+func (c *child) totals() childTotals {
+	now := childTotals{Calls: c.calls.Load(), Requests: c.requests.Load(), Spans: c.spans.Load(), FailedSpans: c.failedSpans.Load()}
 	if text := c.lastFailure.Load(); text != nil {
 		now.LastFailure = *text
 	}
@@ -101,7 +101,7 @@ func (c *child) tally() tally {
 
 // run starts the clients, and answers each line of its input with a tally. It returns when the input ends.
 func (c *child) run(text string) error {
-	var j job
+	var j childJob
 	if err := json.Unmarshal([]byte(text), &j); err != nil {
 		return err
 	}
@@ -109,25 +109,25 @@ func (c *child) run(text string) error {
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSyncer(spanCounter{tracetest.NewNoopExporter(), c})))
 	ctx := context.Background()
 	var inside atomic.Int64
-	for range clients {
+	for range clientsPerProcess {
 		locks, err := c.openSession(ctx, j)
 		if err != nil {
 			return err
 		}
-		go client{locks: locks, key: j.Key, calls: &c.calls, inside: &inside}.run(ctx, j.Program)
+		go client{locks: locks, key: j.Key, calls: &c.calls, holders: &inside}.run(ctx, j.Program)
 	}
 	for in := bufio.NewScanner(os.Stdin); in.Scan(); {
-		now, err := json.Marshal(c.tally())
+		now, err := json.Marshal(c.totals())
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(os.Stderr, "%s%s\n", tallyPrefix, now)
+		fmt.Fprintf(os.Stderr, "%s%s\n", totalsPrefix, now)
 	}
 	return nil
 }
 
 // openSession builds the README's stack.
-func (c *child) openSession(ctx context.Context, j job) (*mutex.Session, error) {
+func (c *child) openSession(ctx context.Context, j childJob) (*mutex.Session, error) {
 	b, err := c.openBackend(ctx, j)
 	if err != nil {
 		return nil, err
@@ -139,10 +139,10 @@ func (c *child) openSession(ctx context.Context, j job) (*mutex.Session, error) 
 	return mutex.NewSession(backend.Wrap(b,
 		retry.Middleware(retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3)),
 		tel.Middleware,
-	), &mutex.Options{TTL: ttl, RenewEvery: renewEvery})
+	), &mutex.Options{TTL: lockTTL, RenewEvery: renewEvery})
 }
 
-func (c *child) openBackend(ctx context.Context, j job) (backend.Backend, error) {
+func (c *child) openBackend(ctx context.Context, j childJob) (backend.Backend, error) {
 	switch j.Client {
 	case postgresClient:
 		config, err := pgx.ParseConfig(j.Addrs[0])
@@ -153,31 +153,31 @@ func (c *child) openBackend(ctx context.Context, j job) (backend.Backend, error)
 		db := stdlib.OpenDB(*config)
 		db.SetMaxOpenConns(4) // as in the manual
 		db.SetMaxIdleConns(4)
-		return sqldb.New(db, sqldb.PostgreSQL, &sqldb.Options{Timeout: timeout})
+		return sqldb.New(db, sqldb.PostgreSQL, &sqldb.Options{Timeout: requestTimeout})
 	case etcdClient:
 		options := []grpc.DialOption{grpc.WithNoProxy(), grpc.WithStatsHandler(messageCounter{c})}
 		client, err := clientv3.New(clientv3.Config{Endpoints: j.Addrs, DialOptions: options})
 		if err != nil {
 			return nil, err
 		}
-		return etcd.New(client, &etcd.Options{Timeout: timeout})
+		return etcd.New(client, &etcd.Options{Timeout: requestTimeout})
 	}
-	urls := patientURLs(j.Addrs)
+	urls := withLongTimeouts(j.Addrs)
 	if len(urls) == 1 {
 		return redis.Open(ctx, nil, urls[0])
 	}
-	return redis.OpenQuorum(ctx, patientQuorum(), urls...)
+	return redis.OpenQuorum(ctx, longTimeoutQuorumOptions(), urls...)
 }
 
-func patientURLs(urls []string) (patient []string) {
+func withLongTimeouts(urls []string) (patient []string) {
 	for _, url := range urls {
-		patient = append(patient, fmt.Sprintf("%s?read_timeout=%[2]v&dial_timeout=%[2]v", url, timeout))
+		patient = append(patient, fmt.Sprintf("%s?read_timeout=%[2]v&dial_timeout=%[2]v", url, requestTimeout))
 	}
 	return patient
 }
 
-func patientQuorum() *redis.Options {
-	return &redis.Options{Quorum: quorum.Options{NodeTimeout: ttl / 3}}
+func longTimeoutQuorumOptions() *redis.Options {
+	return &redis.Options{Quorum: quorum.Options{NodeTimeout: lockTTL / 3}}
 }
 
 type spanCounter struct {

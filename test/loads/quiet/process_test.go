@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// process is a running child, as the test sees it.
-type process struct {
+// childProcess is a running child, as the test sees it.
+type childProcess struct {
 	t       *testing.T
 	proxies []*network.Proxy
 	input   io.Writer
@@ -22,33 +22,33 @@ type process struct {
 	lines   []string // all that it has written, without the tallies
 }
 
-func startProcess(t *testing.T, j job, proxies []*network.Proxy) *process {
+func startProcess(t *testing.T, j childJob, proxies []*network.Proxy) *childProcess {
 	text, err := json.Marshal(j)
-	check(t, err)
+	mustSucceed(t, err)
 	self, err := os.Executable()
-	check(t, err)
+	mustSucceed(t, err)
 	cmd := exec.CommandContext(t.Context(), self)
 	cmd.Env = append(os.Environ(), jobEnv+"="+string(text), "GOMAXPROCS=2") // go-redis sizes its pools by that
 	input, err := cmd.StdinPipe()
-	check(t, err)
+	mustSucceed(t, err)
 	stderr, err := cmd.StderrPipe()
-	check(t, err)
-	check(t, cmd.Start())
+	mustSucceed(t, err)
+	mustSucceed(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test has killed it
-	return &process{t: t, proxies: proxies, input: input, stderr: bufio.NewScanner(stderr)}
+	return &childProcess{t: t, proxies: proxies, input: input, stderr: bufio.NewScanner(stderr)}
 }
 
-// reading is the totals of a process at one moment.
-type reading struct {
-	tally
+// snapshot is the totals of a process at one moment.
+type snapshot struct {
+	childTotals
 	at             time.Time
 	lines          int
 	opened, closed int64 // connections
 }
 
-func (p *process) read() reading {
+func (p *childProcess) takeSnapshot() snapshot {
 	_, _ = io.WriteString(p.input, "\n") // if the child has ended, its last lines say why
-	r := reading{tally: p.nextTally()}
+	r := snapshot{childTotals: p.nextTotals()}
 	r.at = time.Now()
 	r.lines = len(p.lines)
 	for _, proxy := range p.proxies {
@@ -60,10 +60,10 @@ func (p *process) read() reading {
 	return r
 }
 
-func (p *process) nextTally() (next tally) {
+func (p *childProcess) nextTotals() (next childTotals) {
 	for p.stderr.Scan() {
-		if text, ok := strings.CutPrefix(p.stderr.Text(), tallyPrefix); ok {
-			check(p.t, json.Unmarshal([]byte(text), &next))
+		if text, ok := strings.CutPrefix(p.stderr.Text(), totalsPrefix); ok {
+			mustSucceed(p.t, json.Unmarshal([]byte(text), &next))
 			return next
 		}
 		p.lines = append(p.lines, p.stderr.Text())
@@ -72,43 +72,43 @@ func (p *process) nextTally() (next tally) {
 	return next
 }
 
-// patience limits each wait for calls.
-const patience = 3 * time.Minute
+// waitLimit limits each wait for calls.
+const waitLimit = 3 * time.Minute
 
-// follow reads the totals until done accepts them. It also returns the longest time by which a reading was late.
-func (p *process) follow(from reading, done func(reading) bool) (to reading, stall time.Duration) {
+// pollUntil reads the totals until done accepts them. It also returns the longest time by which a reading was late.
+func (p *childProcess) pollUntil(from snapshot, done func(snapshot) bool) (to snapshot, stall time.Duration) {
 	const pause = 50 * time.Millisecond
 	for to = from; !done(to); {
-		if to.at.Sub(from.at) > patience {
-			p.t.Fatalf("only %d calls have ended in %v:\n%s", to.Calls-from.Calls, patience, strings.Join(p.lines, "\n"))
+		if to.at.Sub(from.at) > waitLimit {
+			p.t.Fatalf("only %d calls have ended in %v:\n%s", to.Calls-from.Calls, waitLimit, strings.Join(p.lines, "\n"))
 		}
 		due := to.at.Add(pause)
 		time.Sleep(pause)
-		to = p.read()
+		to = p.takeSnapshot()
 		stall = max(stall, to.at.Sub(due))
 	}
 	return to, stall
 }
 
 // awaitCalls returns when n calls have ended since the start.
-func (p *process) awaitCalls(n int64) {
-	p.follow(p.read(), func(r reading) bool { return r.Calls >= n })
+func (p *childProcess) awaitCalls(n int64) {
+	p.pollUntil(p.takeSnapshot(), func(r snapshot) bool { return r.Calls >= n })
 }
 
-// watch returns the usage from now until the time has passed and so many calls have ended.
-func (p *process) watch(atLeast time.Duration, calls int64) usage {
-	from := p.read()
-	to, stall := p.follow(from, func(r reading) bool { return r.at.Sub(from.at) >= atLeast && r.Calls-from.Calls >= calls })
+// measureUsage returns the usage from now until the time has passed and so many calls have ended.
+func (p *childProcess) measureUsage(atLeast time.Duration, calls int64) usage {
+	from := p.takeSnapshot()
+	to, stall := p.pollUntil(from, func(r snapshot) bool { return r.at.Sub(from.at) >= atLeast && r.Calls-from.Calls >= calls })
 	u := usage{
-		took:        to.at.Sub(from.at),
-		stall:       stall,
-		calls:       to.Calls - from.Calls,
-		opened:      to.opened - from.opened,
-		closed:      to.closed - from.closed,
-		requests:    to.Requests - from.Requests,
-		spans:       to.Spans - from.Spans,
-		failedSpans: to.FailedSpans - from.FailedSpans,
-		lastFailure: to.LastFailure,
+		took:         to.at.Sub(from.at),
+		longestStall: stall,
+		calls:        to.Calls - from.Calls,
+		opened:       to.opened - from.opened,
+		closed:       to.closed - from.closed,
+		requests:     to.Requests - from.Requests,
+		spans:        to.Spans - from.Spans,
+		failedSpans:  to.FailedSpans - from.FailedSpans,
+		lastFailure:  to.LastFailure,
 	}
 	for _, line := range p.lines[from.lines:] {
 		if strings.HasPrefix(line, slogPrefix) {

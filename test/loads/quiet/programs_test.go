@@ -15,31 +15,31 @@ import (
 type program string
 
 const (
-	idle      program = "idle"
-	leader    program = "leader"
-	mutexes   program = "Mutex"
-	rwMutexes program = "RWMutex"
-	semaphore program = "Semaphore"
-	groups    program = "All"
-	impatient program = "giving up"
+	idleProgram      program = "idle"
+	leaderProgram    program = "leader"
+	mutexProgram     program = "Mutex"
+	rwMutexProgram   program = "RWMutex"
+	semaphoreProgram program = "Semaphore"
+	groupProgram     program = "All"
+	givingUpProgram  program = "giving up"
 )
 
 // contends reports whether the program makes one call after the other.
-func (p program) contends() bool { return p != idle && p != leader }
+func (p program) contends() bool { return p != idleProgram && p != leaderProgram }
 
 const (
-	clients = 3 // in each process, each with connections and a session of its own
+	clientsPerProcess = 3 // in each process, each with connections and a session of its own
 
-	// hold is long enough to leave most of the machine to other tests.
-	hold = 20 * time.Millisecond
+	// holdTime is long enough to leave most of the machine to other tests.
+	holdTime = 20 * time.Millisecond
 )
 
 // client is one of the contenders for a key.
 type client struct {
-	locks  *mutex.Session
-	key    string
-	calls  *atomic.Int64 // that have ended, of all clients
-	inside *atomic.Int64 // the clients that hold the lock exclusively, or a slot of the semaphore
+	locks   *mutex.Session
+	key     string
+	calls   *atomic.Int64 // that have ended, of all clients
+	holders *atomic.Int64 // the clients that hold the lock exclusively, or a slot of the semaphore
 }
 
 // run runs the program until the process ends. It logs each error, as an ordinary program does.
@@ -49,7 +49,7 @@ func (c client) run(ctx context.Context, p program) {
 			slog.Error("a call failed", "error", err)
 		}
 		c.calls.Add(1)
-		if p == idle {
+		if p == idleProgram {
 			return
 		}
 	}
@@ -57,20 +57,20 @@ func (c client) run(ctx context.Context, p program) {
 
 func (c client) call(ctx context.Context, p program) error {
 	switch p {
-	case leader:
+	case leaderProgram:
 		return c.locks.Mutex(c.key).Lead(ctx, c.lead)
-	case rwMutexes:
+	case rwMutexProgram:
 		if rand.N(3) == 0 {
 			return c.locks.RWMutex(c.key).Do(ctx, c.write)
 		}
 		return c.locks.RWMutex(c.key).RDo(ctx, c.read)
-	case semaphore:
-		const slots = clients - 1
+	case semaphoreProgram:
+		const slots = clientsPerProcess - 1
 		return c.locks.Semaphore(c.key, slots).Do(ctx, 1, func(context.Context) error { return c.work(slots) })
-	case groups:
+	case groupProgram:
 		all := c.locks.All(c.key+"/a", c.key+"/b")
 		return all.Do(ctx, func(ctx context.Context, _ *mutex.Holds) error { return c.write(ctx) })
-	case impatient:
+	case givingUpProgram:
 		return c.lockOrGiveUp(ctx)
 	}
 	return c.locks.Mutex(c.key).Do(ctx, c.write)
@@ -85,15 +85,15 @@ func (c client) lead(ctx context.Context) error {
 // lockOrGiveUp has a deadline that comes at any point of a Lock, and often before its turn.
 func (c client) lockOrGiveUp(ctx context.Context) error {
 	m := c.locks.Mutex(c.key)
-	limited, cancel := context.WithTimeout(ctx, rand.N(3*hold))
+	limited, cancel := context.WithTimeout(ctx, rand.N(3*holdTime))
 	defer cancel()
 	err := m.Lock(limited)
 	if errors.Is(err, context.DeadlineExceeded) {
-		time.Sleep(hold)
+		time.Sleep(holdTime)
 		return nil
 	}
 	if err != nil {
-		time.Sleep(hold)
+		time.Sleep(holdTime)
 		return err
 	}
 	return errors.Join(c.write(ctx), m.Unlock(ctx))
@@ -105,17 +105,17 @@ var errOverlap = errors.New("the lock has too many holders")
 func (c client) write(context.Context) error { return c.work(1) }
 
 func (c client) work(mostHolders int64) error {
-	defer c.inside.Add(-1)
-	if c.inside.Add(1) > mostHolders {
+	defer c.holders.Add(-1)
+	if c.holders.Add(1) > mostHolders {
 		return errOverlap
 	}
-	time.Sleep(hold)
+	time.Sleep(holdTime)
 	return nil
 }
 
 func (c client) read(context.Context) error {
-	time.Sleep(hold)
-	if c.inside.Load() > 0 {
+	time.Sleep(holdTime)
+	if c.holders.Load() > 0 {
 		return errOverlap
 	}
 	return nil

@@ -11,50 +11,50 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// costs has what one call of a program may cost, beside the upkeep. A call is a lock with its unlock, or a
+// callBudgets has what one call of a program may cost, beside the upkeep. A call is a lock with its unlock, or a
 // Lock that gives up. Nearly every call has to wait. Requests are commands to all servers together.
-var costs = []cost{
-	{program: idle},
-	{program: leader},
+var callBudgets = []callBudget{
+	{program: idleProgram},
+	{program: leaderProgram},
 
 	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL and etcd.
 	// Waiters on PostgreSQL poll, up to ten times in a hold.
-	{mutexes, 7, requests{3, 6, 6, 18, 22, 7}},
-	{rwMutexes, 7, requests{4, 6, 6, 20, 22, 7}},
-	{semaphore, 7, requests{11, 12, 12, 36, 26, 14}},
-	{groups, 15, requests{12, 14, 14, 45, 32, 14}},
-	{impatient, 7, requests{4, 6, 6, 18, 22, 9}},
+	{mutexProgram, 7, requestsByStore{3, 6, 6, 18, 22, 7}},
+	{rwMutexProgram, 7, requestsByStore{4, 6, 6, 20, 22, 7}},
+	{semaphoreProgram, 7, requestsByStore{11, 12, 12, 36, 26, 14}},
+	{groupProgram, 15, requestsByStore{12, 14, 14, 45, 32, 14}},
+	{givingUpProgram, 7, requestsByStore{4, 6, 6, 18, 22, 9}},
 }
 
 // budgetOf returns what a program may use in its steady state. What is not named here has a budget of zero.
-func budgetOf(c cost, s store, h health) budget {
+func budgetOf(c callBudget, s storeKind, h health) budget {
 	// The upkeep is renewals, the checks of waiters and subscriptions, and pools that grow.
 	b := budget{
-		requests: rate{perCall: c.requests.on(s), perSecond: 3 * s.voters(), once: 3 * s.voters()},
-		spans:    rate{perCall: c.spans, perSecond: 1, once: 1},
-		opened:   rate{once: 5 * s.voters()}, // a pool grows up to the client's four pipelines and two spares
+		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.voters(), fixed: 3 * s.voters()},
+		spans:    allowance{perCall: c.spans, perSecond: 1, fixed: 1},
+		opened:   allowance{fixed: 5 * s.voters()}, // a pool grows up to the client's four pipelines and two spares
 	}
 	switch c.program {
-	case idle:
+	case idleProgram:
 		b.requests.perSecond = 1
-		b.spans = rate{}
-	case impatient:
-		b.failedSpans = rate{perCall: 3} // of the Lock, its wait, and the request that it was in
-		b.opened.once *= 2               // requests that are left to finish keep their connections meanwhile
+		b.spans = allowance{}
+	case givingUpProgram:
+		b.failedSpans = allowance{perCall: 3} // of the Lock, its wait, and the request that it was in
+		b.opened.fixed *= 2                   // requests that are left to finish keep their connections meanwhile
 	}
 	switch {
 	case h == nodeDown && s == sentinels:
 		// go-redis misses its sentinel only at its next dial. It then asks all others, keeps one, and logs those steps.
-		b.stderr = rate{perSecond: 1, once: 7}
-		b.opened.once += 4
-		b.replaced.once = 2
+		b.stderr = allowance{perSecond: 1, fixed: 7}
+		b.opened.fixed += 4
+		b.replaced.fixed = 2
 	case h == nodeDown:
-		b.stderr = rate{perSecond: 2, once: 3} // go-redis logs each failed dial
-		b.slog = rate{once: 1}
-	case h == storeDown && c.program != idle: // the back-offs of locks, renewals, releases and the subscription set the pace
-		b.stderr = rate{once: 1}
-		b.slog = rate{once: 1}
-		b.spans = rate{perCall: 5, perSecond: 20, once: 10}
+		b.stderr = allowance{perSecond: 2, fixed: 3} // go-redis logs each failed dial
+		b.slog = allowance{fixed: 1}
+	case h == storeDown && c.program != idleProgram: // the back-offs of locks, renewals, releases and the subscription set the pace
+		b.stderr = allowance{fixed: 1}
+		b.slog = allowance{fixed: 1}
+		b.spans = allowance{perCall: 5, perSecond: 20, fixed: 10}
 		b.failedSpans = b.spans
 	}
 	return b
@@ -71,7 +71,7 @@ const (
 
 func TestQuiet(t *testing.T) {
 	effort.Full(t, "what ordinary programs cost on real servers")
-	for s, states := range map[store][]health{
+	for s, states := range map[storeKind][]health{
 		oneServer:  {healthy, storeDown},
 		sentinels:  {healthy, nodeDown},
 		cluster:    {healthy, nodeDown},
@@ -83,7 +83,7 @@ func TestQuiet(t *testing.T) {
 			t.Parallel()
 			d := s.start(t)
 			for _, h := range states {
-				for _, c := range costs {
+				for _, c := range callBudgets {
 					if d.client != redisClient && !c.program.contends() {
 						continue
 					}
@@ -98,41 +98,41 @@ func TestQuiet(t *testing.T) {
 }
 
 const (
-	// A window is the time for which the steady state is watched. It lasts until windowCalls calls have ended, too.
-	window      = 2500 * time.Millisecond
-	windowCalls = 40
+	// A window is the time for which the steady state is watched. It lasts until minWindowCalls calls have ended, too.
+	minWindow      = 2500 * time.Millisecond
+	minWindowCalls = 40
 
-	// settling is the time that a program gets to notice that a node is down, and to say so.
-	settling = 4 * time.Second
+	// settlingTime is the time that a program gets to notice that a node is down, and to say so.
+	settlingTime = 4 * time.Second
 
 	// A store that is silent for half a second is not healthy, and a client may say so. stall is the longest
 	// pause of the machine that can't add up to that.
-	stall = 150 * time.Millisecond
+	harmlessStallLimit = 150 * time.Millisecond
 )
 
 func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	key := t.Name()
 	if h == nodeDown {
-		key = oneShard + key
+		key = singleShardTag + key
 	}
 	proxies, addrs := d.connect(t)
-	process := startProcess(t, job{Program: p, Key: key, Client: d.client, Addrs: addrs}, proxies)
+	process := startProcess(t, childJob{Program: p, Key: key, Client: d.client, Addrs: addrs}, proxies)
 
 	firstCalls, calls := int64(1), int64(0)
 	switch {
 	case p.contends():
-		firstCalls, calls = windowCalls/2, windowCalls
-	case p == idle:
-		firstCalls = clients
+		firstCalls, calls = minWindowCalls/2, minWindowCalls
+	case p == idleProgram:
+		firstCalls = clientsPerProcess
 	}
 	process.awaitCalls(firstCalls)
-	before := process.watch(time.Second, 0)
+	before := process.measureUsage(time.Second, 0)
 	if h != healthy {
-		victim := d.victim(proxies)
+		victim := d.pickVictim(proxies)
 		victim.Refuse(true)
 		victim.Lead(redistest.Unused(t)) // for a connection that it has just accepted
 		victim.Cut()
-		before = process.watch(settling, 0)
+		before = process.measureUsage(settlingTime, 0)
 	}
 	if h == storeDown {
 		calls = 0
@@ -141,13 +141,13 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	// Only a stall excuses an excess. Its effects may last into the next window.
 	var excess []string
 	for range 3 {
-		u := process.watch(window, calls)
+		u := process.measureUsage(minWindow, calls)
 		t.Log(u)
-		excess = b.excess(u)
+		excess = b.overruns(u)
 		if len(excess) == 0 {
 			return
 		}
-		if max(before.stall, u.stall) < stall {
+		if max(before.longestStall, u.longestStall) < harmlessStallLimit {
 			for _, text := range excess {
 				t.Error(text)
 			}

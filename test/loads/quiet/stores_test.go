@@ -13,20 +13,20 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// store is a kind of deployment.
-type store string
+// storeKind is a kind of deployment.
+type storeKind string
 
 const (
-	oneServer  store = "one server"
-	sentinels  store = "sentinels"
-	cluster    store = "cluster"
-	quorumOf3  store = "quorum"
-	postgreSQL store = "PostgreSQL"
-	etcdMember store = "etcd"
+	oneServer  storeKind = "one server"
+	sentinels  storeKind = "sentinels"
+	cluster    storeKind = "cluster"
+	quorumOf3  storeKind = "quorum"
+	postgreSQL storeKind = "PostgreSQL"
+	etcdMember storeKind = "etcd"
 )
 
 // voters returns the number of servers that take part in each lock.
-func (s store) voters() float64 {
+func (s storeKind) voters() float64 {
 	if s == quorumOf3 {
 		return 3
 	}
@@ -41,14 +41,14 @@ type deployment struct {
 	// addrs returns job.Addrs, given the address of each server's proxy.
 	addrs func(proxies []string) []string
 
-	// victim returns the proxy of the node that goes down. It is nil if none does.
-	victim func(proxies []*network.Proxy) *network.Proxy
+	// pickVictim returns the proxy of the node that goes down. It is nil if none does.
+	pickVictim func(proxies []*network.Proxy) *network.Proxy
 }
 
-// oneShard is a hash tag. A cluster has to keep a program's keys away from the primary that goes down.
-const oneShard = "{quiet}"
+// singleShardTag is a hash tag. A cluster has to keep a program's keys away from the primary that goes down.
+const singleShardTag = "{quiet}"
 
-func (s store) start(t *testing.T) deployment {
+func (s storeKind) start(t *testing.T) deployment {
 	switch s {
 	case postgreSQL:
 		pg := sqltest.PostgreSQL(t)
@@ -68,7 +68,7 @@ func (s store) start(t *testing.T) deployment {
 	case quorumOf3:
 		return startQuorum(t, f)
 	}
-	return deployment{client: redisClient, servers: redistest.Addrs(redistest.Start(t, f, 1)), addrs: urlsOf, victim: first}
+	return deployment{client: redisClient, servers: redistest.Addrs(redistest.Start(t, f, 1)), addrs: urlsOf, pickVictim: firstProxy}
 }
 
 func urlsOf(addrs []string) (urls []string) {
@@ -78,7 +78,7 @@ func urlsOf(addrs []string) (urls []string) {
 	return urls
 }
 
-func first(proxies []*network.Proxy) *network.Proxy { return proxies[0] }
+func firstProxy(proxies []*network.Proxy) *network.Proxy { return proxies[0] }
 
 func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 	const n = 3
@@ -89,7 +89,7 @@ func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 		addrs: func(proxies []string) []string {
 			return []string{"redis+sentinel://" + strings.Join(proxies[:n], ",") + "/" + redistest.Watched}
 		},
-		victim: func(proxies []*network.Proxy) *network.Proxy { // the sentinel that the clients use most
+		pickVictim: func(proxies []*network.Proxy) *network.Proxy { // the sentinel that the clients use most
 			return slices.MaxFunc(proxies[:n], func(a, b *network.Proxy) int { return a.Traffic().Requests - b.Traffic().Requests })
 		},
 	}
@@ -97,22 +97,22 @@ func startSentinels(t *testing.T, f redistest.Flavour) deployment {
 
 func startCluster(t *testing.T, f redistest.Flavour) deployment {
 	c := redistest.StartCluster(t, f, 3, 0)
-	owner := slices.Index(c.Masters, c.Owner(oneShard))
+	owner := slices.Index(c.Masters, c.Owner(singleShardTag))
 	return deployment{
-		client:  redisClient,
-		servers: redistest.Addrs(c.Masters),
-		addrs:   func(proxies []string) []string { return []string{"redis+cluster://" + strings.Join(proxies, ",")} },
-		victim:  func(proxies []*network.Proxy) *network.Proxy { return proxies[(owner+1)%len(proxies)] },
+		client:     redisClient,
+		servers:    redistest.Addrs(c.Masters),
+		addrs:      func(proxies []string) []string { return []string{"redis+cluster://" + strings.Join(proxies, ",")} },
+		pickVictim: func(proxies []*network.Proxy) *network.Proxy { return proxies[(owner+1)%len(proxies)] },
 	}
 }
 
 func startQuorum(t *testing.T, f redistest.Flavour) deployment {
 	servers := redistest.Addrs(redistest.Start(t, f, 3))
-	q, err := redis.OpenQuorum(t.Context(), patientQuorum(), patientURLs(urlsOf(servers))...)
-	check(t, err)
-	check(t, q.DeclareNew(t.Context()))
-	check(t, q.Close(t.Context()))
-	return deployment{client: redisClient, servers: servers, addrs: urlsOf, victim: first}
+	q, err := redis.OpenQuorum(t.Context(), longTimeoutQuorumOptions(), withLongTimeouts(urlsOf(servers))...)
+	mustSucceed(t, err)
+	mustSucceed(t, q.DeclareNew(t.Context()))
+	mustSucceed(t, q.Close(t.Context()))
+	return deployment{client: redisClient, servers: servers, addrs: urlsOf, pickVictim: firstProxy}
 }
 
 // connect puts a proxy in front of each server, and returns them with job.Addrs. One reply in ten is
@@ -120,7 +120,7 @@ func startQuorum(t *testing.T, f redistest.Flavour) deployment {
 func (d deployment) connect(t *testing.T) (proxies []*network.Proxy, addrs []string) {
 	for i, server := range d.servers {
 		p, err := d.newProxy(server, uint64(i))
-		check(t, err)
+		mustSucceed(t, err)
 		t.Cleanup(p.Close)
 		p.Lag(0.1, 5*time.Millisecond)
 		proxies = append(proxies, p)
@@ -137,7 +137,7 @@ func (d deployment) newProxy(server string, seed uint64) (*network.Proxy, error)
 	return network.NewOpaque(server, seed)
 }
 
-func check(t *testing.T, err error) {
+func mustSucceed(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -25,42 +25,42 @@ func TestBuildsHoldOnlyListedModules(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, d := range differences(want, held(t)) {
+	for _, d := range budgetDifferences(want, moduleScopes(t)) {
 		t.Error(d)
 	}
 }
 
-// held returns the modules in our builds, each with its widest scope: build if a program that
+// moduleScopes returns the modules in our builds, each with its widest scope: build if a program that
 // imports us gets it, root for the rest of the root module, or the folder of another of our
 // modules.
-func held(t *testing.T) map[string]string {
+func moduleScopes(t *testing.T) map[string]string {
 	scopes := map[string]string{}
-	add := func(scope string, pkgs []listed) {
+	add := func(scope string, pkgs []listedPackage) {
 		for _, p := range pkgs {
 			if m := p.Module; m != nil && !m.Main && scopes[m.Path] == "" {
 				scopes[m.Path] = scope
 			}
 		}
 	}
-	for _, m := range modules(t) {
-		if m.Path == root {
-			add("build", imported(list(t, m.Dir, "-deps")))
-			add("root", list(t, m.Dir, "-deps", "-test"))
+	for _, m := range listModules(t) {
+		if m.Path == rootModule {
+			add("build", libraryDependencies(listPackages(t, m.Dir, "-deps")))
+			add("root", listPackages(t, m.Dir, "-deps", "-test"))
 		}
 	}
-	for _, m := range modules(t) {
-		if m.Path != root {
-			add(strings.TrimPrefix(m.Path, root+"/"), list(t, m.Dir, "-deps", "-test"))
+	for _, m := range listModules(t) {
+		if m.Path != rootModule {
+			add(strings.TrimPrefix(m.Path, rootModule+"/"), listPackages(t, m.Dir, "-deps", "-test"))
 		}
 	}
 	return scopes
 }
 
-// imported keeps the packages that our libraries depend on.
-func imported(pkgs []listed) []listed {
+// libraryDependencies keeps the packages that our libraries depend on.
+func libraryDependencies(pkgs []listedPackage) []listedPackage {
 	keep := map[string]bool{}
 	for _, p := range pkgs {
-		name, ours := below(p.ImportPath)
+		name, ours := relativePath(p.ImportPath)
 		if !ours || !layerOf(name).isLibrary() {
 			continue
 		}
@@ -68,7 +68,7 @@ func imported(pkgs []listed) []listed {
 			keep[d] = true
 		}
 	}
-	return slices.DeleteFunc(pkgs, func(p listed) bool { return !keep[p.ImportPath] })
+	return slices.DeleteFunc(pkgs, func(p listedPackage) bool { return !keep[p.ImportPath] })
 }
 
 // parseBudget reads lines of scope, module and reason.
@@ -90,8 +90,8 @@ func parseBudget(text string) (map[string]string, error) {
 	return scopes, nil
 }
 
-// differences compares the list with what the builds hold.
-func differences(want, got map[string]string) []string {
+// budgetDifferences compares the list with what the builds hold.
+func budgetDifferences(want, got map[string]string) []string {
 	var all []string
 	for _, m := range slices.Sorted(maps.Keys(got)) {
 		switch {
@@ -114,7 +114,7 @@ func TestDifferencesAreFound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := strings.Join(differences(want, map[string]string{"a/b": "build", "d/e": "build", "new/y": "test"}), "\n")
+	got := strings.Join(budgetDifferences(want, map[string]string{"a/b": "build", "d/e": "build", "new/y": "test"}), "\n")
 	for _, s := range []string{"d/e is listed as test and is build", "new/y is a new dependency", "gone/x is listed"} {
 		if !strings.Contains(got, s) {
 			t.Errorf("%q is not among:\n%s", s, got)

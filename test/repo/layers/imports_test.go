@@ -9,31 +9,31 @@ import (
 )
 
 func TestEveryPackageImportsOnlyItsLayersBelow(t *testing.T) {
-	for _, p := range list(t, ".") {
-		for _, v := range violations(p) {
+	for _, p := range listPackages(t, ".") {
+		for _, v := range importViolations(p) {
 			t.Error(v)
 		}
 	}
 }
 
-// violations returns the rules of layers_test.go that one of our packages breaks.
-func violations(p listed) (all []string) {
-	name, _ := below(p.ImportPath)
+// importViolations returns the rules of layers_test.go that one of our packages breaks.
+func importViolations(p listedPackage) (all []string) {
+	name, _ := relativePath(p.ImportPath)
 	from := layerOf(name)
-	if from == unknown {
+	if from == unknownLayer {
 		return []string{name + " belongs to no layer: move it, or add its folder to layerOf"}
 	}
-	for _, imported := range oursAmong(p.Imports) {
+	for _, imported := range ourPackages(p.Imports) {
 		if !mayImport(name, imported) {
 			all = append(all, fmt.Sprintf("%s (%s) may not import %s (%s)", name, from, imported, layerOf(imported)))
 		}
-		isSeparate := from.isLibrary() && p.Module.Path != root
-		if isSeparate && layerOf(imported) == helper && !slices.Contains(frozen, imported) {
+		isSeparate := from.isLibrary() && p.Module.Path != rootModule
+		if isSeparate && layerOf(imported) == helperLayer && !slices.Contains(frozenHelpers, imported) {
 			all = append(all, name+" would freeze "+imported)
 		}
 	}
-	for _, imported := range oursAmong(p.TestImports, p.XTestImports) {
-		if from != test && layerOf(imported) == test {
+	for _, imported := range ourPackages(p.TestImports, p.XTestImports) {
+		if from != testLayer && layerOf(imported) == testLayer {
 			all = append(all, "a test of "+name+" imports "+imported+", which is never released")
 		}
 	}
@@ -46,31 +46,31 @@ func violations(p listed) (all []string) {
 }
 
 // unwantedLibraries returns what a package should not bring into a user's program.
-func unwantedLibraries(name string, p listed) (paths []string) {
+func unwantedLibraries(name string, p listedPackage) (paths []string) {
 	links := func(library string) bool {
-		return slices.ContainsFunc(p.Deps, func(path string) bool { return within(path, library) })
+		return slices.ContainsFunc(p.Deps, func(path string) bool { return isWithin(path, library) })
 	}
-	if links(clientset) {
-		paths = append(paths, clientset)
+	if links(clientsetPath) {
+		paths = append(paths, clientsetPath)
 	}
-	if slices.Contains(withoutHTTP, name) && links("net/http") {
+	if slices.Contains(packagesWithoutHTTP, name) && links("net/http") {
 		paths = append(paths, "net/http")
 	}
 	confined := slices.Sorted(maps.Keys(confinedLibraries))
 	for _, library := range confined {
-		if links(library) && !within(name, confinedLibraries[library]...) {
+		if links(library) && !isWithin(name, confinedLibraries[library]...) {
 			paths = append(paths, library)
 		}
 	}
-	if p.Module.Path != root {
+	if p.Module.Path != rootModule {
 		return paths // it is a module so that it can have libraries of its own
 	}
-	known := []string{root}
-	if !slices.Contains(withoutLibraries, name) {
+	known := []string{rootModule}
+	if !slices.Contains(stdlibOnlyPackages, name) {
 		known = slices.Concat(known, commonLibraries, confined)
 	}
 	for _, path := range p.Imports {
-		if !isStandard(path) && !within(path, known...) {
+		if !isStandard(path) && !isWithin(path, known...) {
 			paths = append(paths, path)
 		}
 	}
@@ -83,21 +83,21 @@ func isStandard(path string) bool {
 	return !strings.Contains(first, ".")
 }
 
-// oursAmong returns our packages, by their paths below root.
-func oursAmong(paths ...[]string) (names []string) {
+// ourPackages returns our packages, by their paths below root.
+func ourPackages(paths ...[]string) (names []string) {
 	for _, path := range slices.Concat(paths...) {
-		if name, ours := below(path); ours {
+		if name, ours := relativePath(path); ours {
 			names = append(names, name)
 		}
 	}
 	return names
 }
 
-// madeUp returns a package of the root module that imports some of ours.
-func madeUp(name string, imports ...string) listed {
-	p := listed{ImportPath: root + "/" + name, Module: &module{Path: root}}
+// fakePackage returns a package of the root module that imports some of ours.
+func fakePackage(name string, imports ...string) listedPackage {
+	p := listedPackage{ImportPath: rootModule + "/" + name, Module: &listedModule{Path: rootModule}}
 	for _, imported := range imports {
-		p.Imports = append(p.Imports, root+"/"+imported)
+		p.Imports = append(p.Imports, rootModule+"/"+imported)
 	}
 	return p
 }
@@ -124,7 +124,7 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"internal/sleep", "backend"},
 		{"internal/testing/backendtest", "mutex"},
 	} {
-		got := violations(madeUp(c.name, c.imported))
+		got := importViolations(fakePackage(c.name, c.imported))
 		if len(got) != 1 || !strings.Contains(got[0], "may not import "+c.imported) {
 			t.Errorf("%s imports %s: got %q", c.name, c.imported, got)
 		}
@@ -133,24 +133,24 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 
 func TestOtherViolationsAreFound(t *testing.T) {
 	const redis = "github.com/redis/go-redis/v9"
-	for want, plant := range map[string]func(*listed){
-		"":                                 func(*listed) {},
-		"mutex may not link net/http":      func(p *listed) { p.Deps = []string{"net/http"} },
-		"mutex may not link " + redis:      func(p *listed) { p.Deps = []string{redis} },
-		"mutex may not link " + clientset:  func(p *listed) { p.Deps = []string{clientset + "/scheme"} },
-		"mutex may not link example.com/x": func(p *listed) { p.Imports = []string{"context", "example.com/x"} },
+	for want, plant := range map[string]func(*listedPackage){
+		"":                                    func(*listedPackage) {},
+		"mutex may not link net/http":         func(p *listedPackage) { p.Deps = []string{"net/http"} },
+		"mutex may not link " + redis:         func(p *listedPackage) { p.Deps = []string{redis} },
+		"mutex may not link " + clientsetPath: func(p *listedPackage) { p.Deps = []string{clientsetPath + "/scheme"} },
+		"mutex may not link example.com/x":    func(p *listedPackage) { p.Imports = []string{"context", "example.com/x"} },
 
-		"mutex would freeze internal/lazy": func(p *listed) { p.Module.Path = root + "/mutex" },
-		"backend may not link golang.org/x/sync": func(p *listed) {
-			p.ImportPath = root + "/backend"
+		"mutex would freeze internal/lazy": func(p *listedPackage) { p.Module.Path = rootModule + "/mutex" },
+		"backend may not link golang.org/x/sync": func(p *listedPackage) {
+			p.ImportPath = rootModule + "/backend"
 			p.Imports = []string{"golang.org/x/sync"}
 		},
-		"a test of mutex imports test/faults/sim, which is never released":   func(p *listed) { p.XTestImports = []string{root + "/test/faults/sim"} },
-		"helpers belongs to no layer: move it, or add its folder to layerOf": func(p *listed) { p.ImportPath = root + "/helpers" },
+		"a test of mutex imports test/faults/sim, which is never released":   func(p *listedPackage) { p.XTestImports = []string{rootModule + "/test/faults/sim"} },
+		"helpers belongs to no layer: move it, or add its folder to layerOf": func(p *listedPackage) { p.ImportPath = rootModule + "/helpers" },
 	} {
-		p := madeUp("mutex", "backend", "retry", "internal/sleep", "internal/lazy", "mutex/internal/lease")
+		p := fakePackage("mutex", "backend", "retry", "internal/sleep", "internal/lazy", "mutex/internal/lease")
 		plant(&p)
-		if got := strings.Join(violations(p), "; "); got != want {
+		if got := strings.Join(importViolations(p), "; "); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -8,22 +8,22 @@ import (
 
 // A helper with one user belongs beside that user, and a rig that only test/ uses belongs there.
 func TestInternalHasOnlyWhatIsShared(t *testing.T) {
-	for _, v := range misplaced(list(t, ".")) {
+	for _, v := range misplacedPackages(listPackages(t, ".")) {
 		t.Error(v)
 	}
 }
 
-func misplaced(pkgs []listed) (all []string) {
+func misplacedPackages(pkgs []listedPackage) (all []string) {
 	for _, p := range pkgs {
-		name, _ := below(p.ImportPath)
-		if !within(name, "internal") || slices.Contains(frozen, name) {
+		name, _ := relativePath(p.ImportPath)
+		if !isWithin(name, "internal") || slices.Contains(frozenHelpers, name) {
 			continue
 		}
 		users := usersOf(name, pkgs)
 		switch {
 		case len(users) == 0:
 			all = append(all, name+" has no user outside test/: move it there")
-		case len(users) == 1 && layerOf(name) == helper:
+		case len(users) == 1 && layerOf(name) == helperLayer:
 			all = append(all, name+" has one user: move it to "+users[0])
 		}
 	}
@@ -31,13 +31,13 @@ func misplaced(pkgs []listed) (all []string) {
 }
 
 // usersOf returns the components outside test/ whose code or tests import a package.
-func usersOf(name string, pkgs []listed) (components []string) {
+func usersOf(name string, pkgs []listedPackage) (components []string) {
 	for _, p := range pkgs {
-		user, _ := below(p.ImportPath)
-		if user == name || layerOf(user) == test {
+		user, _ := relativePath(p.ImportPath)
+		if user == name || layerOf(user) == testLayer {
 			continue
 		}
-		if slices.Contains(oursAmong(p.Imports, p.TestImports, p.XTestImports), name) {
+		if slices.Contains(ourPackages(p.Imports, p.TestImports, p.XTestImports), name) {
 			components = append(components, componentOf(user))
 		}
 	}
@@ -52,11 +52,11 @@ func TestMisplacedPackagesAreFound(t *testing.T) {
 		tool + " has one user: move it to mutex": {"mutex", "mutex/internal/lease"},
 		tool + " has no user outside test/: move it there": {"test/faults/sim"},
 	} {
-		pkgs := []listed{madeUp(tool)}
+		pkgs := []listedPackage{fakePackage(tool)}
 		for _, user := range users {
-			pkgs = append(pkgs, madeUp(user, tool))
+			pkgs = append(pkgs, fakePackage(user, tool))
 		}
-		if got := strings.Join(misplaced(pkgs), "; "); got != want {
+		if got := strings.Join(misplacedPackages(pkgs), "; "); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

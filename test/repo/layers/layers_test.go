@@ -7,66 +7,66 @@ import (
 	"strings"
 )
 
-const root = "github.com/distmutex/distmutex"
+const rootModule = "github.com/distmutex/distmutex"
 
 // A layer is the role of a package.
 type layer string
 
 const (
-	helper     layer = "helper"
-	contract   layer = "contract"
-	middleware layer = "middleware"
-	store      layer = "store"
-	lock       layer = "lock"
-	extension  layer = "extension"
-	testKit    layer = "test kit" // for the tests of our users
-	program    layer = "program"
-	rig        layer = "rig" // for our own tests
-	test       layer = "test"
-	unknown    layer = "unknown"
+	helperLayer     layer = "helper"
+	contractLayer   layer = "contract"
+	middlewareLayer layer = "middleware"
+	storeLayer      layer = "store"
+	lockLayer       layer = "lock"
+	extensionLayer  layer = "extension"
+	testKitLayer    layer = "test kit" // for the tests of our users
+	programLayer    layer = "program"
+	rigLayer        layer = "rig" // for our own tests
+	testLayer       layer = "test"
+	unknownLayer    layer = "unknown"
 )
 
 // layerOf takes a package's path below root.
 func layerOf(name string) layer {
 	switch {
-	case within(name, "test"):
-		return test
-	case within(name, "conformance", "mutex/mutextest", "internal/testing/progress"):
-		return testKit
-	case within(name, "internal/testing"):
-		return rig
-	case within(name, "internal"):
-		return helper
+	case isWithin(name, "test"):
+		return testLayer
+	case isWithin(name, "conformance", "mutex/mutextest", "internal/testing/progress"):
+		return testKitLayer
+	case isWithin(name, "internal/testing"):
+		return rigLayer
+	case isWithin(name, "internal"):
+		return helperLayer
 	case name == "backend", name == "": // the root package has only documentation
-		return contract
-	case within(name, "backend"):
-		return store
-	case within(name, "retry", "fencing"):
-		return middleware
-	case within(name, "mutex"):
-		return lock
-	case within(name, "telemetry", "adapters"):
-		return extension
-	case within(name, "cmd", "examples"):
-		return program
+		return contractLayer
+	case isWithin(name, "backend"):
+		return storeLayer
+	case isWithin(name, "retry", "fencing"):
+		return middlewareLayer
+	case isWithin(name, "mutex"):
+		return lockLayer
+	case isWithin(name, "telemetry", "adapters"):
+		return extensionLayer
+	case isWithin(name, "cmd", "examples"):
+		return programLayer
 	}
-	return unknown
+	return unknownLayer
 }
 
 // isLibrary reports whether users' programs can link a package of this layer.
-func (l layer) isLibrary() bool { return l != program && l != rig && l != test }
+func (l layer) isLibrary() bool { return l != programLayer && l != rigLayer && l != testLayer }
 
 // layersBelow has what a package may import from outside its own component.
 var layersBelow = map[layer][]layer{
-	helper:     {helper},
-	contract:   {helper},
-	middleware: {helper, contract},
-	store:      {helper, contract},
-	lock:       {helper, contract, middleware},
-	extension:  {helper, contract, middleware, lock},
-	testKit:    {helper, contract, middleware, lock, store, testKit},
-	program:    {helper, contract, middleware, lock, store, extension},
-	rig:        {helper, contract, rig},
+	helperLayer:     {helperLayer},
+	contractLayer:   {helperLayer},
+	middlewareLayer: {helperLayer, contractLayer},
+	storeLayer:      {helperLayer, contractLayer},
+	lockLayer:       {helperLayer, contractLayer, middlewareLayer},
+	extensionLayer:  {helperLayer, contractLayer, middlewareLayer, lockLayer},
+	testKitLayer:    {helperLayer, contractLayer, middlewareLayer, lockLayer, storeLayer, testKitLayer},
+	programLayer:    {helperLayer, contractLayer, middlewareLayer, lockLayer, storeLayer, extensionLayer},
+	rigLayer:        {helperLayer, contractLayer, rigLayer},
 }
 
 // componentOf returns the folder that groups a package with its parts. Each store, helper and rig has
@@ -74,9 +74,9 @@ var layersBelow = map[layer][]layer{
 func componentOf(name string) string {
 	depth := 1
 	switch {
-	case within(name, "internal/testing"):
+	case isWithin(name, "internal/testing"):
 		depth = 3
-	case within(name, "backend", "internal"):
+	case isWithin(name, "backend", "internal"):
 		depth = 2
 	}
 	folders := strings.Split(name, "/")
@@ -89,33 +89,33 @@ var storeBases = []string{"backend/cas", "backend/quorum"}
 // redsyncPools declares the interface of a pool, and has a folder for each client.
 const redsyncPools = "adapters/redsync/redis"
 
-// frozen are the helpers that released modules import. A user may upgrade the root module alone, so
+// frozenHelpers are the helpers that released modules import. A user may upgrade the root module alone, so
 // these can't move, and our other library modules may import no further helper.
-var frozen = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
+var frozenHelpers = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
 
 // mayImport applies to the code of a package, and not to its tests.
 func mayImport(name, imported string) bool {
 	from := layerOf(name)
 	to := layerOf(imported)
 	switch {
-	case from == test:
+	case from == testLayer:
 		return true
 	case name == "backend/memory": // a copy of it has to compile outside the module
-		return to == contract
-	case within(name, redsyncPools): // a program links only the client of its pool
+		return to == contractLayer
+	case isWithin(name, redsyncPools): // a program links only the client of its pool
 		return imported == redsyncPools
-	case within(name, "backend/redis/internal") && within(imported, "backend/redis"): // independent parts
+	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"): // independent parts
 		return false
-	case from == store && within(imported, storeBases...):
-		return !within(name, storeBases...)
+	case from == storeLayer && isWithin(imported, storeBases...):
+		return !isWithin(name, storeBases...)
 	case from == to && componentOf(name) == componentOf(imported):
 		return true
 	}
 	return slices.Contains(layersBelow[from], to)
 }
 
-// withoutLibraries are the packages that need only the standard library.
-var withoutLibraries = []string{"backend", "backend/memory", redsyncPools}
+// stdlibOnlyPackages are the packages that need only the standard library.
+var stdlibOnlyPackages = []string{"backend", "backend/memory", redsyncPools}
 
 // commonLibraries are so small that every other package may import them.
 var commonLibraries = []string{"golang.org/x/sync", "github.com/cenkalti/backoff/v4"}
@@ -129,21 +129,21 @@ var confinedLibraries = map[string][]string{
 	"github.com/anishathalye/porcupine": {"conformance"},
 }
 
-// withoutHTTP are the packages that every program links, so they must stay small.
-var withoutHTTP = []string{"backend", "backend/cas", "backend/memory", "backend/quorum", "backend/sqldb", "retry", "fencing", "mutex"}
+// packagesWithoutHTTP are the packages that every program links, so they must stay small.
+var packagesWithoutHTTP = []string{"backend", "backend/cas", "backend/memory", "backend/quorum", "backend/sqldb", "retry", "fencing", "mutex"}
 
-// clientset links every API group of Kubernetes.
-const clientset = "k8s.io/client-go/kubernetes"
+// clientsetPath links every API group of Kubernetes.
+const clientsetPath = "k8s.io/client-go/kubernetes"
 
-// below is a package's path below root, if it is ours.
-func below(path string) (string, bool) {
-	if path == root {
+// relativePath is a package's path below root, if it is ours.
+func relativePath(path string) (string, bool) {
+	if path == rootModule {
 		return "", true
 	}
-	return strings.CutPrefix(path, root+"/")
+	return strings.CutPrefix(path, rootModule+"/")
 }
 
-// within reports whether the package name is one of the folders, or below one.
-func within(name string, folders ...string) bool {
+// isWithin reports whether the package name is one of the folders, or below one.
+func isWithin(name string, folders ...string) bool {
 	return slices.ContainsFunc(folders, func(f string) bool { return name == f || strings.HasPrefix(name, f+"/") })
 }

@@ -9,41 +9,41 @@ import (
 	"testing"
 )
 
-// module and listed are the output of go list for modules and packages.
-type module struct {
+// listedModule and listed are the output of go list for modules and packages.
+type listedModule struct {
 	Path string
 	Dir  string
 	Main bool
 }
 
-type listed struct {
+type listedPackage struct {
 	ImportPath   string
 	Imports      []string
 	TestImports  []string
 	XTestImports []string
 	Deps         []string
-	Module       *module
+	Module       *listedModule
 }
 
-// modules are those of the workspace, or the root alone.
-func modules(t *testing.T) []module {
-	return decode[module](t, "../../..", "list", "-m", "-json=Path,Dir,Main")
+// listModules are those of the workspace, or the root alone.
+func listModules(t *testing.T) []listedModule {
+	return runGoAndDecode[listedModule](t, "../../..", "list", "-m", "-json=Path,Dir,Main")
 }
 
-// list describes all packages of the module that dir belongs to.
-func list(t *testing.T, dir string, flags ...string) []listed {
+// listPackages describes all packages of the module that dir belongs to.
+func listPackages(t *testing.T, dir string, flags ...string) []listedPackage {
 	args := append([]string{"list", "-json=ImportPath,Imports,TestImports,XTestImports,Deps,Module"}, flags...)
 	if dir == "." {
-		for _, m := range modules(t) {
+		for _, m := range listModules(t) {
 			args = append(args, m.Path+"/...")
 		}
 	} else {
 		args = append(args, "./...")
 	}
-	return decode[listed](t, dir, args...)
+	return runGoAndDecode[listedPackage](t, dir, args...)
 }
 
-func decode[T any](t *testing.T, dir string, args ...string) []T {
+func runGoAndDecode[T any](t *testing.T, dir string, args ...string) []T {
 	t.Helper()
 	cmd := exec.Command("go", args...)
 	cmd.Dir = dir

@@ -18,7 +18,7 @@ func pay(ctx context.Context, s *mutex.Session, from, to string, transfer transf
 	return err
 }
 
-func TestAll(t *testing.T) {
+func TestAllGivesATokenForEachKey(t *testing.T) {
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
 		t.Fatal(err)

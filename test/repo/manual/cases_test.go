@@ -14,14 +14,14 @@ import (
 	"testing"
 )
 
-const known = 55 // failures of other locks in the catalogue
+const knownFailureCount = 55 // failures of other locks in the catalogue
 
-// row is one line of a table of doc/dev/background/cases.md.
-type row struct {
-	number int
-	laws   []int
-	names  []string
-	result string
+// catalogueRow is one line of a table of doc/dev/background/cases.md.
+type catalogueRow struct {
+	number    int
+	laws      []int
+	testNames []string
+	result    string
 }
 
 // Every known failure is in the catalogue once, and has a law, tests that exist,
@@ -29,35 +29,35 @@ type row struct {
 func TestCatalogueNamesATestForEveryKnownFailure(t *testing.T) {
 	var numbers []int
 	ids, laws := conformanceIDs(t), designLaws(t)
-	for _, r := range rows(t) {
+	for _, r := range readCatalogue(t) {
 		numbers = append(numbers, r.number)
-		if len(r.laws) == 0 || len(r.names) == 0 || r.result == "" {
-			t.Errorf("case %d has %d laws, %d tests and the result %q", r.number, len(r.laws), len(r.names), r.result)
+		if len(r.laws) == 0 || len(r.testNames) == 0 || r.result == "" {
+			t.Errorf("case %d has %d laws, %d tests and the result %q", r.number, len(r.laws), len(r.testNames), r.result)
 		}
 		for _, law := range r.laws {
 			if law < 1 || law > len(laws) {
 				t.Errorf("case %d: there is no law %d", r.number, law)
 			}
 		}
-		for _, name := range r.names {
-			if !exists(t, name, ids) {
+		for _, name := range r.testNames {
+			if !testExists(t, name, ids) {
 				t.Errorf("case %d: there is no test %q", r.number, name)
 			}
 		}
 	}
-	for n := 1; n <= known; n++ {
+	for n := 1; n <= knownFailureCount; n++ {
 		if i := slices.Index(numbers, n); i < 0 || slices.Contains(numbers[i+1:], n) {
 			t.Errorf("case %d is there %d times, want once", n, strings.Count(fmt.Sprint(" ", numbers), fmt.Sprint(" ", n, " ")))
 		}
 	}
-	if len(numbers) != known {
-		t.Errorf("%d rows, want %d", len(numbers), known)
+	if len(numbers) != knownFailureCount {
+		t.Errorf("%d rows, want %d", len(numbers), knownFailureCount)
 	}
 }
 
 // The laws have the same names in the same order in the suite's report.
-func TestLawsAreThoseOfTheSuite(t *testing.T) {
-	source, err := os.ReadFile(filepath.Join(root, "conformance", "internal", "report", "laws.go"))
+func TestDesignPageAndSuiteListTheSameLaws(t *testing.T) {
+	source, err := os.ReadFile(filepath.Join(repoRoot, "conformance", "internal", "report", "laws.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,13 +73,13 @@ func TestLawsAreThoseOfTheSuite(t *testing.T) {
 // Every test that a page names exists.
 func TestNamedTestsExist(t *testing.T) {
 	ids, found := conformanceIDs(t), 0
-	for name, page := range pages(t) {
+	for name, page := range readPages(t) {
 		for _, m := range regexp.MustCompile("`([a-z/]+\\.(?:Test|Fuzz|Example)\\w+|[a-z]+/[a-z-]+)`").FindAllStringSubmatch(page, -1) {
 			if isID := !strings.Contains(m[1], "."); isID && name != "doc/dev/background/cases.md" {
 				continue // a package
 			}
 			found++
-			if !exists(t, m[1], ids) {
+			if !testExists(t, m[1], ids) {
 				t.Errorf("%s: there is no test %q", name, m[1])
 			}
 		}
@@ -97,16 +97,16 @@ func TestMissingTestsAreFound(t *testing.T) {
 		"acquire/none": false, "backend/redis.TestNone": false, "backend/none.TestKeysDoNotCollide": false, "TestKeysDoNotCollide": false,
 		"backend/redis.hashed": false, "backend/redis.New": false, "memory.New": false,
 	} {
-		if exists(t, name, ids) != want {
+		if testExists(t, name, ids) != want {
 			t.Errorf("%q exists: %v", name, !want)
 		}
 	}
 }
 
-// rows reads the tables of doc/dev/background/cases.md.
-func rows(t *testing.T) (all []row) {
+// readCatalogue reads the tables of doc/dev/background/cases.md.
+func readCatalogue(t *testing.T) (all []catalogueRow) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "doc", "dev", "background", "cases.md"))
+	text, err := os.ReadFile(filepath.Join(repoRoot, "doc", "dev", "background", "cases.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func rows(t *testing.T) (all []row) {
 			t.Errorf("case %d has %d columns, want 5", number, len(cells))
 			continue
 		}
-		r := row{number: number, result: strings.TrimSpace(cells[4])}
+		r := catalogueRow{number: number, result: strings.TrimSpace(cells[4])}
 		for law := range strings.SplitSeq(cells[2], ",") {
 			n, err := strconv.Atoi(strings.TrimSpace(law))
 			if err != nil {
@@ -129,7 +129,7 @@ func rows(t *testing.T) (all []row) {
 			r.laws = append(r.laws, n)
 		}
 		for name := range strings.SplitSeq(cells[3], ",") {
-			r.names = append(r.names, strings.Trim(strings.TrimSpace(name), "`"))
+			r.testNames = append(r.testNames, strings.Trim(strings.TrimSpace(name), "`"))
 		}
 		all = append(all, r)
 	}
@@ -140,7 +140,7 @@ func rows(t *testing.T) (all []row) {
 func conformanceIDs(t *testing.T) (ids []string) {
 	t.Helper()
 	inTest := regexp.MustCompile(`^[a-z]+/[a-z-]+$`)
-	for _, f := range parsed(t, "conformance/internal/suite", func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
+	for _, f := range parseGoFiles(t, "conformance/internal/suite", func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
 		ast.Inspect(f, func(n ast.Node) bool {
 			if lit, ok := n.(*ast.CompositeLit); ok && len(lit.Elts) > 3 {
 				if id, ok := lit.Elts[0].(*ast.BasicLit); ok && id.Kind == token.STRING {
@@ -158,39 +158,39 @@ func conformanceIDs(t *testing.T) (ids []string) {
 	return ids
 }
 
-// knownTests are the functions of each folder's test files, as far as they were asked for.
-var knownTests = make(map[string]map[string]bool)
+// testFuncsByFolder are the functions of each folder's test files, as far as they were asked for.
+var testFuncsByFolder = make(map[string]map[string]bool)
 
-// exists says whether name is an id of the suite or, behind the folder of its
+// testExists says whether name is an id of the suite or, behind the folder of its
 // package and a dot, a test.
-func exists(t *testing.T, name string, ids []string) bool {
+func testExists(t *testing.T, name string, ids []string) bool {
 	t.Helper()
 	folder, function, ok := strings.Cut(name, ".")
 	if !ok {
 		return slices.Contains(ids, name)
 	}
-	if knownTests[folder] == nil {
-		knownTests[folder] = make(map[string]bool)
-		for _, f := range parsed(t, folder, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+	if testFuncsByFolder[folder] == nil {
+		testFuncsByFolder[folder] = make(map[string]bool)
+		for _, f := range parseGoFiles(t, folder, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
 			for _, d := range f.Decls {
 				if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv == nil {
-					knownTests[folder][fn.Name.Name] = true
+					testFuncsByFolder[folder][fn.Name.Name] = true
 				}
 			}
 		}
 	}
-	return knownTests[folder][function] && regexp.MustCompile("^(Test|Fuzz|Example)").MatchString(function)
+	return testFuncsByFolder[folder][function] && regexp.MustCompile("^(Test|Fuzz|Example)").MatchString(function)
 }
 
-// parsed returns some files of a folder, which may not be there.
-func parsed(t *testing.T, folder string, want func(name string) bool) (files []*ast.File) {
+// parseGoFiles returns some files of a folder, which may not be there.
+func parseGoFiles(t *testing.T, folder string, want func(name string) bool) (files []*ast.File) {
 	t.Helper()
-	entries, _ := os.ReadDir(filepath.Join(root, folder))
+	entries, _ := os.ReadDir(filepath.Join(repoRoot, folder))
 	for _, e := range entries {
 		if filepath.Ext(e.Name()) != ".go" || !want(e.Name()) {
 			continue
 		}
-		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(root, folder, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
+		f, err := parser.ParseFile(token.NewFileSet(), filepath.Join(repoRoot, folder, e.Name()), nil, parser.ParseComments|parser.SkipObjectResolution)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -202,7 +202,7 @@ func parsed(t *testing.T, folder string, want func(name string) bool) (files []*
 // designLaws are the names of the laws in doc/dev/design.md, in order.
 func designLaws(t *testing.T) (names []string) {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, "doc", "dev", "design.md"))
+	text, err := os.ReadFile(filepath.Join(repoRoot, "doc", "dev", "design.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

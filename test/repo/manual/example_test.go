@@ -27,7 +27,7 @@ func (r *report) write(_ context.Context, token fencing.Token, text string) erro
 }
 
 // In real time, the deadline could pass before Lock has found the key held.
-func TestErrorsOfALockThatTimesOut(t *testing.T) {
+func TestLockTimeoutMatchesErrHeldAndDeadlineExceeded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
 		other, _ := mutex.New(b, "report", nil)
@@ -46,8 +46,8 @@ func TestErrorsOfALockThatTimesOut(t *testing.T) {
 	})
 }
 
-// oneServer locks on a single server.
-func oneServer(ctx context.Context, url string) error {
+// lockOnOneServer locks on a single server.
+func lockOnOneServer(ctx context.Context, url string) error {
 	b, err := redis.Open(ctx, nil, url) // "redis://localhost:6379"
 	if err != nil {
 		return err
@@ -63,15 +63,15 @@ func oneServer(ctx context.Context, url string) error {
 	return locks.Mutex("report").Do(ctx, func(context.Context) error { return nil })
 }
 
-func TestOneServer(t *testing.T) {
+func TestSnippetLocksOnOneServer(t *testing.T) {
 	addrs := redistest.Addrs(redistest.Start(t, redistest.Flavours()[0], 1))
-	if err := oneServer(t.Context(), "redis://"+addrs[0]); err != nil {
+	if err := lockOnOneServer(t.Context(), "redis://"+addrs[0]); err != nil {
 		t.Error(err)
 	}
 }
 
-// fiveNodes locks on a quorum.
-func fiveNodes(ctx context.Context, nodes []string) (err error) {
+// lockOnQuorum locks on a quorum.
+func lockOnQuorum(ctx context.Context, nodes []string) (err error) {
 	b, err := redis.OpenQuorum(ctx, nil, nodes...) // redis://r1:6379, redis://r2:6379, …
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func fiveNodes(ctx context.Context, nodes []string) (err error) {
 	return m.Do(ctx, func(context.Context) error { return nil })
 }
 
-func TestFiveNodes(t *testing.T) {
+func TestSnippetLocksOnFiveNodes(t *testing.T) {
 	flavour := redistest.Flavours()[0]
 	servers := redistest.Start(t, flavour, 5)
 	var urls []string
@@ -100,7 +100,7 @@ func TestFiveNodes(t *testing.T) {
 	if err := b.(*redis.Quorum).DeclareNew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if err := fiveNodes(t.Context(), urls); err != nil {
+	if err := lockOnQuorum(t.Context(), urls); err != nil {
 		t.Errorf("on %s: %v", flavour, err)
 	}
 }

@@ -133,12 +133,12 @@ func startBucket(t *testing.T, s *fakeS3) bucket {
 	return bucket{server.Client(), server.URL}
 }
 
-// pausedPut is a transport that calls during before it sends a PUT.
-type pausedPut struct{ during func() }
+// pausingTransport is a transport that calls during before it sends a PUT.
+type pausingTransport struct{ beforePut func() }
 
-func (p pausedPut) RoundTrip(r *http.Request) (*http.Response, error) {
+func (p pausingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodPut {
-		p.during()
+		p.beforePut()
 	}
 	return http.DefaultTransport.RoundTrip(r)
 }
@@ -160,7 +160,7 @@ func TestFencedObjectRefusesAPausedWriter(t *testing.T) {
 			if c.before != "" {
 				put(32, c.before)
 			}
-			paused := bucket{&http.Client{Transport: pausedPut{func() { put(34, c.next) }}}, b.url}
+			paused := bucket{&http.Client{Transport: pausingTransport{func() { put(34, c.next) }}}, b.url}
 			if err := putFenced(t.Context(), paused, name, 33, []byte("late")); !errors.Is(err, fencing.ErrStale) {
 				t.Errorf("the late write: got %v, want ErrStale", err)
 			}

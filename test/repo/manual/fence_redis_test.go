@@ -26,7 +26,7 @@ func setReport(ctx context.Context, client *goredis.Client, text string, token b
 	return setFenced.Run(ctx, client, []string{"{report}", "{report}/token"}, text, int64(token)).Bool()
 }
 
-func TestFenceInRedis(t *testing.T) {
+func TestRedisFenceScriptRefusesStaleTokens(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		client := redistest.Start(t, f, 1)[0].Client()
 		if written, err := setReport(t.Context(), client, "without a token", 0); written || !goredis.HasErrorPrefix(err, "the writer has no") {

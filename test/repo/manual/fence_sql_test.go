@@ -12,31 +12,31 @@ import (
 
 // The statements of doc/fencing.md update no row if the token is stale or 0, and one row otherwise,
 // even if the write changes neither the body nor the token.
-func TestFencedUpdate(t *testing.T) {
-	statements := blocks(pages(t)["doc/fencing.md"], "sql")
+func TestSQLFenceRefusesStaleTokens(t *testing.T) {
+	statements := codeBlocks(readPages(t)["doc/fencing.md"], "sql")
 	if len(statements) != 5 {
 		t.Fatalf("%d blocks of SQL, want a column and an update, each for PostgreSQL and for MySQL, and a read", len(statements))
 	}
 	t.Run("PostgreSQL", func(t *testing.T) {
-		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[1], func(token int64) []any { return []any{"text", token, 1} })
+		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[1], func(token int64) []any { return []any{"text", token, 1} })
 	})
 	t.Run("PostgreSQL read", func(t *testing.T) {
-		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[2], func(token int64) []any { return []any{token, 1} })
+		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], statements[2], func(token int64) []any { return []any{token, 1} })
 	})
 	t.Run("ExampleHold_Token", func(t *testing.T) {
-		fencedUpdates(t, sqltest.PostgreSQL(t), statements[0], updateOfTheExample(t), func(token int64) []any { return []any{token} })
+		checkFencedUpdates(t, sqltest.PostgreSQL(t), statements[0], updateOfTheExample(t), func(token int64) []any { return []any{token} })
 	})
 	t.Run("MySQL", func(t *testing.T) {
 		if testing.Short() {
 			t.Skip("it takes long, and make check runs it")
 		}
-		fencedUpdates(t, sqltest.MySQL(t), statements[3], statements[4], func(token int64) []any { return []any{"text", token, 1, token, token} })
+		checkFencedUpdates(t, sqltest.MySQL(t), statements[3], statements[4], func(token int64) []any { return []any{"text", token, 1, token, token} })
 	})
 }
 
 // updateOfTheExample returns the statement that ExampleHold_Token prints, with the token as $1.
 func updateOfTheExample(t *testing.T) string {
-	source, err := os.ReadFile(root + "/mutex/example_hold_test.go")
+	source, err := os.ReadFile(repoRoot + "/mutex/example_hold_test.go")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -44,7 +44,7 @@ func updateOfTheExample(t *testing.T) string {
 	return strings.NewReplacer("%d", "$1", "%[1]d", "$1").Replace(format)
 }
 
-func fencedUpdates(t *testing.T, server *sqltest.Server, alter, update string, args func(token int64) []any) {
+func checkFencedUpdates(t *testing.T, server *sqltest.Server, alter, update string, args func(token int64) []any) {
 	db := server.Open(t)
 	for _, statement := range []string{"CREATE TABLE report (id int PRIMARY KEY, body text)", "INSERT INTO report VALUES (1, '')", alter} {
 		if _, err := db.ExecContext(t.Context(), statement); err != nil {

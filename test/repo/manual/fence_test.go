@@ -35,7 +35,7 @@ func tokenOf(ctx context.Context, b backend.Backend, client *goredis.Client) (to
 	return token, err
 }
 
-func TestFenced(t *testing.T) {
+func TestSharedTokenSourceRisesAcrossBackends(t *testing.T) {
 	client := redistest.Start(t, redistest.Flavours()[0], 1)[0].Client()
 	first, err := tokenOf(t.Context(), memory.New(nil), client)
 	second, err2 := tokenOf(t.Context(), memory.New(nil), client)
@@ -45,7 +45,7 @@ func TestFenced(t *testing.T) {
 }
 
 // The table in doc/fencing.md says where each way of locking gets its token, and which calls give 0.
-func TestWhereTheTokenComesFrom(t *testing.T) {
+func TestEachWayOfLockingGivesItsTokenAsDocumented(t *testing.T) {
 	ctx := t.Context()
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {

@@ -15,10 +15,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-var firstOutput = regexp.MustCompile(`^[\d/]+ [\d:]+ the report is ours\n$`)
+var firstProgramOutput = regexp.MustCompile(`^[\d/]+ [\d:]+ the report is ours\n$`)
 
 func TestFirstProgramNeedsNoServer(t *testing.T) {
-	if out := goRun(t, "./test/repo/manual/first"); !firstOutput.MatchString(out) {
+	if out := goRun(t, "./test/repo/manual/first"); !firstProgramOutput.MatchString(out) {
 		t.Errorf("it prints %q", out)
 	}
 }
@@ -31,7 +31,7 @@ func TestFirstProgramOnRedis(t *testing.T) {
 	t.Run("with a server", func(t *testing.T) {
 		server := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 		out, err := exec.CommandContext(ctx, program, server.Addr).CombinedOutput()
-		if err != nil || !firstOutput.Match(out) {
+		if err != nil || !firstProgramOutput.Match(out) {
 			t.Errorf("it prints %q, and ends with %v", out, err)
 		}
 	})
@@ -74,7 +74,7 @@ func buildFirstForRedis(t *testing.T) (program string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	readme := pages(t)["README.md"]
+	readme := readPages(t)["README.md"]
 	open := regexp.MustCompile("`(redis.Open\\(.*)localhost:\\d+\"\\)`").FindStringSubmatch(readme)
 	locker := regexp.MustCompile("(?s)var mu sync.Locker.*?defer mu.Unlock\\(\\)\n").FindString(readme)
 	if open == nil || locker == "" {

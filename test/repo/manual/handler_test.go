@@ -29,7 +29,7 @@ func (e exporter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestHandlerOfOneExportPerCustomer(t *testing.T) {
+func TestHandlerAllowsOneExportPerCustomer(t *testing.T) {
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
 		t.Fatal(err)

@@ -11,7 +11,7 @@ import (
 )
 
 // A write needs the newest token, and a read needs none.
-func TestFencedOverHTTP(t *testing.T) {
+func TestHTTPFenceChecksWritesButNotReads(t *testing.T) {
 	var gate fencing.Gate
 	next := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})
 

@@ -25,7 +25,7 @@ func lead(ctx context.Context, b backend.Backend, charge func(context.Context, f
 	return err
 }
 
-func TestLead(t *testing.T) {
+func TestLeadRunsWithATokenUntilShutdown(t *testing.T) {
 	ctx, shutdown := context.WithCancel(t.Context())
 	err := lead(ctx, memory.New(nil), func(ctx context.Context, token fencing.Token) error {
 		if token != 1 {

@@ -13,12 +13,12 @@ import (
 )
 
 // Every relative link of a page leads to a file and, behind a #, to a heading in it.
-func TestLinksLeadSomewhere(t *testing.T) {
-	all, found := pages(t), 0
+func TestRelativeLinksResolve(t *testing.T) {
+	all, found := readPages(t), 0
 	for name, page := range all {
-		for _, link := range links(page) {
+		for _, link := range relativeLinks(page) {
 			found++
-			if err := follow(all, name, link); err != nil {
+			if err := checkLink(all, name, link); err != nil {
 				t.Errorf("%s: link %q: %v", name, link, err)
 			}
 		}
@@ -37,18 +37,18 @@ func TestBrokenLinksAreFound(t *testing.T) {
 		"#new-and-old-ones": true, "backends.md#twice-1": true, "../README.md#top": true, "../go.mod": true, "../mutex": true,
 		"#comment": false, "backends.md#twice-2": false, "README.md": false, "../README.md#new": false, "../none.go": false,
 	} {
-		if err := follow(all, "doc/backends.md", link); (err == nil) != ok {
+		if err := checkLink(all, "doc/backends.md", link); (err == nil) != ok {
 			t.Errorf("%q: %v", link, err)
 		}
 	}
-	if got := links("[a](b.md) `[c](d.md)` [e](https://example.com) ![f](g.svg)\n```go\nm[h](i)\n```\n"); fmt.Sprint(got) != "[b.md g.svg]" {
+	if got := relativeLinks("[a](b.md) `[c](d.md)` [e](https://example.com) ![f](g.svg)\n```go\nm[h](i)\n```\n"); fmt.Sprint(got) != "[b.md g.svg]" {
 		t.Errorf("the links are %q", got)
 	}
 }
 
-// links are the relative ones of a page, outside of code.
-func links(page string) (all []string) {
-	page = regexp.MustCompile("`[^`\n]*`").ReplaceAllString(fenced.ReplaceAllString(page, ""), "")
+// relativeLinks are the relative ones of a page, outside of code.
+func relativeLinks(page string) (all []string) {
+	page = regexp.MustCompile("`[^`\n]*`").ReplaceAllString(codeBlockPattern.ReplaceAllString(page, ""), "")
 	for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(page, -1) {
 		if !strings.Contains(m[1], "://") && !strings.HasPrefix(m[1], "mailto:") {
 			all = append(all, m[1])
@@ -57,26 +57,26 @@ func links(page string) (all []string) {
 	return all
 }
 
-// follow says what is wrong with a link in the page called from.
-func follow(all map[string]string, from, link string) error {
+// checkLink says what is wrong with a link in the page called from.
+func checkLink(all map[string]string, from, link string) error {
 	file, heading, inside := strings.Cut(link, "#")
 	target := from
 	if file != "" {
 		target = path.Join(path.Dir(from), file)
 	}
-	if _, err := os.Stat(filepath.Join(root, target)); err != nil && all[target] == "" {
+	if _, err := os.Stat(filepath.Join(repoRoot, target)); err != nil && all[target] == "" {
 		return err
 	}
-	if inside && !anchors(all[target])[heading] {
+	if inside && !headingAnchors(all[target])[heading] {
 		return fmt.Errorf("%s has no heading #%s", target, heading)
 	}
 	return nil
 }
 
-// anchors are the names that GitHub gives to the headings of a page.
-func anchors(page string) map[string]bool {
+// headingAnchors are the names that GitHub gives to the headings of a page.
+func headingAnchors(page string) map[string]bool {
 	all := map[string]bool{}
-	for _, m := range regexp.MustCompile(`(?m)^#+ +(.+)$`).FindAllStringSubmatch(fenced.ReplaceAllString(page, ""), -1) {
+	for _, m := range regexp.MustCompile(`(?m)^#+ +(.+)$`).FindAllStringSubmatch(codeBlockPattern.ReplaceAllString(page, ""), -1) {
 		name := strings.Map(func(r rune) rune {
 			switch {
 			case r == ' ':
@@ -98,18 +98,18 @@ func anchors(page string) map[string]bool {
 // A page of doc/ that code, comments or scripts name exists.
 func TestPagesThatCodeNamesExist(t *testing.T) {
 	named := regexp.MustCompile(`\bdoc/[\w/]+\.(md|svg|txt)\b`)
-	err := filepath.WalkDir(root, func(file string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(repoRoot, func(file string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
 			return err
-		case d.IsDir() && strings.HasPrefix(d.Name(), ".") && file != root && d.Name() != ".ci" && d.Name() != ".github":
+		case d.IsDir() && strings.HasPrefix(d.Name(), ".") && file != repoRoot && d.Name() != ".ci" && d.Name() != ".github":
 			return filepath.SkipDir
 		case d.IsDir() || filepath.Ext(file) != ".go" && filepath.Ext(file) != ".sh" && filepath.Ext(file) != ".lua" && d.Name() != "Makefile":
 			return nil
 		}
 		text, err := os.ReadFile(file)
 		for _, page := range named.FindAllString(string(text), -1) {
-			if _, missing := os.Stat(filepath.Join(root, page)); missing != nil {
+			if _, missing := os.Stat(filepath.Join(repoRoot, page)); missing != nil {
 				t.Errorf("%s names %s, which does not exist", file, page)
 			}
 		}

@@ -33,7 +33,7 @@ func withHandle(ctx context.Context, s *mutex.Session, report *report) error {
 	return report.write(ctx, h.Token(), "all is well")
 }
 
-func TestWithHandle(t *testing.T) {
+func TestHoldSnippetWritesAndUnlocks(t *testing.T) {
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
 		t.Fatal(err)
@@ -48,7 +48,7 @@ func TestWithHandle(t *testing.T) {
 	}
 }
 
-func TestUnderLock(t *testing.T) {
+func TestDoSnippetWritesWithAToken(t *testing.T) {
 	r := new(report)
 	if err := underLock(t.Context(), memory.New(nil), r); err != nil || r.text != "all is well" {
 		t.Errorf("the report is %q, %v", r.text, err)

@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// message finds the beginning of each error and each line of the log.
-var message = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
+// messagePattern finds the beginning of each error and each line of the log.
+var messagePattern = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
 
 // needNoRow are the beginnings of the messages that the page leaves out, by the reason.
 var needNoRow = []string{
@@ -58,19 +58,19 @@ var needNoRow = []string{
 
 // Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason to have none.
 func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
-	page := pages(t)["doc/troubleshooting.md"]
+	page := readPages(t)["doc/troubleshooting.md"]
 	var rows []string
 	for _, m := range regexp.MustCompile("(?m)^\\| `([^`]+)` \\|").FindAllStringSubmatch(page, -1) {
 		rows = append(rows, m[1])
 	}
-	all := code(t, "backend") + code(t, "mutex") + code(t, "fencing") + code(t, "retry") + code(t, "telemetry") +
-		code(t, "internal/wake") + code(t, "internal/limit")
+	all := readSourceText(t, "backend") + readSourceText(t, "mutex") + readSourceText(t, "fencing") + readSourceText(t, "retry") + readSourceText(t, "telemetry") +
+		readSourceText(t, "internal/wake") + readSourceText(t, "internal/limit")
 	for _, row := range rows {
 		if !strings.Contains(all, row) {
 			t.Errorf("no message has the words of the page: %s", row)
 		}
 	}
-	messages := message.FindAllStringSubmatch(all, -1)
+	messages := messagePattern.FindAllStringSubmatch(all, -1)
 	if len(rows) < 20 || len(messages) < 10 {
 		t.Errorf("%d rows and %d messages were found; were the page and the code read correctly?", len(rows), len(messages))
 	}
@@ -93,10 +93,10 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	}
 }
 
-// code is the text of a folder's programs and scripts, without tests.
-func code(t *testing.T, folder string) string {
+// readSourceText is the text of a folder's programs and scripts, without tests.
+func readSourceText(t *testing.T, folder string) string {
 	var all strings.Builder
-	err := filepath.WalkDir(filepath.Join(root, folder), func(path string, d fs.DirEntry, err error) error {
+	err := filepath.WalkDir(filepath.Join(repoRoot, folder), func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() || strings.HasSuffix(path, "_test.go") || !slices.Contains([]string{".go", ".lua"}, filepath.Ext(path)) {
 			return err
 		}

@@ -55,7 +55,7 @@ func (s *failingSource) Next(ctx context.Context, key string, floor fencing.Toke
 	return s.Counter.Next(ctx, key, floor)
 }
 
-func TestWhatTheFencingLayerCosts(t *testing.T) {
+func TestFencingLayerNeedsItsSourceAndDisablesRevoke(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		source := new(failingSource)
@@ -86,9 +86,9 @@ func TestWhatTheFencingLayerCosts(t *testing.T) {
 }
 
 // Time is virtual, so the calls take only as long as their pauses. With -v, the test prints what it measures.
-func TestRetriesInAnOutage(t *testing.T) {
+func TestRetryTimesInAnOutageMatchTheManual(t *testing.T) {
 	const runs = 100
-	page := pages(t)["doc/dev/parts/contract.md"]
+	page := readPages(t)["doc/dev/parts/contract.md"]
 	for policy, layer := range map[string]backend.Middleware{
 		"no retry layer":                   func(b backend.Backend) backend.Backend { return b },
 		"`Limit(FullJitter(20ms, 1s), 3)`": withRetries,

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-func start(ctx context.Context, s *mutex.Session, migrate func(context.Context) error, serve func() error) error {
+func migrateAndServe(ctx context.Context, s *mutex.Session, migrate func(context.Context) error, serve func() error) error {
 	err := s.Mutex("migrations").Do(ctx, func(ctx context.Context) error {
 		return migrate(ctx) // does nothing if the schema is up to date
 	})
@@ -21,7 +21,7 @@ func start(ctx context.Context, s *mutex.Session, migrate func(context.Context) 
 	return serve()
 }
 
-func TestMigrationsAtStart(t *testing.T) {
+func TestHostsMigrateOneAtATimeBeforeServing(t *testing.T) {
 	b := memory.New(nil)
 	var atWork, version atomic.Int32
 	var hosts errgroup.Group
@@ -31,7 +31,7 @@ func TestMigrationsAtStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		hosts.Go(func() error {
-			return start(t.Context(), s, func(context.Context) error {
+			return migrateAndServe(t.Context(), s, func(context.Context) error {
 				if atWork.Add(1) != 1 {
 					t.Error("two hosts migrate at once")
 				}

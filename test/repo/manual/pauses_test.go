@@ -17,10 +17,10 @@ import (
 var redraw = flag.Bool("redraw", false, "rewrite the plot of the retry policies")
 
 const (
-	plotFile    = root + "/doc/retry-pauses.svg"
-	plotPauses  = 10     // of each series
-	plotSeries  = 20_000 // of each policy
-	plotSlackPx = 4      // by which a height may differ, since two of the policies are random
+	plotFile        = repoRoot + "/doc/retry-pauses.svg"
+	pausesPerSeries = 10     // of each series
+	seriesPerPolicy = 20_000 // of each policy
+	plotSlackPx     = 4      // by which a height may differ, since two of the policies are random
 )
 
 func TestPlotShowsThePolicies(t *testing.T) {
@@ -78,7 +78,7 @@ func plotPolicies() string {
 		for i, pause := range samplePauses(p.policy) {
 			x := left + 15*i
 			draw(`<line x1="%d" x2="%[1]d" y1="%d" y2="%d" stroke="#a3c4e8" stroke-width="8"/>`, x, y(pause.shortest), y(pause.longest))
-			draw(`<circle cx="%d" cy="%d" r="3.5" fill="#2b6cb0"/>`, x, y(pause.sum/plotSeries))
+			draw(`<circle cx="%d" cy="%d" r="3.5" fill="#2b6cb0"/>`, x, y(pause.sum/seriesPerPolicy))
 			draw(`<text x="%d" y="218" font-size="10">%d</text>`, x, i+1)
 		}
 	}
@@ -88,8 +88,8 @@ func plotPolicies() string {
 
 type pauseSample struct{ shortest, longest, sum time.Duration }
 
-func samplePauses(policy retry.Policy) (pauses [plotPauses]pauseSample) {
-	for series := range plotSeries {
+func samplePauses(policy retry.Policy) (pauses [pausesPerSeries]pauseSample) {
+	for series := range seriesPerPolicy {
 		backOff := policy()
 		for i := range pauses {
 			d, p := backOff.NextBackOff(), &pauses[i]

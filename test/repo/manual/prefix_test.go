@@ -10,7 +10,7 @@ import (
 )
 
 // Two applications lock the same name on one server, and don't meet.
-func TestPrefix(t *testing.T) {
+func TestPrefixSeparatesApplications(t *testing.T) {
 	b := memory.New(nil)
 	billing := backend.Wrap(b, backend.Prefix("billing/"))
 

@@ -10,13 +10,13 @@ import (
 	"testing"
 )
 
-const root = "../../.."
+const repoRoot = "../../.."
 
-// pages are the texts of all Markdown files of the repository, by their paths from the root.
-func pages(t *testing.T) map[string]string {
+// readPages are the texts of all Markdown files of the repository, by their paths from the root.
+func readPages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
-	repository := os.DirFS(root)
+	repository := os.DirFS(repoRoot)
 	err := fs.WalkDir(repository, ".", func(name string, d fs.DirEntry, err error) error {
 		switch {
 		case err != nil:
@@ -41,11 +41,11 @@ func pages(t *testing.T) map[string]string {
 	return all
 }
 
-var fenced = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
+var codeBlockPattern = regexp.MustCompile("(?ms)^```(\\w*)\n(.*?)^```$")
 
-// blocks returns the fenced blocks of a page in a language.
-func blocks(page, language string) (all []string) {
-	for _, m := range fenced.FindAllStringSubmatch(page, -1) {
+// codeBlocks returns the fenced blocks of a page in a language.
+func codeBlocks(page, language string) (all []string) {
+	for _, m := range codeBlockPattern.FindAllStringSubmatch(page, -1) {
 		if m[1] == language {
 			all = append(all, m[2])
 		}
@@ -53,8 +53,8 @@ func blocks(page, language string) (all []string) {
 	return all
 }
 
-// sources returns the Go files here, which the tests compile and run.
-func sources(t *testing.T) map[string]string {
+// readGoFiles returns the Go files here, which the tests compile and run.
+func readGoFiles(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
 	err := filepath.WalkDir(".", func(path string, _ fs.DirEntry, err error) error {
@@ -74,7 +74,7 @@ func sources(t *testing.T) map[string]string {
 // A block is whole lines of one file, from the left margin or out of a function;
 // one with a package clause is a whole file.
 func TestEveryGoBlockIsCompiledAndRun(t *testing.T) {
-	files := sources(t)
+	files := readGoFiles(t)
 	find := func(block string) bool {
 		for _, text := range files {
 			if strings.HasPrefix(block, "package ") || strings.Contains(block, "\npackage ") {
@@ -88,8 +88,8 @@ func TestEveryGoBlockIsCompiledAndRun(t *testing.T) {
 		return false
 	}
 	found := 0
-	for name, page := range pages(t) {
-		for _, block := range blocks(page, "go") {
+	for name, page := range readPages(t) {
+		for _, block := range codeBlocks(page, "go") {
 			found++
 			if !find(block) {
 				t.Errorf("no file in test/repo/manual has this block of %s:\n%s", name, block)
@@ -110,8 +110,8 @@ func indent(block string) string {
 func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 	const prompt = "$ go run "
 	ran := 0
-	all := pages(t)
-	for _, block := range blocks(all["README.md"], "text") {
+	all := readPages(t)
+	for _, block := range codeBlocks(all["README.md"], "text") {
 		command, want, _ := strings.Cut(block, "\n")
 		path, ok := strings.CutPrefix(command, prompt)
 		if !ok {
@@ -121,11 +121,11 @@ func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 		ran++
 		var out string
 		for range 3 { // a machine that stalls for a second changes the story
-			if out = goRun(t, path); shows(plain(out), plain(want)) {
+			if out = goRun(t, path); matchesWithEllipses(stripVaryingParts(out), stripVaryingParts(want)) {
 				break
 			}
 		}
-		if !shows(plain(out), plain(want)) {
+		if !matchesWithEllipses(stripVaryingParts(out), stripVaryingParts(want)) {
 			t.Errorf("%s prints\n%s\nthe page shows\n%s", command, out, want)
 		}
 	}
@@ -137,7 +137,7 @@ func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 func goRun(t *testing.T, args ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), "go", append([]string{"run"}, args...)...)
-	cmd.Dir = root
+	cmd.Dir = repoRoot
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("go run %s: %v\n%s", strings.Join(args, " "), err, out)
@@ -145,25 +145,25 @@ func goRun(t *testing.T, args ...string) string {
 	return string(out)
 }
 
-func plain(out string) string {
+func stripVaryingParts(out string) string {
 	out = regexp.MustCompile(` +\d+\.\d ms  `).ReplaceAllString(out, ": ") // of a span
 	return regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
 }
 
-// shows says whether want is out, where a line "…" of want may be any lines.
-func shows(out, want string) bool {
+// matchesWithEllipses says whether want is out, where a line "…" of want may be any lines.
+func matchesWithEllipses(out, want string) bool {
 	pattern := "\n" + regexp.QuoteMeta(want)
 	pattern = strings.ReplaceAll(pattern, "\n…\n", "\n(?:.*\n)*?")
 	return regexp.MustCompile("^" + pattern + "$").MatchString("\n" + out)
 }
 
-func TestOmittedLinesMayBeAny(t *testing.T) {
+func TestEllipsisMatchesAnyLines(t *testing.T) {
 	const out = "a\nb\nc\nd\n"
 	for want, ok := range map[string]bool{
 		out: true, "a\n…\nd\n": true, "…\nc\nd\n": true, "a\nb\nc\nd\n…\n": true, "…\n": true,
 		"a\n…\nc\n": false, "b\n…\n": false, "a\n…\nx\nd\n": false, "": false,
 	} {
-		if shows(out, want) != ok {
+		if matchesWithEllipses(out, want) != ok {
 			t.Errorf("%q shows %q: %v", want, out, !ok)
 		}
 	}

@@ -15,7 +15,7 @@ func geocode(ctx context.Context, s *mutex.Session, address string, lookUp func(
 	return err
 }
 
-func TestSemaphore(t *testing.T) {
+func TestSemaphoreSnippetRunsItsJob(t *testing.T) {
 	s, err := mutex.NewSession(memory.New(nil), nil)
 	if err != nil {
 		t.Fatal(err)

@@ -53,7 +53,7 @@ func TestAWaitingLockerPanicsAtClose(t *testing.T) {
 	})
 }
 
-func TestShutdown(t *testing.T) {
+func TestShutdownFinishesRequestsAndReleasesLocks(t *testing.T) {
 	b := memory.New(nil)
 	var sessions [2]*mutex.Session
 	for i := range sessions {

@@ -9,11 +9,11 @@ import (
 
 // The suite runs on the manual's copy of the small backend, so the example must not differ from that copy.
 func TestExampleOfPackageBackendIsTheManualsBackend(t *testing.T) {
-	example, err := os.ReadFile(filepath.Join(root, "backend", "example_small_test.go"))
+	example, err := os.ReadFile(filepath.Join(repoRoot, "backend", "example_small_test.go"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, code, found := strings.Cut(sources(t)[filepath.Join("small", "small.go")], "\n)\n")
+	_, code, found := strings.Cut(readGoFiles(t)[filepath.Join("small", "small.go")], "\n)\n")
 	if !found || !strings.Contains(string(example), code) {
 		t.Error("backend/example_small_test.go does not have the code of small/small.go")
 	}

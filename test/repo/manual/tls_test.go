@@ -16,7 +16,7 @@ func withAuthority(ctx context.Context, url string, pool *x509.CertPool) (redis.
 	return redis.Open(ctx, &redis.Options{TLS: &tls.Config{RootCAs: pool}}, url)
 }
 
-func TestWithAuthority(t *testing.T) {
+func TestTLSSnippetTrustsItsOwnAuthority(t *testing.T) {
 	ca := redistest.NewCA(t)
 	_, port := redistest.StartTLS(t, redistest.Flavours()[0], ca)
 	b, err := withAuthority(t.Context(), "rediss://localhost:"+port, ca.Pool)

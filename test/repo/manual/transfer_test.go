@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// accept checks an order in the web process, and leaves the rest to a worker.
-func accept(ctx context.Context, s *mutex.Session, queue chan<- string, order string) error {
+// acceptOrder checks an order in the web process, and leaves the rest to a worker.
+func acceptOrder(ctx context.Context, s *mutex.Session, queue chan<- string, order string) error {
 	h, err := s.Mutex("order/" + order).TryHold(ctx)
 	if err != nil {
 		return err
@@ -26,8 +26,8 @@ func accept(ctx context.Context, s *mutex.Session, queue chan<- string, order st
 	return nil
 }
 
-// fulfil does the rest, in the worker's process.
-func fulfil(ctx context.Context, s *mutex.Session, message string) error {
+// fulfilOrder does the rest, in the worker's process.
+func fulfilOrder(ctx context.Context, s *mutex.Session, message string) error {
 	h, err := s.Import(ctx, mutex.Credential(message))
 	if err != nil {
 		return err // mutex.ErrLost: the message came too late, or twice
@@ -47,13 +47,13 @@ func TestOrderMovesToAWorker(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := accept(t.Context(), web, queue, "42"); err != nil {
+	if err := acceptOrder(t.Context(), web, queue, "42"); err != nil {
 		t.Fatal(err)
 	}
 	if err := web.Mutex("order/42").TryLock(t.Context()); err == nil {
 		t.Error("the order is free before the worker has it")
 	}
-	if err := fulfil(t.Context(), worker, <-queue); err != nil {
+	if err := fulfilOrder(t.Context(), worker, <-queue); err != nil {
 		t.Fatal(err)
 	}
 	if err := web.Mutex("order/42").TryLock(t.Context()); err != nil {

@@ -12,15 +12,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// page is what a nightly job writes.
-type page struct{ writes int }
+// countingReport is what a nightly job writes.
+type countingReport struct{ writes int }
 
-func (p *page) write(context.Context, fencing.Token, string) error {
+func (p *countingReport) write(context.Context, fencing.Token, string) error {
 	p.writes++
 	return nil
 }
 
-func nightly(ctx context.Context, b backend.Backend, report *page) error {
+func runNightlyJob(ctx context.Context, b backend.Backend, report *countingReport) error {
 	s, err := mutex.NewSession(b, nil)
 	if err != nil {
 		return err
@@ -38,10 +38,10 @@ func nightly(ctx context.Context, b backend.Backend, report *page) error {
 	return err
 }
 
-func TestJobForOneOfManyHosts(t *testing.T) {
-	b, report := memory.New(nil), &page{}
+func TestNightlySnippetRunsOnOneOfThreeHosts(t *testing.T) {
+	b, report := memory.New(nil), &countingReport{}
 	for range 3 {
-		if err := nightly(t.Context(), b, report); err != nil {
+		if err := runNightlyJob(t.Context(), b, report); err != nil {
 			t.Error(err)
 		}
 	}

@@ -9,9 +9,9 @@ import (
 	"testing"
 )
 
-// noVerbs are the methods that need no example: those of errors, getters, and what only the framework
+// methodsWithoutExamples are the methods that need no example: those of errors, getters, and what only the framework
 // calls.
-var noVerbs = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
+var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
 
 // sharedExamples names the one example of a constructor with several, of a type whose methods all
 // pass a call on or read a field, or of a method that the example of another one shows or mirrors.
@@ -25,24 +25,24 @@ var sharedExamples = map[string]string{
 
 // Every exported function and method has an example, which go test runs where it
 // has an output.
-func TestEveryVerbHasAnExample(t *testing.T) {
+func TestEveryExportedFunctionHasAnExample(t *testing.T) {
 	for _, folder := range []string{
 		"backend", "backend/kubernetes", "backend/memory", "backend/quorum", "backend/redis", "backend/s3", "backend/sqldb", "fencing", "fencing/fencehttp", "mutex", "retry", "telemetry",
 	} {
 		examples := map[string]bool{}
-		for _, f := range parsed(t, folder, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
-			for _, name := range functions(f) {
+		for _, f := range parseGoFiles(t, folder, func(name string) bool { return strings.HasSuffix(name, "_test.go") }) {
+			for _, name := range functionNames(f) {
 				if name, ok := strings.CutPrefix(name, "Example"); ok {
 					examples[name] = true
 				}
 			}
 		}
 		verbs := 0
-		for _, f := range parsed(t, folder, func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
-			for _, name := range functions(f) {
+		for _, f := range parseGoFiles(t, folder, func(name string) bool { return !strings.HasSuffix(name, "_test.go") }) {
+			for _, name := range functionNames(f) {
 				receiver, method, _ := strings.Cut(name, "_")
 				name = cmp.Or(sharedExamples[name], sharedExamples[receiver], name)
-				if ast.IsExported(name) && !slices.Contains(noVerbs, method) {
+				if ast.IsExported(name) && !slices.Contains(methodsWithoutExamples, method) {
 					verbs++
 					if !examples[name] {
 						t.Errorf("%s: there is no Example%s", folder, name)
@@ -56,9 +56,9 @@ func TestEveryVerbHasAnExample(t *testing.T) {
 	}
 }
 
-// functions are the names of a file's functions and, behind that of their type, exported methods. It leaves
+// functionNames are the names of a file's functions and, behind that of their type, exported methods. It leaves
 // out what is deprecated, since an example would invite its use.
-func functions(f *ast.File) (names []string) {
+func functionNames(f *ast.File) (names []string) {
 	deprecatedTypes := map[string]bool{}
 	for _, d := range f.Decls {
 		if g, ok := d.(*ast.GenDecl); ok && g.Tok == token.TYPE && isDeprecated(g.Doc) {

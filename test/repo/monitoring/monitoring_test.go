@@ -23,17 +23,17 @@ const (
 
 // situation has all the alerts that fire in it.
 type situation struct {
-	name   string
-	alerts []string
-	happen func(*program)
+	name    string
+	alerts  []string
+	trigger func(*program)
 }
 
 // situations are those of a program that runs a job each minute.
 var situations = []situation{
 	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
 		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
-		p.work.Go(func() { p.job(p.Mutex("leader"), time.Hour) })
-		p.job(p.Mutex("leader"), time.Hour)
+		p.goroutines.Go(func() { p.runJob(p.Mutex("leader"), time.Hour) })
+		p.runJob(p.Mutex("leader"), time.Hour)
 	}},
 	{"a node restarts", nil, func(p *program) { p.outage(2*time.Minute, p.nodes[0]) }},
 	{"a node stays down", []string{"DistmutexNodeAside"}, func(p *program) { p.outage(time.Hour, p.nodes[0]) }},
@@ -45,53 +45,53 @@ var situations = []situation{
 	}},
 	{"the store stays away", []string{"DistmutexNodeAside", "DistmutexStoreFails", "DistmutexStoreUnavailable"}, func(p *program) { p.outage(time.Hour, p.nodes...) }},
 	{"a job hangs", []string{"DistmutexHolderHangs"}, func(p *program) {
-		p.job(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
+		p.runJob(p.Mutex("job").With(mutex.LockOptions{MaxHold: time.Minute}), time.Hour)
 	}},
-	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.job(p.Mutex("usual"), time.Hour) }},
+	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.runJob(p.Mutex("usual"), time.Hour) }},
 }
 
 // nightlySituations are those of a program that has taken no lock before, so its series begin with the trouble.
 var nightlySituations = []situation{
-	{"a nightly job runs", nil, func(p *program) { p.job(p.Mutex("job"), time.Minute) }},
+	{"a nightly job runs", nil, func(p *program) { p.runJob(p.Mutex("job"), time.Minute) }},
 	{"a nightly job nearly loses its lock", []string{"DistmutexLockNearlyLost"}, func(p *program) {
 		outageUnderLock(p, 6*time.Second)
 	}},
 	{"a nightly job gets no lock", []string{"DistmutexNodeAside", "DistmutexStoreFails"}, func(p *program) {
-		p.work.Go(func() { p.outage(time.Hour, p.nodes...) })
+		p.goroutines.Go(func() { p.outage(time.Hour, p.nodes...) })
 		p.sleep(time.Second)
-		p.job(p.Mutex("job"), time.Minute)
+		p.runJob(p.Mutex("job"), time.Minute)
 	}},
 	{"a nightly job gets its lock at the second attempt", nil, func(p *program) {
-		p.work.Go(func() { p.outage(time.Minute, p.nodes...) })
+		p.goroutines.Go(func() { p.outage(time.Minute, p.nodes...) })
 		p.sleep(time.Second)
-		p.job(p.Mutex("job"), time.Minute)
+		p.runJob(p.Mutex("job"), time.Minute)
 		p.sleep(2 * time.Minute)
-		p.job(p.Mutex("job"), time.Minute)
+		p.runJob(p.Mutex("job"), time.Minute)
 	}},
 }
 
 // outageUnderLock begins the outage a second after the grant.
 func outageUnderLock(p *program, d time.Duration) {
-	p.work.Go(func() { p.job(p.Mutex("job"), 30*time.Second) })
+	p.goroutines.Go(func() { p.runJob(p.Mutex("job"), 30*time.Second) })
 	p.sleep(time.Second)
 	p.outage(d, p.nodes...)
 }
 
-// someOfEverything gives each metric and label a value.
-func someOfEverything(p *program) {
+// exerciseAllMetrics gives each metric and label a value.
+func exerciseAllMetrics(p *program) {
 	p.outage(2*time.Minute, p.nodes...)
-	p.every(time.Minute, func() { p.request("job", time.Second) })
-	p.job(p.Mutex("job"), time.Hour)
+	p.every(time.Minute, func() { p.runRequest("job", time.Second) })
+	p.runJob(p.Mutex("job"), time.Hour)
 }
 
-func TestEachNameIsExported(t *testing.T) {
+func TestRulesAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	name := regexp.MustCompile(`\b(distmutex|error)_\w+`)
 	var exported []string
-	for _, s := range record(t, true, someOfEverything) {
+	for _, s := range recordMetrics(t, true, exerciseAllMetrics) {
 		exported = append(exported, name.FindAllString(s.Series, -1)...)
 	}
 	for _, file := range []string{rulesFile, dashboardFile} {
-		used := name.FindAllString(read(t, file), -1)
+		used := name.FindAllString(mustReadFile(t, file), -1)
 		if len(used) == 0 {
 			t.Errorf("%s names no metric", file)
 		}
@@ -109,21 +109,21 @@ func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
 	for i, s := range slices.Concat(situations, nightlySituations) {
 		fired = append(fired, s.alerts...)
 		t.Run(s.name, func(t *testing.T) {
-			evaluate(t, promtool, record(t, i < len(situations), s.happen), onlyFired(s.alerts))
+			checkWithPromtool(t, promtool, recordMetrics(t, i < len(situations), s.trigger), firedAlertsQuery(s.alerts))
 		})
 	}
 	for _, i := range incidents {
 		fired = append(fired, i.alerts...)
 	}
-	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(read(t, rulesFile), -1) {
+	for _, rule := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(mustReadFile(t, rulesFile), -1) {
 		if !slices.Contains(fired, rule[1]) {
 			t.Errorf("no situation fires %s", rule[1])
 		}
 	}
 }
 
-// onlyFired wants that these alerts have fired at some time, and no others.
-func onlyFired(alerts []string) query {
+// firedAlertsQuery wants that these alerts have fired at some time, and no others.
+func firedAlertsQuery(alerts []string) query {
 	ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
 	for _, alert := range alerts {
 		ever.Want = append(ever.Want, sample{fmt.Sprintf("{alertname=%q}", alert), 1})
@@ -131,15 +131,15 @@ func onlyFired(alerts []string) query {
 	return ever
 }
 
-// curves returns the queries of the dashboard, by "title/legend".
-func curves(t *testing.T) map[string]string {
+// dashboardQueries returns the queries of the dashboard, by "title/legend".
+func dashboardQueries(t *testing.T) map[string]string {
 	var dashboard struct {
 		Panels []struct {
 			Title   string
 			Targets []struct{ Expr, LegendFormat string }
 		}
 	}
-	must(t, json.Unmarshal([]byte(read(t, dashboardFile)), &dashboard))
+	must(t, json.Unmarshal([]byte(mustReadFile(t, dashboardFile)), &dashboard))
 	variables := strings.NewReplacer("$job", ".*", "$__rate_interval", "4m")
 	all := map[string]string{}
 	for _, panel := range dashboard.Panels {
@@ -150,21 +150,21 @@ func curves(t *testing.T) map[string]string {
 	return all
 }
 
-// highest wants that the largest value of expr passes a comparison, which NaN never does.
-func highest(expr, comparison string) query {
+// maxValueQuery wants that the largest value of expr passes a comparison, which NaN never does.
+func maxValueQuery(expr, comparison string) query {
 	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{"{}", 1}}}
 }
 
 func TestEachQueryOfTheDashboardHasData(t *testing.T) {
 	promtool := findPromtool(t)
 	var all []query
-	for _, expr := range curves(t) {
-		all = append(all, highest(expr, ">= 0"))
+	for _, expr := range dashboardQueries(t) {
+		all = append(all, maxValueQuery(expr, ">= 0"))
 	}
 	if len(all) == 0 {
 		t.Fatal("the dashboard has no query")
 	}
-	evaluate(t, promtool, record(t, true, someOfEverything), all...)
+	checkWithPromtool(t, promtool, recordMetrics(t, true, exerciseAllMetrics), all...)
 }
 
 // query is an expression, and its result. The default time is the last scrape.
@@ -179,11 +179,11 @@ type sample struct {
 	Value  int    `json:"value"`
 }
 
-// evaluate lets promtool test rules apply the rules to the input, and check the queries.
-func evaluate(t *testing.T, promtool string, input []series, queries ...query) {
+// checkWithPromtool lets promtool test rules apply the rules to the input, and check the queries.
+func checkWithPromtool(t *testing.T, promtool string, input []series, queries ...query) {
 	t.Helper()
 	for i := range queries {
-		queries[i].At = cmp.Or(queries[i].At, fmt.Sprint(scrapes-1, "m"))
+		queries[i].At = cmp.Or(queries[i].At, fmt.Sprint(scrapeCount-1, "m"))
 	}
 	rules, err := filepath.Abs(rulesFile)
 	must(t, err)
@@ -219,7 +219,7 @@ func findPromtool(t *testing.T) string {
 	return ""
 }
 
-func read(t *testing.T, file string) string {
+func mustReadFile(t *testing.T, file string) string {
 	t.Helper()
 	text, err := os.ReadFile(file)
 	must(t, err)

@@ -27,8 +27,8 @@ import (
 
 // A program is scraped once a minute for 40 minutes. Its trouble begins after ten.
 const (
-	scrapes = 40
-	trouble = 10 * time.Minute
+	scrapeCount  = 40
+	troubleStart = 10 * time.Minute
 )
 
 // node is a server of a quorum.
@@ -43,16 +43,16 @@ func (n *node) Name() string { return n.name }
 // program is a process that takes locks with the default options.
 type program struct {
 	*mutex.Session
-	nodes []*node // of its quorum, if it has one
-	ctx   context.Context
-	work  sync.WaitGroup
+	nodes      []*node // of its quorum, if it has one
+	ctx        context.Context
+	goroutines sync.WaitGroup
 }
 
 // every calls f in a goroutine of its own after each interval.
 func (p *program) every(interval time.Duration, f func()) {
-	p.work.Go(func() {
+	p.goroutines.Go(func() {
 		for p.sleep(interval) {
-			p.work.Go(f)
+			p.goroutines.Go(f)
 		}
 	})
 }
@@ -65,11 +65,11 @@ func (p *program) sleep(d time.Duration) bool {
 	return p.ctx.Err() == nil
 }
 
-// job works under a lock for d, or until it loses the lock.
-func (p *program) job(m *mutex.Leased, d time.Duration) { _ = m.Do(p.ctx, workFor(d)) }
+// runJob works under a lock for d, or until it loses the lock.
+func (p *program) runJob(m *mutex.Leased, d time.Duration) { _ = m.Do(p.ctx, workFor(d)) }
 
-// request is a job with a deadline of two seconds.
-func (p *program) request(key string, d time.Duration) {
+// runRequest is a job with a deadline of two seconds.
+func (p *program) runRequest(key string, d time.Duration) {
 	ctx, cancel := context.WithTimeout(p.ctx, 2*time.Second)
 	defer cancel()
 	_ = p.Mutex(key).Do(ctx, workFor(d))
@@ -98,9 +98,9 @@ type series struct {
 	Values string `json:"values"`
 }
 
-// record runs a program on a quorum of three, and returns what Prometheus would have scraped from it. A
+// recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped from it. A
 // busy program runs a job each minute, so its counters exist before the trouble.
-func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
+func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		tel, registry := newTelemetry(t)
 		ctx, stop := context.WithCancel(t.Context())
@@ -122,14 +122,14 @@ func record(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 		p.Session, err = mutex.NewSession(tel.Middleware(q), &mutex.Options{Report: func(string, error) {}})
 		must(t, err)
 		defer p.Close(t.Context())
-		defer p.work.Wait()
+		defer p.goroutines.Wait()
 		defer stop()
 
 		if busy {
-			p.every(time.Minute, func() { p.job(p.Mutex("usual"), 5*time.Second) })
+			p.every(time.Minute, func() { p.runJob(p.Mutex("usual"), 5*time.Second) })
 		}
-		p.work.Go(func() {
-			if p.sleep(trouble + 20*time.Second) { // between two usual jobs
+		p.goroutines.Go(func() {
+			if p.sleep(troubleStart + 20*time.Second) { // between two usual jobs
 				inTrouble(p)
 			}
 		})
@@ -151,7 +151,7 @@ func newTelemetry(t *testing.T) (*telemetry.Instrumentation, *prometheus.Registr
 func scrapeAll(t *testing.T, processes ...*prometheus.Registry) (all []series) {
 	values := map[string][]string{}
 	time.Sleep(50 * time.Second)
-	for i := range scrapes {
+	for i := range scrapeCount {
 		for instance, registry := range processes {
 			for name, value := range scrape(t, registry, instance) {
 				for len(values[name]) < i {

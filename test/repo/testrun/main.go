@@ -27,7 +27,7 @@ func main() {
 	err := run(r, flag.Args())
 	r.summarize(repeatCommand(flag.Args()), *skips)
 	if err == nil && *leftOut != "" {
-		err = os.WriteFile(*leftOut, []byte(r.leftToFull()), 0o666)
+		err = os.WriteFile(*leftOut, []byte(r.patternsLeftToFull()), 0o666)
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "testrun:", err)
@@ -45,14 +45,14 @@ func run(r *report, args []string) error {
 	if err := cmd.Start(); err != nil {
 		return err
 	}
-	return errors.Join(follow(r, events), cmd.Wait())
+	return errors.Join(readEvents(r, events), cmd.Wait())
 }
 
-// silence is the longest time without output.
-const silence = 15 * time.Second
+// maxSilence is the longest time without output.
+const maxSilence = 15 * time.Second
 
-// follow reports the events that go test writes as JSON.
-func follow(r *report, in io.Reader) error {
+// readEvents reports the events that go test writes as JSON.
+func readEvents(r *report, in io.Reader) error {
 	events, ended := make(chan event), make(chan error, 1)
 	go func() {
 		defer close(events)
@@ -70,8 +70,8 @@ func follow(r *report, in io.Reader) error {
 	for {
 		select {
 		case <-tick.C:
-			if time.Since(r.said) >= silence {
-				r.progress()
+			if time.Since(r.lastPrinted) >= maxSilence {
+				r.printProgress()
 			}
 		case e, ok := <-events:
 			if ok {

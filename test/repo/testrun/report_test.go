@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// said returns what a run prints for these events, which arrive a second apart.
-func said(t *testing.T, lines ...string) (printed string) {
+// outputFor returns what a run prints for these events, which arrive a second apart.
+func outputFor(t *testing.T, lines ...string) (printed string) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		in, events := io.Pipe()
@@ -28,7 +28,7 @@ func said(t *testing.T, lines ...string) (printed string) {
 		}()
 		var out strings.Builder
 		r := newReport(&out)
-		if err := follow(r, in); err != nil {
+		if err := readEvents(r, in); err != nil {
 			t.Error(err)
 		}
 		r.summarize("go test", false)
@@ -37,8 +37,8 @@ func said(t *testing.T, lines ...string) (printed string) {
 	return printed
 }
 
-func TestOnlyWhatFailedIsShownAndAtOnce(t *testing.T) {
-	got := said(t,
+func TestReportShowsOnlyFailuresAsTheyHappen(t *testing.T) {
+	got := outputFor(t,
 		`{"Action":"start","Package":"a"}`,
 		`{"Action":"run","Package":"a","Test":"TestGood"}`,
 		`{"Action":"output","Package":"a","Test":"TestGood","Output":"connection refused\n"}`,
@@ -76,8 +76,8 @@ To repeat what failed:
 	}
 }
 
-func TestWhatRunsIsNamedInTime(t *testing.T) {
-	got := said(t,
+func TestRunningTestIsNamedEvery15Seconds(t *testing.T) {
+	got := outputFor(t,
 		"20s",
 		`{"Action":"start","Package":"m/a"}`,
 		`{"Action":"run","Package":"m/a","Test":"TestOuter"}`,
@@ -97,8 +97,8 @@ func TestWhatRunsIsNamedInTime(t *testing.T) {
 
 // An early exit, a race in a passing test and a build error are failures, although no test reports
 // them.
-func TestFailuresOfNoTestAreShown(t *testing.T) {
-	got := said(t,
+func TestReportShowsFailuresOutsideTests(t *testing.T) {
+	got := outputFor(t,
 		`{"Action":"build-output","ImportPath":"a","Output":"a.go:1: syntax error\n"}`,
 		`{"Action":"build-fail","ImportPath":"a"}`,
 		`{"Action":"output","Package":"a","Output":"FAIL\ta [build failed]\n"}`,
@@ -124,7 +124,7 @@ func TestFailuresOfNoTestAreShown(t *testing.T) {
 }
 
 func TestHangIsShownWithItsStacks(t *testing.T) {
-	got := said(t,
+	got := outputFor(t,
 		`{"Action":"start","Package":"a"}`,
 		`{"Action":"run","Package":"a","Test":"TestHangs"}`,
 		`{"Action":"run","Package":"a","Test":"TestGood"}`,
@@ -139,7 +139,7 @@ func TestHangIsShownWithItsStacks(t *testing.T) {
 
 // The panic may come from a goroutine of an earlier test, so only the whole package is sure to repeat it.
 func TestCrashIsOneFailureOfThePackage(t *testing.T) {
-	got := said(t,
+	got := outputFor(t,
 		`{"Action":"start","Package":"a"}`,
 		`{"Action":"run","Package":"a","Test":"TestPaused"}`,
 		`{"Action":"pause","Package":"a","Test":"TestPaused"}`,
@@ -166,12 +166,12 @@ To repeat what failed:
 	}
 }
 
-func TestSkipInABubbleIsNoPass(t *testing.T) {
+func TestSkipInABubbleDoesNotCountAsPassed(t *testing.T) {
 	r := newReport(io.Discard)
 	r.add(event{Action: "start", Package: "a"})
 	r.add(event{Action: "output", Package: "a", Test: "TestA", Output: "    a_test.go:1: " + effort.LeftToFull + ": a load\n"})
 	r.add(event{Action: "pass", Package: "a", Test: "TestA"})
-	if got, want := r.leftToFull(), "a ^TestA$\n"; r.passed != 0 || got != want {
+	if got, want := r.patternsLeftToFull(), "a ^TestA$\n"; r.passed != 0 || got != want {
 		t.Errorf("%d passed and %q is left to make full, want 0 and %q", r.passed, got, want)
 	}
 }

@@ -21,27 +21,27 @@ const (
 	uncheckedHere                  // the test should have run, and this machine or this run did not let it
 )
 
-// A gap is a skipped test, or a case of the conformance suite with all the runs that skipped it.
-type gap struct {
+// skipGroup is a skipped test, or a case of the conformance suite with all the runs that skipped it.
+type skipGroup struct {
 	name  string
 	kind  skipKind
 	why   string
 	skips int
 }
 
-// needsHarness begins the reason with which the suite skips a case that needs another field of the harness.
-const needsHarness = notChecked + ": set "
+// needsHarnessPrefix begins the reason with which the suite skips a case that needs another field of the harness.
+const needsHarnessPrefix = notCheckedPrefix + ": set "
 
-// classify returns the kind of a reason, and whether the reason is one of the suite's for a whole
+// classifySkip returns the kind of a reason, and whether the reason is one of the suite's for a whole
 // harness. A reason that it does not know counts as a missing check.
-func classify(why string) (kind skipKind, ofSuite bool) {
+func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
 	switch {
 	case begins(effort.LeftToFull):
 		return leftToFull, false
 	case begins(effort.LeftToLong):
 		return leftToLong, false
-	case begins(needsHarness):
+	case begins(needsHarnessPrefix):
 		return leftToFaults, true
 	case begins("not applicable"), begins("not offered"):
 		return nothingToCheck, true
@@ -61,13 +61,13 @@ func (id testID) caseID() string {
 	return strings.Join(parts[len(parts)-2:], "/")
 }
 
-// gaps returns what was skipped, sorted by kind and name. A case of the suite is there once. If its runs
+// skipGroups returns what was skipped, sorted by kind and name. A case of the suite is there once. If its runs
 // had different kinds of reasons, it has the first kind.
-func (r *report) gaps() []gap {
-	byName := make(map[string]gap)
+func (r *report) skipGroups() []skipGroup {
+	byName := make(map[string]skipGroup)
 	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
 		for _, id := range r.skipped[why] {
-			next := r.gapOf(id, why)
+			next := r.skipGroupOf(id, why)
 			g, seen := byName[next.name]
 			if !seen || next.kind < g.kind {
 				next.skips = g.skips
@@ -77,24 +77,24 @@ func (r *report) gaps() []gap {
 			byName[g.name] = g
 		}
 	}
-	return slices.SortedFunc(maps.Values(byName), func(a, b gap) int {
+	return slices.SortedFunc(maps.Values(byName), func(a, b skipGroup) int {
 		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.name, b.name))
 	})
 }
 
-func (r *report) gapOf(id testID, why string) gap {
-	kind, ofSuite := classify(why)
+func (r *report) skipGroupOf(id testID, why string) skipGroup {
+	kind, ofSuite := classifySkip(why)
 	if !ofSuite || id.caseID() == "" {
-		return gap{name: id.pkg + " " + id.name, kind: kind, why: why}
+		return skipGroup{name: id.pkg + " " + id.name, kind: kind, why: why}
 	}
 	if kind == leftToFaults && r.passedCases[id.caseID()] {
 		kind = ranElsewhere
 	}
-	return gap{name: id.caseID(), kind: kind, why: why}
+	return skipGroup{name: id.caseID(), kind: kind, why: why}
 }
 
-// sections are the lines of the summary for all kinds but uncheckedHere, below their headings.
-var sections = []struct {
+// summarySections are the lines of the summary for all kinds but uncheckedHere, below their headings.
+var summarySections = []struct {
 	heading string
 	lines   map[skipKind]string
 }{
@@ -112,59 +112,59 @@ var sections = []struct {
 // summarizeSkips prints how many tests and cases were skipped for each kind of reason, and what could
 // not be checked here. If listAll is set, it also names each of them.
 func (r *report) summarizeSkips(listAll bool) {
-	gaps := r.gaps()
-	byKind := make(map[skipKind][]gap)
+	gaps := r.skipGroups()
+	byKind := make(map[skipKind][]skipGroup)
 	for _, g := range gaps {
 		byKind[g.kind] = append(byKind[g.kind], g)
 	}
 
-	for _, section := range sections {
+	for _, section := range summarySections {
 		kinds := slices.Sorted(maps.Keys(section.lines))
 		kinds = slices.DeleteFunc(kinds, func(k skipKind) bool { return len(byKind[k]) == 0 })
 		if len(kinds) > 0 {
-			r.say("%s\n", section.heading)
+			r.printf("%s\n", section.heading)
 		}
 		for _, kind := range kinds {
-			r.sayGaps(byKind[kind], section.lines[kind], listAll)
+			r.printSkipGroups(byKind[kind], section.lines[kind], listAll)
 		}
 	}
-	r.sayUnchecked(byKind[uncheckedHere], listAll)
+	r.printUnchecked(byKind[uncheckedHere], listAll)
 
 	if len(gaps) > 0 && !listAll {
-		r.say("SKIPS=1 names each of these, with its reason.\n")
+		r.printf("SKIPS=1 names each of these, with its reason.\n")
 	}
 }
 
-// sayUnchecked prints a line for each reason, since the reader may be able to remove it.
-func (r *report) sayUnchecked(gaps []gap, listAll bool) {
+// printUnchecked prints a line for each reason, since the reader may be able to remove it.
+func (r *report) printUnchecked(gaps []skipGroup, listAll bool) {
 	if len(gaps) == 0 {
 		return
 	}
-	byReason := make(map[string][]gap)
+	byReason := make(map[string][]skipGroup)
 	for _, g := range gaps {
 		byReason[g.why] = append(byReason[g.why], g)
 	}
-	r.say("Could not be checked here:\n")
+	r.printf("Could not be checked here:\n")
 	for _, why := range slices.Sorted(maps.Keys(byReason)) {
-		r.sayGaps(byReason[why], "× "+strings.TrimPrefix(why, notChecked+": "), listAll)
+		r.printSkipGroups(byReason[why], "× "+strings.TrimPrefix(why, notCheckedPrefix+": "), listAll)
 	}
 }
 
-// sayGaps prints the number of gaps before a text, and the number of their skips if that is larger.
-func (r *report) sayGaps(gaps []gap, text string, listAll bool) {
+// printSkipGroups prints the number of gaps before a text, and the number of their skips if that is larger.
+func (r *report) printSkipGroups(gaps []skipGroup, text string, listAll bool) {
 	skips := 0
 	for _, g := range gaps {
 		skips += g.skips
 	}
-	r.say("%6d %s", len(gaps), text)
+	r.printf("%6d %s", len(gaps), text)
 	if skips > len(gaps) {
-		r.say(" (%d skips)", skips)
+		r.printf(" (%d skips)", skips)
 	}
-	r.say("\n")
+	r.printf("\n")
 	if !listAll {
 		return
 	}
 	for _, g := range gaps {
-		r.say("         %s: %s\n", g.name, g.why)
+		r.printf("         %s: %s\n", g.name, g.why)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-func skip(r *report, pkg, name, why string) {
+func addSkippedTest(r *report, pkg, name, why string) {
 	r.add(event{Action: "start", Package: pkg})
 	r.add(event{Action: "output", Package: pkg, Test: name, Output: "    a_test.go:1: " + why + "\n"})
 	r.add(event{Action: "skip", Package: pkg, Test: name})
@@ -19,28 +19,28 @@ func summaryOfSkips(t *testing.T, listAll bool) string {
 	var out strings.Builder
 	synctest.Test(t, func(*testing.T) {
 		r := newReport(&out)
-		skip(r, "a", "TestFlavours", effort.LeftToFull+": flavours")
-		skip(r, "a", "TestStorm", effort.LeftToLong+": storms")
-		skip(r, "a", "TestOdd", "an unknown reason")
-		skip(r, "a", "TestKill/redis7", "not checked: no server")
-		skip(r, "b", "TestKill/redis7", "not checked: no server")
+		addSkippedTest(r, "a", "TestFlavours", effort.LeftToFull+": flavours")
+		addSkippedTest(r, "a", "TestStorm", effort.LeftToLong+": storms")
+		addSkippedTest(r, "a", "TestOdd", "an unknown reason")
+		addSkippedTest(r, "a", "TestKill/redis7", "not checked: no server")
+		addSkippedTest(r, "b", "TestKill/redis7", "not checked: no server")
 
-		skip(r, "a", "TestSuite/fault/crash", "not applicable: Faults.Crash can't happen to the backend")
-		skip(r, "b", "TestSuite/redis7/fault/crash", "not checked: set Faults.Crash")
-		skip(r, "b", "TestQuorum/fault/crash", "not checked: set Faults.Crash")
+		addSkippedTest(r, "a", "TestSuite/fault/crash", "not applicable: Faults.Crash can't happen to the backend")
+		addSkippedTest(r, "b", "TestSuite/redis7/fault/crash", "not checked: set Faults.Crash")
+		addSkippedTest(r, "b", "TestQuorum/fault/crash", "not checked: set Faults.Crash")
 
-		skip(r, "a", "TestSuite/fault/clock", "not checked: set Faults.MoveClock")
+		addSkippedTest(r, "a", "TestSuite/fault/clock", "not checked: set Faults.MoveClock")
 		r.add(event{Action: "pass", Package: "a", Test: "TestOther/fault/clock"})
-		skip(r, "b", "TestQuorum/fault/clock", "not checked: the machine stalled")
+		addSkippedTest(r, "b", "TestQuorum/fault/clock", "not checked: the machine stalled")
 
-		skip(r, "a", "TestSuite/park/once", "not offered: the backend has no Parker")
-		skip(r, "b", "TestQuorum/park/once", "not offered: the backend has no Parker")
+		addSkippedTest(r, "a", "TestSuite/park/once", "not offered: the backend has no Parker")
+		addSkippedTest(r, "b", "TestQuorum/park/once", "not offered: the backend has no Parker")
 		r.summarize("go test", listAll)
 	})
 	return out.String()
 }
 
-func TestOtherTargetsAreToldFromWhatCouldNotBeChecked(t *testing.T) {
+func TestSummarySeparatesOtherTargetsFromUncheckedTests(t *testing.T) {
 	want := `
 Took 0s.
 Left to other targets:

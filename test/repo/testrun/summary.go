@@ -13,16 +13,16 @@ import (
 
 // summarize ends the report. repeat is the beginning of a command that repeats a test.
 func (r *report) summarize(repeat string, listSkips bool) {
-	r.say("\nTook %v.\n", time.Since(r.begun).Round(time.Second))
+	r.printf("\nTook %v.\n", time.Since(r.begun).Round(time.Second))
 	r.summarizeSkips(listSkips)
 
 	if len(r.failed) > 0 {
-		r.say("To repeat what failed:\n")
+		r.printf("To repeat what failed:\n")
 	}
 	for _, id := range r.failed {
 		// A test fails with its subtest, whose command is the shorter run.
 		if !slices.ContainsFunc(r.failed, id.isParentOf) {
-			r.say("  %s %s\n", repeat, id.arguments())
+			r.printf("  %s %s\n", repeat, id.arguments())
 		}
 	}
 
@@ -30,7 +30,7 @@ func (r *report) summarize(repeat string, listSkips bool) {
 	for _, tests := range r.skipped {
 		skipped += len(tests)
 	}
-	r.say("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
+	r.printf("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
 }
 
 // repeatCommand returns a go test command for the level of a run with these arguments.
@@ -48,9 +48,9 @@ func repeatCommand(args []string) string {
 	return command
 }
 
-// leftToFull returns a line for each package in which effort.Full has skipped tests: the package,
+// patternsLeftToFull returns a line for each package in which effort.Full has skipped tests: the package,
 // a space, and a pattern for go test -run that selects them.
-func (r *report) leftToFull() string {
+func (r *report) patternsLeftToFull() string {
 	patterns := make(map[string][]string)
 	for why, tests := range r.skipped {
 		if !strings.HasPrefix(why, effort.LeftToFull) {

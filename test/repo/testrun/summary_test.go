@@ -39,11 +39,11 @@ func TestPatternSelectsWhatWasLeftToFull(t *testing.T) {
 	want := []string{"a", "b|c_(d", "e/f"}
 	r := newReport(io.Discard)
 	for _, name := range want {
-		skip(r, "pkg", t.Name()+"/"+name, effort.LeftToFull+": "+name)
+		addSkippedTest(r, "pkg", t.Name()+"/"+name, effort.LeftToFull+": "+name)
 	}
-	skip(r, "pkg", t.Name()+"/c", effort.LeftToLong)
+	addSkippedTest(r, "pkg", t.Name()+"/c", effort.LeftToLong)
 
-	pattern := strings.TrimPrefix(strings.TrimSpace(r.leftToFull()), "pkg ")
+	pattern := strings.TrimPrefix(strings.TrimSpace(r.patternsLeftToFull()), "pkg ")
 	t.Setenv("TESTRUN_CHILD", "1")
 	out, err := exec.Command(os.Args[0], "-test.v", "-test.run="+pattern).Output()
 	var got []string

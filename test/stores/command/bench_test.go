@@ -26,8 +26,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// opener makes a backend with connections of its own, as another process would.
-type opener func() (backend.Backend, error)
+// backendOpener makes a backend with connections of its own, as another process would.
+type backendOpener func() (backend.Backend, error)
 
 // BenchmarkStores measures what a lock costs on each store, through package mutex and on loopback:
 //
@@ -44,13 +44,13 @@ type opener func() (backend.Backend, error)
 func BenchmarkStores(b *testing.B) {
 	for _, s := range []struct {
 		name  string
-		start func(*testing.B) opener
+		start func(*testing.B) backendOpener
 	}{
-		{"Redis", func(b *testing.B) opener {
+		{"Redis", func(b *testing.B) backendOpener {
 			urls := startRedis(b, 1)
 			return func() (backend.Backend, error) { return redis.Open(b.Context(), nil, urls...) }
 		}},
-		{"quorum", func(b *testing.B) opener {
+		{"quorum", func(b *testing.B) backendOpener {
 			urls := startRedis(b, 3)
 			q, err := redis.OpenQuorum(b.Context(), nil, urls...)
 			must(b, err)
@@ -58,39 +58,39 @@ func BenchmarkStores(b *testing.B) {
 			must(b, q.DeclareNew(b.Context()))
 			return func() (backend.Backend, error) { return redis.Open(b.Context(), nil, urls...) }
 		}},
-		{"PostgreSQL", func(b *testing.B) opener {
+		{"PostgreSQL", func(b *testing.B) backendOpener {
 			s := sqltest.PostgreSQL(b, "fsync=on")
 			return func() (backend.Backend, error) {
-				return sqldb.New(pool(s.Open(b), 4), sqldb.PostgreSQL, &sqldb.Options{Listen: listenTo(s.DSN(s.Addr))})
+				return sqldb.New(withPoolSize(s.Open(b), 4), sqldb.PostgreSQL, &sqldb.Options{Listen: listenTo(s.DSN(s.Addr))})
 			}
 		}},
-		{"MariaDB", func(b *testing.B) opener {
+		{"MariaDB", func(b *testing.B) backendOpener {
 			s := sqltest.MySQL(b, "--innodb-flush-log-at-trx-commit=1")
-			return func() (backend.Backend, error) { return sqldb.New(pool(s.Open(b), 4), sqldb.MySQL, nil) }
+			return func() (backend.Backend, error) { return sqldb.New(withPoolSize(s.Open(b), 4), sqldb.MySQL, nil) }
 		}},
-		{"SQLite", func(b *testing.B) opener {
+		{"SQLite", func(b *testing.B) backendOpener {
 			dsn := "file:" + filepath.Join(b.TempDir(), "locks.db") + "?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)"
 			return func() (backend.Backend, error) {
-				return sqldb.New(pool(sqltest.Open(b, "sqlite", dsn), 1), sqldb.SQLite, nil)
+				return sqldb.New(withPoolSize(sqltest.Open(b, "sqlite", dsn), 1), sqldb.SQLite, nil)
 			}
 		}},
-		{"Kubernetes", func(b *testing.B) opener {
+		{"Kubernetes", func(b *testing.B) backendOpener {
 			c := kubetest.Start(b)
 			return func() (backend.Backend, error) { return kubernetes.New(c.Config, c.Name, nil) }
 		}},
-		{"etcd", func(b *testing.B) opener {
+		{"etcd", func(b *testing.B) backendOpener {
 			c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true})
 			return func() (backend.Backend, error) { return etcd.New(c.Client(b), nil) }
 		}},
-		{"MinIO", func(b *testing.B) opener {
+		{"MinIO", func(b *testing.B) backendOpener {
 			s := s3test.MinIO(b)
 			return func() (backend.Backend, error) { return s3.New(s.Client(b), s3test.Bucket, nil) }
 		}},
 	} {
 		b.Run(s.name, func(b *testing.B) {
 			open := s.start(b)
-			first, second := newSession(b, open), newSession(b, open)
-			handOver := handOvers(b, first.Mutex("contended"), second.Mutex("contended"))
+			first, second := newBenchSession(b, open), newBenchSession(b, open)
+			handOver := measureHandOvers(b, first.Mutex("contended"), second.Mutex("contended"))
 			var cycles []time.Duration
 			for m := first.Mutex("free"); b.Loop(); {
 				began := time.Now()
@@ -104,13 +104,13 @@ func BenchmarkStores(b *testing.B) {
 	}
 }
 
-func newSession(b *testing.B, open opener) *mutex.Session {
+func newBenchSession(b *testing.B, open backendOpener) *mutex.Session {
 	store, err := open()
 	must(b, err)
 	s, err := mutex.NewSession(store, nil)
 	must(b, err)
 	b.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 		defer cancel()
 		must(b, s.Close(ctx))
 		must(b, backend.Close(ctx, store))
@@ -118,9 +118,9 @@ func newSession(b *testing.B, open opener) *mutex.Session {
 	return s
 }
 
-// handOvers passes a lock back and forth. It leaves out the first two times, in which the waiters
+// measureHandOvers passes a lock back and forth. It leaves out the first two times, in which the waiters
 // connect and subscribe. The holds differ in length, so that they end at all phases of a poll.
-func handOvers(b *testing.B, holder, waiter mutex.Mutex) (took []time.Duration) {
+func measureHandOvers(b *testing.B, holder, waiter mutex.Mutex) (took []time.Duration) {
 	const warmUp, rounds = 2, 15
 	must(b, holder.Lock(b.Context()))
 	for i := range warmUp + rounds {
@@ -146,7 +146,7 @@ func medianMS(all []time.Duration) float64 {
 	return all[len(all)/2].Seconds() * 1000
 }
 
-func pool(db *sql.DB, size int) *sql.DB {
+func withPoolSize(db *sql.DB, size int) *sql.DB {
 	db.SetMaxOpenConns(size)
 	db.SetMaxIdleConns(size)
 	return db

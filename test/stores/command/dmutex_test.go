@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// patience is how long anything may take. The machine may be loaded.
-const patience = 2 * time.Minute
+// waitLimit is how long anything may take. The machine may be loaded.
+const waitLimit = 2 * time.Minute
 
 var buildDir string
 
@@ -31,9 +31,9 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// build builds dmutex once. It uses the race detector if this test does, so that no package is
+// buildDmutex builds dmutex once. It uses the race detector if this test does, so that no package is
 // compiled a second time.
-var build = sync.OnceValues(func() (string, error) {
+var buildDmutex = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(buildDir, "dmutex")
 	args := []string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", path}
 	if info, ok := debug.ReadBuildInfo(); ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
@@ -53,13 +53,13 @@ type host struct {
 	env     []string
 }
 
-// secret is every password, token and key that a test makes up. No process may print it.
-const secret = "s3cr3t"
+// testSecret is every password, token and key that a test makes up. No process may print it.
+const testSecret = "s3cr3t"
 
 // newHost returns a host that inherits no variable, and on which no client finds a default server.
 // It waits for the build, which can take minutes, so that no later step with a time limit has to.
 func newHost(t *testing.T, url string, env ...string) host {
-	program, err := build()
+	program, err := buildDmutex()
 	must(t, err)
 	dir := t.TempDir()
 	return host{t, program, dir, append([]string{
@@ -68,17 +68,17 @@ func newHost(t *testing.T, url string, env ...string) host {
 	}, env...)}
 }
 
-// with returns the host with more variables, which replace those of the same name.
-func (h host) with(env ...string) host {
+// withEnv returns the host with more variables, which replace those of the same name.
+func (h host) withEnv(env ...string) host {
 	h.env = slices.Concat(h.env, env)
 	return h
 }
 
-// at returns the host with another URL.
-func (h host) at(url string) host { return h.with("DMUTEX_BACKEND=" + url) }
+// withURL returns the host with another URL.
+func (h host) withURL(url string) host { return h.withEnv("DMUTEX_BACKEND=" + url) }
 
-// write creates a file in the host's folder, and returns its path.
-func (h host) write(name, text string) string {
+// writeFile creates a file in the host's folder, and returns its path.
+func (h host) writeFile(name, text string) string {
 	h.t.Helper()
 	path := filepath.Join(h.dir, name)
 	must(h.t, os.MkdirAll(filepath.Dir(path), 0o700))
@@ -86,8 +86,8 @@ func (h host) write(name, text string) string {
 	return path
 }
 
-// lines returns the whole lines of a file in the host's folder, or none if it does not exist.
-func (h host) lines(name string) []string {
+// readLines returns the whole lines of a file in the host's folder, or none if it does not exist.
+func (h host) readLines(name string) []string {
 	text, _ := os.ReadFile(filepath.Join(h.dir, name))
 	all := strings.Split(string(text), "\n")
 	return all[:len(all)-1]
@@ -95,17 +95,17 @@ func (h host) lines(name string) []string {
 
 func (h host) awaitLine(name string) string {
 	h.t.Helper()
-	await(h.t, "line in "+name, func() bool { return len(h.lines(name)) > 0 })
-	return h.lines(name)[0]
+	waitFor(h.t, "line in "+name, func() bool { return len(h.readLines(name)) > 0 })
+	return h.readLines(name)[0]
 }
 
-func (h host) start(args ...string) *process { return h.startUnder(nil, args...) }
+func (h host) start(args ...string) *dmutexProcess { return h.startUnder(nil, args...) }
 
 // startUnder starts a wrapper, with the path of dmutex and args as further arguments.
-func (h host) startUnder(wrapper []string, args ...string) *process {
+func (h host) startUnder(wrapper []string, args ...string) *dmutexProcess {
 	h.t.Helper()
 	args = slices.Concat(wrapper, []string{h.program}, args)
-	p := &process{Cmd: exec.Command(args[0], args[1:]...), t: h.t, ended: make(chan struct{})}
+	p := &dmutexProcess{Cmd: exec.Command(args[0], args[1:]...), t: h.t, ended: make(chan struct{})}
 	p.Dir, p.Env, p.Stdout, p.Stderr = h.dir, h.env, p.stdout.create(h.t), p.stderr.create(h.t)
 	p.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	must(h.t, p.Start())
@@ -115,102 +115,102 @@ func (h host) startUnder(wrapper []string, args ...string) *process {
 	}()
 	h.t.Cleanup(func() {
 		p.kill()
-		if all := p.stdout.String() + p.stderr.String(); strings.Contains(all, secret) {
+		if all := p.stdout.String() + p.stderr.String(); strings.Contains(all, testSecret) {
 			h.t.Errorf("dmutex %q has printed a secret: %s", p.Args[1:], all)
 		}
 	})
 	return p
 }
 
-// ok runs dmutex, which has to succeed with nothing on stderr, and returns its output.
-func (h host) ok(args ...string) string {
+// mustRun runs dmutex, which has to succeed with nothing on stderr, and returns its output.
+func (h host) mustRun(args ...string) string {
 	h.t.Helper()
-	return h.start(args...).want(0, "")
+	return h.start(args...).wantExit(0, "")
 }
 
-// timedOut matches what dmutex says about a server that is late.
-var timedOut = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
+// timeoutPattern matches what dmutex says about a server that is late.
+var timeoutPattern = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
 
-// ask is ok for a command that may be repeated, and that fails if the server is late once. A node of
+// mustQuery is ok for a command that may be repeated, and that fails if the server is late once. A node of
 // a quorum has only a second, which a loaded machine can use up.
-func (h host) ask(args ...string) string {
+func (h host) mustQuery(args ...string) string {
 	h.t.Helper()
-	return h.askSaying("", args...)
+	return h.mustQueryWithStderr("", args...)
 }
 
-// askSaying is ask for a command that has to say something on stderr.
-func (h host) askSaying(said string, args ...string) string {
+// mustQueryWithStderr is ask for a command that has to say something on stderr.
+func (h host) mustQueryWithStderr(wantStderr string, args ...string) string {
 	h.t.Helper()
-	var p *process
-	await(h.t, "answer in time", func() bool {
+	var p *dmutexProcess
+	waitFor(h.t, "answer in time", func() bool {
 		p = h.start(args...)
-		return p.code() != 69 || !timedOut.MatchString(p.stderr.String()+p.stdout.String())
+		return p.awaitExitCode() != 69 || !timeoutPattern.MatchString(p.stderr.String()+p.stdout.String())
 	})
-	return p.want(0, said)
+	return p.wantExit(0, wantStderr)
 }
 
-// watch starts dmutex watch, and waits for its first line. Until then a late server ends it.
-func (h host) watch(args ...string) (p *process) {
+// startWatch starts dmutex watch, and waits for its first line. Until then a late server ends it.
+func (h host) startWatch(args ...string) (p *dmutexProcess) {
 	h.t.Helper()
-	await(h.t, "line from watch", func() bool {
-		if p == nil || p.hasEnded() && timedOut.MatchString(p.stderr.String()) {
+	waitFor(h.t, "line from watch", func() bool {
+		if p == nil || p.hasEnded() && timeoutPattern.MatchString(p.stderr.String()) {
 			p = h.start(append([]string{"watch"}, args...)...)
 		}
-		return p.stdout.String() != "" || p.hasEnded() && !timedOut.MatchString(p.stderr.String())
+		return p.stdout.String() != "" || p.hasEnded() && !timeoutPattern.MatchString(p.stderr.String())
 	})
-	p.shows("\n")
+	p.awaitOutput("\n")
 	return p
 }
 
-// locks checks that dmutex run works with these flags.
-func (h host) locks(flags ...string) {
+// wantLockSucceeds checks that dmutex run works with these flags.
+func (h host) wantLockSucceeds(flags ...string) {
 	h.t.Helper()
-	h.ok(slices.Concat([]string{"run"}, flags, []string{"a", "--", "true"})...)
+	h.mustRun(slices.Concat([]string{"run"}, flags, []string{"a", "--", "true"})...)
 }
 
-// refuses checks that dmutex run fails without waiting for a server, and does not run its command.
-func (h host) refuses(code int, said string, flags ...string) {
+// wantLockFails checks that dmutex run fails without waiting for a server, and does not run its command.
+func (h host) wantLockFails(code int, wantStderr string, flags ...string) {
 	h.t.Helper()
-	if out := h.start(slices.Concat([]string{"run", "--patience", "1h"}, flags, []string{"a", "--", "echo", "ran"})...).want(code, said); out != "" {
+	if out := h.start(slices.Concat([]string{"run", "--patience", "1h"}, flags, []string{"a", "--", "echo", "ran"})...).wantExit(code, wantStderr); out != "" {
 		h.t.Errorf("got %q, want no output", out)
 	}
 }
 
-// doctor checks the exit code of dmutex doctor, and that each pattern matches a verdict and its
+// wantDoctorReport checks the exit code of dmutex doctor, and that each pattern matches a verdict and its
 // text. If the code is not zero, exactly one finding has to be broken.
-func (h host) doctor(code int, patterns ...string) {
+func (h host) wantDoctorReport(code int, patterns ...string) {
 	h.t.Helper()
 	var report string
 	if code == 0 {
-		await(h.t, "end of the lock that a late server has granted", func() bool {
-			report = h.ask("doctor")
+		waitFor(h.t, "end of the lock that a late server has granted", func() bool {
+			report = h.mustQuery("doctor")
 			return !strings.Contains(report, "another process has the lock")
 		})
 	} else {
-		report = h.start("doctor").want(code, "")
+		report = h.start("doctor").wantExit(code, "")
 	}
 	for _, pattern := range patterns {
-		matches(h.t, report, `(?m)^\S+ +`+pattern)
+		wantMatch(h.t, report, `(?m)^\S+ +`+pattern)
 	}
 	if code != 0 && strings.Count(report, "BROKEN") != 1 {
 		h.t.Errorf("got\n%swant one verdict for one cause", report)
 	}
 }
 
-// process is a dmutex that a test has started.
-type process struct {
+// dmutexProcess is a dmutex that a test has started.
+type dmutexProcess struct {
 	*exec.Cmd
 	t              *testing.T
-	stdout, stderr output
+	stdout, stderr outputFile
 	ended          chan struct{}
 }
 
-func (p *process) kill() {
+func (p *dmutexProcess) kill() {
 	_ = p.Process.Kill()
 	<-p.ended
 }
 
-func (p *process) hasEnded() bool {
+func (p *dmutexProcess) hasEnded() bool {
 	select {
 	case <-p.ended:
 		return true
@@ -219,10 +219,10 @@ func (p *process) hasEnded() bool {
 	}
 }
 
-// shows waits until the output of a process that goes on running matches pattern.
-func (p *process) shows(pattern string) {
+// awaitOutput waits until the output of a process that goes on running matches pattern.
+func (p *dmutexProcess) awaitOutput(pattern string) {
 	p.t.Helper()
-	await(p.t, fmt.Sprintf("%q from dmutex %q", pattern, p.Args[1:]), func() bool {
+	waitFor(p.t, fmt.Sprintf("%q from dmutex %q", pattern, p.Args[1:]), func() bool {
 		if p.hasEnded() {
 			p.t.Fatalf("dmutex %q has ended before it printed %q; it said %q", p.Args[1:], pattern, &p.stderr)
 		}
@@ -230,37 +230,37 @@ func (p *process) shows(pattern string) {
 	})
 }
 
-// code waits for the end, and returns the exit code.
-func (p *process) code() int {
+// awaitExitCode waits for the end, and returns the exit code.
+func (p *dmutexProcess) awaitExitCode() int {
 	p.t.Helper()
 	select {
 	case <-p.ended:
-	case <-time.After(patience):
-		p.t.Fatalf("dmutex %q has not ended after %v; it said %q", p.Args[1:], patience, &p.stderr)
+	case <-time.After(waitLimit):
+		p.t.Fatalf("dmutex %q has not ended after %v; it said %q", p.Args[1:], waitLimit, &p.stderr)
 	}
 	return p.ProcessState.ExitCode()
 }
 
-// want checks the exit code, and that stderr is one line of dmutex that contains said. If said is
+// wantExit checks the exit code, and that stderr is one line of dmutex that contains said. If said is
 // empty, stderr has to be too. It returns stdout.
-func (p *process) want(code int, said string) string {
+func (p *dmutexProcess) wantExit(code int, wantStderr string) string {
 	p.t.Helper()
-	if got := p.code(); got != code {
+	if got := p.awaitExitCode(); got != code {
 		p.t.Errorf("dmutex %q: exit code %d, want %d; it said %q and printed\n%s", p.Args[1:], got, code, &p.stderr, &p.stdout)
 	}
 	got := p.stderr.String()
 	oneLine := strings.HasPrefix(got, "dmutex: ") && strings.Count(got, "\n") == 1
-	if said == "" && got != "" || said != "" && !(oneLine && strings.Contains(got, said)) {
-		p.t.Errorf("dmutex %q said %q, want %q", p.Args[1:], got, said)
+	if wantStderr == "" && got != "" || wantStderr != "" && !(oneLine && strings.Contains(got, wantStderr)) {
+		p.t.Errorf("dmutex %q said %q, want %q", p.Args[1:], got, wantStderr)
 	}
 	return p.stdout.String()
 }
 
-// output is what a process has printed so far. It is a file, since a job that outlives dmutex would
+// outputFile is what a process has printed so far. It is a file, since a job that outlives dmutex would
 // keep a pipe open, and a time limit on reading that loses output when the test stalls.
-type output struct{ path string }
+type outputFile struct{ path string }
 
-func (o *output) create(t *testing.T) *os.File {
+func (o *outputFile) create(t *testing.T) *os.File {
 	f, err := os.CreateTemp(buildDir, "output")
 	must(t, err)
 	t.Cleanup(func() { f.Close() })
@@ -268,22 +268,22 @@ func (o *output) create(t *testing.T) *os.File {
 	return f
 }
 
-func (o *output) String() string {
+func (o *outputFile) String() string {
 	text, _ := os.ReadFile(o.path)
 	return string(text)
 }
 
-func await(t *testing.T, what string, there func() bool) {
+func waitFor(t *testing.T, what string, condition func() bool) {
 	t.Helper()
-	for end, pause := time.Now().Add(patience), 5*time.Millisecond; !there(); pause = min(2*pause, time.Second) {
+	for end, pause := time.Now().Add(waitLimit), 5*time.Millisecond; !condition(); pause = min(2*pause, time.Second) {
 		if time.Now().After(end) {
-			t.Fatalf("no %s after %v", what, patience)
+			t.Fatalf("no %s after %v", what, waitLimit)
 		}
 		time.Sleep(pause)
 	}
 }
 
-func matches(t *testing.T, text, pattern string) {
+func wantMatch(t *testing.T, text, pattern string) {
 	t.Helper()
 	if !regexp.MustCompile(pattern).MatchString(text) {
 		t.Errorf("got\n%s\nwant a match of %s", text, pattern)
@@ -297,8 +297,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// long skips a test that is too slow for -short.
-func long(t testing.TB) {
+// skipIfShort skips a test that is too slow for -short.
+func skipIfShort(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
 		t.Skip("not checked with -short: dmutex on this store's server")

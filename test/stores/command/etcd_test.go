@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
-func TestEtcdCredentials(t *testing.T) {
-	long(t)
+func TestDmutexAuthenticatesToEtcd(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	certs := newCertificates(t)
 	c := etcdtest.Start(t, etcdtest.Options{Flags: []string{"--bcrypt-cost=4"}})
@@ -24,28 +24,28 @@ func TestEtcdCredentials(t *testing.T) {
 	}
 	do(client.UserAdd(ctx, "root", "root"))
 	do(client.UserGrantRole(ctx, "root", "root"))
-	do(client.UserAdd(ctx, "app", password))
+	do(client.UserAdd(ctx, "app", testPassword))
 	do(client.RoleAdd(ctx, "locks"))
 	do(client.RoleGrantPermission(ctx, "locks", "team/", clientv3.GetPrefixRangeEnd("team/"), clientv3.PermissionType(clientv3.PermReadWrite)))
 	do(client.UserGrantRole(ctx, "app", "locks"))
 	do(client.AuthEnable(ctx))
 
-	h := newHost(t, "etcd://app@"+m.Addr+"/team", "DMUTEX_PASSWORD="+password)
-	h.locks()
-	h.doctor(0, "healthy +a lock was taken")
+	h := newHost(t, "etcd://app@"+m.Addr+"/team", "DMUTEX_PASSWORD="+testPassword)
+	h.wantLockSucceeds()
+	h.wantDoctorReport(0, "healthy +a lock was taken")
 	for query, ofClock := range map[string]bool{"/clock": true, "/revisions?clock-tokens=false": false} {
-		token := number(t, h.at("etcd://app@"+m.Addr+"/team"+query).ok("run", "a", "--", "sh", "-c", "echo $DMUTEX_TOKEN"))
+		token := mustParseInt(t, h.withURL("etcd://app@"+m.Addr+"/team"+query).mustRun("run", "a", "--", "sh", "-c", "echo $DMUTEX_TOKEN"))
 		if token > 1e15 != ofClock {
 			t.Errorf("%s: got the token %d", query, token)
 		}
 	}
-	newHost(t, "etcd:///team", "ETCDCTL_ENDPOINTS=http://"+m.Addr, "ETCDCTL_USER=app:"+password).locks()
-	h.with("DMUTEX_PASSWORD="+secret).refuses(69, "authentication failed")
-	h.with("DMUTEX_PASSWORD="+secret).doctor(69, "BROKEN .*authentication failed")
-	h.at("etcd://app@"+m.Addr).refuses(69, "needs readwrite on the prefix")
-	h.at("etcd://app@"+m.Addr).doctor(69, "BROKEN .*needs readwrite on the prefix")
-	h.at("etcd://"+m.Addr+"/team").refuses(69, "name a user in the URL or in ETCDCTL_USER")
-	outlastsRestart(h, m.Kill, func() { m.Restart(t) })
+	newHost(t, "etcd:///team", "ETCDCTL_ENDPOINTS=http://"+m.Addr, "ETCDCTL_USER=app:"+testPassword).wantLockSucceeds()
+	h.withEnv("DMUTEX_PASSWORD="+testSecret).wantLockFails(69, "authentication failed")
+	h.withEnv("DMUTEX_PASSWORD="+testSecret).wantDoctorReport(69, "BROKEN .*authentication failed")
+	h.withURL("etcd://app@"+m.Addr).wantLockFails(69, "needs readwrite on the prefix")
+	h.withURL("etcd://app@"+m.Addr).wantDoctorReport(69, "BROKEN .*needs readwrite on the prefix")
+	h.withURL("etcd://"+m.Addr+"/team").wantLockFails(69, "name a user in the URL or in ETCDCTL_USER")
+	checkServerRestart(h, m.Kill, func() { m.Restart(t) })
 
 	// The rig needs its own address without TLS, so this member gets a second one at its restart.
 	secure, flags := ports.Reserve(t), []string{"--log-level=warn", "--client-cert-auth",
@@ -56,30 +56,30 @@ func TestEtcdCredentials(t *testing.T) {
 	m.Restart(t)
 	m.Await(t)
 	h = newHost(t, "etcd://"+secure)
-	h.locks(certs.flags()...)
-	h.with("ETCDCTL_CACERT="+certs.ca, "ETCDCTL_CERT="+certs.cert, "ETCDCTL_KEY="+certs.key).doctor(0, "healthy +a lock was taken")
-	h.with("ETCDCTL_CACERT="+certs.ca).locks("--cert", certs.cert, "--key", certs.key)
-	h.at("etcds://"+secure).refuses(69, "name the authority with --cacert")
-	h.at("etcds://app:"+secret+"@"+secure).refuses(69, "name the authority with --cacert")
+	h.wantLockSucceeds(certs.flags()...)
+	h.withEnv("ETCDCTL_CACERT="+certs.ca, "ETCDCTL_CERT="+certs.cert, "ETCDCTL_KEY="+certs.key).wantDoctorReport(0, "healthy +a lock was taken")
+	h.withEnv("ETCDCTL_CACERT="+certs.ca).wantLockSucceeds("--cert", certs.cert, "--key", certs.key)
+	h.withURL("etcds://"+secure).wantLockFails(69, "name the authority with --cacert")
+	h.withURL("etcds://app:"+testSecret+"@"+secure).wantLockFails(69, "name the authority with --cacert")
 }
 
-func TestEtcdDoctor(t *testing.T) {
-	long(t)
+func TestDoctorDiagnosesEtcd(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3})
 	h := newHost(t, "etcd://"+strings.Join(c.Endpoints(), ","))
-	h.doctor(0, `healthy +has 3 members of etcd 3\S+, of which 1 may fail`)
-	h.at("etcd://"+c.Members[0].Addr).doctor(0, "AT RISK +is one address for 3 members")
+	h.wantDoctorReport(0, `healthy +has 3 members of etcd 3\S+, of which 1 may fail`)
+	h.withURL("etcd://"+c.Members[0].Addr).wantDoctorReport(0, "AT RISK +is one address for 3 members")
 
 	small := etcdtest.Start(t, etcdtest.Options{Flags: []string{"--quota-backend-bytes=1000000"}})
-	h.at("etcd://"+small.Members[0].Addr).doctor(0, "AT RISK .*since it has only 1: use three")
-	matches(t, h.at("etcd://"+c.Members[0].Addr+","+small.Members[0].Addr).start("doctor").want(69, ""), "BROKEN +are not one cluster")
+	h.withURL("etcd://"+small.Members[0].Addr).wantDoctorReport(0, "AT RISK .*since it has only 1: use three")
+	wantMatch(t, h.withURL("etcd://"+c.Members[0].Addr+","+small.Members[0].Addr).start("doctor").wantExit(69, ""), "BROKEN +are not one cluster")
 	if _, err := small.Client(t).Put(t.Context(), "large", strings.Repeat("x", 1100000)); err == nil {
 		t.Fatal("etcd has stored more than its quota")
 	}
-	h.at("etcd://"+small.Members[0].Addr).doctor(69, "BROKEN +has an alarm .*NOSPACE")
+	h.withURL("etcd://"+small.Members[0].Addr).wantDoctorReport(69, "BROKEN +has an alarm .*NOSPACE")
 
 	follower := c.Follower(t)
 	follower.Kill()
-	matches(t, h.ask("doctor"), follower.Addr+" +AT RISK +can't be used")
+	wantMatch(t, h.mustQuery("doctor"), follower.Addr+" +AT RISK +can't be used")
 }

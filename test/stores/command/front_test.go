@@ -13,26 +13,26 @@ import (
 	"testing"
 )
 
-// front gives the servers of a site TLS, with certificates that a test can change while they run.
+// tlsProxy gives the servers of a site TLS, with certificates that a test can change while they run.
 // It demands a client certificate.
-type front struct {
-	t    *testing.T
-	site *site
+type tlsProxy struct {
+	t          *testing.T
+	deployment *deployment
 
 	mu     sync.Mutex
 	config *tls.Config
-	open   []net.Conn
+	conns  []net.Conn
 }
 
-// present makes new connections use the certificate of own, and admits the clients of these authorities.
-func (f *front) present(own certificates, clients ...certificates) {
+// useCertificates makes new connections use the certificate of own, and admits the clients of these authorities.
+func (f *tlsProxy) useCertificates(own certificates, clients ...certificates) {
 	pair, err := tls.LoadX509KeyPair(own.cert, own.key)
 	must(f.t, err)
 	config := &tls.Config{Certificates: []tls.Certificate{pair}, ClientAuth: tls.RequireAndVerifyClientCert, ClientCAs: x509.NewCertPool()}
 	for _, c := range clients {
-		config.ClientCAs.AppendCertsFromPEM([]byte(content(f.t, c.ca)))
+		config.ClientCAs.AppendCertsFromPEM([]byte(mustReadFile(f.t, c.ca)))
 	}
-	if f.site.etcd != nil {
+	if f.deployment.etcd != nil {
 		config.NextProtos = []string{"h2"}
 	}
 	f.mu.Lock()
@@ -40,17 +40,17 @@ func (f *front) present(own certificates, clients ...certificates) {
 	f.config = config
 }
 
-func (f *front) closeConnections() {
+func (f *tlsProxy) closeConnections() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, c := range f.open {
+	for _, c := range f.conns {
 		c.Close()
 	}
-	f.open = nil
+	f.conns = nil
 }
 
-// before returns the address of a new front for the server at addr.
-func (f *front) before(addr string) string {
+// listenFor returns the address of a new front for the server at addr.
+func (f *tlsProxy) listenFor(addr string) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(f.t, err)
 	f.t.Cleanup(func() {
@@ -69,7 +69,7 @@ func (f *front) before(addr string) string {
 	return l.Addr().String()
 }
 
-func (f *front) serve(raw net.Conn, addr string) {
+func (f *tlsProxy) serve(raw net.Conn, addr string) {
 	defer raw.Close()
 	server, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -78,9 +78,9 @@ func (f *front) serve(raw net.Conn, addr string) {
 	defer server.Close()
 	f.mu.Lock()
 	client := tls.Server(raw, f.config)
-	f.open = append(f.open, raw)
+	f.conns = append(f.conns, raw)
 	f.mu.Unlock()
-	switch f.site.name {
+	switch f.deployment.name {
 	case "PostgreSQL": // the client asks for TLS in eight bytes
 		if _, err = io.ReadFull(raw, make([]byte, 8)); err == nil {
 			_, err = raw.Write([]byte("S"))
@@ -89,7 +89,7 @@ func (f *front) serve(raw net.Conn, addr string) {
 		err = relayMySQLLogin(raw, client, server)
 	case "Kubernetes":
 		config := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: "127.0.0.1"}
-		config.RootCAs.AppendCertsFromPEM(f.site.kube.Config.CAData)
+		config.RootCAs.AppendCertsFromPEM(f.deployment.kube.Config.CAData)
 		server = tls.Client(server, config)
 	}
 	if err == nil {
@@ -133,7 +133,7 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 	)
 }
 
-func content(t *testing.T, path string) string {
+func mustReadFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	must(t, err)

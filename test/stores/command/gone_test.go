@@ -15,10 +15,10 @@ func init() {
 }
 
 // Another process removes the lease, takes the key and leaves. Only the holder's release can notice.
-func testGoneAtRelease(t *testing.T, s *site) {
-	holder, other := s.connect(t, client{}), s.connect(t, client{})
+func testGoneAtRelease(t *testing.T, s *deployment) {
+	holder, other := s.connect(t, clientConfig{}), s.connect(t, clientConfig{})
 	acquire := func(b backend.Backend, owner string) (held backend.Lease) {
-		held, err := b.Acquire(t.Context(), backend.Lease{Key: "gone", Owner: owner, TTL: min(longTerm, backend.MaxTTLOf(b)), Start: time.Now()})
+		held, err := b.Acquire(t.Context(), backend.Lease{Key: "gone", Owner: owner, TTL: min(longTTL, backend.MaxTTLOf(b)), Start: time.Now()})
 		must(t, err)
 		return held
 	}

@@ -54,8 +54,8 @@ var buildReleased = sync.OnceValues(func() (string, error) {
 	return path, nil
 })
 
-// released returns a function that starts the released dmutex on h.
-func (h host) released() func(args ...string) *process {
+// releasedStarter returns a function that starts the released dmutex on h.
+func (h host) releasedStarter() func(args ...string) *dmutexProcess {
 	releasedCheckout(h.t)
 	program, err := buildReleased()
 	must(h.t, err)
@@ -64,15 +64,15 @@ func (h host) released() func(args ...string) *process {
 }
 
 // The released dmutex and today's exclude each other, see each other, and both get their turns.
-func testBesideReleased(t *testing.T, s *site) {
+func testBesideReleased(t *testing.T, s *deployment) {
 	h := newHost(t, s.url, s.env...)
-	versions := []func(...string) *process{h.released(), h.start}
-	// prints waits until a command succeeds with this text. A loaded server may be late once.
-	prints := func(start func(...string) *process, text string, args ...string) (out string) {
+	versions := []func(...string) *dmutexProcess{h.releasedStarter(), h.start}
+	// awaitText waits until a command succeeds with this text. A loaded server may be late once.
+	awaitText := func(start func(...string) *dmutexProcess, text string, args ...string) (out string) {
 		t.Helper()
-		await(t, fmt.Sprintf("%q from dmutex %q", text, args), func() bool {
+		waitFor(t, fmt.Sprintf("%q from dmutex %q", text, args), func() bool {
 			p := start(args...)
-			code := p.code()
+			code := p.awaitExitCode()
 			out = p.stdout.String()
 			return code == 0 && strings.Contains(out, text)
 		})
@@ -80,18 +80,18 @@ func testBesideReleased(t *testing.T, s *site) {
 	}
 	for i, holderVersion := range versions {
 		key, other := fmt.Sprint("mixed", i), versions[1-i]
-		run := func(start func(...string) *process, script string) *process {
+		run := func(start func(...string) *dmutexProcess, script string) *dmutexProcess {
 			return start("run", "--ttl", "30s", key, "--", "sh", "-ec", `mkdir inside; echo $DMUTEX_TOKEN >>`+key+"; "+script+"; rmdir inside")
 		}
-		all := []*process{run(holderVersion, "until [ -e go-"+key+" ]; do sleep 0.1; done")}
-		await(t, "first job", func() bool {
+		all := []*dmutexProcess{run(holderVersion, "until [ -e go-"+key+" ]; do sleep 0.1; done")}
+		waitFor(t, "first job", func() bool {
 			if all[0].hasEnded() {
 				t.Fatalf("the holder has ended; it said %q", &all[0].stderr)
 			}
-			return len(h.lines(key)) > 0
+			return len(h.readLines(key)) > 0
 		})
-		await(t, "refusal", func() bool {
-			code := other("run", "-n", key, "--", "true").code()
+		waitFor(t, "refusal", func() bool {
+			code := other("run", "-n", key, "--", "true").awaitExitCode()
 			if code == 0 {
 				t.Fatal("both versions have the lock")
 			}
@@ -100,27 +100,27 @@ func testBesideReleased(t *testing.T, s *site) {
 		for _, start := range slices.Concat(versions, versions) {
 			all = append(all, run(start, "sleep 0.05"))
 		}
-		prints(h.start, "while 4 wait", "status", key)
+		awaitText(h.start, "while 4 wait", "status", key)
 		for _, start := range versions {
-			prints(start, "held", "status", key)
-			if out := prints(start, key, "list"); strings.Contains(out, "distmutex-line") {
+			awaitText(start, "held", "status", key)
+			if out := awaitText(start, key, "list"); strings.Contains(out, "distmutex-line") {
 				t.Errorf("the list has a queue record:\n%s", out)
 			}
 		}
-		h.write("go-"+key, "")
+		h.writeFile("go-"+key, "")
 		for _, p := range all {
-			if code := p.code(); code != 0 {
+			if code := p.awaitExitCode(); code != 0 {
 				t.Errorf("%q: exit code %d; it said %q", p.Args, code, &p.stderr)
 			}
 		}
 		var tokens []int64
-		for _, line := range h.lines(key) {
+		for _, line := range h.readLines(key) {
 			token, err := strconv.ParseInt(line, 10, 64)
 			must(t, err)
 			tokens = append(tokens, token)
 		}
 		if !slices.IsSorted(tokens) || len(slices.Compact(tokens)) != len(all) {
-			t.Errorf("%d jobs had the tokens %v", len(all), h.lines(key))
+			t.Errorf("%d jobs had the tokens %v", len(all), h.readLines(key))
 		}
 	}
 }
@@ -128,7 +128,7 @@ func testBesideReleased(t *testing.T, s *site) {
 // A sweep takes only records that are many minutes old. So the released package cas runs beside
 // today's in virtual time, in the test of testdata/mixed.
 func TestReleasedCasInVirtualTime(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	t.Run(firstWithAllStores, func(t *testing.T) { testReleasedCas(t, releasedCheckout(t)) })
 	t.Run(firstWithQueueRecord, func(t *testing.T) {

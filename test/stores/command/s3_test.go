@@ -20,23 +20,23 @@ import (
 )
 
 func TestS3CredentialsAndDoctor(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	s := s3test.MinIO(t)
 	const bucket = "s3://" + s3test.Bucket
 	// With a host's name, the SDK would put the bucket before it.
 	h := newHost(t, bucket, "AWS_ENDPOINT_URL="+strings.Replace(s.URL(), "127.0.0.1", "localhost", 1))
-	h.refuses(69, "there are no credentials in AWS_ACCESS_KEY_ID")
-	h.write(".aws/credentials", fmt.Sprintf("[locks]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3test.AccessKey, s3test.SecretKey))
-	h.with("AWS_PROFILE=locks").locks()
-	h.write(".aws/config", "[profile broken]\ncredential_process = echo "+secret+"\n")
-	h.at(bucket+"?profile=broken").refuses(69, "credential_process did not print credentials")
+	h.wantLockFails(69, "there are no credentials in AWS_ACCESS_KEY_ID")
+	h.writeFile(".aws/credentials", fmt.Sprintf("[locks]\naws_access_key_id = %s\naws_secret_access_key = %s\n", s3test.AccessKey, s3test.SecretKey))
+	h.withEnv("AWS_PROFILE=locks").wantLockSucceeds()
+	h.writeFile(".aws/config", "[profile broken]\ncredential_process = echo "+testSecret+"\n")
+	h.withURL(bucket+"?profile=broken").wantLockFails(69, "credential_process did not print credentials")
 
 	h = newHost(t, bucket+"/team", s.Env()...)
-	h.with("AWS_SECRET_ACCESS_KEY="+secret).refuses(69, "SignatureDoesNotMatch")
-	h.with("AWS_SECRET_ACCESS_KEY="+secret).doctor(69, "BROKEN .*SignatureDoesNotMatch")
-	h.at("s3://missing").doctor(69, "BROKEN .*NoSuchBucket")
-	h.doctor(0, "healthy +keeps no old versions")
+	h.withEnv("AWS_SECRET_ACCESS_KEY="+testSecret).wantLockFails(69, "SignatureDoesNotMatch")
+	h.withEnv("AWS_SECRET_ACCESS_KEY="+testSecret).wantDoctorReport(69, "BROKEN .*SignatureDoesNotMatch")
+	h.withURL("s3://missing").wantDoctorReport(69, "BROKEN .*NoSuchBucket")
+	h.wantDoctorReport(0, "healthy +keeps no old versions")
 
 	certs := newCertificates(t)
 	pair, err := tls.LoadX509KeyPair(certs.cert, certs.key)
@@ -47,11 +47,11 @@ func TestS3CredentialsAndDoctor(t *testing.T) {
 	front.TLS, front.Config.ErrorLog = &tls.Config{Certificates: []tls.Certificate{pair}}, proxy.ErrorLog
 	front.StartTLS()
 	defer front.Close()
-	secure := h.at(bucket + "?endpoint=" + front.URL)
-	secure.locks("--cacert", certs.ca)
-	secure.with("AWS_CA_BUNDLE=" + certs.ca).locks()
-	secure.refuses(69, "name the authority with --cacert")
-	h.refuses(64, "the endpoint does not use TLS", "--cacert", certs.ca)
+	secure := h.withURL(bucket + "?endpoint=" + front.URL)
+	secure.wantLockSucceeds("--cacert", certs.ca)
+	secure.withEnv("AWS_CA_BUNDLE=" + certs.ca).wantLockSucceeds()
+	secure.wantLockFails(69, "name the authority with --cacert")
+	h.wantLockFails(64, "the endpoint does not use TLS", "--cacert", certs.ca)
 
 	client := s.Client(t)
 	_, err = client.PutBucketLifecycleConfiguration(t.Context(), &s3.PutBucketLifecycleConfigurationInput{
@@ -61,19 +61,19 @@ func TestS3CredentialsAndDoctor(t *testing.T) {
 		}}},
 	})
 	must(t, err)
-	h.doctor(0, "AT RISK .*a lifecycle rule deletes")
+	h.wantDoctorReport(0, "AT RISK .*a lifecycle rule deletes")
 	_, err = client.PutBucketVersioning(t.Context(), &s3.PutBucketVersioningInput{
 		Bucket: new(s3test.Bucket), VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled},
 	})
 	must(t, err)
-	h.doctor(0, "AT RISK +keeps a version for each renewal")
-	outlastsRestart(h, s.Kill, func() { s.Restart(t) })
+	h.wantDoctorReport(0, "AT RISK +keeps a version for each renewal")
+	checkServerRestart(h, s.Kill, func() { s.Restart(t) })
 }
 
-func TestS3ServerThatIgnoresConditions(t *testing.T) {
-	long(t)
+func TestDmutexRefusesAnS3ServerThatIgnoresConditions(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	h := newHost(t, "s3://"+s3test.Bucket, s3test.Garage(t).Env()...)
-	h.refuses(69, "ignores the conditions of writes")
-	h.doctor(69, "BROKEN .*ignores the conditions of writes")
+	h.wantLockFails(69, "ignores the conditions of writes")
+	h.wantDoctorReport(69, "BROKEN .*ignores the conditions of writes")
 }

@@ -11,18 +11,18 @@ import (
 
 // The system accepts the connections of a listener, and nobody reads from them.
 func TestDoctorGivesUpOnASilentServer(t *testing.T) {
-	long(t)
+	skipIfShort(t)
 	t.Parallel()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()
-	h := newHost(t, "", "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY="+secret)
-	h.write("kubeconfig", fmt.Sprintf("{current-context: a, contexts: [{name: a, context: {cluster: a}}], clusters: [{name: a, cluster: {server: 'http://%s'}}]}", l.Addr()))
-	var all []*process
+	h := newHost(t, "", "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY="+testSecret)
+	h.writeFile("kubeconfig", fmt.Sprintf("{current-context: a, contexts: [{name: a, context: {cluster: a}}], clusters: [{name: a, cluster: {server: 'http://%s'}}]}", l.Addr()))
+	var all []*dmutexProcess
 	for _, url := range []string{"postgres://u@HOST/app", "mysql://u@HOST/app", "etcd://HOST", "s3://bucket?endpoint=http://HOST", "kubernetes://locks?kubeconfig=kubeconfig"} {
 		all = append(all, h.start("doctor", "--backend", strings.Replace(url, "HOST", l.Addr().String(), 1)))
 	}
 	for _, p := range all {
-		matches(t, p.want(69, ""), `^\S+ +BROKEN +can't be used: no answer within 5s.*\n$`)
+		wantMatch(t, p.wantExit(69, ""), `^\S+ +BROKEN +can't be used: no answer within 5s.*\n$`)
 	}
 }

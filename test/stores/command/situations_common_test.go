@@ -21,10 +21,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-var commonCells = []cell{{manyHolds, nil, "session", testManyHoldsOfASession}}
+var commonTests = []storeTest{{manyHolds, nil, "session", testManyHoldsOfASession}}
 
-// each runs f for 0 to n-1 at the same time, and fails the test at the first error.
-func each(t *testing.T, n int, f func(i int) error) {
+// mustRunConcurrently runs f for 0 to n-1 at the same time, and fails the test at the first error.
+func mustRunConcurrently(t *testing.T, n int, f func(i int) error) {
 	t.Helper()
 	var g errgroup.Group
 	for i := range n {
@@ -33,42 +33,42 @@ func each(t *testing.T, n int, f func(i int) error) {
 	must(t, g.Wait())
 }
 
-// untilAnswered repeats a call while the store is unavailable, as package mutex does.
-func untilAnswered(t *testing.T, call func() error) (err error) {
-	for end := time.Now().Add(patience); ; time.Sleep(50 * time.Millisecond) {
+// retryWhileUnavailable repeats a call while the store is unavailable, as package mutex does.
+func retryWhileUnavailable(t *testing.T, call func() error) (err error) {
+	for end := time.Now().Add(waitLimit); ; time.Sleep(50 * time.Millisecond) {
 		if err = call(); !errors.Is(err, backend.ErrUnavailable) || time.Now().After(end) || t.Context().Err() != nil {
 			return err
 		}
 	}
 }
 
-func testWrongPassword(t *testing.T, s *site) {
-	b := s.connect(t, client{wrongPassword: true})
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+func testWrongPassword(t *testing.T, s *deployment) {
+	b := s.connect(t, clientConfig{wrongPassword: true})
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
-	err := session(t, b, mutex.Options{Patience: time.Hour}).Mutex("wrong-password").Lead(ctx, func(context.Context) error { return nil })
-	if err == nil || ctx.Err() != nil || errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), secret) {
+	err := openSession(t, b, mutex.Options{Patience: time.Hour}).Mutex("wrong-password").Lead(ctx, func(context.Context) error { return nil })
+	if err == nil || ctx.Err() != nil || errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), testSecret) {
 		t.Errorf("got %v, want an error that does not wait, and has no password", err)
 	}
 }
 
-func testSilentConnections(t *testing.T, s *site) {
-	w := new(wire)
-	b := s.connect(t, client{wire: w, timeout: 3 * time.Second})
+func testSilentConnections(t *testing.T, s *deployment) {
+	w := new(faultDialer)
+	b := s.connect(t, clientConfig{dialer: w, timeout: 3 * time.Second})
 	leases := make([]backend.Lease, 16)
-	each(t, len(leases), func(i int) error { // this fills the pool
-		want := backend.Lease{Key: fmt.Sprint("silent-", i), Owner: rand.Text(), TTL: longTerm}
-		return untilAnswered(t, func() (err error) {
+	mustRunConcurrently(t, len(leases), func(i int) error { // this fills the pool
+		want := backend.Lease{Key: fmt.Sprint("silent-", i), Owner: rand.Text(), TTL: longTTL}
+		return retryWhileUnavailable(t, func() (err error) {
 			leases[i], err = b.Acquire(t.Context(), want)
 			return err
 		})
 	})
 	w.silence()
 	wasted := 0 // tries that failed on a silent connection; others can fail because the machine stalls
-	must(t, untilAnswered(t, func() error {
-		before := w.dropped.Load()
+	must(t, retryWhileUnavailable(t, func() error {
+		before := w.droppedWrites.Load()
 		err := b.Renew(t.Context(), leases[0])
-		if err != nil && w.dropped.Load() > before {
+		if err != nil && w.droppedWrites.Load() > before {
 			wasted++
 		}
 		return err
@@ -78,15 +78,15 @@ func testSilentConnections(t *testing.T, s *site) {
 	}
 }
 
-func testFailover(t *testing.T, s *site) {
-	w := new(wire)
-	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{})
+func testFailover(t *testing.T, s *deployment) {
+	w := new(faultDialer)
+	locks := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{})
 	held, err := locks.Mutex("failover-held").Hold(t.Context())
 	must(t, err)
 	heal := w.cut()
 	ended := make(chan error, 1)
 	go func() { ended <- locks.Mutex("failover").Lead(t.Context(), func(context.Context) error { return nil }) }()
-	await(t, "refused connections", func() bool { return w.refused.Load() >= 4 || len(ended) > 0 })
+	waitFor(t, "refused connections", func() bool { return w.refusedDials.Load() >= 4 || len(ended) > 0 })
 	if len(ended) > 0 {
 		t.Fatalf("Lead returned %v while the store was unreachable, want it to wait", <-ended)
 	}
@@ -96,21 +96,21 @@ func testFailover(t *testing.T, s *site) {
 }
 
 // checkConnections fails the test if the connections of a client have grown with its locks.
-func (s *site) checkConnections(t *testing.T, w *wire) {
+func (s *deployment) checkConnections(t *testing.T, w *faultDialer) {
 	t.Helper()
-	made, most := w.connections()
+	made, most := w.connectionCounts()
 	t.Logf("%d connections in all, %d at one time", made, most)
-	if s.connections >= 0 && most > s.connections {
-		t.Errorf("%d connections were open at one time, want %d at most", most, s.connections)
+	if s.maxConnections >= 0 && most > s.maxConnections {
+		t.Errorf("%d connections were open at one time, want %d at most", most, s.maxConnections)
 	}
 }
 
 // Each step waits for the one before, so a slow machine can't fall behind with renewals.
-func testManyHolds(t *testing.T, s *site) {
-	w := new(wire)
-	b, leases := s.connect(t, client{wire: w}), make([]backend.Lease, 1000)
+func testManyHolds(t *testing.T, s *deployment) {
+	w := new(faultDialer)
+	b, leases := s.connect(t, clientConfig{dialer: w}), make([]backend.Lease, 1000)
 	for i := range leases {
-		leases[i] = backend.Lease{Key: fmt.Sprint("shard-", i), Owner: rand.Text(), TTL: longTerm}
+		leases[i] = backend.Lease{Key: fmt.Sprint("shard-", i), Owner: rand.Text(), TTL: longTTL}
 	}
 	for _, step := range []func(*backend.Lease) error{
 		func(l *backend.Lease) error {
@@ -121,17 +121,17 @@ func testManyHolds(t *testing.T, s *site) {
 		func(l *backend.Lease) error { return b.Renew(t.Context(), *l) },
 		func(l *backend.Lease) error { return b.Release(t.Context(), *l) },
 	} {
-		each(t, len(leases), func(i int) error { return untilAnswered(t, func() error { return step(&leases[i]) }) })
+		mustRunConcurrently(t, len(leases), func(i int) error { return retryWhileUnavailable(t, func() error { return step(&leases[i]) }) })
 	}
 	s.checkConnections(t, w)
 }
 
-func testManyHoldsOfASession(t *testing.T, s *site) {
+func testManyHoldsOfASession(t *testing.T, s *deployment) {
 	effort.Long(t, "that a session keeps up with the renewals of 1,000 holds")
-	w := new(wire)
+	w := new(faultDialer)
 	// New locks wait behind the renewals, on a busy machine for minutes.
-	locks := session(t, s.connect(t, client{wire: w}), mutex.Options{RenewEvery: 20 * time.Second, Patience: longTerm})
-	each(t, 1000, func(i int) error {
+	locks := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{RenewEvery: 20 * time.Second, Patience: longTTL})
+	mustRunConcurrently(t, 1000, func(i int) error {
 		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
 		if err != nil {
 			return err
@@ -145,17 +145,17 @@ func testManyHoldsOfASession(t *testing.T, s *site) {
 }
 
 // Waiters for one key would wait for each other in the session, so each has its own.
-func testManyWaiters(t *testing.T, s *site) {
+func testManyWaiters(t *testing.T, s *deployment) {
 	const n = 300
 	key := func(i int) string { return fmt.Sprint("awaited-", i) }
-	holder, holds := session(t, s.connect(t, client{}), mutex.Options{}), make([]*mutex.Hold, n)
-	each(t, n, func(i int) (err error) {
+	holder, holds := openSession(t, s.connect(t, clientConfig{}), mutex.Options{}), make([]*mutex.Hold, n)
+	mustRunConcurrently(t, n, func(i int) (err error) {
 		holds[i], err = holder.Mutex(key(i)).Hold(t.Context())
 		return err
 	})
 
-	w := new(wire)
-	waiters := session(t, s.connect(t, client{wire: w}), mutex.Options{})
+	w := new(faultDialer)
+	waiters := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{})
 	var g errgroup.Group
 	for i := range n {
 		g.Go(func() error {
@@ -171,31 +171,31 @@ func testManyWaiters(t *testing.T, s *site) {
 			return nil
 		})
 	}
-	each(t, n, func(i int) error {
-		for end := time.Now().Add(2 * patience); time.Now().Before(end); time.Sleep(time.Second) {
+	mustRunConcurrently(t, n, func(i int) error {
+		for end := time.Now().Add(2 * waitLimit); time.Now().Before(end); time.Sleep(time.Second) {
 			if state, err := holder.Inspect(t.Context(), key(i)); err == nil && state.Waiting > 0 {
 				return nil
 			}
 		}
 		return fmt.Errorf("nobody waits for %s", key(i))
 	})
-	if s.streams != nil {
-		if streams := s.streams(t); streams > n/10 {
+	if s.countStreams != nil {
+		if streams := s.countStreams(t); streams > n/10 {
 			t.Errorf("the server has %d streams for %d waiters", streams, n)
 		}
 	}
-	each(t, n, func(i int) error { return holds[i].Unlock(t.Context()) })
+	mustRunConcurrently(t, n, func(i int) error { return holds[i].Unlock(t.Context()) })
 	must(t, g.Wait())
-	if streams := w.streamsAtOnce(); streams > n/10 {
+	if streams := w.peakStreamCount(); streams > n/10 {
 		t.Errorf("%d waiters had %d streams at one time", n, streams)
 	}
 	s.checkConnections(t, w)
 }
 
 // What the server does for a cycle can't be seen here, so a store that keeps a history adds a cell.
-func testLongUse(t *testing.T, s *site) {
-	w := new(wire)
-	m := session(t, s.connect(t, client{wire: w}), mutex.Options{}).Mutex("much-used")
+func testLongUse(t *testing.T, s *deployment) {
+	w := new(faultDialer)
+	m := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{}).Mutex("much-used")
 	cheapest := func(cycles int) (bytes int64) { // a slow cycle has further requests
 		for i := range cycles {
 			before := w.bytes.Load()
@@ -215,9 +215,9 @@ func testLongUse(t *testing.T, s *site) {
 }
 
 // Tokens go on rising after a change of the store only if all stores take them from the clock.
-func testTokensFollowClock(t *testing.T, s *site) {
+func testTokensFollowClock(t *testing.T, s *deployment) {
 	before := time.Now()
-	h, err := session(t, s.connect(t, client{}), mutex.Options{}).Mutex("clock").Hold(t.Context())
+	h, err := openSession(t, s.connect(t, clientConfig{}), mutex.Options{}).Mutex("clock").Hold(t.Context())
 	must(t, err)
 	token, after := int64(h.Token()), time.Now()
 	if token < before.UnixMicro() || token > after.Add(time.Second).UnixMicro() {
@@ -225,16 +225,16 @@ func testTokensFollowClock(t *testing.T, s *site) {
 	}
 }
 
-// leadsAfter checks that a standby in Lead outlasts a disturbance, and leads when the lock is free.
+// wantStandbyLeadsAfter checks that a standby in Lead outlasts a disturbance, and leads when the lock is free.
 // disturb returns when the standby has met it, or when ended reports that Lead has returned.
-func leadsAfter(t *testing.T, leader, standby backend.Backend, key string, disturb func(ended func() bool)) {
+func wantStandbyLeadsAfter(t *testing.T, leader, standby backend.Backend, key string, disturb func(ended func() bool)) {
 	t.Helper()
-	locks := session(t, leader, mutex.Options{})
+	locks := openSession(t, leader, mutex.Options{})
 	held, err := locks.Mutex(key).Hold(t.Context())
 	must(t, err)
-	ended, candidate := make(chan error, 1), session(t, standby, mutex.Options{}).Mutex(key)
+	ended, candidate := make(chan error, 1), openSession(t, standby, mutex.Options{}).Mutex(key)
 	go func() { ended <- candidate.Lead(t.Context(), func(context.Context) error { return nil }) }()
-	await(t, "standby", func() bool {
+	waitFor(t, "standby", func() bool {
 		state, err := locks.Inspect(t.Context(), key)
 		return err == nil && state.Waiting > 0 || len(ended) > 0
 	})
@@ -245,12 +245,12 @@ func leadsAfter(t *testing.T, leader, standby backend.Backend, key string, distu
 	}
 }
 
-// getsByPolling checks that a client which can't be woken gets a lock that another releases.
-func getsByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
+// wantAcquiredByPolling checks that a client which can't be woken gets a lock that another releases.
+func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
 	t.Helper()
-	held, err := session(t, holder, mutex.Options{}).Mutex(key).Hold(t.Context())
+	held, err := openSession(t, holder, mutex.Options{}).Mutex(key).Hold(t.Context())
 	must(t, err)
-	m, ended := session(t, waiter, mutex.Options{}).Mutex(key), make(chan error, 1)
+	m, ended := openSession(t, waiter, mutex.Options{}).Mutex(key), make(chan error, 1)
 	go func() { ended <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
 	select {
 	case err := <-ended:
@@ -261,13 +261,13 @@ func getsByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
 	must(t, <-ended)
 }
 
-// conflictsEnd checks that a try gives up on a store that refuses each write as a conflict, although
+// wantGivesUpOnConflicts checks that a try gives up on a store that refuses each write as a conflict, although
 // the record does not change.
-func conflictsEnd(t *testing.T, b backend.Backend, key string, writes *atomic.Int64) {
+func wantGivesUpOnConflicts(t *testing.T, b backend.Backend, key string, writes *atomic.Int64) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
-	_, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: rand.Text(), TTL: longTerm})
+	_, err := b.Acquire(ctx, backend.Lease{Key: key, Owner: rand.Text(), TTL: longTTL})
 	if err == nil || ctx.Err() != nil || errors.Is(err, backend.ErrHeld) || writes.Load() == 0 || writes.Load() > 30 {
 		t.Errorf("got %v after %d writes, want an error after a few", err, writes.Load())
 	}
@@ -277,8 +277,8 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// replyTo is what a server that refuses r would send.
-func replyTo(r *http.Request, status int, contentType, body string) (*http.Response, error) {
+// fakeResponse is what a server that refuses r would send.
+func fakeResponse(r *http.Request, status int, contentType, body string) (*http.Response, error) {
 	if r.Body != nil {
 		r.Body.Close()
 	}

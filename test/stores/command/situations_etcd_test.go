@@ -25,9 +25,9 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-var etcdCells = []cell{
-	{looking, onEtcd, "library", testEtcdLooking},
-	{besideOtherLock, onEtcd, "concurrency.Mutex", testEtcdOldMutex},
+var etcdTests = []storeTest{
+	{inspectionOnly, onEtcd, "library", testEtcdInspectionCreatesNothing},
+	{besideNativeLock, onEtcd, "concurrency.Mutex", testEtcdOldMutex},
 	{credentialsChange, onEtcd, "tokens expire", testEtcdTokensExpire},
 	{silentConnections, onEtcd, "of all members", testEtcdSilentMembers},
 	{silentConnections, onEtcd, "and the token expires", testEtcdSilentLogin},
@@ -40,9 +40,9 @@ var etcdCells = []cell{
 
 var onEtcd = []string{"etcd"}
 
-func etcdSite(t *testing.T) *site {
+func deployEtcd(t *testing.T) *deployment {
 	cluster := etcdtest.Start(t, etcdtest.Options{Flags: []string{"--bcrypt-cost=4"}})
-	admin, ctx, do := cluster.Client(t), t.Context(), etcdSucceeds(t)
+	admin, ctx, do := cluster.Client(t), t.Context(), etcdMust(t)
 	do(admin.UserAdd(ctx, "root", "root"))
 	do(admin.UserGrantRole(ctx, "root", "root"))
 	for role, right := range map[string]clientv3.PermissionType{
@@ -51,51 +51,51 @@ func etcdSite(t *testing.T) *site {
 		do(admin.RoleAdd(ctx, role))
 		do(admin.RoleGrantPermission(ctx, role, "distmutex", clientv3.GetPrefixRangeEnd("distmutex"), right))
 	}
-	do(admin.UserAdd(ctx, "app", password))
+	do(admin.UserAdd(ctx, "app", testPassword))
 	do(admin.UserGrantRole(ctx, "app", "locks"))
 	do(admin.AuthEnable(ctx))
-	s := &site{url: "etcd://app@" + cluster.Members[0].Addr, env: []string{"DMUTEX_PASSWORD=" + password}, etcd: cluster, connections: 2}
-	s.open = func(t *testing.T, c client) backend.Backend {
+	s := &deployment{url: "etcd://app@" + cluster.Members[0].Addr, env: []string{"DMUTEX_PASSWORD=" + testPassword}, etcd: cluster, maxConnections: 2}
+	s.open = func(t *testing.T, c clientConfig) backend.Backend {
 		user := "app"
 		if c.wrongPassword {
 			user = newEtcdUser(t, s, "locks")
 		}
-		conn := etcdLogin(t, cluster.Endpoints(), user, overWire(c.wire))
+		conn := etcdLogin(t, cluster.Endpoints(), user, grpcDialerOption(c.dialer))
 		if c.wrongPassword { // the client logs in when it is made, so the password has to go wrong afterwards
 			setEtcdPassword(t, s, user, "another")
 		}
 		return etcdBackend(t, conn.Client, etcd.Options{Timeout: c.timeout})
 	}
-	s.streams = func(t *testing.T) int {
+	s.countStreams = func(t *testing.T) int {
 		return int(cluster.Members[0].Metric(t, "etcd_debugging_mvcc_watch_stream_total"))
 	}
 	return s
 }
 
-func etcdSucceeds(t *testing.T) func(any, error) {
+func etcdMust(t *testing.T) func(any, error) {
 	return func(_ any, err error) {
 		t.Helper()
 		must(t, err)
 	}
 }
 
-func etcdAdmin(t *testing.T, s *site) *clientv3.Client {
+func etcdAdmin(t *testing.T, s *deployment) *clientv3.Client {
 	return etcdtest.Connect(t, clientv3.Config{Endpoints: s.etcd.Endpoints(), Username: "root", Password: "root"})
 }
 
-func newEtcdUser(t *testing.T, s *site, role string) string {
-	root, name, do := etcdAdmin(t, s), rand.Text(), etcdSucceeds(t)
-	do(root.UserAdd(t.Context(), name, password))
+func newEtcdUser(t *testing.T, s *deployment, role string) string {
+	root, name, do := etcdAdmin(t, s), rand.Text(), etcdMust(t)
+	do(root.UserAdd(t.Context(), name, testPassword))
 	do(root.UserGrantRole(t.Context(), name, role))
 	return name
 }
 
 // setEtcdPassword also ends the user's auth tokens.
-func setEtcdPassword(t *testing.T, s *site, user, password string) {
-	etcdSucceeds(t)(etcdAdmin(t, s).UserChangePassword(t.Context(), user, password))
+func setEtcdPassword(t *testing.T, s *deployment, user, password string) {
+	etcdMust(t)(etcdAdmin(t, s).UserChangePassword(t.Context(), user, password))
 }
 
-func overWire(w *wire) grpc.DialOption {
+func grpcDialerOption(w *faultDialer) grpc.DialOption {
 	return grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return w.DialContext(ctx, "tcp", address) })
 }
 
@@ -114,7 +114,7 @@ func etcdLogin(t *testing.T, endpoints []string, user string, options ...grpc.Di
 		return invoke(ctx, method, req, reply, conn, opts...)
 	}
 	c.Client = etcdtest.Connect(t, clientv3.Config{
-		Endpoints: endpoints, Username: user, Password: password, DialOptions: append(options, grpc.WithChainUnaryInterceptor(count)),
+		Endpoints: endpoints, Username: user, Password: testPassword, DialOptions: append(options, grpc.WithChainUnaryInterceptor(count)),
 	})
 	c.logins.Store(0)
 	return c
@@ -122,7 +122,7 @@ func etcdLogin(t *testing.T, endpoints []string, user string, options ...grpc.Di
 
 func etcdBackend(t *testing.T, client *clientv3.Client, o etcd.Options) *etcd.Backend {
 	if o.Timeout == 0 {
-		o.Timeout = patience
+		o.Timeout = waitLimit
 	}
 	b, err := etcd.New(client, &o)
 	must(t, err)
@@ -130,34 +130,34 @@ func etcdBackend(t *testing.T, client *clientv3.Client, o etcd.Options) *etcd.Ba
 	return b
 }
 
-// etcdScene is a client of the site with a prefix of its own.
-type etcdScene struct {
+// etcdFixture is a client of the site with a prefix of its own.
+type etcdFixture struct {
 	*etcdClient
 	*testing.T
 	prefix string
 }
 
-func newEtcdScene(t *testing.T, endpoints []string, user string, options ...grpc.DialOption) etcdScene {
-	return etcdScene{etcdLogin(t, endpoints, user, options...), t, "distmutex-" + rand.Text() + "/"}
+func newEtcdFixture(t *testing.T, endpoints []string, user string, options ...grpc.DialOption) etcdFixture {
+	return etcdFixture{etcdLogin(t, endpoints, user, options...), t, "distmutex-" + rand.Text() + "/"}
 }
 
-func (e etcdScene) backend() *etcd.Backend {
+func (e etcdFixture) newBackend() *etcd.Backend {
 	return etcdBackend(e.T, e.Client, etcd.Options{Prefix: e.prefix})
 }
 
 func etcdLease(key string) backend.Lease {
-	return backend.Lease{Key: key, Owner: rand.Text(), TTL: longTerm}
+	return backend.Lease{Key: key, Owner: rand.Text(), TTL: longTTL}
 }
 
-func (e etcdScene) acquire(b *etcd.Backend, key string) backend.Lease {
+func (e etcdFixture) mustAcquire(b *etcd.Backend, key string) backend.Lease {
 	e.Helper()
 	held, err := b.Acquire(e.Context(), etcdLease(key))
 	must(e.T, err)
 	return held
 }
 
-// queue returns when a waiter has joined the queue. turn waits for its grant.
-func (e etcdScene) queue(b *etcd.Backend, want backend.Lease) (turn func() backend.Lease) {
+// startWaiter returns when a waiter has joined the queue. turn waits for its grant.
+func (e etcdFixture) startWaiter(b *etcd.Backend, want backend.Lease) (turn func() backend.Lease) {
 	e.Helper()
 	before, err := b.Inspect(e.Context(), want.Key)
 	must(e.T, err)
@@ -168,7 +168,7 @@ func (e etcdScene) queue(b *etcd.Backend, want backend.Lease) (turn func() backe
 		got, err = b.Wait(e.Context(), want)
 		done <- err
 	}()
-	await(e.T, "the waiter", func() bool {
+	waitFor(e.T, "the waiter", func() bool {
 		seen, _ := b.Inspect(e.Context(), want.Key)
 		return seen.Waiting > before.Waiting
 	})
@@ -181,9 +181,9 @@ func (e etcdScene) queue(b *etcd.Backend, want backend.Lease) (turn func() backe
 	}
 }
 
-func testEtcdLooking(t *testing.T, s *site) {
-	e := newEtcdScene(t, s.etcd.Endpoints(), "app")
-	b, do := e.backend(), etcdSucceeds(t)
+func testEtcdInspectionCreatesNothing(t *testing.T, s *deployment) {
+	e := newEtcdFixture(t, s.etcd.Endpoints(), "app")
+	b, do := e.newBackend(), etcdMust(t)
 	must(t, b.Check(t.Context()))
 	do(b.Inspect(t.Context(), "key"))
 	do(b.List(t.Context(), ""))
@@ -193,9 +193,9 @@ func testEtcdLooking(t *testing.T, s *site) {
 }
 
 // This is the limit that Options.Prefix warns of.
-func testEtcdOldMutex(t *testing.T, s *site) {
-	e := newEtcdScene(t, s.etcd.Endpoints(), "app")
-	old, err := concurrency.NewSession(e.Client, concurrency.WithTTL(int(longTerm.Seconds())))
+func testEtcdOldMutex(t *testing.T, s *deployment) {
+	e := newEtcdFixture(t, s.etcd.Endpoints(), "app")
+	old, err := concurrency.NewSession(e.Client, concurrency.WithTTL(int(longTTL.Seconds())))
 	must(t, err)
 	defer old.Close()
 	for name, c := range map[string]struct {
@@ -203,44 +203,44 @@ func testEtcdOldMutex(t *testing.T, s *site) {
 		want   error
 	}{"beside": {"beside-locks", nil}, "below": {"below/locks", concurrency.ErrLocked}} {
 		b := etcdBackend(t, e.Client, etcd.Options{Prefix: e.prefix + c.prefix})
-		must(t, b.Release(t.Context(), e.acquire(b, name)))
+		must(t, b.Release(t.Context(), e.mustAcquire(b, name)))
 		if err := concurrency.NewMutex(old, e.prefix+name).TryLock(t.Context()); !errors.Is(err, c.want) {
 			t.Errorf("the mutex %s with the prefix %s: got %v, want %v", name, c.prefix, err, c.want)
 		}
 	}
 }
 
-func testEtcdTokensExpire(t *testing.T, _ *site) {
-	s, user := etcdSite(t), "app" // a change of any user can cause a login
-	e, ctx := newEtcdScene(t, s.etcd.Endpoints(), user), t.Context()
-	b, held := e.backend(), make([]backend.Lease, 300)
-	each(t, len(held), func(i int) (err error) {
+func testEtcdTokensExpire(t *testing.T, _ *deployment) {
+	s, user := deployEtcd(t), "app" // a change of any user can cause a login
+	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), user), t.Context()
+	b, held := e.newBackend(), make([]backend.Lease, 300)
+	mustRunConcurrently(t, len(held), func(i int) (err error) {
 		held[i], err = b.Acquire(ctx, etcdLease(fmt.Sprint(i)))
 		return err
 	})
 	renewAll := func(wantLogins int64) {
 		t.Helper()
-		each(t, len(held), func(i int) error { return b.Renew(ctx, held[i]) })
+		mustRunConcurrently(t, len(held), func(i int) error { return b.Renew(ctx, held[i]) })
 		if got := e.logins.Swap(0); got != wantLogins {
 			t.Errorf("got %d logins for %d holds, want %d", got, len(held), wantLogins)
 		}
 	}
 	renewAll(0)
-	setEtcdPassword(t, s, user, password)
+	setEtcdPassword(t, s, user, testPassword)
 	renewAll(1)
 
 	// The second waiter meets a stream whose token has expired.
-	first := e.queue(b, etcdLease("0"))
-	await(t, "the login of the stream", func() bool { return e.logins.Load() > 0 })
+	first := e.startWaiter(b, etcdLease("0"))
+	waitFor(t, "the login of the stream", func() bool { return e.logins.Load() > 0 })
 	must(t, b.Release(ctx, held[0]))
 	held[0] = first()
-	setEtcdPassword(t, s, user, password)
-	second := e.queue(b, etcdLease("0"))
+	setEtcdPassword(t, s, user, testPassword)
+	second := e.startWaiter(b, etcdLease("0"))
 	must(t, b.Release(ctx, held[0]))
 	held[0] = second()
 
 	setEtcdPassword(t, s, user, "another")
-	each(t, len(held), func(i int) error {
+	mustRunConcurrently(t, len(held), func(i int) error {
 		if err := b.Renew(ctx, held[i]); !errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, backend.ErrUnavailable) {
 			return fmt.Errorf("with an old password: got %v, want that authentication failed, unmarked", err)
 		}
@@ -248,19 +248,19 @@ func testEtcdTokensExpire(t *testing.T, _ *site) {
 	})
 }
 
-func testEtcdSilentMembers(t *testing.T, s *site) {
-	w, addr := new(wire), s.etcd.Members[0].Addr
+func testEtcdSilentMembers(t *testing.T, s *deployment) {
+	w, addr := new(faultDialer), s.etcd.Members[0].Addr
 	toMember := grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return w.DialContext(ctx, "tcp", addr) })
-	e := newEtcdScene(t, []string{addr, "http://" + addr}, "app", toMember)
+	e := newEtcdFixture(t, []string{addr, "http://" + addr}, "app", toMember)
 	b := etcdBackend(t, e.Client, etcd.Options{Prefix: e.prefix, Timeout: 30 * time.Second})
-	held := e.acquire(b, "key")
+	held := e.mustAcquire(b, "key")
 	w.silence()
 	must(t, b.Renew(t.Context(), held))
 	w.mu.Lock()
 	before := len(w.open)
 	w.mu.Unlock()
 	must(t, b.Close(t.Context()))
-	await(t, "the end of the backend's own connection", func() bool {
+	waitFor(t, "the end of the backend's own connection", func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		return len(w.open) < before
@@ -268,25 +268,25 @@ func testEtcdSilentMembers(t *testing.T, s *site) {
 }
 
 // Both happen to a program that is idle for five minutes behind a NAT gateway.
-func testEtcdSilentLogin(t *testing.T, s *site) {
-	w, user := new(wire), newEtcdUser(t, s, "locks")
-	e := newEtcdScene(t, s.etcd.Endpoints(), user, overWire(w))
-	held := e.acquire(e.backend(), "key")
+func testEtcdSilentLogin(t *testing.T, s *deployment) {
+	w, user := new(faultDialer), newEtcdUser(t, s, "locks")
+	e := newEtcdFixture(t, s.etcd.Endpoints(), user, grpcDialerOption(w))
+	held := e.mustAcquire(e.newBackend(), "key")
 	w.silence()
-	setEtcdPassword(t, s, user, password)
+	setEtcdPassword(t, s, user, testPassword)
 	b := etcdBackend(t, e.Client, etcd.Options{Prefix: e.prefix, Timeout: 2 * time.Second})
-	await(t, "a renewal", func() bool { return b.Renew(t.Context(), held) == nil })
+	waitFor(t, "a renewal", func() bool { return b.Renew(t.Context(), held) == nil })
 }
 
-func testEtcdLoginsOfWaiters(t *testing.T, _ *site) {
-	e, ctx := newEtcdScene(t, etcdSite(t).etcd.Endpoints(), "app"), t.Context() // a change of any user can cause a login
-	b := e.backend()
+func testEtcdLoginsOfWaiters(t *testing.T, _ *deployment) {
+	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context() // a change of any user can cause a login
+	b := e.newBackend()
 	const depth = 10                    // more than the front of a queue
 	for _, keys := range []int{30, 1} { // the stream outlasts its waiters
 		var holders []backend.Lease
 		var waiters errgroup.Group
 		for i := range keys {
-			holders = append(holders, e.acquire(b, fmt.Sprint(i)))
+			holders = append(holders, e.mustAcquire(b, fmt.Sprint(i)))
 			for range depth {
 				waiters.Go(func() error {
 					held, err := b.Wait(ctx, etcdLease(fmt.Sprint(i)))
@@ -298,12 +298,12 @@ func testEtcdLoginsOfWaiters(t *testing.T, _ *site) {
 			}
 		}
 		for _, held := range holders {
-			await(t, "the waiters of "+held.Key, func() bool {
+			waitFor(t, "the waiters of "+held.Key, func() bool {
 				seen, _ := b.Inspect(ctx, held.Key)
 				return seen.Waiting == depth
 			})
 		}
-		each(t, keys, func(i int) error { return b.Release(ctx, holders[i]) })
+		mustRunConcurrently(t, keys, func(i int) error { return b.Release(ctx, holders[i]) })
 		must(t, waiters.Wait())
 	}
 	if got := e.logins.Load(); got != 1 {
@@ -311,7 +311,7 @@ func testEtcdLoginsOfWaiters(t *testing.T, _ *site) {
 	}
 }
 
-func testEtcdProxy(t *testing.T, s *site) {
+func testEtcdProxy(t *testing.T, s *deployment) {
 	ctx := t.Context()
 	var keptAlive atomic.Int64
 	count := grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
@@ -320,8 +320,8 @@ func testEtcdProxy(t *testing.T, s *site) {
 		}
 		return invoke(ctx, method, req, reply, conn, opts...)
 	})
-	e := newEtcdScene(t, []string{s.etcd.Proxy(t)}, "app", count)
-	b := e.backend()
+	e := newEtcdFixture(t, []string{s.etcd.Proxy(t)}, "app", count)
+	b := e.newBackend()
 
 	// A call that waited for the proxy's own keep-alive would take a third of the term, and time out.
 	want := etcdLease("key")
@@ -344,7 +344,7 @@ func testEtcdProxy(t *testing.T, s *site) {
 	if got := keptAlive.Load(); got > 2 {
 		t.Errorf("got %d keep-alives, want that the first has shown the proxy", got)
 	}
-	turn := e.queue(b, etcdLease("key"))
+	turn := e.startWaiter(b, etcdLease("key"))
 	must(t, b.Release(ctx, held))
 	turn()
 
@@ -355,7 +355,7 @@ func testEtcdProxy(t *testing.T, s *site) {
 		readers[i], err = b.Acquire(ctx, r)
 		must(t, err)
 	}
-	turn = e.queue(b, etcdLease("read"))
+	turn = e.startWaiter(b, etcdLease("read"))
 	for i, r := range readers {
 		must(t, b.Renew(ctx, r))
 		if seen, err := b.Inspect(ctx, "read"); err != nil || seen.Readers != len(readers)-i || seen.Token != readers[0].Token {
@@ -367,20 +367,20 @@ func testEtcdProxy(t *testing.T, s *site) {
 
 	// A holder hangs, and its connection stays open.
 	short := backend.Lease{Key: "hung", TTL: 2 * time.Second}
-	await(t, "a renewal of a short term", func() bool {
+	waitFor(t, "a renewal of a short term", func() bool {
 		short.Owner = rand.Text()
 		held, err := b.Acquire(ctx, short)
 		return err == nil && b.Renew(ctx, held) == nil
 	})
-	await(t, "the end of the hung holder's lock", func() bool {
+	waitFor(t, "the end of the hung holder's lock", func() bool {
 		seen, err := b.Inspect(ctx, "hung")
 		return err == nil && !seen.Held
 	})
 }
 
 // Until a compaction, etcd visits each key that a queue has ever had whenever it reads the queue.
-func testEtcdKeysAreReused(t *testing.T, s *site) {
-	e, ctx := newEtcdScene(t, s.etcd.Endpoints(), "app"), t.Context()
+func testEtcdKeysAreReused(t *testing.T, s *deployment) {
+	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
 	var keys []string
 	note := func() {
 		resp, err := e.Get(ctx, e.prefix+"locks/", clientv3.WithPrefix())
@@ -389,11 +389,11 @@ func testEtcdKeysAreReused(t *testing.T, s *site) {
 			keys = append(keys, string(kv.Key))
 		}
 	}
-	b := e.backend()
+	b := e.newBackend()
 	for range 10 {
-		once := e.backend() // as each run of a command has
-		held := e.acquire(once, "key")
-		turns := []func() backend.Lease{e.queue(b, etcdLease("key")), e.queue(b, etcdLease("key"))}
+		once := e.newBackend() // as each run of a command has
+		held := e.mustAcquire(once, "key")
+		turns := []func() backend.Lease{e.startWaiter(b, etcdLease("key")), e.startWaiter(b, etcdLease("key"))}
 		note()
 		must(t, once.Release(ctx, held))
 		for _, turn := range turns {
@@ -405,12 +405,12 @@ func testEtcdKeysAreReused(t *testing.T, s *site) {
 	}
 }
 
-func testEtcdLeastRights(t *testing.T, s *site) {
-	e, ctx := newEtcdScene(t, s.etcd.Endpoints(), "app"), t.Context()
-	b, viewer := e.backend(), etcdBackend(t, etcdLogin(t, e.Endpoints(), newEtcdUser(t, s, "viewers")).Client, etcd.Options{Prefix: e.prefix})
+func testEtcdLeastRights(t *testing.T, s *deployment) {
+	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
+	b, viewer := e.newBackend(), etcdBackend(t, etcdLogin(t, e.Endpoints(), newEtcdUser(t, s, "viewers")).Client, etcd.Options{Prefix: e.prefix})
 	must(t, b.Check(ctx))
-	first := e.acquire(b, "key")
-	turn := e.queue(b, etcdLease("key"))
+	first := e.mustAcquire(b, "key")
+	turn := e.startWaiter(b, etcdLease("key"))
 	must(t, b.Release(ctx, first))
 	held := turn()
 	must(t, b.Renew(ctx, held))
@@ -440,11 +440,11 @@ func testEtcdLeastRights(t *testing.T, s *site) {
 	if err := etcdBackend(t, s.etcd.Client(t), etcd.Options{}).Check(ctx); !errors.Is(err, rpctypes.ErrUserEmpty) || errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("without a user: got %v, want that the name is empty, unmarked", err)
 	}
-	etcdSucceeds(t)(b.Revoke(ctx, "key", held.Token))
+	etcdMust(t)(b.Revoke(ctx, "key", held.Token))
 }
 
-func testEtcdOffsetRises(t *testing.T, s *site) {
-	e, ctx := newEtcdScene(t, s.etcd.Endpoints(), "app"), t.Context()
+func testEtcdOffsetRises(t *testing.T, s *deployment) {
+	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), "app"), t.Context()
 	offset := func() string {
 		resp, err := e.Get(ctx, e.prefix+"offset")
 		if must(t, err); resp.Count == 0 {
@@ -453,18 +453,18 @@ func testEtcdOffsetRises(t *testing.T, s *site) {
 		return string(resp.Kvs[0].Value)
 	}
 	plain := etcdBackend(t, e.Client, etcd.Options{Prefix: e.prefix, NoClockTokens: true})
-	held := e.acquire(plain, "key")
+	held := e.mustAcquire(plain, "key")
 	if held.Token > 1<<32 || offset() != "" {
 		t.Errorf("with NoClockTokens: got token %d and the offset %q, want a revision and none", held.Token, offset())
 	}
 
 	// The first grant of a backend comes after a wait, while other waiters are before and behind it.
-	b, joined := e.backend(), time.Now()
+	b, joined := e.newBackend(), time.Now()
 	var turns []func() backend.Lease
 	for _, waiter := range []*etcd.Backend{plain, b, plain} {
-		turns = append(turns, e.queue(waiter, etcdLease("key")))
+		turns = append(turns, e.startWaiter(waiter, etcdLease("key")))
 	}
-	e.acquire(e.backend(), "another")
+	e.mustAcquire(e.newBackend(), "another")
 	must(t, plain.Renew(ctx, held))
 	if seen, err := plain.Inspect(ctx, "key"); err != nil || seen.Token != held.Token {
 		t.Errorf("after the offset rose: got %+v and %v, want still token %d", seen, err, held.Token)
@@ -480,14 +480,14 @@ func testEtcdOffsetRises(t *testing.T, s *site) {
 
 	// A backend raises the offset once, and a clock that is behind it changes nothing.
 	before := offset()
-	if e.acquire(b, "later"); offset() != before {
+	if e.mustAcquire(b, "later"); offset() != before {
 		t.Errorf("a second grant has changed the offset from %s to %s", before, offset())
 	}
 	ahead := etcdLease("ahead")
 	ahead.Token = backend.Token(time.Now().Add(time.Hour).UnixMicro())
-	etcdSucceeds(t)(b.Acquire(ctx, ahead))
+	etcdMust(t)(b.Acquire(ctx, ahead))
 	before = offset()
-	if got := e.acquire(e.backend(), "behind"); got.Token <= ahead.Token || offset() != before {
+	if got := e.mustAcquire(e.newBackend(), "behind"); got.Token <= ahead.Token || offset() != before {
 		t.Errorf("got token %d and the offset %s, want more than %d and still %s", got.Token, offset(), ahead.Token, before)
 	}
 }

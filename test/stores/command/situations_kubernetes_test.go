@@ -23,8 +23,8 @@ import (
 
 var onKubernetes = []string{"Kubernetes"}
 
-var kubernetesCells = []cell{
-	{besideOtherLock, onKubernetes, "client-go before v0.27", testOlderCandidate},
+var kubernetesTests = []storeTest{
+	{besideNativeLock, onKubernetes, "client-go before v0.27", testOlderCandidate},
 	{credentialsChange, onKubernetes, "a plugin fails", testKubernetesTokenExpires},
 	{wakingForbidden, onKubernetes, "no watch", testKubernetesWithoutWatch},
 	{endlessConflicts, onKubernetes, "409", testKubernetesEndlessConflicts},
@@ -32,37 +32,37 @@ var kubernetesCells = []cell{
 	{leastRights, onKubernetes, "update without patch", testLocksByUpdate},
 }
 
-func kubernetesSite(t *testing.T) *site {
+func deployKubernetes(t *testing.T) *deployment {
 	cluster := kubetest.Start(t)
-	return &site{url: cluster.URL, env: cluster.Env, kube: cluster, connections: 100, open: func(t *testing.T, c client) backend.Backend {
-		config := through(cluster.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+	return &deployment{url: cluster.URL, env: cluster.Env, kube: cluster, maxConnections: 100, open: func(t *testing.T, c clientConfig) backend.Backend {
+		config := withInterceptor(cluster.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 			if !r.URL.Query().Has("watch") {
 				return next.RoundTrip(r)
 			}
-			end := c.wire.beginStream()
+			end := c.dialer.beginStream()
 			resp, err := next.RoundTrip(r)
 			if err != nil {
 				end()
 				return nil, err
 			}
-			resp.Body = stream{resp.Body, end}
+			resp.Body = watchBody{resp.Body, end}
 			return resp, nil
 		})
-		config.Dial = c.wire.DialContext
+		config.Dial = c.dialer.DialContext
 		if c.wrongPassword {
-			config.BearerToken = secret
+			config.BearerToken = testSecret
 		}
 		return openKubernetes(t, config, cluster.Name, &kubernetes.Options{Timeout: c.timeout})
 	}}
 }
 
-// stream is the body of a watch. It calls end when it is closed.
-type stream struct {
+// watchBody is the body of a watch. It calls end when it is closed.
+type watchBody struct {
 	io.ReadCloser
 	end func()
 }
 
-func (s stream) Close() error {
+func (s watchBody) Close() error {
 	defer s.end()
 	return s.ReadCloser.Close()
 }
@@ -75,8 +75,8 @@ func openKubernetes(t *testing.T, config *rest.Config, namespace string, o *kube
 	return b
 }
 
-// through returns a copy of config whose requests pass f.
-func through(config *rest.Config, f func(*http.Request, http.RoundTripper) (*http.Response, error)) *rest.Config {
+// withInterceptor returns a copy of config whose requests pass f.
+func withInterceptor(config *rest.Config, f func(*http.Request, http.RoundTripper) (*http.Response, error)) *rest.Config {
 	config = rest.CopyConfig(config)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) { return f(r, next) })
@@ -86,51 +86,51 @@ func through(config *rest.Config, f func(*http.Request, http.RoundTripper) (*htt
 
 // withRules returns a function that opens backends in a new namespace, whose Role has only rules.
 // None of those lets it list Leases.
-func (s *site) withRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
-	return s.withRulesThrough(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
+func (s *deployment) withRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
+	return s.withRulesAndInterceptor(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
 }
 
-func (s *site) withRulesThrough(t *testing.T, namespace, rules string, f func(*http.Request, http.RoundTripper) (*http.Response, error)) (open func() *cas.Backend) {
+func (s *deployment) withRulesAndInterceptor(t *testing.T, namespace, rules string, f func(*http.Request, http.RoundTripper) (*http.Response, error)) (open func() *cas.Backend) {
 	n := s.kube.NewNamespace(t, namespace)
 	s.kube.Kubectl(t, "{apiVersion: rbac.authorization.k8s.io/v1, kind: Role, metadata: {name: distmutex}, rules: ["+rules+"]}", "replace", "-n", namespace, "-f", "-")
 	open = func() *cas.Backend {
-		return openKubernetes(t, through(n.Config, f), namespace, &kubernetes.Options{Timeout: patience})
+		return openKubernetes(t, withInterceptor(n.Config, f), namespace, &kubernetes.Options{Timeout: waitLimit})
 	}
 	b := open()
-	await(t, "new Role", func() bool { // the server reads Roles from a cache
+	waitFor(t, "new Role", func() bool { // the server reads Roles from a cache
 		_, err := b.List(t.Context(), "")
 		return err != nil && strings.Contains(err.Error(), "forbidden")
 	})
 	return open
 }
 
-const onLeases = "apiGroups: [coordination.k8s.io], resources: [leases]"
+const leaseRulePrefix = "apiGroups: [coordination.k8s.io], resources: [leases]"
 
-func testLocksWithOneLease(t *testing.T, s *site) {
+func testLocksWithOneLease(t *testing.T, s *deployment) {
 	const name = "operator.example.com"
-	open := s.withRules(t, "one-lease", "{"+onLeases+", verbs: [create]}, {"+onLeases+", resourceNames: ["+name+"], verbs: [get, update, patch]}")
+	open := s.withRules(t, "one-lease", "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update, patch]}")
 	must(t, open().Check(t.Context()))
-	getsByPolling(t, open(), open(), name)
+	wantAcquiredByPolling(t, open(), open(), name)
 	if got := s.kube.Kubectl(t, "", "get", "leases", "-n", "one-lease", "-o", "jsonpath={..metadata.name}"); got != name {
 		t.Errorf("got the Leases %q, want only %s", got, name)
 	}
-	if err := cycle(t, open(), "other"); err == nil || errors.Is(err, backend.ErrUnavailable) {
+	if err := lockAndUnlock(t, open(), "other"); err == nil || errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("another lock: got %v, want an error that does not wait", err)
 	}
-	if err := s.withRules(t, "read-only", "{"+onLeases+", resourceNames: ["+name+"], verbs: [get]}")().Check(t.Context()); err == nil {
+	if err := s.withRules(t, "read-only", "{"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get]}")().Check(t.Context()); err == nil {
 		t.Error("Check has passed without the right to patch any Lease")
 	}
 }
 
 // These are the verbs that client-go's leader election uses.
-func testLocksByUpdate(t *testing.T, s *site) {
+func testLocksByUpdate(t *testing.T, s *deployment) {
 	const namespace, name = "by-update", "leader"
 	kubectl := func(verb string, args ...string) string {
 		return s.kube.Kubectl(t, "", append([]string{verb, "lease", name, "-n", namespace}, args...)...)
 	}
 	var patches atomic.Int64
 	var beforeUpdate atomic.Pointer[func()]
-	open := s.withRulesThrough(t, namespace, "{"+onLeases+", verbs: [create]}, {"+onLeases+", resourceNames: ["+name+"], verbs: [get, update]}",
+	open := s.withRulesAndInterceptor(t, namespace, "{"+leaseRulePrefix+", verbs: [create]}, {"+leaseRulePrefix+", resourceNames: ["+name+"], verbs: [get, update]}",
 		func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 			switch r.Method {
 			case http.MethodPatch:
@@ -144,20 +144,20 @@ func testLocksByUpdate(t *testing.T, s *site) {
 		})
 	b, ctx := open(), t.Context()
 	must(t, b.Check(ctx))
-	must(t, cycle(t, b, name))
+	must(t, lockAndUnlock(t, b, name))
 	kubectl("label", "team=billing")
-	must(t, cycle(t, b, name))
+	must(t, lockAndUnlock(t, b, name))
 	if label := kubectl("get", "-o", "jsonpath={.metadata.labels.team}"); label != "billing" || patches.Load() != 1 {
 		t.Errorf("got the label %q and %d patches, want that the label stays, and one refused patch", label, patches.Load())
 	}
-	getsByPolling(t, b, open(), name)
+	wantAcquiredByPolling(t, b, open(), name)
 
 	// The Lease changes between the read and the update.
-	rival, want := open(), backend.Lease{Key: name, Owner: "rival", TTL: longTerm}
+	rival, want := open(), backend.Lease{Key: name, Owner: "rival", TTL: longTTL}
 	var held backend.Lease
 	var rivalErr error
 	beforeUpdate.Store(new(func() { held, rivalErr = rival.Acquire(ctx, want) }))
-	if _, err := open().Acquire(ctx, backend.Lease{Key: name, Owner: "slower", TTL: longTerm}); !errors.Is(err, backend.ErrHeld) || rivalErr != nil {
+	if _, err := open().Acquire(ctx, backend.Lease{Key: name, Owner: "slower", TTL: longTTL}); !errors.Is(err, backend.ErrHeld) || rivalErr != nil {
 		t.Fatalf("got %v, and %v for the rival, want that only the rival has the lock", err, rivalErr)
 	}
 	beforeUpdate.Store(new(func() { kubectl("delete") }))
@@ -166,16 +166,16 @@ func testLocksByUpdate(t *testing.T, s *site) {
 	}
 }
 
-func testKubernetesWithoutWatch(t *testing.T, s *site) {
-	open := s.withRules(t, "no-watch", "{"+onLeases+", verbs: [get, create, patch]}")
-	getsByPolling(t, open(), open(), "a")
+func testKubernetesWithoutWatch(t *testing.T, s *deployment) {
+	open := s.withRules(t, "no-watch", "{"+leaseRulePrefix+", verbs: [get, create, patch]}")
+	wantAcquiredByPolling(t, open(), open(), "a")
 }
 
 // Those candidates ignore leaseDurationSeconds, and take a Lease whose spec has been the same for
 // their own LeaseDuration. So the page's advice holds only if each renewal changes the spec.
-func testOlderCandidate(t *testing.T, s *site) {
-	b := s.connect(t, client{})
-	held, err := b.Acquire(t.Context(), backend.Lease{Key: "older-candidate", Owner: "leader", TTL: longTerm})
+func testOlderCandidate(t *testing.T, s *deployment) {
+	b := s.connect(t, clientConfig{})
+	held, err := b.Acquire(t.Context(), backend.Lease{Key: "older-candidate", Owner: "leader", TTL: longTTL})
 	must(t, err)
 	spec := func() string {
 		return s.kube.Kubectl(t, "", "get", "lease", "-n", s.kube.Name, held.Key, "-o", "jsonpath={.spec}")
@@ -188,15 +188,15 @@ func testOlderCandidate(t *testing.T, s *site) {
 }
 
 // The server refuses the plugin's token, and then the plugin fails some times.
-func testKubernetesTokenExpires(t *testing.T, s *site) {
+func testKubernetesTokenExpires(t *testing.T, s *deployment) {
 	h := newHost(t, "")
-	plugin := h.write("plugin", fmt.Sprintf(`cd %q; [ ! -e broken ] || { echo >>failures; exit 1; }
+	plugin := h.writeFile("plugin", fmt.Sprintf(`cd %q; [ ! -e broken ] || { echo >>failures; exit 1; }
 		echo '{"apiVersion": "client.authentication.k8s.io/v1", "kind": "ExecCredential",
 		"status": {"token": "'$(cat token)'", "expirationTimestamp": "2001-01-01T00:00:00Z"}}'`, h.dir))
-	setToken := func(token string) { must(t, os.Rename(h.write("next", token), h.dir+"/token")) }
+	setToken := func(token string) { must(t, os.Rename(h.writeFile("next", token), h.dir+"/token")) }
 	setToken(s.kube.Config.BearerToken)
 	var refused atomic.Int64
-	config := through(s.kube.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+	config := withInterceptor(s.kube.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		reply, err := next.RoundTrip(r)
 		if err == nil && reply.StatusCode == http.StatusUnauthorized {
 			refused.Add(1)
@@ -207,26 +207,26 @@ func testKubernetesTokenExpires(t *testing.T, s *site) {
 	config.ExecProvider = &clientcmd.ExecConfig{
 		APIVersion: "client.authentication.k8s.io/v1", Command: "sh", Args: []string{plugin}, InteractiveMode: clientcmd.NeverExecInteractiveMode,
 	}
-	standby := openKubernetes(t, config, s.kube.Name, &kubernetes.Options{Timeout: patience})
-	leadsAfter(t, s.connect(t, client{}), standby, "token-expires", func(ended func() bool) {
+	standby := openKubernetes(t, config, s.kube.Name, &kubernetes.Options{Timeout: waitLimit})
+	wantStandbyLeadsAfter(t, s.connect(t, clientConfig{}), standby, "token-expires", func(ended func() bool) {
 		setToken("expired")
-		await(t, "refusals", func() bool { return refused.Load() >= 4 || ended() })
-		broken := h.write("broken", "")
-		await(t, "failures of the plugin", func() bool { return len(h.lines("failures")) >= 4 || ended() })
+		waitFor(t, "refusals", func() bool { return refused.Load() >= 4 || ended() })
+		broken := h.writeFile("broken", "")
+		waitFor(t, "failures of the plugin", func() bool { return len(h.readLines("failures")) >= 4 || ended() })
 		setToken(s.kube.Config.BearerToken)
 		must(t, os.Remove(broken))
 	})
 }
 
-func testKubernetesEndlessConflicts(t *testing.T, s *site) {
+func testKubernetesEndlessConflicts(t *testing.T, s *deployment) {
 	var writes atomic.Int64
-	config := through(s.kube.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
+	config := withInterceptor(s.kube.Config, func(r *http.Request, next http.RoundTripper) (*http.Response, error) {
 		if r.Method == http.MethodGet {
 			return next.RoundTrip(r)
 		}
 		writes.Add(1)
-		return replyTo(r, http.StatusConflict, "application/json",
+		return fakeResponse(r, http.StatusConflict, "application/json",
 			`{"apiVersion": "v1", "kind": "Status", "status": "Failure", "code": 409, "reason": "AlreadyExists", "details": {"kind": "leases"}}`)
 	})
-	conflictsEnd(t, openKubernetes(t, config, s.kube.Name, &kubernetes.Options{Timeout: patience}), "conflicts", &writes)
+	wantGivesUpOnConflicts(t, openKubernetes(t, config, s.kube.Name, &kubernetes.Options{Timeout: waitLimit}), "conflicts", &writes)
 }

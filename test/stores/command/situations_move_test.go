@@ -15,25 +15,25 @@ import (
 )
 
 // testMove moves a fleet from a Redis quorum to the store, and back.
-func testMove(t *testing.T, s *site) {
-	quorum := redisSite(t, 3)
-	alone := func(s *site) backend.Backend { return s.connect(t, client{}) }
-	both := func(from, to *site) backend.Backend {
+func testMove(t *testing.T, s *deployment) {
+	quorum := deployRedis(t, 3)
+	alone := func(s *deployment) backend.Backend { return s.connect(t, clientConfig{}) }
+	both := func(from, to *deployment) backend.Backend {
 		b, err := move.New(alone(from), alone(to))
 		must(t, err)
 		return b
 	}
-	var last *release
+	var last *moveStep
 	for i, b := range []backend.Backend{alone(quorum), both(quorum, s), alone(s), both(s, quorum), alone(quorum)} {
-		r := &release{t: t, name: string(rune('a' + i)), locks: session(t, b, mutex.Options{RenewEvery: time.Second})}
-		r.replace(last)
+		r := &moveStep{t: t, name: string(rune('a' + i)), locks: openSession(t, b, mutex.Options{RenewEvery: time.Second})}
+		r.takeOverFrom(last)
 		last = r
 	}
 	last.stepDown()
 }
 
-// release is a process of one step of a move. It leads, and has a cron job of its own.
-type release struct {
+// moveStep is a process of one step of a move. It leads, and has a cron job of its own.
+type moveStep struct {
 	t     *testing.T
 	name  string
 	locks *mutex.Session
@@ -42,13 +42,13 @@ type release struct {
 	stepDown func()
 }
 
-func (r *release) runJobOf(other *release) error {
+func (r *moveStep) runJobOf(other *moveStep) error {
 	job := r.locks.Mutex("move-cron-" + other.name).With(mutex.LockOptions{MinHold: time.Hour})
 	return job.TryDo(r.t.Context(), func(context.Context) error { return nil })
 }
 
-// replace takes over from the process of the step before, if there is one.
-func (r *release) replace(before *release) {
+// takeOverFrom takes over from the process of the step before, if there is one.
+func (r *moveStep) takeOverFrom(before *moveStep) {
 	t, election := r.t, r.locks.Mutex("move-leader").With(mutex.LockOptions{Label: r.name})
 	elected, stop, ended := make(chan backend.Token, 1), make(chan struct{}), make(chan error, 1)
 	go func() {
@@ -71,7 +71,7 @@ func (r *release) replace(before *release) {
 		if err := r.runJobOf(before); !errors.Is(err, mutex.ErrHeld) {
 			t.Errorf("%s tried the job that %s has parked: got %v, want ErrHeld", r.name, before.name, err)
 		}
-		await(t, "leader with a standby", func() bool {
+		waitFor(t, "leader with a standby", func() bool {
 			leader, _ := election.Leader(t.Context())
 			state, _ := r.locks.Inspect(t.Context(), "move-leader")
 			return leader.Label == before.name && leader.Token == before.token && state.Waiting > 0 || len(elected) > 0

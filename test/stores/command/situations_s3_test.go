@@ -23,18 +23,18 @@ import (
 
 var onS3 = []string{"S3"}
 
-var s3Cells = []cell{
+var s3Tests = []storeTest{
 	{credentialsChange, onS3, "a token expires early", testS3TokenExpires},
 	{endlessConflicts, onS3, "412", testS3EndlessConflicts},
-	{ownSettings, onS3, "an encryption header", testS3Encryption},
-	{ownSettings, onS3, "a checksum", testS3Checksum},
-	{ownSettings, onS3, "ETags without quotes", testS3BareETags},
+	{nativeToolSettings, onS3, "an encryption header", testS3Encryption},
+	{nativeToolSettings, onS3, "a checksum", testS3Checksum},
+	{nativeToolSettings, onS3, "ETags without quotes", testS3BareETags},
 }
 
-func s3Site(t *testing.T) *site {
+func deployS3(t *testing.T) *deployment {
 	server := s3test.MinIO(t)
-	return &site{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, connections: -1, open: func(t *testing.T, c client) backend.Backend {
-		transport := &http.Transport{DialContext: c.wire.DialContext, MaxIdleConnsPerHost: 10} // as the SDK's default
+	return &deployment{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, maxConnections: -1, open: func(t *testing.T, c clientConfig) backend.Backend {
+		transport := &http.Transport{DialContext: c.dialer.DialContext, MaxIdleConnsPerHost: 10} // as the SDK's default
 		t.Cleanup(transport.CloseIdleConnections)
 		return openS3(t, &s3.Options{Timeout: c.timeout}, server.Client(t, func(o *awss3.Options) {
 			// The pool is the program's, and net/http may dial for a request that then gets another
@@ -49,7 +49,7 @@ func s3Site(t *testing.T) *site {
 				return transport.RoundTrip(r)
 			})}
 			if c.wrongPassword {
-				o.Credentials = s3test.Credentials(s3test.AccessKey, secret, "")
+				o.Credentials = s3test.Credentials(s3test.AccessKey, testSecret, "")
 			}
 		}))
 	}}
@@ -65,24 +65,24 @@ func openS3(t *testing.T, o *s3.Options, client *awss3.Client) backend.Backend {
 
 // strictS3 returns a client of a server that is stricter than MinIO: it refuses a request if refuse
 // returns a status and a code.
-func (s *site) strictS3(t *testing.T, refuse func(*http.Request) (int, string), change ...func(*awss3.Options)) *awss3.Client {
+func (s *deployment) strictS3(t *testing.T, refuse func(*http.Request) (int, string), change ...func(*awss3.Options)) *awss3.Client {
 	return s.s3.Client(t, append(change, func(o *awss3.Options) {
 		next := o.HTTPClient
 		o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
 			if status, code := refuse(r); status != 0 {
-				return replyTo(r, status, "application/xml", "<Error><Code>"+code+"</Code></Error>")
+				return fakeResponse(r, status, "application/xml", "<Error><Code>"+code+"</Code></Error>")
 			}
 			return next.Do(r)
 		})}
 	})...)
 }
 
-func cycle(t *testing.T, b backend.Backend, key string) error {
-	return session(t, b, mutex.Options{}).Mutex(key).Do(t.Context(), func(context.Context) error { return nil })
+func lockAndUnlock(t *testing.T, b backend.Backend, key string) error {
+	return openSession(t, b, mutex.Options{}).Mutex(key).Do(t.Context(), func(context.Context) error { return nil })
 }
 
 // By the client's clock the token is valid for another hour. The first attempts to replace it fail.
-func testS3TokenExpires(t *testing.T, s *site) {
+func testS3TokenExpires(t *testing.T, s *deployment) {
 	var expired atomic.Bool
 	var fetches atomic.Int64
 	role := aws.NewCredentialsCache(aws.CredentialsProviderFunc(func(context.Context) (aws.Credentials, error) {
@@ -92,21 +92,21 @@ func testS3TokenExpires(t *testing.T, s *site) {
 		expired.Store(false)
 		return aws.Credentials{AccessKeyID: s3test.AccessKey, SecretAccessKey: s3test.SecretKey, CanExpire: true, Expires: time.Now().Add(time.Hour)}, nil
 	}))
-	standby := openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(*http.Request) (int, string) {
+	standby := openS3(t, &s3.Options{Timeout: waitLimit}, s.strictS3(t, func(*http.Request) (int, string) {
 		if expired.Load() {
 			return http.StatusBadRequest, "ExpiredToken"
 		}
 		return 0, ""
 	}, func(o *awss3.Options) { o.Credentials = role }))
-	leadsAfter(t, s.connect(t, client{}), standby, "token-expires", func(ended func() bool) {
+	wantStandbyLeadsAfter(t, s.connect(t, clientConfig{}), standby, "token-expires", func(ended func() bool) {
 		expired.Store(true)
-		await(t, "new token", func() bool { return !expired.Load() || ended() })
+		waitFor(t, "new token", func() bool { return !expired.Load() || ended() })
 	})
 }
 
-func testS3EndlessConflicts(t *testing.T, s *site) {
+func testS3EndlessConflicts(t *testing.T, s *deployment) {
 	var writes atomic.Int64
-	conflictsEnd(t, openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(r *http.Request) (int, string) {
+	wantGivesUpOnConflicts(t, openS3(t, &s3.Options{Timeout: waitLimit}, s.strictS3(t, func(r *http.Request) (int, string) {
 		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/conflicts.") {
 			writes.Add(1)
 			return http.StatusPreconditionFailed, "PreconditionFailed"
@@ -115,7 +115,7 @@ func testS3EndlessConflicts(t *testing.T, s *site) {
 	})), "conflicts", &writes)
 }
 
-func testS3Encryption(t *testing.T, s *site) {
+func testS3Encryption(t *testing.T, s *deployment) {
 	const header = "X-Amz-Server-Side-Encryption"
 	conn := s.strictS3(t, func(r *http.Request) (int, string) {
 		if r.Method == http.MethodPut && (r.Header.Get(header) != "aws:kms" || r.Header.Get(header+"-Aws-Kms-Key-Id") != s3test.KMSKey) {
@@ -123,16 +123,16 @@ func testS3Encryption(t *testing.T, s *site) {
 		}
 		return 0, ""
 	})
-	o := &s3.Options{Timeout: patience, Prefix: "encrypted"}
-	if err := cycle(t, openS3(t, o, conn), "a"); err == nil || !strings.Contains(err.Error(), "Options.Encryption") {
+	o := &s3.Options{Timeout: waitLimit, Prefix: "encrypted"}
+	if err := lockAndUnlock(t, openS3(t, o, conn), "a"); err == nil || !strings.Contains(err.Error(), "Options.Encryption") {
 		t.Errorf("got %v, want an error that names the option", err)
 	}
 	o.Encryption, o.KMSKeyID = "aws:kms", s3test.KMSKey
-	getsByPolling(t, openS3(t, o, conn), openS3(t, o, conn), "a")
+	wantAcquiredByPolling(t, openS3(t, o, conn), openS3(t, o, conn), "a")
 }
 
-func testS3Checksum(t *testing.T, s *site) {
-	must(t, cycle(t, openS3(t, &s3.Options{Timeout: patience}, s.strictS3(t, func(r *http.Request) (int, string) {
+func testS3Checksum(t *testing.T, s *deployment) {
+	must(t, lockAndUnlock(t, openS3(t, &s3.Options{Timeout: waitLimit}, s.strictS3(t, func(r *http.Request) (int, string) {
 		if r.Method == http.MethodPut && r.Header.Get("Content-Md5") == "" { // MinIO checks its value
 			return http.StatusBadRequest, "InvalidRequest"
 		}
@@ -140,12 +140,12 @@ func testS3Checksum(t *testing.T, s *site) {
 	})), "checksum"))
 }
 
-func testS3BareETags(t *testing.T, s *site) {
+func testS3BareETags(t *testing.T, s *deployment) {
 	conn := s.strictS3(t, func(r *http.Request) (int, string) {
 		if strings.HasPrefix(r.Header.Get("If-Match"), `"`) {
 			return http.StatusPreconditionFailed, "PreconditionFailed"
 		}
 		return 0, ""
 	})
-	getsByPolling(t, openS3(t, &s3.Options{Timeout: patience}, conn), openS3(t, &s3.Options{Timeout: patience}, conn), "bare-etags")
+	wantAcquiredByPolling(t, openS3(t, &s3.Options{Timeout: waitLimit}, conn), openS3(t, &s3.Options{Timeout: waitLimit}, conn), "bare-etags")
 }

@@ -33,7 +33,7 @@ import (
 
 var onPostgreSQL, onMySQL = []string{"PostgreSQL"}, []string{"MySQL"}
 
-var sqlCells = []cell{
+var sqlTests = []storeTest{
 	{secondTable, onPostgreSQL, "search_path", testLeakedSearchPath},
 	{secondTable, onPostgreSQL, "tenants", testTenantsAndMoves},
 	{splitStatements, onPostgreSQL, "pq", testPqThroughPooler},
@@ -44,20 +44,20 @@ var sqlCells = []cell{
 	{formerPrimary, onPostgreSQL, "read-only", testPostgreSQLFormerPrimary},
 	{formerPrimary, onMySQL, "switchover", testMySQLSwitchover},
 	{credentialsChange, []string{"PostgreSQL", "MySQL"}, "tokens", testSQLTokens},
-	{looking, []string{"PostgreSQL", "MySQL"}, "library", testLookingCreatesNoTable},
+	{inspectionOnly, []string{"PostgreSQL", "MySQL"}, "library", testInspectionCreatesNoTable},
 }
 
 const poolSize = 4
 
 // passwordOf returns the password that c logs in with.
-func passwordOf(c client) string {
+func passwordOf(c clientConfig) string {
 	if c.wrongPassword {
-		return secret
+		return testSecret
 	}
-	return password
+	return testPassword
 }
 
-func openSQL(t *testing.T, db *sql.DB, d sqldb.Dialect, c client) backend.Backend {
+func openSQL(t *testing.T, db *sql.DB, d sqldb.Dialect, c clientConfig) backend.Backend {
 	t.Helper()
 	return openTable(t, db, d, sqldb.Options{Timeout: c.timeout})
 }
@@ -66,61 +66,61 @@ func openSQL(t *testing.T, db *sql.DB, d sqldb.Dialect, c client) backend.Backen
 func openTable(t *testing.T, db *sql.DB, d sqldb.Dialect, o sqldb.Options) *cas.Backend {
 	t.Helper()
 	t.Cleanup(func() { db.Close() })
-	o.Timeout = cmp.Or(o.Timeout, patience)
+	o.Timeout = cmp.Or(o.Timeout, waitLimit)
 	b, err := sqldb.New(db, d, &o)
 	must(t, err)
 	closeAtEnd(t, b)
 	return b
 }
 
-func postgreSQLSite(t *testing.T) *site {
+func deployPostgreSQL(t *testing.T) *deployment {
 	rules := filepath.Join(filepath.Dir(newCertificates(t).ca), "pg_hba.conf") // the server's user can read that folder
 	must(t, os.WriteFile(rules, []byte("host all postgres all trust\nhost all all all scram-sha-256\n"), 0o644))
 	must(t, os.Chmod(rules, 0o644))
 	pg := sqltest.PostgreSQL(t, "hba_file="+rules)
-	execute(t, pg.Open(t), "CREATE USER app PASSWORD '"+password+"'", "GRANT CREATE ON SCHEMA public TO app")
-	return &site{
-		url: "postgres://app@" + pg.Addr + "/postgres", env: []string{"PGPASSWORD=" + password}, sql: pg, connections: poolSize,
-		open: func(t *testing.T, c client) backend.Backend {
+	mustExec(t, pg.Open(t), "CREATE USER app PASSWORD '"+testPassword+"'", "GRANT CREATE ON SCHEMA public TO app")
+	return &deployment{
+		url: "postgres://app@" + pg.Addr + "/postgres", env: []string{"PGPASSWORD=" + testPassword}, sql: pg, maxConnections: poolSize,
+		open: func(t *testing.T, c clientConfig) backend.Backend {
 			config, err := pgx.ParseConfig("postgres://" + url.UserPassword("app", passwordOf(c)).String() + "@" + pg.Addr + "/postgres?sslmode=disable")
 			must(t, err)
-			config.DialFunc = c.wire.DialContext
-			return openSQL(t, pool(stdlib.OpenDB(*config), poolSize), sqldb.PostgreSQL, c)
+			config.DialFunc = c.dialer.DialContext
+			return openSQL(t, withPoolSize(stdlib.OpenDB(*config), poolSize), sqldb.PostgreSQL, c)
 		},
 	}
 }
 
-func mySQLSite(t *testing.T) *site {
+func deployMySQL(t *testing.T) *deployment {
 	s := sqltest.MySQL(t)
-	execute(t, s.Open(t), "DELETE FROM mysql.user WHERE user = ''", "FLUSH PRIVILEGES",
-		"CREATE USER app IDENTIFIED BY '"+password+"'", "GRANT ALL ON app.* TO app")
-	return &site{
-		url: "mysql://app@" + s.Addr + "/app", env: []string{"MYSQL_PWD=" + password}, sql: s, connections: poolSize,
-		open: func(t *testing.T, c client) backend.Backend {
+	mustExec(t, s.Open(t), "DELETE FROM mysql.user WHERE user = ''", "FLUSH PRIVILEGES",
+		"CREATE USER app IDENTIFIED BY '"+testPassword+"'", "GRANT ALL ON app.* TO app")
+	return &deployment{
+		url: "mysql://app@" + s.Addr + "/app", env: []string{"MYSQL_PWD=" + testPassword}, sql: s, maxConnections: poolSize,
+		open: func(t *testing.T, c clientConfig) backend.Backend {
 			config, err := mysql.ParseDSN(s.DSN(s.Addr))
 			must(t, err)
-			config.User, config.Passwd, config.DialFunc = "app", passwordOf(c), c.wire.DialContext
+			config.User, config.Passwd, config.DialFunc = "app", passwordOf(c), c.dialer.DialContext
 			connector, err := mysql.NewConnector(config)
 			must(t, err)
-			return openSQL(t, pool(sql.OpenDB(connector), poolSize), sqldb.MySQL, c)
+			return openSQL(t, withPoolSize(sql.OpenDB(connector), poolSize), sqldb.MySQL, c)
 		},
 	}
 }
 
-func sqliteSite(t *testing.T) *site {
+func deploySQLite(t *testing.T) *deployment {
 	file := filepath.Join(t.TempDir(), "locks.db")
-	return &site{url: "sqlite:" + file, open: func(t *testing.T, c client) backend.Backend {
+	return &deployment{url: "sqlite:" + file, open: func(t *testing.T, c clientConfig) backend.Backend {
 		db := sqltest.Open(t, "sqlite", "file:"+file+"?_pragma=journal_mode(WAL)&_pragma=synchronous(NORMAL)")
-		return openSQL(t, pool(db, 1), sqldb.SQLite, c)
+		return openSQL(t, withPoolSize(db, 1), sqldb.SQLite, c)
 	}}
 }
 
 func sqlLease(key string) backend.Lease {
-	return backend.Lease{Key: key, Owner: rand.Text(), TTL: longTerm}
+	return backend.Lease{Key: key, Owner: rand.Text(), TTL: longTTL}
 }
 
-// trySQL acquires a key, and checks the error.
-func trySQL(t *testing.T, b backend.Backend, key string, want error) backend.Lease {
+// wantAcquireResult acquires a key, and checks the error.
+func wantAcquireResult(t *testing.T, b backend.Backend, key string, want error) backend.Lease {
 	t.Helper()
 	held, err := b.Acquire(t.Context(), sqlLease(key))
 	if !errors.Is(err, want) {
@@ -135,7 +135,7 @@ func queryText(t *testing.T, db *sql.DB, query string) (text string) {
 	return text
 }
 
-func hasSchemas(t *testing.T, s *site, table, want string) {
+func wantTableInSchemas(t *testing.T, s *deployment, table, want string) {
 	t.Helper()
 	got := queryText(t, s.sql.Open(t), "SELECT string_agg(schemaname, ' ' ORDER BY schemaname) FROM pg_tables WHERE tablename = '"+table+"'")
 	if got != want {
@@ -153,21 +153,21 @@ func fillPool(t *testing.T, db *sql.DB) *sql.DB {
 	return db
 }
 
-func testLeakedSearchPath(t *testing.T, s *site) {
+func testLeakedSearchPath(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "default_pool_size = 1")
 	process := func(table string) *cas.Backend {
 		return openTable(t, pooler.Open(t), sqldb.PostgreSQL, sqldb.Options{Table: table})
 	}
 	creator, finder := process("leaked"), process("leaked")
-	held := trySQL(t, creator, "k", nil)
-	trySQL(t, finder, "k", backend.ErrHeld)
-	execute(t, s.sql.Open(t), "CREATE SCHEMA stranger")
+	held := wantAcquireResult(t, creator, "k", nil)
+	wantAcquireResult(t, finder, "k", backend.ErrHeld)
+	mustExec(t, s.sql.Open(t), "CREATE SCHEMA stranger")
 	for _, path := range []string{"stranger", "not_created_yet"} {
-		execute(t, pooler.Open(t), "SET search_path = "+path)
+		mustExec(t, pooler.Open(t), "SET search_path = "+path)
 		must(t, creator.Renew(t.Context(), held))
-		trySQL(t, finder, "k", backend.ErrHeld)
-		trySQL(t, process("public.leaked"), "k", backend.ErrHeld)
-		trySQL(t, process("leaked"), "k", sqldb.ErrSearchPath)
+		wantAcquireResult(t, finder, "k", backend.ErrHeld)
+		wantAcquireResult(t, process("public.leaked"), "k", backend.ErrHeld)
+		wantAcquireResult(t, process("leaked"), "k", sqldb.ErrSearchPath)
 		if _, err := process("leaked").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
 			t.Errorf("Inspect: got %v, want ErrSearchPath", err)
 		}
@@ -175,28 +175,28 @@ func testLeakedSearchPath(t *testing.T, s *site) {
 
 	// A dump empties the path. That leaves no doubt while there is only one table.
 	for _, empty := range []string{"SET search_path = ''", "SELECT pg_catalog.set_config('search_path', '', false)"} {
-		execute(t, pooler.Open(t), empty)
+		mustExec(t, pooler.Open(t), empty)
 		must(t, creator.Renew(t.Context(), held))
-		trySQL(t, finder, "k", backend.ErrHeld)
-		trySQL(t, process("leaked"), "k", backend.ErrHeld)
+		wantAcquireResult(t, finder, "k", backend.ErrHeld)
+		wantAcquireResult(t, process("leaked"), "k", backend.ErrHeld)
 	}
-	execute(t, s.sql.Open(t), "CREATE TABLE stranger.leaked (LIKE public.leaked)")
-	trySQL(t, process("leaked"), "k", sqldb.ErrSearchPath)
-	trySQL(t, process("public.leaked"), "k", backend.ErrHeld)
+	mustExec(t, s.sql.Open(t), "CREATE TABLE stranger.leaked (LIKE public.leaked)")
+	wantAcquireResult(t, process("leaked"), "k", sqldb.ErrSearchPath)
+	wantAcquireResult(t, process("public.leaked"), "k", backend.ErrHeld)
 
 	// A table outside the default path must not read as one without locks.
-	trySQL(t, process("stranger.hidden"), "k", nil)
+	wantAcquireResult(t, process("stranger.hidden"), "k", nil)
 	if seen, err := process("hidden").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
 		t.Errorf("Inspect: got Held %v and the error %v, want ErrSearchPath", seen.Held, err)
 	}
 
-	execute(t, s.sql.Open(t), "DROP TABLE public.leaked, stranger.leaked")
-	trySQL(t, finder, "k", nil)
-	hasSchemas(t, s, "leaked", "public")
+	mustExec(t, s.sql.Open(t), "DROP TABLE public.leaked, stranger.leaked")
+	wantAcquireResult(t, finder, "k", nil)
+	wantTableInSchemas(t, s, "leaked", "public")
 }
 
 // A path from the URL is the default one, so a tenant gets its own table.
-func testTenantsAndMoves(t *testing.T, s *site) {
+func testTenantsAndMoves(t *testing.T, s *deployment) {
 	const odd = `"A ""?$1'{table}"`
 	process := func(path string) *cas.Backend {
 		config, err := pgx.ParseConfig(s.sql.DSN(s.sql.Addr))
@@ -204,33 +204,33 @@ func testTenantsAndMoves(t *testing.T, s *site) {
 		config.RuntimeParams["search_path"] = path
 		return openTable(t, stdlib.OpenDB(*config), sqldb.PostgreSQL, sqldb.Options{Table: "tenants"})
 	}
-	execute(t, s.sql.Open(t), "CREATE SCHEMA "+odd, "CREATE SCHEMA moved")
+	mustExec(t, s.sql.Open(t), "CREATE SCHEMA "+odd, "CREATE SCHEMA moved")
 	b := process("moved, public")
-	held := trySQL(t, process("public"), "k", nil)
-	trySQL(t, process(odd), "k", nil)
-	trySQL(t, b, "k", backend.ErrHeld)
-	execute(t, s.sql.Open(t), "ALTER TABLE tenants SET SCHEMA moved")
+	held := wantAcquireResult(t, process("public"), "k", nil)
+	wantAcquireResult(t, process(odd), "k", nil)
+	wantAcquireResult(t, b, "k", backend.ErrHeld)
+	mustExec(t, s.sql.Open(t), "ALTER TABLE tenants SET SCHEMA moved")
 	must(t, b.Renew(t.Context(), held))
 	if err := process("missing").Check(t.Context()); !errors.Is(err, sqldb.ErrNoTable) || !strings.Contains(err.Error(), "schema.name") {
 		t.Errorf("with a path of no schema: got %v", err)
 	}
-	hasSchemas(t, s, "tenants", `A "?$1'{table} moved`)
+	wantTableInSchemas(t, s, "tenants", `A "?$1'{table} moved`)
 }
 
 // traced hides a driver and its connections, as a package for tracing does.
 type (
-	traced       struct{ driver.Connector }
-	tracedDriver struct{ driver.Driver }
-	tracedConn   struct {
+	tracedConnector struct{ driver.Connector }
+	tracedDriver    struct{ driver.Driver }
+	tracedConn      struct {
 		driver.Conn
 		driver.ExecerContext
 		driver.QueryerContext
 	}
 )
 
-func (c traced) Driver() driver.Driver { return tracedDriver{c.Connector.Driver()} }
+func (c tracedConnector) Driver() driver.Driver { return tracedDriver{c.Connector.Driver()} }
 
-func (c traced) Connect(ctx context.Context) (driver.Conn, error) {
+func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -245,14 +245,14 @@ func pqConnector(t *testing.T, dsn string) *pq.Connector {
 }
 
 // The pooler takes its connections in turn, so it parts the two round trips of lib/pq at once.
-func testPqThroughPooler(t *testing.T, s *site) {
+func testPqThroughPooler(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "ignore_startup_parameters = extra_float_digits")
 	direct, dsn := s.sql.DSN(s.sql.Addr), s.sql.DSN(pooler.Addr)
-	contendThrough(t, pooler, "split", sql.OpenDB(pqConnector(t, dsn)), sql.OpenDB(traced{pqConnector(t, dsn)}),
+	contendThrough(t, pooler, "split", sql.OpenDB(pqConnector(t, dsn)), sql.OpenDB(tracedConnector{pqConnector(t, dsn)}),
 		sql.OpenDB(pqConnector(t, direct+"&standard_conforming_strings=off")), pooler.Open(t))
 }
 
-func testPgxThroughPooler(t *testing.T, s *site) {
+func testPgxThroughPooler(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "max_prepared_statements = 100")
 	var pools []*sql.DB
 	for _, mode := range []string{"cache_statement", "cache_describe", "describe_exec", "exec", "simple_protocol"} {
@@ -267,8 +267,8 @@ func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ..
 	const label, turns = `é\'); DROP TABLE x; -- $1 ? {table}`, 5
 	const key = "\xff" + label
 	app := fillPool(t, pooler.Open(t))
-	execute(t, app, "CREATE TABLE "+table+"_events (a text, b text, c text, d text)")
-	each(t, poolSize, func(int) error { // the pooler opens several connections
+	mustExec(t, app, "CREATE TABLE "+table+"_events (a text, b text, c text, d text)")
+	mustRunConcurrently(t, poolSize, func(int) error { // the pooler opens several connections
 		_, err := app.Exec("SELECT pg_sleep(0.1)")
 		return err
 	})
@@ -276,10 +276,10 @@ func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ..
 	var sessions []*mutex.Session
 	for i, db := range pools {
 		backends = append(backends, openTable(t, db, sqldb.PostgreSQL, sqldb.Options{Table: table}))
-		sessions = append(sessions, session(t, backends[i], mutex.Options{}))
+		sessions = append(sessions, openSession(t, backends[i], mutex.Options{}))
 	}
 	var inside atomic.Int32
-	each(t, len(pools)*turns, func(i int) error {
+	mustRunConcurrently(t, len(pools)*turns, func(i int) error {
 		return sessions[i%len(pools)].Mutex(key).Do(t.Context(), func(context.Context) error {
 			defer inside.Add(-1)
 			if inside.Add(1) > 1 {
@@ -293,7 +293,7 @@ func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ..
 		t.Errorf("the application's table has %q", got)
 	}
 	for i, b := range backends {
-		held := trySQL(t, b, key+"/", nil)
+		held := wantAcquireResult(t, b, key+"/", nil)
 		must(t, b.Describe(t.Context(), held, backend.Holder{Label: label}))
 		all, err := backends[(i+1)%len(backends)].List(t.Context(), key+"/")
 		if err != nil || len(all) != 1 || all[0].Key != held.Key || all[0].Holder.Label != label {
@@ -303,19 +303,19 @@ func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ..
 	}
 }
 
-func testNotifyForbidden(t *testing.T, s *site) {
-	execute(t, s.sql.Open(t), "CREATE DATABASE mute OWNER app")
+func testNotifyForbidden(t *testing.T, s *deployment) {
+	mustExec(t, s.sql.Open(t), "CREATE DATABASE mute OWNER app")
 	admin := strings.Replace(s.sql.DSN(s.sql.Addr), "/postgres?", "/mute?", 1)
-	execute(t, sqltest.Open(t, "pgx", admin), "REVOKE EXECUTE ON FUNCTION pg_notify FROM PUBLIC")
+	mustExec(t, sqltest.Open(t, "pgx", admin), "REVOKE EXECUTE ON FUNCTION pg_notify FROM PUBLIC")
 	var reports atomic.Int32
-	db := sqltest.Open(t, "pgx", strings.Replace(admin, "postgres@", url.UserPassword("app", password).String()+"@", 1))
+	db := sqltest.Open(t, "pgx", strings.Replace(admin, "postgres@", url.UserPassword("app", testPassword).String()+"@", 1))
 	b := openTable(t, db, sqldb.PostgreSQL, sqldb.Options{Report: func(error) { reports.Add(1) }})
-	held, waited := trySQL(t, b, "k", nil), make(chan error, 1)
+	held, waited := wantAcquireResult(t, b, "k", nil), make(chan error, 1)
 	go func() {
 		_, err := b.Wait(t.Context(), sqlLease("k"))
 		waited <- err
 	}()
-	await(t, "a waiter", func() bool {
+	waitFor(t, "a waiter", func() bool {
 		seen, err := b.Inspect(t.Context(), "k")
 		return err == nil && seen.Waiting > 0
 	})
@@ -328,26 +328,28 @@ func testNotifyForbidden(t *testing.T, s *site) {
 // pqDialer is a wire for lib/pq.
 type pqDialer struct {
 	pq.Dialer // unused beside DialContext
-	*wire
+	*faultDialer
 }
 
 // lib/pq does not give up on a silent connection, which would keep the only place in this pool.
-func testSilentPq(t *testing.T, s *site) {
+func testSilentPq(t *testing.T, s *deployment) {
 	t.Run("plain", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return c }) })
-	t.Run("traced", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return traced{c} }) })
+	t.Run("traced", func(t *testing.T) {
+		silencePq(t, s, func(c driver.Connector) driver.Connector { return tracedConnector{c} })
+	})
 }
 
-func silencePq(t *testing.T, s *site, wrap func(driver.Connector) driver.Connector) {
-	w, connector := new(wire), pqConnector(t, s.sql.DSN(s.sql.Addr))
-	connector.Dialer(pqDialer{wire: w})
-	b := openTable(t, pool(sql.OpenDB(wrap(connector)), 1), sqldb.PostgreSQL, sqldb.Options{Table: "silent_pq"})
-	held := trySQL(t, b, t.Name(), nil)
+func silencePq(t *testing.T, s *deployment, wrap func(driver.Connector) driver.Connector) {
+	w, connector := new(faultDialer), pqConnector(t, s.sql.DSN(s.sql.Addr))
+	connector.Dialer(pqDialer{faultDialer: w})
+	b := openTable(t, withPoolSize(sql.OpenDB(wrap(connector)), 1), sqldb.PostgreSQL, sqldb.Options{Table: "silent_pq"})
+	held := wantAcquireResult(t, b, t.Name(), nil)
 	w.silence()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() { ended <- b.Renew(ctx, held) }()
-	await(t, "a statement on the silent connection", func() bool { return w.dropped.Load() > 0 })
+	waitFor(t, "a statement on the silent connection", func() bool { return w.droppedWrites.Load() > 0 })
 	cancel()
 	<-ended
 	must(t, b.Renew(t.Context(), held))
@@ -355,42 +357,42 @@ func silencePq(t *testing.T, s *site, wrap func(driver.Connector) driver.Connect
 
 // readOnlyRole creates a user whose new sessions are read-only until promote is called. Those that
 // have begun stay so, as connections to a former primary do.
-func readOnlyRole(t *testing.T, s *site, name string) (dsn string, promote func()) {
+func readOnlyRole(t *testing.T, s *deployment, name string) (dsn string, promote func()) {
 	admin := s.sql.Open(t)
-	execute(t, admin, "CREATE USER "+name+" SUPERUSER PASSWORD '"+password+"'", "ALTER ROLE "+name+" SET default_transaction_read_only = on")
-	dsn = strings.Replace(s.sql.DSN(s.sql.Addr), "postgres@", url.UserPassword(name, password).String()+"@", 1)
-	return dsn, func() { execute(t, admin, "ALTER ROLE "+name+" RESET ALL") }
+	mustExec(t, admin, "CREATE USER "+name+" SUPERUSER PASSWORD '"+testPassword+"'", "ALTER ROLE "+name+" SET default_transaction_read_only = on")
+	dsn = strings.Replace(s.sql.DSN(s.sql.Addr), "postgres@", url.UserPassword(name, testPassword).String()+"@", 1)
+	return dsn, func() { mustExec(t, admin, "ALTER ROLE "+name+" RESET ALL") }
 }
 
-func testNoServerTakesWrites(t *testing.T, s *site) {
+func testNoServerTakesWrites(t *testing.T, s *deployment) {
 	dsn, promote := readOnlyRole(t, s, "picky")
 	b := openTable(t, sqltest.Open(t, "pgx", dsn+"&target_session_attrs=read-write"), sqldb.PostgreSQL, sqldb.Options{Table: "picky"})
-	trySQL(t, b, "k", backend.ErrUnavailable)
+	wantAcquireResult(t, b, "k", backend.ErrUnavailable)
 	promote()
-	trySQL(t, b, "k", nil)
+	wantAcquireResult(t, b, "k", nil)
 }
 
-func testPostgreSQLFormerPrimary(t *testing.T, s *site) {
+func testPostgreSQLFormerPrimary(t *testing.T, s *deployment) {
 	dsn, promote := readOnlyRole(t, s, "demoted")
 	native, err := pgxpool.New(t.Context(), dsn)
 	must(t, err)
 	t.Cleanup(native.Close)
 	must(t, native.Ping(t.Context()))
 	pools := []*sql.DB{
-		fillPool(t, pool(sqltest.Open(t, "pgx", dsn), poolSize)), fillPool(t, pool(sql.OpenDB(pqConnector(t, dsn)), poolSize)),
+		fillPool(t, withPoolSize(sqltest.Open(t, "pgx", dsn), poolSize)), fillPool(t, withPoolSize(sql.OpenDB(pqConnector(t, dsn)), poolSize)),
 		stdlib.OpenDBFromPool(native),
 	}
 	promote()
 	for i, db := range pools {
 		b := openTable(t, db, sqldb.PostgreSQL, sqldb.Options{Table: fmt.Sprint("demoted_", i)})
-		trySQL(t, b, "k", backend.ErrUnavailable)
-		trySQL(t, b, "k", nil)
+		wantAcquireResult(t, b, "k", backend.ErrUnavailable)
+		wantAcquireResult(t, b, "k", nil)
 	}
 }
 
 // The replica repeats statements instead of copying rows, so it notices a write that depends on
 // read_only.
-func testMySQLSwitchover(t *testing.T, _ *site) {
+func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	first := sqltest.MySQL(t, "--log-bin=binlog", "--server-id=1", "--binlog-format=STATEMENT")
 	if !strings.HasPrefix(first.Version, "MariaDB") {
 		t.Skip("not checked: the test sets up replication as MariaDB does")
@@ -398,8 +400,8 @@ func testMySQLSwitchover(t *testing.T, _ *site) {
 	second := sqltest.MySQL(t, "--server-id=2", "--read-only", "--slave-skip-errors=1007") // both have created the database
 	primary, replica := first.Open(t), second.Open(t)
 	_, port, _ := net.SplitHostPort(first.Addr)
-	execute(t, replica, "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT="+port+", MASTER_USER='root', MASTER_SSL=0", "START SLAVE")
-	execute(t, primary, "CREATE USER app@localhost, app@'127.0.0.1'", "GRANT ALL ON app.* TO app@localhost, app@'127.0.0.1'")
+	mustExec(t, replica, "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT="+port+", MASTER_USER='root', MASTER_SSL=0", "START SLAVE")
+	mustExec(t, primary, "CREATE USER app@localhost, app@'127.0.0.1'", "GRANT ALL ON app.* TO app@localhost, app@'127.0.0.1'")
 
 	var name atomic.Pointer[sqltest.Server] // of the database, as in DNS
 	name.Store(first)
@@ -411,12 +413,12 @@ func testMySQLSwitchover(t *testing.T, _ *site) {
 		}
 		connector, err := mysql.NewConnector(config)
 		must(t, err)
-		return openTable(t, fillPool(t, pool(sql.OpenDB(connector), poolSize)), sqldb.MySQL, sqldb.Options{})
+		return openTable(t, fillPool(t, withPoolSize(sql.OpenDB(connector), poolSize)), sqldb.MySQL, sqldb.Options{})
 	}
 	root, app, stays := process("root"), process("app"), process("root")
-	byRoot, byApp, stuck := trySQL(t, root, "root", nil), trySQL(t, app, "app", nil), trySQL(t, stays, "stuck", nil)
+	byRoot, byApp, stuck := wantAcquireResult(t, root, "root", nil), wantAcquireResult(t, app, "app", nil), wantAcquireResult(t, stays, "stuck", nil)
 
-	execute(t, primary, "SET GLOBAL read_only = 1")
+	mustExec(t, primary, "SET GLOBAL read_only = 1")
 	position := queryText(t, primary, "SELECT @@gtid_binlog_pos")
 	if err := stays.Renew(t.Context(), stuck); !errors.Is(err, backend.ErrUnavailable) {
 		t.Errorf("root's renewal on a read-only server: got %v, want ErrUnavailable", err)
@@ -427,26 +429,26 @@ func testMySQLSwitchover(t *testing.T, _ *site) {
 	if queryText(t, replica, "SELECT MASTER_GTID_WAIT('"+position+"', 60)") != "0" {
 		t.Fatal("the replica does not catch up")
 	}
-	execute(t, replica, "STOP SLAVE", "SET GLOBAL read_only = 0")
+	mustExec(t, replica, "STOP SLAVE", "SET GLOBAL read_only = 0")
 	name.Store(second)
 
 	must(t, root.Renew(t.Context(), byRoot))
 	must(t, app.Renew(t.Context(), byApp))
 	must(t, root.Release(t.Context(), byRoot))
-	trySQL(t, process("app"), "root", nil)
+	wantAcquireResult(t, process("app"), "root", nil)
 	if now := queryText(t, primary, "SELECT @@gtid_binlog_pos"); now != position {
 		t.Errorf("the former primary has gone on from %s to %s", position, now)
 	}
 }
 
 // Each connection gets its password from a hook, as with the tokens of a cloud.
-func testSQLTokens(t *testing.T, s *site) {
+func testSQLTokens(t *testing.T, s *deployment) {
 	var fetches atomic.Int32
 	var outage atomic.Bool
 	fetch := func() (string, error) {
 		switch {
 		case !outage.Load():
-			return password, nil
+			return testPassword, nil
 		case fetches.Add(1)%2 == 0:
 			return "expired", nil
 		}
@@ -477,21 +479,21 @@ func testSQLTokens(t *testing.T, s *site) {
 	must(t, b.Check(t.Context()))
 	db.SetMaxIdleConns(0)
 	outage.Store(true)
-	locks, ended := session(t, b, mutex.Options{}), make(chan error, 1)
+	locks, ended := openSession(t, b, mutex.Options{}), make(chan error, 1)
 	go func() { ended <- locks.Mutex("tokens").Lead(t.Context(), func(context.Context) error { return nil }) }()
-	await(t, "failed logins", func() bool { return fetches.Load() > 2 || len(ended) > 0 })
+	waitFor(t, "failed logins", func() bool { return fetches.Load() > 2 || len(ended) > 0 })
 	outage.Store(false)
 	must(t, <-ended)
 }
 
-func sqlDialect(s *site) sqldb.Dialect {
+func sqlDialect(s *deployment) sqldb.Dialect {
 	if s.sql.Driver == "mysql" {
 		return sqldb.MySQL
 	}
 	return sqldb.PostgreSQL
 }
 
-func testLookingCreatesNoTable(t *testing.T, s *site) {
+func testInspectionCreatesNoTable(t *testing.T, s *deployment) {
 	b := openTable(t, s.sql.Open(t), sqlDialect(s), sqldb.Options{Table: "only_inspected"})
 	if seen, err := b.Inspect(t.Context(), "k"); err != nil || seen.Held {
 		t.Errorf("Inspect: %+v, %v", seen, err)

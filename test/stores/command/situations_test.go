@@ -18,148 +18,148 @@ import (
 
 // situation is a row of the table: something that happens around a store where people run it.
 type situation struct {
-	name  string
-	needs trait                   // it occurs on the stores that have all of these
-	test  func(*testing.T, *site) // the same for all stores; if nil, each needs a cell
+	name           string
+	requiredTraits storeTrait                    // it occurs on the stores that have all of these
+	commonTest     func(*testing.T, *deployment) // the same for all stores; if nil, each needs a cell
 }
 
-// trait is a property of a store that lets situations occur.
-type trait uint
+// storeTrait is a property of a store that lets situations occur.
+type storeTrait uint
 
 const (
-	networked   trait = 1 << iota // it is a server, with connections and credentials
-	pooled                        // a pooler shares the server's connections among clients
-	proxied                       // it has a proxy of its own
-	replicated                    // a former primary can stay up as a replica
-	expiring                      // its credentials can expire
-	otherLock                     // its ecosystem has a lock that uses the same names
-	notifying                     // it wakes waiters by a means that may be forbidden
-	conditional                   // a server between can refuse each conditional write
-	configured                    // its own tools take parameters, files or headers
+	traitNetworked           storeTrait = 1 << iota // it is a server, with connections and credentials
+	traitPooler                                     // a pooler shares the server's connections among clients
+	traitProxy                                      // it has a proxy of its own
+	traitReplicas                                   // a former primary can stay up as a replica
+	traitExpiringCredentials                        // its credentials can expire
+	traitNativeLock                                 // its ecosystem has a lock that uses the same names
+	traitNotifications                              // it wakes waiters by a means that may be forbidden
+	traitConditionalWrites                          // a server between can refuse each conditional write
+	traitToolSettings                               // its own tools take parameters, files or headers
 )
 
 var (
-	secondTable         = &situation{"a leaked setting leads to a second table", pooled, nil}
-	splitStatements     = &situation{"a pooler splits a statement", pooled, nil}
-	formerPrimary       = &situation{"connections stay on a former primary", replicated, nil}
-	looking             = &situation{"looking creates nothing", 0, nil}
-	besideOtherLock     = &situation{"beside the lock of the ecosystem", otherLock, nil}
-	wrongPassword       = &situation{"a wrong password", networked, testWrongPassword}
-	credentialsChange   = &situation{"credentials change", expiring, nil}
-	certificatesRenewed = &situation{"certificates are renewed", networked, nil}
-	silentConnections   = &situation{"connections go silent", networked, testSilentConnections}
-	failover            = &situation{"a failover", networked, testFailover}
+	secondTable         = &situation{"a leaked setting leads to a second table", traitPooler, nil}
+	splitStatements     = &situation{"a pooler splits a statement", traitPooler, nil}
+	formerPrimary       = &situation{"connections stay on a former primary", traitReplicas, nil}
+	inspectionOnly      = &situation{"looking creates nothing", 0, nil}
+	besideNativeLock    = &situation{"beside the lock of the ecosystem", traitNativeLock, nil}
+	wrongPassword       = &situation{"a wrong password", traitNetworked, testWrongPassword}
+	credentialsChange   = &situation{"credentials change", traitExpiringCredentials, nil}
+	certificatesRenewed = &situation{"certificates are renewed", traitNetworked, nil}
+	silentConnections   = &situation{"connections go silent", traitNetworked, testSilentConnections}
+	failover            = &situation{"a failover", traitNetworked, testFailover}
 	manyHolds           = &situation{"1000 holds", 0, testManyHolds}
 	manyWaiters         = &situation{"300 waiters", 0, testManyWaiters}
-	behindProxy         = &situation{"behind a proxy", proxied, nil}
-	longUse             = &situation{"a key is used for long", networked, testLongUse}
-	wakingForbidden     = &situation{"waking is forbidden", notifying, nil}
-	endlessConflicts    = &situation{"conflicts never end", conditional, nil}
-	leastRights         = &situation{"only the rights of the other lock", otherLock, nil}
-	ownSettings         = &situation{"the settings of its own tools", configured, nil}
+	behindProxy         = &situation{"behind a proxy", traitProxy, nil}
+	longUse             = &situation{"a key is used for long", traitNetworked, testLongUse}
+	wakingForbidden     = &situation{"waking is forbidden", traitNotifications, nil}
+	endlessConflicts    = &situation{"conflicts never end", traitConditionalWrites, nil}
+	leastRights         = &situation{"only the rights of the other lock", traitNativeLock, nil}
+	nativeToolSettings  = &situation{"the settings of its own tools", traitToolSettings, nil}
 	tokensFollowClock   = &situation{"tokens follow the clock", 0, testTokensFollowClock}
-	moving              = &situation{"a move without downtime", 0, testMove}
+	moveBetweenStores   = &situation{"a move without downtime", 0, testMove}
 )
 
 var situations = []*situation{
-	secondTable, splitStatements, formerPrimary, looking, besideOtherLock, wrongPassword, credentialsChange, certificatesRenewed,
+	secondTable, splitStatements, formerPrimary, inspectionOnly, besideNativeLock, wrongPassword, credentialsChange, certificatesRenewed,
 	silentConnections, failover, manyHolds, manyWaiters, behindProxy, longUse, wakingForbidden, endlessConflicts, leastRights,
-	ownSettings, tokensFollowClock, moving,
+	nativeToolSettings, tokensFollowClock, moveBetweenStores,
 }
 
-// column is a store in the table.
-type column struct {
+// storeKind is a store in the table.
+type storeKind struct {
 	name   string
-	traits trait
-	start  func(*testing.T) *site
+	traits storeTrait
+	start  func(*testing.T) *deployment
 }
 
-var columns = []column{
-	{"Redis", networked | replicated | expiring | notifying, func(t *testing.T) *site { return redisSite(t, 1) }},
-	{"Quorum", networked | expiring | notifying, func(t *testing.T) *site { return redisSite(t, 3) }},
-	{"PostgreSQL", networked | pooled | proxied | replicated | expiring | notifying | configured, postgreSQLSite},
-	{"MySQL", networked | replicated | expiring | configured, mySQLSite},
-	{"SQLite", 0, sqliteSite},
-	{"Kubernetes", networked | expiring | otherLock | notifying | conditional, kubernetesSite},
-	{"etcd", networked | proxied | expiring | otherLock, etcdSite},
-	{"S3", networked | expiring | conditional | configured, s3Site},
+var storeKinds = []storeKind{
+	{"Redis", traitNetworked | traitReplicas | traitExpiringCredentials | traitNotifications, func(t *testing.T) *deployment { return deployRedis(t, 1) }},
+	{"Quorum", traitNetworked | traitExpiringCredentials | traitNotifications, func(t *testing.T) *deployment { return deployRedis(t, 3) }},
+	{"PostgreSQL", traitNetworked | traitPooler | traitProxy | traitReplicas | traitExpiringCredentials | traitNotifications | traitToolSettings, deployPostgreSQL},
+	{"MySQL", traitNetworked | traitReplicas | traitExpiringCredentials | traitToolSettings, deployMySQL},
+	{"SQLite", 0, deploySQLite},
+	{"Kubernetes", traitNetworked | traitExpiringCredentials | traitNativeLock | traitNotifications | traitConditionalWrites, deployKubernetes},
+	{"etcd", traitNetworked | traitProxy | traitExpiringCredentials | traitNativeLock, deployEtcd},
+	{"S3", traitNetworked | traitExpiringCredentials | traitConditionalWrites | traitToolSettings, deployS3},
 }
 
-// cell is a test of a situation that only some stores can run. A situation may have several on one
+// storeTest is a test of a situation that only some stores can run. A situation may have several on one
 // store, beside its common test.
-type cell struct {
-	row  *situation
-	on   []string // the names of columns; nil for all on which the situation occurs
-	name string
-	test func(*testing.T, *site)
+type storeTest struct {
+	situation  *situation
+	storeNames []string // the names of columns; nil for all on which the situation occurs
+	name       string
+	test       func(*testing.T, *deployment)
 }
 
-func (s *situation) occursOn(c column) bool { return c.traits&s.needs == s.needs }
+func (s *situation) occursOn(c storeKind) bool { return c.traits&s.requiredTraits == s.requiredTraits }
 
-func (s *situation) cellsOn(c column) (found []cell) {
-	if s.test != nil && s.occursOn(c) {
-		found = append(found, cell{name: "common", test: s.test})
+func (s *situation) testsOn(c storeKind) (found []storeTest) {
+	if s.commonTest != nil && s.occursOn(c) {
+		found = append(found, storeTest{name: "common", test: s.commonTest})
 	}
-	for _, x := range slices.Concat(commonCells, redisCells, sqlCells, kubernetesCells, etcdCells, s3Cells, commandCells) {
-		if x.row == s && (slices.Contains(x.on, c.name) || x.on == nil && s.occursOn(c)) {
+	for _, x := range slices.Concat(commonTests, redisTests, sqlTests, kubernetesTests, etcdTests, s3Tests, commandTests) {
+		if x.situation == s && (slices.Contains(x.storeNames, c.name) || x.storeNames == nil && s.occursOn(c)) {
 			found = append(found, x)
 		}
 	}
 	return found
 }
 
-// site is a running store with authentication on. All tests of a column share it and run in
+// deployment is a running store with authentication on. All tests of a column share it and run in
 // parallel, so each uses keys of its own. A test that changes the server starts another.
-type site struct {
+type deployment struct {
 	name string
 	url  string   // for dmutex
 	env  []string // for dmutex
 
 	// open returns a backend with connections of its own, set up as the store's page says. It is
 	// closed when the test ends.
-	open func(*testing.T, client) backend.Backend
+	open func(*testing.T, clientConfig) backend.Backend
 
-	connections int                  // the most that a backend may have at one time; -1 if open checks that itself
-	streams     func(*testing.T) int // counts the server's open streams, if it has such
+	maxConnections int                  // the most that a backend may have at one time; -1 if open checks that itself
+	countStreams   func(*testing.T) int // counts the server's open streams, if it has such
 
 	// The server, for the cells of its kind.
-	redis []string // the addresses
-	sql   *sqltest.Server
-	etcd  *etcdtest.Cluster
-	kube  *kubetest.Cluster
-	s3    *s3test.Server
+	redisAddrs []string // the addresses
+	sql        *sqltest.Server
+	etcd       *etcdtest.Cluster
+	kube       *kubetest.Cluster
+	s3         *s3test.Server
 }
 
-// client describes a process that connects to a site.
-type client struct {
-	wire          *wire         // carries all its connections; open needs one
+// clientConfig describes a process that connects to a site.
+type clientConfig struct {
+	dialer        *faultDialer  // carries all its connections; open needs one
 	timeout       time.Duration // of a request; open needs one
 	wrongPassword bool
 }
 
 // connect is open with defaults: a wire of its own, and a time-out that no stall reaches.
-func (s *site) connect(t *testing.T, c client) backend.Backend {
+func (s *deployment) connect(t *testing.T, c clientConfig) backend.Backend {
 	t.Helper()
-	if c.wire == nil {
-		c.wire = new(wire)
+	if c.dialer == nil {
+		c.dialer = new(faultDialer)
 	}
 	if c.timeout == 0 {
-		c.timeout = patience
+		c.timeout = waitLimit
 	}
 	return s.open(t, c)
 }
 
-// longTerm outlasts every stall.
-const longTerm = 5 * time.Minute
+// longTTL outlasts every stall.
+const longTTL = 5 * time.Minute
 
-// session returns a session on b that is closed when the test ends.
-func session(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
+// openSession returns a session on b that is closed when the test ends.
+func openSession(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
 	t.Helper()
 	if o.TTL == 0 {
-		o.TTL = longTerm
+		o.TTL = longTTL
 	}
 	if o.Patience == 0 {
-		o.Patience = patience
+		o.Patience = waitLimit
 	}
 	if o.Report == nil {
 		o.Report = func(string, error) {}
@@ -172,20 +172,20 @@ func session(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session {
 
 func closeAtEnd(t *testing.T, c backend.Closer) {
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 		defer cancel()
 		_ = c.Close(ctx) // the test may have left the store unreachable
 	})
 }
 
 func TestSituations(t *testing.T) {
-	for _, c := range columns {
+	for _, c := range storeKinds {
 		t.Run(c.name, func(t *testing.T) {
-			long(t)
+			skipIfShort(t)
 			site := c.start(t)
 			site.name = c.name
 			run := func(row *situation, parallel bool) {
-				for _, x := range row.cellsOn(c) {
+				for _, x := range row.testsOn(c) {
 					t.Run(row.name+"/"+x.name, func(t *testing.T) {
 						if parallel {
 							t.Parallel()
@@ -209,16 +209,16 @@ func TestSituations(t *testing.T) {
 	}
 }
 
-func TestTableHasNoGap(t *testing.T) {
-	for _, c := range columns {
+func TestEverySituationHasATestOnEachAffectedStore(t *testing.T) {
+	for _, c := range storeKinds {
 		for _, row := range situations {
-			if row.occursOn(c) && len(row.cellsOn(c)) == 0 {
+			if row.occursOn(c) && len(row.testsOn(c)) == 0 {
 				t.Errorf("%s has no test of the situation %q", c.name, row.name)
 			}
 		}
 	}
-	for _, s := range stores {
-		if !slices.ContainsFunc(columns, func(c column) bool { return c.name == s.name }) {
+	for _, s := range storeStarters {
+		if !slices.ContainsFunc(storeKinds, func(c storeKind) bool { return c.name == s.name }) {
 			t.Errorf("%s has no column", s.name)
 		}
 	}

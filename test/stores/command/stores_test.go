@@ -14,19 +14,19 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// stores start their servers, and return the URL and the variables with which dmutex reaches them.
-var stores = []struct {
+// storeStarters start their servers, and return the URL and the variables with which dmutex reaches them.
+var storeStarters = []struct {
 	name  string
 	start func(*testing.T) (url string, env []string)
 }{
 	{"Redis", func(t *testing.T) (string, []string) { return strings.Join(startRedis(t, 1), " "), nil }},
 	{"Quorum", func(t *testing.T) (string, []string) { return strings.Join(startRedis(t, 3), " "), nil }},
 	{"PostgreSQL", func(t *testing.T) (string, []string) {
-		long(t)
+		skipIfShort(t)
 		return "postgres://postgres@" + sqltest.PostgreSQL(t).Addr + "/postgres", nil
 	}},
 	{"MySQL", func(t *testing.T) (string, []string) {
-		long(t)
+		skipIfShort(t)
 		return "mysql://root@" + sqltest.MySQL(t).Addr + "/app", nil
 	}},
 	{"SQLite", func(t *testing.T) (string, []string) { return "sqlite:" + filepath.Join(t.TempDir(), "locks.db"), nil }},
@@ -47,7 +47,7 @@ var stores = []struct {
 
 // startRedis starts n servers of the newest Redis that is here, and returns their URLs.
 func startRedis(t testing.TB, n int, args ...string) (urls []string) {
-	long(t)
+	skipIfShort(t)
 	flavour := redistest.Flavours()[0]
 	for _, f := range redistest.Flavours() {
 		if f == redistest.Redis8 {

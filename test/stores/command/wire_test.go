@@ -10,21 +10,21 @@ import (
 	"syscall"
 )
 
-// wire makes the connections of one client, counts them, and can break them.
-type wire struct {
-	bytes   atomic.Int64 // sent and received
-	dropped atomic.Int64 // writes to connections that are silent
-	refused atomic.Int64 // attempts to connect while the wire is down
+// faultDialer makes the connections of one client, counts them, and can break them.
+type faultDialer struct {
+	bytes         atomic.Int64 // sent and received
+	droppedWrites atomic.Int64 // writes to connections that are silent
+	refusedDials  atomic.Int64 // attempts to connect while the wire is down
 
-	mu         sync.Mutex
-	open       map[*wireConn]struct{}
-	made, most int // connections in all, and at one time
-	down       bool
+	mu                    sync.Mutex
+	open                  map[*faultConn]struct{}
+	totalConns, peakConns int // connections in all, and at one time
+	down                  bool
 
-	streams, mostStreams int // lasting requests now and at one time, if the store's column counts them here
+	streams, peakStreams int // lasting requests now and at one time, if the store's column counts them here
 }
 
-func (w *wire) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
+func (w *faultDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
 	conn, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
@@ -33,31 +33,31 @@ func (w *wire) DialContext(ctx context.Context, network, address string) (net.Co
 	defer w.mu.Unlock()
 	if w.down {
 		conn.Close()
-		w.refused.Add(1)
+		w.refusedDials.Add(1)
 		return nil, &net.OpError{Op: "dial", Net: network, Addr: conn.RemoteAddr(), Err: syscall.ECONNREFUSED}
 	}
 	if w.open == nil {
-		w.open = make(map[*wireConn]struct{})
+		w.open = make(map[*faultConn]struct{})
 	}
-	c := &wireConn{Conn: conn, wire: w}
+	c := &faultConn{Conn: conn, dialer: w}
 	w.open[c] = struct{}{}
-	w.made, w.most = w.made+1, max(w.most, len(w.open))
+	w.totalConns, w.peakConns = w.totalConns+1, max(w.peakConns, len(w.open))
 	return c, nil
 }
 
-// connections returns how many connections were made in all, and the most that were open at one time.
-func (w *wire) connections() (made, most int) {
+// connectionCounts returns how many connections were made in all, and the most that were open at one time.
+func (w *faultDialer) connectionCounts() (made, most int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.made, w.most
+	return w.totalConns, w.peakConns
 }
 
 // beginStream counts a lasting request until end is called.
-func (w *wire) beginStream() (end func()) {
+func (w *faultDialer) beginStream() (end func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.streams++
-	w.mostStreams = max(w.mostStreams, w.streams)
+	w.peakStreams = max(w.peakStreams, w.streams)
 	return sync.OnceFunc(func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -65,16 +65,16 @@ func (w *wire) beginStream() (end func()) {
 	})
 }
 
-// streamsAtOnce returns the most lasting requests that were open at one time.
-func (w *wire) streamsAtOnce() int {
+// peakStreamCount returns the most lasting requests that were open at one time.
+func (w *faultDialer) peakStreamCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.mostStreams
+	return w.peakStreams
 }
 
 // silence makes the open connections lose all that is sent on them, as after a NAT gateway has
 // forgotten them. New ones work.
-func (w *wire) silence() {
+func (w *faultDialer) silence() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for c := range w.open {
@@ -83,7 +83,7 @@ func (w *wire) silence() {
 }
 
 // cut makes the server's side end the open connections, and refuses new ones until heal is called.
-func (w *wire) cut() (heal func()) {
+func (w *faultDialer) cut() (heal func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.down = true
@@ -98,34 +98,34 @@ func (w *wire) cut() (heal func()) {
 	}
 }
 
-type wireConn struct {
+type faultConn struct {
 	net.Conn
-	wire   *wire
+	dialer *faultDialer
 	silent atomic.Bool
 }
 
-func (c *wireConn) Read(p []byte) (int, error) {
+func (c *faultConn) Read(p []byte) (int, error) {
 	for {
 		if n, err := c.Conn.Read(p); err != nil || !c.silent.Load() {
-			c.wire.bytes.Add(int64(n))
+			c.dialer.bytes.Add(int64(n))
 			return n, err
 		}
 	}
 }
 
-func (c *wireConn) Write(p []byte) (int, error) {
+func (c *faultConn) Write(p []byte) (int, error) {
 	if c.silent.Load() {
-		c.wire.dropped.Add(1)
+		c.dialer.droppedWrites.Add(1)
 		return len(p), nil
 	}
-	c.wire.bytes.Add(int64(len(p)))
+	c.dialer.bytes.Add(int64(len(p)))
 	return c.Conn.Write(p)
 }
 
-func (c *wireConn) Close() error {
+func (c *faultConn) Close() error {
 	c.silent.Store(false) // from now on a write fails
-	c.wire.mu.Lock()
-	delete(c.wire.open, c)
-	c.wire.mu.Unlock()
+	c.dialer.mu.Lock()
+	delete(c.dialer.open, c)
+	c.dialer.mu.Unlock()
 	return c.Conn.Close()
 }

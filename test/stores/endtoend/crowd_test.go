@@ -19,11 +19,11 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-var crowd = flag.Int("crowd", 8, "how many processes TestCrowd starts; 1000 overload two cores")
+var crowdSize = flag.Int("crowd", 8, "how many processes TestCrowd starts; 1000 overload two cores")
 
 const (
-	crowdTime   = 3 * time.Minute
-	unconfirmed = "the release was not confirmed"
+	crowdTimeLimit     = 3 * time.Minute
+	unconfirmedMessage = "the release was not confirmed"
 )
 
 // Many processes connect to a quorum and lock at the same moment. If that
@@ -45,11 +45,11 @@ func startCrowd(t *testing.T, key func(int) string) {
 		t.Fatal(err)
 	}
 	defer wait.Close()
-	ctx, cancel := context.WithTimeout(t.Context(), crowdTime)
+	ctx, cancel := context.WithTimeout(t.Context(), crowdTimeLimit)
 	defer cancel()
 	var all []*exec.Cmd
-	for i := range *crowd {
-		cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestCrowd$", fmt.Sprint("-crowd=", *crowd))
+	for i := range *crowdSize {
+		cmd := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestCrowd$", fmt.Sprint("-crowd=", *crowdSize))
 		cmd.Env = append(os.Environ(), "CROWD_KEY="+key(i), "CROWD_URLS="+strings.Join(urls, " "))
 		cmd.Stdin, cmd.Stdout = wait, new(strings.Builder)
 		if err := cmd.Start(); err != nil {
@@ -63,16 +63,16 @@ func startCrowd(t *testing.T, key func(int) string) {
 		if err := cmd.Wait(); err != nil {
 			t.Errorf("%v: %s", err, cmd.Stdout)
 		}
-		unknown += strings.Count(fmt.Sprint(cmd.Stdout), unconfirmed)
+		unknown += strings.Count(fmt.Sprint(cmd.Stdout), unconfirmedMessage)
 	}
-	t.Logf("%s in %d of %d processes", unconfirmed, unknown, *crowd)
-	if unknown > tolerated() {
+	t.Logf("%s in %d of %d processes", unconfirmedMessage, unknown, *crowdSize)
+	if unknown > maxUnconfirmed() {
 		t.Error("that is more than 2 %")
 	}
 }
 
-// tolerated is how many releases may stay unconfirmed.
-func tolerated() int { return *crowd / 50 }
+// maxUnconfirmed is how many releases may stay unconfirmed.
+func maxUnconfirmed() int { return *crowdSize / 50 }
 
 // newServers starts five servers that count at once.
 func newServers(t *testing.T) (urls []string) {
@@ -85,7 +85,7 @@ func newServers(t *testing.T) (urls []string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer closed(t, q)
+	defer mustClose(t, q)
 	if err := q.DeclareNew(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -96,15 +96,15 @@ func newServers(t *testing.T) (urls []string) {
 func lockOnce(t *testing.T, key string, urls []string) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	var o redis.Options
-	if tolerated() == 0 { // so few cause no overload, and a late answer is a stall of the machine
-		o.Quorum.NodeTimeout = patience
+	if maxUnconfirmed() == 0 { // so few cause no overload, and a late answer is a stall of the machine
+		o.Quorum.NodeTimeout = serverTimeout
 	}
 	b, err := redis.Open(t.Context(), &o, urls...)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer b.Close(t.Context())
-	s, err := mutex.NewSession(b, &mutex.Options{Patience: crowdTime})
+	s, err := mutex.NewSession(b, &mutex.Options{Patience: crowdTimeLimit})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,6 +117,6 @@ func lockOnce(t *testing.T, key string, urls []string) {
 	if err := h.Unlock(t.Context()); backend.IsDefinite(err) {
 		t.Error(err)
 	} else if err != nil {
-		fmt.Println(unconfirmed)
+		fmt.Println(unconfirmedMessage)
 	}
 }

@@ -20,23 +20,23 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// patience is how long a server may stay silent. A healthy one may need a few seconds on a busy
+// serverTimeout is how long a server may stay silent. A healthy one may need a few seconds on a busy
 // machine, and a call that waits for a frozen one is still easy to tell apart.
-const patience = 20 * time.Second
+const serverTimeout = 20 * time.Second
 
-// dial creates the clients and the backend of one process. Apart from the time-outs, go-redis has
+// openBackend creates the clients and the backend of one process. Apart from the time-outs, go-redis has
 // its defaults, and not the settings of Open.
-func dial(t testing.TB, servers []*redistest.Server) backend.Backend {
+func openBackend(t testing.TB, servers []*redistest.Server) backend.Backend {
 	t.Helper()
-	return dialWith(t, servers, redis.Options{})
+	return openBackendWith(t, servers, redis.Options{})
 }
 
-func dialWith(t testing.TB, servers []*redistest.Server, o redis.Options) backend.Backend {
+func openBackendWith(t testing.TB, servers []*redistest.Server, o redis.Options) backend.Backend {
 	t.Helper()
-	o.Quorum.NodeTimeout, o.MaxTTL = patience, term
+	o.Quorum.NodeTimeout, o.MaxTTL = serverTimeout, longTTL
 	var clients []goredis.UniversalClient
 	for _, s := range servers {
-		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, ReadTimeout: patience})
+		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, ReadTimeout: serverTimeout})
 		t.Cleanup(func() { c.Close() })
 		clients = append(clients, c)
 	}
@@ -45,7 +45,7 @@ func dialWith(t testing.TB, servers []*redistest.Server, o redis.Options) backen
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { closed(t, b) })
+		t.Cleanup(func() { mustClose(t, b) })
 		return b
 	}
 	q, err := redis.NewQuorum(clients, &o)
@@ -55,31 +55,31 @@ func dialWith(t testing.TB, servers []*redistest.Server, o redis.Options) backen
 	if err := q.DeclareNew(t.Context()); err != nil && !errors.Is(err, redis.ErrNotNew) {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { closed(t, q) })
+	t.Cleanup(func() { mustClose(t, q) })
 	return q
 }
 
-func closed(t testing.TB, c interface{ Close(context.Context) error }) {
-	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+func mustClose(t testing.TB, c interface{ Close(context.Context) error }) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*serverTimeout)
 	defer cancel()
 	if err := c.Close(ctx); err != nil {
 		t.Errorf("closing: %v", err)
 	}
 }
 
-// term is so long that no key expires during a test.
-const term = 3 * patience
+// longTTL is so long that no key expires during a test.
+const longTTL = 3 * serverTimeout
 
-func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
+func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	t.Helper()
 	if o == nil {
-		o = &mutex.Options{TTL: term}
+		o = &mutex.Options{TTL: longTTL}
 	}
 	s, err := mutex.NewSession(b, o)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { closed(t, s) })
+	t.Cleanup(func() { mustClose(t, s) })
 	return s
 }
 
@@ -91,12 +91,12 @@ func TestHoldOutlivesASickNode(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		t.Parallel()
 		servers := redistest.Start(t, f, 5)
-		o := &mutex.Options{TTL: term, RenewEvery: 100 * time.Millisecond}
-		h, err := session(t, dial(t, servers), o).Mutex("job").Hold(t.Context())
+		o := &mutex.Options{TTL: longTTL, RenewEvery: 100 * time.Millisecond}
+		h, err := newSession(t, openBackend(t, servers), o).Mutex("job").Hold(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
-		intruder := session(t, dial(t, servers), o).Mutex("job")
+		intruder := newSession(t, openBackend(t, servers), o).Mutex("job")
 		stop := make(chan struct{})
 		var tries atomic.Int64
 		var watch sync.WaitGroup
@@ -117,8 +117,8 @@ func TestHoldOutlivesASickNode(t *testing.T) {
 		stopWatch := sync.OnceFunc(func() { close(stop); watch.Wait() })
 		defer stopWatch()
 		sick := servers[2]
-		for _, befall := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
-			befall()
+		for _, disturb := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
+			disturb()
 			for range 3 { // the first renewal and the first try may have begun before
 				for until, tried := h.Until(), tries.Load(); !h.Until().After(until) || tries.Load() == tried; {
 					select {
@@ -133,7 +133,7 @@ func TestHoldOutlivesASickNode(t *testing.T) {
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Errorf("unlock: %v", err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), serverTimeout)
 		defer cancel()
 		next, err := intruder.Hold(ctx)
 		if err != nil {
@@ -155,24 +155,24 @@ func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 		redistest.NeedsControl(t, f)
 		t.Parallel()
 		servers := redistest.Start(t, f, 5)
-		m := session(t, dial(t, servers), nil).Mutex("cycle")
-		healthy := cycles(t, m, 200)
+		m := newSession(t, openBackend(t, servers), nil).Mutex("cycle")
+		healthy := timeCycles(t, m, 200)
 		for i, s := range servers[1:3] {
 			s.Freeze()
-			sick := cycles(t, m, 600)
+			sick := timeCycles(t, m, 600)
 			t.Logf("healthy: median %v, 99%% %v; %d frozen: median %v, 99%% %v, longest %v", healthy[100], healthy[198], i+1, sick[300], sick[594], sick[599])
-			if sick[599] > patience/2 {
+			if sick[599] > serverTimeout/2 {
 				t.Errorf("%d frozen: a cycle took %v: it waited for a frozen node", i+1, sick[599])
 			}
 		}
 		for _, s := range servers[1:3] {
 			s.Thaw()
 		}
-		empty(t, servers, "cycle")
+		wantKeyGone(t, servers, "cycle")
 	})
 }
 
-func cycles(t testing.TB, m *mutex.Leased, n int) []time.Duration {
+func timeCycles(t testing.TB, m *mutex.Leased, n int) []time.Duration {
 	var took []time.Duration
 	for range n {
 		begun := time.Now()
@@ -188,10 +188,10 @@ func cycles(t testing.TB, m *mutex.Leased, n int) []time.Duration {
 	return took
 }
 
-// empty waits for pending calls, and checks that no server has the key.
-func empty(t testing.TB, servers []*redistest.Server, key string) {
+// wantKeyGone waits for pending calls, and checks that no server has the key.
+func wantKeyGone(t testing.TB, servers []*redistest.Server, key string) {
 	t.Helper()
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(serverTimeout)
 	for _, s := range servers {
 		for s.Look().Exists(t.Context(), key).Val() != 0 {
 			if time.Now().After(deadline) {
@@ -216,7 +216,7 @@ func TestCounterLosesNoUpdate(t *testing.T) {
 				counter := 0
 				var all sync.WaitGroup
 				for range clients {
-					m := session(t, backend.Wrap(dial(t, servers), retry.Middleware(retry.FullJitter(5*time.Millisecond, 100*time.Millisecond))), nil).Mutex("counter")
+					m := newSession(t, backend.Wrap(openBackend(t, servers), retry.Middleware(retry.FullJitter(5*time.Millisecond, 100*time.Millisecond))), nil).Mutex("counter")
 					all.Go(func() {
 						for range each {
 							counted := false
@@ -238,7 +238,7 @@ func TestCounterLosesNoUpdate(t *testing.T) {
 				if counter != clients*each {
 					t.Errorf("counted %d, want %d", counter, clients*each)
 				}
-				empty(t, servers, "counter")
+				wantKeyGone(t, servers, "counter")
 			})
 		}
 	})
@@ -250,7 +250,7 @@ func TestPlainClientIsExcluded(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		t.Parallel()
 		servers := redistest.Start(t, f, 3)
-		m := session(t, dial(t, servers), nil).Mutex("shared")
+		m := newSession(t, openBackend(t, servers), nil).Mutex("shared")
 		if err := m.Lock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -266,7 +266,7 @@ func TestPlainClientIsExcluded(t *testing.T) {
 		if err := m.Unlock(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		empty(t, servers, "shared")
+		wantKeyGone(t, servers, "shared")
 		for _, s := range servers[:2] {
 			s.Client().SetNX(t.Context(), "shared", "plain", time.Minute)
 		}
@@ -284,15 +284,15 @@ func BenchmarkCycle(b *testing.B) {
 			b.Run(fmt.Sprintf("%s/frozen=%d", f, frozen), func(b *testing.B) {
 				redistest.NeedsControl(b, f)
 				servers := redistest.Start(b, f, 5)
-				m := session(b, dial(b, servers), nil).Mutex("cycle")
-				cycles(b, m, 100)
+				m := newSession(b, openBackend(b, servers), nil).Mutex("cycle")
+				timeCycles(b, m, 100)
 				for _, s := range servers[:frozen] {
 					s.Freeze()
 					b.Cleanup(s.Thaw) // before the clients are closed, which waits for it
 				}
-				cycles(b, m, 1000) // until they are set aside
+				timeCycles(b, m, 1000) // until they are set aside
 				b.ResetTimer()
-				took := cycles(b, m, b.N)
+				took := timeCycles(b, m, b.N)
 				b.ReportMetric(float64(took[len(took)/2].Microseconds()), "µs/median")
 				b.ReportMetric(float64(took[len(took)*99/100].Microseconds()), "µs/p99")
 			})

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// layers returns each layer alone, and all of them together.
-func layers(t *testing.T) map[string][]backend.Middleware {
+// layerStacks returns each layer alone, and all of them together.
+func layerStacks(t *testing.T) map[string][]backend.Middleware {
 	again := retry.Middleware(retry.FullJitter(time.Millisecond, 50*time.Millisecond))
 	fenced := fencing.Middleware(fencing.NewCounter(0))
 	measured, err := telemetry.New(nil)
@@ -41,17 +41,17 @@ func layers(t *testing.T) map[string][]backend.Middleware {
 // The contract holds through every layer, over every kind of backend.
 func TestConformanceThroughLayers(t *testing.T) {
 	effort.Full(t, "the suite through layers")
-	for name, ms := range layers(t) {
+	for name, ms := range layerStacks(t) {
 		if !effort.IsLong() && name != "all" {
 			continue
 		}
 		t.Run(name+"/memory", func(t *testing.T) {
-			h := through(ms, func(testing.TB) backend.Backend { return memory.New(nil) })
+			h := layeredHarness(ms, func(testing.TB) backend.Backend { return memory.New(nil) })
 			h.Around = synctest.Test
 			conformance.Run(t, h)
 		})
 		t.Run(name+"/quorum of memory", func(t *testing.T) {
-			h := through(ms, ofMemory)
+			h := layeredHarness(ms, newMemoryQuorum)
 			h.Around = synctest.Test
 			conformance.Run(t, h)
 		})
@@ -76,9 +76,9 @@ func TestConformanceThroughLayersOnServers(t *testing.T) {
 			servers := redistest.Start(t, f, nodes)
 			for _, name := range names {
 				t.Run(fmt.Sprint(name, " ", nodes), func(t *testing.T) {
-					h := through(layers(t)[name], func(t testing.TB) backend.Backend { return dial(t, servers) })
+					h := layeredHarness(layerStacks(t)[name], func(t testing.TB) backend.Backend { return openBackend(t, servers) })
 					if name == "fencing" {
-						h = fencedPlainly(t, servers)
+						h = fencedPlainHarness(t, servers)
 					}
 					h.Peer = func(t testing.TB, _ backend.Backend) backend.Backend { return h.New(t) }
 					conformance.Run(t, h)
@@ -88,21 +88,21 @@ func TestConformanceThroughLayersOnServers(t *testing.T) {
 	})
 }
 
-func fencedPlainly(t *testing.T, servers []*redistest.Server) conformance.Harness {
+func fencedPlainHarness(t *testing.T, servers []*redistest.Server) conformance.Harness {
 	tokens, err := redis.NewTokens(servers[0].Client())
 	if err != nil {
 		t.Fatal(err)
 	}
-	return through([]backend.Middleware{fencing.Middleware(tokens)}, func(t testing.TB) backend.Backend {
-		return dialWith(t, servers, redis.Options{Plain: true, Unguarded: true})
+	return layeredHarness([]backend.Middleware{fencing.Middleware(tokens)}, func(t testing.TB) backend.Backend {
+		return openBackendWith(t, servers, redis.Options{Plain: true, Unguarded: true})
 	})
 }
 
-func through(ms []backend.Middleware, open func(t testing.TB) backend.Backend) conformance.Harness {
+func layeredHarness(ms []backend.Middleware, open func(t testing.TB) backend.Backend) conformance.Harness {
 	return conformance.Harness{New: func(t testing.TB) backend.Backend { return backend.Wrap(open(t), ms...) }}
 }
 
-func ofMemory(t testing.TB) backend.Backend {
+func newMemoryQuorum(t testing.TB) backend.Backend {
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 	if err != nil {
 		t.Fatal(err)

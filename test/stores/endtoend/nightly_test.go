@@ -19,13 +19,13 @@ import (
 // The hosts start further apart than the largest term, so only a parked lock lasts that long.
 const nightlyMaxTTL = 4 * time.Second
 
-var apart = flag.Duration("apart", nightlyMaxTTL+time.Second, "the time between the hosts of TestNightlyJobRunsOnce")
+var hostInterval = flag.Duration("apart", nightlyMaxTTL+time.Second, "the time between the hosts of TestNightlyJobRunsOnce")
 
 // Three processes each start, call TryDo with a MinHold of an hour, and exit. A node of the quorum
 // restarts without its data in between.
 func TestNightlyJobRunsOnce(t *testing.T) {
 	if urls := os.Getenv("NIGHTLY_HOST"); urls != "" {
-		nightlyHost(t, strings.Fields(urls))
+		runNightlyHost(t, strings.Fields(urls))
 	}
 	t.Parallel()
 	for name, nodes := range map[string]int{"one server": 1, "quorum": 3} {
@@ -43,7 +43,7 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 					servers[0].Restart()
 				}
 				if host > 0 {
-					time.Sleep(*apart)
+					time.Sleep(*hostInterval)
 				}
 				cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestNightlyJobRunsOnce$")
 				cmd.Env = append(os.Environ(), "NIGHTLY_HOST="+strings.Join(urls, " "))
@@ -55,10 +55,10 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 	}
 }
 
-// nightlyHost is one of those processes. It ends without closing anything.
-func nightlyHost(t *testing.T, urls []string) {
+// runNightlyHost is one of those processes. It ends without closing anything.
+func runNightlyHost(t *testing.T, urls []string) {
 	o := redis.Options{MaxTTL: nightlyMaxTTL}
-	o.Quorum.NodeTimeout = patience // a host tries only once, so one late answer would fail the test
+	o.Quorum.NodeTimeout = serverTimeout // a host tries only once, so one late answer would fail the test
 	b, err := redis.Open(t.Context(), &o, urls...)
 	if err != nil {
 		t.Fatal(err)

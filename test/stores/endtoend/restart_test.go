@@ -16,15 +16,15 @@ func TestWaitersOutliveARestart(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
 		s := redistest.Start(t, f, 1, redistest.Durable()...)[0]
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*serverTimeout)
 		defer cancel()
 		open := func() *mutex.Leased {
-			b, err := redis.Open(ctx, &redis.Options{MaxTTL: term}, "redis://"+s.Addr)
+			b, err := redis.Open(ctx, &redis.Options{MaxTTL: longTTL}, "redis://"+s.Addr)
 			if err != nil {
 				t.Fatal(err)
 			}
-			t.Cleanup(func() { closed(t, b) })
-			return session(t, b, nil).Mutex("stock")
+			t.Cleanup(func() { mustClose(t, b) })
+			return newSession(t, b, nil).Mutex("stock")
 		}
 		holder, shop := open(), open()
 		if err := holder.Lock(ctx); err != nil {

@@ -16,7 +16,7 @@ import (
 
 // Processes transfer between accounts, in both directions, and share the slots of a semaphore,
 // on one server and on a quorum.
-func TestSeveralLocksOnServers(t *testing.T) {
+func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)
@@ -24,11 +24,11 @@ func TestSeveralLocksOnServers(t *testing.T) {
 		for _, nodes := range []int{1, 3} {
 			servers := redistest.Start(t, f, nodes)
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
-				var accounts, slots use
+				var accounts, slots concurrencyChecker
 				accounts.limit, slots.limit = 1, 3
 				var wg sync.WaitGroup
 				for i, keys := range [][]string{{"ann", "bob"}, {"bob", "ann"}, {"ann", "bob"}, {"bob", "ann"}} {
-					s, err := mutex.NewSession(dial(t, servers), nil)
+					s, err := mutex.NewSession(openBackend(t, servers), nil)
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -36,12 +36,12 @@ func TestSeveralLocksOnServers(t *testing.T) {
 					wg.Go(func() {
 						for range 10 {
 							began := time.Now()
-							err := s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return accounts.by(1) })
+							err := s.All(keys...).Do(t.Context(), func(context.Context, *mutex.Holds) error { return accounts.work(1) })
 							if err != nil && !lostInAStall(err, began) {
 								t.Errorf("accounts: %v", err)
 							}
 							began = time.Now()
-							err = s.Semaphore("pool", 3).Do(t.Context(), weight, func(context.Context) error { return slots.by(weight) })
+							err = s.Semaphore("pool", 3).Do(t.Context(), weight, func(context.Context) error { return slots.work(weight) })
 							if err != nil && !lostInAStall(err, began) {
 								t.Errorf("weight %d: %v", weight, err)
 							}
@@ -61,15 +61,15 @@ func lostInAStall(err error, began time.Time) bool {
 	return errors.Is(err, mutex.ErrLost) && time.Since(began) >= passedTerm-backend.Drift(passedTerm)
 }
 
-// use is how many are at work.
-type use struct {
-	now   atomic.Int64
-	limit int64
+// concurrencyChecker is how many are at work.
+type concurrencyChecker struct {
+	current atomic.Int64
+	limit   int64
 }
 
-func (u *use) by(weight int) error {
-	defer u.now.Add(-int64(weight))
-	if now := u.now.Add(int64(weight)); now > u.limit {
+func (u *concurrencyChecker) work(weight int) error {
+	defer u.current.Add(-int64(weight))
+	if now := u.current.Add(int64(weight)); now > u.limit {
 		return fmt.Errorf("%d at once, and %d are allowed", now, u.limit)
 	}
 	time.Sleep(2 * time.Millisecond)

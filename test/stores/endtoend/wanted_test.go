@@ -16,7 +16,7 @@ func TestHolderLearnsWhetherAnotherWaits(t *testing.T) {
 		for _, nodes := range []int{1, 3} {
 			t.Run(fmt.Sprint(nodes), func(t *testing.T) {
 				servers := redistest.Start(t, f, nodes)
-				h, err := session(t, dial(t, servers), nil).Mutex("uplink").Hold(t.Context())
+				h, err := newSession(t, openBackend(t, servers), nil).Mutex("uplink").Hold(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -36,7 +36,7 @@ func TestHolderLearnsWhetherAnotherWaits(t *testing.T) {
 				ctx, cancel := context.WithCancel(t.Context())
 				defer cancel()
 				gaveUp := make(chan error, 1)
-				other := session(t, dial(t, servers), nil).Mutex("uplink")
+				other := newSession(t, openBackend(t, servers), nil).Mutex("uplink")
 				go func() { gaveUp <- other.Lock(ctx) }()
 				becomes(true)
 				cancel()

@@ -39,10 +39,10 @@ var libraries = []struct {
 	}},
 }
 
-// compare runs a scenario for both libraries on one cluster, with the disk in use. They take turns
+// compareLibraries runs a scenario for both libraries on one cluster, with the disk in use. They take turns
 // in short rounds, so that a change in the machine's load hits both. round returns a time, and the
 // benchmark reports each library's median and how many times as fast distmutex is.
-func compare(b *testing.B, clients int, round func(locks []lockFunc) time.Duration) {
+func compareLibraries(b *testing.B, clients int, round func(locks []lockFunc) time.Duration) {
 	c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true})
 	locks := make([][]lockFunc, len(libraries))
 	times := make([][]time.Duration, len(libraries))
@@ -71,8 +71,8 @@ func compare(b *testing.B, clients int, round func(locks []lockFunc) time.Durati
 	b.ReportMetric(0, "ns/op")
 }
 
-// cycles returns the mean time from one grant to the next, while all clients lock and unlock.
-func cycles(b *testing.B, locks []lockFunc, n int64) time.Duration {
+// meanCycleTime returns the mean time from one grant to the next, while all clients lock and unlock.
+func meanCycleTime(b *testing.B, locks []lockFunc, n int64) time.Duration {
 	var started, holders atomic.Int64
 	var wg sync.WaitGroup
 	began := time.Now()
@@ -99,13 +99,13 @@ func cycles(b *testing.B, locks []lockFunc, n int64) time.Duration {
 }
 
 func BenchmarkAlone(b *testing.B) {
-	compare(b, 1, func(locks []lockFunc) time.Duration { return cycles(b, locks, 6) })
+	compareLibraries(b, 1, func(locks []lockFunc) time.Duration { return meanCycleTime(b, locks, 6) })
 }
 
 func BenchmarkContended(b *testing.B) {
 	for _, clients := range []int{2, 8, 32} {
 		b.Run(fmt.Sprint(clients), func(b *testing.B) {
-			compare(b, clients, func(locks []lockFunc) time.Duration { return cycles(b, locks, int64(20+12*clients)) })
+			compareLibraries(b, clients, func(locks []lockFunc) time.Duration { return meanCycleTime(b, locks, int64(20+12*clients)) })
 		})
 	}
 }
@@ -113,7 +113,7 @@ func BenchmarkContended(b *testing.B) {
 // BenchmarkHandOver measures from the call of Unlock until a waiter's Lock returns. The hold lasts
 // long enough for either library's watch to have caught up.
 func BenchmarkHandOver(b *testing.B) {
-	compare(b, 2, func(locks []lockFunc) time.Duration {
+	compareLibraries(b, 2, func(locks []lockFunc) time.Duration {
 		unlock, err := locks[0](b.Context())
 		must(b, err)
 		granted := make(chan time.Time)

@@ -18,8 +18,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// TestSickMinority runs its cases in turn on one cluster of three.
-func TestSickMinority(t *testing.T) {
+// TestLocksSurviveAFailedMember runs its cases in turn on one cluster of three.
+func TestLocksSurviveAFailedMember(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3})
 	t.Run("LeaderKilled", func(t *testing.T) {
@@ -35,8 +35,8 @@ func TestSickMinority(t *testing.T) {
 	t.Run("ElectionProlongsAPark", func(t *testing.T) { testElectionProlongsAPark(t, c) })
 }
 
-// TestMinorityCutOff does not run in parallel, since this process carries the members' messages.
-func TestMinorityCutOff(t *testing.T) {
+// TestLocksSurviveAPartitionedMember does not run in parallel, since this process carries the members' messages.
+func TestLocksSurviveAPartitionedMember(t *testing.T) {
 	effort.Long(t, "locks beside a member that is cut off")
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Separable: true})
 	t.Run("Leader", func(t *testing.T) { testLocksWorkDuring(t, c, c.Leader, (*etcdtest.Member).CutOff) })
@@ -52,10 +52,10 @@ func clusterBackend(t *testing.T, c *etcdtest.Cluster) *etcd.Backend {
 
 // testLocksWorkDuring checks that during a fault of one member a holder and readers can renew, waiters
 // keep their places, and sessions go on taking turns with rising tokens.
-func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB) *etcdtest.Member, fault func(*etcdtest.Member) (end func())) {
+func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(testing.TB) *etcdtest.Member, fault func(*etcdtest.Member) (end func())) {
 	ctx, b := t.Context(), clusterBackend(t, c)
-	held, reader := acquireInCluster(t, c, b, newLease("held", long)), acquireInCluster(t, c, b, newReader())
-	turns := []<-chan result{queue(ctx, t, b, newLease("held", long)), queue(ctx, t, b, newLease("held", long))}
+	held, reader := acquireInCluster(t, c, b, newLease("held", longTTL)), acquireInCluster(t, c, b, newReader())
+	turns := []<-chan waitResult{startWaiter(ctx, t, b, newLease("held", longTTL)), startWaiter(ctx, t, b, newLease("held", longTTL))}
 
 	var inside, token atomic.Int64
 	var cycles [3]atomic.Int64
@@ -64,7 +64,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 	defer wg.Wait()
 	defer stop.Store(true)
 	for i := range cycles {
-		m := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: long, Patience: long}).Mutex("busy")
+		m := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: longTTL, Patience: longTTL}).Mutex("busy")
 		wg.Go(func() {
 			for !stop.Load() {
 				h, err := m.Hold(ctx)
@@ -94,12 +94,12 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 		}
 	}
 	progress()
-	m := sick(t)
+	m := pickMember(t)
 	defer m.Await(t)
 	end := sync.OnceFunc(fault(m))
 	defer end()
 	progress()
-	call := betweenElections(t, c)
+	call := electionRetrier(t, c)
 	for range 3 { // so that each member is asked
 		call(func(bool) error { return b.Renew(ctx, held) })
 	}
@@ -114,11 +114,11 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 	}
 	for _, turn := range turns {
 		release(held)
-		held = served(t, turn)
+		held = awaitGrant(t, turn)
 	}
 
 	second := acquireInCluster(t, c, b, newReader())
-	writer := queue(ctx, t, b, newLease("key", long))
+	writer := startWaiter(ctx, t, b, newLease("key", longTTL))
 	for _, r := range []backend.Lease{reader, second} {
 		call(func(bool) error { return b.Renew(ctx, r) })
 		if len(writer) > 0 {
@@ -126,7 +126,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 		}
 		release(r)
 	}
-	if written := served(t, writer); second.Token != reader.Token || written.Token <= reader.Token {
+	if written := awaitGrant(t, writer); second.Token != reader.Token || written.Token <= reader.Token {
 		t.Errorf("got the tokens %d and %d for readers and then %d, want the same and a larger one", reader.Token, second.Token, written.Token)
 	}
 	end()
@@ -134,9 +134,9 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, sick func(testing.TB
 	call(func(bool) error { return b.Renew(ctx, held) })
 }
 
-// betweenElections returns a function that makes a call, and requires it to succeed. A leader that
+// electionRetrier returns a function that makes a call, and requires it to succeed. A leader that
 // stalls causes an election, so the call is repeated if one has taken place, and only then.
-func betweenElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
+func electionRetrier(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
 	term := c.Term(t)
 	return func(call func(again bool) error) {
 		t.Helper()
@@ -154,7 +154,7 @@ func betweenElections(t *testing.T, c *etcdtest.Cluster) func(call func(again bo
 
 func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, want backend.Lease) (held backend.Lease) {
 	t.Helper()
-	betweenElections(t, c)(func(bool) (err error) { held, err = b.Acquire(t.Context(), want); return err })
+	electionRetrier(t, c)(func(bool) (err error) { held, err = b.Acquire(t.Context(), want); return err })
 	return held
 }
 
@@ -167,9 +167,9 @@ func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 	eventually(t, "a short term is granted", func() (err error) { first, err = m.Hold(ctx); return err })
 	defer leader.Await(t)
 	defer leader.CutOff()()
-	patient, cancel := context.WithTimeout(ctx, long)
+	patient, cancel := context.WithTimeout(ctx, longTTL)
 	defer cancel()
-	second, err := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: long}).Mutex("key").Hold(patient)
+	second, err := newSession(t, clusterBackend(t, c), &mutex.Options{TTL: longTTL}).Mutex("key").Hold(patient)
 	must(t, err)
 	wantError(t, "the first hold", first.Err(), mutex.ErrLost)
 	if second.Token() <= first.Token() {
@@ -182,7 +182,7 @@ func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "that an election prolongs a park")
 	ctx, b := t.Context(), clusterBackend(t, c)
-	held, call := acquireInCluster(t, c, b, newLease("parked", long)), betweenElections(t, c)
+	held, call := acquireInCluster(t, c, b, newLease("parked", longTTL)), electionRetrier(t, c)
 	call(func(bool) error { return b.Park(ctx, held, time.Hour, backend.Holder{}) })
 	time.Sleep(2 * time.Second)
 	leader := c.Leader(t)

@@ -20,12 +20,12 @@ import (
 func TestConformance(t *testing.T) {
 	if !effort.IsLong() {
 		c := etcdtest.Start(t, etcdtest.Options{})
-		conformance.Run(t, harness(c, c.Endpoints(), "one member"))
+		conformance.Run(t, newHarness(c, c.Endpoints(), "one member"))
 		return
 	}
 	// A new member that has to replay a long log takes many seconds to start.
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Flags: []string{"--snapshot-count=1000", "--snapshot-catchup-entries=500"}})
-	h := harness(c, c.Endpoints(), "three members")
+	h := newHarness(c, c.Endpoints(), "three members")
 	h.Faults.Minority = func(t testing.TB, _ backend.Backend) func() {
 		m := c.Follower(t)
 		m.Kill()
@@ -42,12 +42,12 @@ func TestConformance(t *testing.T) {
 func TestConformanceBehindProxy(t *testing.T) {
 	effort.Long(t, "the contract behind etcd's gRPC proxy")
 	c := etcdtest.Start(t, etcdtest.Options{})
-	h := harness(c, []string{c.Proxy(t)}, "behind its gRPC proxy")
+	h := newHarness(c, []string{c.Proxy(t)}, "behind its gRPC proxy")
 	h.Faults.Crash = nil // the proxy reconnects with gRPC's own pauses, of up to two minutes
 	conformance.Run(t, h)
 }
 
-func harness(c *etcdtest.Cluster, addrs []string, setup string) conformance.Harness {
+func newHarness(c *etcdtest.Cluster, addrs []string, setup string) conformance.Harness {
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		var endpoints []string
 		for _, addr := range addrs {

@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-func TestDefragmentation(t *testing.T) {
+func TestHoldsSurviveDefragmentation(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3})
 	client := c.Client(t)
@@ -34,15 +34,15 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	ctx := t.Context()
 	b := newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name()})
 	var writer, reader backend.Lease
-	for held, want := range map[*backend.Lease]backend.Lease{&writer: newLease("held", long), &reader: newReader()} {
+	for held, want := range map[*backend.Lease]backend.Lease{&writer: newLease("held", longTTL), &reader: newReader()} {
 		eventually(t, "a lock is granted", func() (err error) {
 			*held, err = b.Acquire(ctx, want)
 			return err
 		})
 	}
-	turn := queue(ctx, t, b, newLease("held", long))
+	turn := startWaiter(ctx, t, b, newLease("held", longTTL))
 	term := c.Term(t)
-	follower := clientOf(t, c.Follower(t))
+	follower := memberClient(t, c.Follower(t))
 	before, err := follower.Get(ctx, t.Name()+"/locks/", clientv3.WithPrefix())
 	must(t, err)
 	if len(before.Kvs) != 3 {
@@ -50,7 +50,7 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	}
 	renew := func() error { return errors.Join(b.Renew(ctx, writer), b.Renew(ctx, reader)) }
 
-	finish := defragment(t, c.Leader(t))
+	finish := startDefragmentation(t, c.Leader(t))
 	defer finish()
 	eventually(t, "a write waits for the leader to apply it", func() error {
 		_, err := follower.Grant(ctx, 60)
@@ -82,7 +82,7 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	if err := b.Release(ctx, writer); !backend.SentAgain(err) {
 		must(t, err)
 	}
-	if next := served(t, turn); next.Token <= writer.Token {
+	if next := awaitGrant(t, turn); next.Token <= writer.Token {
 		t.Errorf("got token %d, want more than %d", next.Token, writer.Token)
 	}
 }
@@ -92,10 +92,10 @@ func testDefragmentationAtTheQuota(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "the defragmentation of a full cluster")
 	ctx := t.Context()
 	b := clusterBackend(t, c)
-	held := acquireInCluster(t, c, b, newLease("held", long))
+	held := acquireInCluster(t, c, b, newLease("held", longTTL))
 	leader := c.Leader(t)
 	follower := c.Follower(t)
-	admin := clientOf(t, leader)
+	admin := memberClient(t, leader)
 	status, err := admin.Status(ctx, follower.Addr)
 	must(t, err)
 	full := &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, Alarm: pb.AlarmType_NOSPACE, MemberID: status.Header.MemberId}
@@ -104,24 +104,24 @@ func testDefragmentationAtTheQuota(t *testing.T, c *etcdtest.Cluster) {
 
 	_, err = admin.MoveLeader(ctx, status.Header.MemberId)
 	must(t, err)
-	defer defragment(t, leader)()
-	_, err = b.Acquire(ctx, newLease("other", long))
+	defer startDefragmentation(t, leader)()
+	_, err = b.Acquire(ctx, newLease("other", longTTL))
 	wantError(t, "a new lock", err, backend.ErrFull)
 	for range c.Members {
 		eventually(t, "the holder renews", func() error { return b.Renew(ctx, held) })
 	}
 }
 
-// clientOf returns a client of one member, whose streams buffer little.
-func clientOf(t *testing.T, m *etcdtest.Member) *clientv3.Client {
+// memberClient returns a client of one member, whose streams buffer little.
+func memberClient(t *testing.T, m *etcdtest.Member) *clientv3.Client {
 	return etcdtest.Connect(t, clientv3.Config{Endpoints: []string{m.Addr}, DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(1 << 16)}})
 }
 
-// defragment begins a defragmentation that lasts until finish is called. It can't replace the
+// startDefragmentation begins a defragmentation that lasts until finish is called. It can't replace the
 // database while a snapshot of that is being downloaded.
-func defragment(t *testing.T, m *etcdtest.Member) (finish func()) {
+func startDefragmentation(t *testing.T, m *etcdtest.Member) (finish func()) {
 	t.Helper()
-	client := clientOf(t, m)
+	client := memberClient(t, m)
 	download, endDownload := context.WithCancel(t.Context())
 	t.Cleanup(endDownload)
 	snapshot, err := pb.NewMaintenanceClient(client.ActiveConnection()).Snapshot(download, &pb.SnapshotRequest{})

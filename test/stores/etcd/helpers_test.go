@@ -86,9 +86,9 @@ func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Sessio
 	return s
 }
 
-const long = 5 * time.Minute // a term that does not end during a test, even on a busy machine
+const longTTL = 5 * time.Minute // a term that does not end during a test, even on a busy machine
 
-func acquire(t testing.TB, b backend.Backend, want backend.Lease) backend.Lease {
+func mustAcquire(t testing.TB, b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	got, err := b.Acquire(t.Context(), want)
 	must(t, err)
@@ -104,25 +104,25 @@ func wantError(t testing.TB, what string, got, want error) {
 
 func wantHeld(t testing.TB, b backend.Backend, key string) {
 	t.Helper()
-	_, err := b.Acquire(t.Context(), newLease(key, long))
+	_, err := b.Acquire(t.Context(), newLease(key, longTTL))
 	wantError(t, "Acquire by another owner", err, backend.ErrHeld)
 }
 
-// result is what a Wait has returned.
-type result struct {
+// waitResult is what a Wait has returned.
+type waitResult struct {
 	backend.Lease
 	err error
 }
 
-// queue starts a Wait, and returns when that has joined the queue.
-func queue(ctx context.Context, t testing.TB, b *etcd.Backend, want backend.Lease) <-chan result {
+// startWaiter starts a Wait, and returns when that has joined the queue.
+func startWaiter(ctx context.Context, t testing.TB, b *etcd.Backend, want backend.Lease) <-chan waitResult {
 	t.Helper()
 	var before backend.Inspection
 	eventually(t, "Inspect is answered", func() (err error) { before, err = b.Inspect(ctx, want.Key); return err })
-	done := make(chan result, 1)
+	done := make(chan waitResult, 1)
 	go func() {
 		got, err := b.Wait(ctx, want)
-		done <- result{got, err}
+		done <- waitResult{got, err}
 	}()
 	eventually(t, "the waiter is in the queue", func() error {
 		seen, err := b.Inspect(ctx, want.Key)
@@ -134,7 +134,7 @@ func queue(ctx context.Context, t testing.TB, b *etcd.Backend, want backend.Leas
 	return done
 }
 
-func served(t testing.TB, done <-chan result) backend.Lease {
+func awaitGrant(t testing.TB, done <-chan waitResult) backend.Lease {
 	t.Helper()
 	select {
 	case r := <-done:
@@ -148,8 +148,8 @@ func served(t testing.TB, done <-chan result) backend.Lease {
 	}
 }
 
-// stored returns the keys below a prefix, without it, and their values.
-func stored(t testing.TB, client *clientv3.Client, prefix string) map[string]string {
+// storedKeys returns the keys below a prefix, without it, and their values.
+func storedKeys(t testing.TB, client *clientv3.Client, prefix string) map[string]string {
 	t.Helper()
 	resp, err := client.Get(t.Context(), prefix, clientv3.WithPrefix())
 	must(t, err)

@@ -24,31 +24,31 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// scene is two backends with a prefix of their own. Only b's client is tapped.
-type scene struct {
-	*tap
+// fixture is two backends with a prefix of their own. Only b's client is tapped.
+type fixture struct {
+	*interceptor
 	prefix  string
 	b, peer *etcd.Backend
 }
 
-func newScene(t *testing.T, c *etcdtest.Cluster) scene {
-	s := scene{tap: newTap(t, c.Endpoints()), prefix: rand.Text() + "/"}
+func newFixture(t *testing.T, c *etcdtest.Cluster) fixture {
+	s := fixture{interceptor: newInterceptor(t, c.Endpoints()), prefix: rand.Text() + "/"}
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, c.Client(t), o)
 	return s
 }
 
-// TestOneMember runs the tests that can share a server.
-func TestOneMember(t *testing.T) {
+// TestBackendOnOneMember runs the tests that can share a server.
+func TestBackendOnOneMember(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{})
-	for name, test := range map[string]func(*testing.T, scene){
+	for name, test := range map[string]func(*testing.T, fixture){
 		"LateAcquire": testLateAcquire, "LateTransfer": testLateTransfer, "LateRelease": testLateRelease,
 		"LostReplies": testLostReplies, "RevokedAfterLostReply": testRevokedAfterLostReply, "StaleLeader": testStaleLeader,
 		"SpareLeaseIsRenewed": testSpareLeaseIsRenewed, "SpareLeaseIsGone": testSpareLeaseIsGone, "ShorterTerm": testShorterTerm,
-		"Order": testOrder, "CancelledWatch": testCancelledWatch, "SilentWatch": testSilentWatch, "LongWait": testLongWait,
+		"Order": testWaitersAreServedInOrder, "CancelledWatch": testCancelledWatch, "SilentWatch": testSilentWatch, "LongWait": testLongWait,
 		"DeletedWaiter": testDeletedWaiter, "LargestToken": testLargestToken, "RaiseOfAnotherKey": testRaiseOfAnotherKey,
-		"Format": testFormat, "LaterFormat": testLaterFormat, "Requests": testRequests, "ListPages": testListPages,
+		"Format": testFormat, "LaterFormat": testUnknownFormatIsRefused, "Requests": testRequestCounts, "ListPages": testListPages,
 		"FreshSpareLease": testFreshSpareLease, "LateRevocation": testLateRevocation, "SlowPark": testSlowPark,
 		"SilentStream": testSilentStream, "ReleaseSentAgain": testReleaseSentAgain, "UnlockSentAgain": testUnlockSentAgain,
 		"Escaping": testEscaping, "ClientRepeats": testClientRepeats, "RenewalOutlastsPark": testRenewalOutlastsPark,
@@ -66,30 +66,30 @@ func TestOneMember(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			test(t, newScene(t, c))
+			test(t, newFixture(t, c))
 		})
 	}
 }
 
 // withoutClock returns the scene with backends whose tokens are revisions.
-func (s scene) withoutClock(t *testing.T) scene {
+func (s fixture) withoutClock(t *testing.T) fixture {
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute, NoClockTokens: true}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
 	return s
 }
 
-func (s scene) wantNoKeys(t *testing.T) {
+func (s fixture) wantNoKeys(t *testing.T) {
 	t.Helper()
-	if keys := stored(t, s.client, s.prefix+"locks/"); len(keys) > 0 {
+	if keys := storedKeys(t, s.client, s.prefix+"locks/"); len(keys) > 0 {
 		t.Errorf("got the keys %v, want none", keys)
 	}
 }
 
-func testLateAcquire(t *testing.T, s scene) {
+func testLateAcquire(t *testing.T, s fixture) {
 	for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){s.b.Acquire, s.b.Wait} {
 		for _, end := range []string{"released", "granted", "refused"} {
-			must(t, s.b.Release(t.Context(), acquire(t, s.b, newLease("key", long)))) // so the lease is a spare one
-			want := newLease("key", long)
+			must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL)))) // so the lease is a spare one
+			want := newLease("key", longTTL)
 			s.delayWrite.Store(true)
 			_, err := verb(t.Context(), want)
 			wantError(t, "a call without an answer", err, backend.ErrUnavailable)
@@ -97,14 +97,14 @@ func testLateAcquire(t *testing.T, s scene) {
 			case "released":
 				must(t, s.b.Release(t.Context(), want))
 			case "granted":
-				must(t, s.b.Release(t.Context(), acquire(t, s.b, want)))
+				must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, want)))
 			case "refused": // and no Release follows
-				other := acquire(t, s.peer, newLease("key", long))
+				other := mustAcquire(t, s.peer, newLease("key", longTTL))
 				_, err := s.b.Acquire(t.Context(), want)
 				wantError(t, "the repeated call", err, backend.ErrHeld)
 				must(t, s.peer.Release(t.Context(), other))
 			}
-			s.deliver(t)
+			s.deliverDelayed(t)
 			s.wantNoKeys(t)
 		}
 	}
@@ -112,17 +112,17 @@ func testLateAcquire(t *testing.T, s scene) {
 
 // A member or a proxy may cancel a request that still takes effect. Its entry would be bound to a
 // spare lease, which later locks keep alive.
-func testClientRepeats(t *testing.T, s scene) {
+func testClientRepeats(t *testing.T, s fixture) {
 	s.cancelWrite.Store(true)
-	must(t, s.b.Release(t.Context(), acquire(t, s.b, newLease("key", long))))
-	s.deliver(t)
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
+	s.deliverDelayed(t)
 	s.wantNoKeys(t)
 }
 
 // An owner must not be granted a late entry whose etcd lease it has asked to revoke.
-func testLateRevocation(t *testing.T, s scene) {
-	ctx, want := t.Context(), newLease("key", long)
-	other := acquire(t, s.peer, newLease("key", long))
+func testLateRevocation(t *testing.T, s fixture) {
+	ctx, want := t.Context(), newLease("key", longTTL)
+	other := mustAcquire(t, s.peer, newLease("key", longTTL))
 	s.delayWrite.Store(true)
 	_, err := s.b.Acquire(ctx, want)
 	wantError(t, "a call without an answer", err, backend.ErrUnavailable)
@@ -130,33 +130,33 @@ func testLateRevocation(t *testing.T, s scene) {
 	_, err = s.b.Acquire(ctx, want)
 	wantError(t, "a refusal that can't undo the first call", err, backend.ErrUnavailable)
 	must(t, s.peer.Release(ctx, other))
-	s.deliver(t)
-	acquire(t, s.b, want)
-	if _, err := s.client.Revoke(ctx, clientv3.LeaseID(s.delayedRevoke.Load())); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+	s.deliverDelayed(t)
+	mustAcquire(t, s.b, want)
+	if _, err := s.client.Revoke(ctx, clientv3.LeaseID(s.delayedRevokeID.Load())); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		must(t, err)
 	}
 	wantHeld(t, s.peer, "key")
 }
 
-// askingTwice returns a tapped backend that sends a request again, as it does with several members.
-func (s scene) askingTwice(t *testing.T, timeout time.Duration) (*etcd.Backend, *tap) {
-	p := newTap(t, append(s.client.Endpoints(), s.client.Endpoints()...))
+// newResendingBackend returns a tapped backend that sends a request again, as it does with several members.
+func (s fixture) newResendingBackend(t *testing.T, timeout time.Duration) (*etcd.Backend, *interceptor) {
+	p := newInterceptor(t, append(s.client.Endpoints(), s.client.Endpoints()...))
 	return newBackend(t, p.client, etcd.Options{Prefix: s.prefix, Timeout: timeout}), p
 }
 
 // If writes take more than a tenth of Timeout, each takes effect and only its second copy is answered.
-func testSlowPark(t *testing.T, s scene) {
-	b, p := s.askingTwice(t, time.Minute)
-	held := acquire(t, b, newLease("key", long))
+func testSlowPark(t *testing.T, s fixture) {
+	b, p := s.newResendingBackend(t, time.Minute)
+	held := mustAcquire(t, b, newLease("key", longTTL))
 	p.loseFirstReplies.Store(true)
 	must(t, b.Park(t.Context(), held, time.Hour, backend.Holder{}))
-	if seen, err := s.peer.Inspect(t.Context(), "key"); err != nil || !seen.Parked || seen.Left <= long {
+	if seen, err := s.peer.Inspect(t.Context(), "key"); err != nil || !seen.Parked || seen.Left <= longTTL {
 		t.Errorf("got %+v and %v, want it parked for an hour", seen, err)
 	}
 }
 
 // The stream of all watches leads to a member that freezes.
-func testSilentStream(t *testing.T, s scene) {
+func testSilentStream(t *testing.T, s fixture) {
 	b := newBackend(t, s.client, etcd.Options{Prefix: s.prefix, Timeout: 4 * time.Second})
 	var confirmed atomic.Bool
 	s.onReceive(func(m any) {
@@ -165,13 +165,13 @@ func testSilentStream(t *testing.T, s scene) {
 		}
 	})
 	s.silentStreams.Store(1)
-	acquire(t, s.peer, newLease("key", long))
+	mustAcquire(t, s.peer, newLease("key", longTTL))
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 	wg.Go(func() {
-		for want := newLease("key", long); ctx.Err() == nil; { // a stall can end the call
+		for want := newLease("key", longTTL); ctx.Err() == nil; { // a stall can end the call
 			_, _ = b.Wait(ctx, want)
 		}
 	})
@@ -184,20 +184,20 @@ func testSilentStream(t *testing.T, s scene) {
 }
 
 // An entry that stayed on its park would end while the holder relies on its renewal.
-func testRenewalOutlastsPark(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("key", long))
-	must(t, s.b.Park(t.Context(), held, 2*long, backend.Holder{}))
+func testRenewalOutlastsPark(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("key", longTTL))
+	must(t, s.b.Park(t.Context(), held, 2*longTTL, backend.Holder{}))
 	must(t, s.b.Renew(t.Context(), held))
-	s.wantLeft(t, backend.Lease{Key: "key", Start: held.Start, TTL: 2 * long})
-	held.Start, held.TTL = time.Now(), 3*long
+	s.wantLockedForTerm(t, backend.Lease{Key: "key", Start: held.Start, TTL: 2 * longTTL})
+	held.Start, held.TTL = time.Now(), 3*longTTL
 	must(t, s.b.Renew(t.Context(), held))
-	s.wantLeft(t, held)
+	s.wantLockedForTerm(t, held)
 }
 
 // The peer's lease stands for one that the backend has forgotten.
-func testHolderJoinsItsQueue(t *testing.T, s scene) {
-	want := newLease("key", long)
-	held := acquire(t, s.peer, want)
+func testHolderJoinsItsQueue(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
+	held := mustAcquire(t, s.peer, want)
 	again, err := s.b.Wait(t.Context(), want)
 	if err != nil || again.Token != held.Token {
 		t.Errorf("got token %d and %v, want %d", again.Token, err, held.Token)
@@ -207,25 +207,25 @@ func testHolderJoinsItsQueue(t *testing.T, s scene) {
 }
 
 // The entry of a revoked holder stays where it is, so the next waiter needs another key.
-func testSlotOfARevokedHolder(t *testing.T, s scene) {
-	held, err := s.b.Wait(t.Context(), newLease("key", long))
+func testSlotOfARevokedHolder(t *testing.T, s fixture) {
+	held, err := s.b.Wait(t.Context(), newLease("key", longTTL))
 	must(t, err)
-	term := s.leaseOf(t)
+	term := s.leaseOfNewest(t)
 	_, err = s.peer.Revoke(t.Context(), "key", held.Token)
 	must(t, err)
 	wantError(t, "Release", s.b.Release(t.Context(), held), backend.ErrLost)
-	turn := queue(t.Context(), t, s.b, newLease("key", long))
+	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	_, err = s.client.Revoke(t.Context(), term)
 	must(t, err)
-	served(t, turn)
+	awaitGrant(t, turn)
 }
 
 // Behind a proxy a waiter renews its place by a write. One that arrives after the grant must not
 // move the entry back to an older lease.
-func testLateRebind(t *testing.T, s scene) {
-	s.likeProxy.Store(true)
-	held := acquire(t, s.peer, newLease("key", long))
-	turn := queue(t.Context(), t, s.b, newLease("key", long))
+func testLateRebind(t *testing.T, s fixture) {
+	s.imitateProxy.Store(true)
+	held := mustAcquire(t, s.peer, newLease("key", longTTL))
+	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	s.delayWrite.Store(true)
 	eventually(t, "the waiter renews its place", func() error {
 		if s.delayWrite.Load() {
@@ -234,68 +234,68 @@ func testLateRebind(t *testing.T, s scene) {
 		return nil
 	})
 	must(t, s.peer.Release(t.Context(), held))
-	got := served(t, turn)
-	granted := s.leaseOf(t)
-	s.deliver(t)
-	if now := s.leaseOf(t); now != granted {
+	got := awaitGrant(t, turn)
+	granted := s.leaseOfNewest(t)
+	s.deliverDelayed(t)
+	if now := s.leaseOfNewest(t); now != granted {
 		t.Errorf("the entry has moved from the lease %x to %x", granted, now)
 	}
-	s.wantLeft(t, got)
+	s.wantLockedForTerm(t, got)
 }
 
-func testLateTransfer(t *testing.T, s scene) {
-	from, to := acquire(t, s.peer, newLease("key", long)), newLease("key", long)
+func testLateTransfer(t *testing.T, s fixture) {
+	from, to := mustAcquire(t, s.peer, newLease("key", longTTL)), newLease("key", longTTL)
 	s.delayWrite.Store(true)
 	_, err := s.b.Transfer(t.Context(), from, to)
 	wantError(t, "Transfer", err, backend.ErrUnavailable)
 	must(t, s.b.Release(t.Context(), to))
-	s.deliver(t)
+	s.deliverDelayed(t)
 	must(t, s.peer.Renew(t.Context(), from))
 }
 
 // The peer's lease stands for one that the backend has forgotten, as it does during a long park.
-func testLateRelease(t *testing.T, s scene) {
+func testLateRelease(t *testing.T, s fixture) {
 	for key, granter := range map[string]*etcd.Backend{"known": s.b, "forgotten": s.peer} {
-		held := acquire(t, granter, newLease(key, long))
+		held := mustAcquire(t, granter, newLease(key, longTTL))
 		s.delayWrite.Store(true)
 		wantError(t, "Release", s.b.Release(t.Context(), held), backend.ErrUnavailable)
 		must(t, s.b.Renew(t.Context(), held))
-		s.deliver(t)
+		s.deliverDelayed(t)
 		wantHeld(t, s.peer, key)
 	}
 }
 
 // Release may give up on a lock that it can't read only if the owner can't have an entry.
-func testReleaseOfAnUnknownOwner(t *testing.T, s scene) {
-	ctx, want := t.Context(), newLease("key", long)
-	acquire(t, s.peer, want)
+func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
+	ctx, want := t.Context(), newLease("key", longTTL)
+	mustAcquire(t, s.peer, want)
 	must(t, s.b.Release(ctx, want))
 	s.wantNoKeys(t)
 
-	held := acquire(t, s.peer, newLease("key", long))
+	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	_, err := s.client.Put(ctx, s.prefix+"offset", "hello")
 	must(t, err)
 	wantError(t, "Release of a grant", s.b.Release(ctx, held), etcd.ErrFormat)
-	must(t, s.b.Release(ctx, newLease("key", long)))
+	must(t, s.b.Release(ctx, newLease("key", longTTL)))
 }
 
 // A repeated grant keeps its token, so the clock is the floor of the next one.
-func testClockAfterAnOldGrant(t *testing.T, s scene) {
-	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", long)
+func testClockAfterAnOldGrant(t *testing.T, s fixture) {
+	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
-	old := acquire(t, s.withoutClock(t).b, want)
-	again := acquire(t, s.b, want)
+	old := mustAcquire(t, s.withoutClock(t).b, want)
+	again := mustAcquire(t, s.b, want)
 	must(t, s.b.Release(t.Context(), again))
-	if next := acquire(t, s.b, newLease("key", long)); again.Token != old.Token || next.Token < began {
+	if next := mustAcquire(t, s.b, newLease("key", longTTL)); again.Token != old.Token || next.Token < began {
 		t.Errorf("got the tokens %d and %d, want %d and at least %d", again.Token, next.Token, old.Token, began)
 	}
 }
 
 // A Release whose first copy got no answer is ErrLost if another owner has the key. The error says
 // whether that copy can have freed the key.
-func testReleaseSentAgain(t *testing.T, s scene) {
+func testReleaseSentAgain(t *testing.T, s fixture) {
 	ctx := t.Context()
-	b, p := s.askingTwice(t, time.Minute)
+	b, p := s.newResendingBackend(t, time.Minute)
 	for key, c := range map[string]struct {
 		takeAway     func(held backend.Lease)
 		mayHaveFreed bool
@@ -303,18 +303,18 @@ func testReleaseSentAgain(t *testing.T, s scene) {
 		"deleted": {func(held backend.Lease) {
 			_, err := s.client.Delete(ctx, s.prefix+"locks/deleted/", clientv3.WithPrefix())
 			must(t, err)
-			acquire(t, s.peer, newLease(held.Key, long))
+			mustAcquire(t, s.peer, newLease(held.Key, longTTL))
 		}, true},
 		"revoked": {func(held backend.Lease) {
 			_, err := s.peer.Revoke(ctx, held.Key, held.Token)
 			must(t, err)
 		}, false},
 		"transferred": {func(held backend.Lease) {
-			_, err := s.peer.Transfer(ctx, held, newLease(held.Key, long))
+			_, err := s.peer.Transfer(ctx, held, newLease(held.Key, longTTL))
 			must(t, err)
 		}, false},
 	} {
-		held := acquire(t, b, newLease(key, long))
+		held := mustAcquire(t, b, newLease(key, longTTL))
 		c.takeAway(held)
 		p.loseReply.Store(true)
 		if err := b.Release(ctx, held); !errors.Is(err, backend.ErrLost) || backend.SentAgain(err) != c.mayHaveFreed {
@@ -325,17 +325,17 @@ func testReleaseSentAgain(t *testing.T, s scene) {
 }
 
 // The first copy of the request lets the waiter in, and the second finds it. That is no loss.
-func testUnlockSentAgain(t *testing.T, s scene) {
-	b, p := s.askingTwice(t, time.Minute)
-	h, err := newSession(t, b, &mutex.Options{TTL: long}).Mutex("key").Hold(t.Context())
+func testUnlockSentAgain(t *testing.T, s fixture) {
+	b, p := s.newResendingBackend(t, time.Minute)
+	h, err := newSession(t, b, &mutex.Options{TTL: longTTL}).Mutex("key").Hold(t.Context())
 	must(t, err)
-	turn := queue(t.Context(), t, s.peer, newLease("key", long))
+	turn := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
 	p.loseFirstReplies.Store(true)
 	must(t, h.Unlock(t.Context()))
-	served(t, turn)
+	awaitGrant(t, turn)
 }
 
-func testLostReplies(t *testing.T, s scene) {
+func testLostReplies(t *testing.T, s fixture) {
 	ctx := t.Context()
 	twice := func(what string, call func() error) {
 		t.Helper()
@@ -343,7 +343,7 @@ func testLostReplies(t *testing.T, s scene) {
 		wantError(t, what, call(), backend.ErrUnavailable)
 		wantError(t, what+", repeated", call(), nil)
 	}
-	from, to := acquire(t, s.peer, newLease("key", long)), newLease("key", long)
+	from, to := mustAcquire(t, s.peer, newLease("key", longTTL)), newLease("key", longTTL)
 	var held backend.Lease
 	twice("Transfer", func() (err error) { held, err = s.b.Transfer(ctx, from, to); return err })
 	if held.Token <= from.Token {
@@ -352,18 +352,18 @@ func testLostReplies(t *testing.T, s scene) {
 	twice("Park", func() error { return s.b.Park(ctx, held, time.Hour, backend.Holder{}) })
 	twice("Describe", func() error { return s.b.Describe(ctx, held, backend.Holder{Label: "label"}) })
 	twice("Revoke", func() error { _, err := s.b.Revoke(ctx, "key", held.Token); return err })
-	if seen, err := s.peer.Inspect(ctx, "key"); err != nil || !seen.Revoked || seen.Parked || seen.Left > long+time.Second {
+	if seen, err := s.peer.Inspect(ctx, "key"); err != nil || !seen.Revoked || seen.Parked || seen.Left > longTTL+time.Second {
 		t.Errorf("Inspect: got %+v and %v, want it revoked for the rest of the term", seen, err)
 	}
 }
 
 // The holder must not revoke its etcd lease, as it does otherwise after a lost reply.
-func testRevokedAfterLostReply(t *testing.T, s scene) {
-	want := newLease("key", long)
+func testRevokedAfterLostReply(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
 	s.loseReply.Store(true)
 	_, err := s.b.Acquire(t.Context(), want)
 	wantError(t, "Acquire", err, backend.ErrUnavailable)
-	held := acquire(t, s.b, want)
+	held := mustAcquire(t, s.b, want)
 	_, err = s.peer.Revoke(t.Context(), "key", held.Token)
 	must(t, err)
 	wantError(t, "Renew", s.b.Renew(t.Context(), held), backend.ErrLost)
@@ -371,9 +371,9 @@ func testRevokedAfterLostReply(t *testing.T, s scene) {
 	wantHeld(t, s.peer, "key")
 }
 
-func testStaleLeader(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("held", long))
-	must(t, s.b.Release(t.Context(), acquire(t, s.b, newLease("free", long))))
+func testStaleLeader(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("held", longTTL))
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("free", longTTL))))
 	time.Sleep(time.Second) // so the spare lease has to be kept alive
 	s.onReceive(func(m any) {
 		if r, ok := m.(*pb.LeaseKeepAliveResponse); ok {
@@ -381,14 +381,14 @@ func testStaleLeader(t *testing.T, s scene) {
 		}
 	})
 	wantError(t, "Renew", s.b.Renew(t.Context(), held), backend.ErrUnavailable)
-	_, err := s.b.Acquire(t.Context(), newLease("free", long))
+	_, err := s.b.Acquire(t.Context(), newLease("free", longTTL))
 	wantError(t, "Acquire with a spare lease", err, backend.ErrUnavailable)
 	s.onReceive(nil)
 	must(t, s.b.Renew(t.Context(), held))
 }
 
-// wantLeft checks that the cluster keeps the key locked for as long as its holder relies on it.
-func (s scene) wantLeft(t *testing.T, held backend.Lease) {
+// wantLockedForTerm checks that the cluster keeps the key locked for as long as its holder relies on it.
+func (s fixture) wantLockedForTerm(t *testing.T, held backend.Lease) {
 	t.Helper()
 	seen, err := s.peer.Inspect(t.Context(), held.Key)
 	if relies := time.Until(held.Start.Add(held.TTL)); err != nil || seen.Left < relies {
@@ -396,70 +396,70 @@ func (s scene) wantLeft(t *testing.T, held backend.Lease) {
 	}
 }
 
-func testSpareLeaseIsRenewed(t *testing.T, s scene) {
-	must(t, s.b.Release(t.Context(), acquire(t, s.b, newLease("key", long))))
+func testSpareLeaseIsRenewed(t *testing.T, s fixture) {
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
 	time.Sleep(2100 * time.Millisecond)
-	s.wantLeft(t, acquire(t, s.b, newLease("key", long)))
+	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
 // A spare lease that is not kept alive must not be counted twice.
-func testFreshSpareLease(t *testing.T, s scene) {
-	first := acquire(t, s.b, newLease("key", long))
-	ends := time.Now().Add(long)
+func testFreshSpareLease(t *testing.T, s fixture) {
+	first := mustAcquire(t, s.b, newLease("key", longTTL))
+	ends := time.Now().Add(longTTL)
 	must(t, s.b.Release(t.Context(), first))
 	time.Sleep(100 * time.Millisecond)
-	s.others.Store(0)
-	got := acquire(t, s.b, newLease("key", long))
-	if over := got.Start.Add(got.TTL).Sub(ends); s.others.Load() == 0 && over > 0 || got.TTL < long*49/50 {
-		t.Errorf("got a term of %v that ends %v after its lease, want most of %v and no later", got.TTL, over, long)
+	s.otherRequests.Store(0)
+	got := mustAcquire(t, s.b, newLease("key", longTTL))
+	if over := got.Start.Add(got.TTL).Sub(ends); s.otherRequests.Load() == 0 && over > 0 || got.TTL < longTTL*49/50 {
+		t.Errorf("got a term of %v that ends %v after its lease, want most of %v and no later", got.TTL, over, longTTL)
 	}
 }
 
-// leaseOf returns the etcd lease of the newest entry.
-func (s scene) leaseOf(t *testing.T) clientv3.LeaseID {
+// leaseOfNewest returns the etcd lease of the newest entry.
+func (s fixture) leaseOfNewest(t *testing.T) clientv3.LeaseID {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/", clientv3.WithLastCreate()...)
 	must(t, err)
 	return clientv3.LeaseID(resp.Kvs[0].Lease)
 }
 
-func testSpareLeaseIsGone(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("key", long))
-	id := s.leaseOf(t)
+func testSpareLeaseIsGone(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("key", longTTL))
+	id := s.leaseOfNewest(t)
 	must(t, s.b.Release(t.Context(), held))
 	_, err := s.client.Revoke(t.Context(), id)
 	must(t, err)
-	acquire(t, s.b, newLease("key", long))
+	mustAcquire(t, s.b, newLease("key", longTTL))
 	wantHeld(t, s.peer, "key")
 }
 
 // Renewals for a shorter term must not keep a longer lease alive.
-func testShorterTerm(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("key", long+2*time.Second))
+func testShorterTerm(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("key", longTTL+2*time.Second))
 	shorter, granted := held, time.Now()
-	for shorter.TTL = long; time.Since(granted) < 2200*time.Millisecond; time.Sleep(200 * time.Millisecond) {
+	for shorter.TTL = longTTL; time.Since(granted) < 2200*time.Millisecond; time.Sleep(200 * time.Millisecond) {
 		shorter.Start = time.Now()
 		must(t, s.b.Renew(t.Context(), shorter))
-		s.wantLeft(t, held)
-		s.wantLeft(t, shorter)
+		s.wantLockedForTerm(t, held)
+		s.wantLockedForTerm(t, shorter)
 	}
 	must(t, s.b.Renew(t.Context(), shorter))
-	if resp, err := s.client.TimeToLive(t.Context(), s.leaseOf(t)); err != nil || resp.GrantedTTL != int64(long.Seconds()) {
-		t.Errorf("got %+v and %v, want a lease of %v", resp, err, long)
+	if resp, err := s.client.TimeToLive(t.Context(), s.leaseOfNewest(t)); err != nil || resp.GrantedTTL != int64(longTTL.Seconds()) {
+		t.Errorf("got %+v and %v, want a lease of %v", resp, err, longTTL)
 	}
 }
 
 // More wait than the front holds. Some give up, holders raise their tokens, and history is compacted.
-func testOrder(t *testing.T, s scene) {
+func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 	ctx := t.Context()
-	held := acquire(t, s.b, newLease("key", long))
-	var turns []<-chan result
+	held := mustAcquire(t, s.b, newLease("key", longTTL))
+	var turns []<-chan waitResult
 	var giveUp []func()
 	for i := range 24 {
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
-		want := newLease("key", long)
-		done := queue(ctx, t, s.b, want)
+		want := newLease("key", longTTL)
+		done := startWaiter(ctx, t, s.b, want)
 		if i%5 != 2 {
 			turns = append(turns, done)
 			continue
@@ -476,7 +476,7 @@ func testOrder(t *testing.T, s scene) {
 	for i, turn := range turns {
 		if i%3 == 0 {
 			held.Token += 1000
-			held = acquire(t, s.b, held)
+			held = mustAcquire(t, s.b, held)
 			now, err := s.client.Get(ctx, "any")
 			must(t, err)
 			_, err = s.client.Compact(ctx, now.Header.Revision)
@@ -488,7 +488,7 @@ func testOrder(t *testing.T, s scene) {
 			}
 		}
 		must(t, s.b.Release(ctx, held))
-		next := served(t, turn)
+		next := awaitGrant(t, turn)
 		if next.Token <= held.Token {
 			t.Fatalf("waiter %d: got token %d, want more than %d", i, next.Token, held.Token)
 		}
@@ -496,7 +496,7 @@ func testOrder(t *testing.T, s scene) {
 	}
 }
 
-func testCancelledWatch(t *testing.T, s scene) {
+func testCancelledWatch(t *testing.T, s fixture) {
 	var cancelled atomic.Bool
 	s.onReceive(func(m any) {
 		if r, ok := m.(*pb.WatchResponse); ok && len(r.Events) > 0 { // as after a compaction
@@ -504,12 +504,12 @@ func testCancelledWatch(t *testing.T, s scene) {
 			cancelled.Store(true)
 		}
 	})
-	held := acquire(t, s.peer, newLease("key", long))
-	turn := queue(t.Context(), t, s.b, newLease("key", long))
+	held := mustAcquire(t, s.peer, newLease("key", longTTL))
+	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	eventually(t, "a watch is cancelled", func() error {
 		ctx, cancel := context.WithCancel(t.Context())
-		want := newLease("key", long)
-		done := queue(ctx, t, s.peer, want)
+		want := newLease("key", longTTL)
+		done := startWaiter(ctx, t, s.peer, want)
 		cancel()
 		<-done
 		if err := s.peer.Release(t.Context(), want); err != nil || cancelled.Load() {
@@ -518,10 +518,10 @@ func testCancelledWatch(t *testing.T, s scene) {
 		return errors.New("none is")
 	})
 	must(t, s.peer.Release(t.Context(), held))
-	served(t, turn)
+	awaitGrant(t, turn)
 }
 
-func testSilentWatch(t *testing.T, s scene) {
+func testSilentWatch(t *testing.T, s fixture) {
 	watching := make(chan struct{}, 100)
 	s.onReceive(func(m any) {
 		if r, ok := m.(*pb.WatchResponse); ok {
@@ -529,22 +529,22 @@ func testSilentWatch(t *testing.T, s scene) {
 			watching <- struct{}{}
 		}
 	})
-	held := acquire(t, s.peer, newLease("key", long))
-	turn := queue(t.Context(), t, s.b, newLease("key", long))
+	held := mustAcquire(t, s.peer, newLease("key", longTTL))
+	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	<-watching
 	time.Sleep(200 * time.Millisecond) // for the read that may follow
 	must(t, s.peer.Release(t.Context(), held))
-	served(t, turn)
+	awaitGrant(t, turn)
 }
 
 // A waiter outlasts its own term. If the machine stalls for that long, it gets a longer one.
-func testLongWait(t *testing.T, s scene) {
+func testLongWait(t *testing.T, s fixture) {
 	for ttl := 4 * time.Second; ttl < time.Minute; ttl *= 3 {
-		held := acquire(t, s.peer, newLease(ttl.String(), 2*long))
-		turn := make(chan result, 1)
+		held := mustAcquire(t, s.peer, newLease(ttl.String(), 2*longTTL))
+		turn := make(chan waitResult, 1)
 		go func() {
 			got, err := s.b.Wait(t.Context(), newLease(held.Key, ttl))
-			turn <- result{got, err}
+			turn <- waitResult{got, err}
 		}()
 		time.Sleep(ttl + time.Second)
 		released := time.Now()
@@ -557,78 +557,78 @@ func testLongWait(t *testing.T, s scene) {
 		if got.Start.Before(released) || got.TTL < ttl*7/8-time.Millisecond || got.TTL > ttl {
 			t.Errorf("got a term of %v from %v after the release, want most of %v from the grant", got.TTL, got.Start.Sub(released), ttl)
 		}
-		s.wantLeft(t, got.Lease)
+		s.wantLockedForTerm(t, got.Lease)
 		return
 	}
 	t.Error("the waiter lost its place each time")
 }
 
-func testDeletedWaiter(t *testing.T, s scene) {
-	acquire(t, s.peer, newLease("key", long))
-	turn := queue(t.Context(), t, s.b, newLease("key", long))
-	_, err := s.client.Revoke(t.Context(), s.leaseOf(t))
+func testDeletedWaiter(t *testing.T, s fixture) {
+	mustAcquire(t, s.peer, newLease("key", longTTL))
+	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
+	_, err := s.client.Revoke(t.Context(), s.leaseOfNewest(t))
 	must(t, err)
 	if r := <-turn; r.err != nil || r.TTL != 0 {
 		t.Errorf("got %+v, want a hint", r)
 	}
 }
 
-func testLargestToken(t *testing.T, s scene) {
-	want := newLease("key", long)
+func testLargestToken(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
 	want.Token = backend.MaxToken
-	held := acquire(t, s.b, want)
+	held := mustAcquire(t, s.b, want)
 	if held.Token != backend.MaxToken {
 		t.Errorf("got token %d, want %d", held.Token, backend.MaxToken)
 	}
 	must(t, s.b.Renew(t.Context(), held))
 	must(t, s.b.Release(t.Context(), held))
-	want = newLease("key", long)
+	want = newLease("key", longTTL)
 	if got, err := s.peer.Acquire(t.Context(), want); err == nil || !strings.Contains(err.Error(), "no token is left") {
 		t.Errorf("the next Acquire: got token %d and %v, want that no token is left", got.Token, err)
 	}
 	must(t, s.peer.Release(t.Context(), want))
-	if got := acquire(t, s.peer, newLease("other", long)); int64(got.Token) > time.Now().Add(time.Hour).UnixMicro() {
+	if got := mustAcquire(t, s.peer, newLease("other", longTTL)); int64(got.Token) > time.Now().Add(time.Hour).UnixMicro() {
 		t.Errorf("another key: got token %d, want the time", got.Token)
 	}
 }
 
-func testRaiseOfAnotherKey(t *testing.T, s scene) {
-	want := newLease("key", long)
-	held := acquire(t, s.b, want)
-	other := newLease("other", long)
+func testRaiseOfAnotherKey(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
+	held := mustAcquire(t, s.b, want)
+	other := newLease("other", longTTL)
 	other.Token = held.Token + 1<<40
-	acquire(t, s.b, other)
+	mustAcquire(t, s.b, other)
 	seen, err := s.peer.Inspect(t.Context(), "key")
-	if again := acquire(t, s.b, want); err != nil || again.Token != held.Token || seen.Token != held.Token {
+	if again := mustAcquire(t, s.b, want); err != nil || again.Token != held.Token || seen.Token != held.Token {
 		t.Errorf("got token %d, and %d from Inspect (%v), want still %d", again.Token, seen.Token, err, held.Token)
 	}
 }
 
 // A client that escapes names differently does not exclude the released ones.
-func testEscaping(t *testing.T, s scene) {
-	acquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", long))
+func testEscaping(t *testing.T, s fixture) {
+	mustAcquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", longTTL))
 	const want = "aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
-	if keys := slices.Collect(maps.Keys(stored(t, s.client, s.prefix+"locks/"))); len(keys) != 1 || !strings.HasPrefix(keys[0], want) {
+	if keys := slices.Collect(maps.Keys(storedKeys(t, s.client, s.prefix+"locks/"))); len(keys) != 1 || !strings.HasPrefix(keys[0], want) {
 		t.Errorf("got the keys %q, want one in %s", keys, want)
 	}
 }
 
 // testFormat pins format 1, as doc/dev/formats/etcd.md describes it.
-func testFormat(t *testing.T, s scene) {
+func testFormat(t *testing.T, s fixture) {
 	s = s.withoutClock(t)
 	digest := func(owner string) string { return fmt.Sprintf("%.16x", sha256.Sum256([]byte("a/b c\x00"+owner))) }
 	first, second := digest("secret-1"), digest("secret-2")
 	entry := "locks/a%2Fb%20c/queue/first"
 	check := func(want map[string]string) {
 		t.Helper()
-		if got := stored(t, s.client, s.prefix); !maps.Equal(got, want) {
+		if got := storedKeys(t, s.client, s.prefix); !maps.Equal(got, want) {
 			t.Errorf("got  %q\nwant %q", got, want)
 		}
 	}
-	from := acquire(t, s.b, backend.Lease{Key: "a/b c", Owner: "secret-1", TTL: 299500 * time.Millisecond})
-	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x"}`, first, s.leaseOf(t))})
+	from := mustAcquire(t, s.b, backend.Lease{Key: "a/b c", Owner: "secret-1", TTL: 299500 * time.Millisecond})
+	check(map[string]string{entry: fmt.Sprintf(`{"v":1,"owner":%q,"ttl":300,"term":"%x"}`, first, s.leaseOfNewest(t))})
 
-	held, err := s.b.Transfer(t.Context(), from, backend.Lease{Key: "a/b c", Owner: "secret-2", TTL: long, Token: from.Token + 500})
+	held, err := s.b.Transfer(t.Context(), from, backend.Lease{Key: "a/b c", Owner: "secret-2", TTL: longTTL, Token: from.Token + 500})
 	must(t, err)
 	resp, err := s.client.Get(t.Context(), s.prefix+entry)
 	must(t, err)
@@ -644,7 +644,7 @@ func testFormat(t *testing.T, s scene) {
 	})
 }
 
-func testLaterFormat(t *testing.T, s scene) {
+func testUnknownFormatIsRefused(t *testing.T, s fixture) {
 	ctx := t.Context()
 	for _, c := range []struct{ key, value, says string }{
 		{"offset", "2:0000000000000001", "has format 2"},
@@ -654,8 +654,8 @@ func testLaterFormat(t *testing.T, s scene) {
 	} {
 		_, err := s.client.Put(ctx, s.prefix+c.key, c.value)
 		must(t, err)
-		_, acquireErr := s.b.Acquire(ctx, newLease("key", long))
-		_, waitErr := s.b.Wait(ctx, newLease("key", long))
+		_, acquireErr := s.b.Acquire(ctx, newLease("key", longTTL))
+		_, waitErr := s.b.Wait(ctx, newLease("key", longTTL))
 		_, inspectErr := s.b.Inspect(ctx, "key")
 		_, listErr := s.b.List(ctx, "")
 		for _, err := range []error{acquireErr, waitErr, inspectErr, listErr} {
@@ -672,37 +672,37 @@ func testLaterFormat(t *testing.T, s scene) {
 	}
 }
 
-// testRequests checks the table in doc/dev/formats/etcd.md.
-func testRequests(t *testing.T, s scene) {
+// testRequestCounts checks the table in doc/dev/formats/etcd.md.
+func testRequestCounts(t *testing.T, s fixture) {
 	ctx := t.Context()
 	takes := func(what string, writes, others int64, call func()) {
 		t.Helper()
 		s.writes.Store(0)
-		s.others.Store(0)
-		if call(); s.writes.Load() != writes || s.others.Load() != others {
-			t.Errorf("%s: got %d writes and %d others, want %d and %d", what, s.writes.Load(), s.others.Load(), writes, others)
+		s.otherRequests.Store(0)
+		if call(); s.writes.Load() != writes || s.otherRequests.Load() != others {
+			t.Errorf("%s: got %d writes and %d others, want %d and %d", what, s.writes.Load(), s.otherRequests.Load(), writes, others)
 		}
 	}
 	var held backend.Lease
-	takes("the first lock", 3, 0, func() { held = acquire(t, s.b, newLease("key", long)) })
+	takes("the first lock", 3, 0, func() { held = mustAcquire(t, s.b, newLease("key", longTTL)) })
 	takes("a renewal", 0, 2, func() { must(t, s.b.Renew(ctx, held)) })
 	takes("a release", 1, 0, func() { must(t, s.b.Release(ctx, held)) })
 	time.Sleep(time.Second)
-	takes("a later lock", 1, 1, func() { held = acquire(t, s.b, newLease("key", long)) })
+	takes("a later lock", 1, 1, func() { held = mustAcquire(t, s.b, newLease("key", longTTL)) })
 	takes("a description", 1, 1, func() { must(t, s.b.Describe(ctx, held, backend.Holder{})) })
 	wantHeld(t, s.b, "key")
 	time.Sleep(time.Second)
 	takes("a refusal", 1, 1, func() { wantHeld(t, s.b, "key") })
 }
 
-func testListPages(t *testing.T, s scene) {
+func testListPages(t *testing.T, s fixture) {
 	const n = 300
 	for i := range n {
-		acquire(t, s.b, newLease(fmt.Sprintf("%03d", i), 10*long))
+		mustAcquire(t, s.b, newLease(fmt.Sprintf("%03d", i), 10*longTTL))
 	}
-	queue(t.Context(), t, s.b, newLease("255", long)) // its entries are on two pages
+	startWaiter(t.Context(), t, s.b, newLease("255", longTTL)) // its entries are on two pages
 	all, err := s.peer.List(t.Context(), "")
-	if must(t, err); len(all) != n || all[255].Key != "255" || all[255].Waiting != 1 || all[255].Left <= 2*long {
+	if must(t, err); len(all) != n || all[255].Key != "255" || all[255].Waiting != 1 || all[255].Left <= 2*longTTL {
 		t.Errorf("got %d keys with %+v, want %d, and the holder of 255 with one waiter", len(all), all[min(255, len(all)-1)], n)
 	}
 }

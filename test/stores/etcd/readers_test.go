@@ -19,7 +19,7 @@ import (
 )
 
 func newReader() backend.Lease {
-	want := newLease("key", long)
+	want := newLease("key", longTTL)
 	want.Reader = true
 	return want
 }
@@ -41,8 +41,8 @@ func wantCounts(t *testing.T, b *etcd.Backend, readers, waiting int) backend.Ins
 	return seen
 }
 
-// each calls f for 0 to n-1, several at a time.
-func each(t *testing.T, n int, f func(i int) error) {
+// mustRunConcurrently calls f for 0 to n-1, several at a time.
+func mustRunConcurrently(t *testing.T, n int, f func(i int) error) {
 	t.Helper()
 	const workers = 32
 	var wg sync.WaitGroup
@@ -59,15 +59,15 @@ func each(t *testing.T, n int, f func(i int) error) {
 }
 
 // That is more than one page of a scan, and more than one transaction of Revoke.
-func testThousandReaders(t *testing.T, s scene) {
+func testThousandReaders(t *testing.T, s fixture) {
 	readers := make([]backend.Lease, 1000)
-	each(t, len(readers), func(i int) (err error) {
+	mustRunConcurrently(t, len(readers), func(i int) (err error) {
 		want := newReader()
 		want.TTL = time.Hour // nobody renews them, and a busy machine takes minutes for these requests
 		readers[i], err = s.b.Acquire(t.Context(), want)
 		return err
 	})
-	writer := queue(t.Context(), t, s.peer, newLease("key", long))
+	writer := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
 	_, err := s.peer.Revoke(t.Context(), "key", wantCounts(t, s.peer, len(readers), 1).Token)
 	must(t, err)
 	if seen := wantCounts(t, s.peer, 0, 1); !seen.Revoked {
@@ -80,7 +80,7 @@ func testThousandReaders(t *testing.T, s scene) {
 			loaded.Add(op.GetResponseRange().GetCount())
 		}
 	})
-	each(t, len(readers), func(i int) error {
+	mustRunConcurrently(t, len(readers), func(i int) error {
 		if err := s.b.Renew(t.Context(), readers[i]); !errors.Is(err, backend.ErrLost) {
 			return fmt.Errorf("a revoked reader's Renew returned %v", err)
 		}
@@ -91,17 +91,17 @@ func testThousandReaders(t *testing.T, s scene) {
 	}
 	wantCounts(t, s.peer, 0, 1)
 	endReadersTerms(t, s)
-	served(t, writer)
+	awaitGrant(t, writer)
 }
 
 // A reader whose entry is gone must not take a later one in its slot for its grant.
-func testLostReaderWaitsAgain(t *testing.T, s scene) {
-	reader := acquire(t, s.b, newReader())
+func testLostReaderWaitsAgain(t *testing.T, s fixture) {
+	reader := mustAcquire(t, s.b, newReader())
 	endReadersTerms(t, s)
-	writer := acquire(t, s.peer, newLease("key", long))
+	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
 	reader.Shared = false
 	ctx, cancel := context.WithCancel(t.Context())
-	turn := queue(ctx, t, s.b, reader)
+	turn := startWaiter(ctx, t, s.b, reader)
 	cancel()
 	wantError(t, "a cancelled Wait", (<-turn).err, context.Canceled)
 	wantError(t, "Renew beside a writer", s.b.Renew(t.Context(), reader), backend.ErrLost)
@@ -110,8 +110,8 @@ func testLostReaderWaitsAgain(t *testing.T, s scene) {
 }
 
 // The mark stands for a Revoke that has failed halfway.
-func testReaderFinishesARevoke(t *testing.T, s scene) {
-	reader := acquire(t, s.b, newReader())
+func testReaderFinishesARevoke(t *testing.T, s fixture) {
+	reader := mustAcquire(t, s.b, newReader())
 	_, err := s.client.Put(t.Context(), s.prefix+"locks/key/spent/another", "")
 	must(t, err)
 	s.delayWrite.Store(true)
@@ -121,18 +121,18 @@ func testReaderFinishesARevoke(t *testing.T, s scene) {
 }
 
 // endReadersTerms does what the cluster does when the terms of all readers are over.
-func endReadersTerms(t *testing.T, s scene) {
+func endReadersTerms(t *testing.T, s fixture) {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/~read1/", clientv3.WithPrefix())
 	must(t, err)
-	each(t, len(resp.Kvs), func(i int) error {
+	mustRunConcurrently(t, len(resp.Kvs), func(i int) error {
 		_, err := s.client.Revoke(t.Context(), clientv3.LeaseID(resp.Kvs[i].Lease))
 		return err
 	})
 }
 
-func testRevokedReadersKeepNewOnesOut(t *testing.T, s scene) {
-	first, second := acquire(t, s.peer, newReader()), acquire(t, s.b, newReader())
+func testRevokedReadersKeepNewOnesOut(t *testing.T, s fixture) {
+	first, second := mustAcquire(t, s.peer, newReader()), mustAcquire(t, s.b, newReader())
 	s.loseReply.Store(true)
 	_, err := s.b.Revoke(t.Context(), "key", second.Token)
 	wantError(t, "a Revoke without an answer", err, backend.ErrUnavailable)
@@ -144,57 +144,57 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s scene) {
 	if seen := wantCounts(t, s.peer, 0, 0); !seen.Revoked {
 		t.Errorf("got %+v, want a revoked lock", seen)
 	}
-	next := queue(t.Context(), t, s.peer, newLease("key", long))
+	next := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
 	endReadersTerms(t, s)
-	must(t, s.peer.Release(t.Context(), served(t, next)))
+	must(t, s.peer.Release(t.Context(), awaitGrant(t, next)))
 
 	second.Shared = false
 	_, err = s.b.Acquire(t.Context(), second)
 	wantError(t, "a revoked owner", err, backend.ErrHeld)
-	acquire(t, s.b, newReader())
+	mustAcquire(t, s.b, newReader())
 	_, err = s.peer.Revoke(t.Context(), "key", first.Token)
 	wantError(t, "Revoke with the token of earlier readers", err, backend.ErrLost)
 }
 
 // The queue is a reader, a writer, more readers than its front has places, a writer and a reader.
-func testReadersEnterTogether(t *testing.T, s scene) {
-	early := acquire(t, s.b, newReader())
-	gone := acquire(t, s.b, newReader())
+func testReadersEnterTogether(t *testing.T, s fixture) {
+	early := mustAcquire(t, s.b, newReader())
+	gone := mustAcquire(t, s.b, newReader())
 	must(t, s.b.Release(t.Context(), gone))
-	writer := queue(t.Context(), t, s.peer, newLease("key", long))
+	writer := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
 	must(t, s.b.Release(t.Context(), gone)) // the writer only waits
-	var readers []<-chan result
+	var readers []<-chan waitResult
 	for range 12 {
-		readers = append(readers, queue(t.Context(), t, s.b, newReader()))
+		readers = append(readers, startWaiter(t.Context(), t, s.b, newReader()))
 	}
 	ctx, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
-	impatient := newLease("key", long)
-	gaveUp, last := queue(ctx, t, s.peer, impatient), queue(t.Context(), t, s.b, newReader())
+	impatient := newLease("key", longTTL)
+	gaveUp, last := startWaiter(ctx, t, s.peer, impatient), startWaiter(t.Context(), t, s.b, newReader())
 	wantCounts(t, s.peer, 1, 15)
 	must(t, s.b.Renew(t.Context(), early))
 	must(t, s.b.Release(t.Context(), early))
 
-	written := served(t, writer)
+	written := awaitGrant(t, writer)
 	wantCounts(t, s.peer, 0, 14)
 	wantError(t, "a reader's Release while a writer holds", s.b.Release(t.Context(), early), backend.ErrLost)
 	written.Token += 1000
-	must(t, s.peer.Release(t.Context(), acquire(t, s.peer, written)))
+	must(t, s.peer.Release(t.Context(), mustAcquire(t, s.peer, written)))
 	var held []backend.Lease
 	for _, r := range readers {
-		held = append(held, served(t, r))
+		held = append(held, awaitGrant(t, r))
 	}
 	wantCounts(t, s.peer, 12, 2)
 	giveUp()
 	<-gaveUp
 	must(t, s.peer.Release(t.Context(), impatient))
-	held = append(held, served(t, last))
+	held = append(held, awaitGrant(t, last))
 
-	writer = queue(t.Context(), t, s.peer, newLease("key", long))
+	writer = startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
 	for _, r := range held {
 		must(t, s.b.Release(t.Context(), r))
 	}
-	later := served(t, writer)
+	later := awaitGrant(t, writer)
 	for _, r := range held {
 		if !r.Shared || r.Token <= written.Token || r.Token >= later.Token {
 			t.Errorf("got Shared = %t and token %d, want true and one between %d and %d", r.Shared, r.Token, written.Token, later.Token)
@@ -202,9 +202,9 @@ func testReadersEnterTogether(t *testing.T, s scene) {
 	}
 }
 
-func testDeletedReaderIsNotGranted(t *testing.T, s scene) {
-	writer := acquire(t, s.peer, newLease("key", long))
-	reader := queue(t.Context(), t, s.b, newReader())
+func testDeletedReaderIsNotGranted(t *testing.T, s fixture) {
+	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
+	reader := startWaiter(t.Context(), t, s.b, newReader())
 	endReadersTerms(t, s)
 	must(t, s.peer.Release(t.Context(), writer))
 	if r := <-reader; r.err != nil || r.TTL != 0 {
@@ -212,29 +212,29 @@ func testDeletedReaderIsNotGranted(t *testing.T, s scene) {
 	}
 }
 
-func testLateReader(t *testing.T, s scene) {
+func testLateReader(t *testing.T, s fixture) {
 	for _, fault := range []string{"late", "no reply"} {
-		other, want := acquire(t, s.peer, newReader()), newReader()
+		other, want := mustAcquire(t, s.peer, newReader()), newReader()
 		s.delayWrite.Store(fault == "late")
 		s.loseReply.Store(fault == "no reply")
 		_, err := s.b.Acquire(t.Context(), want)
 		wantError(t, "a call without an answer", err, backend.ErrUnavailable)
-		got := acquire(t, s.b, want)
+		got := mustAcquire(t, s.b, want)
 		wantCounts(t, s.peer, 2, 0)
 		must(t, errors.Join(s.b.Release(t.Context(), got), s.peer.Release(t.Context(), other)))
 		if fault == "late" {
-			s.deliver(t)
+			s.deliverDelayed(t)
 		}
 		s.wantNoKeys(t)
 	}
 }
 
-func testReaderCostsWhatAWriterDoes(t *testing.T, s scene) {
-	must(t, s.b.Release(t.Context(), acquire(t, s.b, newReader()))) // raises the offset, and leaves a spare lease
-	acquire(t, s.b, newReader())
-	must(t, s.b.Release(t.Context(), acquire(t, s.b, newReader())))
+func testReaderCostsWhatAWriterDoes(t *testing.T, s fixture) {
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader()))) // raises the offset, and leaves a spare lease
+	mustAcquire(t, s.b, newReader())
+	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newReader())))
 	s.writes.Store(0)
-	held := acquire(t, s.b, newReader())
+	held := mustAcquire(t, s.b, newReader())
 	must(t, errors.Join(s.b.Renew(t.Context(), held), s.b.Release(t.Context(), held)))
 	if got := s.writes.Load(); got != 2 {
 		t.Errorf("got %d writes, want 2", got)
@@ -242,8 +242,8 @@ func testReaderCostsWhatAWriterDoes(t *testing.T, s scene) {
 }
 
 // The readers come and go, so that each overlaps the next.
-func testSessionReadsUnderOneLease(t *testing.T, s scene) {
-	rw := newSession(t, s.b, &mutex.Options{TTL: long}).RWMutex("key")
+func testSessionReadsUnderOneLease(t *testing.T, s fixture) {
+	rw := newSession(t, s.b, &mutex.Options{TTL: longTTL}).RWMutex("key")
 	previous, err := rw.RHold(t.Context())
 	must(t, err)
 	for range 3 {
@@ -263,7 +263,7 @@ func testSessionReadsUnderOneLease(t *testing.T, s scene) {
 }
 
 // A session takes an equal token as proof that no writer has come between two readers.
-func testReadersTokens(t *testing.T, s scene) {
+func testReadersTokens(t *testing.T, s fixture) {
 	ctx := t.Context()
 	wantToken := func(what string, got, of backend.Lease, same bool) {
 		t.Helper()
@@ -271,41 +271,41 @@ func testReadersTokens(t *testing.T, s scene) {
 			t.Errorf("%s: got token %d after %d, want the same: %t", what, got.Token, of.Token, same)
 		}
 	}
-	first := acquire(t, s.b, newReader())
+	first := mustAcquire(t, s.b, newReader())
 	second, err := s.b.Wait(ctx, newReader())
 	must(t, err)
 	wantToken("beside a reader", second, first, true)
 	must(t, s.b.Release(ctx, first))
-	third := acquire(t, s.b, newReader())
+	third := mustAcquire(t, s.b, newReader())
 	wantToken("when the first has left", third, first, true)
 	wantToken("Inspect", backend.Lease{Token: wantCounts(t, s.peer, 2, 0).Token}, first, true)
 
-	writer := queue(ctx, t, s.peer, newLease("key", long))
-	waiting := queue(ctx, t, s.b, newReader())
+	writer := startWaiter(ctx, t, s.peer, newLease("key", longTTL))
+	waiting := startWaiter(ctx, t, s.b, newReader())
 	must(t, errors.Join(s.b.Release(ctx, second), s.b.Release(ctx, third)))
-	written := served(t, writer)
+	written := awaitGrant(t, writer)
 	wantToken("a writer", written, first, false)
 	must(t, s.peer.Release(ctx, written))
-	lost := served(t, waiting)
+	lost := awaitGrant(t, waiting)
 	wantToken("a reader that has waited for it", lost, written, false)
 
 	endReadersTerms(t, s)
-	next := acquire(t, s.b, newReader())
+	next := mustAcquire(t, s.b, newReader())
 	wantToken("after a reader that is gone, and does not know it", next, lost, false)
-	wantToken("beside that one", acquire(t, s.b, newReader()), next, true)
+	wantToken("beside that one", mustAcquire(t, s.b, newReader()), next, true)
 }
 
-func testRefusalSaysThatReadersHold(t *testing.T, s scene) {
+func testRefusalSaysThatReadersHold(t *testing.T, s fixture) {
 	wantRefusal := func(by string, shared bool) {
 		t.Helper()
-		if got, err := s.peer.Acquire(t.Context(), newLease("key", long)); !errors.Is(err, backend.ErrHeld) || got.Shared != shared {
+		if got, err := s.peer.Acquire(t.Context(), newLease("key", longTTL)); !errors.Is(err, backend.ErrHeld) || got.Shared != shared {
 			t.Errorf("with %s: got %v and Shared = %t, want ErrHeld and %t", by, err, got.Shared, shared)
 		}
 	}
-	writer := acquire(t, s.b, newLease("key", long))
+	writer := mustAcquire(t, s.b, newLease("key", longTTL))
 	wantRefusal("a writer", false)
 	must(t, s.b.Release(t.Context(), writer))
-	reader := acquire(t, s.b, newReader())
+	reader := mustAcquire(t, s.b, newReader())
 	wantRefusal("a reader", true)
 	wantError(t, "a writer's Release while a reader holds", s.b.Release(t.Context(), writer), backend.ErrLost)
 	_, err := s.b.Revoke(t.Context(), "key", reader.Token)
@@ -314,15 +314,15 @@ func testRefusalSaysThatReadersHold(t *testing.T, s scene) {
 }
 
 // Only a Revoke during its own hold ends a reader.
-func testEarlierRevokeEndsNoReader(t *testing.T, s scene) {
+func testEarlierRevokeEndsNoReader(t *testing.T, s fixture) {
 	ctx := t.Context()
-	writer := acquire(t, s.peer, newLease("key", long))
-	waiting := queue(ctx, t, s.b, newReader())
+	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
+	waiting := startWaiter(ctx, t, s.b, newReader())
 	_, err := s.peer.Revoke(ctx, "key", writer.Token)
 	must(t, err)
 	_, err = s.client.Revoke(ctx, s.leaseOfOldest(t))
 	must(t, err)
-	first, second := served(t, waiting), acquire(t, s.b, newReader())
+	first, second := awaitGrant(t, waiting), mustAcquire(t, s.b, newReader())
 	must(t, errors.Join(s.b.Renew(ctx, first), s.b.Renew(ctx, second)))
 	if second.Token != first.Token {
 		t.Errorf("got the tokens %d and %d, want the same", first.Token, second.Token)
@@ -330,15 +330,15 @@ func testEarlierRevokeEndsNoReader(t *testing.T, s scene) {
 }
 
 // leaseOfOldest returns the etcd lease of the oldest entry.
-func (s scene) leaseOfOldest(t *testing.T) clientv3.LeaseID {
+func (s fixture) leaseOfOldest(t *testing.T) clientv3.LeaseID {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/", clientv3.WithFirstCreate()...)
 	must(t, err)
 	return clientv3.LeaseID(resp.Kvs[0].Lease)
 }
 
-func testOldestReaderIsDescribed(t *testing.T, s scene) {
-	readers := []backend.Lease{acquire(t, s.b, newReader()), acquire(t, s.b, newReader())}
+func testOldestReaderIsDescribed(t *testing.T, s fixture) {
+	readers := []backend.Lease{mustAcquire(t, s.b, newReader()), mustAcquire(t, s.b, newReader())}
 	for len(readers) > 0 {
 		for _, r := range readers {
 			must(t, s.b.Describe(t.Context(), r, backend.Holder{Label: r.Owner}))
@@ -352,19 +352,19 @@ func testOldestReaderIsDescribed(t *testing.T, s scene) {
 }
 
 // The released client's Revoke marks only the oldest reader. The others follow when they renew.
-func testReleasedOperator(t *testing.T, s scene, operate func(verb string) string) {
+func testReleasedOperator(t *testing.T, s fixture, operate func(verb string) string) {
 	wantAnswer := func(verb, want string) {
 		t.Helper()
 		if got := operate(verb); !strings.HasPrefix(got, want) {
 			t.Errorf("%s by the released client: got %q, want %q", verb, got, want)
 		}
 	}
-	first, second, third := acquire(t, s.b, newReader()), acquire(t, s.b, newReader()), acquire(t, s.peer, newReader())
+	first, second, third := mustAcquire(t, s.b, newReader()), mustAcquire(t, s.b, newReader()), mustAcquire(t, s.peer, newReader())
 	wantAnswer("try", "held")
 	wantAnswer("list", fmt.Sprint("key ", first.Token, " revoked=false"))
 	wantAnswer("revoke", "done")
 	wantError(t, "the oldest reader's Renew", s.b.Renew(t.Context(), first), backend.ErrLost)
-	late := acquire(t, s.b, newReader())
+	late := mustAcquire(t, s.b, newReader())
 	if late.Token == second.Token {
 		t.Error("a later reader has got the token of revoked ones")
 	}

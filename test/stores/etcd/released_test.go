@@ -22,20 +22,20 @@ import (
 
 // testReleasedClients contends with the last release. It also has today's readers revoked by the last
 // release that knows nothing of readers. In each list, all but the first commit run only in make long.
-func testReleasedClients(t *testing.T, s scene) {
+func testReleasedClients(t *testing.T, s fixture) {
 	const withoutReaders = "dd2b8bc"
-	each := func(part string, commits []string, test func(t *testing.T, s scene, program string)) {
+	each := func(part string, commits []string, test func(t *testing.T, s fixture, program string)) {
 		for i, commit := range commits {
 			t.Run(part+"/"+commit, func(t *testing.T) {
 				if i > 0 {
 					effort.Long(t, "an older released client")
 				}
-				test(t, s.below(t, commit+"/"+part+"/"), buildReleased(t, commit))
+				test(t, s.withSubPrefix(t, commit+"/"+part+"/"), buildReleased(t, commit))
 			})
 		}
 	}
 	each("contention", []string{"last", withoutReaders}, testContention)
-	each("operator", []string{withoutReaders}, func(t *testing.T, s scene, program string) {
+	each("operator", []string{withoutReaders}, func(t *testing.T, s fixture, program string) {
 		testReleasedOperator(t, s, func(verb string) string {
 			cmd := exec.CommandContext(t.Context(), program, s.client.Endpoints()[0], s.prefix, verb)
 			cmd.Stderr = t.Output()
@@ -46,8 +46,8 @@ func testReleasedClients(t *testing.T, s scene) {
 	})
 }
 
-// below returns a scene with a longer prefix.
-func (s scene) below(t *testing.T, suffix string) scene {
+// withSubPrefix returns a scene with a longer prefix.
+func (s fixture) withSubPrefix(t *testing.T, suffix string) fixture {
 	s.prefix += suffix
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
@@ -71,7 +71,7 @@ func buildReleased(t *testing.T, commit string) string {
 
 // Released clients and today's share a queue that is longer than its front. Today's keep starting
 // anew, so the offset rises under holders and waiters of both kinds. Then readers join them.
-func testContention(t *testing.T, s scene, program string) {
+func testContention(t *testing.T, s fixture, program string) {
 	var inside, reading, last, lastRead, releasedTurns, todaysTurns, readersTurns atomic.Int64
 	work := func(token int64, turns *atomic.Int64) {
 		if holders, before := inside.Add(1), last.Swap(token); holders != 1 || token <= before {
@@ -115,7 +115,7 @@ func testContention(t *testing.T, s scene, program string) {
 			return err
 		}
 		defer b.Close(t.Context())
-		locks, err := mutex.NewSession(b, &mutex.Options{TTL: long})
+		locks, err := mutex.NewSession(b, &mutex.Options{TTL: longTTL})
 		if err != nil {
 			return err
 		}

@@ -18,24 +18,24 @@ import (
 
 // These tests change or count what is common to a whole server.
 
-var patient = etcd.Options{Timeout: time.Minute} // the machine may be loaded
+var longTimeoutOptions = etcd.Options{Timeout: time.Minute} // the machine may be loaded
 
 func TestNothingIsLeftBehind(t *testing.T) {
 	t.Parallel()
 	ctx, client := t.Context(), etcdtest.Start(t, etcdtest.Options{}).Client(t)
 	b := newBackend(t, client, etcd.Options{Timeout: time.Minute, NoClockTokens: true})
-	held := acquire(t, b, newLease("key", long))
+	held := mustAcquire(t, b, newLease("key", longTTL))
 	wantHeld(t, b, "key")
-	turn := queue(ctx, t, b, newLease("key", long))
+	turn := startWaiter(ctx, t, b, newLease("key", longTTL))
 	must(t, b.Describe(ctx, held, backend.Holder{Label: "label"}))
 	must(t, b.Park(ctx, held, time.Hour, backend.Holder{}))
 	must(t, b.Park(ctx, held, 2*time.Hour, backend.Holder{}))
 	must(t, b.Release(ctx, held))
-	must(t, b.Release(ctx, served(t, turn)))
+	must(t, b.Release(ctx, awaitGrant(t, turn)))
 	must(t, b.Check(ctx))
 	must(t, b.Close(ctx))
 	leases, err := client.Leases(ctx)
-	if keys := stored(t, client, ""); err != nil || len(keys) > 0 || len(leases.Leases) > 0 {
+	if keys := storedKeys(t, client, ""); err != nil || len(keys) > 0 || len(leases.Leases) > 0 {
 		t.Errorf("got the keys %v and the leases %v (%v), want none", keys, leases, err)
 	}
 
@@ -47,7 +47,7 @@ func TestNothingIsLeftBehind(t *testing.T) {
 	}
 	eventually(t, "only the offset is left", func() error {
 		leases, err := client.Leases(ctx)
-		if keys := stored(t, client, ""); err != nil || len(keys) != 1 || keys["distmutex/offset"] == "" || len(leases.Leases) > 0 {
+		if keys := storedKeys(t, client, ""); err != nil || len(keys) != 1 || keys["distmutex/offset"] == "" || len(leases.Leases) > 0 {
 			return fmt.Errorf("the keys %v and the leases %v (%v)", keys, leases, err)
 		}
 		return nil
@@ -57,8 +57,8 @@ func TestNothingIsLeftBehind(t *testing.T) {
 // The etcd lease of a park lasts up to a month, so a failed call must not leave it to expire.
 func TestFailedParkLeavesNoLease(t *testing.T) {
 	t.Parallel()
-	ctx, p := t.Context(), newTap(t, etcdtest.Start(t, etcdtest.Options{}).Endpoints())
-	b := newBackend(t, p.client, patient)
+	ctx, p := t.Context(), newInterceptor(t, etcdtest.Start(t, etcdtest.Options{}).Endpoints())
+	b := newBackend(t, p.client, longTimeoutOptions)
 	wantLeases := func(when string, want int) {
 		t.Helper()
 		leases, err := p.client.Leases(ctx)
@@ -66,12 +66,12 @@ func TestFailedParkLeavesNoLease(t *testing.T) {
 			t.Errorf("%s: got %d leases, want %d", when, len(leases.Leases), want)
 		}
 	}
-	held := acquire(t, b, newLease("key", 10*long))
+	held := mustAcquire(t, b, newLease("key", 10*longTTL))
 	p.delayWrite.Store(true)
 	wantError(t, "Park", b.Park(ctx, held, time.Hour, backend.Holder{}), backend.ErrUnavailable)
 	must(t, b.Park(ctx, held, time.Hour, backend.Holder{}))
 	wantLeases("with a term and a park", 2)
-	p.deliver(t)
+	p.deliverDelayed(t)
 	wantHeld(t, b, "key")
 
 	p.delayWrite.Store(true)
@@ -81,20 +81,20 @@ func TestFailedParkLeavesNoLease(t *testing.T) {
 	wantLeases("after Close", 0)
 }
 
-func TestFullDatabase(t *testing.T) {
+func TestFullDatabaseRefusesNewLocksButKeepsHolds(t *testing.T) {
 	t.Parallel()
 	c := etcdtest.Start(t, etcdtest.Options{Flags: []string{"--quota-backend-bytes=1000000"}})
 	ctx, client := t.Context(), c.Client(t)
-	b := newBackend(t, client, patient)
-	held := acquire(t, b, newLease("key", long))
-	turn := queue(ctx, t, b, newLease("key", long))
+	b := newBackend(t, client, longTimeoutOptions)
+	held := mustAcquire(t, b, newLease("key", longTTL))
+	turn := startWaiter(ctx, t, b, newLease("key", longTTL))
 	eventually(t, "the database is full", func() error {
 		if _, err := client.Put(ctx, "filler", strings.Repeat("x", 100_000)); !errors.Is(err, rpctypes.ErrNoSpace) {
 			return fmt.Errorf("a write: %v", err)
 		}
 		return nil
 	})
-	_, err := b.Acquire(ctx, newLease("other", long))
+	_, err := b.Acquire(ctx, newLease("other", longTTL))
 	for _, err := range []error{err, b.Check(ctx), b.Park(ctx, held, time.Hour, backend.Holder{})} {
 		if !errors.Is(err, backend.ErrFull) || !errors.Is(err, rpctypes.ErrNoSpace) || errors.Is(err, backend.ErrUnavailable) {
 			t.Errorf("got %v, want ErrFull with its cause", err)
@@ -102,7 +102,7 @@ func TestFullDatabase(t *testing.T) {
 	}
 	must(t, b.Renew(ctx, held))
 	must(t, b.Release(ctx, held))
-	must(t, b.Release(ctx, served(t, turn)))
+	must(t, b.Release(ctx, awaitGrant(t, turn)))
 
 	deleted, err := client.Delete(ctx, "filler")
 	must(t, err)
@@ -112,7 +112,7 @@ func TestFullDatabase(t *testing.T) {
 	must(t, err)
 	_, err = client.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 	must(t, err)
-	acquire(t, b, newLease("other", long))
+	mustAcquire(t, b, newLease("other", longTTL))
 }
 
 func TestFrozenServerTimesOut(t *testing.T) {
@@ -120,7 +120,7 @@ func TestFrozenServerTimesOut(t *testing.T) {
 	c := etcdtest.Start(t, etcdtest.Options{})
 	b := newBackend(t, c.Client(t), etcd.Options{Timeout: 100 * time.Millisecond})
 	c.Members[0].Freeze(t)
-	_, err := b.Acquire(t.Context(), newLease("key", long))
+	_, err := b.Acquire(t.Context(), newLease("key", longTTL))
 	if !errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v, want ErrUnavailable and not the caller's deadline", err)
 	}

@@ -17,7 +17,7 @@ import (
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Connect(t, clientv3.Config{Endpoints: etcdtest.Start(t, etcdtest.Options{}).Endpoints()})
-	s := newSession(t, newBackend(t, client, etcd.Options{}), &mutex.Options{TTL: long, Report: func(string, error) {}})
+	s := newSession(t, newBackend(t, client, etcd.Options{}), &mutex.Options{TTL: longTTL, Report: func(string, error) {}})
 	err := s.Mutex("k").Do(t.Context(), func(context.Context) error { client.Close(); return nil })
 	wantError(t, "Do", err, backend.ErrClientClosed)
 

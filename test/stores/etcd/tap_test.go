@@ -16,11 +16,11 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// tap counts and disturbs the messages of one client. Unlike faultnet it knows the protocol, so it
+// interceptor counts and disturbs the messages of one client. Unlike faultnet it knows the protocol, so it
 // can hit one request exactly.
-type tap struct {
-	client         *clientv3.Client
-	writes, others atomic.Int64
+type interceptor struct {
+	client                *clientv3.Client
+	writes, otherRequests atomic.Int64
 
 	delayWrite atomic.Bool // the next transaction that writes fails, and is kept for deliver
 	loseReply  atomic.Bool // the next transaction that writes takes effect, and fails
@@ -30,56 +30,56 @@ type tap struct {
 	loseFirstReplies atomic.Bool // as loseReply, for the first copy of every transaction that writes
 	lastLost         atomic.Pointer[pb.TxnRequest]
 
-	delayRevoke   atomic.Bool  // the next revocation of an etcd lease fails
-	delayedRevoke atomic.Int64 // that lease
+	delayRevoke     atomic.Bool  // the next revocation of an etcd lease fails
+	delayedRevokeID atomic.Int64 // that lease
 
 	streams, silentStreams atomic.Int64 // how many were opened, and how many of the oldest drop what is sent
 
 	dropKeepAlive atomic.Bool // the next keep-alive fails without reaching the server
 
-	likeProxy atomic.Bool // keep-alives end as etcd's gRPC proxy ends them
+	imitateProxy atomic.Bool // keep-alives end as etcd's gRPC proxy ends them
 
-	mu       sync.Mutex
-	delayed  []*pb.TxnRequest
-	received func(message any) // may change what has arrived
+	mu          sync.Mutex
+	delayed     []*pb.TxnRequest
+	receiveHook func(message any) // may change what has arrived
 }
 
-func newTap(t testing.TB, endpoints []string) *tap {
-	p := new(tap)
+func newInterceptor(t testing.TB, endpoints []string) *interceptor {
+	p := new(interceptor)
 	p.client = etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: []grpc.DialOption{
-		grpc.WithChainUnaryInterceptor(p.call), grpc.WithChainStreamInterceptor(p.stream),
+		grpc.WithChainUnaryInterceptor(p.interceptCall), grpc.WithChainStreamInterceptor(p.interceptStream),
 	}})
 	return p
 }
 
-var errBroken = status.Error(codes.Unavailable, "the connection broke")
+var errConnectionBroken = status.Error(codes.Unavailable, "the connection broke")
 
-func (p *tap) call(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (p *interceptor) interceptCall(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	txn, _ := req.(*pb.TxnRequest)
 	changes := slices.ContainsFunc(txn.GetSuccess(), func(op *pb.RequestOp) bool { return op.GetRequestRange() == nil })
 	if changes || method == pb.Lease_LeaseGrant_FullMethodName || method == pb.Lease_LeaseRevoke_FullMethodName {
 		p.writes.Add(1)
 	} else {
-		p.others.Add(1)
+		p.otherRequests.Add(1)
 	}
 	if changes && p.delayWrite.Swap(false) {
-		p.keep(txn)
-		return errBroken
+		p.holdBack(txn)
+		return errConnectionBroken
 	}
 	if changes && p.cancelWrite.Swap(false) {
-		p.keep(txn)
+		p.holdBack(txn)
 		cancelled, cancel := context.WithCancel(ctx)
 		cancel()
 		return invoke(cancelled, method, req, reply, conn, opts...)
 	}
 	if revoke, ok := req.(*pb.LeaseRevokeRequest); ok && p.delayRevoke.Swap(false) {
-		p.delayedRevoke.Store(revoke.ID)
-		return errBroken
+		p.delayedRevokeID.Store(revoke.ID)
+		return errConnectionBroken
 	}
 	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.dropKeepAlive.Swap(false) {
-		return errBroken
+		return errConnectionBroken
 	}
-	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.likeProxy.Load() {
+	if method == pb.Lease_LeaseKeepAlive_FullMethodName && p.imitateProxy.Load() {
 		cancelled, cancel := context.WithCancel(ctx)
 		cancel()
 		return invoke(cancelled, method, req, reply, conn, opts...)
@@ -87,19 +87,19 @@ func (p *tap) call(ctx context.Context, method string, req, reply any, conn *grp
 	err := invoke(ctx, method, req, reply, conn, opts...)
 	p.receive(reply, err)
 	if err == nil && changes && (p.loseReply.Swap(false) || p.loseFirstReplies.Load() && p.lastLost.Swap(txn) != txn) {
-		return errBroken
+		return errConnectionBroken
 	}
 	return err
 }
 
-func (p *tap) keep(txn *pb.TxnRequest) {
+func (p *interceptor) holdBack(txn *pb.TxnRequest) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.delayed = append(p.delayed, txn)
 }
 
-// deliver sends the transactions that were kept back.
-func (p *tap) deliver(t testing.TB) {
+// deliverDelayed sends the transactions that were kept back.
+func (p *interceptor) deliverDelayed(t testing.TB) {
 	t.Helper()
 	p.mu.Lock()
 	delayed := p.delayed
@@ -115,41 +115,41 @@ func (p *tap) deliver(t testing.TB) {
 	}
 }
 
-func (p *tap) onReceive(f func(message any)) {
+func (p *interceptor) onReceive(f func(message any)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.received = f
+	p.receiveHook = f
 }
 
-func (p *tap) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (p *interceptor) interceptStream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	s, err := open(ctx, desc, conn, method, opts...)
-	return &tappedStream{s, p, p.streams.Add(1)}, err
+	return &interceptedStream{s, p, p.streams.Add(1)}, err
 }
 
-type tappedStream struct {
+type interceptedStream struct {
 	grpc.ClientStream
-	tap    *tap
-	number int64
+	interceptor *interceptor
+	number      int64
 }
 
-func (s *tappedStream) SendMsg(m any) error {
-	s.tap.others.Add(1)
-	if s.number <= s.tap.silentStreams.Load() {
+func (s *interceptedStream) SendMsg(m any) error {
+	s.interceptor.otherRequests.Add(1)
+	if s.number <= s.interceptor.silentStreams.Load() {
 		return nil
 	}
 	return s.ClientStream.SendMsg(m)
 }
 
-func (s *tappedStream) RecvMsg(m any) error {
+func (s *interceptedStream) RecvMsg(m any) error {
 	err := s.ClientStream.RecvMsg(m)
-	s.tap.receive(m, err)
+	s.interceptor.receive(m, err)
 	return err
 }
 
-func (p *tap) receive(m any, err error) {
+func (p *interceptor) receive(m any, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if err == nil && p.received != nil {
-		p.received(m)
+	if err == nil && p.receiveHook != nil {
+		p.receiveHook(m)
 	}
 }

@@ -21,16 +21,16 @@ import (
 
 // These tests check that each etcd lease lasts as long as somebody relies on it.
 
-// grantedFor returns the length of an etcd lease.
-func (s scene) grantedFor(t *testing.T, id clientv3.LeaseID) time.Duration {
+// grantedTTL returns the length of an etcd lease.
+func (s fixture) grantedTTL(t *testing.T, id clientv3.LeaseID) time.Duration {
 	t.Helper()
 	resp, err := s.client.TimeToLive(t.Context(), id)
 	must(t, err)
 	return time.Duration(resp.GrantedTTL) * time.Second
 }
 
-// leasesOfOldest returns the etcd leases of the holder's term and park.
-func (s scene) leasesOfOldest(t *testing.T) (term, park clientv3.LeaseID) {
+// termAndParkLeases returns the etcd leases of the holder's term and park.
+func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 	t.Helper()
 	resp, err := s.client.Get(t.Context(), s.prefix+"locks/key/queue/", clientv3.WithFirstCreate()...)
 	must(t, err)
@@ -46,40 +46,40 @@ func (s scene) leasesOfOldest(t *testing.T) (term, park clientv3.LeaseID) {
 
 // The peer's grant stands for one that the backend has forgotten. A repeated call then makes a new
 // etcd lease, and finds the entry on the old one. Keeping one of them alive does nothing for the other.
-func testEntryOnAnotherLease(t *testing.T, s scene) {
-	want := newLease("key", long)
-	acquire(t, s.peer, want)
+func testEntryOnAnotherLease(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
+	mustAcquire(t, s.peer, want)
 	time.Sleep(2100 * time.Millisecond) // more than Inspect rounds up
 	want.Start = time.Now()
-	held := acquire(t, s.b, want)
-	s.wantLeft(t, held)
+	held := mustAcquire(t, s.b, want)
+	s.wantLockedForTerm(t, held)
 
 	time.Sleep(2100 * time.Millisecond)
 	must(t, errors.Join(s.b.Renew(t.Context(), held), s.b.Release(t.Context(), held)))
-	s.wantLeft(t, acquire(t, s.b, newLease("key", long))) // on the lease that was never kept alive
+	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL))) // on the lease that was never kept alive
 }
 
 // The etcd lease becomes a spare one, and is as old as its last keep-alive that was answered.
-func testSpareLeaseAfterFailedRenewal(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("key", long))
+func testSpareLeaseAfterFailedRenewal(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("key", longTTL))
 	time.Sleep(2100 * time.Millisecond)
 	s.dropKeepAlive.Store(true)
 	wantError(t, "Renew", s.b.Renew(t.Context(), held), backend.ErrUnavailable)
 	must(t, s.b.Release(t.Context(), held))
-	s.wantLeft(t, acquire(t, s.b, newLease("key", long)))
+	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
 // A waiter that has joined with a shorter term gets the one that it asks for last. That takes
 // requests after its turn has come, and its entry may end before them.
-func testWaitForLongerTerm(t *testing.T, s scene) {
+func testWaitForLongerTerm(t *testing.T, s fixture) {
 	for _, ends := range []bool{false, true} {
-		held, want := acquire(t, s.peer, newLease("key", long)), newLease("key", long)
+		held, want := mustAcquire(t, s.peer, newLease("key", longTTL)), newLease("key", longTTL)
 		ctx, cancel := context.WithCancel(t.Context())
-		first := queue(ctx, t, s.b, want)
+		first := startWaiter(ctx, t, s.b, want)
 		cancel()
 		wantError(t, "a cancelled Wait", (<-first).err, context.Canceled)
-		term := s.leaseOf(t)
-		operator := newTap(t, s.client.Endpoints()).client
+		term := s.leaseOfNewest(t)
+		operator := newInterceptor(t, s.client.Endpoints()).client
 		release := sync.OnceValue(func() error { return s.peer.Release(t.Context(), held) })
 		endTerm := sync.OnceValue(func() error { _, err := operator.Revoke(t.Context(), term); return err })
 		s.onReceive(func(m any) {
@@ -96,14 +96,14 @@ func testWaitForLongerTerm(t *testing.T, s scene) {
 				t.Error(err)
 			}
 		})
-		want.TTL = 2 * long
+		want.TTL = 2 * longTTL
 		got, err := s.b.Wait(t.Context(), want)
 		s.onReceive(nil)
 		if err != nil || ends && got.TTL != 0 || !ends && got.TTL < want.TTL*7/8 {
 			t.Fatalf("with an entry that ends: %t: got a term of %v and %v", ends, got.TTL, err)
 		}
 		if !ends {
-			s.wantLeft(t, got)
+			s.wantLockedForTerm(t, got)
 			must(t, s.b.Release(t.Context(), got))
 		}
 	}
@@ -111,11 +111,11 @@ func testWaitForLongerTerm(t *testing.T, s scene) {
 
 // Behind a proxy a waiter renews its place by a write. If an earlier one arrives just before it, the
 // entry is on the older lease, and the term of the grant has to count from that.
-func testOvertakenRebind(t *testing.T, s scene) {
+func testOvertakenRebind(t *testing.T, s fixture) {
 	ctx := t.Context()
-	s.likeProxy.Store(true)
-	held := acquire(t, s.peer, newLease("key", long))
-	other := pb.NewKVClient(newTap(t, s.client.Endpoints()).client.ActiveConnection())
+	s.imitateProxy.Store(true)
+	held := mustAcquire(t, s.peer, newLease("key", longTTL))
+	other := pb.NewKVClient(newInterceptor(t, s.client.Endpoints()).client.ActiveConnection())
 	var made sync.Map // for each etcd lease, a time after it began
 	s.onReceive(func(m any) {
 		granted, ok := m.(*pb.LeaseGrantResponse)
@@ -131,30 +131,30 @@ func testOvertakenRebind(t *testing.T, s scene) {
 		}
 		s.delayed = nil
 	})
-	turn := queue(ctx, t, s.b, newLease("key", long))
+	turn := startWaiter(ctx, t, s.b, newLease("key", longTTL))
 	s.delayWrite.Store(true)
-	got := served(t, turn)
-	began, _ := made.Load(s.leaseOf(t))
-	if over := got.Start.Add(got.TTL).Sub(began.(time.Time).Add(long)); over > 0 {
+	got := awaitGrant(t, turn)
+	began, _ := made.Load(s.leaseOfNewest(t))
+	if over := got.Start.Add(got.TTL).Sub(began.(time.Time).Add(longTTL)); over > 0 {
 		t.Errorf("the term ends %v after its etcd lease", over)
 	}
 }
 
 // A renewal of the place finds the entry gone, since the watch has reported nothing.
-func testWaiterDeletedUnseen(t *testing.T, s scene) {
+func testWaiterDeletedUnseen(t *testing.T, s fixture) {
 	s.silentStreams.Store(1 << 30)
 	testDeletedWaiter(t, s)
 }
 
 // The entry stays on its term, so only its record shows which park counts.
-func testParksWithinTheTerm(t *testing.T, s scene) {
-	held := acquire(t, s.b, newLease("key", 10*long))
-	for _, c := range []struct{ park, want time.Duration }{{2 * long, 2 * long}, {long, 2 * long}, {3 * long, 3 * long}} {
+func testParksWithinTheTerm(t *testing.T, s fixture) {
+	held := mustAcquire(t, s.b, newLease("key", 10*longTTL))
+	for _, c := range []struct{ park, want time.Duration }{{2 * longTTL, 2 * longTTL}, {longTTL, 2 * longTTL}, {3 * longTTL, 3 * longTTL}} {
 		must(t, s.b.Park(t.Context(), held, c.park, backend.Holder{}))
-		if _, park := s.leasesOfOldest(t); s.grantedFor(t, park) != c.want {
-			t.Errorf("after a Park for %v: got a park of %v, want %v", c.park, s.grantedFor(t, park), c.want)
+		if _, park := s.termAndParkLeases(t); s.grantedTTL(t, park) != c.want {
+			t.Errorf("after a Park for %v: got a park of %v, want %v", c.park, s.grantedTTL(t, park), c.want)
 		}
-		s.wantLeft(t, held)
+		s.wantLockedForTerm(t, held)
 	}
 	wantParked := func(want bool) {
 		t.Helper()
@@ -163,25 +163,25 @@ func testParksWithinTheTerm(t *testing.T, s scene) {
 		}
 	}
 	wantParked(true)
-	_, park := s.leasesOfOldest(t)
+	_, park := s.termAndParkLeases(t)
 	_, err := s.client.Revoke(t.Context(), park)
 	must(t, err)
 	wantParked(false)
-	for _, d := range []time.Duration{20 * long, 30 * long} { // beyond the term
+	for _, d := range []time.Duration{20 * longTTL, 30 * longTTL} { // beyond the term
 		parked := backend.Lease{Key: "key", Start: time.Now(), TTL: d}
 		must(t, s.b.Park(t.Context(), held, d, backend.Holder{}))
-		s.wantLeft(t, parked)
+		s.wantLockedForTerm(t, parked)
 	}
 }
 
 // Revoke ends a park. The lock stays taken for the holder's term, and the waiter is not touched.
-func testRevokeOfAPark(t *testing.T, s scene) {
+func testRevokeOfAPark(t *testing.T, s fixture) {
 	ctx := t.Context()
 	for _, termIsOver := range []bool{false, true} {
-		held := acquire(t, s.b, newLease("key", long))
+		held := mustAcquire(t, s.b, newLease("key", longTTL))
 		must(t, s.b.Park(ctx, held, time.Hour, backend.Holder{}))
-		term, park := s.leasesOfOldest(t)
-		turn := queue(ctx, t, s.b, newLease("key", long))
+		term, park := s.termAndParkLeases(t)
+		turn := startWaiter(ctx, t, s.b, newLease("key", longTTL))
 		endTerm := func() {
 			_, err := s.client.Revoke(ctx, term)
 			must(t, err)
@@ -193,17 +193,17 @@ func testRevokeOfAPark(t *testing.T, s scene) {
 		wantError(t, "Revoke with another token", err, backend.ErrLost)
 		left, err := s.peer.Revoke(ctx, "key", held.Token)
 		must(t, err)
-		if relies := time.Until(held.Start.Add(held.TTL)); termIsOver && left != 0 || !termIsOver && (left < relies || left > long+time.Second) {
+		if relies := time.Until(held.Start.Add(held.TTL)); termIsOver && left != 0 || !termIsOver && (left < relies || left > longTTL+time.Second) {
 			t.Errorf("got %v left of a term that is over: %t", left, termIsOver)
 		}
-		if s.grantedFor(t, park) > 0 {
+		if s.grantedTTL(t, park) > 0 {
 			t.Error("the park's etcd lease is left")
 		}
 		if !termIsOver {
 			wantHeld(t, s.peer, "key")
 			endTerm()
 		}
-		must(t, s.b.Release(ctx, served(t, turn)))
+		must(t, s.b.Release(ctx, awaitGrant(t, turn)))
 		_, err = s.peer.Revoke(ctx, "key", held.Token)
 		wantError(t, "Revoke of a free key", err, backend.ErrLost)
 		_, err = s.b.Acquire(ctx, held)
@@ -212,17 +212,17 @@ func testRevokeOfAPark(t *testing.T, s scene) {
 }
 
 // An owner may ask again until its term is over, and must not get an entry by that.
-func testSpentMarksOutlastTheTerm(t *testing.T, s scene) {
+func testSpentMarksOutlastTheTerm(t *testing.T, s fixture) {
 	ctx := t.Context()
-	first := acquire(t, s.b, newLease("other", 2*long))
-	transferred, err := s.b.Transfer(ctx, first, newLease("other", long))
+	first := mustAcquire(t, s.b, newLease("other", 2*longTTL))
+	transferred, err := s.b.Transfer(ctx, first, newLease("other", longTTL))
 	must(t, err)
 	_, err = s.peer.Revoke(ctx, "other", transferred.Token)
 	must(t, err)
 	short, longer := newReader(), newReader()
-	longer.TTL = 3 * long
-	acquire(t, s.b, short)
-	_, err = s.peer.Revoke(ctx, "key", acquire(t, s.b, longer).Token)
+	longer.TTL = 3 * longTTL
+	mustAcquire(t, s.b, short)
+	_, err = s.peer.Revoke(ctx, "key", mustAcquire(t, s.b, longer).Token)
 	must(t, err)
 
 	terms := map[string]time.Duration{}
@@ -235,7 +235,7 @@ func testSpentMarksOutlastTheTerm(t *testing.T, s scene) {
 	for _, kv := range resp.Kvs {
 		if _, owner, ok := strings.Cut(string(kv.Key), "/spent/"); ok {
 			marks++
-			if got := s.grantedFor(t, clientv3.LeaseID(kv.Lease)); got < terms[owner]+time.Minute {
+			if got := s.grantedTTL(t, clientv3.LeaseID(kv.Lease)); got < terms[owner]+time.Minute {
 				t.Errorf("%s lasts %v, want a minute more than %v", kv.Key, got, terms[owner])
 			}
 		}
@@ -246,10 +246,10 @@ func testSpentMarksOutlastTheTerm(t *testing.T, s scene) {
 }
 
 // A Revoke that has marked readers has succeeded, even if their terms end before it reads them again.
-func testReadersEndDuringRevoke(t *testing.T, s scene) {
+func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	for _, unanswered := range []bool{false, true} {
-		b, p := s.askingTwice(t, time.Minute)
-		reader := acquire(t, s.peer, newReader())
+		b, p := s.newResendingBackend(t, time.Minute)
+		reader := mustAcquire(t, s.peer, newReader())
 		term := s.leaseOfOldest(t)
 		p.onReceive(func(m any) {
 			if r, ok := m.(*pb.TxnResponse); ok && len(r.Responses) == 1 && r.Responses[0].GetResponseTxn().GetSucceeded() {
@@ -267,28 +267,28 @@ func testReadersEndDuringRevoke(t *testing.T, s scene) {
 
 // The mark of the revoked writer has the very revision of the reader's grant, if nobody else writes
 // to the server.
-func TestReaderGrantedByARevoke(t *testing.T) {
+func TestReaderGrantedByARevokeIsNotItselfRevoked(t *testing.T) {
 	t.Parallel()
-	s := newScene(t, etcdtest.Start(t, etcdtest.Options{}))
-	ctx, writer := t.Context(), acquire(t, s.peer, newLease("key", long))
+	s := newFixture(t, etcdtest.Start(t, etcdtest.Options{}))
+	ctx, writer := t.Context(), mustAcquire(t, s.peer, newLease("key", longTTL))
 	must(t, s.peer.Park(ctx, writer, time.Hour, backend.Holder{}))
-	term, _ := s.leasesOfOldest(t)
-	turn := queue(ctx, t, s.b, newReader())
+	term, _ := s.termAndParkLeases(t)
+	turn := startWaiter(ctx, t, s.b, newReader())
 	_, err := s.client.Revoke(ctx, term)
 	must(t, err)
 	_, err = s.peer.Revoke(ctx, "key", writer.Token)
 	must(t, err)
-	must(t, s.b.Renew(ctx, served(t, turn)))
+	must(t, s.b.Renew(ctx, awaitGrant(t, turn)))
 }
 
-func testTransferOfTheLargestToken(t *testing.T, s scene) {
-	want := newLease("key", long)
+func testTransferOfTheLargestToken(t *testing.T, s fixture) {
+	want := newLease("key", longTTL)
 	want.Token = backend.MaxToken - 1
-	last, err := s.b.Transfer(t.Context(), acquire(t, s.b, want), newLease("key", long))
+	last, err := s.b.Transfer(t.Context(), mustAcquire(t, s.b, want), newLease("key", longTTL))
 	if err != nil || last.Token != backend.MaxToken {
 		t.Fatalf("got token %d and %v, want %d", last.Token, err, backend.MaxToken)
 	}
-	if got, err := s.b.Transfer(t.Context(), last, newLease("key", long)); err == nil || !strings.Contains(err.Error(), "no token is left") {
+	if got, err := s.b.Transfer(t.Context(), last, newLease("key", longTTL)); err == nil || !strings.Contains(err.Error(), "no token is left") {
 		t.Errorf("got token %d and %v, want that no token is left", got.Token, err)
 	}
 	must(t, s.b.Renew(t.Context(), last))

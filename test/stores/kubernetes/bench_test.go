@@ -14,19 +14,19 @@ import (
 
 // BenchmarkLocks has clients lock and unlock without a pause. etcd syncs each write to disk.
 func BenchmarkLocks(b *testing.B) {
-	c := cluster{Cluster: kubetest.Start(b)}
-	b.Run("1-client", func(b *testing.B) { cycles(b, c, 1, 1) })
-	b.Run("8-clients-8-keys", func(b *testing.B) { cycles(b, c, 8, 8) })
-	b.Run("8-clients-1-key", func(b *testing.B) { cycles(b, c, 8, 1) })
+	c := testCluster{Cluster: kubetest.Start(b)}
+	b.Run("1-client", func(b *testing.B) { benchmarkCycles(b, c, 1, 1) })
+	b.Run("8-clients-8-keys", func(b *testing.B) { benchmarkCycles(b, c, 8, 8) })
+	b.Run("8-clients-1-key", func(b *testing.B) { benchmarkCycles(b, c, 8, 1) })
 }
 
-func cycles(b *testing.B, c cluster, clients, keys int) {
+func benchmarkCycles(b *testing.B, c testCluster, clients, keys int) {
 	var requests, started atomic.Int64
 	var all []*mutex.Leased
 	for i := range clients {
-		backend := open(b, c.through(func(*http.Request) { requests.Add(1) }), c.Name, kubernetes.Options{})
+		backend := openBackend(b, c.configWithHook(func(*http.Request) { requests.Add(1) }), c.Name, kubernetes.Options{})
 		must(b, backend.Check(b.Context()))
-		all = append(all, session(b, backend, nil).Mutex(fmt.Sprint("key-", i%keys)))
+		all = append(all, newSession(b, backend, nil).Mutex(fmt.Sprint("key-", i%keys)))
 	}
 	requests.Store(0)
 	b.ResetTimer()

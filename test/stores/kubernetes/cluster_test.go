@@ -22,11 +22,11 @@ import (
 
 // TestKubernetes starts one cluster for all of its subtests, since that takes some seconds.
 func TestKubernetes(t *testing.T) {
-	c := cluster{Cluster: kubetest.Start(t)}
+	c := testCluster{Cluster: kubetest.Start(t)}
 	c.admin = restClient(t, c.Admin)
 	t.Run("apart", func(t *testing.T) {
-		c.candidate = buildCandidate(t)
-		for name, test := range map[string]func(*testing.T, cluster){
+		c.candidatePath = buildCandidate(t)
+		for name, test := range map[string]func(*testing.T, testCluster){
 			"leader-first": testLeaderKeepsUsOut, "leader-second": testWeKeepTheLeaderOut, "leader-dead": testDeadLeader,
 			"leader-parked": testParkKeepsTheLeaderOut, "leader-readers": testReadersKeepTheLeaderOut, "leader-mixed": testMixedFleet,
 			"kubectl": testKubectlShowsTheHolder, "metadata": testMetadataIsKept, "recreated": testRecreatedLease,
@@ -36,7 +36,7 @@ func TestKubernetes(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				test(t, c.in(t, name))
+				test(t, c.inNewNamespace(t, name))
 			})
 		}
 	})
@@ -46,32 +46,32 @@ func TestKubernetes(t *testing.T) {
 	c.run(t, "restart", testAPIServerRestarts)
 }
 
-type cluster struct {
+type testCluster struct {
 	*kubetest.Cluster
-	admin     *rest.RESTClient
-	candidate string // the path of the program
+	admin         *rest.RESTClient
+	candidatePath string // the path of the program
 }
 
-func (c cluster) run(t *testing.T, name string, test func(*testing.T, cluster)) {
+func (c testCluster) run(t *testing.T, name string, test func(*testing.T, testCluster)) {
 	t.Run(name, func(t *testing.T) { test(t, c) })
 }
 
-// in returns the cluster with a new namespace in place of its first.
-func (c cluster) in(t testing.TB, namespace string) cluster {
+// inNewNamespace returns the cluster with a new namespace in place of its first.
+func (c testCluster) inNewNamespace(t testing.TB, namespace string) testCluster {
 	other := *c.Cluster
 	other.Namespace = c.NewNamespace(t, namespace)
 	c.Cluster = &other
 	return c
 }
 
-// backend returns a client that has only the shipped Role.
-func (c cluster) backend(t testing.TB, o kubernetes.Options) *cas.Backend {
+// newBackend returns a client that has only the shipped Role.
+func (c testCluster) newBackend(t testing.TB, o kubernetes.Options) *cas.Backend {
 	t.Helper()
-	return open(t, c.Config, c.Name, o)
+	return openBackend(t, c.Config, c.Name, o)
 }
 
-// request begins a request for Leases with all rights. The typed client would import every API group.
-func (c cluster) request(method string) *rest.Request {
+// leaseRequest begins a request for Leases with all rights. The typed client would import every API group.
+func (c testCluster) leaseRequest(method string) *rest.Request {
 	return c.admin.Verb(method).Namespace(c.Name).Resource("leases")
 }
 
@@ -87,32 +87,32 @@ func restClient(t testing.TB, user *rest.Config) *rest.RESTClient {
 	return client
 }
 
-func (c cluster) create(t testing.TB, l *coordinationv1.Lease) {
+func (c testCluster) createLease(t testing.TB, l *coordinationv1.Lease) {
 	t.Helper()
-	must(t, c.request("POST").Body(l).Do(t.Context()).Error())
+	must(t, c.leaseRequest("POST").Body(l).Do(t.Context()).Error())
 }
 
-// patch changes the Lease of key as another program would.
-func (c cluster) patch(t testing.TB, key, patch string) {
+// patchLease changes the Lease of key as another program would.
+func (c testCluster) patchLease(t testing.TB, key, patch string) {
 	t.Helper()
-	r := c.request("PATCH").Name(kubernetes.LeaseName(key)).SetHeader("Content-Type", "application/merge-patch+json")
+	r := c.leaseRequest("PATCH").Name(kubernetes.LeaseName(key)).SetHeader("Content-Type", "application/merge-patch+json")
 	must(t, r.Body([]byte(patch)).Do(t.Context()).Error())
 }
 
-func (c cluster) remove(t testing.TB, key string) {
+func (c testCluster) deleteLease(t testing.TB, key string) {
 	t.Helper()
-	if err := c.request("DELETE").Name(kubernetes.LeaseName(key)).Do(t.Context()).Error(); err != nil {
+	if err := c.leaseRequest("DELETE").Name(kubernetes.LeaseName(key)).Do(t.Context()).Error(); err != nil {
 		t.Error(err)
 	}
 }
 
-func (c cluster) removeAll(t testing.TB) {
+func (c testCluster) deleteAllLeases(t testing.TB) {
 	t.Helper()
-	must(t, c.request("DELETE").Do(context.Background()).Error())
+	must(t, c.leaseRequest("DELETE").Do(context.Background()).Error())
 }
 
-// through returns the service account's config with a function that sees each request first.
-func (c cluster) through(before func(*http.Request)) *rest.Config {
+// configWithHook returns the service account's config with a function that sees each request first.
+func (c testCluster) configWithHook(before func(*http.Request)) *rest.Config {
 	config := rest.CopyConfig(c.Config)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {
@@ -124,24 +124,24 @@ func (c cluster) through(before func(*http.Request)) *rest.Config {
 	return config
 }
 
-func (c cluster) stored(t testing.TB, key string) *coordinationv1.Lease {
+func (c testCluster) storedLease(t testing.TB, key string) *coordinationv1.Lease {
 	t.Helper()
 	l := new(coordinationv1.Lease)
-	must(t, c.request("GET").Name(kubernetes.LeaseName(key)).Do(t.Context()).Into(l))
+	must(t, c.leaseRequest("GET").Name(kubernetes.LeaseName(key)).Do(t.Context()).Into(l))
 	return l
 }
 
-const patience = time.Minute // the machine may be loaded
+const waitLimit = time.Minute // the machine may be loaded
 
-func open(t testing.TB, config *rest.Config, namespace string, o kubernetes.Options) *cas.Backend {
+func openBackend(t testing.TB, config *rest.Config, namespace string, o kubernetes.Options) *cas.Backend {
 	t.Helper()
 	if o.Timeout == 0 {
-		o.Timeout = patience
+		o.Timeout = waitLimit
 	}
 	b, err := kubernetes.New(config, namespace, &o)
 	must(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 		defer cancel()
 		if err := b.Close(ctx); err != nil {
 			t.Errorf("Close: %v", err)
@@ -150,7 +150,7 @@ func open(t testing.TB, config *rest.Config, namespace string, o kubernetes.Opti
 	return b
 }
 
-func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
+func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	t.Helper()
 	s, err := mutex.NewSession(b, o)
 	must(t, err)
@@ -158,27 +158,27 @@ func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	return s
 }
 
-func lease(key, owner string) backend.Lease {
+func newLease(key, owner string) backend.Lease {
 	return backend.Lease{Key: key, Owner: owner, TTL: time.Hour}
 }
 
-func acquire(t testing.TB, b backend.Backend, key, owner string) backend.Lease {
+func mustAcquire(t testing.TB, b backend.Backend, key, owner string) backend.Lease {
 	t.Helper()
-	held, err := b.Acquire(t.Context(), lease(key, owner))
+	held, err := b.Acquire(t.Context(), newLease(key, owner))
 	must(t, err)
 	return held
 }
 
-// queue starts a waiter, and returns when it is the only one in the queue. served waits for its grant.
-func queue(t testing.TB, b *cas.Backend, key, owner string) (served func() backend.Lease) {
+// startWaiter starts a waiter, and returns when it is the only one in the queue. served waits for its grant.
+func startWaiter(t testing.TB, b *cas.Backend, key, owner string) (served func() backend.Lease) {
 	t.Helper()
 	var got backend.Lease
 	done := make(chan error, 1)
 	go func() {
-		ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*waitLimit)
 		defer cancel()
 		var err error
-		got, err = b.Wait(ctx, lease(key, owner))
+		got, err = b.Wait(ctx, newLease(key, owner))
 		done <- err
 	}()
 	eventually(t, fmt.Sprint(owner, " waits for ", key), func() bool {
@@ -199,7 +199,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func is(t testing.TB, got, want error) {
+func wantError(t testing.TB, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
@@ -208,9 +208,9 @@ func is(t testing.TB, got, want error) {
 
 func eventually(t testing.TB, what string, happened func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !happened(); time.Sleep(25 * time.Millisecond) {
+	for deadline := time.Now().Add(waitLimit); !happened(); time.Sleep(25 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for this: %s", patience, what)
+			t.Fatalf("waited %v for this: %s", waitLimit, what)
 		}
 	}
 }

@@ -19,7 +19,7 @@ import (
 )
 
 // testConformance runs the suite as a service account that has only the shipped Role.
-func testConformance(t *testing.T, c cluster) {
+func testConformance(t *testing.T, c testCluster) {
 	var ahead atomic.Int64
 	var anonymous atomic.Bool
 	lists := c.NewNamespace(t, "lists") // List reads every Lease, and the other cases leave many
@@ -32,7 +32,7 @@ func testConformance(t *testing.T, c cluster) {
 		config.Dial = link.DialContext
 		config.Wrap(moveDate(&ahead))
 		config.Wrap(dropToken(&anonymous))
-		b := open(t, config, namespace.Name, kubernetes.Options{Timeout: 10 * time.Second})
+		b := openBackend(t, config, namespace.Name, kubernetes.Options{Timeout: 10 * time.Second})
 		eventually(t, "the API server answers", func() bool { return b.Check(context.Background()) == nil })
 		return b
 	})
@@ -40,7 +40,7 @@ func testConformance(t *testing.T, c cluster) {
 		c.Etcd.Kill()
 		return func() { c.Etcd.Restart(t) }
 	}
-	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.removeAll(t) }
+	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.deleteAllLeases(t) }
 	h.Faults.MoveClock = func(_ testing.TB, _ backend.Backend, by time.Duration) { ahead.Add(int64(by)) }
 	if effort.IsLong() { // the backend doubts a sudden denial for 30 s
 		h.Faults.Deny = func(testing.TB, backend.Backend) func() {

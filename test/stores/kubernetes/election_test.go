@@ -18,12 +18,12 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-const election = "operator.example.com" // the key, and the name of the Lease
+const electionKey = "operator.example.com" // the key, and the name of the Lease
 
 // candidate is a process that runs the leader election of client-go.
 type candidate struct {
-	elected     chan time.Time
-	resign, die func() // return when the process has ended
+	elected      chan time.Time
+	resign, kill func() // return when the process has ended
 }
 
 // buildCandidate returns the path of the program.
@@ -35,10 +35,10 @@ func buildCandidate(t *testing.T) string {
 	return program
 }
 
-// campaign starts a candidate, and returns when its election begins.
-func (c cluster) campaign(t *testing.T, identity string, term time.Duration) *candidate {
+// startCandidate starts a candidate, and returns when its election begins.
+func (c testCluster) startCandidate(t *testing.T, identity string, term time.Duration) *candidate {
 	t.Helper()
-	cmd := exec.Command(c.candidate, "-kubeconfig", c.AdminKubeconfig, "-namespace", c.Name, "-name", election, "-identity", identity, "-term", term.String())
+	cmd := exec.Command(c.candidatePath, "-kubeconfig", c.AdminKubeconfig, "-namespace", c.Name, "-name", electionKey, "-identity", identity, "-term", term.String())
 	cmd.Env, cmd.Stderr = []string{}, os.Stderr
 	in, err := cmd.StdinPipe()
 	must(t, err)
@@ -48,9 +48,9 @@ func (c cluster) campaign(t *testing.T, identity string, term time.Duration) *ca
 	k := &candidate{
 		elected: make(chan time.Time, 1),
 		resign:  func() { in.Close(); _ = cmd.Wait() },
-		die:     func() { _ = cmd.Process.Kill(); _ = cmd.Wait() },
+		kill:    func() { _ = cmd.Process.Kill(); _ = cmd.Wait() },
 	}
-	t.Cleanup(k.die)
+	t.Cleanup(k.kill)
 	_, err = fmt.Fscanln(out, new(string))
 	must(t, err)
 	go func() {
@@ -67,32 +67,32 @@ func (k *candidate) awaitElection(t *testing.T) time.Time {
 	select {
 	case at := <-k.elected:
 		return at
-	case <-time.After(2 * patience):
+	case <-time.After(2 * waitLimit):
 		t.Fatal("the candidate was not elected")
 		return time.Time{}
 	}
 }
 
-func testLeaderKeepsUsOut(t *testing.T, c cluster) {
-	leader := c.campaign(t, "old-pod", time.Hour)
+func testLeaderKeepsUsOut(t *testing.T, c testCluster) {
+	leader := c.startCandidate(t, "old-pod", time.Hour)
 	leader.awaitElection(t)
-	b := c.backend(t, kubernetes.Options{})
-	_, err := b.Acquire(t.Context(), lease(election, "try"))
-	is(t, err, backend.ErrHeld)
-	seen, err := b.Inspect(t.Context(), election)
+	b := c.newBackend(t, kubernetes.Options{})
+	_, err := b.Acquire(t.Context(), newLease(electionKey, "try"))
+	wantError(t, err, backend.ErrHeld)
+	seen, err := b.Inspect(t.Context(), electionKey)
 	if err != nil || !seen.Held || seen.Token != 0 || seen.Holder == nil || seen.Holder.Label != "old-pod" {
 		t.Errorf("Inspect: %+v, %v; want old-pod without a token", seen, err)
 	}
-	_, err = b.Revoke(t.Context(), election, 0)
-	is(t, err, errors.ErrUnsupported)
+	_, err = b.Revoke(t.Context(), electionKey, 0)
+	wantError(t, err, errors.ErrUnsupported)
 
-	_, err = b.Acquire(t.Context(), reader(election, "try"))
-	is(t, err, backend.ErrHeld)
+	_, err = b.Acquire(t.Context(), newReaderLease(electionKey, "try"))
+	wantError(t, err, backend.ErrHeld)
 
-	served := queue(t, b, election, "new-pod")
+	served := startWaiter(t, b, electionKey, "new-pod")
 	for range 3 {
-		before := c.stored(t, election).Spec
-		eventually(t, "the leader renews while we wait", func() bool { return !c.stored(t, election).Spec.RenewTime.Equal(before.RenewTime) })
+		before := c.storedLease(t, electionKey).Spec
+		eventually(t, "the leader renews while we wait", func() bool { return !c.storedLease(t, electionKey).Spec.RenewTime.Equal(before.RenewTime) })
 		if *before.HolderIdentity != "old-pod" || *before.LeaseDurationSeconds != 3600 {
 			t.Fatalf("the leader's spec has changed: %v", &before)
 		}
@@ -103,10 +103,10 @@ func testLeaderKeepsUsOut(t *testing.T, c cluster) {
 	}
 }
 
-func testWeKeepTheLeaderOut(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	held := acquire(t, b, election, "new-pod")
-	rival := c.campaign(t, "old-pod", time.Hour)
+func testWeKeepTheLeaderOut(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	held := mustAcquire(t, b, electionKey, "new-pod")
+	rival := c.startCandidate(t, "old-pod", time.Hour)
 
 	// The holder renews for longer than its term and then dies. Its last two renewals are in one second,
 	// so that client-go does not notice the second.
@@ -124,28 +124,28 @@ func testWeKeepTheLeaderOut(t *testing.T, c cluster) {
 	if early := held.Start.Add(held.TTL).Sub(rival.awaitElection(t)); early > 0 {
 		t.Errorf("the candidate was elected %v before our term ended", early)
 	}
-	is(t, b.Renew(t.Context(), held), backend.ErrLost)
-	is(t, b.Release(t.Context(), held), backend.ErrLost)
-	if holder := *c.stored(t, election).Spec.HolderIdentity; holder != "old-pod" {
+	wantError(t, b.Renew(t.Context(), held), backend.ErrLost)
+	wantError(t, b.Release(t.Context(), held), backend.ErrLost)
+	if holder := *c.storedLease(t, electionKey).Spec.HolderIdentity; holder != "old-pod" {
 		t.Errorf("after our late calls the holder is %q, want old-pod", holder)
 	}
 	rival.resign()
-	if next := acquire(t, b, election, "next"); next.Token <= held.Token {
+	if next := mustAcquire(t, b, electionKey, "next"); next.Token <= held.Token {
 		t.Errorf("token %d after %d, want a larger one", next.Token, held.Token)
 	}
 }
 
-func reader(key, owner string) backend.Lease {
-	l := lease(key, owner)
+func newReaderLease(key, owner string) backend.Lease {
+	l := newLease(key, owner)
 	l.Reader = true
 	return l
 }
 
 // To leader election, readers are one holder, whose term lasts as long as the longest of theirs.
-func testReadersKeepTheLeaderOut(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
+func testReadersKeepTheLeaderOut(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
 	read := func(owner string, term time.Duration) backend.Lease {
-		want := reader(election, owner)
+		want := newReaderLease(electionKey, owner)
 		want.TTL = term
 		held, err := b.Acquire(t.Context(), want)
 		if must(t, err); !held.Shared {
@@ -157,11 +157,11 @@ func testReadersKeepTheLeaderOut(t *testing.T, c cluster) {
 	if all, err := b.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Readers != 2 {
 		t.Errorf("List: %+v, %v; want one key with two readers", all, err)
 	}
-	rival := c.campaign(t, "old-pod", time.Hour)
+	rival := c.startCandidate(t, "old-pod", time.Hour)
 	must(t, b.Release(t.Context(), first))
 	read("dies", time.Second) // the last write is that of the shortest term
 	time.Sleep(4 * time.Second)
-	if seen, err := b.Inspect(t.Context(), election); err != nil || !seen.Held || seen.Readers == 0 {
+	if seen, err := b.Inspect(t.Context(), electionKey); err != nil || !seen.Held || seen.Readers == 0 {
 		t.Errorf("Inspect: %+v, %v; want readers", seen, err)
 	}
 	released := time.Now()
@@ -169,43 +169,43 @@ func testReadersKeepTheLeaderOut(t *testing.T, c cluster) {
 	if rival.awaitElection(t).Before(released) {
 		t.Error("the candidate was elected beside a reader")
 	}
-	_, err := b.Acquire(t.Context(), reader(election, "late"))
-	is(t, err, backend.ErrHeld)
-	if seen, err := b.Inspect(t.Context(), election); err != nil || seen.Readers != 0 || seen.Holder == nil || seen.Holder.Label != "old-pod" {
+	_, err := b.Acquire(t.Context(), newReaderLease(electionKey, "late"))
+	wantError(t, err, backend.ErrHeld)
+	if seen, err := b.Inspect(t.Context(), electionKey); err != nil || seen.Readers != 0 || seen.Holder == nil || seen.Holder.Label != "old-pod" {
 		t.Errorf("Inspect: %+v, %v; want old-pod without readers", seen, err)
 	}
 	rival.resign()
 	read("next", time.Hour)
 }
 
-func testDeadLeader(t *testing.T, c cluster) {
+func testDeadLeader(t *testing.T, c testCluster) {
 	const term = 6 * time.Second
-	leader := c.campaign(t, "old-pod", term)
+	leader := c.startCandidate(t, "old-pod", term)
 	leader.awaitElection(t)
-	leader.die()
-	renewed := c.stored(t, election).Spec.RenewTime.Time
+	leader.kill()
+	renewed := c.storedLease(t, electionKey).Spec.RenewTime.Time
 
 	// Each attempt is a new process, as the runs of a cron job are.
 	eventually(t, "a process that tries once gets the lock", func() bool {
 		time.Sleep(500 * time.Millisecond)
-		_, err := c.backend(t, kubernetes.Options{}).Acquire(t.Context(), lease(election, "job"))
+		_, err := c.newBackend(t, kubernetes.Options{}).Acquire(t.Context(), newLease(electionKey, "job"))
 		if err != nil {
-			is(t, err, backend.ErrHeld)
+			wantError(t, err, backend.ErrHeld)
 		}
 		return err == nil
 	})
-	if early := term - c.stored(t, election).Spec.AcquireTime.Sub(renewed); early > 0 {
+	if early := term - c.storedLease(t, electionKey).Spec.AcquireTime.Sub(renewed); early > 0 {
 		t.Errorf("we got the lock %v before the leader's term ended", early)
 	}
 }
 
-func testParkKeepsTheLeaderOut(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	held := acquire(t, b, election, "job")
+func testParkKeepsTheLeaderOut(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	held := mustAcquire(t, b, electionKey, "job")
 	must(t, b.Park(t.Context(), held, time.Hour, backend.Holder{}))
 	held.TTL = time.Second
 	must(t, b.Renew(t.Context(), held))
-	rival := c.campaign(t, "old-pod", time.Hour)
+	rival := c.startCandidate(t, "old-pod", time.Hour)
 	time.Sleep(4 * time.Second)
 	released := time.Now()
 	must(t, b.Release(t.Context(), held))
@@ -215,7 +215,7 @@ func testParkKeepsTheLeaderOut(t *testing.T, c cluster) {
 }
 
 // testMixedFleet has two pods of each kind take turns, as during a rolling update.
-func testMixedFleet(t *testing.T, c cluster) {
+func testMixedFleet(t *testing.T, c testCluster) {
 	const turns = 4
 	var inside, last atomic.Int64
 	work := func(pod string) {
@@ -230,7 +230,7 @@ func testMixedFleet(t *testing.T, c cluster) {
 		wg.Go(func() {
 			t.Run(fmt.Sprint("old-", i), func(t *testing.T) {
 				for range turns {
-					k := c.campaign(t, t.Name(), time.Hour)
+					k := c.startCandidate(t, t.Name(), time.Hour)
 					k.awaitElection(t)
 					work(t.Name())
 					k.resign()
@@ -238,10 +238,10 @@ func testMixedFleet(t *testing.T, c cluster) {
 				}
 			})
 		})
-		m := session(t, c.backend(t, kubernetes.Options{}), &mutex.Options{TTL: patience}).Mutex(election)
+		m := newSession(t, c.newBackend(t, kubernetes.Options{}), &mutex.Options{TTL: waitLimit}).Mutex(electionKey)
 		wg.Go(func() {
 			for range turns {
-				ctx, cancel := context.WithTimeout(t.Context(), 2*patience)
+				ctx, cancel := context.WithTimeout(t.Context(), 2*waitLimit)
 				err := m.Do(ctx, func(ctx context.Context) error {
 					if token, _ := fencing.FromContext(ctx); last.Swap(int64(token)) >= int64(token) {
 						t.Errorf("the token %d is not larger than the one before", token)

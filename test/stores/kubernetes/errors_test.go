@@ -22,7 +22,7 @@ import (
 
 // testEachRightIsNeeded takes one verb at a time from the shipped Role. The other tests show that
 // the Role is enough.
-func testEachRightIsNeeded(t *testing.T, c cluster) {
+func testEachRightIsNeeded(t *testing.T, c testCluster) {
 	var role struct {
 		Rules []struct{ APIGroups, Resources, Verbs []string }
 	}
@@ -36,17 +36,17 @@ func testEachRightIsNeeded(t *testing.T, c cluster) {
 	use := func(key string) error {
 		reported := make(chan error, 100)
 		o := kubernetes.Options{Report: func(err error) { reported <- err }}
-		c.removeAll(t)
-		admin := open(t, c.Admin, c.Name, kubernetes.Options{Retain: -1})
+		c.deleteAllLeases(t)
+		admin := openBackend(t, c.Admin, c.Name, kubernetes.Options{Retain: -1})
 		must(t, admin.Check(t.Context())) // without a control record the store is new, and no sweep is due
-		acquire(t, admin, key, "holder")
-		b := c.backend(t, o)
+		mustAcquire(t, admin, key, "holder")
+		b := c.newBackend(t, o)
 		defer b.Close(t.Context())
-		if _, err := b.Acquire(t.Context(), lease("free", "a")); err != nil { // it starts a sweep
+		if _, err := b.Acquire(t.Context(), newLease("free", "a")); err != nil { // it starts a sweep
 			return err
 		}
-		go b.Wait(t.Context(), lease(key, "waiter"))
-		return await(t, reported)
+		go b.Wait(t.Context(), newLease(key, "waiter"))
+		return receiveError(t, reported)
 	}
 	for i, verb := range shipped {
 		others := slices.Delete(slices.Clone(shipped), i, i+1)
@@ -63,7 +63,7 @@ func testEachRightIsNeeded(t *testing.T, c cluster) {
 	}
 }
 
-func testRefusals(t *testing.T, c cluster) {
+func testRefusals(t *testing.T, c testCluster) {
 	stranger, untrusted := rest.CopyConfig(c.Config), rest.CopyConfig(c.Config)
 	stranger.BearerToken, untrusted.CAData = "a-wrong-secret", nil
 	for _, r := range []struct {
@@ -75,9 +75,9 @@ func testRefusals(t *testing.T, c cluster) {
 		{c.Config, "default", "bind the Role"},
 		{c.Admin, "missing", `namespaces "missing" not found`},
 	} {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 		defer cancel()
-		_, err := session(t, open(t, r.config, r.namespace, kubernetes.Options{}), nil).Mutex("k").Hold(ctx)
+		_, err := newSession(t, openBackend(t, r.config, r.namespace, kubernetes.Options{}), nil).Mutex("k").Hold(ctx)
 		if err == nil || ctx.Err() != nil || errors.Is(err, backend.ErrUnavailable) ||
 			!strings.Contains(err.Error(), r.want) || strings.Contains(err.Error(), r.config.BearerToken) {
 			t.Errorf("got %v, want at once an unmarked error with %q and without the token", err, r.want)
@@ -85,9 +85,9 @@ func testRefusals(t *testing.T, c cluster) {
 	}
 }
 
-func testQuota(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	must(t, b.Release(t.Context(), acquire(t, b, "old", "a")))
+func testQuota(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	must(t, b.Release(t.Context(), mustAcquire(t, b, "old", "a")))
 	const leases = "count/leases.coordination.k8s.io"
 	c.Kubectl(t, "", "create", "quota", "-n", c.Name, "few", "--hard", leases+"=2")
 	c.Kubectl(t, "", "patch", "quota", "-n", c.Name, "few", "--subresource=status", "--type=merge", // as its controller would
@@ -95,17 +95,17 @@ func testQuota(t *testing.T, c cluster) {
 	keys := 0
 	eventually(t, "a new key is ErrFull", func() bool {
 		keys++
-		_, err := b.Acquire(t.Context(), lease(fmt.Sprint("new-", keys), "a"))
+		_, err := b.Acquire(t.Context(), newLease(fmt.Sprint("new-", keys), "a"))
 		return errors.Is(err, backend.ErrFull)
 	})
-	acquire(t, c.backend(t, kubernetes.Options{}), "old", "a new process")
+	mustAcquire(t, c.newBackend(t, kubernetes.Options{}), "old", "a new process")
 }
 
 // testThrottled has API Priority and Fairness refuse the requests of the service account.
-func testThrottled(t *testing.T, c cluster) {
+func testThrottled(t *testing.T, c testCluster) {
 	var mu sync.Mutex
 	var sent []time.Time
-	b := open(t, c.through(func(*http.Request) {
+	b := openBackend(t, c.configWithHook(func(*http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		sent = append(sent, time.Now())
@@ -136,13 +136,13 @@ func testThrottled(t *testing.T, c cluster) {
 		_, err = b.Inspect(ctx, "k")
 		return apierrors.IsTooManyRequests(err)
 	})
-	is(t, err, backend.ErrUnavailable)
+	wantError(t, err, backend.ErrUnavailable)
 
 	mu.Lock()
 	refused := len(sent) - 1
 	mu.Unlock()
 	locked := make(chan error, 1)
-	m := session(t, b, nil).Mutex("k")
+	m := newSession(t, b, nil).Mutex("k")
 	go func() { locked <- m.Do(t.Context(), func(context.Context) error { return nil }) }()
 	eventually(t, "the client tries again", func() bool {
 		mu.Lock()
@@ -151,7 +151,7 @@ func testThrottled(t *testing.T, c cluster) {
 	})
 	endUploads()
 	c.Kubectl(t, "", "delete", "flowschema", "no-seats")
-	must(t, await(t, locked))
+	must(t, receiveError(t, locked))
 	mu.Lock()
 	defer mu.Unlock()
 	if pause := sent[refused+1].Sub(sent[refused]); pause < time.Second {
@@ -159,9 +159,9 @@ func testThrottled(t *testing.T, c cluster) {
 	}
 }
 
-func testEtcdIsFull(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	held := acquire(t, b, "full", "a")
+func testEtcdIsFull(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	held := mustAcquire(t, b, "full", "a")
 	alarm := func(action string) {
 		reply, err := http.Post(c.EtcdURL+"/v3/maintenance/alarm", "application/json", strings.NewReader(`{"alarm":"NOSPACE","memberID":"1","action":"`+action+`"}`))
 		must(t, err)
@@ -172,18 +172,18 @@ func testEtcdIsFull(t *testing.T, c cluster) {
 	alarm("ACTIVATE")
 	err := b.Renew(t.Context(), held)
 	alarm("DEACTIVATE")
-	is(t, err, backend.ErrFull)
+	wantError(t, err, backend.ErrFull)
 	must(t, b.Release(t.Context(), held))
 }
 
 // testAPIServerRestarts adds to the suite, whose crashes are those of etcd.
-func testAPIServerRestarts(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	held := acquire(t, b, "restart", "a")
+func testAPIServerRestarts(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	held := mustAcquire(t, b, "restart", "a")
 	c.APIServer.Kill()
-	is(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
+	wantError(t, b.Renew(t.Context(), held), backend.ErrUnavailable)
 	c.APIServer.Restart(t)
-	served := queue(t, c.backend(t, kubernetes.Options{}), "restart", "b")
+	served := startWaiter(t, c.newBackend(t, kubernetes.Options{}), "restart", "b")
 	must(t, b.Renew(t.Context(), held))
 	must(t, b.Release(t.Context(), held))
 	if next := served(); next.Token <= held.Token {

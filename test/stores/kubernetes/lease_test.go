@@ -22,16 +22,16 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 )
 
-func testKubectlShowsTheHolder(t *testing.T, c cluster) {
-	first, second := c.backend(t, kubernetes.Options{Identity: "pod-1"}), c.backend(t, kubernetes.Options{Identity: "pod-2"})
+func testKubectlShowsTheHolder(t *testing.T, c testCluster) {
+	first, second := c.newBackend(t, kubernetes.Options{Identity: "pod-1"}), c.newBackend(t, kubernetes.Options{Identity: "pod-2"})
 	shows := func(row string) {
 		t.Helper()
 		if out := c.Kubectl(t, "", "get", "leases", "-n", c.Name); !regexp.MustCompile(`(?m)^`+row+` +\w+$`).MatchString(out) || strings.Contains(out, "secret") {
 			t.Errorf("kubectl prints\n%swant a row %s, and no owner", out, row)
 		}
 	}
-	held := acquire(t, first, "report", "secret-1")
-	served := queue(t, second, "report", "secret-2")
+	held := mustAcquire(t, first, "report", "secret-1")
+	served := startWaiter(t, second, "report", "secret-2")
 	shows(`report +pod-1_\S{22}`)
 	must(t, first.Release(t.Context(), held))
 	held = served()
@@ -40,26 +40,26 @@ func testKubectlShowsTheHolder(t *testing.T, c cluster) {
 	shows(`report`)
 }
 
-const theirs = `{"metadata":{"labels":{"team":"billing"},"annotations":{"note":"keep"},"finalizers":["example.com/keep"],
+const foreignMetadataPatch = `{"metadata":{"labels":{"team":"billing"},"annotations":{"note":"keep"},"finalizers":["example.com/keep"],
 	"ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"billing","uid":"1"}]}}`
 
-func testMetadataIsKept(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	c.create(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
+func testMetadataIsKept(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	c.createLease(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
 		Name: "made-by-helm", Labels: map[string]string{"app.kubernetes.io/managed-by": "Helm"},
 	}})
 	for _, key := range []string{"made-by-helm", "made-by-us"} {
-		held := acquire(t, b, key, "a")
-		c.patch(t, key, theirs)
+		held := mustAcquire(t, b, key, "a")
+		c.patchLease(t, key, foreignMetadataPatch)
 		others := func() metav1.ObjectMeta {
-			m := c.stored(t, key).ObjectMeta
+			m := c.storedLease(t, key).ObjectMeta
 			delete(m.Annotations, "distmutex.github.io/record")
 			m.ResourceVersion, m.ManagedFields = "", nil
 			return m
 		}
 		want := others()
 		must(t, b.Release(t.Context(), held)) // its first write has the version from before the patch
-		held = acquire(t, b, key, "b")
+		held = mustAcquire(t, b, key, "b")
 		must(t, b.Renew(t.Context(), held))
 		must(t, b.Park(t.Context(), held, time.Hour, backend.Holder{}))
 		must(t, b.Release(t.Context(), held))
@@ -67,35 +67,35 @@ func testMetadataIsKept(t *testing.T, c cluster) {
 			t.Errorf("the metadata is\n%v, want\n%v", &got, &want)
 		}
 	}
-	if got := c.stored(t, "made-by-helm").Labels["app.kubernetes.io/managed-by"]; got != "Helm" {
+	if got := c.storedLease(t, "made-by-helm").Labels["app.kubernetes.io/managed-by"]; got != "Helm" {
 		t.Errorf("managed-by is %q, want Helm", got)
 	}
 }
 
-func testRecreatedLease(t *testing.T, c cluster) {
+func testRecreatedLease(t *testing.T, c testCluster) {
 	var before atomic.Pointer[func(*http.Request)] // runs once, before the next patch
-	b := open(t, c.through(func(r *http.Request) {
+	b := openBackend(t, c.configWithHook(func(r *http.Request) {
 		if r.Method == "PATCH" {
 			if f := before.Swap(nil); f != nil {
 				(*f)(r)
 			}
 		}
 	}), c.Name, kubernetes.Options{})
-	other := c.backend(t, kubernetes.Options{})
+	other := c.newBackend(t, kubernetes.Options{})
 
-	held := acquire(t, b, "deleted", "a")
-	before.Store(new(func(*http.Request) { c.remove(t, "deleted") }))
-	is(t, b.Renew(t.Context(), held), backend.ErrLost)
-	if next := acquire(t, other, "deleted", "b"); next.Token <= held.Token {
+	held := mustAcquire(t, b, "deleted", "a")
+	before.Store(new(func(*http.Request) { c.deleteLease(t, "deleted") }))
+	wantError(t, b.Renew(t.Context(), held), backend.ErrLost)
+	if next := mustAcquire(t, other, "deleted", "b"); next.Token <= held.Token {
 		t.Errorf("token %d after %d, want a larger one", next.Token, held.Token)
 	}
 
 	// After etcd was restored, a new Lease can have the resourceVersion of an old one.
-	held = acquire(t, b, "recreated", "a")
-	old := c.stored(t, "recreated")
-	c.remove(t, "recreated")
-	next := acquire(t, other, "recreated", "b")
-	version := c.stored(t, "recreated").ResourceVersion
+	held = mustAcquire(t, b, "recreated", "a")
+	old := c.storedLease(t, "recreated")
+	c.deleteLease(t, "recreated")
+	next := mustAcquire(t, other, "recreated", "b")
+	version := c.storedLease(t, "recreated").ResourceVersion
 	before.Store(new(func(r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		same := strings.Replace(string(body), `"resourceVersion":"`+old.ResourceVersion, `"resourceVersion":"`+version, 1)
@@ -104,20 +104,20 @@ func testRecreatedLease(t *testing.T, c cluster) {
 		}
 		r.Body, r.ContentLength, r.GetBody = io.NopCloser(strings.NewReader(same)), int64(len(same)), nil
 	}))
-	is(t, b.Release(t.Context(), held), backend.ErrLost)
+	wantError(t, b.Release(t.Context(), held), backend.ErrLost)
 	must(t, other.Renew(t.Context(), next))
 
 	// Without its record, a Lease stays locked for as long as its spec says.
-	c.patch(t, "recreated", `{"metadata":{"annotations":null}}`)
-	_, err := b.Acquire(t.Context(), lease("recreated", "c"))
-	is(t, err, backend.ErrHeld)
-	c.patch(t, "recreated", `{"metadata":{"annotations":{"distmutex.github.io/record":"damaged"}}}`)
-	_, err = b.Acquire(t.Context(), lease("recreated", "c"))
-	is(t, err, cas.ErrBadRecord)
+	c.patchLease(t, "recreated", `{"metadata":{"annotations":null}}`)
+	_, err := b.Acquire(t.Context(), newLease("recreated", "c"))
+	wantError(t, err, backend.ErrHeld)
+	c.patchLease(t, "recreated", `{"metadata":{"annotations":{"distmutex.github.io/record":"damaged"}}}`)
+	_, err = b.Acquire(t.Context(), newLease("recreated", "c"))
+	wantError(t, err, cas.ErrBadRecord)
 }
 
-// later returns config with a server's clock that is a day ahead, when a sweep is due.
-func later(config *rest.Config) *rest.Config {
+// withClockADayAhead returns config with a server's clock that is a day ahead, when a sweep is due.
+func withClockADayAhead(config *rest.Config) *rest.Config {
 	var ahead atomic.Int64
 	ahead.Store(int64(24 * time.Hour))
 	config = rest.CopyConfig(config)
@@ -125,10 +125,10 @@ func later(config *rest.Config) *rest.Config {
 	return config
 }
 
-func testListAndSweep(t *testing.T, c cluster) {
-	b := c.backend(t, kubernetes.Options{})
-	c.create(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "adopted"}})
-	c.create(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "never-ours"}, Spec: coordinationv1.LeaseSpec{
+func testListAndSweep(t *testing.T, c testCluster) {
+	b := c.newBackend(t, kubernetes.Options{})
+	c.createLease(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "adopted"}})
+	c.createLease(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "never-ours"}, Spec: coordinationv1.LeaseSpec{
 		HolderIdentity: new("scheduler"), LeaseDurationSeconds: new(int32(3600)),
 	}})
 	for key, patch := range map[string]string{
@@ -139,32 +139,32 @@ func testListAndSweep(t *testing.T, c cluster) {
 		"owned":     `{"metadata":{"ownerReferences":[{"apiVersion":"apps/v1","kind":"Deployment","name":"billing","uid":"1"}]}}`,
 		"led":       `{"spec":{"holderIdentity":"old-pod"}}`,
 	} {
-		must(t, b.Release(t.Context(), acquire(t, b, key, "a")))
-		c.patch(t, key, patch)
+		must(t, b.Release(t.Context(), mustAcquire(t, b, key, "a")))
+		c.patchLease(t, key, patch)
 	}
-	must(t, b.Park(t.Context(), acquire(t, b, "Parked/1", "a"), 48*time.Hour, backend.Holder{}))
-	parked := c.stored(t, "Parked/1")
-	c.create(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "copy", Labels: parked.Labels, Annotations: parked.Annotations}})
+	must(t, b.Park(t.Context(), mustAcquire(t, b, "Parked/1", "a"), 48*time.Hour, backend.Holder{}))
+	parked := c.storedLease(t, "Parked/1")
+	c.createLease(t, &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{Name: "copy", Labels: parked.Labels, Annotations: parked.Annotations}})
 
 	var pages atomic.Int64
-	paged := c.through(func(r *http.Request) {
+	paged := c.configWithHook(func(r *http.Request) {
 		if query := r.URL.Query(); query.Has("limit") {
 			pages.Add(1)
 			query.Set("limit", "3")
 			r.URL.RawQuery = query.Encode()
 		}
 	})
-	listed, err := open(t, paged, c.Name, kubernetes.Options{}).List(t.Context(), "")
+	listed, err := openBackend(t, paged, c.Name, kubernetes.Options{}).List(t.Context(), "")
 	if err != nil || len(listed) != 2 || listed[0].Key != "Parked/1" || listed[1].Key != "led" || pages.Load() < 4 {
 		t.Errorf("List: %+v, %v in %d pages; want Parked/1 and led, in at least 4", listed, err, pages.Load())
 	}
 
-	c.patch(t, "unused", `{"metadata":{"labels":{"distmutex.github.io/format":"2"}}}`)
+	c.patchLease(t, "unused", `{"metadata":{"labels":{"distmutex.github.io/format":"2"}}}`)
 	reported := make(chan error, 1)
-	acquire(t, open(t, later(paged), c.Name, kubernetes.Options{Report: func(err error) { reported <- err }}), "new", "a")
-	is(t, await(t, reported), cas.ErrBadRecord) // at the end of the sweep
+	mustAcquire(t, openBackend(t, withClockADayAhead(paged), c.Name, kubernetes.Options{Report: func(err error) { reported <- err }}), "new", "a")
+	wantError(t, receiveError(t, reported), cas.ErrBadRecord) // at the end of the sweep
 	var all coordinationv1.LeaseList
-	must(t, c.request("GET").Do(t.Context()).Into(&all))
+	must(t, c.leaseRequest("GET").Do(t.Context()).Into(&all))
 	var got []string
 	for _, l := range all.Items {
 		if l.DeletionTimestamp == nil {
@@ -177,12 +177,12 @@ func testListAndSweep(t *testing.T, c cluster) {
 	}
 }
 
-func await(t *testing.T, reported <-chan error) error {
+func receiveError(t *testing.T, reported <-chan error) error {
 	t.Helper()
 	select {
 	case err := <-reported:
 		return err
-	case <-time.After(patience):
+	case <-time.After(waitLimit):
 		t.Fatal("nothing was reported")
 		return nil
 	}
@@ -190,16 +190,16 @@ func await(t *testing.T, reported <-chan error) error {
 
 // testWatchWakes shows a wake-up without measuring its speed. A waiter that is not woken reads a
 // second after its last read, once it has settled down. So an earlier one after that is due to the watch.
-func testWatchWakes(t *testing.T, c cluster) {
-	holder := c.backend(t, kubernetes.Options{})
+func testWatchWakes(t *testing.T, c testCluster) {
+	holder := c.newBackend(t, kubernetes.Options{})
 	for key, free := range map[string]func(backend.Lease){
 		"released": func(held backend.Lease) { must(t, holder.Release(t.Context(), held)) },
-		"deleted":  func(held backend.Lease) { c.remove(t, held.Key) },
-		"resigned": func(held backend.Lease) { c.patch(t, held.Key, `{"spec":{"holderIdentity":""}}`) },
+		"deleted":  func(held backend.Lease) { c.deleteLease(t, held.Key) },
+		"resigned": func(held backend.Lease) { c.patchLease(t, held.Key, `{"spec":{"holderIdentity":""}}`) },
 	} {
 		var mu sync.Mutex
 		var reads []time.Time
-		waiter := open(t, c.through(func(r *http.Request) {
+		waiter := openBackend(t, c.configWithHook(func(r *http.Request) {
 			if r.Method == "GET" && strings.HasSuffix(r.URL.Path, "/"+key) {
 				mu.Lock()
 				defer mu.Unlock()
@@ -212,15 +212,15 @@ func testWatchWakes(t *testing.T, c cluster) {
 			return slices.Clone(reads)
 		}
 		eventually(t, "a waiter is woken when the Lease is "+key, func() bool { // a loaded machine may need several tries
-			held := acquire(t, holder, key, "holder")
+			held := mustAcquire(t, holder, key, "holder")
 			if key == "resigned" {
-				c.patch(t, key, `{"spec":{"holderIdentity":"old-pod"}}`)
+				c.patchLease(t, key, `{"spec":{"holderIdentity":"old-pod"}}`)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), patience)
+			ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 			defer cancel()
 			first, done := len(seen()), make(chan error, 1)
 			go func() {
-				_, err := waiter.Wait(ctx, lease(key, "waiter"))
+				_, err := waiter.Wait(ctx, newLease(key, "waiter"))
 				done <- err
 			}()
 			var settled []time.Time
@@ -232,7 +232,7 @@ func testWatchWakes(t *testing.T, c cluster) {
 			free(held)
 			must(t, <-done)
 			after := seen()[first+len(settled):]
-			must(t, waiter.Release(ctx, lease(key, "waiter")))
+			must(t, waiter.Release(ctx, newLease(key, "waiter")))
 			return len(after) > 0 && after[len(after)-1].Sub(settled[len(settled)-1]) < time.Second
 		})
 	}

@@ -15,22 +15,22 @@ import (
 )
 
 // testManual runs the Go code of doc/stores/kubernetes.md.
-func testManual(t *testing.T, c cluster) {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
+func testManual(t *testing.T, c testCluster) {
+	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
 	defer cancel()
 	led := false
 	err := operator.Run(ctx, c.Config, c.Name, func(context.Context) error {
 		defer cancel()
-		led = *c.stored(t, election).Spec.HolderIdentity != ""
+		led = *c.storedLease(t, electionKey).Spec.HolderIdentity != ""
 		return nil
 	})
 	if !led {
-		t.Errorf("the program has not led on the Lease %s: %v", election, err)
+		t.Errorf("the program has not led on the Lease %s: %v", electionKey, err)
 	}
 }
 
 // testCronJob has the server validate the example, strictly and by the restricted standard for pods.
-func testCronJob(t *testing.T, c cluster) {
+func testCronJob(t *testing.T, c testCluster) {
 	c.Kubectl(t, "", "label", "namespace", c.Name, "pod-security.kubernetes.io/warn=restricted")
 	c.Kubectl(t, "", "apply", "-n", c.Name, "--server-side", "--validate=strict", "--warnings-as-errors",
 		"-f", kubetest.Manifest("role.yaml"), "-f", kubetest.Manifest("cronjob.yaml"))
@@ -40,9 +40,9 @@ func testCronJob(t *testing.T, c cluster) {
 }
 
 // testAccountOfAnotherNamespace runs the page's command for locks in a namespace of their own.
-func testAccountOfAnotherNamespace(t *testing.T, c cluster) {
+func testAccountOfAnotherNamespace(t *testing.T, c testCluster) {
 	pods := c.NewNamespace(t, c.Name+"-pods")
-	b := open(t, pods.Config, c.Name, kubernetes.Options{})
+	b := openBackend(t, pods.Config, c.Name, kubernetes.Options{})
 	if err := b.Check(t.Context()); !apierrors.IsForbidden(err) {
 		t.Fatalf("Check without a binding: %v, want a refusal", err)
 	}
@@ -53,7 +53,7 @@ func testAccountOfAnotherNamespace(t *testing.T, c cluster) {
 	eventually(t, "the binding is in effect", func() bool { return b.Check(t.Context()) == nil })
 }
 
-func TestPageHasTheShippedRule(t *testing.T) {
+func TestManualQuotesTheRuleOfTheShippedRole(t *testing.T) {
 	role, err := os.ReadFile(kubetest.Manifest("role.yaml"))
 	must(t, err)
 	page, err := os.ReadFile("../../../doc/stores/kubernetes.md")

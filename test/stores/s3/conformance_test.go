@@ -25,7 +25,7 @@ func TestConformance(t *testing.T) {
 	h := faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
 		client := server.Client(t, func(o *awss3.Options) {
 			o.BaseEndpoint = new("http://" + link.Proxy(server.Addr))
-			o.HTTPClient = movedClock{unsigned{o.HTTPClient, &anonymous}, &offset}
+			o.HTTPClient = shiftedClockClient{unsignedClient{o.HTTPClient, &anonymous}, &offset}
 			o.DisableClockSkewCorrection = true // MinIO checks signatures by its real clock
 		})
 		// One machine answers, so there is no skew, which would only prolong the cases.
@@ -33,7 +33,7 @@ func TestConformance(t *testing.T) {
 		if strings.Contains(t.Name(), "/list") { // List may read every object, and the other cases leave many
 			o.Prefix = "lists"
 		}
-		b := open(t, client, o)
+		b := openBackend(t, client, o)
 		must(t, b.Check(context.Background()))
 		return b
 	})
@@ -59,21 +59,21 @@ func TestConformance(t *testing.T) {
 func BenchmarkMinIO(b *testing.B) {
 	server := s3test.MinIO(b)
 	client := func(t testing.TB) backend.Backend {
-		locks := open(t, server.Client(t), nil)
+		locks := openBackend(t, server.Client(t), nil)
 		must(t, locks.Check(context.Background()))
 		return locks
 	}
 	conformance.Benchmark(b, conformance.Harness{New: client, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) }})
 }
 
-// movedClock adds an offset to the Date of each reply, which is all that the backend knows of the
+// shiftedClockClient adds an offset to the Date of each reply, which is all that the backend knows of the
 // server's clock.
-type movedClock struct {
+type shiftedClockClient struct {
 	awss3.HTTPClient
 	offset *atomic.Int64
 }
 
-func (c movedClock) Do(req *http.Request) (*http.Response, error) {
+func (c shiftedClockClient) Do(req *http.Request) (*http.Response, error) {
 	resp, err := c.HTTPClient.Do(req)
 	if err != nil {
 		return nil, err
@@ -84,14 +84,14 @@ func (c movedClock) Do(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// unsigned removes the signature of each request while on is true.
-type unsigned struct {
+// unsignedClient removes the signature of each request while on is true.
+type unsignedClient struct {
 	awss3.HTTPClient
-	on *atomic.Bool
+	enabled *atomic.Bool
 }
 
-func (c unsigned) Do(req *http.Request) (*http.Response, error) {
-	if c.on.Load() {
+func (c unsignedClient) Do(req *http.Request) (*http.Response, error) {
+	if c.enabled.Load() {
 		req.Header.Del("Authorization")
 	}
 	return c.HTTPClient.Do(req)

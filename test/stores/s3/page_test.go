@@ -20,9 +20,9 @@ import (
 	"github.com/distmutex/distmutex/test/internal/s3test"
 )
 
-// block returns the JSON of the manual's page that contains word. Its bucket is my-bucket, and its
+// jsonFromManual returns the JSON of the manual's page that contains word. Its bucket is my-bucket, and its
 // prefix is billing.
-func block(t *testing.T, word string) string {
+func jsonFromManual(t *testing.T, word string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../doc/stores/s3.md")
 	must(t, err)
@@ -37,7 +37,7 @@ func block(t *testing.T, word string) string {
 
 // The page's policy is enough for every verb, and none of its rights can be left out.
 func testPolicy(t *testing.T, server *s3test.Server) {
-	bucket, policy := newBucket(t, server, "my-bucket"), block(t, "Statement")
+	bucket, policy := newBucket(t, server, "my-bucket"), jsonFromManual(t, "Statement")
 	useAllVerbs := func(policy, prefix string) error {
 		root := server.Client(t).Options()
 		role, err := sts.New(sts.Options{BaseEndpoint: root.BaseEndpoint, Region: root.Region, Credentials: root.Credentials, HTTPClient: root.HTTPClient}).
@@ -45,20 +45,20 @@ func testPolicy(t *testing.T, server *s3test.Server) {
 		must(t, err)
 		b, err := s3.New(server.Client(t, func(o *awss3.Options) {
 			o.Credentials = s3test.Credentials(*role.Credentials.AccessKeyId, *role.Credentials.SecretAccessKey, *role.Credentials.SessionToken)
-		}), *bucket, patient(&s3.Options{Prefix: prefix}))
+		}), *bucket, withLongTimeout(&s3.Options{Prefix: prefix}))
 		must(t, err)
 
-		ctx, key := t.Context(), lease("").Owner
-		first, err := b.Wait(ctx, lease(key))
+		ctx, key := t.Context(), newLease("").Owner
+		first, err := b.Wait(ctx, newLease(key))
 		if err != nil {
 			return err
 		}
 		err = cmp.Or(b.Renew(ctx, first), b.Describe(ctx, first, backend.Holder{}), b.Park(ctx, first, time.Hour, backend.Holder{}))
-		second, transferErr := b.Transfer(ctx, first, lease(key))
+		second, transferErr := b.Transfer(ctx, first, newLease(key))
 		_, listErr := b.List(ctx, "")
 		_, inspectErr := b.Inspect(ctx, key)
 		releaseErr := b.Release(ctx, second)
-		third, acquireErr := b.Acquire(ctx, lease(key))
+		third, acquireErr := b.Acquire(ctx, newLease(key))
 		_, revokeErr := b.Revoke(ctx, key, third.Token)
 		return cmp.Or(err, transferErr, listErr, inspectErr, releaseErr, acquireErr, revokeErr)
 	}
@@ -84,22 +84,22 @@ func testPolicy(t *testing.T, server *s3test.Server) {
 func testLifecycle(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "expiring")
 	var config types.BucketLifecycleConfiguration
-	d := json.NewDecoder(strings.NewReader(block(t, "Rules")))
+	d := json.NewDecoder(strings.NewReader(jsonFromManual(t, "Rules")))
 	d.DisallowUnknownFields()
 	must(t, d.Decode(&config))
 	lock := func(key string) (reports []error) {
 		_, err := client.PutBucketLifecycleConfiguration(t.Context(), &awss3.PutBucketLifecycleConfigurationInput{Bucket: bucket, LifecycleConfiguration: &config})
 		must(t, err)
-		b, err := s3.New(client, *bucket, patient(&s3.Options{Prefix: "billing", Report: func(err error) { reports = append(reports, err) }}))
+		b, err := s3.New(client, *bucket, withLongTimeout(&s3.Options{Prefix: "billing", Report: func(err error) { reports = append(reports, err) }}))
 		must(t, err)
-		must(t, try(t, b, key))
+		must(t, tryAcquire(t, b, key))
 		return reports
 	}
 
 	if reports := lock("a"); len(reports) > 0 {
 		t.Errorf("the page's rule was reported: %v", reports)
 	}
-	head, err := client.HeadObject(t.Context(), &awss3.HeadObjectInput{Bucket: bucket, Key: &objects(t, client, *bucket)[0]})
+	head, err := client.HeadObject(t.Context(), &awss3.HeadObjectInput{Bucket: bucket, Key: &listObjects(t, client, *bucket)[0]})
 	must(t, err)
 	if head.Expiration == nil {
 		t.Fatal("the rule does not apply to the lock's object")

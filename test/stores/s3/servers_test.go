@@ -26,14 +26,14 @@ import (
 func TestGarageIsRefused(t *testing.T) {
 	server := s3test.Garage(t)
 	client := server.Client(t)
-	b := open(t, client, nil)
-	for _, err := range []error{try(t, b, "k"), b.Check(t.Context()), try(t, b, "k")} {
+	b := openBackend(t, client, nil)
+	for _, err := range []error{tryAcquire(t, b, "k"), b.Check(t.Context()), tryAcquire(t, b, "k")} {
 		if !errors.Is(err, cas.ErrUnsafe) || errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), "accepted a version that was out of date") {
 			t.Errorf("got %v, want ErrUnsafe with the reason", err)
 		}
 		t.Logf("%s: %v", server.Version, err)
 	}
-	if names := objects(t, client, s3test.Bucket); len(names) != 1 {
+	if names := listObjects(t, client, s3test.Bucket); len(names) != 1 {
 		t.Errorf("the bucket has %q, want only the probe's object", names)
 	}
 }
@@ -42,7 +42,7 @@ func TestMinIO(t *testing.T) {
 	server := s3test.MinIO(t)
 	for name, test := range map[string]func(*testing.T, *s3test.Server){
 		"names": testNames, "prefixes": testPrefixes, "cold starts": testColdStarts, "versioned bucket": testVersionedBucket,
-		"skewed client": testSkewedClient, "mistakes": testMistakes, "policy": testPolicy, "lifecycle": testLifecycle,
+		"skewed client": testSkewedClient, "mistakes": testMisconfiguration, "policy": testPolicy, "lifecycle": testLifecycle,
 		"deleted object": testDeletedObject,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, server) })
@@ -50,19 +50,19 @@ func TestMinIO(t *testing.T) {
 }
 
 func testNames(t *testing.T, server *s3test.Server) {
-	b := open(t, server.Client(t), &s3.Options{Prefix: strings.Repeat("ä +%?#/", 64)}) // the longest
+	b := openBackend(t, server.Client(t), &s3.Options{Prefix: strings.Repeat("ä +%?#/", 64)}) // the longest
 	keys := []string{
 		"a", "A", "a/", "a/b", "a//b", "a_b", "/", ".", "..", "../../a", `a\b`, "a b", "a+b", "a%2Fb", "a?b#c", "<&>", "a\r\nb",
 		"\xff", "\xfe", "\u00e4", "a\u0308", strings.Repeat("\xff", backend.MaxKey), strings.Repeat("\xff", backend.MaxKey-1),
 	}
 	for _, key := range keys {
-		must(t, try(t, b, key))
+		must(t, tryAcquire(t, b, key))
 	}
 	slices.Sort(keys)
-	if got := list(t, b, ""); !slices.Equal(got, keys) {
+	if got := listKeys(t, b, ""); !slices.Equal(got, keys) {
 		t.Errorf("List = %q, want %q", got, keys)
 	}
-	if got, want := list(t, b, "a/"), []string{"a/", "a//b", "a/b"}; !slices.Equal(got, want) {
+	if got, want := listKeys(t, b, "a/"), []string{"a/", "a//b", "a/b"}; !slices.Equal(got, want) {
 		t.Errorf("List(a/) = %q, want %q", got, want)
 	}
 }
@@ -70,13 +70,13 @@ func testNames(t *testing.T, server *s3test.Server) {
 func testPrefixes(t *testing.T, server *s3test.Server) {
 	client := server.Client(t)
 	for _, prefix := range []string{"p/distmutex-v1", "p/q", "pq", "p"} {
-		b := open(t, client, &s3.Options{Prefix: prefix})
-		must(t, try(t, b, "k"))
-		if got := list(t, b, ""); len(got) != 1 {
+		b := openBackend(t, client, &s3.Options{Prefix: prefix})
+		must(t, tryAcquire(t, b, "k"))
+		if got := listKeys(t, b, ""); len(got) != 1 {
 			t.Errorf("prefix %q: List = %q, want one key", prefix, got)
 		}
 	}
-	if err := try(t, open(t, client, &s3.Options{Prefix: "p/"}), "k"); !errors.Is(err, backend.ErrHeld) {
+	if err := tryAcquire(t, openBackend(t, client, &s3.Options{Prefix: "p/"}), "k"); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("with a final slash: got %v, want ErrHeld", err)
 	}
 }
@@ -86,8 +86,8 @@ func testColdStarts(t *testing.T, server *s3test.Server) {
 	errs := make([]error, 32)
 	var wg sync.WaitGroup
 	for i := range errs {
-		b := open(t, server.Client(t), &s3.Options{Prefix: "cold", Timeout: time.Minute})
-		wg.Go(func() { errs[i] = try(t, b, "k") })
+		b := openBackend(t, server.Client(t), &s3.Options{Prefix: "cold", Timeout: time.Minute})
+		wg.Go(func() { errs[i] = tryAcquire(t, b, "k") })
 	}
 	wg.Wait()
 	if rest := slices.DeleteFunc(errs, func(err error) bool { return errors.Is(err, backend.ErrHeld) }); len(rest) != 1 || rest[0] != nil {
@@ -101,14 +101,14 @@ func testVersionedBucket(t *testing.T, server *s3test.Server) {
 		Bucket: bucket, VersioningConfiguration: &types.VersioningConfiguration{Status: types.BucketVersioningStatusEnabled},
 	})
 	must(t, err)
-	b, err := s3.New(client, *bucket, patient(nil))
+	b, err := s3.New(client, *bucket, withLongTimeout(nil))
 	must(t, err)
 	var last backend.Token
 	for range 3 {
-		held, err := b.Acquire(t.Context(), lease("k"))
+		held, err := b.Acquire(t.Context(), newLease("k"))
 		must(t, err)
 		must(t, b.Renew(t.Context(), held))
-		if err := try(t, b, "k"); !errors.Is(err, backend.ErrHeld) || held.Token <= last {
+		if err := tryAcquire(t, b, "k"); !errors.Is(err, backend.ErrHeld) || held.Token <= last {
 			t.Errorf("got %v and the token %d, want ErrHeld and more than %d", err, held.Token, last)
 		}
 		last = held.Token
@@ -121,19 +121,19 @@ func testVersionedBucket(t *testing.T, server *s3test.Server) {
 // that PUT and create the object again, which must neither free another holder nor lower a token.
 func testDeletedObject(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "deleted")
-	one, err := s3.New(client, *bucket, patient(nil))
+	one, err := s3.New(client, *bucket, withLongTimeout(nil))
 	must(t, err)
-	other, err := s3.New(client, *bucket, patient(nil))
+	other, err := s3.New(client, *bucket, withLongTimeout(nil))
 	must(t, err)
 	lose := func() backend.Lease {
-		held, err := one.Acquire(t.Context(), lease("k"))
+		held, err := one.Acquire(t.Context(), newLease("k"))
 		must(t, err)
 		deleteAll(t, client, *bucket)
 		return held
 	}
 
 	stale := lose()
-	between, err := other.Acquire(t.Context(), lease("k"))
+	between, err := other.Acquire(t.Context(), newLease("k"))
 	must(t, err)
 	if err := one.Release(t.Context(), stale); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("Release while another holds: got %v, want ErrLost", err)
@@ -142,11 +142,11 @@ func testDeletedObject(t *testing.T, server *s3test.Server) {
 	must(t, other.Release(t.Context(), between))
 
 	stale = lose()
-	between, err = other.Acquire(t.Context(), lease("k"))
+	between, err = other.Acquire(t.Context(), newLease("k"))
 	must(t, err)
 	deleteAll(t, client, *bucket)
 	must(t, one.Release(t.Context(), stale)) // may bring back a counter below between's token
-	if next, err := other.Acquire(t.Context(), lease("k")); err != nil || next.Token <= between.Token {
+	if next, err := other.Acquire(t.Context(), newLease("k")); err != nil || next.Token <= between.Token {
 		t.Errorf("got the token %d and %v, want more than %d", next.Token, err, between.Token)
 	}
 }
@@ -160,27 +160,27 @@ func testSkewedClient(t *testing.T, server *s3test.Server) {
 			o.DisableClockSkewCorrection = !correct
 		})
 	}
-	b := open(t, server.Client(t), o)
-	first, err := b.Acquire(t.Context(), lease("k"))
+	b := openBackend(t, server.Client(t), o)
+	first, err := b.Acquire(t.Context(), newLease("k"))
 	must(t, err)
 	must(t, b.Release(t.Context(), first))
 	corrected, uncorrected := skewed(true), skewed(false)
 	synctest.Test(t, func(t *testing.T) {
-		if err := try(t, open(t, uncorrected, o), "k"); err == nil || errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), "this machine's clock") {
+		if err := tryAcquire(t, openBackend(t, uncorrected, o), "k"); err == nil || errors.Is(err, backend.ErrUnavailable) || !strings.Contains(err.Error(), "this machine's clock") {
 			t.Errorf("without the correction: got %v, want advice", err)
 		}
-		held, err := open(t, corrected, o).Acquire(t.Context(), lease("k"))
+		held, err := openBackend(t, corrected, o).Acquire(t.Context(), newLease("k"))
 		if err != nil || held.Token <= first.Token {
 			t.Errorf("got the token %d and %v, want more than %d", held.Token, err, first.Token)
 		}
 	})
-	if err := try(t, b, "k"); !errors.Is(err, backend.ErrHeld) {
+	if err := tryAcquire(t, b, "k"); !errors.Is(err, backend.ErrHeld) {
 		t.Errorf("got %v, want ErrHeld: the term must count by the server's clock", err)
 	}
 }
 
 // Lock must not wait for a mistake to pass.
-func testMistakes(t *testing.T, server *s3test.Server) {
+func testMisconfiguration(t *testing.T, server *s3test.Server) {
 	const secret = "a-wrong-secret"
 	for _, c := range []struct {
 		want, bucket string
@@ -194,38 +194,38 @@ func testMistakes(t *testing.T, server *s3test.Server) {
 	} {
 		b, err := s3.New(server.Client(t, c.change), c.bucket, &s3.Options{Timeout: time.Minute})
 		must(t, err)
-		err = try(t, b, "k")
+		err = tryAcquire(t, b, "k")
 		if text := fmt.Sprint(err); !strings.Contains(text, c.want) || strings.Contains(text, secret) || errors.Is(err, backend.ErrUnavailable) || !backend.Unsent(err) {
 			t.Errorf("got %v, want %s, unsent and without a mark", err, c.want)
 		}
 	}
 }
 
-func open(t testing.TB, client *awss3.Client, o *s3.Options) *cas.Backend {
+func openBackend(t testing.TB, client *awss3.Client, o *s3.Options) *cas.Backend {
 	t.Helper()
-	b, err := s3.New(client, s3test.Bucket, patient(o))
+	b, err := s3.New(client, s3test.Bucket, withLongTimeout(o))
 	must(t, err)
 	return b
 }
 
-// patient returns o with a Timeout that a loaded machine can meet, unless it has one.
-func patient(o *s3.Options) *s3.Options {
+// withLongTimeout returns o with a Timeout that a loaded machine can meet, unless it has one.
+func withLongTimeout(o *s3.Options) *s3.Options {
 	own := *cmp.Or(o, &s3.Options{})
 	own.Timeout = cmp.Or(own.Timeout, time.Minute)
 	return &own
 }
 
-// lease returns a lease with a new owner.
-func lease(key string) backend.Lease {
+// newLease returns a lease with a new owner.
+func newLease(key string) backend.Lease {
 	return backend.Lease{Key: key, Owner: rand.Text(), TTL: time.Hour}
 }
 
-func try(t *testing.T, b backend.Backend, key string) error {
-	_, err := b.Acquire(t.Context(), lease(key))
+func tryAcquire(t *testing.T, b backend.Backend, key string) error {
+	_, err := b.Acquire(t.Context(), newLease(key))
 	return err
 }
 
-func list(t *testing.T, b *cas.Backend, prefix string) (keys []string) {
+func listKeys(t *testing.T, b *cas.Backend, prefix string) (keys []string) {
 	t.Helper()
 	all, err := b.List(t.Context(), prefix)
 	must(t, err)
@@ -242,7 +242,7 @@ func newBucket(t *testing.T, server *s3test.Server, name string) *string {
 	return &name
 }
 
-func objects(t testing.TB, client *awss3.Client, bucket string) (names []string) {
+func listObjects(t testing.TB, client *awss3.Client, bucket string) (names []string) {
 	t.Helper()
 	for pages := awss3.NewListObjectsV2Paginator(client, &awss3.ListObjectsV2Input{Bucket: &bucket}); pages.HasMorePages(); {
 		page, err := pages.NextPage(context.Background())
@@ -256,7 +256,7 @@ func objects(t testing.TB, client *awss3.Client, bucket string) (names []string)
 
 func deleteAll(t testing.TB, client *awss3.Client, bucket string) {
 	t.Helper()
-	for _, name := range objects(t, client, bucket) {
+	for _, name := range listObjects(t, client, bucket) {
 		_, err := client.DeleteObject(context.Background(), &awss3.DeleteObjectInput{Bucket: &bucket, Key: &name})
 		must(t, err)
 	}

@@ -20,10 +20,10 @@ import (
 func testAbandonedStatements(t *testing.T, d *database) {
 	const lockRows = "UPDATE {table} SET version = version"
 	if d.dialect == sqldb.PostgreSQL {
-		abandonBehind(t, d, lockRows, sqlOpener(t, d.driver, d.dsn))
+		checkAbandonedStatement(t, d, lockRows, sqlOpener(t, d.driver, d.dsn))
 		return
 	}
-	execute(t, d.open(t, ""), "CREATE USER modest@localhost", "GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO modest@localhost")
+	mustExec(t, d.openPool(t, ""), "CREATE USER modest@localhost", "GRANT SELECT, INSERT, UPDATE, DELETE ON app.* TO modest@localhost")
 	dsn := strings.Replace(d.dsn, "root@", "modest@", 1) + "&innodb_lock_wait_timeout=3600"
 	for name, c := range map[string]struct{ obstacle, params string }{
 		"row":               {lockRows, ""},
@@ -31,13 +31,13 @@ func testAbandonedStatements(t *testing.T, d *database) {
 		"dump":              {"LOCK TABLES {table} READ LOCAL", ""},
 		"restore, prepared": {"LOCK TABLES {table} WRITE", "&interpolateParams=false"},
 	} {
-		t.Run(name, func(t *testing.T) { abandonBehind(t, d, c.obstacle, sqlOpener(t, d.driver, dsn+c.params)) })
+		t.Run(name, func(t *testing.T) { checkAbandonedStatement(t, d, c.obstacle, sqlOpener(t, d.driver, dsn+c.params)) })
 	}
 	for name, comment := range map[string]string{
 		"behind a comment":      "/*service='shop'*/ ",
 		"behind a long comment": "/*trace='" + strings.Repeat("0", 200) + "'*/ ",
 	} {
-		t.Run(name, func(t *testing.T) { abandonBehind(t, d, lockRows, commentingOpener(t, dsn, comment)) })
+		t.Run(name, func(t *testing.T) { checkAbandonedStatement(t, d, lockRows, commentingOpener(t, dsn, comment)) })
 	}
 }
 
@@ -82,26 +82,26 @@ func (c commentingConn) QueryContext(ctx context.Context, text string, args []dr
 	return c.Conn.(driver.QueryerContext).QueryContext(ctx, c.comment+text, args)
 }
 
-func abandonBehind(t *testing.T, d *database, obstacle string, open func() *sql.DB) {
+func checkAbandonedStatement(t *testing.T, d *database, blockingSQL string, open func() *sql.DB) {
 	const key = "\xff\xfe is no UTF-8"
-	options := sqldb.Options{Table: newTable(), Retain: -1, Report: func(err error) { t.Error(err) }}
+	options := sqldb.Options{Table: uniqueName(), Retain: -1, Report: func(err error) { t.Error(err) }}
 	admin := d.primary.Open(t)
 	admin.SetMaxIdleConns(0) // only the end of its connection undoes LOCK TABLES
-	must(t, d.backend(t, d.open(t, ""), options).Check(t.Context()))
+	must(t, d.newBackend(t, d.openPool(t, ""), options).Check(t.Context()))
 	newProcess := func() backend.Backend {
 		db := open()
 		db.SetMaxOpenConns(1)
-		return d.backend(t, db, options)
+		return d.newBackend(t, db, options)
 	}
 	impatient := newProcess()
 	patient := newProcess()
-	first := acquire(t, impatient, key, "impatient")
-	second := acquire(t, patient, "other", "patient")
+	first := mustAcquire(t, impatient, key, "impatient")
+	second := mustAcquire(t, patient, "other", "patient")
 
 	tx, err := admin.Begin()
 	must(t, err)
 	defer tx.Rollback()
-	_, err = tx.Exec(strings.ReplaceAll(obstacle, "{table}", options.Table))
+	_, err = tx.Exec(strings.ReplaceAll(blockingSQL, "{table}", options.Table))
 	must(t, err)
 	monitor := d.primary.Open(t)
 
@@ -112,7 +112,7 @@ func abandonBehind(t *testing.T, d *database, obstacle string, open func() *sql.
 	go func() { renewed <- patient.Renew(t.Context(), second) }()
 	eventually(t, "both statements wait", func() bool { return d.countWaiting(t, monitor) == 2 })
 	giveUp()
-	is(t, <-renewed, context.Canceled)
+	wantError(t, <-renewed, context.Canceled)
 	eventually(t, "one statement has ended", func() bool { return d.countWaiting(t, monitor) == 1 })
 
 	must(t, tx.Rollback())
@@ -124,7 +124,7 @@ func abandonBehind(t *testing.T, d *database, obstacle string, open func() *sql.
 func (d *database) countWaiting(t *testing.T, db *sql.DB) (n int) {
 	t.Helper()
 	if d.dialect == sqldb.PostgreSQL {
-		return count(t, db, "pg_stat_activity WHERE wait_event_type = 'Lock'")
+		return countRows(t, db, "pg_stat_activity WHERE wait_event_type = 'Lock'")
 	}
 	rows, err := db.Query("SHOW PROCESSLIST")
 	must(t, err)

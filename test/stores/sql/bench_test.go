@@ -14,24 +14,24 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// locker is one client with connections of its own. lock returns the function that unlocks.
-type locker func(ctx context.Context, key string) (unlock func() error, err error)
+// lockFunc is one client with connections of its own. lock returns the function that unlocks.
+type lockFunc func(ctx context.Context, key string) (unlock func() error, err error)
 
-func (d *database) locker(b *testing.B, c *counter, o sqldb.Options) locker {
-	db := d.open(b, "")
+func (d *database) distmutexLocker(b *testing.B, c *statementCounter, o sqldb.Options) lockFunc {
+	db := d.openPool(b, "")
 	if d.dialect == sqldb.PostgreSQL {
 		db = c.open(b, d.dsn)
 	}
-	backend := d.backend(b, db, o)
+	backend := d.newBackend(b, db, o)
 	must(b, backend.Check(b.Context()))
-	s := session(b, backend, nil)
+	s := newSession(b, backend, nil)
 	return func(ctx context.Context, key string) (func() error, error) {
 		h, err := s.Mutex(key).Hold(ctx)
 		return func() error { return h.Unlock(ctx) }, err
 	}
 }
 
-func (d *database) advisoryLocker(b *testing.B, c *counter) locker {
+func (d *database) advisoryLocker(b *testing.B, c *statementCounter) lockFunc {
 	conn, err := c.open(b, d.dsn).Conn(b.Context())
 	must(b, err)
 	b.Cleanup(func() { conn.Close() })
@@ -51,33 +51,35 @@ func (d *database) advisoryLocker(b *testing.B, c *counter) locker {
 func BenchmarkLocks(b *testing.B) {
 	b.Run("PostgreSQL", func(b *testing.B) {
 		pg := sqltest.PostgreSQL(b, "fsync=on")
-		d := served(sqldb.PostgreSQL, pg, pg)
-		scenarios(b, "listen", func(b *testing.B, c *counter) locker { return d.locker(b, c, sqldb.Options{Listen: listenTo(d.dsn)}) })
-		scenarios(b, "poll", func(b *testing.B, c *counter) locker { return d.locker(b, c, sqldb.Options{}) })
-		scenarios(b, "pg_advisory_lock", d.advisoryLocker)
+		d := newServerDatabase(sqldb.PostgreSQL, pg, pg)
+		benchmarkScenarios(b, "listen", func(b *testing.B, c *statementCounter) lockFunc {
+			return d.distmutexLocker(b, c, sqldb.Options{Listen: listenTo(d.dsn)})
+		})
+		benchmarkScenarios(b, "poll", func(b *testing.B, c *statementCounter) lockFunc { return d.distmutexLocker(b, c, sqldb.Options{}) })
+		benchmarkScenarios(b, "pg_advisory_lock", d.advisoryLocker)
 	})
 	b.Run("MySQL", func(b *testing.B) {
 		my := sqltest.MySQL(b, "--innodb-flush-log-at-trx-commit=1")
-		d := served(sqldb.MySQL, my, my)
-		scenarios(b, "poll", func(b *testing.B, c *counter) locker { return d.locker(b, c, sqldb.Options{}) })
+		d := newServerDatabase(sqldb.MySQL, my, my)
+		benchmarkScenarios(b, "poll", func(b *testing.B, c *statementCounter) lockFunc { return d.distmutexLocker(b, c, sqldb.Options{}) })
 	})
 	b.Run("SQLite", func(b *testing.B) {
 		d := &database{dialect: sqldb.SQLite, driver: "sqlite", dsn: sqliteDSN(b)}
-		scenarios(b, "poll", func(b *testing.B, c *counter) locker { return d.locker(b, c, sqldb.Options{}) })
+		benchmarkScenarios(b, "poll", func(b *testing.B, c *statementCounter) lockFunc { return d.distmutexLocker(b, c, sqldb.Options{}) })
 	})
 }
 
-func scenarios(b *testing.B, name string, open func(*testing.B, *counter) locker) {
-	b.Run(name+"/1-client", func(b *testing.B) { cycles(b, open, 1, 1) })
-	b.Run(name+"/8-clients-8-keys", func(b *testing.B) { cycles(b, open, 8, 8) })
-	b.Run(name+"/8-clients-1-key", func(b *testing.B) { cycles(b, open, 8, 1) })
-	b.Run(name+"/hand-over", func(b *testing.B) { handOvers(b, open) })
+func benchmarkScenarios(b *testing.B, name string, open func(*testing.B, *statementCounter) lockFunc) {
+	b.Run(name+"/1-client", func(b *testing.B) { benchmarkCycles(b, open, 1, 1) })
+	b.Run(name+"/8-clients-8-keys", func(b *testing.B) { benchmarkCycles(b, open, 8, 8) })
+	b.Run(name+"/8-clients-1-key", func(b *testing.B) { benchmarkCycles(b, open, 8, 1) })
+	b.Run(name+"/hand-over", func(b *testing.B) { benchmarkHandOvers(b, open) })
 }
 
-// cycles has clients lock and unlock without a pause.
-func cycles(b *testing.B, open func(*testing.B, *counter) locker, clients, keys int) {
-	var statements counter
-	var all []locker
+// benchmarkCycles has clients lock and unlock without a pause.
+func benchmarkCycles(b *testing.B, open func(*testing.B, *statementCounter) lockFunc, clients, keys int) {
+	var statements statementCounter
+	var all []lockFunc
 	for range clients {
 		all = append(all, open(b, &statements))
 	}
@@ -106,10 +108,10 @@ func cycles(b *testing.B, open func(*testing.B, *counter) locker, clients, keys 
 	}
 }
 
-// handOvers measures from the beginning of an Unlock until a waiter has the lock, after holds that
+// benchmarkHandOvers measures from the beginning of an Unlock until a waiter has the lock, after holds that
 // are long enough for polling to be at its slowest.
-func handOvers(b *testing.B, open func(*testing.B, *counter) locker) {
-	holder, waiter := open(b, new(counter)), open(b, new(counter))
+func benchmarkHandOvers(b *testing.B, open func(*testing.B, *statementCounter) lockFunc) {
+	holder, waiter := open(b, new(statementCounter)), open(b, new(statementCounter))
 	var took []time.Duration
 	for b.Loop() {
 		for i := range 7 {

@@ -17,14 +17,14 @@ import (
 )
 
 func testConformance(t *testing.T, d *database) {
-	table := newTable()
+	table := uniqueName()
 	listens := d.dialect == sqldb.PostgreSQL && d.server == d.primary
 	client := func(t testing.TB, db *sql.DB) backend.Backend {
 		o := sqldb.Options{Table: table, Timeout: 10 * time.Second}
 		if listens {
 			o.Listen = listenTo(d.dsn) // not through the link, whose faults are for requests
 		}
-		b := d.backend(t, db, o)
+		b := d.newBackend(t, db, o)
 		eventually(t, "the database answers", func() bool { return b.Check(context.Background()) == nil })
 		return b
 	}
@@ -38,7 +38,7 @@ func testConformance(t *testing.T, d *database) {
 			d.primary.Kill()
 			return func() {
 				d.primary.Restart(t)
-				db := d.open(t, "")
+				db := d.openPool(t, "")
 				eventually(t, "a pooler has reconnected", func() bool { return db.Ping() == nil })
 			}
 		}
@@ -46,7 +46,7 @@ func testConformance(t *testing.T, d *database) {
 	} else {
 		var pools sync.Map
 		h.New = func(t testing.TB) backend.Backend {
-			db := d.open(t, "")
+			db := d.openPool(t, "")
 			db.SetMaxOpenConns(1)
 			pools.Store(db, nil)
 			t.Cleanup(func() { pools.Delete(db) })
@@ -70,11 +70,11 @@ func testConformance(t *testing.T, d *database) {
 		h.Faults.NotApplicable = []string{"Minority", "LoseReply", "Hold", "Delay", "CutOff", "Crash"}
 	}
 	h.Faults.Forget = func(t testing.TB, _ backend.Backend) {
-		db := d.open(t, "")
+		db := d.openPool(t, "")
 		eventually(t, "the table is dropped", func() bool { _, err := db.Exec("DROP TABLE " + table); return err == nil })
 	}
 	h.Faults.Deny = func(t testing.TB, _ backend.Backend) func() {
-		db := d.open(t, "")
+		db := d.openPool(t, "")
 		rename := func(columns string) {
 			eventually(t, "the column is renamed", func() bool {
 				_, err := db.Exec("ALTER TABLE " + table + " RENAME COLUMN " + columns)

@@ -18,20 +18,20 @@ import (
 	"time"
 )
 
-// programs is the folder of the cookbook's programs. TestMain removes it.
-var programs string
+// programDir is the folder of the cookbook's programs. TestMain removes it.
+var programDir string
 
 // buildPrograms builds the programs as they are, except for the function that opens the backend.
 var buildPrograms = sync.OnceValue(func() (err error) {
-	if programs, err = os.MkdirTemp("", "distmutex-cookbook-"); err != nil {
+	if programDir, err = os.MkdirTemp("", "distmutex-cookbook-"); err != nil {
 		return err
 	}
-	overlay := filepath.Join(programs, "overlay.json")
+	overlay := filepath.Join(programDir, "overlay.json")
 	text, _ := json.Marshal(map[string]map[string]string{"Replace": {"../../../examples/internal/hosts/open.go": "testdata/open.go"}})
 	if err := os.WriteFile(overlay, text, 0o600); err != nil {
 		return err
 	}
-	args := []string{"build", "-overlay", overlay, "-ldflags=-s -w", "-o", programs}
+	args := []string{"build", "-overlay", overlay, "-ldflags=-s -w", "-o", programDir}
 	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
 		args = append(args, "-race") // or SQLite would be compiled a second time
 	}
@@ -44,8 +44,8 @@ var buildPrograms = sync.OnceValue(func() (err error) {
 	return nil
 })
 
-// line is what a process has printed.
-type line struct {
+// outputLine is what a process has printed.
+type outputLine struct {
 	pid  int
 	text string
 }
@@ -56,7 +56,7 @@ func testCookbook(t *testing.T, d *database) {
 	t.Run("cron", func(t *testing.T) {
 		t.Parallel()
 		done := map[string]bool{}
-		d.outliveAKill(t, "cron", func(l line, _ bool) bool {
+		d.runAndKillOne(t, "cron", func(l outputLine, _ bool) bool {
 			// A process that is late by more than MinHold, half a second, may do the job again.
 			now := time.Now()
 			inMinHold := strings.HasSuffix(l.text, now.Format(time.TimeOnly)) && now.Nanosecond() < int(450*time.Millisecond)
@@ -69,10 +69,10 @@ func testCookbook(t *testing.T, d *database) {
 	})
 	t.Run("leader", func(t *testing.T) {
 		t.Parallel()
-		var last line
+		var last outputLine
 		var token int64
 		successors := 0
-		d.outliveAKill(t, "leader", func(l line, killed bool) bool {
+		d.runAndKillOne(t, "leader", func(l outputLine, killed bool) bool {
 			var next int64
 			if _, err := fmt.Sscanf(l.text, "leads with token %d", &next); err != nil {
 				return false
@@ -89,7 +89,7 @@ func testCookbook(t *testing.T, d *database) {
 	t.Run("pool", func(t *testing.T) {
 		t.Parallel()
 		calls, full := 0, 0
-		d.outliveAKill(t, "pool", func(l line, killed bool) bool {
+		d.runAndKillOne(t, "pool", func(l outputLine, killed bool) bool {
 			if !killed {
 				calls += strings.Count(l.text, "begins") - strings.Count(l.text, "ends")
 			}
@@ -101,19 +101,19 @@ func testCookbook(t *testing.T, d *database) {
 	})
 }
 
-var printed = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
+var outputLinePattern = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 
-// outliveAKill passes the output of a program's processes to enough, until that returns true.
+// runAndKillOne passes the output of a program's processes to enough, until that returns true.
 // killed says that a line is of the process that was killed.
-func (d *database) outliveAKill(t *testing.T, program string, enough func(l line, killed bool) bool) {
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+func (d *database) runAndKillOne(t *testing.T, program string, isDone func(l outputLine, killed bool) bool) {
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitLimit)
 	defer cancel()
 	out, in, err := os.Pipe()
 	must(t, err)
 	defer out.Close()
 	processes := map[int]*exec.Cmd{}
 	for range 3 {
-		cmd := exec.CommandContext(ctx, filepath.Join(programs, program), "-redis", d.driver+" "+d.dsn)
+		cmd := exec.CommandContext(ctx, filepath.Join(programDir, program), "-redis", d.driver+" "+d.dsn)
 		cmd.Stdout, cmd.Stderr = in, t.Output()
 		must(t, cmd.Start())
 		processes[cmd.Process.Pid] = cmd
@@ -122,7 +122,7 @@ func (d *database) outliveAKill(t *testing.T, program string, enough func(l line
 
 	victim, finished := 0, false
 	for lines := bufio.NewScanner(out); lines.Scan(); {
-		m := printed.FindStringSubmatch(lines.Text())
+		m := outputLinePattern.FindStringSubmatch(lines.Text())
 		if m == nil || finished {
 			continue
 		}
@@ -131,7 +131,7 @@ func (d *database) outliveAKill(t *testing.T, program string, enough func(l line
 			victim = pid
 			must(t, processes[victim].Process.Kill())
 		}
-		if finished = enough(line{pid, m[2]}, pid == victim); finished {
+		if finished = isDone(outputLine{pid, m[2]}, pid == victim); finished {
 			for _, cmd := range processes {
 				_ = cmd.Process.Signal(os.Interrupt)
 			}

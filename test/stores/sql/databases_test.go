@@ -24,14 +24,14 @@ import (
 
 func TestMain(m *testing.M) {
 	if dsn := os.Getenv(migrateEnv); dsn != "" {
-		if err := migrate(dsn); err != nil {
+		if err := runMigrations(dsn); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
 		return
 	}
 	m.Run()
-	os.RemoveAll(programs)
+	os.RemoveAll(programDir)
 }
 
 // database is one database under test. Each test function starts its servers once, and its
@@ -44,7 +44,7 @@ type database struct {
 	primary     *sqltest.Server // that has the data
 }
 
-func served(d sqldb.Dialect, server, primary *sqltest.Server) *database {
+func newServerDatabase(d sqldb.Dialect, server, primary *sqltest.Server) *database {
 	return &database{d, server.Driver, server.DSN(server.Addr), server.Version, server, primary}
 }
 
@@ -55,34 +55,34 @@ func sqliteDSN(t testing.TB) string {
 func TestPostgreSQL(t *testing.T) {
 	t.Parallel()
 	pg := sqltest.PostgreSQL(t)
-	d := served(sqldb.PostgreSQL, pg, pg)
-	d.direct(t)
-	d.run(t, "lazy commits", testLazyCommitsBegin)
+	d := newServerDatabase(sqldb.PostgreSQL, pg, pg)
+	d.runUnpooledTests(t)
+	d.run(t, "lazy commits", testSwitchToAsyncCommit)
 	d.run(t, "listen", testListen)
 	d.run(t, "closed pool of pgx", testClosedPgxPool)
 	d.run(t, "errors", testPostgreSQLErrors)
-	d.full(t, "abandoned statements", testAbandonedStatements)
-	d.common(t)
-	d.long(t, "cookbook", testCookbook)
-	d.full(t, "conformance", testConformance)
+	d.runIfFull(t, "abandoned statements", testAbandonedStatements)
+	d.runCommonTests(t)
+	d.runIfLong(t, "cookbook", testCookbook)
+	d.runIfFull(t, "conformance", testConformance)
 }
 
 func TestPgBouncer(t *testing.T) {
 	effort.Full(t, "PgBouncer")
 	t.Parallel()
 	pg := sqltest.PostgreSQL(t)
-	d := served(sqldb.PostgreSQL, sqltest.PgBouncer(t, pg), pg)
-	d.long(t, "mute listener", testMuteListener)
+	d := newServerDatabase(sqldb.PostgreSQL, sqltest.PgBouncer(t, pg), pg)
+	d.runIfLong(t, "mute listener", testListenerBehindPooler)
 	d.run(t, "errors", testPgBouncerErrors)
-	d.long(t, "abandoned statements", testAbandonedStatements)
+	d.runIfLong(t, "abandoned statements", testAbandonedStatements)
 	d.run(t, "modes of pgx", testModesOfPgx)
 	d.run(t, "leaked SET", testFirstUseAfterALeakedSet)
 	d.run(t, "leaked role", testFirstUseAfterALeakedRole)
 	d.run(t, "default role", testLoginWithADefaultRole)
 	d.run(t, "table of another role", testTableOfAnotherRole)
-	d.common(t)
-	d.long(t, "goose", testGoose)
-	d.long(t, "conformance", testConformance)
+	d.runCommonTests(t)
+	d.runIfLong(t, "goose", testGoose)
+	d.runIfLong(t, "conformance", testConformance)
 }
 
 // TestPq has lib/pq, which gets no parameters, behind a pooler.
@@ -92,7 +92,7 @@ func TestPq(t *testing.T) {
 	pg := sqltest.PostgreSQL(t)
 	pooler := sqltest.PgBouncer(t, pg, "ignore_startup_parameters = extra_float_digits")
 	pooler.UsePq()
-	d := served(sqldb.PostgreSQL, pooler, pg)
+	d := newServerDatabase(sqldb.PostgreSQL, pooler, pg)
 	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
 	d.run(t, "bad rows", testBadRows)
@@ -105,36 +105,36 @@ func TestMySQL(t *testing.T) {
 	effort.Full(t, "MySQL")
 	t.Parallel()
 	my := sqltest.MySQL(t)
-	d := served(sqldb.MySQL, my, my)
-	d.direct(t)
+	d := newServerDatabase(sqldb.MySQL, my, my)
+	d.runUnpooledTests(t)
 	d.run(t, "errors", testMySQLErrors)
 	d.run(t, "abandoned statements", testAbandonedStatements)
-	d.common(t)
-	d.long(t, "cookbook", testCookbook)
-	d.full(t, "conformance", testConformance)
+	d.runCommonTests(t)
+	d.runIfLong(t, "cookbook", testCookbook)
+	d.runIfFull(t, "conformance", testConformance)
 }
 
 func TestSQLite(t *testing.T) {
 	t.Parallel()
 	d := &database{dialect: sqldb.SQLite, driver: "sqlite", dsn: sqliteDSN(t)}
-	if err := d.open(t, "").QueryRow("SELECT 'SQLite ' || sqlite_version()").Scan(&d.version); err != nil {
+	if err := d.openPool(t, "").QueryRow("SELECT 'SQLite ' || sqlite_version()").Scan(&d.version); err != nil {
 		t.Fatal(err)
 	}
-	d.direct(t)
+	d.runUnpooledTests(t)
 	d.run(t, "errors", testSQLiteErrors)
 	d.run(t, "deleted file", testDeletedFile)
-	d.common(t)
-	d.long(t, "cookbook", testCookbook)
-	d.full(t, "conformance", testConformance)
+	d.runCommonTests(t)
+	d.runIfLong(t, "cookbook", testCookbook)
+	d.runIfFull(t, "conformance", testConformance)
 }
 
-// direct has the tests that need a connection without a pooler.
-func (d *database) direct(t *testing.T) {
+// runUnpooledTests has the tests that need a connection without a pooler.
+func (d *database) runUnpooledTests(t *testing.T) {
 	d.run(t, "statements", testStatements)
 	d.run(t, "connection changes", testConnectionChanges)
 }
 
-func (d *database) common(t *testing.T) {
+func (d *database) runCommonTests(t *testing.T) {
 	d.run(t, "closed DB", testClosedDB)
 	d.run(t, "tokens", testTokensAfterDeletions)
 	d.run(t, "first use", testFirstUse)
@@ -142,41 +142,41 @@ func (d *database) common(t *testing.T) {
 	d.run(t, "readers", testInspectCountsReaders)
 	d.run(t, "isolation", testIsolation)
 	d.run(t, "close", testClose)
-	d.full(t, "list and sweep", testListAndSweep)
+	d.runIfFull(t, "list and sweep", testListAndSweep)
 }
 
 func (d *database) run(t *testing.T, name string, test func(*testing.T, *database)) {
 	t.Run(name, func(t *testing.T) { test(t, d) })
 }
 
-func (d *database) full(t *testing.T, name string, test func(*testing.T, *database)) {
+func (d *database) runIfFull(t *testing.T, name string, test func(*testing.T, *database)) {
 	t.Run(name, func(t *testing.T) {
 		effort.Full(t, name)
 		test(t, d)
 	})
 }
 
-func (d *database) long(t *testing.T, name string, test func(*testing.T, *database)) {
+func (d *database) runIfLong(t *testing.T, name string, test func(*testing.T, *database)) {
 	t.Run(name, func(t *testing.T) {
 		effort.Long(t, name)
 		test(t, d)
 	})
 }
 
-// open returns a pool. params is empty, or parameters of the DSN that begin with "&".
-func (d *database) open(t testing.TB, params string) *sql.DB {
+// openPool returns a pool. params is empty, or parameters of the DSN that begin with "&".
+func (d *database) openPool(t testing.TB, params string) *sql.DB {
 	return sqltest.Open(t, d.driver, d.dsn+params)
 }
 
-func (d *database) backend(t testing.TB, db *sql.DB, o sqldb.Options) *cas.Backend {
+func (d *database) newBackend(t testing.TB, db *sql.DB, o sqldb.Options) *cas.Backend {
 	t.Helper()
 	if o.Timeout == 0 {
-		o.Timeout = patience // the machine may be loaded
+		o.Timeout = waitLimit // the machine may be loaded
 	}
 	b, err := sqldb.New(db, d.dialect, &o)
 	must(t, err)
 	t.Cleanup(func() {
-		ctx, cancel := context.WithTimeout(context.Background(), patience)
+		ctx, cancel := context.WithTimeout(context.Background(), waitLimit)
 		defer cancel()
 		if err := b.Close(ctx); err != nil {
 			t.Errorf("Close: %v", err)
@@ -185,11 +185,11 @@ func (d *database) backend(t testing.TB, db *sql.DB, o sqldb.Options) *cas.Backe
 	return b
 }
 
-const patience = time.Minute
+const waitLimit = time.Minute
 
-var tables atomic.Int64
+var tableCounter atomic.Int64
 
-func newTable() string { return fmt.Sprint("locks_", tables.Add(1)) }
+func uniqueName() string { return fmt.Sprint("locks_", tableCounter.Add(1)) }
 
 // listenTo returns a sqldb.ListenFunc for pgx.
 func listenTo(dsn string) sqldb.ListenFunc {
@@ -210,7 +210,7 @@ func listenTo(dsn string) sqldb.ListenFunc {
 	}
 }
 
-func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
+func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	t.Helper()
 	s, err := mutex.NewSession(b, o)
 	must(t, err)
@@ -218,13 +218,13 @@ func session(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Session {
 	return s
 }
 
-func lease(key, owner string) backend.Lease {
+func newLease(key, owner string) backend.Lease {
 	return backend.Lease{Key: key, Owner: owner, TTL: time.Hour}
 }
 
-func acquire(t testing.TB, b backend.Backend, key, owner string) backend.Lease {
+func mustAcquire(t testing.TB, b backend.Backend, key, owner string) backend.Lease {
 	t.Helper()
-	held, err := b.Acquire(t.Context(), lease(key, owner))
+	held, err := b.Acquire(t.Context(), newLease(key, owner))
 	must(t, err)
 	return held
 }
@@ -236,14 +236,14 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func is(t testing.TB, got, want error) {
+func wantError(t testing.TB, got, want error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 }
 
-func execute(t testing.TB, db *sql.DB, statements ...string) {
+func mustExec(t testing.TB, db *sql.DB, statements ...string) {
 	t.Helper()
 	for _, s := range statements {
 		if _, err := db.Exec(s); err != nil {
@@ -252,7 +252,7 @@ func execute(t testing.TB, db *sql.DB, statements ...string) {
 	}
 }
 
-func count(t testing.TB, db *sql.DB, from string) (n int) {
+func countRows(t testing.TB, db *sql.DB, from string) (n int) {
 	t.Helper()
 	must(t, db.QueryRow("SELECT count(*) FROM "+from).Scan(&n))
 	return n
@@ -260,9 +260,9 @@ func count(t testing.TB, db *sql.DB, from string) (n int) {
 
 func eventually(t testing.TB, what string, happened func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !happened(); time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(waitLimit); !happened(); time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
-			t.Fatalf("waited %v for this: %s", patience, what)
+			t.Fatalf("waited %v for this: %s", waitLimit, what)
 		}
 	}
 }

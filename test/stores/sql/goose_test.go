@@ -24,9 +24,9 @@ const migrateEnv = "DISTMUTEX_TEST_MIGRATE"
 // Three processes migrate through PgBouncer. The first to reach migration 2 is killed in it, while
 // the others wait.
 func testGoose(t *testing.T, d *database) {
-	db := d.open(t, "")
-	execute(t, db, "CREATE TABLE runs (n serial, version int, pid int)")
-	ctx, cancel := context.WithTimeout(t.Context(), 3*patience)
+	db := d.openPool(t, "")
+	mustExec(t, db, "CREATE TABLE runs (n serial, version int, pid int)")
+	ctx, cancel := context.WithTimeout(t.Context(), 3*waitLimit)
 	defer cancel()
 	self, err := os.Executable()
 	must(t, err)
@@ -43,7 +43,7 @@ func testGoose(t *testing.T, d *database) {
 		victim, _ = strconv.Atoi(string(text))
 		return processes[victim] != nil
 	})
-	awaitWaiters(t, d.backend(t, db, sqldb.Options{}), "migrations", 2)
+	awaitWaiters(t, d.newBackend(t, db, sqldb.Options{}), "migrations", 2)
 	must(t, processes[victim].Process.Kill())
 	for pid, cmd := range processes {
 		if err := cmd.Wait(); err != nil && pid != victim {
@@ -53,12 +53,12 @@ func testGoose(t *testing.T, d *database) {
 
 	var runs string
 	must(t, db.QueryRow("SELECT string_agg(version || CASE WHEN pid = $1 THEN ' killed' ELSE '' END, ', ' ORDER BY n) FROM runs", victim).Scan(&runs))
-	if want := "1 killed, 2, 3"; runs != want || count(t, db, "goose_db_version WHERE version_id > 0") != 3 {
+	if want := "1 killed, 2, 3"; runs != want || countRows(t, db, "goose_db_version WHERE version_id > 0") != 3 {
 		t.Errorf("the migrations that were committed are %q, want %q, and one row of goose for each", runs, want)
 	}
 }
 
-func migrate(dsn string) error {
+func runMigrations(dsn string) error {
 	ctx := context.Background()
 	db, err := sql.Open("pgx", dsn)
 	if err != nil {

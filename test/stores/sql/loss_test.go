@@ -16,43 +16,43 @@ import (
 )
 
 // The server would keep its last commits in memory for ten seconds.
-func TestCrashWithoutSynchronousCommit(t *testing.T) {
+func TestLocksSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	effort.Full(t, "a crash of PostgreSQL")
 	t.Parallel()
 	pg := sqltest.PostgreSQL(t, "synchronous_commit=off", "wal_writer_delay=10s")
-	d, o := served(sqldb.PostgreSQL, pg, pg), sqldb.Options{Table: "public.locks"}
-	db := d.open(t, "")
+	d, o := newServerDatabase(sqldb.PostgreSQL, pg, pg), sqldb.Options{Table: "public.locks"}
+	db := d.openPool(t, "")
 	db.SetMaxOpenConns(1)
-	b := d.backend(t, db, o)
-	must(t, b.Release(t.Context(), acquire(t, b, "updated", "a")))
+	b := d.newBackend(t, db, o)
+	must(t, b.Release(t.Context(), mustAcquire(t, b, "updated", "a")))
 	for _, key := range []string{"updated", "inserted"} {
-		execute(t, db, "CHECKPOINT")
-		acquire(t, b, key, "b")
-		if count(t, db, "pg_settings WHERE name = 'synchronous_commit' AND setting = 'off'") != 1 {
+		mustExec(t, db, "CHECKPOINT")
+		mustAcquire(t, b, key, "b")
+		if countRows(t, db, "pg_settings WHERE name = 'synchronous_commit' AND setting = 'off'") != 1 {
 			t.Error("the setting of the connection has changed")
 		}
 		pg.Kill()
 		pg.Restart(t)
-		db = d.open(t, "")
-		b = d.backend(t, db, o)
-		_, err := b.Acquire(t.Context(), lease(key, "c"))
-		is(t, err, backend.ErrHeld)
+		db = d.openPool(t, "")
+		b = d.newBackend(t, db, o)
+		_, err := b.Acquire(t.Context(), newLease(key, "c"))
+		wantError(t, err, backend.ErrHeld)
 	}
 
-	execute(t, db, "CREATE USER app", "GRANT ALL ON locks TO app", "REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC")
-	d.everything(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
+	mustExec(t, db, "CREATE USER app", "GRANT ALL ON locks TO app", "REVOKE EXECUTE ON FUNCTION set_config FROM PUBLIC")
+	d.wantLockAndListWork(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
 }
 
 // A write without a read must notice that commits have stopped waiting for the disk.
-func testLazyCommitsBegin(t *testing.T, d *database) {
-	db := d.open(t, "")
+func testSwitchToAsyncCommit(t *testing.T, d *database) {
+	db := d.openPool(t, "")
 	db.SetMaxOpenConns(1)
-	b := d.backend(t, db, sqldb.Options{Table: newTable()})
+	b := d.newBackend(t, db, sqldb.Options{Table: uniqueName()})
 	must(t, b.Check(t.Context()))
-	execute(t, db, "SET synchronous_commit = off")
+	mustExec(t, db, "SET synchronous_commit = off")
 	absent := cas.Entry{Earliest: time.Now().Add(-time.Hour), Latest: time.Now().Add(time.Hour)}
 	_, err := b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, [][]byte{[]byte("{"), []byte("}")})
-	is(t, err, cas.ErrConflict)
+	wantError(t, err, cas.ErrConflict)
 	_, err = b.Store().Get(t.Context(), "k")
 	must(t, err)
 	_, err = b.Store().(cas.EntrySwapper).SwapEntry(t.Context(), "k", absent, [][]byte{[]byte("{"), []byte("}")})
@@ -67,18 +67,18 @@ func testDeletedFile(t *testing.T, d *database) {
 	for _, rivalIsFirst := range []bool{true, false} {
 		dsn := sqliteDSN(t)
 		path, _, _ := strings.Cut(strings.TrimPrefix(dsn, "file:"), "?")
-		holder, rival := d.backend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{}), d.backend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{})
-		held := acquire(t, holder, "k", "a")
+		holder, rival := d.newBackend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{}), d.newBackend(t, sqltest.Open(t, d.driver, dsn), sqldb.Options{})
+		held := mustAcquire(t, holder, "k", "a")
 		files, _ := filepath.Glob(path + "*")
 		for _, file := range files {
 			must(t, os.Remove(file))
 		}
 		if rivalIsFirst {
-			acquire(t, rival, "k", "b")
+			mustAcquire(t, rival, "k", "b")
 		}
-		is(t, holder.Renew(t.Context(), held), backend.ErrLost)
-		acquire(t, rival, "k", "b")
-		_, err := holder.Acquire(t.Context(), lease("k", "c"))
-		is(t, err, backend.ErrHeld)
+		wantError(t, holder.Renew(t.Context(), held), backend.ErrLost)
+		mustAcquire(t, rival, "k", "b")
+		_, err := holder.Acquire(t.Context(), newLease("k", "c"))
+		wantError(t, err, backend.ErrHeld)
 	}
 }

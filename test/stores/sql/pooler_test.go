@@ -16,17 +16,17 @@ import (
 
 // traced hides the connections of a driver, as a package for tracing does.
 type (
-	traced     struct{ driver.Connector }
-	tracedConn struct {
-		hidden
+	tracedConnector struct{ driver.Connector }
+	tracedConn      struct {
+		hiddenConn
 		driver.ExecerContext
 		driver.QueryerContext
 		driver.NamedValueChecker
 	}
-	hidden interface{ driver.Conn }
+	hiddenConn interface{ driver.Conn }
 )
 
-func (c traced) Connect(ctx context.Context) (driver.Conn, error) {
+func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	conn, err := c.Connector.Connect(ctx)
 	if err != nil {
 		return nil, err
@@ -38,8 +38,8 @@ func (c traced) Connect(ctx context.Context) (driver.Conn, error) {
 // round trips of a statement.
 func testModesOfPgx(t *testing.T, d *database) {
 	admin := d.primary.Open(t)
-	execute(t, admin, "ALTER DATABASE postgres SET bytea_output = escape")
-	defer execute(t, admin, "ALTER DATABASE postgres RESET bytea_output")
+	mustExec(t, admin, "ALTER DATABASE postgres SET bytea_output = escape")
+	defer mustExec(t, admin, "ALTER DATABASE postgres RESET bytea_output")
 	pooler := sqltest.PgBouncer(t, d.primary, "server_round_robin = 1", "max_prepared_statements = 0")
 	app := pooler.Open(t)
 	var busy [3]*sql.Tx // the pooler opens a connection for each
@@ -55,13 +55,13 @@ func testModesOfPgx(t *testing.T, d *database) {
 		config, err := pgx.ParseConfig(pooler.DSN(pooler.Addr) + "&default_query_exec_mode=" + mode)
 		must(t, err)
 		plain := stdlib.GetConnector(*config)
-		for name, connector := range map[string]driver.Connector{mode: plain, mode + " traced": traced{plain}} {
+		for name, connector := range map[string]driver.Connector{mode: plain, mode + " traced": tracedConnector{plain}} {
 			t.Run(name, func(t *testing.T) {
 				const key = "\xff\\é"
 				db := sql.OpenDB(connector)
 				defer db.Close()
-				b := d.backend(t, db, sqldb.Options{Table: newTable()})
-				held := acquire(t, b, key, "a")
+				b := d.newBackend(t, db, sqldb.Options{Table: uniqueName()})
+				held := mustAcquire(t, b, key, "a")
 				if all, err := b.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Key != key {
 					t.Errorf("List: %+v, %v", all, err)
 				}
@@ -76,47 +76,47 @@ func testModesOfPgx(t *testing.T, d *database) {
 func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1")
 	stranger := pooler.Open(t)
-	execute(t, stranger, "CREATE ROLE visitor")
-	execute(t, stranger, "CREATE SCHEMA AUTHORIZATION visitor")
-	table := newTable()
+	mustExec(t, stranger, "CREATE ROLE visitor")
+	mustExec(t, stranger, "CREATE SCHEMA AUTHORIZATION visitor")
+	table := uniqueName()
 	try := func(db *sql.DB) error {
-		_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+		_, err := d.newBackend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), newLease("k", uniqueName()))
 		return err
 	}
-	execute(t, stranger, "SET ROLE visitor")
-	is(t, try(pooler.Open(t)), sqldb.ErrSearchPath)
-	execute(t, stranger, "RESET ROLE")
+	mustExec(t, stranger, "SET ROLE visitor")
+	wantError(t, try(pooler.Open(t)), sqldb.ErrSearchPath)
+	mustExec(t, stranger, "RESET ROLE")
 	must(t, try(pooler.Open(t)))
-	is(t, try(d.primary.Open(t)), backend.ErrHeld)
+	wantError(t, try(d.primary.Open(t)), backend.ErrHeld)
 }
 
 // Each connection of the login has the role, so $user in the default path means that role.
 func testLoginWithADefaultRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)
-	execute(t, admin, "CREATE ROLE team")
-	execute(t, admin, "CREATE SCHEMA AUTHORIZATION team")
-	execute(t, admin, "GRANT ALL ON SCHEMA public TO team")
-	execute(t, admin, "ALTER ROLE postgres SET role team")
+	mustExec(t, admin, "CREATE ROLE team")
+	mustExec(t, admin, "CREATE SCHEMA AUTHORIZATION team")
+	mustExec(t, admin, "GRANT ALL ON SCHEMA public TO team")
+	mustExec(t, admin, "ALTER ROLE postgres SET role team")
 	pooler := sqltest.PgBouncer(t, server, "default_pool_size = 1")
 	try := func(table string) error {
-		_, err := d.backend(t, pooler.Open(t), sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+		_, err := d.newBackend(t, pooler.Open(t), sqldb.Options{Table: table}).Acquire(t.Context(), newLease("k", uniqueName()))
 		return err
 	}
-	table := newTable()
+	table := uniqueName()
 	must(t, try(table))
-	execute(t, pooler.Open(t), "SET search_path = public")
-	is(t, try(table), sqldb.ErrSearchPath)
+	mustExec(t, pooler.Open(t), "SET search_path = public")
+	wantError(t, try(table), sqldb.ErrSearchPath)
 
-	execute(t, admin, "SET ROLE NONE; REVOKE SELECT ON pg_db_role_setting FROM PUBLIC")
-	must(t, try(newTable()))
+	mustExec(t, admin, "SET ROLE NONE; REVOKE SELECT ON pg_db_role_setting FROM PUBLIC")
+	must(t, try(uniqueName()))
 }
 
 // The table is in the schema of $user. Then the role or the path changes, and public would take a second table.
 func testTableOfAnotherRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)
-	execute(t, admin, "GRANT ALL ON SCHEMA public TO PUBLIC")
+	mustExec(t, admin, "GRANT ALL ON SCHEMA public TO PUBLIC")
 	const defaultRole = "ALTER ROLE app SET role team;"
 	for name, test := range map[string]struct{ owner, setUp, query, change string }{
 		"default role is new":     {owner: "app", change: defaultRole + "SET ROLE team"},
@@ -125,18 +125,18 @@ func testTableOfAnotherRole(t *testing.T, d *database) {
 		"role in the URL":         {owner: "team", query: "&role=team", change: "SET search_path = public"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			execute(t, admin, "CREATE ROLE team; CREATE USER app NOINHERIT IN ROLE team; CREATE SCHEMA AUTHORIZATION "+test.owner+";"+test.setUp)
-			defer execute(t, admin, "DROP OWNED BY app, team; DROP ROLE app, team")
+			mustExec(t, admin, "CREATE ROLE team; CREATE USER app NOINHERIT IN ROLE team; CREATE SCHEMA AUTHORIZATION "+test.owner+";"+test.setUp)
+			defer mustExec(t, admin, "DROP OWNED BY app, team; DROP ROLE app, team")
 			db := sqltest.Open(t, "pgx", "postgres://app@"+server.Addr+"/postgres?sslmode=disable"+test.query)
 			db.SetMaxOpenConns(1)
-			table := newTable()
+			table := uniqueName()
 			try := func(owner string) error {
-				_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", owner))
+				_, err := d.newBackend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), newLease("k", owner))
 				return err
 			}
 			must(t, try("first"))
-			execute(t, db, test.change)
-			is(t, try("second"), sqldb.ErrSearchPath)
+			mustExec(t, db, test.change)
+			wantError(t, try("second"), sqldb.ErrSearchPath)
 		})
 	}
 }
@@ -145,26 +145,26 @@ func testTableOfAnotherRole(t *testing.T, d *database) {
 func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1", "ignore_startup_parameters = extra_float_digits")
 	stranger := pooler.Open(t)
-	execute(t, stranger, "CREATE SCHEMA tenant")
+	mustExec(t, stranger, "CREATE SCHEMA tenant")
 	for _, driver := range []string{"pgx", "postgres"} {
-		table := newTable()
+		table := uniqueName()
 		try := func(db *sql.DB) error {
-			_, err := d.backend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), lease("k", newTable()))
+			_, err := d.newBackend(t, db, sqldb.Options{Table: table}).Acquire(t.Context(), newLease("k", uniqueName()))
 			return err
 		}
 		dsn := func(s *sqltest.Server) string { return "postgres://postgres@" + s.Addr + "/postgres?sslmode=disable" }
-		execute(t, stranger, "SET search_path = tenant, public")
-		is(t, try(sqltest.Open(t, driver, dsn(pooler))), sqldb.ErrSearchPath)
-		execute(t, stranger, "SET search_path = public")
+		mustExec(t, stranger, "SET search_path = tenant, public")
+		wantError(t, try(sqltest.Open(t, driver, dsn(pooler))), sqldb.ErrSearchPath)
+		mustExec(t, stranger, "SET search_path = public")
 		must(t, try(sqltest.Open(t, driver, dsn(pooler))))
-		is(t, try(sqltest.Open(t, driver, dsn(d.primary))), backend.ErrHeld)
+		wantError(t, try(sqltest.Open(t, driver, dsn(d.primary))), backend.ErrHeld)
 
 		// Without a pooler, a SET is the program's own.
-		table = newTable()
+		table = uniqueName()
 		tenant := sqltest.Open(t, driver, dsn(d.primary))
 		tenant.SetMaxOpenConns(1)
-		execute(t, tenant, "SET search_path = tenant")
+		mustExec(t, tenant, "SET search_path = tenant")
 		must(t, try(tenant))
-		count(t, stranger, "tenant."+table)
+		countRows(t, stranger, "tenant."+table)
 	}
 }

@@ -15,25 +15,25 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// handOver has a waiter of b get a key that holder releases after before has returned.
-func handOver(t *testing.T, holder, b *cas.Backend, before func()) {
+// mustHandOver has a waiter of b get a key that holder releases after before has returned.
+func mustHandOver(t *testing.T, holder, b *cas.Backend, beforeRelease func()) {
 	t.Helper()
-	key := newTable()
-	held := acquire(t, holder, key, "holder")
+	key := uniqueName()
+	held := mustAcquire(t, holder, key, "holder")
 	waited := make(chan error, 1)
 	go func() {
-		_, err := b.Wait(t.Context(), lease(key, "waiter"))
+		_, err := b.Wait(t.Context(), newLease(key, "waiter"))
 		waited <- err
 	}()
 	awaitWaiters(t, holder, key, 1)
-	before()
+	beforeRelease()
 	must(t, holder.Release(t.Context(), held))
 	must(t, <-waited)
 }
 
 // A release notifies the first waiter, and a listener that fails is replaced.
 func testListen(t *testing.T, d *database) {
-	db, table := d.open(t, ""), newTable()
+	db, table := d.openPool(t, ""), uniqueName()
 	var mu sync.Mutex
 	var payloads []string
 	var listeners, reports atomic.Int32
@@ -51,8 +51,8 @@ func testListen(t *testing.T, d *database) {
 		}
 	}
 	const test, waiter = 26, 22 // the lengths of their payloads
-	holder := d.backend(t, db, sqldb.Options{Table: table})
-	b := d.backend(t, db, sqldb.Options{Table: table, Report: func(error) { reports.Add(1) },
+	holder := d.newBackend(t, db, sqldb.Options{Table: table})
+	b := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(error) { reports.Add(1) },
 		Listen: func(ctx context.Context, channel string, notify func(string)) error {
 			listeners.Add(1)
 			defer listeners.Add(-1)
@@ -63,15 +63,15 @@ func testListen(t *testing.T, d *database) {
 				payloads = append(payloads, payload)
 			})
 		}})
-	handOver(t, holder, b, func() { eventually(t, "the listener hears its test", heard(test)) })
+	mustHandOver(t, holder, b, func() { eventually(t, "the listener hears its test", heard(test)) })
 	eventually(t, "the waiter is notified", heard(waiter))
 
-	handOver(t, holder, b, func() {
-		execute(t, db, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'listener'")
+	mustHandOver(t, holder, b, func() {
+		mustExec(t, db, "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = 'listener'")
 		eventually(t, "the failure is reported", func() bool { return reports.Load() == 1 })
 	})
 	if effort.IsLong() { // a new listener starts after seconds
-		handOver(t, holder, b, func() { eventually(t, "a new listener hears its test", heard(test)) })
+		mustHandOver(t, holder, b, func() { eventually(t, "a new listener hears its test", heard(test)) })
 		eventually(t, "the waiter is notified", heard(waiter))
 	}
 	must(t, b.Close(t.Context()))
@@ -81,17 +81,17 @@ func testListen(t *testing.T, d *database) {
 }
 
 // Through a pooler no notification arrives. The backend says so, and its waiters poll.
-func testMuteListener(t *testing.T, d *database) {
+func testListenerBehindPooler(t *testing.T, d *database) {
 	pooled := make(chan error, 1)
-	b := d.backend(t, d.open(t, ""), sqldb.Options{Table: newTable(), Listen: listenTo(d.dsn), Report: func(err error) { pooled <- err }})
-	handOver(t, b, b, func() {})
+	b := d.newBackend(t, d.openPool(t, ""), sqldb.Options{Table: uniqueName(), Listen: listenTo(d.dsn), Report: func(err error) { pooled <- err }})
+	mustHandOver(t, b, b, func() {})
 	select {
 	case err := <-pooled:
 		if e, ok := errors.AsType[*backend.Error](err); !ok || e.Op != "listen" || !strings.Contains(err.Error(), "notifications do not arrive") {
 			t.Errorf("got the report %v", err)
 		}
-	case <-time.After(patience):
+	case <-time.After(waitLimit):
 		t.Error("nothing was reported")
 	}
-	handOver(t, b, b, func() {})
+	mustHandOver(t, b, b, func() {})
 }

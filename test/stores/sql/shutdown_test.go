@@ -14,8 +14,8 @@ import (
 )
 
 func testClosedDB(t *testing.T, d *database) {
-	db := d.open(t, "")
-	closeSessionAfter(t, d.backend(t, db, sqldb.Options{Table: newTable(), Retain: -1}), func() { must(t, db.Close()) })
+	db := d.openPool(t, "")
+	closeSessionAfter(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), func() { must(t, db.Close()) })
 }
 
 // testClosedPgxPool closes the pool below a *sql.DB, which stays open.
@@ -24,7 +24,7 @@ func testClosedPgxPool(t *testing.T, d *database) {
 	must(t, err)
 	db := stdlib.OpenDBFromPool(pool)
 	defer db.Close()
-	closeSessionAfter(t, d.backend(t, db, sqldb.Options{Table: newTable(), Retain: -1}), pool.Close)
+	closeSessionAfter(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
 }
 
 // closeSessionAfter closes the client during a hold. The term is so long that a Close which waits for it ends
@@ -32,9 +32,9 @@ func testClosedPgxPool(t *testing.T, d *database) {
 func closeSessionAfter(t *testing.T, b backend.Backend, closeClient func()) {
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
 	must(t, err)
-	is(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }), backend.ErrClientClosed)
+	wantError(t, s.Mutex("k").Do(t.Context(), func(context.Context) error { closeClient(); return nil }), backend.ErrClientClosed)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	is(t, s.Close(ctx), backend.ErrClientClosed)
+	wantError(t, s.Close(ctx), backend.ErrClientClosed)
 	must(t, ctx.Err())
 }

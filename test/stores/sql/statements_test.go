@@ -16,17 +16,17 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 )
 
-// counter counts the statements that a driver sends.
-type counter struct{ atomic.Int64 }
+// statementCounter counts the statements that a driver sends.
+type statementCounter struct{ atomic.Int64 }
 
-func (c *counter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
+func (c *statementCounter) TraceQueryStart(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQueryStartData) context.Context {
 	c.Add(1)
 	return ctx
 }
 
-func (*counter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
+func (*statementCounter) TraceQueryEnd(context.Context, *pgx.Conn, pgx.TraceQueryEndData) {}
 
-func (c *counter) open(t testing.TB, dsn string) *sql.DB {
+func (c *statementCounter) open(t testing.TB, dsn string) *sql.DB {
 	config, err := pgx.ParseConfig(dsn)
 	must(t, err)
 	config.Tracer = c
@@ -38,49 +38,49 @@ func (c *counter) open(t testing.TB, dsn string) *sql.DB {
 // counted is a connector for a driver without a tracer. Its connections can only prepare, so
 // database/sql does that once for each statement.
 type (
-	counted struct {
-		*counter
+	countingConnector struct {
+		*statementCounter
 		driver driver.Driver
 		dsn    string
 	}
-	countedConn struct {
+	countingConn struct {
 		driver.Conn
-		*counter
+		*statementCounter
 	}
 )
 
-func (c counted) Driver() driver.Driver { return c.driver }
+func (c countingConnector) Driver() driver.Driver { return c.driver }
 
-func (c counted) Connect(context.Context) (driver.Conn, error) {
+func (c countingConnector) Connect(context.Context) (driver.Conn, error) {
 	conn, err := c.driver.Open(c.dsn)
-	return countedConn{conn, c.counter}, err
+	return countingConn{conn, c.statementCounter}, err
 }
 
-func (c countedConn) Prepare(text string) (driver.Stmt, error) {
+func (c countingConn) Prepare(text string) (driver.Stmt, error) {
 	c.Add(1)
 	return c.Conn.Prepare(text)
 }
 
 func testStatements(t *testing.T, d *database) {
-	var c counter
+	var c statementCounter
 	var db *sql.DB
 	if d.dialect == sqldb.PostgreSQL {
 		db = c.open(t, d.dsn)
 	} else {
-		db = sql.OpenDB(counted{&c, d.open(t, "").Driver(), d.dsn})
+		db = sql.OpenDB(countingConnector{&c, d.openPool(t, "").Driver(), d.dsn})
 		t.Cleanup(func() { db.Close() })
 	}
-	b, ctx := d.backend(t, db, sqldb.Options{Table: newTable()}), t.Context()
+	b, ctx := d.newBackend(t, db, sqldb.Options{Table: uniqueName()}), t.Context()
 	must(t, b.Check(ctx))
 	// Some calls take extra statements: a late request spoils the guess of the server's clock, a grant
 	// reads once a second, and MySQL is asked again whether it is writable. So expect waits until two
-	// calls in a row have had the exact count ten times. TestFreeCycleWithoutARead in package cas
+	// calls in a row have had the exact count ten times. TestFreeKeyIsLockedAndReleasedWithoutARead in package cas
 	// counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
 		const slack = 50 * time.Millisecond // how late a request may be without spoiling the guess
 		var before, pairs, quick int64
-		for deadline := time.Now().Add(patience); pairs < 10; {
+		for deadline := time.Now().Add(waitLimit); pairs < 10; {
 			began := time.Now()
 			c.Store(0)
 			f()
@@ -103,13 +103,13 @@ func testStatements(t *testing.T, d *database) {
 	if d.dialect == sqldb.MySQL { // a grant reads, and a question follows each write
 		cycle, renewal = 5, 3
 	}
-	expect("a cycle on a new key", cycle, func() { must(t, b.Release(ctx, acquire(t, b, newTable(), "a"))) })
-	expect("a cycle on one key", cycle, func() { must(t, b.Release(ctx, acquire(t, b, "k", "a"))) })
-	held := acquire(t, b, "k", "b")
+	expect("a cycle on a new key", cycle, func() { must(t, b.Release(ctx, mustAcquire(t, b, uniqueName(), "a"))) })
+	expect("a cycle on one key", cycle, func() { must(t, b.Release(ctx, mustAcquire(t, b, "k", "a"))) })
+	held := mustAcquire(t, b, "k", "b")
 	expect("Renew", renewal, func() { must(t, b.Renew(ctx, held)) })
 	expect("a refusal", 1, func() {
-		_, err := b.Acquire(ctx, lease("k", "c"))
-		is(t, err, backend.ErrHeld)
+		_, err := b.Acquire(ctx, newLease("k", "c"))
+		wantError(t, err, backend.ErrHeld)
 	})
 }
 
@@ -122,13 +122,13 @@ func testConnectionChanges(t *testing.T, d *database) {
 	}
 	for _, change := range changes[d.dialect] {
 		for _, key := range []string{"k", "new"} {
-			db, admin, o := d.open(t, ""), d.open(t, ""), sqldb.Options{Table: newTable()}
+			db, admin, o := d.openPool(t, ""), d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
 			db.SetMaxOpenConns(1)
-			b := d.backend(t, db, o)
-			must(t, b.Release(t.Context(), acquire(t, b, "k", "a")))
-			execute(t, db, change[0])
-			_, err := b.Acquire(t.Context(), lease(key, "b"))
-			execute(t, admin, change[1])
+			b := d.newBackend(t, db, o)
+			must(t, b.Release(t.Context(), mustAcquire(t, b, "k", "a")))
+			mustExec(t, db, change[0])
+			_, err := b.Acquire(t.Context(), newLease(key, "b"))
+			mustExec(t, admin, change[1])
 			if err == nil || errors.Is(err, backend.ErrHeld) {
 				t.Errorf("Acquire of %s after %s: got %v, want a failure", key, change[0], err)
 			}
@@ -139,18 +139,18 @@ func testConnectionChanges(t *testing.T, d *database) {
 
 // Tokens follow the database's clock, whether a grant reads it or not.
 func testTokensAfterDeletions(t *testing.T, d *database) {
-	db, o := d.open(t, ""), sqldb.Options{Table: newTable()}
-	clients := []backend.Backend{d.backend(t, db, o), d.backend(t, db, o)}
+	db, o := d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
+	clients := []backend.Backend{d.newBackend(t, db, o), d.newBackend(t, db, o)}
 	var last backend.Token
 	for i := range 20 {
-		key := newTable() // a client reads a key that it has last seen taken
+		key := uniqueName() // a client reads a key that it has last seen taken
 		for _, b := range []backend.Backend{clients[i%2], clients[1-i%2]} {
-			held := acquire(t, b, key, "a")
+			held := mustAcquire(t, b, key, "a")
 			if held.Token <= last {
 				t.Fatalf("the token %d came after %d", held.Token, last)
 			}
 			last = held.Token
-			execute(t, db, "DELETE FROM "+o.Table)
+			mustExec(t, db, "DELETE FROM "+o.Table)
 		}
 	}
 }

@@ -15,12 +15,12 @@ import (
 // List and the sweep go through more than one page, with a pool of one connection.
 func testListAndSweep(t *testing.T, d *database) {
 	// With sql_safe_updates, MySQL refuses a DELETE for which it would read the whole table.
-	db, table := d.open(t, map[sqldb.Dialect]string{sqldb.MySQL: "&sql_safe_updates=1"}[d.dialect]), newTable()
+	db, table := d.openPool(t, map[sqldb.Dialect]string{sqldb.MySQL: "&sql_safe_updates=1"}[d.dialect]), uniqueName()
 	db.SetMaxOpenConns(1)
-	b := d.backend(t, db, sqldb.Options{Table: table})
+	b := d.newBackend(t, db, sqldb.Options{Table: table})
 	keys := []string{"\x01", "a", "a%", "a'", "a\xff", "b", "unused\xff", strings.Repeat("\xff", backend.MaxKey)}
 	for _, key := range keys {
-		acquire(t, b, key, "a")
+		mustAcquire(t, b, key, "a")
 	}
 	const old = `'{"format":1,"nonce":"N","token":1}'` // last locked in 1970
 	literal := map[bool]string{true: `'\x%x'`, false: "x'%x'"}[d.dialect == sqldb.PostgreSQL]
@@ -30,7 +30,7 @@ func testListAndSweep(t *testing.T, d *database) {
 		rows = append(rows, fmt.Sprintf("("+literal+", 'v%d', %s)", fmt.Sprint("unused \xff", i), i, old))
 	}
 	for some := range slices.Chunk(rows, 500) {
-		execute(t, db, "INSERT INTO "+table+" VALUES "+strings.Join(some, ", "))
+		mustExec(t, db, "INSERT INTO "+table+" VALUES "+strings.Join(some, ", "))
 	}
 
 	for prefix, want := range map[string][]string{"": keys, "a": keys[1:5], "a%": keys[2:3], "A": nil, "\xff": keys[7:], keys[7]: keys[7:]} {
@@ -52,12 +52,12 @@ func testListAndSweep(t *testing.T, d *database) {
 		t.Errorf("List reads %d rows, want the %d that have an owner", read, len(keys))
 	}
 
-	execute(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
-	next := d.backend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
-	acquire(t, next, "new", "a")
+	mustExec(t, db, fmt.Sprintf("UPDATE %s SET record = %s WHERE name = "+literal, table, old, "distmutex-control")) // a sweep is due
+	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
+	mustAcquire(t, next, "new", "a")
 	used := len(keys) + 2
 	for left := unused; left > 0; left -= 1000 { // the time for all depends on the machine
-		eventually(t, "the sweep goes on", func() bool { return count(t, db, table) <= used+left })
+		eventually(t, "the sweep goes on", func() bool { return countRows(t, db, table) <= used+left })
 	}
-	eventually(t, "only used rows are left", func() bool { return count(t, db, table) == used })
+	eventually(t, "only used rows are left", func() bool { return countRows(t, db, table) == used })
 }

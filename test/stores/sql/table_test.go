@@ -19,7 +19,7 @@ import (
 // Many clients find no table at the same time. One of them gets the lock, and none fails.
 func testFirstUse(t *testing.T, d *database) {
 	for range 3 {
-		table, dsn := newTable(), d.dsn
+		table, dsn := uniqueName(), d.dsn
 		if d.server == nil {
 			dsn = sqliteDSN(t) // there is no file either
 		}
@@ -31,10 +31,10 @@ func testFirstUse(t *testing.T, d *database) {
 			if d.server != nil {
 				must(t, db.Ping())
 			}
-			b := d.backend(t, db, sqldb.Options{Table: table})
+			b := d.newBackend(t, db, sqldb.Options{Table: table})
 			wg.Go(func() {
 				<-start
-				_, errs[i] = b.Acquire(t.Context(), lease("k", fmt.Sprint(i)))
+				_, errs[i] = b.Acquire(t.Context(), newLease("k", fmt.Sprint(i)))
 			})
 		}
 		close(start)
@@ -44,31 +44,31 @@ func testFirstUse(t *testing.T, d *database) {
 			t.Fatalf("nobody got the lock: %v", errs)
 		}
 		for _, err := range slices.Delete(errs, winner, winner+1) {
-			is(t, err, backend.ErrHeld)
+			wantError(t, err, backend.ErrHeld)
 		}
 	}
 
-	db, table := d.open(t, ""), newTable()
-	b := d.backend(t, db, sqldb.Options{Table: table, NoCreate: true})
+	db, table := d.openPool(t, ""), uniqueName()
+	b := d.newBackend(t, db, sqldb.Options{Table: table, NoCreate: true})
 	_, err := b.List(t.Context(), "")
-	is(t, err, sqldb.ErrNoTable)
-	needsAction(t, b.Check(t.Context()), "sqldb.Schema")
+	wantError(t, err, sqldb.ErrNoTable)
+	wantPermanentError(t, b.Check(t.Context()), "sqldb.Schema")
 	schema, err := sqldb.Schema(d.dialect, table)
 	must(t, err)
-	execute(t, db, schema)
-	acquire(t, b, "k", "a")
+	mustExec(t, db, schema)
+	mustAcquire(t, b, "k", "a")
 }
 
 func testBadRows(t *testing.T, d *database) {
-	db, table := d.open(t, ""), newTable()
-	b := d.backend(t, db, sqldb.Options{Table: table})
-	acquire(t, b, "k", "a")
+	db, table := d.openPool(t, ""), uniqueName()
+	b := d.newBackend(t, db, sqldb.Options{Table: table})
+	mustAcquire(t, b, "k", "a")
 	for _, change := range []string{"record = 'text'", "record = '" + strings.Repeat("x", 20000) + "'", `record = '{"format":2}'`, "version = ''"} {
-		execute(t, db, "UPDATE "+table+" SET "+change)
-		_, err := b.Acquire(t.Context(), lease("k", "b"))
-		is(t, err, cas.ErrBadRecord)
-		is(t, b.Release(t.Context(), lease("k", "a")), cas.ErrBadRecord)
-		if n := count(t, db, table+" WHERE "+change); n != 2 {
+		mustExec(t, db, "UPDATE "+table+" SET "+change)
+		_, err := b.Acquire(t.Context(), newLease("k", "b"))
+		wantError(t, err, cas.ErrBadRecord)
+		wantError(t, b.Release(t.Context(), newLease("k", "a")), cas.ErrBadRecord)
+		if n := countRows(t, db, table+" WHERE "+change); n != 2 {
 			t.Errorf("a row with %.30s was overwritten", change)
 		}
 	}
@@ -86,17 +86,17 @@ func testIsolation(t *testing.T, d *database) {
 	}[d.dialect]
 	if d.server != d.primary { // the pooler passes no settings on
 		pg := sqltest.PostgreSQL(t, "default_transaction_isolation=serializable")
-		d, variants = served(d.dialect, sqltest.PgBouncer(t, pg), pg), []string{""}
+		d, variants = newServerDatabase(d.dialect, sqltest.PgBouncer(t, pg), pg), []string{""}
 	}
 	for _, params := range variants {
 		if strings.HasPrefix(d.version, "MariaDB 10.") {
 			params = strings.Replace(params, "transaction_isolation", "tx_isolation", 1)
 		}
-		table := newTable()
+		table := uniqueName()
 		var inside atomic.Int32
 		var wg sync.WaitGroup
 		for i := range 4 {
-			s := session(t, d.backend(t, d.open(t, params), sqldb.Options{Table: table}), &mutex.Options{TTL: patience, Patience: -1})
+			s := newSession(t, d.newBackend(t, d.openPool(t, params), sqldb.Options{Table: table}), &mutex.Options{TTL: waitLimit, Patience: -1})
 			wg.Go(func() {
 				for n := range 10 {
 					key := []string{"shared", fmt.Sprint("own ", i)}[n%2]
@@ -121,37 +121,37 @@ func testIsolation(t *testing.T, d *database) {
 }
 
 func testClose(t *testing.T, d *database) {
-	db := d.open(t, "")
-	b := d.backend(t, db, sqldb.Options{Table: newTable()})
-	acquire(t, b, "k", "a")
+	db := d.openPool(t, "")
+	b := d.newBackend(t, db, sqldb.Options{Table: uniqueName()})
+	mustAcquire(t, b, "k", "a")
 	waited := make(chan error)
 	go func() {
-		_, err := b.Wait(t.Context(), lease("k", "b"))
+		_, err := b.Wait(t.Context(), newLease("k", "b"))
 		if err == nil { // a hint that keeps the waiter's place
-			_, err = b.Acquire(t.Context(), lease("k", "b"))
+			_, err = b.Acquire(t.Context(), newLease("k", "b"))
 		}
 		waited <- err
 	}()
 	awaitWaiters(t, b, "k", 1)
 	must(t, b.Close(t.Context()))
-	needsAction(t, <-waited, "closed")
+	wantPermanentError(t, <-waited, "closed")
 	must(t, db.Ping())
 }
 
 // Another client sees how many read, since the count is in the row.
 func testInspectCountsReaders(t *testing.T, d *database) {
-	db, o := d.open(t, ""), sqldb.Options{Table: newTable()}
-	b, observer, ctx := d.backend(t, db, o), d.backend(t, db, o), t.Context()
+	db, o := d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
+	b, observer, ctx := d.newBackend(t, db, o), d.newBackend(t, db, o), t.Context()
 	expect := func(held bool, readers int) {
 		t.Helper()
 		if seen, err := observer.Inspect(ctx, "k"); err != nil || seen.Held != held || seen.Readers != readers {
 			t.Fatalf("Inspect: %+v, %v; want Held %v with %d readers", seen, err, held, readers)
 		}
 	}
-	must(t, b.Release(ctx, acquire(t, b, "k", "writer"))) // so the first reader's grant needs no read
+	must(t, b.Release(ctx, mustAcquire(t, b, "k", "writer"))) // so the first reader's grant needs no read
 	var readers []backend.Lease
 	for _, owner := range []string{"a", "b", "c"} {
-		want := lease("k", owner)
+		want := newLease("k", owner)
 		want.Reader = true
 		held, err := b.Acquire(ctx, want)
 		must(t, err)
@@ -166,6 +166,6 @@ func testInspectCountsReaders(t *testing.T, d *database) {
 		rest := len(readers) - 1 - i
 		expect(rest > 0, rest)
 	}
-	acquire(t, b, "k", "writer")
+	mustAcquire(t, b, "k", "writer")
 	expect(true, 0)
 }

@@ -27,8 +27,8 @@ const (
 	// maxParts bounds the time for which one command blocks the server, to about half a millisecond.
 	maxParts = 128
 
-	// worthBatches is the number of concurrent requests from which batches cost less than single commands.
-	worthBatches = 4
+	// minBatchedRequests is the number of concurrent requests from which batches cost less than single commands.
+	minBatchedRequests = 4
 )
 
 // mergeParts returns the commands for some parts, and stores its command in each part.
@@ -67,7 +67,7 @@ func (c *Client) Requests() int {
 // Busy reports whether a request with ctx would travel with so many others that [Client.Share] is
 // worth calling. With a client of several servers that is true only within [Client.Together].
 func (c *Client) Busy(ctx context.Context) bool {
-	return c.AlwaysBusy || c.memberOf(ctx) != nil || c.Requests() >= worthBatches
+	return c.AlwaysBusy || c.memberOf(ctx) != nil || c.Requests() >= minBatchedRequests
 }
 
 // Share is like Do, but merges a part with those of other goroutines in the same pipeline. It may

@@ -75,7 +75,7 @@ func Await[T any](ctx context.Context, c *Client, f func(ctx context.Context) (T
 	case <-done:
 		return got.v, got.err
 	case <-ctx.Done():
-		return v, &abandoned{done, ctx.Err()}
+		return v, &abandonedError{done, ctx.Err()}
 	}
 }
 
@@ -83,19 +83,19 @@ type withoutDeadline struct{ context.Context }
 
 func (withoutDeadline) Deadline() (time.Time, bool) { return time.Time{}, false }
 
-// abandoned is the error of a call whose context ended while its request was in progress.
+// abandonedError is the error of a call whose context ended while its request was in progress.
 // The request may take effect until done is closed.
-type abandoned struct {
+type abandonedError struct {
 	done <-chan struct{}
 	error
 }
 
-func (a *abandoned) Unwrap() error { return a.error }
+func (a *abandonedError) Unwrap() error { return a.error }
 
 // Abandoned returns the channel that is closed when the request of a call that failed with
 // err has ended; nil if the call left nothing in progress.
 func Abandoned(err error) <-chan struct{} {
-	if a, ok := errors.AsType[*abandoned](err); ok {
+	if a, ok := errors.AsType[*abandonedError](err); ok {
 		return a.done
 	}
 	return nil
@@ -111,6 +111,6 @@ func WaitFor(ctx context.Context, ended <-chan struct{}) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return &abandoned{ended, ctx.Err()}
+		return &abandonedError{ended, ctx.Err()}
 	}
 }

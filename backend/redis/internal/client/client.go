@@ -31,14 +31,14 @@ type Client struct {
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
 	// At most one of these is set, to the go-redis client with its concrete type.
-	one     *goredis.Client        // Redis itself
+	single  *goredis.Client        // Redis itself
 	cluster *goredis.ClusterClient // is Redis, or below it
 	ring    *goredis.Ring          // is Redis, or below it
 
-	only      *Node      // nil unless there is one primary
+	soleNode  *Node      // nil unless there is one primary
 	pipelines *pipeliner // the pipeliner of that node
-	shards    shards
-	survey    survey
+	shards    shardNodes
+	survey    shardSurvey
 	inCluster atomic.Bool
 
 	calls      inflight.Counter // the calls in progress
@@ -46,11 +46,11 @@ type Client struct {
 	lifetime   context.Context  // Close ends it
 	endLife    context.CancelFunc
 
-	dials    dialPacer // is in use only if Redis is owned and has one address
-	owned    bool      // Close closes Redis
-	spare    spare
-	flushing sync.Map    // has a pool for each flush in progress
-	accepted atomic.Bool // a server has accepted the credentials once
+	dials               dialPacer // is in use only if Redis is owned and has one address
+	owned               bool      // Close closes Redis
+	spare               spareClient
+	flushing            sync.Map    // has a pool for each flush in progress
+	credentialsAccepted atomic.Bool // a server has accepted the credentials once
 
 	probeServed atomic.Bool // the server has answered a probe of RefusesHello, so the client's TLS settings fit
 }
@@ -60,9 +60,9 @@ func New(c goredis.UniversalClient) *Client {
 	client := new(Client)
 	client.lifetime, client.endLife = context.WithCancel(context.Background())
 	client.classify(c)
-	if client.one != nil {
-		client.only = client.newNode(client.one)
-		client.pipelines = client.only.pipelines
+	if client.single != nil {
+		client.soleNode = client.newNode(client.single)
+		client.pipelines = client.soleNode.pipelines
 	}
 	return client
 }
@@ -72,8 +72,8 @@ func newOwning(redis goredis.UniversalClient) *Client {
 	c := New(redis)
 	c.owned = true
 	if c.Single() {
-		c.dials.unpacedFailures = c.one.Options().PoolSize
-		c.one.AddHook(&c.dials)
+		c.dials.unpacedFailures = c.single.Options().PoolSize
+		c.single.AddHook(&c.dials)
 	}
 	return c
 }
@@ -93,8 +93,8 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	default:
 		err = n.pipelines.do(request{ctx: ctx, cmds: cmds})
 	}
-	if err == nil && !c.accepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
-		c.accepted.Store(true)
+	if err == nil && !c.credentialsAccepted.Load() && len(cmds) > 0 && cmds[0].Err() == nil {
+		c.credentialsAccepted.Store(true)
 	}
 	return err
 }
@@ -102,7 +102,7 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 // CredentialsLapsed reports whether err says that credentials which have worked have expired, or that new ones
 // could not be fetched. Neither can happen with a fixed password.
 func (c *Client) CredentialsLapsed(err error) bool {
-	if !c.accepted.Load() {
+	if !c.credentialsAccepted.Load() {
 		return false
 	}
 	// Match the error's text, since go-redis has no types for the failures of a credentials provider.
@@ -152,14 +152,14 @@ func (c *Client) EachPrimary(ctx context.Context, f func(context.Context, goredi
 }
 
 // Drain refuses new calls, and waits until ctx ends for those in progress. It then waits for the
-// work in the background, but only for finishWithin: nobody needs the results, and go-redis can't
+// work in the background, but only for finishGrace: nobody needs the results, and go-redis can't
 // be stopped while it reads from a silent server.
 func (c *Client) Drain(ctx context.Context) error {
 	c.calls.Close()
 	if c.calls.Wait(ctx) > 0 {
 		return fmt.Errorf("close %s: calls are still in progress: %w", c.Name, ctx.Err())
 	}
-	ctx, cancel := context.WithTimeout(ctx, finishWithin)
+	ctx, cancel := context.WithTimeout(ctx, finishGrace)
 	defer cancel()
 	c.background.Wait(ctx)
 	return nil

@@ -30,7 +30,7 @@ func (c *Client) isOpen() bool {
 	case c.Below == Ring:
 		_, err = c.ring.GetShardClientForKey("")
 	case c.Topology == Sentinels:
-		err = c.one.Ping(ended).Err()
+		err = c.single.Ping(ended).Err()
 	default:
 		return false
 	}

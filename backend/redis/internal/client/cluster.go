@@ -8,9 +8,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// aloneAfterRedirect is for how long a node's requests share no pipeline after it has refused a key whose
+// unsharedAfterRedirect is for how long a node's requests share no pipeline after it has refused a key whose
 // slot moves. go-redis pauses before it follows a redirection in a pipeline, which delays all other keys.
-const aloneAfterRedirect = time.Second
+const unsharedAfterRedirect = time.Second
 
 // SlotMoves reports whether a call has failed because its slot is between two nodes. Each node refuses a command
 // unless it has all of the command's keys, so only a command with a single key is sure to be served. A client with
@@ -20,7 +20,7 @@ func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(er
 // doInCluster implements Do for a node of a cluster. A command that is redirected or fails temporarily in the
 // shared pipeline is sent again alone, with the retries of go-redis.
 func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
-	if at := n.redirected.Load(); at != nil && time.Since(*at) < aloneAfterRedirect {
+	if at := n.redirectedAt.Load(); at != nil && time.Since(*at) < unsharedAfterRedirect {
 		return c.doAlone(ctx, cmds...)
 	}
 	if err := n.pipelines.do(request{ctx: ctx, cmds: cmds}); err != nil {
@@ -30,7 +30,7 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 	for _, cmd := range cmds {
 		switch err := cmd.Err(); {
 		case IsRedirect(err):
-			n.redirected.Store(new(time.Now()))
+			n.redirectedAt.Store(new(time.Now()))
 		case err == nil, !IsTemporary(err), IsDial(err): // a pipeline has repeated its dial already
 			continue
 		}
@@ -39,7 +39,7 @@ func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder)
 	if len(again) == 0 {
 		return nil
 	}
-	setAll(again, nil)
+	setErrors(again, nil)
 	return c.doAlone(ctx, again...)
 }
 
@@ -49,17 +49,17 @@ func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipeli
 	if c.Topology == Cluster {
 		cmds = slices.Clone(cmds)
 		for i, cmd := range cmds {
-			cmds[i] = unrepeated{cmd}
+			cmds[i] = noRetryCmd{cmd}
 		}
 	}
 	c.execute(ctx, cmds, pipelined)
 }
 
-// unrepeated is a command that go-redis redirects, but does not retry. If the first command of a cluster's pipeline
+// noRetryCmd is a command that go-redis redirects, but does not retry. If the first command of a cluster's pipeline
 // fails, go-redis would otherwise send all commands again, and a redirected command to two nodes at once.
-type unrepeated struct{ goredis.Cmder }
+type noRetryCmd struct{ goredis.Cmder }
 
-func (unrepeated) NoRetry() bool { return true }
+func (noRetryCmd) NoRetry() bool { return true }
 
 // reloadSlots reads the slot map of a cluster anew after a network error: a primary may
 // have failed, and go-redis reloads the map by itself only once a minute.

@@ -11,7 +11,7 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// conn is a connection of a client that FromURL makes. Before go-redis uses a connection
+// checkedConn is a connection of a client that FromURL makes. Before go-redis uses a connection
 // again, it checks whether the server has closed it. That is a system call, which takes a
 // sixteenth of the time of a short call. And go-redis does not check TLS connections, so
 // the first call after an idle time would fail.
@@ -19,16 +19,16 @@ import (
 // So conn skips the check if the connection was used a moment ago, and always checks an idle one,
 // even with TLS. The exception is a connection from which nothing was read yet: with TLS, its
 // unread data are part of the handshake.
-type conn struct {
+type checkedConn struct {
 	net.Conn
-	used              time.Time // when the connection was last read; zero: never
+	lastRead          time.Time // when the connection was last read; zero: never
 	certificateWanted bool      // the server asked for a client certificate, and the client has none
 }
 
-// uncheckedFor is for how long after the last read a connection is not checked. It covers
+// skipCheckWindow is for how long after the last read a connection is not checked. It covers
 // calls that follow each other at once, and no more: servers and proxies close connections
 // at any time, and a call after that must not fail.
-const uncheckedFor = time.Millisecond
+const skipCheckWindow = time.Millisecond
 
 // Dialer returns a function that connects as go-redis does by default. A time-out that is not positive means none.
 // With TLS, a certificate for any of hosts is accepted, as well as a certificate for the address.
@@ -46,9 +46,9 @@ func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx cont
 		case err != nil:
 			return nil, err
 		case c == nil:
-			return &conn{Conn: raw}, nil
+			return &checkedConn{Conn: raw}, nil
 		}
-		secured, err := secure(ctx, raw, addr, c, hosts)
+		secured, err := handshakeTLS(ctx, raw, addr, c, hosts)
 		if err != nil {
 			raw.Close()
 			return nil, err
@@ -57,24 +57,24 @@ func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx cont
 	}
 }
 
-func (c *conn) Read(p []byte) (int, error) {
+func (c *checkedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	if err != nil {
 		err = c.explain(err)
 	}
 	if n > 0 {
-		c.used = time.Now()
+		c.lastRead = time.Now()
 	}
 	return n, err
 }
 
 // Write writes to the connection. If the server refused the connection after the handshake, and closed it before
 // anything was written, Write returns the server's reason as its error.
-func (c *conn) Write(p []byte) (int, error) {
+func (c *checkedConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
-	if err != nil && c.certificateWanted && c.used.IsZero() {
+	if err != nil && c.certificateWanted && c.lastRead.IsZero() {
 		_ = c.SetReadDeadline(time.Now().Add(time.Second))
-		if _, reason := c.Conn.Read(make([]byte, 1)); isAlert(reason) {
+		if _, reason := c.Conn.Read(make([]byte, 1)); isTLSAlert(reason) {
 			err = c.explain(reason)
 		}
 	}
@@ -83,22 +83,22 @@ func (c *conn) Write(p []byte) (int, error) {
 
 // SyscallConn returns the raw connection on which go-redis checks whether the server has closed the connection. To
 // skip that check, it returns a stand-in that always passes.
-func (c *conn) SyscallConn() (syscall.RawConn, error) {
-	if time.Since(c.used) < uncheckedFor {
-		return open{}, nil
+func (c *checkedConn) SyscallConn() (syscall.RawConn, error) {
+	if time.Since(c.lastRead) < skipCheckWindow {
+		return healthyRawConn{}, nil
 	}
 	if raw, ok := c.Conn.(syscall.Conn); ok {
 		return raw.SyscallConn()
 	}
-	if t, ok := c.Conn.(*tls.Conn); ok && !c.used.IsZero() && hasUnread(t.NetConn()) {
+	if t, ok := c.Conn.(*tls.Conn); ok && !c.lastRead.IsZero() && hasUnread(t.NetConn()) {
 		return nil, errClosing
 	}
-	return open{}, nil
+	return healthyRawConn{}, nil
 }
 
 var errClosing = errors.New("unexpected data from the server, which is closing the connection")
 
-// open is a raw connection that passes the check of go-redis, since it has nothing to read.
-type open struct{ syscall.RawConn }
+// healthyRawConn is a raw connection that passes the check of go-redis, since it has nothing to read.
+type healthyRawConn struct{ syscall.RawConn }
 
-func (open) Read(func(fd uintptr) bool) error { return nil }
+func (healthyRawConn) Read(func(fd uintptr) bool) error { return nil }

@@ -7,51 +7,51 @@ import (
 )
 
 // askDeadServer makes a call every 10 ms for the time d. Each has to fail with the dial's error.
-func askDeadServer(t *testing.T, s *lateServer, c *Client, d time.Duration) {
+func askDeadServer(t *testing.T, s *slowServer, c *Client, d time.Duration) {
 	t.Helper()
 	s.down.Store(true)
 	defer s.down.Store(false)
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
-		if err := ask(t, t.Context(), c, time.Millisecond); !IsDial(err) {
+		if err := sendSlowRequest(t, t.Context(), c, time.Millisecond); !IsDial(err) {
 			t.Fatalf("got %v, want the error of a dial", err)
 		}
 	}
 }
 
 func TestDeadServerIsDialledOnceASecond(t *testing.T) {
-	inBubble(t, "pipeline", func(t *testing.T, s *lateServer, c *Client) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
 		s.dialTime = time.Millisecond
 		askDeadServer(t, s, c, 10*time.Second)
-		if got := s.dials.Load(); got > latePoolSize+10 {
-			t.Errorf("got %d dials in 10s, want at most %d", got, latePoolSize+10)
+		if got := s.dials.Load(); got > testPoolSize+10 {
+			t.Errorf("got %d dials in 10s, want at most %d", got, testPoolSize+10)
 		}
 		time.Sleep(time.Second)
-		if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+		if err := sendSlowRequest(t, t.Context(), c, time.Millisecond); err != nil {
 			t.Errorf("a second after the server's return: %v", err)
 		}
 	})
 }
 
 func TestHolderReachesAServerThatHasJustReturned(t *testing.T) {
-	inBubble(t, "pipeline", func(t *testing.T, s *lateServer, c *Client) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
 		s.dialTime = time.Millisecond
 		askDeadServer(t, s, c, 2500*time.Millisecond)
 		c.DialSoon()
-		if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+		if err := sendSlowRequest(t, t.Context(), c, time.Millisecond); err != nil {
 			t.Error(err)
 		}
 	})
 }
 
 func TestDialThatFailsAfterItsCallerHasLeftCostsNoLaterCall(t *testing.T) {
-	inBubble(t, "pipeline", func(t *testing.T, s *lateServer, c *Client) {
+	inBubble(t, "pipeline", func(t *testing.T, s *slowServer, c *Client) {
 		s.dialTime = time.Second
 		s.down.Store(true)
 		ctx, cancel := context.WithCancel(t.Context())
 		_ = cancelInFlight(t, ctx, cancel, c, time.Millisecond)
 		time.Sleep(2 * s.dialTime)
 		s.down.Store(false)
-		if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+		if err := sendSlowRequest(t, t.Context(), c, time.Millisecond); err != nil {
 			t.Error(err)
 		}
 	})

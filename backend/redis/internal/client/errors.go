@@ -43,9 +43,9 @@ func (e *timeoutError) Error() string   { return "within go-redis: " + e.err.Err
 func (e *timeoutError) Timeout() bool   { return true }
 func (e *timeoutError) Temporary() bool { return true }
 
-// temporary are the first words of replies by which a server refuses a command for now:
+// temporaryPrefixes are the first words of replies by which a server refuses a command for now:
 // while it starts, fails over, joins a cluster or moves a slot, or is overloaded.
-var temporary = []string{
+var temporaryPrefixes = []string{
 	"LOADING", "READONLY", "MASTERDOWN", "NOREPLICAS", "CLUSTERDOWN", "TRYAGAIN", "ASK ", "BUSY",
 	"max number of clients reached", "max number of clients + cluster connections reached",
 }
@@ -54,7 +54,7 @@ var temporary = []string{
 // later, without anybody's help.
 func IsTemporary(err error) bool {
 	if IsReply(err) {
-		return IsReadOnly(err) || slices.ContainsFunc(temporary, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
+		return IsReadOnly(err) || slices.ContainsFunc(temporaryPrefixes, func(t string) bool { return goredis.HasErrorPrefix(err, t) })
 	}
 	return !errmask.IsContext(err) && !IsRefusal(err) && isNetwork(err)
 }
@@ -63,10 +63,10 @@ func IsTemporary(err error) bool {
 // its disk. Redis 6 puts other words first if the write is a script's.
 func IsFull(err error) bool {
 	reply, ok := errors.AsType[goredis.Error](err)
-	return ok && fullReply.MatchString(reply.Error())
+	return ok && fullReplyPattern.MatchString(reply.Error())
 }
 
-var fullReply = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
+var fullReplyPattern = regexp.MustCompile(`(^|: -?)(OOM|MISCONF) `)
 
 // IsRefusal reports whether the server refused a call for good, by a reply or by ending the
 // TLS handshake, or whether the client refused the server's certificate.
@@ -76,7 +76,7 @@ func IsRefusal(err error) bool {
 	}
 	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
 	_, plain := errors.AsType[tls.RecordHeaderError](err)
-	return unverified || plain || isAlert(err)
+	return unverified || plain || isTLSAlert(err)
 }
 
 // IsReadOnly reports whether a replica refused a write. Redis 6 puts other words before READONLY if the

@@ -4,23 +4,23 @@ package client
 // a quorum stops waiting on its slowest node, a semaphore has got another slot, Unlock meets a renewal. Stopping
 // such a request would cost its connection, and go-redis logs each dial that is cancelled.
 //
-// So the call returns at once, with an error that Abandoned recognizes, and the request goes on for finishWithin.
+// So the call returns at once, with an error that Abandoned recognizes, and the request goes on for finishGrace.
 
 import (
 	"context"
 	"time"
 )
 
-// finishWithin is how long a request may go on after its context has ended. It covers a round trip to any healthy
+// finishGrace is how long a request may go on after its context has ended. It covers a round trip to any healthy
 // server, and leaves a release that waits for the request half of its second.
-const finishWithin = 500 * time.Millisecond
+const finishGrace = 500 * time.Millisecond
 
-// Outlast returns a context for go-redis that has the values of ctx and no deadline, and ends finishWithin after
+// Outlast returns a context for go-redis that has the values of ctx and no deadline, and ends finishGrace after
 // ctx. go-redis then stops connecting and retrying; a read ends by the client's own time-out. The caller must
 // cancel the context.
 func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
-	stop := context.AfterFunc(ctx, func() { time.AfterFunc(finishWithin, cancel) })
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(finishGrace, cancel) })
 	return longer, func() {
 		stop()
 		cancel()

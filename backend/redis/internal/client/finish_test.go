@@ -16,25 +16,25 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// lateServer is a server in a bubble. It answers "after D" with D, once that time has passed.
-type lateServer struct {
+// slowServer is a server in a bubble. It answers "after D" with D, once that time has passed.
+type slowServer struct {
 	dialTime             time.Duration
 	down                 atomic.Bool // the server refuses connections
 	dials, dialsCutShort atomic.Int32
-	hungUp               atomic.Int32 // connections that the client has closed
+	closedConns          atomic.Int32 // connections that the client has closed
 }
 
-const latePoolSize = 10
+const testPoolSize = 10
 
-func (s *lateServer) options() *goredis.Options {
+func (s *slowServer) options() *goredis.Options {
 	return &goredis.Options{
-		Dialer: s.dial, Protocol: 2, DisableIdentity: true, MaintNotificationsConfig: noNotices(),
+		Dialer: s.dial, Protocol: 2, DisableIdentity: true, MaintNotificationsConfig: noMaintNotifications(),
 		MaxRetries: -1, DialerRetries: 1, DialTimeout: time.Hour, ReadTimeout: time.Hour, PipelinePoolSize: -1,
-		PoolSize: latePoolSize,
+		PoolSize: testPoolSize,
 	}
 }
 
-func (s *lateServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+func (s *slowServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	s.dials.Add(1)
 	select {
 	case <-time.After(s.dialTime):
@@ -50,8 +50,8 @@ func (s *lateServer) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return near, nil
 }
 
-func (s *lateServer) serve(conn net.Conn) {
-	defer s.hungUp.Add(1)
+func (s *slowServer) serve(conn net.Conn) {
+	defer s.closedConns.Add(1)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
 		line := lines.Text()
 		if d, err := time.ParseDuration(line); err == nil {
@@ -62,19 +62,19 @@ func (s *lateServer) serve(conn net.Conn) {
 	}
 }
 
-// ways are the ways in which a request can travel.
-var ways = map[string]func(*lateServer) *Client{
-	"pipeline": func(s *lateServer) *Client { return newOwning(goredis.NewClient(s.options())) },
-	"alone": func(s *lateServer) *Client {
+// clientsByPath are the ways in which a request can travel.
+var clientsByPath = map[string]func(*slowServer) *Client{
+	"pipeline": func(s *slowServer) *Client { return newOwning(goredis.NewClient(s.options())) },
+	"alone": func(s *slowServer) *Client {
 		return newOwning(struct{ goredis.UniversalClient }{goredis.NewClient(s.options())})
 	},
 }
 
-func inBubble(t *testing.T, way string, test func(t *testing.T, s *lateServer, c *Client)) {
+func inBubble(t *testing.T, way string, test func(t *testing.T, s *slowServer, c *Client)) {
 	t.Run(way, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
-			s := new(lateServer)
-			c := ways[way](s)
+			s := new(slowServer)
+			c := clientsByPath[way](s)
 			defer time.Sleep(2 * time.Hour) // until the server has sent its last replies
 			defer c.Close()
 			test(t, s, c)
@@ -82,8 +82,8 @@ func inBubble(t *testing.T, way string, test func(t *testing.T, s *lateServer, c
 	})
 }
 
-// ask sends a request that is answered after d, and checks that the reply is its own.
-func ask(t *testing.T, ctx context.Context, c *Client, d time.Duration) error {
+// sendSlowRequest sends a request that is answered after d, and checks that the reply is its own.
+func sendSlowRequest(t *testing.T, ctx context.Context, c *Client, d time.Duration) error {
 	t.Helper()
 	cmd := goredis.NewCmd(ctx, "after", d.String())
 	if err := c.Do(ctx, cmd); err != nil {
@@ -100,7 +100,7 @@ func cancelInFlight(t *testing.T, ctx context.Context, cancel func(), c *Client,
 	t.Helper()
 	begun := time.Now()
 	time.AfterFunc(time.Millisecond, cancel)
-	err := ask(t, ctx, c, d)
+	err := sendSlowRequest(t, ctx, c, d)
 	if took := time.Since(begun); !errors.Is(err, context.Canceled) || took != time.Millisecond {
 		t.Errorf("got %v after %v, want context.Canceled after 1ms", err, took)
 	}
@@ -108,8 +108,8 @@ func cancelInFlight(t *testing.T, ctx context.Context, cancel func(), c *Client,
 }
 
 func TestCancelledRequestIsLeftToFinish(t *testing.T) {
-	for way := range ways {
-		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+	for way := range clientsByPath {
+		inBubble(t, way, func(t *testing.T, s *slowServer, c *Client) {
 			s.dialTime = 20 * time.Millisecond // the first request is cancelled while it connects
 			for range 3 {
 				ctx, cancel := context.WithCancel(t.Context())
@@ -118,19 +118,19 @@ func TestCancelledRequestIsLeftToFinish(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			if err := ask(t, t.Context(), c, time.Millisecond); err != nil {
+			if err := sendSlowRequest(t, t.Context(), c, time.Millisecond); err != nil {
 				t.Error(err)
 			}
-			if s.dials.Load() != 1 || s.dialsCutShort.Load() != 0 || s.hungUp.Load() != 0 {
-				t.Errorf("got %d dials, %d cut short, and %d closed connections; want one dial", s.dials.Load(), s.dialsCutShort.Load(), s.hungUp.Load())
+			if s.dials.Load() != 1 || s.dialsCutShort.Load() != 0 || s.closedConns.Load() != 0 {
+				t.Errorf("got %d dials, %d cut short, and %d closed connections; want one dial", s.dials.Load(), s.dialsCutShort.Load(), s.closedConns.Load())
 			}
 		})
 	}
 }
 
 func TestDrainWaitsForARequestThatIsLeftToFinish(t *testing.T) {
-	for way := range ways {
-		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+	for way := range clientsByPath {
+		inBubble(t, way, func(t *testing.T, s *slowServer, c *Client) {
 			begun := time.Now()
 			ctx, cancel := context.WithCancel(t.Context())
 			_ = cancelInFlight(t, ctx, cancel, c, 300*time.Millisecond)
@@ -142,33 +142,33 @@ func TestDrainWaitsForARequestThatIsLeftToFinish(t *testing.T) {
 }
 
 func TestRequestThatIsLeftToFinishStopsConnecting(t *testing.T) {
-	for way := range ways {
-		inBubble(t, way, func(t *testing.T, s *lateServer, c *Client) {
+	for way := range clientsByPath {
+		inBubble(t, way, func(t *testing.T, s *slowServer, c *Client) {
 			s.dialTime = time.Minute
 			ctx, cancel := context.WithCancel(t.Context())
 			err := cancelInFlight(t, ctx, cancel, c, time.Millisecond)
 			begun := time.Now()
-			if err := WaitFor(t.Context(), Abandoned(err)); err != nil || time.Since(begun) != finishWithin {
-				t.Errorf("got %v after %v, want nil after %v", err, time.Since(begun), finishWithin)
+			if err := WaitFor(t.Context(), Abandoned(err)); err != nil || time.Since(begun) != finishGrace {
+				t.Errorf("got %v after %v, want nil after %v", err, time.Since(begun), finishGrace)
 			}
 		})
 	}
 }
 
-// lateTimer is a context that ends a moment after its deadline, as on a busy machine.
-type lateTimer struct{ context.Context }
+// lateContext is a context that ends a moment after its deadline, as on a busy machine.
+type lateContext struct{ context.Context }
 
-func (c lateTimer) Deadline() (time.Time, bool) {
+func (c lateContext) Deadline() (time.Time, bool) {
 	end, ok := c.Context.Deadline()
 	return end.Add(-time.Millisecond), ok
 }
 
 func TestCallDoesNotEndBeforeItsContext(t *testing.T) {
-	for way := range ways {
-		inBubble(t, way, func(t *testing.T, _ *lateServer, c *Client) {
+	for way := range clientsByPath {
+		inBubble(t, way, func(t *testing.T, _ *slowServer, c *Client) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 			defer cancel()
-			err := ask(t, lateTimer{ctx}, c, time.Second)
+			err := sendSlowRequest(t, lateContext{ctx}, c, time.Second)
 			if ctx.Err() == nil || !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("got %v while the context has %v, want context.DeadlineExceeded for both", err, ctx.Err())
 			}

@@ -12,17 +12,17 @@ import (
 // second that one attempt of a renewal gets.
 const suspectAfter = 750 * time.Millisecond
 
-// pool names one of the two pools that go-redis has for a server.
-type pool struct {
+// connPool names one of the two pools that go-redis has for a server.
+type connPool struct {
 	server    *goredis.Client
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
-// flush sends TIME on up to maxConns idle connections of a pool, in the background. It is called
+// flushIdleConns sends TIME on up to maxConns idle connections of a pool, in the background. It is called
 // when a request has had no reply for long. If that request's connection has gone silent, the idle
 // connections probably have too, and go-redis can't be told to drop them. But while they are busy,
 // the next request gets a new connection, instead of trying the silent ones one by one.
-func (c *Client) flush(p pool, maxConns uint32) {
+func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	stats := p.server.PoolStats()
 	if p.pipelined && stats.PipelineStats != nil {
 		stats = (*goredis.PoolStats)(stats.PipelineStats)
@@ -54,7 +54,7 @@ func (c *Client) flusherFor(cmds []goredis.Cmder) func() {
 	pipelined := len(cmds) > 1
 	return func() {
 		if n := c.Route(key); n != nil {
-			c.flush(pool{n.pipelines.redis, pipelined}, math.MaxUint32)
+			c.flushIdleConns(connPool{n.pipelines.redis, pipelined}, math.MaxUint32)
 		}
 	}
 }

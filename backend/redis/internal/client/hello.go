@@ -19,10 +19,10 @@ var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client'
 // although it serves other commands. A load balancer without a server closes them too, and so does a
 // restart. So another connection has to be served both before and after the HELLO.
 func (c *Client) RefusesHello(ctx context.Context, err error) bool {
-	if !IsHangUp(err) || ctx.Err() != nil || c.accepted.Load() || !c.Single() {
+	if !IsHangUp(err) || ctx.Err() != nil || c.credentialsAccepted.Load() || !c.Single() {
 		return false
 	}
-	o := c.one.Options()
+	o := c.single.Options()
 	refuses, _ := Await(ctx, c, func(ctx context.Context) (bool, error) { // use Await, since a Dialer may ignore ctx
 		ctx, cancel := context.WithTimeout(ctx, max(o.DialTimeout, dialTimeout))
 		defer cancel()
@@ -33,7 +33,7 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 				return false, err
 			}
 			context.AfterFunc(ctx, func() { _ = nc.Close() })
-			if !serves(nc) {
+			if !answersRead(nc) {
 				return false, nil
 			}
 			c.probeServed.Store(true)
@@ -41,14 +41,14 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 		}
 		older, newer := conns[0], conns[1] // a restart that closes the newer connection closes the older too
 		_, err := exchange(newer, "*2\r\n$5\r\nHELLO\r\n$1\r\n3\r\n")
-		return IsHangUp(err) && serves(older), nil
+		return IsHangUp(err) && answersRead(older), nil
 	})
 	return refuses
 }
 
-// serves reports whether a read command is answered, or refused for lack of a password. It does not send PING,
+// answersRead reports whether a read command is answered, or refused for lack of a password. It does not send PING,
 // since a proxy may answer PING without a server.
-func serves(nc net.Conn) bool {
+func answersRead(nc net.Conn) bool {
 	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
 	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")
 }

@@ -29,7 +29,7 @@ var (
 // ExplainKind adds an explanation to err, the error of a first call, if the server is not of the
 // kind that its URL says. Otherwise it returns nil.
 func (c *Client) ExplainKind(ctx context.Context, err error) error {
-	kind := c.otherKind(ctx, err)
+	kind := c.kindMismatch(ctx, err)
 	if kind == nil && c.RefusesHello(ctx, err) {
 		kind = ErrNoHello
 	}
@@ -39,7 +39,7 @@ func (c *Client) ExplainKind(ctx context.Context, err error) error {
 	return fmt.Errorf("%w: %w", kind, err)
 }
 
-func (c *Client) otherKind(ctx context.Context, err error) error {
+func (c *Client) kindMismatch(ctx context.Context, err error) error {
 	text := strings.ToLower(err.Error())
 	switch c.Topology {
 	case Cluster:
@@ -47,7 +47,7 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 			return errNoCluster
 		}
 		o := c.cluster.Options()
-		return otherTransport(ctx, err, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
+		return transportMismatch(ctx, err, o.Addrs[0], o.DialTimeout, o.TLSConfig != nil)
 	case Sentinels:
 		if sentinelsRefuseLogin(text) && IsRefusal(err) {
 			return errSentinelLogin
@@ -56,8 +56,8 @@ func (c *Client) otherKind(ctx context.Context, err error) error {
 			return errNoSentinel
 		}
 	case Direct:
-		if o := c.one.Options(); o.Network == "tcp" {
-			return otherTransport(ctx, err, o.Addr, o.DialTimeout, o.TLSConfig != nil)
+		if o := c.single.Options(); o.Network == "tcp" {
+			return transportMismatch(ctx, err, o.Addr, o.DialTimeout, o.TLSConfig != nil)
 		}
 	}
 	return nil
@@ -71,10 +71,10 @@ func sentinelsRefuseLogin(text string) bool {
 	return refused && strings.Contains(text, "all sentinels")
 }
 
-// otherTransport finds out whether a server that gave no reply speaks TLS while the client does not, or the other
+// transportMismatch finds out whether a server that gave no reply speaks TLS while the client does not, or the other
 // way round. It waits for the client's dial time-out, and at least for dialTimeout, which also limits the wait for
 // a client without a time-out.
-func otherTransport(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
+func transportMismatch(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
 		return nil // the server answered as expected, or can't be reached
 	}
@@ -87,23 +87,23 @@ func otherTransport(ctx context.Context, err error, addr string, timeout time.Du
 	defer nc.Close()
 	defer context.AfterFunc(ctx, func() { _ = nc.Close() })()
 	switch {
-	case secured && greets(nc):
+	case secured && answersPlaintext(nc):
 		return errNoTLS
-	case !secured && handshakes(nc):
+	case !secured && answersTLS(nc):
 		return errTLS
 	}
 	return nil
 }
 
-// greets reports whether a server replies to a command without TLS, even with an error.
-func greets(nc net.Conn) bool {
+// answersPlaintext reports whether a server replies to a command without TLS, even with an error.
+func answersPlaintext(nc net.Conn) bool {
 	reply, err := exchange(nc, "PING\r\n")
 	return err == nil && (reply[0] == '+' || reply[0] == '-')
 }
 
-// handshakes reports whether a server answers a TLS handshake, even with a refusal. Nothing is sent
+// answersTLS reports whether a server answers a TLS handshake, even with a refusal. Nothing is sent
 // after that, so the server's certificate does not matter.
-func handshakes(nc net.Conn) bool {
+func answersTLS(nc net.Conn) bool {
 	err := tls.Client(nc, &tls.Config{InsecureSkipVerify: true}).Handshake()
-	return err == nil || isAlert(err)
+	return err == nil || isTLSAlert(err)
 }

@@ -86,10 +86,10 @@ func (c *Client) askKind(ctx context.Context) error {
 func (c *Client) transportHint(err error) error {
 	var config *tls.Config
 	switch {
-	case c.accepted.Load() || c.probeServed.Load():
+	case c.credentialsAccepted.Load() || c.probeServed.Load():
 		return nil
-	case c.Topology == Direct && c.one.Options().Network == "tcp":
-		config = c.one.Options().TLSConfig
+	case c.Topology == Direct && c.single.Options().Network == "tcp":
+		config = c.single.Options().TLSConfig
 	case c.Topology == Cluster:
 		config = c.cluster.Options().TLSConfig
 	default:

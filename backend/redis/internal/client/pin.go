@@ -20,9 +20,9 @@ import (
 // afterwards, or be skipped in an attempt, and the hooks of the whole client run only once. Nothing tells a command
 // which hook has changed it. So every change stands, except a repeated prefix.
 func pin(cmd goredis.Cmder) goredis.Cmder {
-	p := &pinned{Cmder: cmd, last: slices.Clone(cmd.Args())}
+	p := &pinnedCmd{Cmder: cmd, lastArgs: slices.Clone(cmd.Args())}
 	if v, ok := cmd.(valueSetter); ok {
-		return settable{p, v}
+		return settablePinnedCmd{p, v}
 	}
 	return p
 }
@@ -30,29 +30,29 @@ func pin(cmd goredis.Cmder) goredis.Cmder {
 // valueSetter is how a hook that sends a copy of a script's command passes the reply back.
 type valueSetter interface{ SetVal(any) }
 
-type settable struct {
-	*pinned
+type settablePinnedCmd struct {
+	*pinnedCmd
 	valueSetter
 }
 
-type pinned struct {
+type pinnedCmd struct {
 	goredis.Cmder
 
 	mu        sync.Mutex
-	last      []any // the arguments at the last review
-	edits     []edit
+	lastArgs  []any // the arguments at the last review
+	edits     []prefixEdit
 	attempted bool
 }
 
-// edit is a prefix that a hook has put before an argument.
-type edit struct {
+// prefixEdit is a prefix that a hook has put before an argument.
+type prefixEdit struct {
 	index          int
 	prefix, result string
 }
 
 // SetErr records the end of an attempt. go-redis calls it after each attempt, even after a successful attempt in a
 // pipeline that it then repeats.
-func (p *pinned) SetErr(err error) {
+func (p *pinnedCmd) SetErr(err error) {
 	p.mu.Lock()
 	p.review()
 	p.attempted = true
@@ -62,7 +62,7 @@ func (p *pinned) SetErr(err error) {
 
 // Args undoes any repeated prefix, and returns the arguments. Each hook that changes the arguments calls Args, and
 // then go-redis calls it to write the request.
-func (p *pinned) Args() []any {
+func (p *pinnedCmd) Args() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.review()
@@ -70,27 +70,27 @@ func (p *pinned) Args() []any {
 }
 
 // review notes the prefixes that were added since the last review, and undoes those that are repeated.
-func (p *pinned) review() {
+func (p *pinnedCmd) review() {
 	args := p.Cmder.Args()
-	for i := range min(len(args), len(p.last)) {
-		before, _ := p.last[i].(string)
+	for i := range min(len(args), len(p.lastArgs)) {
+		before, _ := p.lastArgs[i].(string)
 		now, _ := args[i].(string)
 		if prefix, ok := strings.CutSuffix(now, before); ok && prefix != "" {
-			e := edit{index: i, prefix: prefix, result: now}
+			e := prefixEdit{index: i, prefix: prefix, result: now}
 			if p.repeats(e) {
-				args[i] = p.last[i]
+				args[i] = p.lastArgs[i]
 			} else {
 				p.edits = append(p.edits, e)
 			}
 		}
-		p.last[i] = args[i]
+		p.lastArgs[i] = args[i]
 	}
 }
 
 // repeats reports whether e adds a prefix that the argument still has from an earlier attempt. If the
 // hook has removed its prefix in between, the result is the same as before.
-func (p *pinned) repeats(e edit) bool {
-	samePrefix := func(earlier edit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
+func (p *pinnedCmd) repeats(e prefixEdit) bool {
+	samePrefix := func(earlier prefixEdit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
 	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)
 }
 
@@ -99,24 +99,24 @@ func (p *pinned) repeats(e edit) bool {
 func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	switch client.(type) {
 	case *goredis.ClusterClient, *goredis.Ring:
-		return pinning{Scripter: client, client: client}
+		return pinningScripter{Scripter: client, client: client}
 	}
 	return client
 }
 
-// pinning is a client that pins its scripts. It builds each command with a pipeline that is never sent.
-type pinning struct {
+// pinningScripter is a client that pins its scripts. It builds each command with a pipeline that is never sent.
+type pinningScripter struct {
 	goredis.Scripter
 	client goredis.UniversalClient // embedding its hundreds of methods would take seconds to compile
 }
 
-func (p pinning) Eval(ctx context.Context, script string, keys []string, args ...any) *goredis.Cmd {
+func (p pinningScripter) Eval(ctx context.Context, script string, keys []string, args ...any) *goredis.Cmd {
 	cmd := p.client.Pipeline().Eval(ctx, script, keys, args...)
 	_ = p.client.Process(ctx, pin(cmd))
 	return cmd
 }
 
-func (p pinning) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *goredis.Cmd {
+func (p pinningScripter) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *goredis.Cmd {
 	cmd := p.client.Pipeline().EvalSha(ctx, hash, keys, args...)
 	_ = p.client.Process(ctx, pin(cmd))
 	return cmd

@@ -28,7 +28,7 @@ type pipeline struct {
 
 	// users counts the callers that have not given up, and one more while requests can be added.
 	users   atomic.Int32
-	expired chan struct{} // closed finishWithin after users has reached zero
+	expired chan struct{} // closed finishGrace after users has reached zero
 }
 
 // watchAfter is how long a reply may take before its callers watch their lazy contexts.
@@ -75,15 +75,15 @@ func (p *pipeline) wait(ctx context.Context) error {
 		}
 	}
 	if err := ctx.Err(); err != nil {
-		return &abandoned{p.doneChan(), err}
+		return &abandonedError{p.doneChan(), err}
 	}
 	return nil
 }
 
-// dropUser counts one user less. After the last one, the pipeline has finishWithin to finish.
+// dropUser counts one user less. After the last one, the pipeline has finishGrace to finish.
 func (p *pipeline) dropUser() {
 	if p.users.Add(-1) == 0 {
-		time.AfterFunc(finishWithin, func() { close(p.expired) })
+		time.AfterFunc(finishGrace, func() { close(p.expired) })
 	}
 }
 
@@ -119,7 +119,7 @@ func (p *pipeline) end() {
 }
 
 // pipelineContext is the context that go-redis gets for a pipeline. It has the values of the first
-// request, and ends finishWithin after the last caller has given up. go-redis then stops retrying
+// request, and ends finishGrace after the last caller has given up. go-redis then stops retrying
 // and waiting for a connection. There is no deadline, at which go-redis would close the connection.
 type pipelineContext struct{ p *pipeline }
 
@@ -206,7 +206,7 @@ func gotNoConnection(cmds []goredis.Cmder) bool {
 	})
 }
 
-func setAll(cmds []goredis.Cmder, err error) {
+func setErrors(cmds []goredis.Cmder, err error) {
 	for _, cmd := range cmds {
 		cmd.SetErr(err)
 	}
@@ -228,6 +228,6 @@ func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis
 	_ = pipe.BatchProcess(ctx, cmds...)
 	sent, err := pipe.Exec(ctx)
 	if err != nil && !slices.ContainsFunc(sent, func(c goredis.Cmder) bool { return c.Err() != nil }) {
-		setAll(sent, err) // go-redis gives the commands no error if the server refuses the connection
+		setErrors(sent, err) // go-redis gives the commands no error if the server refuses the connection
 	}
 }

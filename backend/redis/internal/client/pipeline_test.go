@@ -17,26 +17,26 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// barrier is a hook that holds back each pipeline for the key "first" until the barrier is opened.
+// barrierHook is a hook that holds back each pipeline for the key "first" until the barrier is opened.
 // It counts the other pipelines.
-type barrier struct {
-	opened  chan struct{}
-	reached chan struct{} // gets an element for each pipeline that is held back
-	batches atomic.Int32
-	fail    error // if set, the other pipelines fail with it
+type barrierHook struct {
+	opened         chan struct{}
+	reached        chan struct{} // gets an element for each pipeline that is held back
+	otherPipelines atomic.Int32
+	fail           error // if set, the other pipelines fail with it
 }
 
-func newBarrier() *barrier {
-	return &barrier{opened: make(chan struct{}), reached: make(chan struct{})}
+func newBarrierHook() *barrierHook {
+	return &barrierHook{opened: make(chan struct{}), reached: make(chan struct{})}
 }
 
-func (b *barrier) DialHook(next goredis.DialHook) goredis.DialHook {
+func (b *barrierHook) DialHook(next goredis.DialHook) goredis.DialHook {
 	return func(ctx context.Context, network, addr string) (net.Conn, error) { return next(ctx, network, addr) }
 }
 
-func (b *barrier) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+func (b *barrierHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
 
-func (b *barrier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (b *barrierHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if cmds[0].Name() != "incr" {
 			return next(ctx, cmds) // the client's own
@@ -46,7 +46,7 @@ func (b *barrier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.
 			<-b.opened
 			return next(ctx, cmds)
 		}
-		b.batches.Add(1)
+		b.otherPipelines.Add(1)
 		if b.fail != nil {
 			for _, cmd := range cmds {
 				cmd.SetErr(b.fail)
@@ -57,8 +57,8 @@ func (b *barrier) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.
 	}
 }
 
-// server is a simulated one: what is tested here is all on our side.
-func server(t *testing.T) *redistest.Server {
+// startMiniredis is a simulated one: what is tested here is all on our side.
+func startMiniredis(t *testing.T) *redistest.Server {
 	t.Helper()
 	return redistest.Start(t, redistest.Miniredis, 1)[0]
 }
@@ -72,9 +72,9 @@ func incr(t *testing.T, c *client.Client, ctx context.Context, key string) error
 	return cmd.Err()
 }
 
-// behind starts n calls while all connections are busy, and frees those when the calls wait. It
+// callWhileBusy starts n calls while all connections are busy, and frees those when the calls wait. It
 // returns the error of each call.
-func behind(t *testing.T, s *redistest.Server, b *barrier, n int, ctxOf func(i int) context.Context) []error {
+func callWhileBusy(t *testing.T, s *redistest.Server, b *barrierHook, n int, ctxOf func(i int) context.Context) []error {
 	t.Helper()
 	redis := redistest.NewClient(t, s.Addr)
 	redis.AddHook(b)
@@ -101,29 +101,29 @@ func behind(t *testing.T, s *redistest.Server, b *barrier, n int, ctxOf func(i i
 	return errs
 }
 
-func TestCallsOfManyGoroutinesTravelTogether(t *testing.T) {
+func TestCallsOfManyGoroutinesSharePipelines(t *testing.T) {
 	t.Parallel()
-	b := newBarrier()
-	for _, err := range behind(t, server(t), b, 100, func(int) context.Context { return t.Context() }) {
+	b := newBarrierHook()
+	for _, err := range callWhileBusy(t, startMiniredis(t), b, 100, func(int) context.Context { return t.Context() }) {
 		if err != nil {
 			t.Error(err)
 		}
 	}
-	if got := b.batches.Load(); got > 4 {
+	if got := b.otherPipelines.Load(); got > 4 {
 		t.Errorf("got %d pipelines for 100 calls, want at most 4", got)
 	}
 }
 
 // What is wrong with one call is no other's error, and what was cancelled in time is not sent.
-func TestCallsThatTravelTogetherFailByThemselves(t *testing.T) {
+func TestCallsInOnePipelineFailIndependently(t *testing.T) {
 	t.Parallel()
-	s := server(t)
+	s := startMiniredis(t)
 	if err := s.Look().HSet(t.Context(), "k1", "f", "v").Err(); err != nil {
 		t.Fatal(err)
 	}
 	gone, cancel := context.WithCancel(t.Context())
 	cancel()
-	errs := behind(t, s, newBarrier(), 5, func(i int) context.Context {
+	errs := callWhileBusy(t, s, newBarrierHook(), 5, func(i int) context.Context {
 		if i == 2 {
 			return gone
 		}
@@ -144,16 +144,16 @@ func TestCallsThatTravelTogetherFailByThemselves(t *testing.T) {
 	}
 }
 
-func TestPipelineThatFailsIsAnErrorForEach(t *testing.T) {
+func TestFailedPipelineFailsEachOfItsCalls(t *testing.T) {
 	t.Parallel()
-	b := newBarrier()
+	b := newBarrierHook()
 	b.fail = errors.New("connection cut")
-	for _, err := range behind(t, server(t), b, 20, func(int) context.Context { return t.Context() }) {
+	for _, err := range callWhileBusy(t, startMiniredis(t), b, 20, func(int) context.Context { return t.Context() }) {
 		if !errors.Is(err, b.fail) {
 			t.Error(err)
 		}
 	}
-	if b.batches.Load() == 0 {
+	if b.otherPipelines.Load() == 0 {
 		t.Error("nothing travelled together")
 	}
 }
@@ -171,13 +171,13 @@ func (c watchedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// ownContext is a hook that waits for the end of the context of a pipeline, after it has called begun.
-type ownContext struct {
+// contextWaitingHook is a hook that waits for the end of the context of a pipeline, after it has called begun.
+type contextWaitingHook struct {
 	goredis.Hook
 	begun func(context.Context)
 }
 
-func (h ownContext) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (h contextWaitingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		h.begun(ctx)
 		<-ctx.Done()
@@ -194,7 +194,7 @@ func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 	defer cancel()
 	redis := goredis.NewClient(&goredis.Options{Addr: redistest.Unused(t)})
 	defer redis.Close()
-	redis.AddHook(ownContext{newBarrier(), func(own context.Context) {
+	redis.AddHook(contextWaitingHook{newBarrierHook(), func(own context.Context) {
 		if own.Value(key{}) != "value" || own.Err() != nil || own.Done() == ctx.Done() {
 			t.Errorf("value %v, error %v, the caller's channel: %v", own.Value(key{}), own.Err(), own.Done() == ctx.Done())
 		}
@@ -215,7 +215,7 @@ func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 // A call that is left behind goes on, and can be waited for.
 func TestCallReturnsWithItsContextAndGoesOn(t *testing.T) {
 	t.Parallel()
-	s := server(t)
+	s := startMiniredis(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	held, send := context.WithTimeout(t.Context(), 30*time.Second)

@@ -31,17 +31,17 @@ type pipeliner struct {
 	requests       int         // the number of requests in all pipelines that wait or are in flight
 	waiting        []*pipeline // the pipelines that are not sent yet, oldest first
 	singleUntil    time.Time   // until then one sender is the limit, since another got no connection
-	spareTimer     *time.Timer // runs startSpare when a pipeline has waited for maxWait
+	spareTimer     *time.Timer // runs startSpare when a pipeline has waited for spareSenderDelay
 }
 
 const (
 	// maxSenders is the usual limit of the pipelines in flight.
 	maxSenders = 4
 
-	// A spare sender starts when a pipeline has waited for maxWait, since the connections of the
+	// A spare sender starts when a pipeline has waited for spareSenderDelay, since the connections of the
 	// other senders may be dead.
-	spareSenders = 2
-	maxWait      = 100 * time.Millisecond
+	spareSenders     = 2
+	spareSenderDelay = 100 * time.Millisecond
 
 	// singleSenderTime is for how long all requests share one connection after a further one could
 	// not be made, as when the server has reached maxclients.
@@ -51,15 +51,15 @@ const (
 	minCapacity = 8
 	maxCapacity = 256
 
-	// maxFlushed limits the connections that one flush uses, and is more than the senders need.
+	// maxFlushedConns limits the connections that one flush uses, and is more than the senders need.
 	// Without a limit, each flush would make the pool of a slow server grow.
-	maxFlushed = 16
+	maxFlushedConns = 16
 )
 
 func newPipeliner(c *Client, server *goredis.Client) *pipeliner {
 	p := &pipeliner{client: c, redis: server}
 	p.runSender = p.sendAll
-	p.flushIdle = func() { c.flush(pool{server, p.avoidsMainPool()}, maxFlushed) }
+	p.flushIdle = func() { c.flushIdleConns(connPool{server, p.avoidsMainPool()}, maxFlushedConns) }
 	return p
 }
 
@@ -129,12 +129,12 @@ func (p *pipeliner) startSender() {
 	p.client.Go(p.runSender)
 }
 
-// resetSpareTimer gives the senders maxWait from now to take another pipeline. p.mu is held.
+// resetSpareTimer gives the senders spareSenderDelay from now to take another pipeline. p.mu is held.
 func (p *pipeliner) resetSpareTimer() {
 	if p.spareTimer == nil {
-		p.spareTimer = time.AfterFunc(maxWait, p.startSpare)
+		p.spareTimer = time.AfterFunc(spareSenderDelay, p.startSpare)
 	} else {
-		p.spareTimer.Reset(maxWait)
+		p.spareTimer.Reset(spareSenderDelay)
 	}
 }
 
@@ -159,7 +159,7 @@ func (p *pipeliner) sendAll() {
 		}
 		cmds := next.send(p.client.executeShared, p.avoidsMainPool())
 		if next.sends == 1 && gotNoConnection(cmds) && openConns(p.redis) > 0 {
-			setAll(cmds, nil)
+			setErrors(cmds, nil)
 			p.putBack(next)
 			continue
 		}

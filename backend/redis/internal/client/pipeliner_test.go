@@ -16,29 +16,29 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// distant is a hook that stands for a server: the nth pipeline takes so long, and nothing is sent.
-type distant struct {
-	takes func(n int32) time.Duration
-	sent  atomic.Int32
+// latencyHook is a hook that stands for a server: the nth pipeline takes so long, and nothing is sent.
+type latencyHook struct {
+	latency func(n int32) time.Duration
+	sent    atomic.Int32
 }
 
-func (*distant) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
-func (*distant) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
+func (*latencyHook) DialHook(next goredis.DialHook) goredis.DialHook          { return next }
+func (*latencyHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook { return next }
 
-func (d *distant) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
+func (d *latencyHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(context.Context, []goredis.Cmder) error {
-		time.Sleep(d.takes(d.sent.Add(1)))
+		time.Sleep(d.latency(d.sent.Add(1)))
 		return nil
 	}
 }
 
-// burst makes n calls at one instant, one after the other, and returns how long each took.
-func burst(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
+// timeBurst makes n calls at one instant, one after the other, and returns how long each took.
+func timeBurst(t *testing.T, n int, takes func(n int32) time.Duration) []time.Duration {
 	redis := goredis.NewClient(&goredis.Options{
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("no server") },
 	})
 	defer redis.Close()
-	redis.AddHook(&distant{takes: takes})
+	redis.AddHook(&latencyHook{latency: takes})
 	c, took, began := client.New(redis), make([]time.Duration, n), time.Now()
 	var all sync.WaitGroup
 	for i := range n {
@@ -60,7 +60,7 @@ const roundTrip = 30 * time.Millisecond
 func TestBurstTakesTwoRoundTrips(t *testing.T) {
 	for n := 2; n <= 256; n++ {
 		synctest.Test(t, func(t *testing.T) {
-			took := burst(t, n, func(int32) time.Duration { return roundTrip })
+			took := timeBurst(t, n, func(int32) time.Duration { return roundTrip })
 			if got := slices.Max(took); got > 2*roundTrip {
 				t.Errorf("%d calls took %v, want %v at most", n, got, 2*roundTrip)
 			}
@@ -70,7 +70,7 @@ func TestBurstTakesTwoRoundTrips(t *testing.T) {
 
 func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		took := burst(t, 100, func(n int32) time.Duration {
+		took := timeBurst(t, 100, func(n int32) time.Duration {
 			if n <= 5 { // and the first one that is sent in their place
 				return time.Minute
 			}
@@ -84,7 +84,7 @@ func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 
 func TestRequestIsSentAtOnceWhileThereIsRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		got := burst(t, 5, func(int32) time.Duration { return roundTrip })
+		got := timeBurst(t, 5, func(int32) time.Duration { return roundTrip })
 		want := []time.Duration{roundTrip, roundTrip, roundTrip, roundTrip, 2 * roundTrip}
 		if !slices.Equal(got, want) {
 			t.Errorf("the calls took %v, want %v", got, want)

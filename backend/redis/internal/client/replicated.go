@@ -63,13 +63,13 @@ func failUnconfirmed(cmds []goredis.Cmder, wait *goredis.IntCmd) {
 	}
 }
 
-const errNoWait = refusal("the server refuses WAIT, by which replicas confirm a lock: allow +wait, or use a server that has it")
+const errNoWait = rewordedError("the server refuses WAIT, by which replicas confirm a lock: allow +wait, or use a server that has it")
 
-// refusal is a server's error, reworded by this package.
-type refusal string
+// rewordedError is a server's error, reworded by this package.
+type rewordedError string
 
-func (r refusal) Error() string { return string(r) }
-func (refusal) RedisError()     {}
+func (r rewordedError) Error() string { return string(r) }
+func (rewordedError) RedisError()     {}
 
 // ProbeWait returns an error if the server refuses WAIT for good.
 func (c *Client) ProbeWait(ctx context.Context) error {

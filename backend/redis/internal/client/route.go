@@ -19,9 +19,9 @@ type Node struct {
 
 	Tenure atomic.Pointer[string] // the primary's last tenure whose quarantine was over: see failover_tenure.go of package redis
 
-	pipelines  *pipeliner
-	subscriber *wake.Subscriber          // only for a shard; nil until it is needed; guarded by shards.mu
-	redirected atomic.Pointer[time.Time] // when the primary last refused a key whose slot moves; nil: never
+	pipelines    *pipeliner
+	subscriber   *wake.Subscriber          // only for a shard; nil until it is needed; guarded by shards.mu
+	redirectedAt atomic.Pointer[time.Time] // when the primary last refused a key whose slot moves; nil: never
 }
 
 // NativeDelete is a server's command that compares a value and deletes it in one step.
@@ -33,8 +33,8 @@ type NativeDelete struct {
 // ClosedConns counts the connections to the node that were closed so far.
 func (n *Node) ClosedConns() uint32 { return closedConns(n.pipelines.redis) }
 
-// shards has the nodes of a cluster or a Ring.
-type shards struct {
+// shardNodes has the nodes of a cluster or a Ring.
+type shardNodes struct {
 	mu     sync.RWMutex
 	nodes  map[*goredis.Client]*Node
 	closed bool // no subscriber may start
@@ -57,13 +57,13 @@ func (c *Client) Route(key string) *Node {
 func (c *Client) routeBelow(key string) *Node {
 	var server *goredis.Client
 	switch {
-	case c.Below == Cluster && c.accepted.Load(): // before the first reply, go-redis may block to fetch the slots
+	case c.Below == Cluster && c.credentialsAccepted.Load(): // before the first reply, go-redis may block to fetch the slots
 		server, _ = c.cluster.MasterForKey(context.Background(), key)
 	case c.Below == Ring:
 		server, _ = c.ring.GetShardClientForKey(key)
 	}
 	if server == nil {
-		return c.only
+		return c.soleNode
 	}
 	c.shards.mu.RLock()
 	n := c.shards.nodes[server]
@@ -95,7 +95,7 @@ func (c *Client) newNode(server *goredis.Client) *Node {
 // routeAll returns the one node that has the keys of all cmds, or nil.
 func (c *Client) routeAll(cmds []goredis.Cmder) (n *Node) {
 	if !c.Sharded() {
-		return c.only
+		return c.soleNode
 	}
 	for i, cmd := range cmds {
 		next := c.Route(firstKey(cmd.Args()))
@@ -127,7 +127,7 @@ func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber,
 	switch {
 	case n == nil && c.Below == Ring:
 		return nil, errRingDown // the Ring's Subscribe would panic
-	case n == c.only:
+	case n == c.soleNode:
 		return all, nil
 	}
 	c.shards.mu.Lock()
@@ -155,7 +155,7 @@ func (c *Client) CloseSubscribers() {
 }
 
 // closeSubscribers closes the subscribers of all shards. s.mu must be held.
-func (s *shards) closeSubscribers() {
+func (s *shardNodes) closeSubscribers() {
 	for _, n := range s.nodes {
 		if n.subscriber != nil {
 			n.subscriber.Close()

@@ -13,10 +13,10 @@ const (
 	surveyedSlots  = 8           // are spread over the cluster, so some belong to other shards than the one that has failed
 )
 
-// survey finds out whether the outage of a cluster's shard has spared other shards.
-type survey struct {
-	running atomic.Bool
-	spared  atomic.Bool // the last result
+// shardSurvey finds out whether the outage of a cluster's shard has spared other shards.
+type shardSurvey struct {
+	running     atomic.Bool
+	othersServe atomic.Bool // the last result
 }
 
 // OtherShardsServe is called when key's shard is unavailable. It reports whether another shard of the cluster
@@ -28,7 +28,7 @@ func (c *Client) OtherShardsServe(key string) bool {
 	if c.survey.running.CompareAndSwap(false, true) {
 		go c.surveyShards(key) // it changes nothing, so Drain need not wait for it
 	}
-	return c.survey.spared.Load()
+	return c.survey.othersServe.Load()
 }
 
 // surveyShards sends a read of key to a few primaries. One that lacks the key's slot answers MOVED, unless the
@@ -55,10 +55,10 @@ func (c *Client) surveyShards(key string) {
 	}
 	select {
 	case <-redirects:
-		c.survey.spared.Store(true)
+		c.survey.othersServe.Store(true)
 		<-ctx.Done()
 	case <-ctx.Done():
-		c.survey.spared.Store(false)
+		c.survey.othersServe.Store(false)
 	}
 	c.survey.running.Store(false)
 }

@@ -13,17 +13,17 @@ import (
 // ErrClientCertificate explains why a server refused a connection without a client certificate.
 var ErrClientCertificate = errors.New("the server wants a client certificate")
 
-// secure begins TLS on a connection that was dialed at addr.
+// handshakeTLS begins TLS on a connection that was dialed at addr.
 //
 // The nodes of a cluster and the primary behind sentinels may announce IP addresses, for
 // which their certificates are not valid. So a certificate for any of hosts is accepted too:
 // those of the URL. If c has a ServerName, only that name is accepted.
-func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts []string) (*conn, error) {
+func handshakeTLS(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts []string) (*checkedConn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
 	}
-	secured := new(conn)
+	secured := new(checkedConn)
 	c = c.Clone()
 	named := c.ServerName != ""
 	if !named {
@@ -39,7 +39,7 @@ func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts
 		callers := c.VerifyConnection
 		c.InsecureSkipVerify = true // VerifyConnection verifies the certificate instead
 		c.VerifyConnection = func(s tls.ConnectionState) (err error) {
-			s.VerifiedChains, err = verify(s, c.RootCAs, append([]string{host}, hosts...))
+			s.VerifiedChains, err = verifyCertificate(s, c.RootCAs, append([]string{host}, hosts...))
 			if err != nil || callers == nil {
 				return err
 			}
@@ -60,8 +60,8 @@ func secure(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts
 	return secured, raw.SetDeadline(time.Time{})
 }
 
-// verify checks a server's certificate as package tls does, but for any of several hosts.
-func verify(s tls.ConnectionState, roots *x509.CertPool, hosts []string) ([][]*x509.Certificate, error) {
+// verifyCertificate checks a server's certificate as package tls does, but for any of several hosts.
+func verifyCertificate(s tls.ConnectionState, roots *x509.CertPool, hosts []string) ([][]*x509.Certificate, error) {
 	others := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
 		others.AddCert(c)
@@ -83,15 +83,15 @@ func verify(s tls.ConnectionState, roots *x509.CertPool, hosts []string) ([][]*x
 }
 
 // explain adds what is known of the reason if the server refuses the connection.
-func (c *conn) explain(err error) error {
-	if c.certificateWanted && c.used.IsZero() && isAlert(err) {
+func (c *checkedConn) explain(err error) error {
+	if c.certificateWanted && c.lastRead.IsZero() && isTLSAlert(err) {
 		return fmt.Errorf("%w, so set one in Options.TLS: %w", ErrClientCertificate, err)
 	}
 	return err
 }
 
-// isAlert reports whether err is the other side's reason to end a TLS connection.
-func isAlert(err error) bool {
+// isTLSAlert reports whether err is the other side's reason to end a TLS connection.
+func isTLSAlert(err error) bool {
 	e, ok := errors.AsType[*net.OpError](err)
 	return ok && e.Op == "remote error"
 }

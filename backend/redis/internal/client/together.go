@@ -13,18 +13,18 @@ import (
 // A call has to pass its context to Do or Share as it is; with any other context, its request is sent by itself. A
 // call that blocks on anything else delays the others.
 func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Context, i int)) {
-	arrivals := make(chan *member, n) // nil: a call has returned
-	members := make([]member, n)
+	arrivals := make(chan *memberContext, n) // nil: a call has returned
+	members := make([]memberContext, n)
 	for i := range members {
 		m := &members[i]
-		*m = member{Context: ctx, client: c, arrivals: arrivals, answer: make(chan error, 1)}
+		*m = memberContext{Context: ctx, client: c, arrivals: arrivals, answer: make(chan error, 1)}
 		go func() {
 			defer func() { arrivals <- nil }()
 			call(m, i)
 		}()
 	}
 	for n > 0 {
-		round := make([]*member, 0, n)
+		round := make([]*memberContext, 0, n)
 		for range n {
 			if m := <-arrivals; m != nil {
 				round = append(round, m)
@@ -40,11 +40,11 @@ func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Cont
 	}
 }
 
-// member is the context of one call of Together.
-type member struct {
+// memberContext is the context of one call of Together.
+type memberContext struct {
 	context.Context
 	client   *Client
-	arrivals chan<- *member
+	arrivals chan<- *memberContext
 	answer   chan error
 
 	// cmds or part is the call's request for the next round.
@@ -53,8 +53,8 @@ type member struct {
 }
 
 // memberOf returns ctx as a member if it is the context of a call of c.Together, and otherwise nil.
-func (c *Client) memberOf(ctx context.Context) *member {
-	if m, ok := ctx.(*member); ok && m.client == c {
+func (c *Client) memberOf(ctx context.Context) *memberContext {
+	if m, ok := ctx.(*memberContext); ok && m.client == c {
 		return m
 	}
 	return nil
@@ -62,7 +62,7 @@ func (c *Client) memberOf(ctx context.Context) *member {
 
 // send passes a member's request to Together, and waits until its round has been answered. It implements Do and
 // Share for a member.
-func (m *member) send(cmds []goredis.Cmder, part *Part) error {
+func (m *memberContext) send(cmds []goredis.Cmder, part *Part) error {
 	m.cmds = cmds
 	m.part = part
 	m.arrivals <- m
@@ -71,7 +71,7 @@ func (m *member) send(cmds []goredis.Cmder, part *Part) error {
 
 // commandsOf returns the commands of one round. It puts a request with a script's text first, since the other
 // requests may have only that script's hash.
-func commandsOf(ctx context.Context, round []*member) (cmds []goredis.Cmder) {
+func commandsOf(ctx context.Context, round []*memberContext) (cmds []goredis.Cmder) {
 	var parts []*Part
 	for _, m := range round {
 		switch {

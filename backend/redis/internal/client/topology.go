@@ -30,7 +30,7 @@ func (c *Client) classify(client goredis.UniversalClient) {
 	c.Redis = client
 	switch r := client.(type) {
 	case *goredis.Client:
-		c.one = r
+		c.single = r
 		c.Name = r.Options().Addr
 	case *goredis.ClusterClient:
 		c.Name = strings.Join(r.Options().Addrs, ",")

@@ -7,9 +7,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// spare is a second client for the same server as the program's client. It is made when all of that
+// spareClient is a second client for the same server as the program's client. It is made when all of that
 // client's connections are in use, for example by a program that blocks each with BLPOP.
-type spare struct {
+type spareClient struct {
 	mu     sync.Mutex
 	client *goredis.Client // nil: it was never needed
 	closed bool
@@ -18,15 +18,15 @@ type spare struct {
 // Watch is like Watch of go-redis, and gives f a connection of its own. It does not wait for a
 // connection that the program is using, since a renewal would come too late.
 func (c *Client) Watch(ctx context.Context, f func(*goredis.Tx) error, keys ...string) error {
-	if c.one != nil && !c.owned {
-		return c.spare.instead(c.one).Watch(ctx, f, keys...)
+	if c.single != nil && !c.owned {
+		return c.spare.choose(c.single).Watch(ctx, f, keys...)
 	}
 	return c.Redis.Watch(ctx, f, keys...)
 }
 
-// instead returns the client for a transaction: the program's client until that is first found
+// choose returns the client for a transaction: the program's client until that is first found
 // busy, and the spare after that.
-func (s *spare) instead(own *goredis.Client) *goredis.Client {
+func (s *spareClient) choose(own *goredis.Client) *goredis.Client {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	stats := own.PoolStats()
@@ -39,13 +39,13 @@ func (s *spare) instead(own *goredis.Client) *goredis.Client {
 		o.MinIdleConns = 0
 		o.ClientSideCache = nil
 		o.ClientSideCacheConfig = nil
-		o.MaintNotificationsConfig = noNotices() // don't share this config, since the program's client changes it
+		o.MaintNotificationsConfig = noMaintNotifications() // don't share this config, since the program's client changes it
 		s.client = goredis.NewClient(&o)
 	}
 	return s.client
 }
 
-func (s *spare) close() {
+func (s *spareClient) close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

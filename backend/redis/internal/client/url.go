@@ -21,13 +21,13 @@ const (
 	dialTimeout = time.Second
 	readTimeout = time.Second
 
-	// redirects is how often a call is repeated while a cluster moves the key, within
+	// maxRedirects is how often a call is repeated while a cluster moves the key, within
 	// somewhat less than a second.
-	redirects = 5
+	maxRedirects = 5
 
-	// sentinelSteps is how many time-outs a dial behind sentinels may take. Within that dial go-redis waits three
+	// sentinelDialSteps is how many time-outs a dial behind sentinels may take. Within that dial go-redis waits three
 	// times for a silent sentinel, asks another, and connects to the primary.
-	sentinelSteps = 5
+	sentinelDialSteps = 5
 )
 
 // Errors about a URL contain no part of it, since any part may be a password, or a
@@ -42,9 +42,9 @@ var (
 	errMisplaced = errors.New("has an option that selects replicas, or one that repeats another part of the URL")
 )
 
-// noNotices returns a config that turns maintenance notifications off. That saves each connection a request that
+// noMaintNotifications returns a config that turns maintenance notifications off. That saves each connection a request that
 // only managed services answer.
-func noNotices() *maintnotifications.Config {
+func noMaintNotifications() *maintnotifications.Config {
 	return &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 }
 
@@ -66,22 +66,22 @@ func FromURL(rawURL string, base TLSSource) (c *Client, err error) {
 	case base != nil && (scheme == "redis" || scheme == "unix"):
 		return nil, errPlaintext
 	case scheme+kind == "unix":
-		return serverFor(rawURL, base)
+		return newServerClient(rawURL, base)
 	case scheme != "redis" && scheme != "rediss":
 		return nil, errScheme
 	case kind == "":
-		return serverFor(rawURL, base)
+		return newServerClient(rawURL, base)
 	case kind == "cluster":
-		return clusterFor(scheme, rest, base)
+		return newClusterClient(scheme, rest, base)
 	case kind == "sentinel":
-		return primaryFor(scheme, rest, base)
+		return newSentinelClient(scheme, rest, base)
 	}
 	return nil, errScheme
 }
 
-func serverFor(rawURL string, base TLSSource) (*Client, error) {
+func newServerClient(rawURL string, base TLSSource) (*Client, error) {
 	u, err := url.Parse(rawURL)
-	if err != nil || u.Opaque != "" || u.Fragment != "" || misread(u, rawURL) {
+	if err != nil || u.Opaque != "" || u.Fragment != "" || hostMayBePassword(u, rawURL) {
 		return nil, errNoURL
 	}
 	o, err := goredis.ParseURL(rawURL)
@@ -93,7 +93,7 @@ func serverFor(rawURL string, base TLSSource) (*Client, error) {
 	}
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
-	suit(&o.DialTimeout, &o.ReadTimeout)
+	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	for _, limit := range []*int{&o.PoolSize, &o.MaxActiveConns} {
 		if *limit == 1 {
 			*limit = 2 // a renewal needs a second connection when the first is silent
@@ -102,21 +102,21 @@ func serverFor(rawURL string, base TLSSource) (*Client, error) {
 	// Use one pool for single commands and pipelines, so that they can reuse each other's connections.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
 	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
-	o.MaintNotificationsConfig = noNotices()
+	o.MaintNotificationsConfig = noMaintNotifications()
 	return newOwning(goredis.NewClient(o)), nil
 }
 
-// misread reports whether a password, or part of one, was parsed as a host: an @ follows a
+// hostMayBePassword reports whether a password, or part of one, was parsed as a host: an @ follows a
 // character that ends the host, or the host has a colon and is not an IPv6 address in brackets.
 // Hosts are printed in names and errors, so none may be a password.
-func misread(u *url.URL, raw string) bool {
+func hostMayBePassword(u *url.URL, raw string) bool {
 	cut := u.User == nil && u.Scheme != "unix" && strings.Contains(raw, "@")
 	strayColon := strings.Contains(u.Hostname(), ":") && !strings.HasPrefix(u.Host, "[")
 	return cut || strayColon
 }
 
-// suit sets the time-outs that a URL leaves out.
-func suit(dial, read *time.Duration) {
+// setDefaultTimeouts sets the time-outs that a URL leaves out.
+func setDefaultTimeouts(dial, read *time.Duration) {
 	if *dial == 0 {
 		*dial = dialTimeout
 	}
@@ -125,8 +125,8 @@ func suit(dial, read *time.Duration) {
 	}
 }
 
-func clusterFor(scheme, rest string, base TLSSource) (*Client, error) {
-	u, err := several(scheme, rest, "6379")
+func newClusterClient(scheme, rest string, base TLSSource) (*Client, error) {
+	u, err := parseMultiHostURL(scheme, rest, "6379")
 	switch {
 	case err != nil:
 		return nil, err
@@ -138,22 +138,22 @@ func clusterFor(scheme, rest string, base TLSSource) (*Client, error) {
 		return nil, errOption
 	}
 	if !u.Query().Has("max_redirects") {
-		o.MaxRedirects = redirects
+		o.MaxRedirects = maxRedirects
 	}
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
-	suit(&o.DialTimeout, &o.ReadTimeout)
-	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
-	o.MaintNotificationsConfig = noNotices()
+	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
+	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
+	o.MaintNotificationsConfig = noMaintNotifications()
 	// Turn routing policies off, since all commands name their keys. With policies, go-redis would send COMMAND
 	// before each command if the user lacks the right to COMMAND.
 	o.DisableRoutingPolicies = true
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverFor
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
 	return newOwning(goredis.NewClusterClient(o)), nil
 }
 
-func primaryFor(scheme, rest string, base TLSSource) (*Client, error) {
-	u, err := several(scheme, rest, "26379")
+func newSentinelClient(scheme, rest string, base TLSSource) (*Client, error) {
+	u, err := parseMultiHostURL(scheme, rest, "26379")
 	if err != nil {
 		return nil, err
 	}
@@ -185,12 +185,12 @@ func primaryFor(scheme, rest string, base TLSSource) (*Client, error) {
 	}
 	o.DialerRetries = 1
 	o.ContextTimeoutEnabled = true
-	suit(&o.DialTimeout, &o.ReadTimeout)
-	o.TLSConfig, o.Dialer = base.apply(anyHost(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
-	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in serverFor
+	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
+	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
+	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
 	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each connection.
 	if o.DialTimeout > 0 {
-		o.DialTimeout = sentinelSteps * max(o.DialTimeout, o.ReadTimeout)
+		o.DialTimeout = sentinelDialSteps * max(o.DialTimeout, o.ReadTimeout)
 	}
 	c := newOwning(goredis.NewFailoverClient(o))
 	c.Name = name + " behind " + strings.Join(o.SentinelAddrs, ",")
@@ -198,9 +198,9 @@ func primaryFor(scheme, rest string, base TLSSource) (*Client, error) {
 	return c, nil
 }
 
-// several parses what follows the scheme of a URL with a list of hosts. In the URL
+// parseMultiHostURL parses what follows the scheme of a URL with a list of hosts. In the URL
 // returned, all hosts but the first are options, as go-redis wants them.
-func several(scheme, rest, port string) (*url.URL, error) {
+func parseMultiHostURL(scheme, rest, port string) (*url.URL, error) {
 	end := strings.IndexAny(rest, "/?#")
 	if end < 0 {
 		end = len(rest)
@@ -209,7 +209,7 @@ func several(scheme, rest, port string) (*url.URL, error) {
 	var addrs []string
 	for h := range strings.SplitSeq(rest[at:end], ",") {
 		u, err := url.Parse("redis://" + h)
-		if err != nil || u.Hostname() == "" || misread(u, h) {
+		if err != nil || u.Hostname() == "" || hostMayBePassword(u, h) {
 			return nil, errHosts
 		}
 		p := u.Port()
@@ -219,7 +219,7 @@ func several(scheme, rest, port string) (*url.URL, error) {
 		addrs = append(addrs, net.JoinHostPort(u.Hostname(), p))
 	}
 	u, err := url.Parse(scheme + "://" + rest[:at] + addrs[0] + rest[end:])
-	if err != nil || u.Fragment != "" || misread(u, rest) {
+	if err != nil || u.Fragment != "" || hostMayBePassword(u, rest) {
 		return nil, errNoURL
 	}
 	q := u.Query()
@@ -257,13 +257,13 @@ func (base TLSSource) apply(fromURL *tls.Config, timeout time.Duration, hosts ..
 	if base == nil {
 		return fromURL, Dialer(timeout, fromURL, hosts...)
 	}
-	return merge(fromURL, base()), func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return Dialer(timeout, merge(fromURL, base()), hosts...)(ctx, network, addr)
+	return mergeTLSConfig(fromURL, base()), func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return Dialer(timeout, mergeTLSConfig(fromURL, base()), hosts...)(ctx, network, addr)
 	}
 }
 
-// merge returns a copy of base with the settings of a URL, or the URL's settings alone if base is nil.
-func merge(fromURL, base *tls.Config) *tls.Config {
+// mergeTLSConfig returns a copy of base with the settings of a URL, or the URL's settings alone if base is nil.
+func mergeTLSConfig(fromURL, base *tls.Config) *tls.Config {
 	if base == nil {
 		return fromURL
 	}
@@ -274,9 +274,9 @@ func merge(fromURL, base *tls.Config) *tls.Config {
 	return c
 }
 
-// anyHost changes c so that it verifies each server by the name at which it is dialed, in place of the name
+// withoutServerName changes c so that it verifies each server by the name at which it is dialed, in place of the name
 // of the first server.
-func anyHost(c *tls.Config) *tls.Config {
+func withoutServerName(c *tls.Config) *tls.Config {
 	if c != nil {
 		c.ServerName = ""
 		c.MinVersion = tls.VersionTLS12

@@ -13,26 +13,26 @@ import (
 type clockWatch struct {
 	low, high time.Duration // the bounds of the last reply
 	known     bool
-	recent    window
-	before    window
+	recent    offsetWindow
+	previous  offsetWindow
 }
 
-// window keeps the least upper bound of all replies since begin.
-type window struct {
+// offsetWindow keeps the least upper bound of all replies since begin.
+type offsetWindow struct {
 	begin time.Time
 	high  time.Duration
 }
 
-// longRun is the long-term drift that is allowed, as a part of the time: 1/longRun. Over
+// longTermDriftDivisor is the long-term drift that is allowed, as a part of the time: 1/longTermDriftDivisor. Over
 // the length of a lease, backend.Drift is allowed too.
-const longRun = 2000
+const longTermDriftDivisor = 2000
 
 // observe adds the bounds of a reply. It returns by how much the server's clock has run
 // ahead of ours since earlier replies, beyond the drift allowed over a lease of length.
 func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time.Duration) (by time.Duration) {
-	for _, past := range []window{w.before, w.recent} {
+	for _, past := range []offsetWindow{w.previous, w.recent} {
 		if !past.begin.IsZero() {
-			allowed := backend.Drift(length) + max(0, now.Sub(past.begin))/longRun
+			allowed := backend.Drift(length) + max(0, now.Sub(past.begin))/longTermDriftDivisor
 			by = max(by, low-past.high-allowed)
 		}
 	}
@@ -41,11 +41,11 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 	w.known = true
 	switch {
 	case by > 0:
-		w.before = window{}
-		w.recent = window{now, high}
+		w.previous = offsetWindow{}
+		w.recent = offsetWindow{now, high}
 	case w.recent.begin.IsZero() || now.Sub(w.recent.begin) > length/2:
-		w.before = w.recent
-		w.recent = window{now, high}
+		w.previous = w.recent
+		w.recent = offsetWindow{now, high}
 	default:
 		w.recent.high = min(w.recent.high, high)
 	}
@@ -57,7 +57,7 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 // reply has been judged.
 func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	low, high := g.clocks.bounds(server, sent, got)
-	length := g.clocks.longest()
+	length := g.clocks.longestTTL()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	by := g.clock.observe(low, high, got, length)
@@ -66,7 +66,7 @@ func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	}
 	g.skewedUntil = got.Add(Quarantine(length))
 	return func() {
-		for _, accurate := range g.clocks.ranAhead(g, by, got) {
+		for _, accurate := range g.clocks.noteRanAhead(g, by, got) {
 			accurate.mu.Lock()
 			accurate.skewedUntil = time.Time{}
 			accurate.mu.Unlock()
@@ -76,29 +76,29 @@ func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 
 // quorumClocks is shared by the guards of one quorum.
 type quorumClocks struct {
-	epoch  time.Time    // the instant from which all clocks are counted
-	need   int          // a majority
-	maxTTL atomic.Int64 // the largest MaxTTL of this client and of any marker
+	epoch    time.Time    // the instant from which all clocks are counted
+	majority int          // a majority
+	maxTTL   atomic.Int64 // the largest MaxTTL of this client and of any marker
 
 	mu    sync.Mutex
-	ahead map[*Guard]step // clocks that ran ahead lately
+	ahead map[*Guard]clockStep // clocks that ran ahead lately
 }
 
-type step struct {
+type clockStep struct {
 	by time.Duration
 	at time.Time
 }
 
 func newQuorumClocks(servers int, maxTTL time.Duration) *quorumClocks {
-	c := &quorumClocks{epoch: time.Now(), need: servers/2 + 1, ahead: make(map[*Guard]step)}
+	c := &quorumClocks{epoch: time.Now(), majority: servers/2 + 1, ahead: make(map[*Guard]clockStep)}
 	c.maxTTL.Store(int64(maxTTL))
 	return c
 }
 
-func (c *quorumClocks) longest() time.Duration { return time.Duration(c.maxTTL.Load()) }
+func (c *quorumClocks) longestTTL() time.Duration { return time.Duration(c.maxTTL.Load()) }
 
-// raise records the MaxTTL of another client, if it is the largest so far.
-func (c *quorumClocks) raise(maxTTL time.Duration) {
+// raiseMaxTTL records the MaxTTL of another client, if it is the largest so far.
+func (c *quorumClocks) raiseMaxTTL(maxTTL time.Duration) {
 	for {
 		old := c.maxTTL.Load()
 		if int64(maxTTL) <= old || c.maxTTL.CompareAndSwap(old, int64(maxTTL)) {
@@ -113,14 +113,14 @@ func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Durat
 	return at - got.Sub(c.epoch), at - sent.Sub(c.epoch)
 }
 
-// ranAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the same amount, it
+// noteRanAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the same amount, it
 // was our clock that had stopped, as when a machine is suspended. Then it returns the guards of those servers,
 // whose clocks are right.
-func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
+func (c *quorumClocks) noteRanAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ahead[g] = step{by, now}
-	length := c.longest()
+	c.ahead[g] = clockStep{by, now}
+	length := c.longestTTL()
 	for other, s := range c.ahead {
 		switch {
 		case now.Sub(s.at) > Quarantine(length):
@@ -129,7 +129,7 @@ func (c *quorumClocks) ranAhead(g *Guard, by time.Duration, now time.Time) (accu
 			accurate = append(accurate, other)
 		}
 	}
-	if len(accurate) < c.need {
+	if len(accurate) < c.majority {
 		return nil
 	}
 	return accurate

@@ -27,7 +27,7 @@ func (s snapshot) showsUse(known lastSeen) bool {
 	switch {
 	case known.generation != "" && known.generation != s.marker.generation:
 		return true // it has lost the data that this client saw
-	case s.text == "":
+	case s.markerText == "":
 		return s.hasKeys || s.promoted
 	}
 	return !s.hasSameData() || s.age(s.marker) >= Quarantine(s.marker.maxTTL)
@@ -44,7 +44,7 @@ func (g *Guard) CheckNew(ctx context.Context) error {
 		switch {
 		case err != nil:
 			return err
-		case s.text != "":
+		case s.markerText != "":
 			return fmt.Errorf("%w: it was declared new or used before", ErrNotNew)
 		case keys > 0:
 			return fmt.Errorf("%w: it has %d keys", ErrNotNew, keys)

@@ -7,7 +7,7 @@ import (
 )
 
 // KeepsScripts is the error of a server that may keep scripts over a restart.
-func KeepsScripts(info string) error { return Info(info).keepsScripts() }
+func KeepsScripts(info string) error { return Info(info).checkVersion() }
 
 // Group is the guards of one quorum, without servers.
 type Group struct{ all []*Guard }
@@ -45,21 +45,21 @@ type Snapshot struct {
 // Judge is the marker that a server gets, and for how long it does not count,
 // when it is seen by a process that saw birth last at seen, which was local by its
 // own clock.
-func Judge(s Snapshot, birth string, seen, local time.Time, maxTTL time.Duration) (m string, left time.Duration) {
+func Judge(s Snapshot, generation string, seen, local time.Time, maxTTL time.Duration) (m string, left time.Duration) {
 	got, intact := snapshot{
 		runID: s.RunID, replID: s.ReplID, promoted: s.Promoted, durable: s.Durable, uptime: s.Uptime,
-		server: s.Server, local: s.Local, text: s.Marker, marker: parseMarker(s.Marker),
-	}.judge(lastSeen{birth, seen, local}, maxTTL)
+		serverTime: s.Server, localTime: s.Local, markerText: s.Marker, marker: parseMarker(s.Marker),
+	}.judge(lastSeen{generation, seen, local}, maxTTL)
 	return got.String(), max(0, Quarantine(got.maxTTL)-intact)
 }
 
-// Mark is a marker as it is stored on a server.
-func Mark(runID, replID, birth string, server, client time.Time, maxTTL time.Duration) string {
-	return marker{runID, replID, birth, server, client, maxTTL}.String()
+// MarkerText is a marker as it is stored on a server.
+func MarkerText(runID, replID, generation string, server, client time.Time, maxTTL time.Duration) string {
+	return marker{runID, replID, generation, server, client, maxTTL}.String()
 }
 
-// Birth is drawn anew whenever something may have been forgotten.
-func Birth(m string) string { return parseMarker(m).generation }
+// GenerationOf is drawn anew whenever something may have been forgotten.
+func GenerationOf(m string) string { return parseMarker(m).generation }
 
 // ClockWatch follows a server's clock.
 type ClockWatch struct{ w clockWatch }
@@ -82,8 +82,8 @@ func ReadMarker(text string) (again string, maxTTL time.Duration) {
 	return m.String(), m.maxTTL
 }
 
-// Looked returns a Guard whose look at its server has just ended.
-func Looked() *Guard {
+// NewCheckedGuard returns a Guard whose look at its server has just ended.
+func NewCheckedGuard() *Guard {
 	g := NewGroup(1, time.Second).all[0]
 	g.adopt(snapshot{}, marker{}, 0, &Process{})
 	return g

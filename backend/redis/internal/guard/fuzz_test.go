@@ -16,8 +16,8 @@ func FuzzMarker(f *testing.F) {
 	server := time.UnixMicro(1_795_000_000_000_000)
 	old := server.Add(-time.Hour)
 	for _, s := range []string{
-		"", " ", "r p b 0 0 30000", guard.Mark("r", "p", "b", old, old, 30*time.Second), guard.Mark("r", "p", "b", server, server, 30*time.Second),
-		guard.Mark("x", "p", "b", old, old, time.Second), "r p b -1 0 30000", "r p b 0 0 -1", "r p b 0 0 9223372036854", "r p b 0 0 9223372036855",
+		"", " ", "r p b 0 0 30000", guard.MarkerText("r", "p", "b", old, old, 30*time.Second), guard.MarkerText("r", "p", "b", server, server, 30*time.Second),
+		guard.MarkerText("x", "p", "b", old, old, time.Second), "r p b -1 0 30000", "r p b 0 0 -1", "r p b 0 0 9223372036854", "r p b 0 0 9223372036855",
 		"r p b 0 0 18446744073710", "r p b 1 1 9223372036854775807", "r p b 9223372036854775807 1 1", "r p b 0 0 0", "r p b 0 0 1 1", "r  p\tb\n0 0 1",
 		"r p b 00 0 86400000", "r p b 0 0 86400001", "\x00 \xff b 0 0 1", "r p b 1e9 0 1",
 	} {

@@ -45,16 +45,16 @@ type Guard struct {
 	identifying singleflight.Group // one check at a time
 	quorumUsed  *atomic.Bool       // see WasUsed; all guards of a quorum share it
 
-	mu          sync.Mutex
-	current     *Process  // nil: not identified
-	used        time.Time // when Name first returned the result of the last check; zero: not yet
-	stale       bool      // a call has failed since the last check
-	reportedID  string    // the run_id that was last returned to the quorum
-	known       lastSeen
-	intactSince time.Time // since when the server has kept all locks, by our clock
-	clock       clockWatch
-	skewedUntil time.Time // the end of the quarantine for a clock that ran ahead
-	warned      bool      // the warning that the server is not guarded was logged
+	mu           sync.Mutex
+	current      *Process  // nil: not identified
+	firstNamedAt time.Time // when Name first returned the result of the last check; zero: not yet
+	stale        bool      // a call has failed since the last check
+	reportedID   string    // the run_id that was last returned to the quorum
+	known        lastSeen
+	intactSince  time.Time // since when the server has kept all locks, by our clock
+	clock        clockWatch
+	skewedUntil  time.Time // the end of the quarantine for a clock that ran ahead
+	warned       bool      // the warning that the server is not guarded was logged
 }
 
 // Process is a server process with its data.
@@ -122,8 +122,8 @@ func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	reconsider := g.watchClock(server, sent, got)
 	g.mu.Lock()
 	if g.current == p {
-		g.known.seen = server
-		g.known.local = sent
+		g.known.serverTime = server
+		g.known.localTime = sent
 	}
 	g.mu.Unlock()
 	err := g.Quarantined(p, got)
@@ -150,7 +150,7 @@ func (g *Guard) Quarantined(p *Process, now time.Time) error {
 
 // quarantineLocked returns the quarantine of a server that has kept all locks since intactSince, or nil.
 func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
-	recovering := intactSince.Add(Quarantine(g.clocks.longest())).Sub(now)
+	recovering := intactSince.Add(Quarantine(g.clocks.longestTTL())).Sub(now)
 	ahead := g.skewedUntil.Sub(now)
 	switch {
 	case ahead > 0 && ahead > recovering:
@@ -164,15 +164,15 @@ func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
 // Clock returns how far the server's clock is ahead of this process's monotonic one, for
 // quorum.Clock.
 func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
-	slack := backend.Drift(g.clocks.longest()) / 2
+	slack := backend.Drift(g.clocks.longestTTL()) / 2
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	c := &g.clock
 	return (c.low + c.high) / 2, (c.high-c.low)/2 + slack, c.known
 }
 
-// freshFor is the time for which Fresh returns the result of a check.
-const freshFor = time.Second
+// freshCheckLife is the time for which Fresh returns the result of a check.
+const freshCheckLife = time.Second
 
 // Fresh returns the process that answers if the last check was used a moment ago and no call has
 // failed since, and otherwise nil. While a node is quarantined, a quorum asks for its identity with
@@ -182,7 +182,7 @@ const freshFor = time.Second
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	expired := !g.used.IsZero() && time.Since(g.used) > freshFor
+	expired := !g.firstNamedAt.IsZero() && time.Since(g.firstNamedAt) > freshCheckLife
 	if g.stale || expired {
 		return nil
 	}
@@ -195,8 +195,8 @@ func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.reportedID = p.runID
-	if g.used.IsZero() {
-		g.used = time.Now()
+	if g.firstNamedAt.IsZero() {
+		g.firstNamedAt = time.Now()
 	}
 	return p.runID
 }

@@ -9,9 +9,9 @@ import (
 )
 
 // The caller had given up before the look ended, and comes back after a long pause.
-func TestLookIsKeptUntilItIsUsed(t *testing.T) {
+func TestCheckStaysFreshUntilItIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := guard.Looked()
+		g := guard.NewCheckedGuard()
 		time.Sleep(10 * time.Second)
 		for range 2 {
 			p := g.Fresh()

@@ -124,7 +124,7 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 		// connection may lead to the new primary.
 		conn.Del(ctx, MarkerKey+"none")
 	}
-	if err := errors.Join(info.Err(), clock.Err(), text.Unfit(), text.keepsScripts()); err != nil {
+	if err := errors.Join(info.Err(), clock.Err(), text.Unfit(), text.checkVersion()); err != nil {
 		return snapshot{}, err
 	}
 	s := snapshotOf(text, g.Durable)
@@ -134,11 +134,11 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	if text.InCluster() && s.unguardable == "" {
 		return snapshot{}, errClusterNode // no script may name both the marker and a lock
 	}
-	s.server = clock.Val()
-	s.local = sent
-	s.text = mark.Val()
-	s.marker = parseMarker(s.text)
-	reconsider := g.watchClock(s.server, sent, got)
+	s.serverTime = clock.Val()
+	s.localTime = sent
+	s.markerText = mark.Val()
+	s.marker = parseMarker(s.markerText)
+	reconsider := g.watchClock(s.serverTime, sent, got)
 	reconsider()
 	return s, nil
 }
@@ -146,12 +146,12 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 // prepare writes the marker, if it has changed, and loads the scripts. It returns false if
 // another client wrote a marker meanwhile.
 func (g *Guard) prepare(ctx context.Context, conn *goredis.Tx, s snapshot, p *Process, scripts ...string) (bool, error) {
-	write := p.Marker != s.text
+	write := p.Marker != s.markerText
 	var written *goredis.Cmd
 	var again *goredis.StringCmd
 	_, err := conn.Pipelined(ctx, func(pipe goredis.Pipeliner) error {
 		if write {
-			written = pipe.Eval(ctx, markerLua, []string{MarkerKey}, s.text, p.Marker, "0")
+			written = pipe.Eval(ctx, markerLua, []string{MarkerKey}, s.markerText, p.Marker, "0")
 		}
 		for _, text := range scripts {
 			pipe.ScriptLoad(ctx, text)
@@ -185,7 +185,7 @@ func wasWritten(cmd *goredis.Cmd) (bool, error) {
 
 // adopt stores the result of a check. It never shortens a quarantine.
 func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
-	g.clocks.raise(m.maxTTL)
+	g.clocks.raiseMaxTTL(m.maxTTL)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if m.generation != g.known.generation {
@@ -193,14 +193,14 @@ func (g *Guard) adopt(s snapshot, m marker, intact time.Duration, p *Process) {
 			g.intactSince = since
 		}
 	}
-	g.known = lastSeen{generation: m.generation, seen: s.server, local: s.local}
+	g.known = lastSeen{generation: m.generation, serverTime: s.serverTime, localTime: s.localTime}
 	g.setCurrentLocked(p)
 }
 
 // setCurrentLocked stores the process that a check has just found.
 func (g *Guard) setCurrentLocked(p *Process) {
 	g.current = p
-	g.used = time.Time{}
+	g.firstNamedAt = time.Time{}
 	g.stale = false
 }
 

@@ -50,9 +50,9 @@ func (i Info) Unfit() error {
 	return nil
 }
 
-// keepsScripts returns the error of a server that keeps scripts with its data. Such a server would still know the
+// checkVersion returns the error of a server that keeps scripts with its data. Such a server would still know the
 // script of a process that has ended, and the guard relies on a restart to remove that script.
-func (i Info) keepsScripts() error {
+func (i Info) checkVersion() error {
 	version := i.Field("redis_version") // Valkey has this field too
 	if major, _, ok := strings.Cut(version, "."); ok && len(major) == 1 && major < "7" {
 		return errKeepsScripts

@@ -16,8 +16,8 @@ const (
 	// marker meanwhile, so a new marker may seem older than the last reply.
 	markerDelay = time.Second
 
-	// forever is longer than any lock lasts.
-	forever = 1000 * backend.MaxTTL
+	// maxMarkerAge is longer than any lock lasts.
+	maxMarkerAge = 1000 * backend.MaxTTL
 )
 
 // Quarantine is the time for which a server does not count after it may have lost locks: until the
@@ -34,9 +34,9 @@ type snapshot struct {
 	durable       bool // Options.Durable is set, and the server has an append-only file
 	hasKeys       bool // in any database
 	uptime        time.Duration
-	server        time.Time // the time by the server's clock
-	local         time.Time // the time by our clock, read before the server's
-	text          string    // the marker as it is stored; empty: there is none
+	serverTime    time.Time // the time by the server's clock
+	localTime     time.Time // the time by our clock, read before the server's
+	markerText    string    // the marker as it is stored; empty: there is none
 	marker        marker
 }
 
@@ -56,8 +56,8 @@ func snapshotOf(info Info, durable bool) snapshot {
 // lastSeen is this process's memory of a server.
 type lastSeen struct {
 	generation string    // the generation of the last marker; empty: none was seen
-	seen       time.Time // when that marker was last seen, by the server's clock
-	local      time.Time // the same moment by our clock
+	serverTime time.Time // when that marker was last seen, by the server's clock
+	localTime  time.Time // the same moment by our clock
 }
 
 // judge returns the marker that the server should have, and for how long it has kept all
@@ -65,21 +65,21 @@ type lastSeen struct {
 func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact time.Duration) {
 	m = s.marker
 	maxTTL = max(maxTTL, m.maxTTL)
-	older := m.generation != known.generation && known.generation != "" && m.server.Add(markerDelay).Before(known.seen)
+	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(markerDelay).Before(known.serverTime)
 	switch {
-	case s.text == "" && known.generation == "" && s.isOld(maxTTL):
+	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
 		// The server was never used and has been up for long, so it needs no quarantine. If this client has
 		// seen a marker there, it does not trust the uptime: a step of the clock changes it, and a server that
 		// is emptied keeps it.
 		m = s.newGeneration(time.Time{}, time.Time{})
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
-		m = s.newGeneration(s.server, s.local)
-	case older && s.ageAtMost(m) > s.local.Sub(known.local)+markerDelay:
+		m = s.newGeneration(s.serverTime, s.localTime)
+	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+markerDelay:
 		// An older copy of the data is back, so the quarantine begins now. A marker that only seems
 		// older, because the server's clock was set back, is kept. Otherwise each client that returns
 		// would begin a new quarantine.
-		m = s.newGeneration(s.server, s.local)
+		m = s.newGeneration(s.serverTime, s.localTime)
 	}
 	m.runID = s.runID
 	m.replID = s.replID
@@ -100,22 +100,22 @@ func (s snapshot) hasSameData() bool {
 	return s.marker.generation != "" && samePrimary && survived
 }
 
-// isOld reports whether the server has run for longer than any lock lasts. Its uptime is a
+// hasLongUptime reports whether the server has run for longer than any lock lasts. Its uptime is a
 // difference of two readings of its clock in whole seconds, so that clock has to be right, and
 // the uptime may be up to two seconds too long.
-func (s snapshot) isOld(maxTTL time.Duration) bool {
-	return s.uptime >= Quarantine(maxTTL)+2*time.Second && s.server.Sub(s.local).Abs() <= 5*allowedSkew
+func (s snapshot) hasLongUptime(maxTTL time.Duration) bool {
+	return s.uptime >= Quarantine(maxTTL)+2*time.Second && s.serverTime.Sub(s.localTime).Abs() <= 5*allowedSkew
 }
 
 // age returns the marker's age by whichever clock gives the smaller result.
 func (s snapshot) age(m marker) time.Duration {
-	if m.server.IsZero() {
-		return forever
+	if m.serverTime.IsZero() {
+		return maxMarkerAge
 	}
-	return max(0, min(s.server.Sub(m.server), s.local.Round(0).Sub(m.client)))
+	return max(0, min(s.serverTime.Sub(m.serverTime), s.localTime.Round(0).Sub(m.clientTime)))
 }
 
 // ageAtMost returns the marker's age by whichever clock gives the larger result.
 func (s snapshot) ageAtMost(m marker) time.Duration {
-	return max(s.server.Sub(m.server), s.local.Round(0).Sub(m.client))
+	return max(s.serverTime.Sub(m.serverTime), s.localTime.Round(0).Sub(m.clientTime))
 }

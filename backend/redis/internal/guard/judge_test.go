@@ -11,14 +11,14 @@ import (
 )
 
 // What a look at a server means, by what was known of it before.
-func TestJudgementOfWhatAServerForgot(t *testing.T) {
+func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = 30 * time.Second
 		now := time.Now()
 		full := guard.Quarantine(term)
 		ago := func(d time.Duration) time.Time { return now.Add(-d) }
-		mark := func(runID, replID, birth string, since time.Time) string {
-			return guard.Mark(runID, replID, birth, since, since, term)
+		mark := func(runID, replID, generation string, since time.Time) string {
+			return guard.MarkerText(runID, replID, generation, since, since, term)
 		}
 		var never time.Time
 		good := guard.Snapshot{RunID: "run", ReplID: "repl", Uptime: time.Hour, Server: now, Local: now}
@@ -32,58 +32,58 @@ func TestJudgementOfWhatAServerForgot(t *testing.T) {
 			return with(func(s *guard.Snapshot) { s.Marker, s.Server = m, ago(time.Hour) })
 		}
 		for name, tc := range map[string]struct {
-			sight guard.Snapshot
-			birth string        // known before
-			seen  time.Time     // when it last stood
-			left  time.Duration // until it counts
-			keeps bool          // its birth
+			snapshot        guard.Snapshot
+			generation      string        // known before
+			seen            time.Time     // when it last stood
+			left            time.Duration // until it counts
+			keepsGeneration bool          // its birth
 		}{
-			"no marker, up for long":                   {sight: good},
-			"no marker, up for long but seen before":   {sight: good, birth: "b", seen: ago(time.Hour), left: full},
-			"no marker, young":                         {sight: with(func(s *guard.Snapshot) { s.Uptime = full + time.Second }), left: full},
-			"no marker, uptime negative":               {sight: with(func(s *guard.Snapshot) { s.Uptime = -time.Hour }), left: full},
-			"no marker, its clock is an hour ahead":    {sight: with(func(s *guard.Snapshot) { s.Server = now.Add(time.Hour) }), left: full},
-			"no marker, its clock is an hour behind":   {sight: with(func(s *guard.Snapshot) { s.Server = ago(time.Hour) }), left: full},
-			"declared new":                             {sight: marked(mark("run", "repl", "b", never)), keeps: true},
-			"declared new, known":                      {sight: marked(mark("run", "repl", "b", never)), birth: "b", seen: now, keeps: true},
-			"forgot 10 s ago":                          {sight: marked(mark("run", "repl", "b", ago(10*time.Second))), left: full - 10*time.Second, keeps: true},
-			"forgot an hour ago":                       {sight: marked(mark("run", "repl", "b", ago(time.Hour))), keeps: true},
-			"forgot in the future":                     {sight: marked(mark("run", "repl", "b", now.Add(time.Hour))), left: full, keeps: true},
-			"forgot an hour ago by the server's clock": {sight: marked(guard.Mark("run", "repl", "b", ago(time.Hour), ago(time.Second), term)), left: full - time.Second, keeps: true},
-			"forgot an hour ago by the client's clock": {sight: marked(guard.Mark("run", "repl", "b", ago(time.Second), ago(time.Hour), term)), left: full - time.Second, keeps: true},
-			"another process":                          {sight: marked(mark("old", "repl", "b", never)), left: full},
-			"another process, known":                   {sight: marked(mark("old", "repl", "b", never)), birth: "b", seen: ago(time.Second), left: full},
-			"promoted":                                 {sight: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "other", "b", never), true }), left: full},
-			"first replica came":                       {sight: marked(mark("run", "other", "b", never)), keeps: true},
-			"promoted long ago, marked since":          {sight: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "repl", "b", never), true }), keeps: true},
-			"durable restart":                          {sight: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", never), true }), birth: "b", seen: now, keeps: true},
-			"durable restart of one that recovers":     {sight: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", ago(time.Second)), true }), left: full - time.Second, keeps: true},
-			"durable, but promoted": {sight: with(func(s *guard.Snapshot) {
+			"no marker, up for long":                   {snapshot: good},
+			"no marker, up for long but seen before":   {snapshot: good, generation: "b", seen: ago(time.Hour), left: full},
+			"no marker, young":                         {snapshot: with(func(s *guard.Snapshot) { s.Uptime = full + time.Second }), left: full},
+			"no marker, uptime negative":               {snapshot: with(func(s *guard.Snapshot) { s.Uptime = -time.Hour }), left: full},
+			"no marker, its clock is an hour ahead":    {snapshot: with(func(s *guard.Snapshot) { s.Server = now.Add(time.Hour) }), left: full},
+			"no marker, its clock is an hour behind":   {snapshot: with(func(s *guard.Snapshot) { s.Server = ago(time.Hour) }), left: full},
+			"declared new":                             {snapshot: marked(mark("run", "repl", "b", never)), keepsGeneration: true},
+			"declared new, known":                      {snapshot: marked(mark("run", "repl", "b", never)), generation: "b", seen: now, keepsGeneration: true},
+			"forgot 10 s ago":                          {snapshot: marked(mark("run", "repl", "b", ago(10*time.Second))), left: full - 10*time.Second, keepsGeneration: true},
+			"forgot an hour ago":                       {snapshot: marked(mark("run", "repl", "b", ago(time.Hour))), keepsGeneration: true},
+			"forgot in the future":                     {snapshot: marked(mark("run", "repl", "b", now.Add(time.Hour))), left: full, keepsGeneration: true},
+			"forgot an hour ago by the server's clock": {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(time.Hour), ago(time.Second), term)), left: full - time.Second, keepsGeneration: true},
+			"forgot an hour ago by the client's clock": {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(time.Second), ago(time.Hour), term)), left: full - time.Second, keepsGeneration: true},
+			"another process":                          {snapshot: marked(mark("old", "repl", "b", never)), left: full},
+			"another process, known":                   {snapshot: marked(mark("old", "repl", "b", never)), generation: "b", seen: ago(time.Second), left: full},
+			"promoted":                                 {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "other", "b", never), true }), left: full},
+			"first replica came":                       {snapshot: marked(mark("run", "other", "b", never)), keepsGeneration: true},
+			"promoted long ago, marked since":          {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Promoted = mark("run", "repl", "b", never), true }), keepsGeneration: true},
+			"durable restart":                          {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", never), true }), generation: "b", seen: now, keepsGeneration: true},
+			"durable restart of one that recovers":     {snapshot: with(func(s *guard.Snapshot) { s.Marker, s.Durable = mark("old", "other", "b", ago(time.Second)), true }), left: full - time.Second, keepsGeneration: true},
+			"durable, but promoted": {snapshot: with(func(s *guard.Snapshot) {
 				s.Marker, s.Durable, s.Promoted = mark("old", "other", "b", never), true, true
 			}), left: full},
-			"durable, but empty":                        {sight: with(func(s *guard.Snapshot) { s.Durable, s.Uptime = true, 0 }), left: full},
-			"emptied, and another trusted its uptime":   {sight: marked(mark("run", "repl", "new", never)), birth: "b", seen: ago(time.Minute), left: full},
-			"emptied, and another saw it 5 s ago":       {sight: marked(mark("run", "repl", "new", ago(5*time.Second))), birth: "b", seen: ago(time.Minute), left: full - 5*time.Second, keeps: true},
-			"an older marker put back":                  {sight: marked(mark("run", "repl", "old", ago(time.Hour))), birth: "b", seen: ago(time.Minute), left: full},
-			"older, by a client an hour ahead":          {sight: marked(guard.Mark("run", "repl", "old", ago(time.Hour), now, term)), birth: "b", seen: ago(time.Minute), left: full},
-			"older, and its clock was set back":         {sight: setBack(guard.Mark("run", "repl", "old", ago(time.Hour), ago(time.Hour), term)), birth: "b", seen: ago(time.Minute), left: full},
-			"forgot 5 s ago, its clock was set back":    {sight: setBack(guard.Mark("run", "repl", "new", ago(time.Hour+5*time.Second), ago(5*time.Second), term)), birth: "b", seen: ago(time.Minute), left: full, keeps: true},
-			"nonsense":                                  {sight: marked("nonsense"), left: full},
-			"nonsense of six words":                     {sight: marked("run repl b 0 0 x"), left: full},
-			"a marker of a MaxTTL of 60 s":              {sight: marked(guard.Mark("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.Quarantine(2*term) - term, keeps: true},
-			"a marker of a smaller MaxTTL":              {sight: marked(guard.Mark("run", "repl", "b", ago(10*time.Second), ago(10*time.Second), time.Second)), left: full - 10*time.Second, keeps: true},
-			"another's marker of a larger MaxTTL stays": {sight: marked(guard.Mark("old", "repl", "b", never, never, 2*term)), left: guard.Quarantine(2 * term)},
+			"durable, but empty":                        {snapshot: with(func(s *guard.Snapshot) { s.Durable, s.Uptime = true, 0 }), left: full},
+			"emptied, and another trusted its uptime":   {snapshot: marked(mark("run", "repl", "new", never)), generation: "b", seen: ago(time.Minute), left: full},
+			"emptied, and another saw it 5 s ago":       {snapshot: marked(mark("run", "repl", "new", ago(5*time.Second))), generation: "b", seen: ago(time.Minute), left: full - 5*time.Second, keepsGeneration: true},
+			"an older marker put back":                  {snapshot: marked(mark("run", "repl", "old", ago(time.Hour))), generation: "b", seen: ago(time.Minute), left: full},
+			"older, by a client an hour ahead":          {snapshot: marked(guard.MarkerText("run", "repl", "old", ago(time.Hour), now, term)), generation: "b", seen: ago(time.Minute), left: full},
+			"older, and its clock was set back":         {snapshot: setBack(guard.MarkerText("run", "repl", "old", ago(time.Hour), ago(time.Hour), term)), generation: "b", seen: ago(time.Minute), left: full},
+			"forgot 5 s ago, its clock was set back":    {snapshot: setBack(guard.MarkerText("run", "repl", "new", ago(time.Hour+5*time.Second), ago(5*time.Second), term)), generation: "b", seen: ago(time.Minute), left: full, keepsGeneration: true},
+			"nonsense":                                  {snapshot: marked("nonsense"), left: full},
+			"nonsense of six words":                     {snapshot: marked("run repl b 0 0 x"), left: full},
+			"a marker of a MaxTTL of 60 s":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(term), ago(term), 2*term)), left: guard.Quarantine(2*term) - term, keepsGeneration: true},
+			"a marker of a smaller MaxTTL":              {snapshot: marked(guard.MarkerText("run", "repl", "b", ago(10*time.Second), ago(10*time.Second), time.Second)), left: full - 10*time.Second, keepsGeneration: true},
+			"another's marker of a larger MaxTTL stays": {snapshot: marked(guard.MarkerText("old", "repl", "b", never, never, 2*term)), left: guard.Quarantine(2 * term)},
 		} {
-			m, left := guard.Judge(tc.sight, tc.birth, tc.seen, tc.seen, term)
+			m, left := guard.Judge(tc.snapshot, tc.generation, tc.seen, tc.seen, term)
 			if left != tc.left {
 				t.Errorf("%s: does not count for %v, want %v", name, left, tc.left)
 			}
-			if was := guard.Birth(tc.sight.Marker); (guard.Birth(m) == was && was != "") != tc.keeps {
-				t.Errorf("%s: marker %q, then %q; birth kept should be %v", name, tc.sight.Marker, m, tc.keeps)
+			if was := guard.GenerationOf(tc.snapshot.Marker); (guard.GenerationOf(m) == was && was != "") != tc.keepsGeneration {
+				t.Errorf("%s: marker %q, then %q; birth kept should be %v", name, tc.snapshot.Marker, m, tc.keepsGeneration)
 			}
 			// Judging the same marker again does not lengthen the quarantine.
-			tc.sight.Marker = m
-			again, after := guard.Judge(tc.sight, guard.Birth(m), tc.sight.Server, tc.sight.Local, term)
+			tc.snapshot.Marker = m
+			again, after := guard.Judge(tc.snapshot, guard.GenerationOf(m), tc.snapshot.Server, tc.snapshot.Local, term)
 			if again != m || after > left {
 				t.Errorf("%s: the marker %q became %q at once, %v left", name, m, again, after)
 			}
@@ -93,14 +93,14 @@ func TestJudgementOfWhatAServerForgot(t *testing.T) {
 
 // Processes that think differently of a server agree soon: no marker is written
 // for ever.
-func TestJudgementsSettle(t *testing.T) {
+func TestClientsAgreeOnOneMarker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
 		seen := time.Now().Add(time.Hour) // all saw it before its clock was set back
 		known := []string{"b", "b", "b", "c", ""}
 		at := []time.Time{seen, seen, seen, seen, {}}
 		local := slices.Repeat([]time.Time{time.Now()}, len(known))
-		m := guard.Mark("run", "repl", "x", time.Time{}, time.Time{}, term)
+		m := guard.MarkerText("run", "repl", "x", time.Time{}, time.Time{}, term)
 		writes := 0
 		for range 10 {
 			for i := range known {
@@ -110,7 +110,7 @@ func TestJudgementsSettle(t *testing.T) {
 				if next != m {
 					writes++
 				}
-				m, known[i], at[i], local[i] = next, guard.Birth(next), now, now
+				m, known[i], at[i], local[i] = next, guard.GenerationOf(next), now, now
 			}
 		}
 		if writes != 1 {
@@ -121,10 +121,10 @@ func TestJudgementsSettle(t *testing.T) {
 
 // Nor under load, when those who know the last marker have answers by it until a
 // moment after the server was looked at: then the next one is written.
-func TestJudgementsSettleUnderLoad(t *testing.T) {
+func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
-		m := guard.Mark("run", "repl", "trusting", time.Time{}, time.Time{}, term)
+		m := guard.MarkerText("run", "repl", "trusting", time.Time{}, time.Time{}, term)
 		known, seen := []string{"b", "trusting", "b"}, []time.Time{time.Now(), time.Now(), time.Now()}
 		writes := 0
 		for n := range 30 {
@@ -133,14 +133,14 @@ func TestJudgementsSettleUnderLoad(t *testing.T) {
 			next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Marker: m}, known[i], seen[i], seen[i], term)
 			time.Sleep(10 * time.Millisecond) // it is on its way
 			for j := range known {
-				if known[j] == guard.Birth(m) {
+				if known[j] == guard.GenerationOf(m) {
 					seen[j] = time.Now()
 				}
 			}
 			if next != m {
 				writes++
 			}
-			m, known[i], seen[i] = next, guard.Birth(next), now
+			m, known[i], seen[i] = next, guard.GenerationOf(next), now
 		}
 		if writes > 1 {
 			t.Errorf("%d markers were written for one loss", writes)
@@ -150,13 +150,13 @@ func TestJudgementsSettleUnderLoad(t *testing.T) {
 
 // A clock that runs ahead of ours is told from one that is wrong, slow or read
 // late.
-func TestClockThatRanAhead(t *testing.T) {
+func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 	const term = 30 * time.Second // allows 302 ms
 	type look = struct{ at, ahead, trip time.Duration }
 	ms := time.Millisecond
 	for name, tc := range map[string]struct {
-		looks []look
-		ran   bool
+		looks    []look
+		ranAhead bool
 	}{
 		"steady":                        {[]look{{0, 0, ms}, {time.Second, 0, ms}, {time.Minute, 0, ms}}, false},
 		"an hour ahead from the start":  {[]look{{0, time.Hour, ms}, {time.Second, time.Hour, ms}}, false},
@@ -168,24 +168,24 @@ func TestClockThatRanAhead(t *testing.T) {
 		"a step back":                   {[]look{{0, 0, ms}, {time.Second, -time.Hour, ms}}, false},
 		"back and forth":                {[]look{{0, 0, ms}, {time.Second, -time.Hour, ms}, {2 * time.Second, 0, ms}}, true},
 		"slewed by 8 %":                 {[]look{{0, 0, ms}, {4 * time.Second, 320 * ms, ms}}, true},
-		"slewed by 8 %, in small looks": {slewed(80 * ms), true},
-		"slewed by 0.5 %":               {slewed(5 * ms), false},
+		"slewed by 8 %, in small looks": {slewedReadings(80 * ms), true},
+		"slewed by 0.5 %":               {slewedReadings(5 * ms), false},
 		"a day idle, a little off":      {[]look{{0, 0, ms}, {24 * time.Hour, 10 * time.Second, ms}}, false},
 		"an hour idle, a minute off":    {[]look{{0, 0, ms}, {time.Hour, time.Minute, ms}}, true},
 	} {
 		var w guard.ClockWatch
-		begin, ran := time.Now(), false
+		begin, ranAhead := time.Now(), false
 		for _, l := range tc.looks {
-			ran = w.Observe(l.ahead-l.trip/2, l.ahead+l.trip/2, begin.Add(l.at), term) || ran
+			ranAhead = w.Observe(l.ahead-l.trip/2, l.ahead+l.trip/2, begin.Add(l.at), term) || ranAhead
 		}
-		if ran != tc.ran {
-			t.Errorf("%s: ran ahead: %v, want %v", name, ran, tc.ran)
+		if ranAhead != tc.ranAhead {
+			t.Errorf("%s: ran ahead: %v, want %v", name, ranAhead, tc.ranAhead)
 		}
 	}
 }
 
-// slewed is a clock that gains so much each second, looked at for ten minutes.
-func slewed(each time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
+// slewedReadings is a clock that gains so much each second, looked at for ten minutes.
+func slewedReadings(each time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
 	for i := range 600 {
 		looks = append(looks, struct{ at, ahead, trip time.Duration }{time.Duration(i) * time.Second, time.Duration(i) * each, time.Millisecond})
 	}
@@ -194,7 +194,7 @@ func slewed(each time.Duration) (looks []struct{ at, ahead, trip time.Duration }
 
 // If the clocks of a majority ran ahead by the same amount, it was our clock that stopped. A
 // suspended machine thus does not lose its quorum.
-func TestOurClockStoodStill(t *testing.T) {
+func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = 2 * time.Second
 		f := guard.NewGroup(5, term)

@@ -19,20 +19,20 @@ type marker struct {
 	runID      string        // the run_id of the server process into which the marker was written
 	replID     string        // that server's replication ID, which a promotion changes
 	generation string        // random, and new whenever locks may have been lost
-	server     time.Time     // when the generation began, by the server's clock; zero: never
-	client     time.Time     // the same moment by the clock of the client that began the generation
+	serverTime time.Time     // when the generation began, by the server's clock; zero: never
+	clientTime time.Time     // the same moment by the clock of the client that began the generation
 	maxTTL     time.Duration // the largest MaxTTL of all clients
 }
 
 // newGeneration returns a marker for a server that may have lost locks at the given time, by the server's clock and
 // by the client's. Zero times mean that it has lost none.
 func (s snapshot) newGeneration(server, client time.Time) marker {
-	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), server: server, client: client}
+	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), serverTime: server, clientTime: client}
 }
 
 func (m marker) String() string {
 	return strings.Join([]string{
-		m.runID, m.replID, m.generation, micros(m.server), micros(m.client), strconv.FormatInt(m.maxTTL.Milliseconds(), 10),
+		m.runID, m.replID, m.generation, formatMicros(m.serverTime), formatMicros(m.clientTime), strconv.FormatInt(m.maxTTL.Milliseconds(), 10),
 	}, " ")
 }
 
@@ -56,18 +56,18 @@ func parseMarker(text string) marker {
 	}
 	return marker{
 		runID: f[0], replID: f[1], generation: f[2],
-		server: instant(n[0]), client: instant(n[1]), maxTTL: time.Duration(n[2]) * time.Millisecond,
+		serverTime: timeFromMicros(n[0]), clientTime: timeFromMicros(n[1]), maxTTL: time.Duration(n[2]) * time.Millisecond,
 	}
 }
 
-func micros(t time.Time) string {
+func formatMicros(t time.Time) string {
 	if t.IsZero() {
 		return "0"
 	}
 	return strconv.FormatInt(t.UnixMicro(), 10)
 }
 
-func instant(us int64) time.Time {
+func timeFromMicros(us int64) time.Time {
 	if us == 0 {
 		return time.Time{}
 	}

@@ -25,10 +25,10 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	defer g.mu.Unlock()
 	m, intact := s.judge(g.known, g.MaxTTL)
 	g.noteUse(s, g.known)
-	g.clocks.raise(m.maxTTL)
+	g.clocks.raiseMaxTTL(m.maxTTL)
 	since := g.intactSince
 	switch {
-	case s.marker.runID != s.runID && g.reportedID != s.runID && s.isOld(m.maxTTL):
+	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
 		// The server restarted long ago, so the locks that it lost have ended, and the restart is ignored. The next
 		// Acquire begins a quarantine, but there may never be an Acquire.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):

@@ -19,17 +19,17 @@ type Backend interface {
 	Close(ctx context.Context) error
 }
 
-// store is a kind of server. To support another one, add a row to stores.
-type store struct {
+// storeKind is a kind of server. To support another one, add a row to stores.
+type storeKind struct {
 	prefixes []string // of its URLs
 	parse    func(Config) (target, error)
 
 	takesPassword, takesCertificates bool
 }
 
-func (s *store) prefix() string { return s.prefixes[0] }
+func (s *storeKind) prefix() string { return s.prefixes[0] }
 
-var stores = []store{
+var storeKinds = []storeKind{
 	{
 		prefixes: []string{
 			"redis://", "rediss://", "unix://", "redis+cluster://", "rediss+cluster://", "redis+sentinel://", "rediss+sentinel://",
@@ -59,13 +59,13 @@ type setting struct {
 
 // Config is all that is needed to open a backend.
 type Config struct {
-	store    *store
+	kind     *storeKind
 	urls     []setting
 	dir      string        // relative paths in the URLs start here; empty for the working directory
 	password string        // for URLs that have none
 	certs    *certificates // nil: the system's authorities, and no client certificate
 	target   target
-	next     *Config // the new store during a move, or nil
+	moveTo   *Config // the new store during a move, or nil
 }
 
 // Error reports a mistake in the configuration. It never contains a password.
@@ -76,7 +76,7 @@ type Error struct {
 
 func (e *Error) Error() string { return e.Origin + ": " + e.Reason }
 
-func mistake(origin, format string, args ...any) error {
+func configErrorf(origin, format string, args ...any) error {
 	return &Error{origin, fmt.Sprintf(format, args...)}
 }
 
@@ -93,10 +93,10 @@ func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
 // DeclareNew declares that the servers have never held a lock. If the backend has no
 // quarantine, the error is errors.ErrUnsupported. During a move it is about the new store.
 func (c Config) DeclareNew(ctx context.Context) error {
-	if c.next != nil {
-		return c.next.DeclareNew(ctx)
+	if c.moveTo != nil {
+		return c.moveTo.DeclareNew(ctx)
 	}
-	servers, ok := c.target.(redisServers)
+	servers, ok := c.target.(redisTarget)
 	if !ok {
 		return errors.ErrUnsupported
 	}
@@ -106,31 +106,31 @@ func (c Config) DeclareNew(ctx context.Context) error {
 // newConfig checks that all URLs are of one store.
 func newConfig(urls []setting) (c Config, err error) {
 	for _, u := range urls {
-		s, err := storeOf(u)
+		s, err := storeKindOf(u)
 		if err != nil {
 			return c, err
 		}
-		if c.store != nil && c.store != s {
-			return c, mistake(u.origin, "%s and %s can't be used together", c.store.prefix(), s.prefix())
+		if c.kind != nil && c.kind != s {
+			return c, configErrorf(u.origin, "%s and %s can't be used together", c.kind.prefix(), s.prefix())
 		}
 		scheme, rest, _ := strings.Cut(u.value, ":")
-		c.store, c.urls = s, append(c.urls, setting{strings.ToLower(scheme) + ":" + rest, u.origin})
+		c.kind, c.urls = s, append(c.urls, setting{strings.ToLower(scheme) + ":" + rest, u.origin})
 	}
 	return c, nil
 }
 
-// storeOf finds the store of a URL. Its error repeats no part of the URL, which may be a password.
-func storeOf(u setting) (*store, error) {
+// storeKindOf finds the store of a URL. Its error repeats no part of the URL, which may be a password.
+func storeKindOf(u setting) (*storeKind, error) {
 	var known []string
-	for i, s := range stores {
+	for i, s := range storeKinds {
 		for _, prefix := range s.prefixes {
 			if strings.HasPrefix(strings.ToLower(u.value), prefix) {
-				return &stores[i], nil
+				return &storeKinds[i], nil
 			}
 		}
 		known = append(known, s.prefixes...)
 	}
-	return nil, mistake(u.origin, "the URL of a backend begins with one of %s", strings.Join(known, " "))
+	return nil, configErrorf(u.origin, "the URL of a backend begins with one of %s", strings.Join(known, " "))
 }
 
 // reportTo returns a function that logs the errors which no call of a backend returns.

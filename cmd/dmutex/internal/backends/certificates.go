@@ -25,7 +25,7 @@ type certificates struct {
 type pemFile struct {
 	setting
 	content string
-	known   bool // it has been read
+	wasRead bool // it has been read
 }
 
 // loadCertificates returns nil if no file is named.
@@ -34,14 +34,14 @@ func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
 	case cmp.Or(ca.value, cert.value, key.value) == "":
 		return nil, nil
 	case cert.value == "" && key.value != "":
-		return nil, mistake(key.origin, "a key needs its certificate: name it with --cert, or cert in the config file")
+		return nil, configErrorf(key.origin, "a key needs its certificate: name it with --cert, or cert in the config file")
 	}
 	c := &certificates{ca: ca, cert: cert, key: key}
 	return c, c.reload()
 }
 
-// orVariables returns c with the files that a store's own variables name, where c has none. c may be nil.
-func (c *certificates) orVariables(ca, cert, key string) (*certificates, error) {
+// withEnvDefaults returns c with the files that a store's own variables name, where c has none. c may be nil.
+func (c *certificates) withEnvDefaults(ca, cert, key string) (*certificates, error) {
 	variable := func(name string) pemFile { return pemFile{setting: flagSetting(name, os.Getenv(name))} }
 	all := [...]pemFile{variable(ca), variable(cert), variable(key)}
 	if c.hasAuthority() {
@@ -80,7 +80,7 @@ func (c *certificates) reload() error {
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	if ca.value != "" {
 		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM([]byte(ca.content)) {
-			return mistake(ca.origin, "%s contains no certificate in PEM format", ca.value)
+			return configErrorf(ca.origin, "%s contains no certificate in PEM format", ca.value)
 		}
 	}
 	if cert.value != "" {
@@ -90,25 +90,25 @@ func (c *certificates) reload() error {
 		}
 		pair, err := tls.X509KeyPair([]byte(cert.content), []byte(private.content))
 		if err != nil {
-			return mistake(cert.origin, "--cert and --key need a certificate and its unencrypted key, in PEM format (%v)", err)
+			return configErrorf(cert.origin, "--cert and --key need a certificate and its unencrypted key, in PEM format (%v)", err)
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
 	c.ca.content, c.cert.content, c.key.content = ca.content, cert.content, key.content
-	c.ca.known, c.cert.known, c.key.known, c.config = true, true, true, config
+	c.ca.wasRead, c.cert.wasRead, c.key.wasRead, c.config = true, true, true, config
 	return nil
 }
 
 // reload reads the file. It reads a pipe, such as a shell's <(…), only once.
 func (f *pemFile) reload() (err error) {
-	known := f.known
-	if f.known = true; f.value == "" {
+	known := f.wasRead
+	if f.wasRead = true; f.value == "" {
 		return nil
 	}
 	if info, err := os.Stat(f.value); known && (err != nil || !info.Mode().IsRegular()) {
 		return nil
 	}
-	f.content, err = f.read(readPEM)
+	f.content, err = f.readFile(readPEM)
 	return err
 }
 

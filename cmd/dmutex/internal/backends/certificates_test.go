@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// newPair returns a certificate in DER, and it and its key in PEM.
-func newPair(t *testing.T) (der, cert, key []byte) {
+// newKeyPair returns a certificate in DER, and it and its key in PEM.
+func newKeyPair(t *testing.T) (der, cert, key []byte) {
 	pair := redistest.NewCA(t).Certificate(t)
 	private, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
 	if err != nil {
@@ -25,16 +25,16 @@ func newPair(t *testing.T) (der, cert, key []byte) {
 	return der, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: private})
 }
 
-func named(path string) pemFile { return pemFile{setting: setting{path, "test"}} }
+func pemFileAt(path string) pemFile { return pemFile{setting: setting{path, "test"}} }
 
 func TestHalfRenewedFilesAreNotUsed(t *testing.T) {
 	certFile, keyFile := filepath.Join(t.TempDir(), "cert"), filepath.Join(t.TempDir(), "key")
-	old, oldCert, oldKey := newPair(t)
-	renewed, cert, key := newPair(t)
+	old, oldCert, oldKey := newKeyPair(t)
+	renewed, cert, key := newKeyPair(t)
 	if err := errors.Join(os.WriteFile(certFile, oldCert, 0o600), os.WriteFile(keyFile, oldKey, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	c, err := loadCertificates(pemFile{}, named(certFile), named(keyFile))
+	c, err := loadCertificates(pemFile{}, pemFileAt(certFile), pemFileAt(keyFile))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +61,7 @@ func TestPipeIsReadOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("not checked: a pipe as a file, for want of Linux's /dev/fd")
 	}
-	der, cert, key := newPair(t)
+	der, cert, key := newKeyPair(t)
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
@@ -69,9 +69,9 @@ func TestPipeIsReadOnce(t *testing.T) {
 	defer r.Close()
 	fmt.Fprintf(w, "%s\x00%s\x00", cert, key)
 	w.Close()
-	c, err := loadCertificates(pemFile{}, named(fmt.Sprint("/dev/fd/", r.Fd())), pemFile{})
+	c, err := loadCertificates(pemFile{}, pemFileAt(fmt.Sprint("/dev/fd/", r.Fd())), pemFile{})
 	if err == nil {
-		c, err = c.orVariables("", "", "")
+		c, err = c.withEnvDefaults("", "", "")
 	}
 	if err != nil || !bytes.Equal(c.TLSConfig().Certificates[0].Certificate[0], der) {
 		t.Errorf("got %v, want the certificate from the pipe", err)

@@ -33,9 +33,9 @@ import (
 // gRPC would log the errors that it returns. Its logger may be set only before its first use.
 func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard)) }
 
-// etcdCluster is the target of a URL of etcd.
-type etcdCluster struct {
-	location
+// etcdTarget is the target of a URL of etcd.
+type etcdTarget struct {
+	parsedURL
 	config      clientv3.Config
 	name        string
 	clockTokens bool
@@ -44,18 +44,18 @@ type etcdCluster struct {
 // parseEtcd reads etcd://user:password@host,host/prefix. The variables of etcdctl supply what the
 // URL and the flags leave out.
 func parseEtcd(c Config) (target, error) {
-	l, err := c.location()
+	l, err := c.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.allow("clock-tokens"); err != nil {
+	if err := l.allowOnlyParams("clock-tokens"); err != nil {
 		return nil, err
 	}
-	clockTokens, err := l.flag("clock-tokens", true)
+	clockTokens, err := l.boolParam("clock-tokens", true)
 	if err != nil {
 		return nil, err
 	}
-	e := &etcdCluster{location: l, clockTokens: clockTokens, config: clientv3.Config{
+	e := &etcdTarget{parsedURL: l, clockTokens: clockTokens, config: clientv3.Config{
 		Logger:            zap.NewNop(),
 		DialTimeout:       5 * time.Second,
 		DialKeepAliveTime: 10 * time.Second, DialKeepAliveTimeout: 3 * time.Second,
@@ -90,9 +90,9 @@ func parseEtcd(c Config) (target, error) {
 	password = cmp.Or(l.password, c.password, os.Getenv("ETCDCTL_PASSWORD"), password)
 	switch {
 	case user != "" && password == "":
-		return nil, l.mistake("the user has no password: give it in %s, ETCDCTL_PASSWORD or --password-file", PasswordVariable)
+		return nil, l.errorf("the user has no password: give it in %s, ETCDCTL_PASSWORD or --password-file", PasswordVariable)
 	case user == "" && l.password != "":
-		return nil, l.mistake("the URL has a password and no user")
+		return nil, l.errorf("the URL has a password and no user")
 	case user != "":
 		e.config.Username, e.config.Password = user, password
 	}
@@ -114,7 +114,7 @@ type etcdTLS struct {
 
 // newEtcdTLS adds the variables of etcdctl to what dmutex's own settings say.
 func newEtcdTLS(own *certificates) (etcdTLS, error) {
-	certs, err := own.orVariables("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY")
+	certs, err := own.withEnvDefaults("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY")
 	skip, _ := strconv.ParseBool(os.Getenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY"))
 	return etcdTLS{credentials.NewTLS(nil), certs, skip && !own.hasAuthority()}, err
 }
@@ -132,27 +132,27 @@ func (t etcdTLS) ClientHandshake(ctx context.Context, authority string, conn net
 func (t etcdTLS) Clone() credentials.TransportCredentials { return t }
 
 // setEndpoints reads the hosts, and decides whether they use TLS. The client does that by the first one.
-func (e *etcdCluster) setEndpoints(certificateGiven bool) error {
+func (e *etcdTarget) setEndpoints(certificateGiven bool) error {
 	hosts := setting{e.hosts, e.origin}
 	if hosts.value == "" {
 		hosts = setting{os.Getenv("ETCDCTL_ENDPOINTS"), "ETCDCTL_ENDPOINTS"}
 	}
 	if hosts.value == "" {
-		return e.mistake("the URL names no host, and ETCDCTL_ENDPOINTS is not set: write etcd://host:2379,host:2379")
+		return e.errorf("the URL names no host, and ETCDCTL_ENDPOINTS is not set: write etcd://host:2379,host:2379")
 	}
 	var plain, secure bool
 	for host := range strings.SplitSeq(hosts.value, ",") {
 		host, isPlain := strings.CutPrefix(strings.TrimSuffix(strings.TrimSpace(host), "/"), "http://")
 		host, isSecure := strings.CutPrefix(host, "https://")
-		addr, ok := address(host, "2379")
+		addr, ok := withDefaultPort(host, "2379")
 		if !ok {
-			return mistake(hosts.origin, "a member is written as host or host:port, with commas between several")
+			return configErrorf(hosts.origin, "a member is written as host or host:port, with commas between several")
 		}
 		plain, secure, e.config.Endpoints = plain || isPlain, secure || isSecure, append(e.config.Endpoints, addr)
 	}
 	switch secure = secure || certificateGiven || e.scheme == "etcds"; {
 	case plain && secure:
-		return mistake(hosts.origin, "a member begins with http://, although another setting asks for TLS")
+		return configErrorf(hosts.origin, "a member begins with http://, although another setting asks for TLS")
 	case plain:
 		e.config.TLS = nil
 	case secure && e.config.TLS == nil:
@@ -163,7 +163,7 @@ func (e *etcdCluster) setEndpoints(certificateGiven bool) error {
 }
 
 // connect makes a client. If there is a user, it logs in, and may fail with backend.ErrUnavailable.
-func (e *etcdCluster) connect() (*clientv3.Client, error) {
+func (e *etcdTarget) connect() (*clientv3.Client, error) {
 	client, err := clientv3.New(e.config)
 	if err == nil {
 		return client, nil
@@ -179,7 +179,7 @@ func (e *etcdCluster) connect() (*clientv3.Client, error) {
 	return nil, fmt.Errorf("logging in to %s: %w", e.name, err)
 }
 
-func (e *etcdCluster) open(context.Context, *slog.Logger) (Backend, error) {
+func (e *etcdTarget) open(context.Context, *slog.Logger) (Backend, error) {
 	client, err := e.connect()
 	if err != nil {
 		return nil, err
@@ -187,12 +187,12 @@ func (e *etcdCluster) open(context.Context, *slog.Logger) (Backend, error) {
 	b, err := etcd.New(client, &etcd.Options{Prefix: e.path, Name: e.name, NoClockTokens: !e.clockTokens})
 	if err != nil {
 		_ = client.Close()
-		return nil, e.locate(err)
+		return nil, e.asConfigError(err)
 	}
 	return &etcdBackend{Backend: b, client: client}, nil
 }
 
-func (e *etcdCluster) examine(ctx context.Context, _ string) []doctor.Finding {
+func (e *etcdTarget) examine(ctx context.Context, _ string) []doctor.Finding {
 	return doctor.Etcd(ctx, e.connect, cmp.Or(e.path, etcd.DefaultPrefix), e.name)
 }
 

@@ -32,9 +32,9 @@ import (
 
 // These tests use fakes, for the states that are hard to bring a real server into. test/stores/command has the others.
 
-// finds checks that the findings which are not healthy match the patterns, in their order. It
+// wantFindings checks that the findings which are not healthy match the patterns, in their order. It
 // ignores a slow answer, which a loaded machine can cause.
-func finds(t *testing.T, found []doctor.Finding, patterns ...string) {
+func wantFindings(t *testing.T, found []doctor.Finding, patterns ...string) {
 	t.Helper()
 	var got []string
 	for _, f := range found {
@@ -47,7 +47,7 @@ func finds(t *testing.T, found []doctor.Finding, patterns ...string) {
 	}
 }
 
-func examine(t *testing.T, url string) []doctor.Finding {
+func examineURL(t *testing.T, url string) []doctor.Finding {
 	t.Helper()
 	c, err := Flags{URLs: []string{url}}.Resolve(nil)
 	if err != nil {
@@ -56,18 +56,20 @@ func examine(t *testing.T, url string) []doctor.Finding {
 	return c.Examine(t.Context(), "a")
 }
 
-// wrongClock is the finding for anHourAhead. The header has whole seconds, and a reply may be late.
-const wrongClock = `at_risk has a clock that is (59m|1h0m)\S+ off`
+// wrongClockFinding is the finding for dateAnHourAhead. The header has whole seconds, and a reply may be late.
+const wrongClockFinding = `at_risk has a clock that is (59m|1h0m)\S+ off`
 
-func anHourAhead() []string { return []string{time.Now().Add(time.Hour).UTC().Format(http.TimeFormat)} }
+func dateAnHourAhead() []string {
+	return []string{time.Now().Add(time.Hour).UTC().Format(http.TimeFormat)}
+}
 
-func TestDoctorOnKubernetes(t *testing.T) {
+func TestDoctorReportsKubernetesProblems(t *testing.T) {
 	for name, c := range map[string]struct {
 		denied []string // verbs; "review" denies the question itself
 		want   []string
 	}{
 		"healthy":   {},
-		"clock":     {want: []string{wrongClock}},
+		"clock":     {want: []string{wrongClockFinding}},
 		"no date":   {want: []string{"at_risk sends no Date header"}},
 		"no review": {denied: []string{"review"}, want: []string{"unknown does not tell this user's rights: .*403"}},
 		"no patch":  {denied: []string{"patch"}},
@@ -78,7 +80,7 @@ func TestDoctorOnKubernetes(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				switch name {
 				case "clock":
-					w.Header()["Date"] = anHourAhead()
+					w.Header()["Date"] = dateAnHourAhead()
 				case "no date":
 					w.Header()["Date"] = nil
 				}
@@ -91,26 +93,26 @@ func TestDoctorOnKubernetes(t *testing.T) {
 			}))
 			defer server.Close()
 			config := fmt.Sprintf("{current-context: a, contexts: [{name: a, context: {cluster: a}}], clusters: [{name: a, cluster: {server: %q}}]}", server.URL)
-			if err := os.WriteFile(filepath.Join(isolate(t), "kubeconfig"), []byte(config), 0o600); err != nil {
+			if err := os.WriteFile(filepath.Join(isolateEnv(t), "kubeconfig"), []byte(config), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			finds(t, examine(t, "kubernetes://locks"), c.want...)
+			wantFindings(t, examineURL(t, "kubernetes://locks"), c.want...)
 		})
 	}
 }
 
-func TestDoctorOnS3(t *testing.T) {
-	isolate(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
+func TestDoctorReportsS3Problems(t *testing.T) {
+	isolateEnv(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
 	for fault, want := range map[string][]string{
 		"none":       nil,
-		"clock":      {wrongClock},
+		"clock":      {wrongClockFinding},
 		"list-type":  {"at_risk does not let this user list.*allow s3:ListBucket"},
 		"versioning": {"unknown .*allow s3:GetBucketVersioning"},
 	} {
 		t.Run(fault, func(t *testing.T) {
 			server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if fault == "clock" {
-					w.Header()["Date"] = anHourAhead()
+					w.Header()["Date"] = dateAnHourAhead()
 				}
 				if r.URL.Query().Has(fault) {
 					w.WriteHeader(http.StatusForbidden)
@@ -120,13 +122,13 @@ func TestDoctorOnS3(t *testing.T) {
 				}
 			}))
 			defer server.Close()
-			finds(t, examine(t, "s3://bucket?endpoint="+server.URL), want...)
+			wantFindings(t, examineURL(t, "s3://bucket?endpoint="+server.URL), want...)
 		})
 	}
 }
 
 func TestURLOfS3SetsTheEncryptionHeaders(t *testing.T) {
-	isolate(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
+	isolateEnv(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
 	sent := make(chan string, 100)
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodPut {
@@ -178,8 +180,8 @@ func (f *fakeEtcd) MemberList(context.Context, *pb.MemberListRequest) (*pb.Membe
 	return &pb.MemberListResponse{Members: f.members}, nil
 }
 
-func TestDoctorOnEtcd(t *testing.T) {
-	isolate(t)
+func TestDoctorReportsEtcdProblems(t *testing.T) {
+	isolateEnv(t)
 	const unlisted = "unknown does not list its members: .*permission denied"
 	for name, c := range map[string]struct {
 		member *fakeEtcd
@@ -204,7 +206,7 @@ func TestDoctorOnEtcd(t *testing.T) {
 			pb.RegisterClusterServer(server, c.member)
 			go server.Serve(l)
 			defer server.Stop()
-			finds(t, examine(t, "etcd://"+l.Addr().String()), c.want...)
+			wantFindings(t, examineURL(t, "etcd://"+l.Addr().String()), c.want...)
 		})
 	}
 }
@@ -214,7 +216,7 @@ func TestDoctorOnEtcd(t *testing.T) {
 type fakeSQL struct {
 	driver.Conn // database/sql needs only the methods below
 	delay       time.Duration
-	answers     map[string]rows
+	answers     map[string]fakeRows
 }
 
 func (f *fakeSQL) Connect(context.Context) (driver.Conn, error) { return f, nil }
@@ -239,12 +241,12 @@ func (f *fakeSQL) QueryContext(_ context.Context, query string, _ []driver.Named
 	return nil, errors.New("refused")
 }
 
-type rows [][]driver.Value
+type fakeRows [][]driver.Value
 
-func (r *rows) Columns() []string { return make([]string, len((*r)[0])) }
-func (r *rows) Close() error      { return nil }
+func (r *fakeRows) Columns() []string { return make([]string, len((*r)[0])) }
+func (r *fakeRows) Close() error      { return nil }
 
-func (r *rows) Next(to []driver.Value) error {
+func (r *fakeRows) Next(to []driver.Value) error {
 	if len(*r) == 0 {
 		return io.EOF
 	}
@@ -254,21 +256,21 @@ func (r *rows) Next(to []driver.Value) error {
 }
 
 // examineSQL examines a healthy database whose answers differ by changes. It has to run in a bubble.
-func examineSQL(t *testing.T, dialect sqldb.Dialect, delay time.Duration, changes map[string]rows) []doctor.Finding {
-	now := rows{{time.Now().Unix()}}
-	answers := map[string]rows{
+func examineSQL(t *testing.T, dialect sqldb.Dialect, delay time.Duration, changes map[string]fakeRows) []doctor.Finding {
+	now := fakeRows{{time.Now().Unix()}}
+	answers := map[string]fakeRows{
 		"pg_is_in_recovery": {{false, false, true, "on", ""}}, "relpersistence": {{false, "public"}},
 		"pg_stat_replication": {{0}}, "clock_timestamp": now,
 		"SHOW GLOBAL": {{"read_only", "OFF"}}, "SELECT engine": {{"InnoDB"}}, "UTC_TIMESTAMP": now,
 	}
 	maps.Copy(answers, changes)
-	d := &database{dialect: dialect, table: "locks", connector: &fakeSQL{delay: delay, answers: answers}}
+	d := &sqlTarget{dialect: dialect, table: "locks", connector: &fakeSQL{delay: delay, answers: answers}}
 	d.listen = func(context.Context, string, func(string)) error { return doctor.ErrPooler }
 	return d.examine(t.Context(), "a")
 }
 
-func TestDoctorOnDatabases(t *testing.T) {
-	type changes = map[string]rows
+func TestDoctorReportsDatabaseProblems(t *testing.T) {
+	type changes = map[string]fakeRows
 	const lagging = "at_risk does not wait for its standbys"
 	for name, c := range map[string]struct {
 		dialect sqldb.Dialect
@@ -294,18 +296,18 @@ func TestDoctorOnDatabases(t *testing.T) {
 		"no engine":         {sqldb.MySQL, changes{"SELECT engine": nil}, []string{"unknown does not say whether the table survives"}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { finds(t, examineSQL(t, c.dialect, 0, c.changes), c.want...) })
+			synctest.Test(t, func(t *testing.T) { wantFindings(t, examineSQL(t, c.dialect, 0, c.changes), c.want...) })
 		})
 	}
 }
 
-func TestDoctorOnASlowAndASilentServer(t *testing.T) {
+func TestDoctorReportsSlowAndSilentServers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		if f := examineSQL(t, sqldb.MySQL, 60*time.Millisecond, nil)[0]; f.Verdict != doctor.AtRisk || !strings.HasPrefix(f.Text, "takes 60ms to answer") {
 			t.Errorf("got %+v, want the time of an answer as a risk", f)
 		}
 		began := time.Now()
-		finds(t, examineSQL(t, sqldb.MySQL, time.Hour, nil), "at_risk can't be used: no answer within 5s")
+		wantFindings(t, examineSQL(t, sqldb.MySQL, time.Hour, nil), "at_risk can't be used: no answer within 5s")
 		if took := time.Since(began); took != 5*time.Second {
 			t.Errorf("a silent server took %v, want 5s", took)
 		}
@@ -333,7 +335,7 @@ func TestDoctorDoesNotWaitToReleaseOnASilentServer(t *testing.T) {
 		var report doctor.Report
 		began := time.Now()
 		report.TryLocks(t.Context(), silentBackend{}, "a")
-		finds(t, report, "broken no lock can be taken")
+		wantFindings(t, report, "broken no lock can be taken")
 		if took := time.Since(began); took > 6*time.Second {
 			t.Errorf("it took %v, want one request and a second", took)
 		}

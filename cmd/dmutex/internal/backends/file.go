@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/text"
 )
 
-// readFile reads a config file, and checks who else can read or change it.
-func readFile(path string) (settings, error) {
+// readConfigFile reads a config file, and checks who else can read or change it.
+func readConfigFile(path string) (settings, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return settings{}, err
@@ -23,9 +23,9 @@ func readFile(path string) (settings, error) {
 	defer f.Close()
 	content, err := text.Read(f)
 	if err != nil {
-		return settings{}, mistake(path, "%v", err)
+		return settings{}, configErrorf(path, "%v", err)
 	}
-	s, err := parse(path, content)
+	s, err := parseConfigFile(path, content)
 	if err != nil {
 		return s, err
 	}
@@ -33,35 +33,35 @@ func readFile(path string) (settings, error) {
 	return s, checkRights(f, secret)
 }
 
-// parse reads lines of the form "name = value". Its errors repeat no value, since any of them may be
+// parseConfigFile reads lines of the form "name = value". Its errors repeat no value, since any of them may be
 // a password.
-func parse(path, content string) (settings, error) {
-	p := parser{settings: settings{dir: filepath.Dir(path)}, assigned: map[string]bool{}}
+func parseConfigFile(path, content string) (settings, error) {
+	p := configParser{settings: settings{dir: filepath.Dir(path)}, assigned: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
 		p.origin = fmt.Sprintf("%s:%d", path, i+1)
-		if err := p.line(trim(line)); err != nil {
-			return settings{}, mistake(p.origin, "%v", err)
+		if err := p.parseLine(trimInvisible(line)); err != nil {
+			return settings{}, configErrorf(p.origin, "%v", err)
 		}
 	}
 	if len(p.urls) == 0 {
-		return settings{}, mistake(path, "the file names no backend: write a line like backend = redis://host:6379")
+		return settings{}, configErrorf(path, "the file names no backend: write a line like backend = redis://host:6379")
 	}
 	return p.settings, nil
 }
 
-type parser struct {
+type configParser struct {
 	settings
 	origin   string          // of the current line
 	assigned map[string]bool // the lists of URLs that a line has set as a variable
 }
 
-var assignment = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
+var assignmentPattern = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
 
-func (p *parser) line(line string) error {
+func (p *configParser) parseLine(line string) error {
 	if line == "" || line[0] == '#' || line[0] == ';' {
 		return nil
 	}
-	match := assignment.FindStringSubmatch(line)
+	match := assignmentPattern.FindStringSubmatch(line)
 	if match == nil {
 		if line[0] == '[' {
 			return errors.New("the file has no sections: delete this line")
@@ -101,7 +101,7 @@ func (p *parser) line(line string) error {
 	return p.set(paths[name], name, path)
 }
 
-func (p *parser) set(s *setting, name, value string) error {
+func (p *configParser) set(s *setting, name, value string) error {
 	if s.value != "" {
 		return fmt.Errorf("%s is set in %s already", name, s.origin)
 	}
@@ -113,7 +113,7 @@ func (p *parser) set(s *setting, name, value string) error {
 }
 
 // addURLs adds the URLs of a line to the list of the setting name.
-func (p *parser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
+func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
 	// For a shell the last assignment wins, and here the lines would add up to a quorum.
 	if len(*list) > 0 && (isVariable || p.assigned[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
@@ -134,7 +134,7 @@ func (p *parser) addURLs(list *[]setting, name string, values []string, isVariab
 			switch hasSpace := strings.Contains(u, " "); {
 			case !isFolder(u) && hasSpace:
 				return errors.New("the URL has a space: begin a comment with #, and each URL with its scheme, such as redis://")
-			case isFolder(u) && (isVariable && hasSpace || afterFolder.MatchString(u)):
+			case isFolder(u) && (isVariable && hasSpace || textAfterFolder.MatchString(u)):
 				return errors.New("more than a folder's name seems to follow file://: give each setting a line and begin a comment " +
 					"with #, or write a space in the name as %20 and a ; as %3B")
 			}
@@ -144,9 +144,9 @@ func (p *parser) addURLs(list *[]setting, name string, values []string, isVariab
 	return nil
 }
 
-// afterFolder matches what suggests that a folder's name has ended: a semicolon, a shell's escape or
+// textAfterFolder matches what suggests that a folder's name has ended: a semicolon, a shell's escape or
 // operator, another path, or an assignment. A plain space may be part of the name.
-var afterFolder = regexp.MustCompile(`;|\\ | (/|&&|\||[\w-]+ *=)`)
+var textAfterFolder = regexp.MustCompile(`;|\\ | (/|&&|\||[\w-]+ *=)`)
 
 func isFolder(u string) bool { return strings.HasPrefix(strings.ToLower(u), "file:") }
 
@@ -159,24 +159,24 @@ func checkFolderEnd(u string) error {
 }
 
 var (
-	comment      = regexp.MustCompile(`[\s\pZ]#.*`)
-	otherComment = regexp.MustCompile(`[\s\pZ](;|//)`)
-	expansion    = regexp.MustCompile("\\$[A-Za-z_{(]|`")
+	hashComment        = regexp.MustCompile(`[\s\pZ]#.*`)
+	unsupportedComment = regexp.MustCompile(`[\s\pZ](;|//)`)
+	shellExpansion     = regexp.MustCompile("\\$[A-Za-z_{(]|`")
 )
 
 // unquote returns what follows the = without quotes and comment: one value, or several in quotes.
 // There are no escapes. If shell is set, it refuses what a shell would expand.
 func unquote(raw string, shell bool) (values []string, err error) {
 	errExpansion := errors.New("variables and commands are not expanded: write the value itself, in single quotes if it has a $")
-	rest := trim(raw)
+	rest := trimInvisible(raw)
 	if first, _ := utf8.DecodeRuneInString(rest); strings.ContainsRune("“”„‘’‚«»", first) {
 		return nil, errors.New(`the value is in typographic quotes: use " or none`)
 	} else if first != '"' && first != '\'' {
-		value := trim(comment.ReplaceAllString(raw, ""))
+		value := trimInvisible(hashComment.ReplaceAllString(raw, ""))
 		switch {
-		case otherComment.MatchString(value):
+		case unsupportedComment.MatchString(value):
 			return nil, errors.New("a comment behind a value begins with #: write that, or put the value in quotes")
-		case shell && expansion.MatchString(value):
+		case shell && shellExpansion.MatchString(value):
 			return nil, errExpansion
 		}
 		return []string{value}, nil
@@ -190,31 +190,31 @@ func unquote(raw string, shell bool) (values []string, err error) {
 		switch {
 		case !closed:
 			return nil, errors.New("the closing quote is missing")
-		case shell && quote == `"` && expansion.MatchString(value):
+		case shell && quote == `"` && shellExpansion.MatchString(value):
 			return nil, errExpansion
 		}
-		values, rest = append(values, value), trim(strings.TrimPrefix(trim(after), ","))
+		values, rest = append(values, value), trimInvisible(strings.TrimPrefix(trimInvisible(after), ","))
 	}
 	return values, nil
 }
 
-// trim removes white space from both ends, including the invisible kinds that come with pasted text.
-func trim(s string) string {
+// trimInvisible removes white space from both ends, including the invisible kinds that come with pasted text.
+func trimInvisible(s string) string {
 	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == '\u200b' || r == '\ufeff' })
 }
 
-var nextURL = regexp.MustCompile(`[\s\pZ,;]+([A-Za-z][A-Za-z+]*://)`)
+var urlSeparator = regexp.MustCompile(`[\s\pZ,;]+([A-Za-z][A-Za-z+]*://)`)
 
 // splitURLs splits a list at each space, comma or semicolon that a scheme follows. Other commas
 // separate the hosts of a cluster, and other spaces are part of a folder's name.
 func splitURLs(list string) (urls []string) {
 	start := 0
-	for _, m := range nextURL.FindAllStringSubmatchIndex(list, -1) {
+	for _, m := range urlSeparator.FindAllStringSubmatchIndex(list, -1) {
 		urls, start = append(urls, list[start:m[0]]), m[2]
 	}
 	urls = append(urls, list[start:])
 	for i, u := range urls {
-		if urls[i] = trim(u); !isFolder(urls[i]) {
+		if urls[i] = trimInvisible(u); !isFolder(urls[i]) {
 			urls[i] = strings.TrimRight(urls[i], ",;")
 		}
 	}

@@ -28,7 +28,7 @@ func TestParseReadsURLsAsPeopleWriteThem(t *testing.T) {
 		"backend = redis://:pa$word@a:1":                    {"redis://:pa$word@a:1"},
 		"export DMUTEX_BACKEND='redis://:pa$word@a:1' # ok": {"redis://:pa$word@a:1"},
 	} {
-		s, err := parse("c", content)
+		s, err := parseConfigFile("c", content)
 		var got []string
 		for _, u := range s.urls {
 			got = append(got, u.value)
@@ -68,14 +68,14 @@ func TestParseNamesTheLineAndTheCause(t *testing.T) {
 		"backend = file:///a /b":                                 "c:1: more than a folder's name",
 		"password = secret":                                      "c: the file names no backend",
 	} {
-		if _, err := parse("c", content); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
+		if _, err := parseConfigFile("c", content); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%q: got %v, want %s", content, err, want)
 		}
 	}
 }
 
 func TestPathsAreRelativeToTheFile(t *testing.T) {
-	s, err := parse(filepath.Join("etc", "c"), "backend = redis://a\nDMUTEX_PASSWORD_FILE = pw")
+	s, err := parseConfigFile(filepath.Join("etc", "c"), "backend = redis://a\nDMUTEX_PASSWORD_FILE = pw")
 	if want := filepath.Join("etc", "pw"); err != nil || s.passwordFile.value != want {
 		t.Errorf("got %q, %v, want %s", s.passwordFile.value, err, want)
 	}
@@ -97,15 +97,15 @@ func TestPasswordGoesIntoURLsThatHaveNone(t *testing.T) {
 	}
 }
 
-func TestFileBesideTheUsersOwnIsNoticed(t *testing.T) {
-	own, other := filepath.Join(t.TempDir(), fileName), filepath.Join(t.TempDir(), fileName)
+func TestIgnoredConfigFileIsNoticed(t *testing.T) {
+	own, other := filepath.Join(t.TempDir(), configFileName), filepath.Join(t.TempDir(), configFileName)
 	t.Setenv("HOME", t.TempDir())
 	for path, want := range map[string]string{own: "", other: other} {
 		if err := errors.Join(os.WriteFile(own, nil, 0o600), os.WriteFile(other, nil, 0o600)); err != nil {
 			t.Fatal(err)
 		}
 		t.Setenv("XDG_CONFIG_HOME", filepath.Dir(path))
-		if got := passedOver([]string{own}); got != want {
+		if got := ignoredConfigFile([]string{own}); got != want {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

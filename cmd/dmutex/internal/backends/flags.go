@@ -44,7 +44,7 @@ type settings struct {
 // file. There is no default: with local locks a job would run on every host. Resolve calls warn if
 // it passes over a config file that the user may have meant.
 func (f Flags) Resolve(warn func(string)) (Config, error) {
-	s, err := f.source(warn)
+	s, err := f.readFirstSource(warn)
 	if err != nil {
 		return Config{}, err
 	}
@@ -71,7 +71,7 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 		s.dir = "" // they are not from the file
 	}
 	next, err := resolveDestination(to, s.dir)
-	c.next = &next
+	c.moveTo = &next
 	return c, err
 }
 
@@ -81,11 +81,11 @@ func (s settings) config() (Config, error) {
 	if err != nil {
 		return c, err
 	}
-	if unused := cmp.Or(s.caCert, s.cert, s.key); unused.value != "" && !c.store.takesCertificates {
-		return c, mistake(unused.origin, "%s has no use for certificates", c.store.prefix())
+	if unused := cmp.Or(s.caCert, s.cert, s.key); unused.value != "" && !c.kind.takesCertificates {
+		return c, configErrorf(unused.origin, "%s has no use for certificates", c.kind.prefix())
 	}
-	if s.passwordFile.value != "" && !c.store.takesPassword {
-		return c, mistake(s.passwordFile.origin, "%s has no use for passwords", c.store.prefix())
+	if s.passwordFile.value != "" && !c.kind.takesPassword {
+		return c, configErrorf(s.passwordFile.origin, "%s has no use for passwords", c.kind.prefix())
 	}
 	if c.certs, err = loadCertificates(pemFile{setting: s.caCert}, pemFile{setting: s.cert}, pemFile{setting: s.key}); err != nil {
 		return c, err
@@ -94,7 +94,7 @@ func (s settings) config() (Config, error) {
 		return c, err
 	}
 	c.dir = s.dir
-	c.target, err = c.store.parse(c)
+	c.target, err = c.kind.parse(c)
 	return c, err
 }
 
@@ -105,45 +105,45 @@ func flagSetting(name, value string) setting {
 	return setting{value, name}
 }
 
-// source returns the settings of the first source that names a backend. The password in a config
+// readFirstSource returns the settings of the first source that names a backend. The password in a config
 // file is thus never sent to servers that were named elsewhere.
-func (f Flags) source(warn func(string)) (settings, error) {
+func (f Flags) readFirstSource(warn func(string)) (settings, error) {
 	switch variable := os.Getenv(BackendVariable); {
 	case f.Local && (len(f.URLs) > 0 || f.Config != ""), len(f.URLs) > 0 && f.Config != "":
 		return settings{}, errors.New("--local, --backend and --config are three ways to say where the locks are: choose one")
 	case f.Local:
-		home, _, err := home()
+		home, _, err := homeDir()
 		if err != nil {
-			return settings{}, mistake("--local", "%v (or name a folder: --backend file:///path)", err)
+			return settings{}, configErrorf("--local", "%v (or name a folder: --backend file:///path)", err)
 		}
 		return settings{urls: []setting{{folderURL(filepath.Join(home, ".local", "state", "dmutex")), "--local"}}}, nil
 	case len(f.URLs) > 0:
-		urls := splitAll(f.URLs)
+		urls := splitURLLists(f.URLs)
 		if slices.ContainsFunc(urls, hasPassword) {
-			return settings{}, mistake("--backend", "every user of this machine can read a password on a command line: "+
+			return settings{}, configErrorf("--backend", "every user of this machine can read a password on a command line: "+
 				"put the URL into %s or a config file, or the password into %s", BackendVariable, PasswordVariable)
 		}
-		return numbered("--backend", urls), nil
+		return settingsFromURLs("--backend", urls), nil
 	case f.Config != "":
-		return readFile(f.Config)
+		return readConfigFile(f.Config)
 	case variable != "":
-		urls := slices.DeleteFunc(splitAll(strings.Fields(variable)), func(u string) bool { return u == "" })
+		urls := slices.DeleteFunc(splitURLLists(strings.Fields(variable)), func(u string) bool { return u == "" })
 		if len(urls) == 0 {
-			return settings{}, mistake(BackendVariable, "it is blank: set it to a URL, or unset it")
+			return settings{}, configErrorf(BackendVariable, "it is blank: set it to a URL, or unset it")
 		}
-		return numbered(BackendVariable, urls), nil
+		return settingsFromURLs(BackendVariable, urls), nil
 	}
 	return readDefaultFile(warn)
 }
 
-func splitAll(lists []string) (urls []string) {
+func splitURLLists(lists []string) (urls []string) {
 	for _, list := range lists {
 		urls = append(urls, splitURLs(list)...)
 	}
 	return urls
 }
 
-func numbered(origin string, urls []string) (s settings) {
+func settingsFromURLs(origin string, urls []string) (s settings) {
 	for i, u := range urls {
 		s.urls = append(s.urls, setting{u, origin})
 		if len(urls) > 1 {
@@ -153,18 +153,18 @@ func numbered(origin string, urls []string) (s settings) {
 	return s
 }
 
-const fileName = "dmutex.conf"
+const configFileName = "dmutex.conf"
 
 // readDefaultFile reads the user's config file, or else the system's.
 func readDefaultFile(warn func(string)) (settings, error) {
 	files := []string{systemFile()}
-	var doubt error // why the user's file could not be looked for
-	if home, listed, err := home(); err != nil {
-		doubt = err
+	var lookupErr error // why the user's file could not be looked for
+	if home, listed, err := homeDir(); err != nil {
+		lookupErr = err
 	} else {
-		own := filepath.Join(home, ".config", fileName)
+		own := filepath.Join(home, ".config", configFileName)
 		if _, err := os.Lstat(own); !listed && err != nil && !errors.Is(err, fs.ErrNotExist) {
-			doubt = err // in a container, $HOME is often another user's
+			lookupErr = err // in a container, $HOME is often another user's
 		} else {
 			files = append([]string{own}, files...)
 		}
@@ -174,24 +174,24 @@ func readDefaultFile(warn func(string)) (settings, error) {
 		_, err := os.Lstat(path)
 		return !errors.Is(err, fs.ErrNotExist)
 	})
-	if doubt != nil {
-		warn(fmt.Sprintf("can't look for ~/.config/%s: %v", fileName, doubt))
+	if lookupErr != nil {
+		warn(fmt.Sprintf("can't look for ~/.config/%s: %v", configFileName, lookupErr))
 	}
-	if path := passedOver(files); path != "" {
+	if path := ignoredConfigFile(files); path != "" {
 		warn(fmt.Sprintf("%s is not used, since cron would not find it: name it with --config", path))
 	}
 	if i < 0 {
 		return settings{}, fmt.Errorf("nothing says where the locks are: name a lock server with --backend, in %s, or in %s. "+
 			"On a single machine --local will do", BackendVariable, strings.Join(files, " or "))
 	}
-	return readFile(files[i])
+	return readConfigFile(files[i])
 }
 
-// passedOver returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default files,
+// ignoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default files,
 // or "" if there is none.
-func passedOver(defaults []string) string {
+func ignoredConfigFile(defaults []string) string {
 	for _, dir := range []string{os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config")} {
-		path := filepath.Join(dir, fileName)
+		path := filepath.Join(dir, configFileName)
 		info, err := os.Stat(path)
 		if err == nil && filepath.IsAbs(path) && !slices.ContainsFunc(defaults, func(d string) bool {
 			other, err := os.Stat(d)
@@ -228,10 +228,10 @@ func hasPassword(u string) bool {
 	return has
 }
 
-// home returns the user's home folder, and whether the system's list of users has it. That list
+// homeDir returns the user's home folder, and whether the system's list of users has it. That list
 // comes before $HOME: cron, sudo and a login may set HOME differently for the same user, who would
 // then have different locks.
-func home() (dir string, listed bool, err error) {
+func homeDir() (dir string, listed bool, err error) {
 	if u, err := user.Current(); err == nil && u.HomeDir != "" {
 		return u.HomeDir, true, nil
 	}

@@ -26,30 +26,30 @@ func localPath(path string) string {
 	return path
 }
 
-// folder is the target of file locks: a path.
-type folder string
+// folderTarget is the target of file locks: a path.
+type folderTarget string
 
 func parseFolder(c Config) (target, error) {
 	if len(c.urls) > 1 {
-		return nil, mistake(c.urls[1].origin, "there are several folders, and file locks need exactly one")
+		return nil, configErrorf(c.urls[1].origin, "there are several folders, and file locks need exactly one")
 	}
 	raw := c.urls[0]
 	if strings.ContainsAny(raw.value, "#?") {
-		return nil, mistake(raw.origin, "a # or ? would cut the folder's name short: write %%23 or %%3F")
+		return nil, configErrorf(raw.origin, "a # or ? would cut the folder's name short: write %%23 or %%3F")
 	}
 	if err := checkFolderEnd(raw.value); err != nil {
-		return nil, mistake(raw.origin, "%v", err)
+		return nil, configErrorf(raw.origin, "%v", err)
 	}
 	u, err := url.Parse(raw.value)
 	if err != nil || u.Host != "" || u.Path == "" {
-		return nil, mistake(raw.origin, "the URL names no folder: write file:///path, with %%25 for a %%")
+		return nil, configErrorf(raw.origin, "the URL names no folder: write file:///path, with %%25 for a %%")
 	}
-	return folder(localPath(u.Path)), nil
+	return folderTarget(localPath(u.Path)), nil
 }
 
-func (folder) examine(context.Context, string) []doctor.Finding { return nil }
+func (folderTarget) examine(context.Context, string) []doctor.Finding { return nil }
 
-func (f folder) open(context.Context, *slog.Logger) (Backend, error) {
+func (f folderTarget) open(context.Context, *slog.Logger) (Backend, error) {
 	b, err := filelock.Open(string(f))
 	if err != nil {
 		return nil, fmt.Errorf("file locks need a folder: %w (to use another one: --backend file:///path)", err)
@@ -57,6 +57,6 @@ func (f folder) open(context.Context, *slog.Logger) (Backend, error) {
 	return b, nil
 }
 
-func (f folder) openExisting(context.Context, *slog.Logger) (*onlooker, error) {
-	return &onlooker{Backend: filelock.In(string(f)), path: string(f)}, nil
+func (f folderTarget) openExisting(context.Context, *slog.Logger) (*readOnlyBackend, error) {
+	return &readOnlyBackend{Backend: filelock.In(string(f)), path: string(f)}, nil
 }

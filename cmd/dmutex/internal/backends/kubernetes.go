@@ -18,8 +18,8 @@ import (
 // client-go would log the errors that it returns. Its logger may be set only before its first use.
 func init() { klog.SetSlogLogger(slog.New(slog.DiscardHandler)) }
 
-// namespace is the target of a URL of Kubernetes.
-type namespace struct {
+// kubernetesTarget is the target of a URL of Kubernetes.
+type kubernetesTarget struct {
 	config *rest.Config
 	name   string
 }
@@ -27,15 +27,15 @@ type namespace struct {
 // parseKubernetes reads kubernetes://NAMESPACE, and finds the cluster as kubectl does: in a
 // kubeconfig, or else by the pod's service account.
 func parseKubernetes(c Config) (target, error) {
-	l, err := c.location()
+	l, err := c.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.allow("context", "kubeconfig"); err != nil {
+	if err := l.allowOnlyParams("context", "kubeconfig"); err != nil {
 		return nil, err
 	}
 	if !plainName.MatchString(l.hosts) || l.user+l.password+l.path != "" {
-		return nil, l.mistake("the URL has to name a namespace and nothing else: write kubernetes://NAMESPACE")
+		return nil, l.errorf("the URL has to name a namespace and nothing else: write kubernetes://NAMESPACE")
 	}
 	rules := clientcmd.NewDefaultClientConfigLoadingRules()
 	rules.MigrationRules = nil // they would write files
@@ -44,18 +44,18 @@ func parseKubernetes(c Config) (target, error) {
 	}
 	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, &clientcmd.ConfigOverrides{CurrentContext: l.params["context"]}).ClientConfig()
 	if clientcmd.IsEmptyConfig(err) {
-		return nil, l.mistake("nothing names a cluster: set KUBECONFIG, add ?kubeconfig=FILE to the URL, or run in a pod with a service account")
+		return nil, l.errorf("nothing names a cluster: set KUBECONFIG, add ?kubeconfig=FILE to the URL, or run in a pod with a service account")
 	} else if err != nil {
-		return nil, l.mistake("the kubeconfig can't be used: %s", kubeconfigProblem(err))
+		return nil, l.errorf("the kubeconfig can't be used: %s", kubeconfigProblem(err))
 	}
 	if config.ExecProvider != nil {
 		config.ExecProvider.StdinUnavailable, config.ExecProvider.StdinUnavailableMessage = true, "it belongs to the command that dmutex runs"
 	}
 	b, err := kubernetes.New(config, l.hosts, nil) // checks the rest
 	if err != nil {
-		return nil, l.locate(err)
+		return nil, l.asConfigError(err)
 	}
-	return namespace{config, l.hosts}, b.Close(context.Background())
+	return kubernetesTarget{config, l.hosts}, b.Close(context.Background())
 }
 
 var (
@@ -73,12 +73,12 @@ func kubeconfigProblem(err error) string {
 	return file[1] + ": " + cmp.Or(harmlessReason.FindString(err.Error()), "wrong format") + " (kubectl config view says more)"
 }
 
-func (n namespace) String() string { return "kubernetes://" + n.name }
+func (n kubernetesTarget) String() string { return "kubernetes://" + n.name }
 
-func (n namespace) open(_ context.Context, log *slog.Logger) (Backend, error) {
+func (n kubernetesTarget) open(_ context.Context, log *slog.Logger) (Backend, error) {
 	return kubernetes.New(n.config, n.name, &kubernetes.Options{Name: n.String(), Report: reportTo(log, n.String())})
 }
 
-func (n namespace) examine(ctx context.Context, lock string) []doctor.Finding {
+func (n kubernetesTarget) examine(ctx context.Context, lock string) []doctor.Finding {
 	return doctor.Kubernetes(ctx, n.config, n.name, kubernetes.LeaseName(lock), n.String())
 }

@@ -14,12 +14,12 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// creator is a target whose first use creates a table, a file or a folder. That would belong to
+// creatingTarget is a target whose first use creates a table, a file or a folder. That would belong to
 // whoever came first, so a command that only looks must not do it. The other targets write nothing
 // for Inspect and List.
-type creator interface {
+type creatingTarget interface {
 	// openExisting returns a backend that creates nothing for Inspect and List.
-	openExisting(ctx context.Context, log *slog.Logger) (*onlooker, error)
+	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
 }
 
 // OpenToLook returns a backend that is only for Inspect and List, and creates nothing. Where a
@@ -27,7 +27,7 @@ type creator interface {
 func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, error) {
 	log := slog.New(slog.DiscardHandler)
 	return c.open(ctx, func(t target) (Backend, error) {
-		creates, ok := t.(creator)
+		creates, ok := t.(creatingTarget)
 		if !ok {
 			return t.open(ctx, log)
 		}
@@ -35,48 +35,48 @@ func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, erro
 		if err != nil {
 			return nil, err
 		}
-		o.say = say
+		o.notify = say
 		return o, nil
 	})
 }
 
-// onlooker is a backend for which a store that does not exist yet has no locks.
-type onlooker struct {
+// readOnlyBackend is a backend for which a store that does not exist yet has no locks.
+type readOnlyBackend struct {
 	_ bypass.Safe
 	Backend
 	path  string // the file or folder of the locks, if they have one
 	table string // describes their table, if they have one
 
-	say  func(string)
-	said sync.Once
+	notify     func(string)
+	notifyOnce sync.Once
 }
 
-func (o *onlooker) Unwrap() backend.Backend { return o.Backend }
+func (o *readOnlyBackend) Unwrap() backend.Backend { return o.Backend }
 
-func (o *onlooker) Inspect(ctx context.Context, key string) (seen backend.Inspection, err error) {
+func (o *readOnlyBackend) Inspect(ctx context.Context, key string) (seen backend.Inspection, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return seen, err
 	}
-	err = o.unlessMissing(func() error {
+	err = o.readUnlessMissing(func() error {
 		seen, err = backend.Resolve(o.Backend).Inspect(ctx, key)
 		return err
 	})
 	return seen, err
 }
 
-func (o *onlooker) List(ctx context.Context, prefix string) (all []backend.Listing, err error) {
+func (o *readOnlyBackend) List(ctx context.Context, prefix string) (all []backend.Listing, err error) {
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
 	}
-	err = o.unlessMissing(func() error {
+	err = o.readUnlessMissing(func() error {
 		all, err = backend.Resolve(o.Backend).List(ctx, prefix)
 		return err
 	})
 	return all, err
 }
 
-// unlessMissing returns the error of read, or nil if there is nothing to read yet.
-func (o *onlooker) unlessMissing(read func() error) error {
+// readUnlessMissing returns the error of read, or nil if there is nothing to read yet.
+func (o *readOnlyBackend) readUnlessMissing(read func() error) error {
 	missing := o.path
 	if o.path == "" || !isMissing(o.path) {
 		if err := read(); !errors.Is(err, sqldb.ErrNoTable) {
@@ -84,7 +84,7 @@ func (o *onlooker) unlessMissing(read func() error) error {
 		}
 		missing = o.table
 	}
-	o.said.Do(func() { o.say(fmt.Sprintf("no lock has been taken here yet: %s does not exist", missing)) })
+	o.notifyOnce.Do(func() { o.notify(fmt.Sprintf("no lock has been taken here yet: %s does not exist", missing)) })
 	return nil
 }
 

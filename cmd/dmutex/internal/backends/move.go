@@ -15,24 +15,24 @@ import (
 func (f Flags) destination(s settings) ([]setting, error) {
 	switch variable := os.Getenv(MoveToVariable); {
 	case len(f.MoveTo) > 0:
-		urls := splitAll(f.MoveTo)
+		urls := splitURLLists(f.MoveTo)
 		if slices.ContainsFunc(urls, func(u string) bool { return isURL(u) && hasPassword(u) }) {
-			return nil, mistake("--move-to", "every user of this machine can read a password on a command line: "+
+			return nil, configErrorf("--move-to", "every user of this machine can read a password on a command line: "+
 				"put the URL into %s, or name a config file of the new store", MoveToVariable)
 		}
-		return numbered("--move-to", urls).urls, nil
+		return settingsFromURLs("--move-to", urls).urls, nil
 	case variable == "" || f.Config != "" && len(s.moveTo) > 0:
 		return s.moveTo, nil
-	case !isURL(trim(variable)):
+	case !isURL(trimInvisible(variable)):
 		return []setting{{variable, MoveToVariable}}, nil
 	default:
-		return numbered(MoveToVariable, splitAll(strings.Fields(variable))).urls, nil
+		return settingsFromURLs(MoveToVariable, splitURLLists(strings.Fields(variable))).urls, nil
 	}
 }
 
 // isURL tells the URL of a store, even of an unknown one, from the path of a config file.
 func isURL(value string) bool {
-	_, err := storeOf(setting{value: value})
+	_, err := storeKindOf(setting{value: value})
 	return err == nil || strings.Contains(value, "://")
 }
 
@@ -44,37 +44,37 @@ func resolveDestination(to []setting, dir string) (Config, error) {
 	}
 	switch {
 	case len(to) > 1:
-		return Config{}, mistake(to[1].origin, "the new store is named by URLs or by one config file")
+		return Config{}, configErrorf(to[1].origin, "the new store is named by URLs or by one config file")
 	case to[0].value == "" || isMissing(to[0].value): // not repeated, since it may be a mistyped URL with a password
-		return Config{}, mistake(to[0].origin, "it names neither a URL, such as redis://host, nor a config file that exists")
+		return Config{}, configErrorf(to[0].origin, "it names neither a URL, such as redis://host, nor a config file that exists")
 	}
-	s, err := readFile(to[0].value)
+	s, err := readConfigFile(to[0].value)
 	if err != nil {
 		return Config{}, err
 	}
 	if len(s.moveTo) > 0 {
-		return Config{}, mistake(s.moveTo[0].origin, "the file of the new store can't name a third one")
+		return Config{}, configErrorf(s.moveTo[0].origin, "the file of the new store can't name a third one")
 	}
 	return s.config()
 }
 
 // Stores returns the configuration of each store alone: one, or the old and the new one.
 func (c Config) Stores() []Config {
-	if c.next == nil {
+	if c.moveTo == nil {
 		return []Config{c}
 	}
-	next := *c.next
-	c.next = nil
+	next := *c.moveTo
+	c.moveTo = nil
 	return []Config{c, next}
 }
 
 // open opens each store with open, and returns a backend that uses them all.
 func (c Config) open(ctx context.Context, open func(target) (Backend, error)) (Backend, error) {
 	from, err := open(c.target)
-	if err != nil || c.next == nil {
+	if err != nil || c.moveTo == nil {
 		return from, err
 	}
-	to, err := open(c.next.target)
+	to, err := open(c.moveTo.target)
 	if err != nil {
 		_ = from.Close(ctx)
 		return nil, err
@@ -85,7 +85,7 @@ func (c Config) open(ctx context.Context, open func(target) (Backend, error)) (B
 // EndsWithProcess reports whether a store has file locks, which can't outlast their holder.
 func (c Config) EndsWithProcess() bool {
 	return slices.ContainsFunc(c.Stores(), func(one Config) bool {
-		_, isFolder := one.target.(folder)
+		_, isFolder := one.target.(folderTarget)
 		return isFolder
 	})
 }

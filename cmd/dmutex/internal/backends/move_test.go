@@ -10,7 +10,7 @@ import (
 )
 
 // Resolve sends nothing, so no host here is dialled.
-func TestSettingsOfTheNewStore(t *testing.T) {
+func TestResolveFindsTheNewStoreOfAMove(t *testing.T) {
 	dir := t.TempDir()
 	file := func(name, text string) string {
 		path := filepath.Join(dir, name)
@@ -42,16 +42,16 @@ func TestSettingsOfTheNewStore(t *testing.T) {
 		"third store":             {Flags{URLs: old, MoveTo: []string{both}}, "", "can't name a third one"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			isolate(t, MoveToVariable+"="+c.variable, PasswordVariable+"=secret")
+			isolateEnv(t, MoveToVariable+"="+c.variable, PasswordVariable+"=secret")
 			config, err := c.flags.Resolve(nil)
 			got := "none"
 			if _, isMistake := errors.AsType[*Error](err); isMistake {
 				got = err.Error()
 			} else if err != nil {
 				t.Fatal(err)
-			} else if config.next != nil {
+			} else if config.moveTo != nil {
 				var urls []string
-				for _, u := range config.next.urls {
+				for _, u := range config.moveTo.urls {
 					urls = append(urls, u.value)
 				}
 				got = fmt.Sprint(urls)

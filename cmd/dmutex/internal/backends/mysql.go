@@ -16,19 +16,19 @@ import (
 
 // parseMySQL reads mysql://user:password@host:port/database, and the variables of MySQL's clients.
 func parseMySQL(c Config) (target, error) {
-	l, err := c.location()
+	l, err := c.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.allow("table", "socket", "ssl-mode", "allowCleartextPasswords", "rejectReadOnly"); err != nil {
+	if err := l.allowOnlyParams("table", "socket", "ssl-mode", "allowCleartextPasswords", "rejectReadOnly"); err != nil {
 		return nil, err
 	}
-	d, err := newDatabase(l, sqldb.MySQL)
+	d, err := newSQLTarget(l, sqldb.MySQL)
 	if err != nil {
 		return nil, err
 	}
 	if l.path == "" || strings.Contains(l.path, "/") {
-		return nil, l.mistake("the URL has to name one database: write mysql://user@host:3306/database")
+		return nil, l.errorf("the URL has to name one database: write mysql://user@host:3306/database")
 	}
 	config := mysql.NewConfig()
 	config.User, config.DBName = l.user, l.path
@@ -41,44 +41,44 @@ func parseMySQL(c Config) (target, error) {
 	config.InterpolateParams = true // otherwise each statement takes two round trips
 	config.Params = map[string]string{"autocommit": "1"}
 	config.Logger = &mysql.NopLogger{} // it would write a line for each connection that fails
-	if config.AllowCleartextPasswords, err = l.flag("allowCleartextPasswords", false); err != nil {
+	if config.AllowCleartextPasswords, err = l.boolParam("allowCleartextPasswords", false); err != nil {
 		return nil, err
 	}
-	if config.RejectReadOnly, err = l.flag("rejectReadOnly", false); err != nil {
+	if config.RejectReadOnly, err = l.boolParam("rejectReadOnly", false); err != nil {
 		return nil, err
 	}
 	if config.Net, config.Addr, err = mysqlAddress(l); err != nil {
 		return nil, err
 	}
-	if err := secureMySQL(config, l, c.certs); err != nil {
+	if err := configureMySQLTLS(config, l, c.certs); err != nil {
 		return nil, err
 	}
 	if d.connector, err = mysql.NewConnector(config); err != nil {
-		return nil, l.mistake("%v", err)
+		return nil, l.errorf("%v", err)
 	}
 	d.name = config.Addr
 	return d, nil
 }
 
-func mysqlAddress(l location) (network, addr string, err error) {
+func mysqlAddress(l parsedURL) (network, addr string, err error) {
 	host := cmp.Or(l.hosts, os.Getenv("MYSQL_HOST"))
 	switch socket := l.params["socket"]; {
 	case socket != "" && l.hosts != "" && l.hosts != "localhost":
-		return "", "", l.mistake("the URL has both a host and a socket: choose one")
+		return "", "", l.errorf("the URL has both a host and a socket: choose one")
 	case socket != "":
 		return "unix", socket, nil
 	case host == "" && os.Getenv("MYSQL_UNIX_PORT") != "":
 		return "unix", os.Getenv("MYSQL_UNIX_PORT"), nil
 	}
-	addr, ok := address(host, cmp.Or(os.Getenv("MYSQL_TCP_PORT"), "3306"))
+	addr, ok := withDefaultPort(host, cmp.Or(os.Getenv("MYSQL_TCP_PORT"), "3306"))
 	if !ok {
-		return "", "", l.mistake("the URL has to name one host, with or without a port: write mysql://user@host:3306/database")
+		return "", "", l.errorf("the URL has to name one host, with or without a port: write mysql://user@host:3306/database")
 	}
 	return "tcp", addr, nil
 }
 
-// secureMySQL applies the parameter ssl-mode, whose values and default are those of MySQL's clients.
-func secureMySQL(config *mysql.Config, l location, given *certificates) error {
+// configureMySQLTLS applies the parameter ssl-mode, whose values and default are those of MySQL's clients.
+func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) error {
 	mode := strings.ToUpper(l.params["ssl-mode"])
 	switch {
 	case mode != "":
@@ -90,7 +90,7 @@ func secureMySQL(config *mysql.Config, l location, given *certificates) error {
 		mode = "PREFERRED"
 	}
 	if given != nil && (mode == "DISABLED" || mode == "PREFERRED") {
-		return l.mistake("the URL does not require TLS, although a certificate was given: remove its ssl-mode")
+		return l.errorf("the URL does not require TLS, although a certificate was given: remove its ssl-mode")
 	}
 	if mode == "REQUIRED" && given.hasAuthority() {
 		mode = "VERIFY_CA" // an authority that was named is never ignored
@@ -100,7 +100,7 @@ func secureMySQL(config *mysql.Config, l location, given *certificates) error {
 		return nil
 	case "PREFERRED", "REQUIRED", "VERIFY_CA", "VERIFY_IDENTITY":
 	default:
-		return l.mistake("ssl-mode is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
+		return l.errorf("ssl-mode is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY")
 	}
 	config.TLS = &tls.Config{MinVersion: tls.VersionTLS12, InsecureSkipVerify: mode != "VERIFY_IDENTITY"}
 	config.AllowFallbackToPlaintext = mode == "PREFERRED"

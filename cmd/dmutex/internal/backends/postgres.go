@@ -23,14 +23,14 @@ import (
 
 // parsePostgres reads a URL of libpq. pgx adds the PG variables, ~/.pgpass and the service file.
 func parsePostgres(c Config) (target, error) {
-	l, err := c.location()
+	l, err := c.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.checkSeparators(vitalToPostgres...); err != nil {
+	if err := l.checkSeparators(vitalPostgresParams...); err != nil {
 		return nil, err
 	}
-	d, err := newDatabase(l, sqldb.PostgreSQL)
+	d, err := newSQLTarget(l, sqldb.PostgreSQL)
 	if err != nil {
 		return nil, err
 	}
@@ -51,9 +51,9 @@ func parsePostgres(c Config) (target, error) {
 		// Otherwise a silent host would use up the 5 s of each call, and the next would never be tried.
 		config.ConnectTimeout = min(max(3*time.Second/time.Duration(len(hosts)-1), time.Second), 2*time.Second)
 	}
-	d.name, d.listen = strings.Join(hosts, ","), listenWith(server)
+	d.name, d.listen = strings.Join(hosts, ","), newListenFunc(server)
 	d.connector = stdlib.GetConnector(*config, stdlib.OptionBeforeConnect(func(_ context.Context, own *pgx.ConnConfig) error {
-		*own = *server.present()
+		*own = *server.currentConfig()
 		return nil
 	}))
 	return d, nil
@@ -61,12 +61,12 @@ func parsePostgres(c Config) (target, error) {
 
 // postgresServer makes the settings of connections.
 type postgresServer struct {
-	location
+	parsedURL
 	config *pgx.ConnConfig
 	certs  *certificates
 }
 
-func newPostgresServer(l location, c Config) (*postgresServer, error) {
+func newPostgresServer(l parsedURL, c Config) (*postgresServer, error) {
 	password := cmp.Or(l.params["password"], l.password, c.password)
 	delete(l.params, "password")
 	// A short-lived process gains nothing from prepared statements, and a pooler may lose them.
@@ -74,7 +74,7 @@ func newPostgresServer(l location, c Config) (*postgresServer, error) {
 	if c.certs != nil {
 		l.params["sslmode"] = cmp.Or(l.params["sslmode"], "verify-full")
 		if !slices.Contains([]string{"require", "verify-ca", "verify-full"}, l.params["sslmode"]) {
-			return nil, l.mistake("the URL does not require TLS, although a certificate was given: remove its sslmode")
+			return nil, l.errorf("the URL does not require TLS, although a certificate was given: remove its sslmode")
 		}
 		if c.certs.hasAuthority() {
 			l.params["sslrootcert"] = c.certs.ca.value
@@ -90,16 +90,16 @@ func newPostgresServer(l location, c Config) (*postgresServer, error) {
 	}
 	if parse, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
 		parse.ConnString = ""
-		return nil, l.mistake("the URL or a PG variable is wrong: %s", strings.TrimPrefix(parse.Error(), "cannot parse ``: "))
+		return nil, l.errorf("the URL or a PG variable is wrong: %s", strings.TrimPrefix(parse.Error(), "cannot parse ``: "))
 	} else if err != nil {
 		return nil, err
 	}
 	config.Password = cmp.Or(password, config.Password)
-	return &postgresServer{l, config, c.certs}, applyLibpq(l, config)
+	return &postgresServer{l, config, c.certs}, applyLibpqParams(l, config)
 }
 
 // postgresURL returns a URL without the password, so that no error of pgx can contain it.
-func postgresURL(l location) string {
+func postgresURL(l parsedURL) string {
 	escape := func(s string) string { return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") }
 	var query []string
 	for name, value := range l.params {
@@ -108,14 +108,14 @@ func postgresURL(l location) string {
 	return "postgres://" + l.hosts + "/" + escape(l.path) + "?" + strings.Join(query, "&")
 }
 
-// present returns the settings for a new connection, with the certificates that the files have now.
+// currentConfig returns the settings for a new connection, with the certificates that the files have now.
 // pgx itself reads only sslcert and sslkey again.
-func (s *postgresServer) present() *pgx.ConnConfig {
+func (s *postgresServer) currentConfig() *pgx.ConnConfig {
 	config := s.config.Copy()
 	var roots *tls.Config
 	if first := postgresTLS(&config.Config); len(first) > 0 && first[0].RootCAs != nil {
 		// Only pgx knows which file has the authorities. Any password keeps it from reading ~/.pgpass.
-		if again, err := pgconn.ParseConfig(postgresURL(s.location) + "&password=-"); err == nil && len(postgresTLS(again)) > 0 {
+		if again, err := pgconn.ParseConfig(postgresURL(s.parsedURL) + "&password=-"); err == nil && len(postgresTLS(again)) > 0 {
 			roots = postgresTLS(again)[0]
 		}
 	}
@@ -146,15 +146,15 @@ func postgresTLS(c *pgconn.Config) (all []*tls.Config) {
 	return all
 }
 
-// listenWith returns a function that listens on a connection of its own, unless that goes through
+// newListenFunc returns a function that listens on a connection of its own, unless that goes through
 // a pooler. There, LISTEN would stay on a connection that other programs use next.
-func listenWith(server *postgresServer) sqldb.ListenFunc {
+func newListenFunc(server *postgresServer) sqldb.ListenFunc {
 	var pooled atomic.Bool
 	return func(ctx context.Context, channel string, notify func(string)) error {
 		if pooled.Load() {
 			return doctor.ErrPooler
 		}
-		conn, err := pgx.ConnectConfig(ctx, server.present())
+		conn, err := pgx.ConnectConfig(ctx, server.currentConfig())
 		if err != nil {
 			return err
 		}

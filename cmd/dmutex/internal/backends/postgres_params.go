@@ -15,22 +15,22 @@ import (
 // pgx takes the parameters of libpq that it does not know for settings of the server, which refuses
 // them. This file deals with those, whether they come from the URL or from a service file.
 
-// ignoredByPostgres affect neither the server, nor the table, nor security. dmutex has its own
+// ignoredPostgresParams affect neither the server, nor the table, nor security. dmutex has its own
 // time-outs, never uses GSSAPI or compression, and uses the one host that takes writes.
-var ignoredByPostgres = []string{
+var ignoredPostgresParams = []string{
 	"keepalives", "keepalives_idle", "keepalives_interval", "keepalives_count", "tcp_user_timeout",
 	"sslcompression", "gsslib", "gssdelegation", "load_balance_hosts",
 }
 
-// refusedByPostgres are about security, and dmutex can't honour them.
-var refusedByPostgres = []string{
+// refusedPostgresParams are about security, and dmutex can't honour them.
+var refusedPostgresParams = []string{
 	"sslcrl", "sslcrldir", "sslkeylogfile", "requirepeer", "requiressl", "scram_client_key", "scram_server_key",
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
 }
 
-// vitalToPostgres choose the server or the table, or secure the connection. Their misspellings need no
+// vitalPostgresParams choose the server or the table, or secure the connection. Their misspellings need no
 // check here, since the server refuses a setting that it does not know.
-var vitalToPostgres = []string{
+var vitalPostgresParams = []string{
 	"table", "host", "hostaddr", "port", "dbname", "user", "service", "options", "search_path", "target_session_attrs",
 	"sslmode", "sslrootcert", "sslcert", "sslkey", "ssl_min_protocol_version", "channel_binding", "require_auth",
 }
@@ -39,37 +39,37 @@ var tlsVersions = map[string]uint16{
 	"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13,
 }
 
-// applyLibpq honours, ignores or refuses each parameter that only libpq knows, and takes it out of
+// applyLibpqParams honours, ignores or refuses each parameter that only libpq knows, and takes it out of
 // the settings for the server.
-func applyLibpq(l location, config *pgx.ConnConfig) error {
+func applyLibpqParams(l parsedURL, config *pgx.ConnConfig) error {
 	settings := config.RuntimeParams
 	take := func(name string) string {
 		defer delete(settings, name)
 		return settings[name]
 	}
 	maps.DeleteFunc(settings, func(name, value string) bool {
-		return slices.Contains(ignoredByPostgres, name) || name == "client_encoding" && value == "auto"
+		return slices.Contains(ignoredPostgresParams, name) || name == "client_encoding" && value == "auto"
 	})
-	for _, name := range refusedByPostgres {
+	for _, name := range refusedPostgresParams {
 		if take(name) != "" {
-			return l.mistake("dmutex can't honour the parameter %s: remove it", name)
+			return l.errorf("dmutex can't honour the parameter %s: remove it", name)
 		}
 	}
 	if mode := take("gssencmode"); mode != "" && mode != "disable" && mode != "prefer" {
-		return l.mistake("dmutex can't encrypt with GSSAPI, so gssencmode is disable or prefer: use sslmode")
+		return l.errorf("dmutex can't encrypt with GSSAPI, so gssencmode is disable or prefer: use sslmode")
 	}
 	settings["application_name"] = cmp.Or(settings["application_name"], take("fallback_application_name"), "dmutex")
 
 	oldest, oldestKnown := tlsVersions[strings.ToLower(take("ssl_min_protocol_version"))]
 	newest, newestKnown := tlsVersions[strings.ToLower(take("ssl_max_protocol_version"))]
 	if !oldestKnown || !newestKnown || newest != 0 && newest < cmp.Or(oldest, tls.VersionTLS12) {
-		return l.mistake("ssl_min_protocol_version and ssl_max_protocol_version are a range within TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3")
+		return l.errorf("ssl_min_protocol_version and ssl_max_protocol_version are a range within TLSv1, TLSv1.1, TLSv1.2 and TLSv1.3")
 	}
 	for _, c := range postgresTLS(&config.Config) {
 		c.MinVersion, c.MaxVersion = oldest, newest
 	}
 	if list := take("hostaddr"); list != "" && !setHostAddresses(&config.Config, strings.Split(list, ",")) {
-		return l.mistake("hostaddr has an IP address for each host, with commas between them")
+		return l.errorf("hostaddr has an IP address for each host, with commas between them")
 	}
 	return nil
 }

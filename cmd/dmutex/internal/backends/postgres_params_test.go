@@ -7,7 +7,7 @@ import (
 )
 
 func TestParametersOfLibpqAreHonoured(t *testing.T) {
-	isolate(t, "PGPORT=5", "PGUSER=u")
+	isolateEnv(t, "PGPORT=5", "PGUSER=u")
 	for query, want := range map[string]string{ // never dialled
 		"//a?keepalives=1&gssencmode=prefer&sslmode=disable":       "u dmutex a:5",
 		"//a?fallback_application_name=cron&sslmode=disable":       "u cron a:5",
@@ -26,7 +26,7 @@ func TestParametersOfLibpqAreHonoured(t *testing.T) {
 		if hasPassword(c.urls[0].value) {
 			t.Errorf("%s is taken for a URL with a password", query)
 		}
-		l, err := c.location()
+		l, err := c.parseURL()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -34,7 +34,7 @@ func TestParametersOfLibpqAreHonoured(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", query, err)
 		}
-		config := server.present()
+		config := server.currentConfig()
 		got := []string{config.User, config.RuntimeParams["application_name"]}
 		for _, h := range postgresHosts(&config.Config) {
 			got = append(got, fmt.Sprintf("%s:%d", h.Host, h.Port))

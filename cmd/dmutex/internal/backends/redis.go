@@ -16,10 +16,10 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// redisServers is the target of one URL of Redis, or of those of a quorum.
-type redisServers Config
+// redisTarget is the target of one URL of Redis, or of those of a quorum.
+type redisTarget Config
 
-func (c redisServers) options(log *slog.Logger) (o *redis.Options, urls []string) {
+func (c redisTarget) options(log *slog.Logger) (o *redis.Options, urls []string) {
 	logging.Disable() // go-redis would write a line for each connection that fails
 	for _, u := range c.urls {
 		urls = append(urls, u.value)
@@ -31,18 +31,18 @@ func (c redisServers) options(log *slog.Logger) (o *redis.Options, urls []string
 	return o, urls
 }
 
-func (c redisServers) open(ctx context.Context, log *slog.Logger) (Backend, error) {
+func (c redisTarget) open(ctx context.Context, log *slog.Logger) (Backend, error) {
 	o, urls := c.options(log)
 	b, err := redis.Open(ctx, o, urls...)
-	return b, c.locate(err)
+	return b, c.asConfigError(err)
 }
 
-func (c redisServers) examine(ctx context.Context, _ string) []doctor.Finding {
+func (c redisTarget) examine(ctx context.Context, _ string) []doctor.Finding {
 	o, urls := c.options(slog.New(slog.DiscardHandler))
 	return doctor.Redis(ctx, o, urls)
 }
 
-func (c redisServers) declareNew(ctx context.Context) error {
+func (c redisTarget) declareNew(ctx context.Context) error {
 	b, err := c.open(ctx, slog.New(slog.DiscardHandler)) // first, since it refuses a misspelt parameter
 	if err != nil {
 		return err
@@ -63,29 +63,29 @@ func asksForQuarantine(address string) bool {
 	return quarantine || replicas > 0
 }
 
-// locate rewrites an error about the arguments of redis.Open, so that it says where the user wrote
+// asConfigError rewrites an error about the arguments of redis.Open, so that it says where the user wrote
 // the URL.
-func (c redisServers) locate(err error) error {
+func (c redisTarget) asConfigError(err error) error {
 	invalid, ok := errors.AsType[*backend.InvalidError](err)
 	if !ok {
 		return err
 	}
 	if invalid.Field == "Quarantine" || invalid.Field == "Replicas" {
-		return mistake(c.urls[0].origin, "the parameter %s %s", strings.ToLower(invalid.Field), invalid.Reason)
+		return configErrorf(c.urls[0].origin, "the parameter %s %s", strings.ToLower(invalid.Field), invalid.Reason)
 	}
 	var i int
 	if _, err := fmt.Sscanf(invalid.Field, "urls[%d]", &i); err != nil || i >= len(c.urls) {
-		return mistake(c.urls[0].origin, "the list of servers is invalid: it %s", invalid.Reason)
+		return configErrorf(c.urls[0].origin, "the list of servers is invalid: it %s", invalid.Reason)
 	}
 	reason := strings.Replace(invalid.Reason, "several have an argument each", "each server has a URL of its own", 1)
-	return mistake(c.urls[i].origin, "the URL %s", reason)
+	return configErrorf(c.urls[i].origin, "the URL %s", reason)
 }
 
 // parseRedis adds the password to each URL that has none. redis.Open checks the rest.
 func parseRedis(c Config) (target, error) {
 	for i, u := range c.urls {
 		if c.certs != nil && !strings.HasPrefix(u.value, "rediss") {
-			return nil, mistake(u.origin, "the URL does not use TLS, although a certificate was given: begin it with rediss, or give no certificate")
+			return nil, configErrorf(u.origin, "the URL does not use TLS, although a certificate was given: begin it with rediss, or give no certificate")
 		}
 		scheme, rest, _ := strings.Cut(u.value, "://")
 		authority := rest[:strings.IndexAny(rest+"/", "/?#")]
@@ -97,5 +97,5 @@ func parseRedis(c Config) (target, error) {
 			c.urls[i].value = scheme + "://" + user + url.UserPassword("", c.password).String() + "@" + rest[at+1:]
 		}
 	}
-	return redisServers(c), nil
+	return redisTarget(c), nil
 }

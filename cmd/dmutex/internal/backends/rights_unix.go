@@ -18,14 +18,14 @@ func checkRights(f *os.File, hasPassword bool) error {
 	}
 	mode, path := info.Mode(), f.Name()
 	if s, ok := info.Sys().(*syscall.Stat_t); ok && s.Uid != 0 && int(s.Uid) != os.Getuid() {
-		return mistake(path, "the file belongs to another user, who could redirect the locks: chown it to root or yourself, or use %s", BackendVariable)
+		return configErrorf(path, "the file belongs to another user, who could redirect the locks: chown it to root or yourself, or use %s", BackendVariable)
 	}
 	if mode.IsRegular() && mode.Perm()&0o022 != 0 {
-		return mistake(path, "others can change the file, and redirect the locks: chmod go-w %s, or use %s", path, BackendVariable)
+		return configErrorf(path, "others can change the file, and redirect the locks: chmod go-w %s, or use %s", path, BackendVariable)
 	}
 	// Containers get their secrets on read-only mounts, where chmod fails.
 	if mode.IsRegular() && mode.Perm()&0o004 != 0 && hasPassword && !mountedReadOnly(f) {
-		return mistake(path, "the file has a password in it, and everybody can read it: chmod o-r %s, "+
+		return configErrorf(path, "the file has a password in it, and everybody can read it: chmod o-r %s, "+
 			"or move the password to %s or --password-file", path, PasswordVariable)
 	}
 	return nil

@@ -25,8 +25,8 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// bucket is the target of a URL of S3.
-type bucket struct {
+// s3Target is the target of a URL of S3.
+type s3Target struct {
 	client  *awss3.Client
 	name    string
 	options s3.Options
@@ -34,55 +34,55 @@ type bucket struct {
 
 // parseS3 reads s3://BUCKET/PREFIX. The SDK adds the AWS variables and ~/.aws.
 func parseS3(c Config) (target, error) {
-	l, err := c.location()
+	l, err := c.parseURL()
 	if err != nil {
 		return nil, err
 	}
-	if err := l.allow("region", "profile", "endpoint", "path-style", "sse", "sse-kms-key-id"); err != nil {
+	if err := l.allowOnlyParams("region", "profile", "endpoint", "path-style", "sse", "sse-kms-key-id"); err != nil {
 		return nil, err
 	}
 	switch {
 	case l.user+l.password != "":
-		return nil, l.mistake("the URL takes no credentials: use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile")
+		return nil, l.errorf("the URL takes no credentials: use AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or a profile")
 	case !plainName.MatchString(l.hosts):
-		return nil, l.mistake("the URL has to name a bucket: write s3://BUCKET/PREFIX, and a server of your own as ?endpoint=https://host:port")
+		return nil, l.errorf("the URL has to name a bucket: write s3://BUCKET/PREFIX, and a server of your own as ?endpoint=https://host:port")
 	}
 	client, err := s3Client(l, c)
 	if err != nil {
 		return nil, err
 	}
-	b := bucket{client, l.hosts, s3.Options{Prefix: l.path, Encryption: l.params["sse"], KMSKeyID: l.params["sse-kms-key-id"]}}
+	b := s3Target{client, l.hosts, s3.Options{Prefix: l.path, Encryption: l.params["sse"], KMSKeyID: l.params["sse-kms-key-id"]}}
 	_, err = s3.New(client, b.name, &b.options) // checks the rest
 	if invalid, ok := errors.AsType[*backend.InvalidError](err); ok && (invalid.Field == "Encryption" || invalid.Field == "KMSKeyID") {
-		return nil, l.mistake("sse is AES256, aws:kms or aws:kms:dsse, and sse-kms-key-id is the ID, ARN or alias of a key for the last two")
+		return nil, l.errorf("sse is AES256, aws:kms or aws:kms:dsse, and sse-kms-key-id is the ID, ARN or alias of a key for the last two")
 	}
-	return b, l.locate(err)
+	return b, l.asConfigError(err)
 }
 
-func s3Client(l location, c Config) (*awss3.Client, error) {
+func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	shared, err := config.LoadDefaultConfig(context.Background(), config.WithLogger(logging.Nop{}),
 		config.WithRegion(l.params["region"]), config.WithSharedConfigProfile(l.params["profile"]))
 	if err != nil {
-		return nil, l.mistake("the AWS configuration can't be used: %s", withoutPasswords(err.Error()))
+		return nil, l.errorf("the AWS configuration can't be used: %s", withoutPasswords(err.Error()))
 	}
 	if shared.Credentials != nil {
-		shared.Credentials = discreetCredentials{shared.Credentials}
+		shared.Credentials = redactingCredentials{shared.Credentials}
 	}
 	endpoint := cmp.Or(l.params["endpoint"], aws.ToString(awss3.NewFromConfig(shared).Options().BaseEndpoint))
 	switch u, err := url.Parse(endpoint); {
 	case endpoint == "" && shared.Region == "":
-		return nil, l.mistake("nothing names the bucket's region: set AWS_REGION, or add ?region= to the URL")
+		return nil, l.errorf("nothing names the bucket's region: set AWS_REGION, or add ?region= to the URL")
 	case endpoint == "":
 	case err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.Contains(endpoint, "@"):
-		return nil, l.mistake("the endpoint, in the URL or in AWS_ENDPOINT_URL, is not like https://host:port")
+		return nil, l.errorf("the endpoint, in the URL or in AWS_ENDPOINT_URL, is not like https://host:port")
 	case u.Scheme == "http" && c.certs != nil:
-		return nil, l.mistake("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")
+		return nil, l.errorf("the endpoint does not use TLS, although a certificate was given: begin it with https, or give no certificate")
 	}
-	pathStyle, err := l.flag("path-style", endpoint != "") // few servers have a DNS name for each bucket
+	pathStyle, err := l.boolParam("path-style", endpoint != "") // few servers have a DNS name for each bucket
 	if err != nil {
 		return nil, err
 	}
-	certs, err := c.certs.orVariables("AWS_CA_BUNDLE", "", "")
+	certs, err := c.certs.withEnvDefaults("AWS_CA_BUNDLE", "", "")
 	if err != nil {
 		return nil, err
 	}
@@ -91,14 +91,14 @@ func s3Client(l location, c Config) (*awss3.Client, error) {
 			o.BaseEndpoint, o.Region = &endpoint, cmp.Or(o.Region, "us-east-1")
 		}
 		if own, ok := o.HTTPClient.(*awshttp.BuildableClient); ok && certs != nil {
-			o.HTTPClient = &renewingClient{base: own, certs: certs}
+			o.HTTPClient = &certReloadingClient{base: own, certs: certs}
 		}
 	}), nil
 }
 
-// renewingClient makes another HTTP client when the certificates have changed. A transport has no
+// certReloadingClient makes another HTTP client when the certificates have changed. A transport has no
 // hook for the TLS settings of a connection that also works through a proxy.
-type renewingClient struct {
+type certReloadingClient struct {
 	base  *awshttp.BuildableClient // it may have the profile's ca_bundle
 	certs *certificates
 
@@ -107,7 +107,7 @@ type renewingClient struct {
 	client *awshttp.BuildableClient // made of config
 }
 
-func (c *renewingClient) Do(request *http.Request) (*http.Response, error) {
+func (c *certReloadingClient) Do(request *http.Request) (*http.Response, error) {
 	c.mu.Lock()
 	if present := c.certs.TLSConfig(); present != c.config {
 		c.config, c.client = present, c.base.WithTransportOptions(func(t *http.Transport) {
@@ -119,11 +119,11 @@ func (c *renewingClient) Do(request *http.Request) (*http.Response, error) {
 	return client.Do(request)
 }
 
-// discreetCredentials hides the SDK's error about the output of a credential_process, which may quote it.
+// redactingCredentials hides the SDK's error about the output of a credential_process, which may quote it.
 // It also says where credentials were looked for.
-type discreetCredentials struct{ aws.CredentialsProvider }
+type redactingCredentials struct{ aws.CredentialsProvider }
 
-func (d discreetCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
+func (d redactingCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {
 	credentials, err := d.CredentialsProvider.Retrieve(ctx)
 	if _, ok := errors.AsType[*processcreds.ProviderError](err); ok && strings.Contains(err.Error(), "process output") {
 		err = errors.New("the profile's credential_process did not print credentials in the JSON format of AWS")
@@ -134,19 +134,21 @@ func (d discreetCredentials) Retrieve(ctx context.Context) (aws.Credentials, err
 }
 
 // Invalidate lets the backend drop credentials that the server calls expired.
-func (d discreetCredentials) Invalidate() {
+func (d redactingCredentials) Invalidate() {
 	if cache, ok := d.CredentialsProvider.(*aws.CredentialsCache); ok {
 		cache.Invalidate()
 	}
 }
 
-func (b bucket) String() string { return strings.TrimSuffix("s3://"+b.name+"/"+b.options.Prefix, "/") }
+func (b s3Target) String() string {
+	return strings.TrimSuffix("s3://"+b.name+"/"+b.options.Prefix, "/")
+}
 
-func (b bucket) open(_ context.Context, log *slog.Logger) (Backend, error) {
+func (b s3Target) open(_ context.Context, log *slog.Logger) (Backend, error) {
 	b.options.Name, b.options.Report = b.String(), reportTo(log, b.String())
 	return s3.New(b.client, b.name, &b.options)
 }
 
-func (b bucket) examine(ctx context.Context, _ string) []doctor.Finding {
+func (b s3Target) examine(ctx context.Context, _ string) []doctor.Finding {
 	return doctor.S3(ctx, b.client, b.name, b.options.Prefix, b.String())
 }

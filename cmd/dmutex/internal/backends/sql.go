@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// database is the target of a URL of PostgreSQL, MySQL or SQLite.
-type database struct {
+// sqlTarget is the target of a URL of PostgreSQL, MySQL or SQLite.
+type sqlTarget struct {
 	dialect   sqldb.Dialect
 	connector driver.Connector
 	name      string // for messages
@@ -23,17 +23,17 @@ type database struct {
 	listen    sqldb.ListenFunc
 }
 
-// newDatabase takes the parameter "table" out of l.
-func newDatabase(l location, d sqldb.Dialect) (*database, error) {
+// newSQLTarget takes the parameter "table" out of l.
+func newSQLTarget(l parsedURL, d sqldb.Dialect) (*sqlTarget, error) {
 	table := cmp.Or(l.params["table"], sqldb.DefaultTable)
 	delete(l.params, "table")
 	if _, err := sqldb.Schema(d, table); err != nil {
-		return nil, l.locate(err)
+		return nil, l.asConfigError(err)
 	}
-	return &database{dialect: d, table: table}, nil
+	return &sqlTarget{dialect: d, table: table}, nil
 }
 
-func (d *database) pool() *sql.DB {
+func (d *sqlTarget) openPool() *sql.DB {
 	db := sql.OpenDB(d.connector)
 	size := 4
 	if d.dialect == sqldb.SQLite {
@@ -44,12 +44,12 @@ func (d *database) pool() *sql.DB {
 	return db
 }
 
-func (d *database) open(_ context.Context, log *slog.Logger) (Backend, error) {
+func (d *sqlTarget) open(_ context.Context, log *slog.Logger) (Backend, error) {
 	return d.newBackend(log, false)
 }
 
-func (d *database) openExisting(_ context.Context, log *slog.Logger) (_ *onlooker, err error) {
-	o, reader := &onlooker{table: "the table " + d.table + " in " + d.name}, *d
+func (d *sqlTarget) openExisting(_ context.Context, log *slog.Logger) (_ *readOnlyBackend, err error) {
+	o, reader := &readOnlyBackend{table: "the table " + d.table + " in " + d.name}, *d
 	if file, ok := d.connector.(sqliteFile); ok {
 		reader.connector = sqliteReader{file}
 		if file.checkFolder() == nil { // no lock creates the folder, so that stays an error
@@ -60,8 +60,8 @@ func (d *database) openExisting(_ context.Context, log *slog.Logger) (_ *onlooke
 	return o, err
 }
 
-func (d *database) newBackend(log *slog.Logger, noCreate bool) (Backend, error) {
-	db := d.pool()
+func (d *sqlTarget) newBackend(log *slog.Logger, noCreate bool) (Backend, error) {
+	db := d.openPool()
 	b, err := sqldb.New(db, d.dialect, &sqldb.Options{
 		Table: d.table, NoCreate: noCreate, Name: d.name, Listen: d.listen, Report: reportTo(log, d.name),
 	})
@@ -71,8 +71,8 @@ func (d *database) newBackend(log *slog.Logger, noCreate bool) (Backend, error) 
 	return &pooledBackend{Backend: b, db: db}, nil
 }
 
-func (d *database) examine(ctx context.Context, _ string) []doctor.Finding {
-	db := d.pool()
+func (d *sqlTarget) examine(ctx context.Context, _ string) []doctor.Finding {
+	db := d.openPool()
 	defer db.Close()
 	return doctor.SQL(ctx, doctor.Database{
 		DB: db, Dialect: d.dialect, Name: d.name, Table: d.table, Listen: d.listen,

@@ -18,30 +18,30 @@ func parseSQLite(c Config) (target, error) {
 	if err := c.checkURL(); err != nil {
 		return nil, err
 	}
-	l := location{origin: c.urls[0].origin, scheme: "sqlite"}
+	l := parsedURL{origin: c.urls[0].origin, scheme: "sqlite"}
 	tail := strings.TrimPrefix(c.urls[0].value, "sqlite:")
 	if rest, ok := strings.CutPrefix(tail, "//"); ok {
 		if tail = rest; !strings.HasPrefix(tail, "/") {
-			return nil, l.mistake("SQLite has no host: write sqlite:/path/to/locks.db")
+			return nil, l.errorf("SQLite has no host: write sqlite:/path/to/locks.db")
 		}
 	}
 	if err := l.parseTail(tail); err != nil {
 		return nil, err
 	}
-	if err := l.allow("table"); err != nil {
+	if err := l.allowOnlyParams("table"); err != nil {
 		return nil, err
 	}
-	d, err := newDatabase(l, sqldb.SQLite)
+	d, err := newSQLTarget(l, sqldb.SQLite)
 	if err != nil {
 		return nil, err
 	}
 	switch {
 	case l.path == "" || l.path == ":memory:" || strings.HasSuffix(l.path, "/") || strings.HasPrefix(l.path, "file:"):
-		return nil, l.mistake("the URL names no file: write sqlite:/path/to/locks.db")
+		return nil, l.errorf("the URL names no file: write sqlite:/path/to/locks.db")
 	case strings.HasPrefix(l.path, "~"):
-		return nil, l.mistake("~ is not expanded: write the whole path")
+		return nil, l.errorf("~ is not expanded: write the whole path")
 	case strings.Contains(strings.ToLower(tail), "sqlite:"):
-		return nil, l.mistake("sqlite: takes one URL, since only Redis servers make a quorum")
+		return nil, l.errorf("sqlite: takes one URL, since only Redis servers make a quorum")
 	}
 	if d.name = localPath(l.path); !filepath.IsAbs(d.name) {
 		if d.name, err = filepath.Abs(filepath.Join(c.dir, d.name)); err != nil {

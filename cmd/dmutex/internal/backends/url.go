@@ -14,32 +14,32 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// location is a URL in parts, without its escapes. Package url can't parse it: it refuses lists of
+// parsedURL is a URL in parts, without its escapes. Package url can't parse it: it refuses lists of
 // hosts, and its errors repeat the URL, which may have a password.
-type location struct {
-	origin         string
-	scheme         string
-	user, password string
-	hosts          string // as written, with escapes
-	path           string // without the first slash
-	params         map[string]string
-	misjoined      []string // what looks like the name of a parameter within the path or a value
+type parsedURL struct {
+	origin          string
+	scheme          string
+	user, password  string
+	hosts           string // as written, with escapes
+	path            string // without the first slash
+	params          map[string]string
+	misjoinedParams []string // what looks like the name of a parameter within the path or a value
 }
 
-func (l location) mistake(format string, args ...any) error {
-	return mistake(l.origin, format, args...)
+func (l parsedURL) errorf(format string, args ...any) error {
+	return configErrorf(l.origin, format, args...)
 }
 
-// locate turns a backend's complaint about one of its arguments into a mistake in the URL.
-func (l location) locate(err error) error {
+// asConfigError turns a backend's complaint about one of its arguments into a mistake in the URL.
+func (l parsedURL) asConfigError(err error) error {
 	if invalid, ok := errors.AsType[*backend.InvalidError](err); ok {
-		return l.mistake("the %s %s", strings.ToLower(invalid.Field), invalid.Reason)
+		return l.errorf("the %s %s", strings.ToLower(invalid.Field), invalid.Reason)
 	}
 	return err
 }
 
-// location parses the only URL of a store that has no quorum.
-func (c Config) location() (l location, err error) {
+// parseURL parses the only URL of a store that has no quorum.
+func (c Config) parseURL() (l parsedURL, err error) {
 	l.origin = c.urls[0].origin
 	scheme, rest, _ := strings.Cut(c.urls[0].value, "://")
 	if err := c.checkURL(); err != nil {
@@ -49,7 +49,7 @@ func (c Config) location() (l location, err error) {
 	authority, tail := rest[:end], rest[end:]
 	if strings.ContainsAny(authority, ":@") && strings.Contains(withoutFreeText(tail), "@") {
 		// Part of a password could be taken for a host or a path, and appear in an error.
-		return l, l.mistake("the URL has an @ after its host: write it as %%40, and a / or ? in a password as %%2F or %%3F")
+		return l, l.errorf("the URL has an @ after its host: write it as %%40, and a / or ? in a password as %%2F or %%3F")
 	}
 	at := strings.LastIndexByte(authority, '@')
 	l.scheme, l.hosts = scheme, authority[at+1:]
@@ -57,21 +57,21 @@ func (c Config) location() (l location, err error) {
 	return l, l.parseTail(strings.TrimPrefix(tail, "/"))
 }
 
-// freeText matches the parameters whose values often have an @. No password is likely to contain
+// freeTextParam matches the parameters whose values often have an @. No password is likely to contain
 // such a name between a ? and an =.
-var freeText = regexp.MustCompile(`([?&](user|dbname|password|sslpassword|(fallback_)?application_name|options|passfile|sslcert|sslkey)=)[^&]*`)
+var freeTextParam = regexp.MustCompile(`([?&](user|dbname|password|sslpassword|(fallback_)?application_name|options|passfile|sslcert|sslkey)=)[^&]*`)
 
-func withoutFreeText(u string) string { return freeText.ReplaceAllString(u, "$1") }
+func withoutFreeText(u string) string { return freeTextParam.ReplaceAllString(u, "$1") }
 
 // checkURL checks that there is one URL, and that its characters mean what they seem to.
 func (c Config) checkURL() error {
 	switch u := c.urls[0]; {
 	case len(c.urls) > 1:
-		return mistake(c.urls[1].origin, "%s takes one URL, since only Redis servers make a quorum", c.store.prefix())
+		return configErrorf(c.urls[1].origin, "%s takes one URL, since only Redis servers make a quorum", c.kind.prefix())
 	case !utf8.ValidString(u.value) || strings.ContainsFunc(u.value, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return mistake(u.origin, "the URL has an invisible character, or is not UTF-8: retype it, or write the bytes as %%XX")
+		return configErrorf(u.origin, "the URL has an invisible character, or is not UTF-8: retype it, or write the bytes as %%XX")
 	case strings.Contains(u.value, "#"):
-		return mistake(u.origin, "a # would cut the URL short: write %%23")
+		return configErrorf(u.origin, "a # would cut the URL short: write %%23")
 	}
 	return nil
 }
@@ -80,16 +80,16 @@ func (c Config) checkURL() error {
 var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
 
 // noteMisjoined looks for parameters within a path or a value that still has its escapes.
-func (l *location) noteMisjoined(part string) {
+func (l *parsedURL) noteMisjoined(part string) {
 	for _, match := range misjoinedParam.FindAllStringSubmatch(part, -1) {
 		if separator, name := match[1], match[2]; !strings.HasPrefix(separator, "-c") {
-			l.misjoined = append(l.misjoined, name)
+			l.misjoinedParams = append(l.misjoinedParams, name)
 		}
 	}
 }
 
 // parseTail parses "path?query", and removes the escapes of all parts.
-func (l *location) parseTail(tail string) error {
+func (l *parsedURL) parseTail(tail string) error {
 	valid := true
 	unescape := func(s string) string {
 		s, err := url.PathUnescape(s) // unlike QueryUnescape, it keeps a +
@@ -102,26 +102,26 @@ func (l *location) parseTail(tail string) error {
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
 		name, value, _ := strings.Cut(pair, "=")
 		if name == "" || value == "" { // an unset variable must not select other locks
-			return l.mistake("a parameter of the URL has no name or no value: write ?name=value&name=value, and a & in a value as %%26")
+			return l.errorf("a parameter of the URL has no name or no value: write ?name=value&name=value, and a & in a value as %%26")
 		}
 		if name = unescape(name); l.params[name] != "" {
-			return l.mistake("the URL has the same parameter twice")
+			return l.errorf("the URL has the same parameter twice")
 		}
 		l.params[name] = unescape(value)
 		l.noteMisjoined(value)
 	}
 	if !valid {
-		return l.mistake("the URL has a %% that begins no valid escape: write it as %%25")
+		return l.errorf("the URL has a %% that begins no valid escape: write it as %%25")
 	}
 	return nil
 }
 
-// allow refuses all parameters but the given ones. It does not name the others, since a & in a
+// allowOnlyParams refuses all parameters but the given ones. It does not name the others, since a & in a
 // password makes a parameter of its rest.
-func (l location) allow(names ...string) error {
+func (l parsedURL) allowOnlyParams(names ...string) error {
 	for name := range l.params {
 		if !slices.Contains(names, name) {
-			return l.mistake("the URL has an unknown parameter: %s takes %s", l.scheme, strings.Join(names, ", "))
+			return l.errorf("the URL has an unknown parameter: %s takes %s", l.scheme, strings.Join(names, ", "))
 		}
 	}
 	return l.checkSeparators(names...)
@@ -129,12 +129,12 @@ func (l location) allow(names ...string) error {
 
 // checkSeparators refuses each of the named parameters after a wrong separator. There it would have no
 // effect, and would change a prefix, a file's name or another value.
-func (l location) checkSeparators(names ...string) error {
+func (l parsedURL) checkSeparators(names ...string) error {
 	letters := strings.NewReplacer("-", "", "_", "").Replace
-	for _, found := range l.misjoined {
+	for _, found := range l.misjoinedParams {
 		for _, name := range names {
 			if strings.EqualFold(letters(found), letters(name)) {
-				return l.mistake("the parameter %s follows a wrong separator: write ? before the first parameter and & before "+
+				return l.errorf("the parameter %s follows a wrong separator: write ? before the first parameter and & before "+
 					"each other one, or, if it is no parameter, write its = as %%3D", name)
 			}
 		}
@@ -142,22 +142,22 @@ func (l location) checkSeparators(names ...string) error {
 	return nil
 }
 
-// flag returns the value of a parameter that is true or false.
-func (l location) flag(name string, unset bool) (bool, error) {
+// boolParam returns the value of a parameter that is true or false.
+func (l parsedURL) boolParam(name string, unset bool) (bool, error) {
 	if l.params[name] == "" {
 		return unset, nil
 	}
 	value, err := strconv.ParseBool(l.params[name])
 	if err != nil {
-		return false, l.mistake("the parameter %s is true or false", name)
+		return false, l.errorf("the parameter %s is true or false", name)
 	}
 	return value, nil
 }
 
 var hostAndPort = regexp.MustCompile(`^(?:([\w.-]+)|\[([[:xdigit:]:.]+)\])(?::(\d{1,5}))?$`)
 
-// address returns "host:port" for a host that may lack the port. It reports whether host is valid.
-func address(host, defaultPort string) (string, bool) {
+// withDefaultPort returns "host:port" for a host that may lack the port. It reports whether host is valid.
+func withDefaultPort(host, defaultPort string) (string, bool) {
 	m := hostAndPort.FindStringSubmatch(host)
 	if m == nil {
 		return "", false

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// isolate leaves only the given variables, and a home folder without files. Resolve sends nothing.
-func isolate(t *testing.T, env ...string) (home string) {
+// isolateEnv leaves only the given variables, and a home folder without files. Resolve sends nothing.
+func isolateEnv(t *testing.T, env ...string) (home string) {
 	home = t.TempDir()
 	for _, pair := range os.Environ() {
 		if name, _, _ := strings.Cut(pair, "="); name != "" {
@@ -29,8 +29,8 @@ func isolate(t *testing.T, env ...string) (home string) {
 	return home
 }
 
-func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
-	isolate(t)
+func TestBadURLsAreRefusedWithoutRevealingPasswords(t *testing.T) {
+	isolateEnv(t)
 	for url, want := range map[string]string{
 		"postgres://a/x postgres://b/x":               "URL 2: postgres:// takes one URL",
 		"postgres://a/x mysql://b/x":                  "postgres:// and mysql:// can't be used together",
@@ -106,7 +106,7 @@ func TestBadURLsAreMistakesThatTellNoPassword(t *testing.T) {
 
 // Each of these mistakes would drop a parameter, or select other locks.
 func TestNoParameterIsDroppedInSilence(t *testing.T) {
-	isolate(t, "AWS_REGION=r")
+	isolateEnv(t, "AWS_REGION=r")
 	for _, c := range []struct{ path, other, param string }{
 		{"postgres://h/x", "application_name=app", "sslmode=require"},
 		{"postgres://h/x", "options=-c search_path=app", "table=locks"},
@@ -138,7 +138,7 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 
 // Each URL gets the advice, and is accepted once it has followed it.
 func TestAdviceOnURLsWorks(t *testing.T) {
-	isolate(t)
+	isolateEnv(t)
 	for _, c := range []struct{ wrong, advice, right string }{ // $1 is the recipe in the advice
 		{"etcd://", `write (\S+)`, "$1"},
 		{"mysql://h", `write (\S+)`, "$1"},
@@ -171,7 +171,7 @@ func TestAdviceOnURLsWorks(t *testing.T) {
 }
 
 func TestURLOfS3SetsRegionAndPathStyle(t *testing.T) {
-	isolate(t, "AWS_REGION=ours", "AWS_ENDPOINT_URL=https://all", "AWS_ENDPOINT_URL_S3=https://s3")
+	isolateEnv(t, "AWS_REGION=ours", "AWS_ENDPOINT_URL=https://all", "AWS_ENDPOINT_URL_S3=https://s3")
 	for query, want := range map[string]string{
 		"":                    "ours https://s3 true",
 		"?region=other":       "other https://s3 true",
@@ -182,7 +182,7 @@ func TestURLOfS3SetsRegionAndPathStyle(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o := c.target.(bucket).client.Options()
+		o := c.target.(s3Target).client.Options()
 		if got := fmt.Sprintf("%s %s %v", o.Region, *o.BaseEndpoint, o.UsePathStyle); got != want {
 			t.Errorf("%s: got %q, want %q", query, got, want)
 		}
@@ -190,7 +190,7 @@ func TestURLOfS3SetsRegionAndPathStyle(t *testing.T) {
 }
 
 func TestPasswordOnACommandLineIsRefused(t *testing.T) {
-	isolate(t)
+	isolateEnv(t)
 	for _, url := range []string{
 		"postgres://u:p@h/x", "postgres://u:p@a:1,b:2/x", "mysql://u:p@h/x", "etcd://u:p@a:1,b:2",
 		"postgres://h/x?password=p", "postgres://h/x?pass%77ord=p", "postgres://a:1,b:2/x?table=t&ssl%70assword=p",
@@ -209,7 +209,7 @@ func TestPasswordOnACommandLineIsRefused(t *testing.T) {
 }
 
 func TestDatabasesAreNamedByTheirAddresses(t *testing.T) {
-	home := isolate(t, "PGPORT=6432")
+	home := isolateEnv(t, "PGPORT=6432")
 	for url, want := range map[string]string{
 		"POSTGRES://u:p@a/x":           "a:6432",
 		"postgres://u:p@ss@a:1,b:2/x":  "a:1,b:2",
@@ -220,7 +220,7 @@ func TestDatabasesAreNamedByTheirAddresses(t *testing.T) {
 		"sqlite:" + home + "/a+b%3F.c": filepath.Join(home, "a+b?.c"),
 	} {
 		t.Setenv(BackendVariable, url)
-		if c, err := (Flags{}).Resolve(nil); err != nil || c.target.(*database).name != want {
+		if c, err := (Flags{}).Resolve(nil); err != nil || c.target.(*sqlTarget).name != want {
 			t.Errorf("%s: got %+v, %v, want %s", url, c.target, err, want)
 		}
 	}
@@ -239,7 +239,7 @@ func TestSilentPostgreSQLHostIsPassedOver(t *testing.T) {
 		defer l.Close()
 		hosts[i] = l
 	}
-	isolate(t)
+	isolateEnv(t)
 	c, err := Flags{URLs: []string{fmt.Sprintf("postgres://u@%s,%s/x", hosts[0].Addr(), hosts[1].Addr())}}.Resolve(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -252,7 +252,7 @@ func TestSilentPostgreSQLHostIsPassedOver(t *testing.T) {
 			conn.Close()
 		}
 	}()
-	_, err = c.target.(*database).connector.Connect(ctx)
+	_, err = c.target.(*sqlTarget).connector.Connect(ctx)
 	if <-ctx.Done(); ctx.Err() != context.Canceled { // Accept may return after Connect has given up
 		t.Errorf("the second host was not tried: %v", err)
 	}
@@ -271,20 +271,20 @@ func TestEtcdctlsVariablesFillInTheURL(t *testing.T) {
 		{"etcd://me@a", []string{"ETCDCTL_USER=u:p", "ETCDCTL_PASSWORD=q"}, "me q [a:2379] false"},
 		{"etcd://me@a", []string{"ETCDCTL_PASSWORD=q", "DMUTEX_PASSWORD=own"}, "me own [a:2379] false"},
 	} {
-		isolate(t, c.env...)
+		isolateEnv(t, c.env...)
 		config, err := Flags{URLs: []string{c.url}}.Resolve(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		e := config.target.(*etcdCluster).config
+		e := config.target.(*etcdTarget).config
 		if got := fmt.Sprintf("%s %s %v %v", e.Username, e.Password, e.Endpoints, e.TLS != nil); got != c.want {
 			t.Errorf("%s with %s: got %q, want %q", c.url, c.env, got, c.want)
 		}
 	}
 }
 
-func TestBadKubeconfigTellsNoToken(t *testing.T) {
-	home := isolate(t)
+func TestBadKubeconfigRevealsNoToken(t *testing.T) {
+	home := isolateEnv(t)
 	for text, want := range map[string]string{
 		"users: [{name: a, user: {token: secret}}, {name: a}]": `duplicate name "a"`,
 		"users: [{name: a, user: {token: *secret}}]":           "wrong format",

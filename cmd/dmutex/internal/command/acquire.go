@@ -20,15 +20,15 @@ import (
 
 const credentialVariable = "DMUTEX_CREDENTIAL"
 
-// acquire is the command line of dmutex acquire.
-type acquire struct {
-	request
+// acquireRequest is the command line of dmutex acquire.
+type acquireRequest struct {
+	lockRequest
 	duration time.Duration
 	asJSON   bool
 }
 
 func acquireCommand() *cli.Command {
-	var a acquire
+	var a acquireRequest
 	const usage = "dmutex acquire --for TIME [options] NAME"
 	return &cli.Command{
 		Name:      "acquire",
@@ -50,9 +50,9 @@ func acquireCommand() *cli.Command {
 		Action: func(ctx context.Context, c *cli.Command) error {
 			switch a.name = c.Args().First(); {
 			case c.Args().Len() != 1 || !c.IsSet("for"):
-				return failed(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", usage)
 			case a.duration < time.Second || a.duration > backend.MaxPark:
-				return failed(codeUsage, "--for takes a time from 1s to 31d, not %v", a.duration)
+				return exitErrorf(codeUsage, "--for takes a time from 1s to 31d, not %v", a.duration)
 			}
 			if err := a.validate(); err != nil {
 				return err
@@ -63,41 +63,41 @@ func acquireCommand() *cli.Command {
 }
 
 // options gives a short lock a short term, since Export keeps a lock for at least one term.
-func (a *acquire) options(maxTTL time.Duration) (mutex.Options, error) {
+func (a *acquireRequest) options(maxTTL time.Duration) (mutex.Options, error) {
 	ttl := min(a.duration.Truncate(time.Millisecond), 10*time.Second, maxTTL)
 	return mutex.Options{TTL: ttl, Label: a.label}, nil
 }
 
-func (a *acquire) execute(ctx context.Context, w io.Writer) error {
+func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 	consequence := fmt.Sprintf("the lock %q was not taken", a.name)
-	s, err := a.open(ctx, a.options, consequence)
+	s, err := a.openSession(ctx, a.options, consequence)
 	if err != nil {
 		return err
 	}
 	defer s.close()
 	if s.config.EndsWithProcess() {
-		return failed(codeUsage, "a lock of this kind ends with its process, so acquire can't keep it: use dmutex run, or a lock server")
+		return exitErrorf(codeUsage, "a lock of this kind ends with its process, so acquire can't keep it: use dmutex run, or a lock server")
 	}
 	return a.withLock(ctx, s, catchEndingSignals(), consequence, func(g grant) error {
 		began := time.Now()
-		credential, until, err := g.holdable.(*mutex.Hold).Export(ctx, a.duration)
+		credential, until, err := g.heldLock.(*mutex.Hold).Export(ctx, a.duration)
 		if err != nil {
-			return failed(codeUnreachable, "the lock %q could not be kept: %w", a.name, err)
+			return exitErrorf(codeUnreachable, "the lock %q could not be kept: %w", a.name, err)
 		}
 		// until allows for the drift of clocks, so it is a little early even if all went well.
 		if lasts := until.Sub(began); lasts < a.duration-2*backend.Drift(a.duration) {
-			err = failed(codeUsage, "this backend can't keep a lock for more than %v without a process: use dmutex run", lasts.Round(time.Second))
+			err = exitErrorf(codeUsage, "this backend can't keep a lock for more than %v without a process: use dmutex run", lasts.Round(time.Second))
 		} else if err = a.print(w, credential, g.token, until); err != nil {
-			err = failed(codeUnreachable, "the credential could not be printed: %w", err)
+			err = exitErrorf(codeUnreachable, "the credential could not be printed: %w", err)
 		}
 		if err != nil { // nobody else could release it
-			return errors.Join(err, release(ctx, s, credential))
+			return errors.Join(err, releaseCredential(ctx, s, credential))
 		}
 		return nil
 	})
 }
 
-func (a *acquire) print(w io.Writer, c mutex.Credential, token backend.Token, until time.Time) error {
+func (a *acquireRequest) print(w io.Writer, c mutex.Credential, token backend.Token, until time.Time) error {
 	if !a.asJSON {
 		_, err := fmt.Fprintln(w, string(c))
 		return err
@@ -121,7 +121,7 @@ func releaseCommand() *cli.Command {
 		Flags: backendFlags(&flags),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Present() {
-				return failed(codeUsage, "release takes no arguments, since every user can read them: "+
+				return exitErrorf(codeUsage, "release takes no arguments, since every user can read them: "+
 					"put the credential into %s, or on standard input", credentialVariable)
 			}
 			credential, err := readCredential()
@@ -129,12 +129,12 @@ func releaseCommand() *cli.Command {
 				return err
 			}
 			return withSession(ctx, flags, func(s *session) error {
-				err := release(ctx, s, credential)
+				err := releaseCredential(ctx, s, credential)
 				switch {
 				case errors.Is(err, mutex.ErrLost):
-					return failed(codeLost, "the lock has ended already: its time is over, it was released or revoked, or it is on other servers (%w)", err)
+					return exitErrorf(codeLost, "the lock has ended already: its time is over, it was released or revoked, or it is on other servers (%w)", err)
 				case errors.Is(err, errors.ErrUnsupported):
-					return failed(codeUsage, "the credential is not for this kind of backend: name the servers that dmutex acquire used")
+					return exitErrorf(codeUsage, "the credential is not for this kind of backend: name the servers that dmutex acquire used")
 				}
 				return err
 			})
@@ -150,13 +150,13 @@ func readCredential() (mutex.Credential, error) {
 		credential = strings.TrimSpace(credential)
 	}
 	if credential == "" {
-		return "", failed(codeUsage, "there is no credential in %s or on standard input: %w", credentialVariable,
+		return "", exitErrorf(codeUsage, "there is no credential in %s or on standard input: %w", credentialVariable,
 			cmp.Or(err, errors.New("dmutex acquire prints one")))
 	}
 	return mutex.Credential(credential), nil
 }
 
-func release(ctx context.Context, s *session, c mutex.Credential) error {
+func releaseCredential(ctx context.Context, s *session, c mutex.Credential) error {
 	h, err := s.Import(ctx, c)
 	if err != nil {
 		return err

@@ -24,9 +24,9 @@ func declareNewCommand() *cli.Command {
 		Flags: backendFlags(&flags),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Present() {
-				return failed(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", usage)
 			}
-			config, err := resolve(flags)
+			config, err := resolveConfig(flags)
 			if err != nil {
 				return err
 			}
@@ -37,7 +37,7 @@ func declareNewCommand() *cli.Command {
 				return exitFor(err)
 			}
 			_, err = fmt.Fprintln(c.Root().Writer, result)
-			return printed(err)
+			return exitForWriteError(err)
 		},
 	}
 }

@@ -32,28 +32,28 @@ func doctorCommand() *cli.Command {
 			Usage: "the `NAME` of the lock to take, for users who may not take every lock",
 		}),
 		Action: func(ctx context.Context, c *cli.Command) error {
-			config, err := resolve(flags)
+			config, err := resolveConfig(flags)
 			if err != nil {
 				return err
 			}
 			if err := backend.ValidateKey(name); err != nil {
 				return exitFor(err)
 			}
-			report, err := examine(ctx, config, name)
+			report, err := examineStores(ctx, config, name)
 			if err != nil {
 				return err
 			}
-			err = printed(printReport(c.Root().Writer, report, asJSON))
+			err = exitForWriteError(printReport(c.Root().Writer, report, asJSON))
 			if report.Broken() {
-				return &exit{code: codeUnreachable}
+				return &exitError{code: codeUnreachable}
 			}
 			return err
 		},
 	}
 }
 
-// examine checks each store, and during a move both together.
-func examine(ctx context.Context, config backends.Config, name string) (report doctor.Report, err error) {
+// examineStores checks each store, and during a move both together.
+func examineStores(ctx context.Context, config backends.Config, name string) (report doctor.Report, err error) {
 	stores := config.Stores()
 	if len(stores) == 1 {
 		return examineStore(ctx, config, name)
@@ -89,7 +89,7 @@ func examineStore(ctx context.Context, config backends.Config, name string) (doc
 	}
 	var log doctor.Log
 	b, err := config.Open(ctx, slog.New(&log))
-	if isMistake(err) {
+	if isUsageError(err) {
 		return nil, exitFor(err)
 	} else if err != nil {
 		report.AddRefusal(err)
@@ -101,7 +101,7 @@ func examineStore(ctx context.Context, config backends.Config, name string) (doc
 	return report, nil
 }
 
-var verdicts = map[doctor.Verdict]struct{ word, colour string }{
+var verdictStyles = map[doctor.Verdict]struct{ word, colour string }{
 	doctor.Healthy: {"healthy", "32"},
 	doctor.AtRisk:  {"AT RISK", "33"},
 	doctor.Broken:  {"BROKEN", "31"},
@@ -122,7 +122,7 @@ func printReport(w io.Writer, report doctor.Report, asJSON bool) error {
 			}
 			continue
 		}
-		v := verdicts[f.Verdict]
+		v := verdictStyles[f.Verdict]
 		word := fmt.Sprintf("%-7s", v.word)
 		if wantsColour(w) {
 			word = "\x1b[" + v.colour + "m" + word + "\x1b[0m"

@@ -13,39 +13,39 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 )
 
-// outerVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
-// A reader has no token, so its value is readerMark and the ID of its process.
-const outerVariable = "DMUTEX_HOLDS"
+// holdsVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
+// A reader has no token, so its value is readerPrefix and the ID of its process.
+const holdsVariable = "DMUTEX_HOLDS"
 
-const readerMark = "reader-"
+const readerPrefix = "reader-"
 
-// holds has the tokens of holds, by key.
-type holds struct{ url.Values }
+// holdTokens has the tokens of holds, by key.
+type holdTokens struct{ url.Values }
 
 // outerHolds returns the holds of the dmutex processes that have started this one. Some may have
 // ended since.
-func outerHolds() holds {
-	values, _ := url.ParseQuery(os.Getenv(outerVariable)) // returns the pairs that are well-formed
-	return holds{values}
+func outerHolds() holdTokens {
+	values, _ := url.ParseQuery(os.Getenv(holdsVariable)) // returns the pairs that are well-formed
+	return holdTokens{values}
 }
 
-// includes reports whether one of the holds has the lock now, and can't end while its job waits.
-func (h holds) includes(s status) bool {
+// holdsLock reports whether one of the holds has the lock now, and can't end while its job waits.
+func (h holdTokens) holdsLock(s lockStatus) bool {
 	return s.Held && !s.Parked &&
-		(h.reads(s.Name) || s.Readers == 0 && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10)))
+		(h.hasLiveReader(s.Name) || s.Readers == 0 && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10)))
 }
 
-// reads reports whether one of the holds is a reader of key that still runs.
-func (h holds) reads(key string) bool {
+// hasLiveReader reports whether one of the holds is a reader of key that still runs.
+func (h holdTokens) hasLiveReader(key string) bool {
 	return slices.ContainsFunc(h.Values[key], func(value string) bool {
-		id, isReader := strings.CutPrefix(value, readerMark)
+		id, isReader := strings.CutPrefix(value, readerPrefix)
 		pid, err := strconv.Atoi(id)
-		return isReader && err == nil && pid > 0 && runs(pid)
+		return isReader && err == nil && pid > 0 && processExists(pid)
 	})
 }
 
-// runs reports whether a process exists. On Windows, finding it is the test.
-func runs(pid int) bool {
+// processExists reports whether a process exists. On Windows, finding it is the test.
+func processExists(pid int) bool {
 	p, err := os.FindProcess(pid)
 	if err != nil {
 		return false
@@ -54,25 +54,25 @@ func runs(pid int) bool {
 	return !errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
-// environment returns the environment of a job. It removes the variables of an outer dmutex, since
+// jobEnvironment returns the environment of a job. It removes the variables of an outer dmutex, since
 // most programs would read the first of two.
-func (r *request) environment(g grant) []string {
+func (r *lockRequest) jobEnvironment(g grant) []string {
 	all := outerHolds()
 	own := []string{"DMUTEX_NAME=" + r.name, "DMUTEX_EXPIRES=" + strconv.FormatInt(g.Until().Unix(), 10)}
 	if r.shared {
-		all.Add(g.key, readerMark+strconv.Itoa(os.Getpid()))
+		all.Add(g.key, readerPrefix+strconv.Itoa(os.Getpid()))
 	} else {
 		token := strconv.FormatInt(int64(g.token), 10)
 		all.Add(g.key, token)
 		own = append(own, "DMUTEX_TOKEN="+token)
 	}
-	own = append(own, outerVariable+"="+all.Encode())
+	own = append(own, holdsVariable+"="+all.Encode())
 	if r.slots > 0 {
 		own = append(own, "DMUTEX_SLOT="+strconv.Itoa(g.slot))
 	}
 	return append(slices.DeleteFunc(os.Environ(), func(pair string) bool {
 		name, _, _ := strings.Cut(pair, "=")
-		return slices.Contains([]string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", outerVariable}, name)
+		return slices.Contains([]string{"DMUTEX_NAME", "DMUTEX_TOKEN", "DMUTEX_EXPIRES", "DMUTEX_SLOT", holdsVariable}, name)
 	}), own...)
 }
 
@@ -85,7 +85,7 @@ func warnOfMisspeltVariables() {
 		for _, meant := range []string{backends.BackendVariable, backends.MoveToVariable, backends.PasswordVariable} {
 			isRead := os.Getenv(meant) == value // Windows ignores the case
 			if letters(name) == letters(meant) && !isRead {
-				say(fmt.Sprintf("the variable %s has no effect: write %s", name, meant))
+				printMessage(fmt.Sprintf("the variable %s has no effect: write %s", name, meant))
 			}
 		}
 	}

@@ -17,13 +17,13 @@ import (
 )
 
 // execute runs the command under the lock, and returns the *exit of dmutex.
-func (r *run) execute(ctx context.Context) error {
+func (r *runRequest) execute(ctx context.Context) error {
 	path, err := job.Find(r.argv[0]) // first, so that a host that lacks it does not take the lock
 	if err != nil {
-		return notRun(err)
+		return exitForNotRun(err)
 	}
 	consequence := r.argv[0] + " was not run"
-	s, err := r.open(ctx, r.options, consequence)
+	s, err := r.openSession(ctx, r.options, consequence)
 	if err != nil {
 		return err
 	}
@@ -35,19 +35,19 @@ func (r *run) execute(ctx context.Context) error {
 }
 
 // runJob does everything from the grant on, and returns the *exit of dmutex.
-func (r *run) runJob(s *session, g grant, path string, signals chan os.Signal) error {
+func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Signal) error {
 	granted := time.Now()
 	signal.Notify(signals, job.Signals()...)
 	if err := g.Err(); err != nil { // this process was stopped since the grant
-		return failed(codeLost, "%s was not run: %s", r.argv[0], r.whyLost(err))
+		return exitErrorf(codeLost, "%s was not run: %s", r.argv[0], r.whyLost(err))
 	}
-	j, err := job.Start(path, r.argv, r.environment(g), g.Until())
+	j, err := job.Start(path, r.argv, r.jobEnvironment(g), g.Until())
 	if err != nil {
-		return notRun(err)
+		return exitForNotRun(err)
 	}
 	var warnings sync.WaitGroup // stderr may block, and the supervision must not
 	end := supervise.Run(g, j, signals, r.killAfter, func(p job.Process) {
-		warnings.Go(func() { say(fmt.Sprintf("can't stop %v, which belongs to another user: stop it by hand", p)) })
+		warnings.Go(func() { printMessage(fmt.Sprintf("can't stop %v, which belongs to another user: stop it by hand", p)) })
 	})
 	took := time.Since(granted)
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
@@ -58,7 +58,7 @@ func (r *run) runJob(s *session, g grant, path string, signals chan os.Signal) e
 	e := r.exitAfter(j, end, took, loss)
 	if !end.Signalled && !errors.Is(loss, mutex.ErrLost) && time.Since(granted) < r.minHold {
 		if e.err != nil { // now, since the wait can be long
-			say(explain.Error(e.err))
+			printMessage(explain.Error(e.err))
 			e.err = nil
 		}
 		r.awaitMinHold(s, g, granted, signals)
@@ -67,12 +67,14 @@ func (r *run) runJob(s *session, g grant, path string, signals chan os.Signal) e
 }
 
 // exitAfter returns the exit of dmutex for a job that has ended. loss is the error of Unlock.
-func (r *run) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exit {
+func (r *runRequest) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exitError {
 	why := r.whyLost(loss)
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
 		why = fmt.Sprintf("it ran for longer than --max-hold %v", r.maxHold)
 	}
-	lost := func(format string, args ...any) *exit { return &exit{code: codeLost, err: fmt.Errorf(format, args...)} }
+	lost := func(format string, args ...any) *exitError {
+		return &exitError{code: codeLost, err: fmt.Errorf(format, args...)}
+	}
 	switch {
 	case end.Survivors && !end.Lost:
 		return lost("processes of %s could not be stopped, and still run without the lock", r.argv[0])
@@ -85,15 +87,15 @@ func (r *run) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, l
 	case errors.Is(loss, mutex.ErrLost):
 		return lost("%s has ended with exit code %d, but another process may have had the lock meanwhile: %s", r.argv[0], end.Code, why)
 	}
-	e := &exit{code: end.Code}
+	e := &exitError{code: end.Code}
 	if end.Typed {
-		e.last = j.Interrupt
+		e.beforeExit = j.Interrupt
 	}
 	return e
 }
 
 // whyLost says how the lock was lost, or would have been.
-func (r *run) whyLost(loss error) string {
+func (r *runRequest) whyLost(loss error) string {
 	l, ok := errors.AsType[*mutex.LostError](loss)
 	switch {
 	case !ok || l.Reason == mutex.Expired && l.Err == nil:
@@ -108,12 +110,12 @@ func (r *run) whyLost(loss error) string {
 
 // awaitMinHold returns when the lock no longer needs this process: when --min-hold is over, or the
 // lock is parked or lost. Until then the session renews it. A signal that ends programs ends the wait too.
-func (r *run) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
+func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
 	ctx, cancel := context.WithDeadline(s.minHoldLost, granted.Add(r.minHold))
 	defer cancel()
 	go func() {
 		// The session repeats a park that has failed, so this looks more than once.
-		for d := time.Duration(0); pause(ctx, d); d = min(2*d+time.Second, time.Minute) {
+		for d := time.Duration(0); sleepContext(ctx, d); d = min(2*d+time.Second, time.Minute) {
 			seen, err := s.Inspect(ctx, g.key)
 			if deadline, _ := ctx.Deadline(); err == nil && seen.Parked && seen.Token == g.token && seen.Left+time.Second > time.Until(deadline) {
 				cancel()
@@ -132,9 +134,9 @@ func (r *run) awaitMinHold(s *session, g grant, granted time.Time, signals <-cha
 	}
 }
 
-func notRun(err error) error {
+func exitForNotRun(err error) error {
 	if e, ok := errors.AsType[*job.NotRun](err); ok {
-		return &exit{code: e.Code, err: err}
+		return &exitError{code: e.Code, err: err}
 	}
 	return err
 }

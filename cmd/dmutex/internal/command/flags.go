@@ -13,15 +13,15 @@ import (
 
 // The headings under which the help lists flags.
 const (
-	waitingFlags = "How to wait"
-	holdingFlags = "How long the lock lasts"
-	whereFlags   = "Where the locks are"
+	waitingHeading = "How to wait"
+	holdingHeading = "How long the lock lasts"
+	backendHeading = "Where the locks are"
 )
 
 func backendFlags(f *backends.Flags) []cli.Flag {
 	file := func(name string, to *string, usage string) cli.Flag {
 		return &cli.StringFlag{
-			Name: name, Category: whereFlags, Usage: usage, Destination: to, TakesFile: true,
+			Name: name, Category: backendHeading, Usage: usage, Destination: to, TakesFile: true,
 			Validator: func(path string) error {
 				if path == "" { // an unset variable must not select other locks
 					return errors.New("it names no file")
@@ -32,17 +32,17 @@ func backendFlags(f *backends.Flags) []cli.Flag {
 	}
 	return []cli.Flag{
 		&cli.StringSliceFlag{
-			Name: "backend", Category: whereFlags, Destination: &f.URLs,
+			Name: "backend", Category: backendHeading, Destination: &f.URLs,
 			Usage: "the `URL` of the locks: redis://HOST, postgres://HOST/DATABASE, mysql://HOST/DATABASE, sqlite:FILE, " +
 				"kubernetes://NAMESPACE, etcd://HOST/PREFIX (etcd://HOST//locks for the prefix /locks) or s3://BUCKET/PREFIX; repeat the flag for each node of a Redis quorum (default: $" + backends.BackendVariable + ", or a config file)",
 		},
 		file("config", &f.Config, "a `FILE` with a line \"backend = URL\" for each lock server"),
 		&cli.BoolFlag{
-			Name: "local", Category: whereFlags, Destination: &f.Local,
+			Name: "local", Category: backendHeading, Destination: &f.Local,
 			Usage: "use file locks of this user on this machine, without a server",
 		},
 		&cli.StringSliceFlag{
-			Name: "move-to", Category: whereFlags, Destination: &f.MoveTo,
+			Name: "move-to", Category: backendHeading, Destination: &f.MoveTo,
 			Usage: "take each lock in a new store too, while you move there: its `URL`, repeated for a quorum, or its config file, " +
 				"which can give it a password and certificates (default: $" + backends.MoveToVariable + ")",
 		},

@@ -38,16 +38,16 @@ func showHelp(_ context.Context, c *cli.Command) error {
 func printHelp(w io.Writer, _ string, data any) {
 	c := data.(*cli.Command)
 	var b strings.Builder
-	fmt.Fprintf(&b, "NAME:\n%s", wrap("   ", c.FullName()+" - "+c.Usage))
+	fmt.Fprintf(&b, "NAME:\n%s", wrapText("   ", c.FullName()+" - "+c.Usage))
 	if c.UsageText != "" {
 		fmt.Fprintf(&b, "\nUSAGE:\n   %s\n", c.UsageText)
 	}
-	fmt.Fprintf(&b, "\nDESCRIPTION:\n%s", paragraphs("   ", c.Description))
+	fmt.Fprintf(&b, "\nDESCRIPTION:\n%s", wrapParagraphs("   ", c.Description))
 	for i, sub := range c.VisibleCommands() {
 		if i == 0 {
 			b.WriteString("\nCOMMANDS:\n")
 		}
-		b.WriteString(wrap(fmt.Sprintf("   %-13s", sub.Name), sub.Usage))
+		b.WriteString(wrapText(fmt.Sprintf("   %-13s", sub.Name), sub.Usage))
 	}
 	var headings []string
 	for _, f := range c.VisibleFlags() {
@@ -59,7 +59,7 @@ func printHelp(w io.Writer, _ string, data any) {
 		fmt.Fprintf(&b, "\n%s:\n", strings.ToUpper(heading))
 		for _, f := range c.VisibleFlags() {
 			if names, usage := describeFlag(f); headingOf(f) == heading {
-				fmt.Fprintf(&b, "   %s\n%s", names, wrap("        ", usage))
+				fmt.Fprintf(&b, "   %s\n%s", names, wrapText("        ", usage))
 			}
 		}
 	}
@@ -78,9 +78,9 @@ func describeFlag(f cli.Flag) (names, usage string) {
 	return strings.TrimSpace(names), strings.TrimSpace(usage)
 }
 
-// paragraphs indents each line of a description, and wraps it. Lines that are indented already are
+// wrapParagraphs indents each line of a description, and wraps it. Lines that are indented already are
 // examples or tables, and stay as they are.
-func paragraphs(indent, description string) string {
+func wrapParagraphs(indent, description string) string {
 	var b strings.Builder
 	for line := range strings.SplitSeq(description, "\n") {
 		switch {
@@ -89,14 +89,14 @@ func paragraphs(indent, description string) string {
 		case line[0] == ' ':
 			b.WriteString(indent + line + "\n")
 		default:
-			b.WriteString(wrap(indent, line))
+			b.WriteString(wrapText(indent, line))
 		}
 	}
 	return b.String()
 }
 
-// wrap breaks ASCII text into lines. The first begins with prefix, and the others with as many spaces.
-func wrap(prefix, text string) string {
+// wrapText breaks ASCII text into lines. The first begins with prefix, and the others with as many spaces.
+func wrapText(prefix, text string) string {
 	var lines string
 	line := prefix
 	for i, word := range strings.Fields(text) {

@@ -35,23 +35,23 @@ func listCommand() *cli.Command {
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() > 1 {
-				return failed(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", usage)
 			}
-			return withOnlooker(ctx, flags, func(s *session) error {
+			return withReadOnlySession(ctx, flags, func(s *session) error {
 				found, err := s.List(ctx, c.Args().First())
 				if errors.Is(err, errors.ErrUnsupported) {
-					return failed(codeUsage, "this backend can't list its locks: use dmutex status NAME")
+					return exitErrorf(codeUsage, "this backend can't list its locks: use dmutex status NAME")
 				} else if err != nil {
 					return err
 				}
-				var all []status
+				var all []lockStatus
 				for _, l := range found {
 					if !isAuxiliary(l.Key) || l.Key == c.Args().First() {
 						all = append(all, newStatus(l.Key, l.Inspection))
 					}
 				}
 				if !asJSON {
-					return printed(printTable(c.Root().Writer, all))
+					return exitForWriteError(printTable(c.Root().Writer, all))
 				}
 				for _, st := range all {
 					if err := st.print(c.Root().Writer, true); err != nil {
@@ -72,11 +72,11 @@ func isAuxiliary(key string) bool {
 	})
 }
 
-func printTable(w io.Writer, all []status) error {
+func printTable(w io.Writer, all []lockStatus) error {
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "NAME\tSTATE\tAGE\tLEFT\tWAITING\tTOKEN\tHOLDER")
 	for _, s := range all {
-		state, age, left, waiting, token, holder := "held", "-", s.left().String(), "-", "-", "-"
+		state, age, left, waiting, token, holder := "held", "-", s.timeLeft().String(), "-", "-", "-"
 		switch {
 		case s.Blocked:
 			state = "revoked"

@@ -21,29 +21,29 @@ import (
 func Main(args []string) int {
 	job.OutlivePipes()
 	cli.HelpPrinter = printHelp
-	args, err := commandFirst(root(nil), args)
+	args, err := moveCommandFirst(rootCommand(nil), args)
 	if err == nil {
-		err = root(args).Run(context.Background(), args)
+		err = rootCommand(args).Run(context.Background(), args)
 	}
 	if err == nil {
 		return 0
 	}
-	e, ok := errors.AsType[*exit](err)
+	e, ok := errors.AsType[*exitError](err)
 	if !ok {
-		e = &exit{code: codeUsage, err: fmt.Errorf("%w (dmutex help says more)", err)}
+		e = &exitError{code: codeUsage, err: fmt.Errorf("%w (dmutex help says more)", err)}
 	}
 	if e.err != nil {
-		say(explain.Error(e.err))
+		printMessage(explain.Error(e.err))
 	}
-	if e.last != nil {
-		e.last()
+	if e.beforeExit != nil {
+		e.beforeExit()
 	}
 	return e.code
 }
 
-// commandFirst moves the name of a command before the options that precede it, since kubectl, etcdctl
+// moveCommandFirst moves the name of a command before the options that precede it, since kubectl, etcdctl
 // and redis-cli have taught operators to write those first.
-func commandFirst(root *cli.Command, args []string) ([]string, error) {
+func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	takesValue := make(map[string]bool)
 	for _, c := range root.Commands {
 		for _, f := range c.Flags {
@@ -80,10 +80,10 @@ func commandFirst(root *cli.Command, args []string) ([]string, error) {
 	return slices.Concat(args[:1], args[i:i+1], args[1:i], args[i+1:]), nil
 }
 
-// say prints one line on stderr. The message may contain text from other processes.
-func say(message string) { fmt.Fprintln(os.Stderr, "dmutex:", text.Escape(message)) }
+// printMessage prints one line on stderr. The message may contain text from other processes.
+func printMessage(message string) { fmt.Fprintln(os.Stderr, "dmutex:", text.Escape(message)) }
 
-func root(args []string) *cli.Command {
+func rootCommand(args []string) *cli.Command {
 	c := &cli.Command{
 		Name:      "dmutex",
 		Usage:     "run commands under a distributed lock",

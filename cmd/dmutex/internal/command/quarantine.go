@@ -27,13 +27,13 @@ func quarantineLeft(err error) time.Duration {
 
 // withQuarantineAdvice adds to the refusal of a quarantine what has happened, and the flag that would have
 // waited long enough. It returns other errors as they are.
-func (r *request) withQuarantineAdvice(refusal error, waited time.Duration) error {
+func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) error {
 	left := quarantineLeft(refusal)
 	if left <= 0 {
 		return refusal
 	}
 	flag := "--patience"
-	if r.wait > 0 {
+	if r.maxWait > 0 {
 		flag = "-w"
 	}
 	const margin = 3 * time.Second // servers count their uptime in whole seconds

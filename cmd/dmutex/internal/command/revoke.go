@@ -32,20 +32,20 @@ func revokeCommand() *cli.Command {
 		}),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() != 1 {
-				return failed(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", usage)
 			}
 			if c.IsSet("token") && token <= 0 {
-				return failed(codeUsage, "a token is a positive number")
+				return exitErrorf(codeUsage, "a token is a positive number")
 			}
 			return withSession(ctx, flags, func(s *session) error {
-				was, err := inspect(ctx, s, c.Args().First())
+				was, err := inspectLock(ctx, s, c.Args().First())
 				switch {
 				case token != 0: // also for a leftover that keeps a quorum from answering Inspect
 					if err != nil || was.Token != backend.Token(token) { // the state is not that of this hold
-						was = status{Name: was.Name, Token: backend.Token(token)}
+						was = lockStatus{Name: was.Name, Token: backend.Token(token)}
 					}
 					was.Revoked = true
-					err = revoke(ctx, s, was)
+					err = revokeHold(ctx, s, was)
 				case err == nil && (was.Held || was.Leftovers > 0):
 					was.Revoked = true
 					err = revokeAll(ctx, s, was)
@@ -63,12 +63,12 @@ func revokeCommand() *cli.Command {
 
 // revokeAll revokes a hold and then all leftovers, of which Inspect shows one token at a time. It
 // never touches a later holder.
-func revokeAll(ctx context.Context, s *session, was status) error {
+func revokeAll(ctx context.Context, s *session, was lockStatus) error {
 	for {
-		if err := revoke(ctx, s, was); err != nil {
+		if err := revokeHold(ctx, s, was); err != nil {
 			return err
 		}
-		next, err := inspect(ctx, s, was.Name)
+		next, err := inspectLock(ctx, s, was.Name)
 		if err != nil || next.Held || next.Leftovers == 0 || next.Token >= was.Token {
 			return nil // the revocation has succeeded in any case
 		}
@@ -76,35 +76,35 @@ func revokeAll(ctx context.Context, s *session, was status) error {
 	}
 }
 
-func revoke(ctx context.Context, s *session, was status) error {
+func revokeHold(ctx context.Context, s *session, was lockStatus) error {
 	if was.Token == 0 || was.Endless {
-		return failed(codeUsage, "%s", was.insteadOfRevoking(false))
+		return exitErrorf(codeUsage, "%s", was.cannotRevokeAdvice(false))
 	}
 	if isTerminal(os.Stderr) { // silence for a whole term looks like a hang
-		defer time.AfterFunc(time.Second, func() { say(was.awaitedTerm()) }).Stop()
+		defer time.AfterFunc(time.Second, func() { printMessage(was.revokeWaitMessage()) }).Stop()
 	}
 	switch err := s.Revoke(ctx, was.Name, was.Token); {
 	case errors.Is(err, errors.ErrUnsupported):
-		return failed(codeUsage, "%s", was.insteadOfRevoking(s.config.EndsWithProcess()))
+		return exitErrorf(codeUsage, "%s", was.cannotRevokeAdvice(s.config.EndsWithProcess()))
 	case errors.Is(err, mutex.ErrLost):
-		return failed(codeLost, "that hold of %q has ended, and the lock was left alone: %w", was.Name, err)
+		return exitErrorf(codeLost, "that hold of %q has ended, and the lock was left alone: %w", was.Name, err)
 	default:
 		return err
 	}
 }
 
-// awaitedTerm says why revoking takes time. Of a park, LeftMS is not the rest of the term.
-func (s status) awaitedTerm() string {
+// revokeWaitMessage says why revoking takes time. Of a park, LeftMS is not the rest of the term.
+func (s lockStatus) revokeWaitMessage() string {
 	line := fmt.Sprintf("waiting until the term of %q is over, since its holder may rely on it", s.Name)
-	if s.Parked || s.left() == 0 {
+	if s.Parked || s.timeLeft() == 0 {
 		return line
 	}
-	return fmt.Sprintf("%s: about %v", line, s.left())
+	return fmt.Sprintf("%s: about %v", line, s.timeLeft())
 }
 
-// insteadOfRevoking says how to end a hold that can't be revoked. Removing its key is safe only when
+// cannotRevokeAdvice says how to end a hold that can't be revoked. Removing its key is safe only when
 // the holder has stopped: until then it would work beside the next one.
-func (s status) insteadOfRevoking(endsWithProcess bool) string {
+func (s lockStatus) cannotRevokeAdvice(endsWithProcess bool) string {
 	holder := "its holder"
 	if s.Holder != nil {
 		holder = holderName(s.Holder)

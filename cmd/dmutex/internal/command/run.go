@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// run is the command line of dmutex run.
-type run struct {
-	request
+// runRequest is the command line of dmutex run.
+type runRequest struct {
+	lockRequest
 
 	ttl       time.Duration
 	minHold   time.Duration
@@ -35,7 +35,7 @@ const maxSlots = 1000
 
 // runCommand needs the arguments of the process, since the parser drops a -- before NAME.
 func runCommand(processArgs []string) *cli.Command {
-	var r run
+	var r runRequest
 	return &cli.Command{
 		Name:      "run",
 		Usage:     "run a command while a lock is held",
@@ -47,7 +47,7 @@ func runCommand(processArgs []string) *cli.Command {
 			"   DMUTEX_TOKEN    a number that grows with each hold; not with --shared\n" +
 			"   DMUTEX_EXPIRES  when the lock ends unless renewed, in seconds since 1970\n" +
 			"   DMUTEX_SLOT     with --slots, the number of the slot, from 0\n\n" +
-			"Exit codes:\n\n" + codeTable() + "\n" +
+			"Exit codes:\n\n" + exitCodeTable() + "\n" +
 			"In the crontab of each host; one of them runs the job, and the others are silent:\n\n" +
 			"   0 3 * * *  /usr/local/bin/dmutex run -n --min-hold 5m nightly -- /opt/job\n\n" +
 			"One after the other, waiting for at most ten minutes:\n\n" +
@@ -58,13 +58,13 @@ func runCommand(processArgs []string) *cli.Command {
 			"   dmutex run --shared migrate -- ./report",
 		StopOnNthArg: new(1), // what follows NAME belongs to COMMAND
 		Flags: append([]cli.Flag{
-			&timeFlag{Name: "min-hold", Category: holdingFlags, Destination: &r.minHold, HideDefault: true,
+			&timeFlag{Name: "min-hold", Category: holdingHeading, Destination: &r.minHold, HideDefault: true,
 				Usage: "keep the lock for at least this `TIME`, so that a quick job does not run again on a host whose clock is late"},
-			&timeFlag{Name: "max-hold", Category: holdingFlags, Destination: &r.maxHold, HideDefault: true,
+			&timeFlag{Name: "max-hold", Category: holdingHeading, Destination: &r.maxHold, HideDefault: true,
 				Usage: "the `TIME` by which COMMAND is stopped, so that a job that hangs does not block the others (default: never)"},
-			&timeFlag{Name: "ttl", Category: holdingFlags, Destination: &r.ttl, Value: 30 * time.Second,
+			&timeFlag{Name: "ttl", Category: holdingHeading, Destination: &r.ttl, Value: 30 * time.Second,
 				Usage: "the `TIME` after which others get the lock of a host that has died; a shorter --max-hold, or max_ttl in the URL, replaces the default"},
-			&timeFlag{Name: "kill-after", Category: holdingFlags, Destination: &r.killAfter, HideDefault: true,
+			&timeFlag{Name: "kill-after", Category: holdingHeading, Destination: &r.killAfter, HideDefault: true,
 				Usage: "the `TIME` that COMMAND has to end when it is told to stop (default: a sixth of --ttl)"},
 			&cli.BoolFlag{Name: "shared", Aliases: []string{"s"}, Destination: &r.shared,
 				Usage: "share the lock with other readers; a run without this flag waits for them all, and stops new ones meanwhile"},
@@ -75,7 +75,7 @@ func runCommand(processArgs []string) *cli.Command {
 			if err := r.readArguments(c.Args().Slice(), processArgs); err != nil {
 				return err
 			}
-			if err := r.complete(c); err != nil {
+			if err := r.completeFlags(c); err != nil {
 				return err
 			}
 			return r.execute(ctx)
@@ -84,26 +84,26 @@ func runCommand(processArgs []string) *cli.Command {
 }
 
 // readArguments reads NAME and COMMAND from args, which is the end of processArgs.
-func (r *run) readArguments(args, processArgs []string) error {
+func (r *runRequest) readArguments(args, processArgs []string) error {
 	switch {
 	case processArgs[len(processArgs)-len(args)-1] == "--" && (len(args) < 2 || args[1] != "--" || !strings.HasPrefix(args[0], "-")):
 		// As after dmutex run $UNSET -- echo rm x, which must not run rm. Only a name that looks
 		// like an option needs a -- before it, and no command looks like one.
-		return failed(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
+		return exitErrorf(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
 	case len(args) > 1 && strings.HasPrefix(args[1], "-"):
-		return failed(codeUsage, "write options before NAME, not after it: %s", args[1])
+		return exitErrorf(codeUsage, "write options before NAME, not after it: %s", args[1])
 	}
 	if len(args) < 2 || args[0] == "" || args[1] == "" {
-		return failed(codeUsage, "write: %s", runUsage)
+		return exitErrorf(codeUsage, "write: %s", runUsage)
 	}
 	r.name, r.argv = args[0], args[1:]
 	return nil
 }
 
-// complete fills in the defaults that depend on other flags, and checks the result.
-func (r *run) complete(c *cli.Command) error {
+// completeFlags fills in the defaults that depend on other flags, and checks the result.
+func (r *runRequest) completeFlags(c *cli.Command) error {
 	r.ttlIsSet = c.IsSet("ttl")
 	r.killAfterIsSet = c.IsSet("kill-after")
 	if !c.IsSet("max-hold") {
@@ -111,23 +111,23 @@ func (r *run) complete(c *cli.Command) error {
 	}
 	switch {
 	case !r.ttlIsSet && r.maxHold < time.Second:
-		return failed(codeUsage, "--max-hold %v is less than a second: choose a longer time, or a --ttl that is as short", r.maxHold)
+		return exitErrorf(codeUsage, "--max-hold %v is less than a second: choose a longer time, or a --ttl that is as short", r.maxHold)
 	case r.shared && r.minHold > 0:
-		return failed(codeUsage, "--min-hold keeps a job from running again, and --shared lets others run it anyway: choose one")
+		return exitErrorf(codeUsage, "--min-hold keeps a job from running again, and --shared lets others run it anyway: choose one")
 	case r.shared && r.slots > 0:
-		return failed(codeUsage, "--slots limits the holders of a lock, and --shared admits any number: choose one")
+		return exitErrorf(codeUsage, "--slots limits the holders of a lock, and --shared admits any number: choose one")
 	}
 	if err := r.limitTTL(r.maxHold, "--max-hold"); err != nil {
 		return err
 	}
 	if r.maxHold < r.ttl {
-		return failed(codeUsage, "--max-hold %v is less than --ttl %v: make --ttl shorter too", r.maxHold, r.ttl)
+		return exitErrorf(codeUsage, "--max-hold %v is less than --ttl %v: make --ttl shorter too", r.maxHold, r.ttl)
 	}
 	return r.validate()
 }
 
 // limitTTL lowers the default of --ttl to limit, and lets --kill-after follow. source names the limit in an error.
-func (r *run) limitTTL(limit time.Duration, source string) error {
+func (r *runRequest) limitTTL(limit time.Duration, source string) error {
 	if r.ttlIsSet || r.ttl <= limit {
 		source = "--ttl"
 	} else {
@@ -137,18 +137,18 @@ func (r *run) limitTTL(limit time.Duration, source string) error {
 		r.killAfter = r.ttl / 6
 	}
 	if r.killAfter > r.ttl/2 {
-		return failed(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, source, r.ttl)
+		return exitErrorf(codeUsage, "--kill-after %v is more than half of %s %v: COMMAND would be stopped while the lock can still be renewed", r.killAfter, source, r.ttl)
 	}
 	return nil
 }
 
 // options returns the options of the session, once the backend is open.
-func (r *run) options(maxTTL time.Duration) (mutex.Options, error) {
+func (r *runRequest) options(maxTTL time.Duration) (mutex.Options, error) {
 	if err := r.limitTTL(maxTTL, "the backend's longest TTL"); err != nil {
 		return mutex.Options{}, err
 	}
 	label := cmp.Or(r.label, filepath.Base(r.argv[0])) // the arguments may be secret
-	if len(label) > maxLabel {
+	if len(label) > maxLabelLength {
 		label = ""
 	}
 	return mutex.Options{TTL: r.ttl, MinHold: r.minHold, MaxHold: r.maxHold, Label: label}, nil

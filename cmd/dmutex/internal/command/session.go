@@ -26,11 +26,11 @@ type session struct {
 	quarantine *quarantineWatch // sees attempts only if stderr is a terminal
 }
 
-func resolve(f backends.Flags) (backends.Config, error) {
+func resolveConfig(f backends.Flags) (backends.Config, error) {
 	warnOfMisspeltVariables()
-	config, err := f.Resolve(say)
+	config, err := f.Resolve(printMessage)
 	if err != nil {
-		return config, &exit{code: codeUsage, err: err}
+		return config, &exitError{code: codeUsage, err: err}
 	}
 	return config, nil
 }
@@ -59,16 +59,16 @@ func (s *session) close() {
 
 // withSession calls f with a session that has the default options, and returns an *exit or nil.
 func withSession(ctx context.Context, flags backends.Flags, f func(*session) error) error {
-	return with(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.Open(ctx, slog.New(slog.DiscardHandler)) }, f)
+	return withOpenedSession(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.Open(ctx, slog.New(slog.DiscardHandler)) }, f)
 }
 
-// withOnlooker is withSession for a command that only inspects and lists. It creates nothing.
-func withOnlooker(ctx context.Context, flags backends.Flags, f func(*session) error) error {
-	return with(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.OpenToLook(ctx, say) }, f)
+// withReadOnlySession is withSession for a command that only inspects and lists. It creates nothing.
+func withReadOnlySession(ctx context.Context, flags backends.Flags, f func(*session) error) error {
+	return withOpenedSession(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.OpenToLook(ctx, printMessage) }, f)
 }
 
-func with(ctx context.Context, flags backends.Flags, open func(backends.Config) (backends.Backend, error), f func(*session) error) error {
-	config, err := resolve(flags)
+func withOpenedSession(ctx context.Context, flags backends.Flags, open func(backends.Config) (backends.Backend, error), f func(*session) error) error {
+	config, err := resolveConfig(flags)
 	if err != nil {
 		return err
 	}

@@ -36,9 +36,9 @@ func statusCommand() *cli.Command {
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON), slotsFlag(&slots, "print a line for each of the `N` slots of NAME")),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if !c.Args().Present() {
-				return failed(codeUsage, "name a lock, or use dmutex list")
+				return exitErrorf(codeUsage, "name a lock, or use dmutex list")
 			}
-			return withOnlooker(ctx, flags, func(s *session) error {
+			return withReadOnlySession(ctx, flags, func(s *session) error {
 				for _, name := range c.Args().Slice() {
 					all, err := inspectAll(ctx, s, keysOf(name, slots))
 					if err != nil {
@@ -57,8 +57,8 @@ func statusCommand() *cli.Command {
 	}
 }
 
-// status is the state of a lock. Programs read its JSON and its line: add to them, and change nothing.
-type status struct {
+// lockStatus is the state of a lock. Programs read its JSON and its line: add to them, and change nothing.
+type lockStatus struct {
 	Name      string          `json:"name"`
 	Held      bool            `json:"held"`
 	Token     backend.Token   `json:"token,omitempty"`
@@ -76,8 +76,8 @@ type status struct {
 	Time      time.Time       `json:"time,omitzero"`        // when watch saw this state
 }
 
-func newStatus(name string, seen backend.Inspection) status {
-	s := status{
+func newStatus(name string, seen backend.Inspection) lockStatus {
+	s := lockStatus{
 		Name: name, Held: seen.Held, Token: seen.Token, LeftMS: seen.Left.Milliseconds(), Endless: seen.Endless,
 		Holder: seen.Holder, Parked: seen.Parked, Leftovers: seen.Leftovers, Blocked: seen.Revoked, Readers: seen.Readers,
 	}
@@ -87,14 +87,14 @@ func newStatus(name string, seen backend.Inspection) status {
 	return s
 }
 
-func inspect(ctx context.Context, s *session, name string) (status, error) {
+func inspectLock(ctx context.Context, s *session, name string) (lockStatus, error) {
 	seen, err := s.Inspect(ctx, name)
 	return newStatus(name, seen), err
 }
 
-func inspectAll(ctx context.Context, s *session, names []string) (all []status, err error) {
+func inspectAll(ctx context.Context, s *session, names []string) (all []lockStatus, err error) {
 	for _, name := range names {
-		st, err := inspect(ctx, s, name)
+		st, err := inspectLock(ctx, s, name)
 		if err != nil {
 			return nil, err
 		}
@@ -137,24 +137,24 @@ func slotsHeld(ctx context.Context, s *session, name string) bool {
 const slotsListTimeout = 3 * time.Second
 
 // print prints one line. The error is an *exit.
-func (s status) print(w io.Writer, asJSON bool) error {
+func (s lockStatus) print(w io.Writer, asJSON bool) error {
 	if asJSON {
-		return printed(text.WriteJSON(w, s))
+		return exitForWriteError(text.WriteJSON(w, s))
 	}
 	line := s.Name + "  " + s.String()
 	if !s.Time.IsZero() {
 		line = s.Time.Format(time.TimeOnly) + "  " + line
 	}
 	_, err := fmt.Fprintln(w, text.Escape(line))
-	return printed(err)
+	return exitForWriteError(err)
 }
 
-// identity changes when the lock changes hands, and not as time passes.
-func (s status) identity() string {
+// fingerprint changes when the lock changes hands, and not as time passes.
+func (s lockStatus) fingerprint() string {
 	return fmt.Sprint(s.Held, s.Token, s.Holder != nil, s.Parked, s.Blocked, s.Readers, s.Leftovers, s.Error)
 }
 
-func (s status) left() time.Duration {
+func (s lockStatus) timeLeft() time.Duration {
 	return (time.Duration(s.LeftMS) * time.Millisecond).Round(time.Second)
 }
 
@@ -170,15 +170,15 @@ func holderName(h *backend.Holder) string {
 	return name
 }
 
-// holders says who has the lock, or returns "" if that is not known.
-func (s status) holders() string {
+// describeHolders says who has the lock, or returns "" if that is not known.
+func (s lockStatus) describeHolders() string {
 	var who string
 	if h := s.Holder; h != nil {
 		if who = holderName(h); !h.Since.IsZero() {
 			who += " since " + h.Since.Local().Format(time.DateTime)
 		}
 	}
-	switch readers := count(s.Readers, "reader"); {
+	switch readers := pluralize(s.Readers, "reader"); {
 	case s.Readers == 0:
 		return who
 	case who == "":
@@ -191,14 +191,14 @@ func (s status) holders() string {
 }
 
 // String describes the state. It does not escape the holder's text.
-func (s status) String() string {
+func (s lockStatus) String() string {
 	switch {
 	case s.Error != "":
 		return "not known: " + s.Error
 	case !s.Held && s.Leftovers > 0 && s.Revoked:
-		return fmt.Sprintf("free, and removed from the %s on which it was still parked", count(s.Leftovers, "node"))
+		return fmt.Sprintf("free, and removed from the %s on which it was still parked", pluralize(s.Leftovers, "node"))
 	case !s.Held && s.Leftovers > 0:
-		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", count(s.Leftovers, "node"))
+		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", pluralize(s.Leftovers, "node"))
 	case !s.Held && s.Revoked: // by its token, and nothing else is known of that hold
 		return fmt.Sprintf("revoked; it was the hold with token %d", s.Token)
 	case !s.Held && s.SlotsHeld:
@@ -212,10 +212,10 @@ func (s status) String() string {
 	if s.Revoked {
 		words[0] = "revoked; it was held"
 	}
-	if who := s.holders(); who != "" {
+	if who := s.describeHolders(); who != "" {
 		words = append(words, "by "+who)
 	}
-	left := fmt.Sprintf("for another %v", s.left())
+	left := fmt.Sprintf("for another %v", s.timeLeft())
 	if !s.Blocked && !s.Parked {
 		left += " unless renewed"
 	}
@@ -232,7 +232,7 @@ func (s status) String() string {
 	return strings.Join(words, ", ")
 }
 
-func count(n int, noun string) string {
+func pluralize(n int, noun string) string {
 	if n != 1 {
 		noun += "s"
 	}

@@ -25,56 +25,56 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// request is what run and acquire have in common: which lock to take, and how to wait for it.
-type request struct {
+// lockRequest is what run and acquire have in common: which lock to take, and how to wait for it.
+type lockRequest struct {
 	backend backends.Flags
 	name    string
 	slots   int  // zero: a plain lock
 	shared  bool // as a reader
 	label   string
 
-	try          bool
-	wait         time.Duration // for the lock; negative: without limit
+	noWait       bool
+	maxWait      time.Duration // for the lock; negative: without limit
 	patience     time.Duration // for a server that is unavailable
 	conflictCode int
 	verbose      bool
 }
 
-func (r *request) flags() []cli.Flag {
+func (r *lockRequest) flags() []cli.Flag {
 	return append([]cli.Flag{
-		&cli.BoolFlag{Name: "no-wait", Aliases: []string{"n"}, Category: waitingFlags, Destination: &r.try,
+		&cli.BoolFlag{Name: "no-wait", Aliases: []string{"n"}, Category: waitingHeading, Destination: &r.noWait,
 			Usage: "give up at once if another process has the lock"},
-		&timeFlag{Name: "wait", Aliases: []string{"w"}, Category: waitingFlags, Destination: &r.wait, Value: -1, HideDefault: true,
+		&timeFlag{Name: "wait", Aliases: []string{"w"}, Category: waitingHeading, Destination: &r.maxWait, Value: -1, HideDefault: true,
 			Usage: "give up after this `TIME`, whether the lock is held or the server is unavailable (default: wait until the lock is free)"},
-		&timeFlag{Name: "patience", Category: waitingFlags, Destination: &r.patience, Value: 45 * time.Second,
+		&timeFlag{Name: "patience", Category: waitingHeading, Destination: &r.patience, Value: 45 * time.Second,
 			Usage: "the `TIME` to wait for a lock server that is unavailable, with -n too; -w replaces it"},
-		&cli.IntFlag{Name: "conflict-exit-code", Aliases: []string{"E"}, Category: waitingFlags, Destination: &r.conflictCode, Value: codeNotAcquired,
+		&cli.IntFlag{Name: "conflict-exit-code", Aliases: []string{"E"}, Category: waitingHeading, Destination: &r.conflictCode, Value: codeNotAcquired,
 			Usage: "the exit `CODE` if another process has the lock"},
 		&cli.BoolFlag{Name: "verbose", Destination: &r.verbose,
 			Usage: "log on stderr what happens"},
 	}, backendFlags(&r.backend)...)
 }
 
-// maxLabel is the limit of mutex.Options.Label.
-const maxLabel = 256
+// maxLabelLength is the limit of mutex.Options.Label.
+const maxLabelLength = 256
 
-func (r *request) labelFlag(more string) cli.Flag {
+func (r *lockRequest) labelFlag(more string) cli.Flag {
 	return &cli.StringFlag{Name: "label", Destination: &r.label, Usage: "a `TEXT` that dmutex status shows as the holder" + more}
 }
 
-func (r *request) validate() error {
+func (r *lockRequest) validate() error {
 	switch {
-	case len(r.label) > maxLabel:
-		return failed(codeUsage, "--label has %d bytes, more than %d", len(r.label), maxLabel)
-	case r.try && r.wait >= 0:
-		return failed(codeUsage, "-n does not wait for the lock, and -w does: choose one")
+	case len(r.label) > maxLabelLength:
+		return exitErrorf(codeUsage, "--label has %d bytes, more than %d", len(r.label), maxLabelLength)
+	case r.noWait && r.maxWait >= 0:
+		return exitErrorf(codeUsage, "-n does not wait for the lock, and -w does: choose one")
 	case r.conflictCode < 0 || r.conflictCode > 255:
-		return failed(codeUsage, "an exit code is 0 to 255, not %d", r.conflictCode)
+		return exitErrorf(codeUsage, "an exit code is 0 to 255, not %d", r.conflictCode)
 	}
 	return exitFor(backend.ValidateKey(r.name))
 }
 
-func (r *request) log() *slog.Logger {
+func (r *lockRequest) log() *slog.Logger {
 	if !r.verbose {
 		return slog.New(slog.DiscardHandler)
 	}
@@ -84,10 +84,10 @@ func (r *request) log() *slog.Logger {
 // optionsFunc returns a command's options for a backend that allows a TTL of at most maxTTL. The error is an *exit.
 type optionsFunc func(maxTTL time.Duration) (mutex.Options, error)
 
-// open opens a session with the command's options and the request's own. If the backend is unavailable, the
+// openSession opens a session with the command's options and the request's own. If the backend is unavailable, the
 // error begins with consequence.
-func (r *request) open(ctx context.Context, options optionsFunc, consequence string) (*session, error) {
-	config, err := resolve(r.backend)
+func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, consequence string) (*session, error) {
+	config, err := resolveConfig(r.backend)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (r *request) open(ctx context.Context, options optionsFunc, consequence str
 			return // the job is being stopped, and the exit says why
 		}
 		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
-			say(explain.Error(err))
+			printMessage(explain.Error(err))
 		}
 		if errors.Is(err, mutex.ErrLost) {
 			loseMinHold()
@@ -126,18 +126,18 @@ func (r *request) open(ctx context.Context, options optionsFunc, consequence str
 
 // openBackend waits for a server that is unavailable, which it can be this early: the client of etcd logs in
 // when it is made. The error is an *exit.
-func (r *request) openBackend(ctx context.Context, config backends.Config, consequence string) (backends.Backend, error) {
+func (r *lockRequest) openBackend(ctx context.Context, config backends.Config, consequence string) (backends.Backend, error) {
 	began, patience := time.Now(), r.patience
-	if r.wait > 0 {
-		patience = r.wait
+	if r.maxWait > 0 {
+		patience = r.maxWait
 	}
 	b, err := config.Open(ctx, r.log())
 	for errors.Is(err, backend.ErrUnavailable) {
-		if time.Since(began) >= patience || !pause(ctx, 250*time.Millisecond) {
-			return nil, failed(codeUnreachable, "%s: %w", consequence, err)
+		if time.Since(began) >= patience || !sleepContext(ctx, 250*time.Millisecond) {
+			return nil, exitErrorf(codeUnreachable, "%s: %w", consequence, err)
 		}
-		if b, err = config.Open(ctx, r.log()); r.wait > 0 {
-			r.wait = max(patience-time.Since(began), 0)
+		if b, err = config.Open(ctx, r.log()); r.maxWait > 0 {
+			r.maxWait = max(patience-time.Since(began), 0)
 		}
 	}
 	return b, exitFor(err)
@@ -173,14 +173,14 @@ func catchEndingSignals() chan os.Signal {
 
 // grant is a lock, or a slot, that this process has.
 type grant struct {
-	holdable
+	heldLock
 	key   string
 	token backend.Token // zero for a reader
 	slot  int
 }
 
-// holdable is a *mutex.Hold or a *mutex.Holds.
-type holdable interface {
+// heldLock is a *mutex.Hold or a *mutex.Holds.
+type heldLock interface {
 	supervise.Lock
 	Unlock(context.Context) error
 }
@@ -188,10 +188,10 @@ type holdable interface {
 // withLock waits for the lock as the flags say, and calls f while it is held. A signal ends the wait.
 // It returns the error of f, or an *exit that says why f was not called. If the backend has failed,
 // that message begins with consequence.
-func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Signal, consequence string, f func(grant) error) (err error) {
-	if r.wait > 0 {
+func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan os.Signal, consequence string, f func(grant) error) (err error) {
+	if r.maxWait > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.wait)
+		ctx, cancel = context.WithTimeout(ctx, r.maxWait)
 		defer cancel()
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -200,7 +200,7 @@ func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Si
 	watchers.Go(func() {
 		select {
 		case sig := <-signals:
-			interrupted = exitBy(sig)
+			interrupted = exitForSignal(sig)
 			cancel()
 		case <-ctx.Done():
 		}
@@ -233,20 +233,20 @@ func (r *request) withLock(ctx context.Context, s *session, signals <-chan os.Si
 	switch {
 	case interrupted != nil, deadlocked != nil:
 		return cmp.Or(interrupted, deadlocked)
-	case isMistake(refusal), errors.As(refusal, new(*exit)):
+	case isUsageError(refusal), errors.As(refusal, new(*exitError)):
 		return exitFor(refusal)
 	case errors.Is(refusal, mutex.ErrHeld) && !errors.Is(refusal, backend.ErrUnavailable):
-		r.saySkipped(s, time.Since(began))
-		return &exit{code: r.conflictCode}
+		r.reportSkipped(s, time.Since(began))
+		return &exitError{code: r.conflictCode}
 	}
-	return failed(codeUnreachable, "%s: %w", consequence, r.withQuarantineAdvice(refusal, time.Since(began)))
+	return exitErrorf(codeUnreachable, "%s: %w", consequence, r.withQuarantineAdvice(refusal, time.Since(began)))
 }
 
-func (r *request) onlyTries() bool { return r.try || r.wait == 0 }
+func (r *lockRequest) onlyTries() bool { return r.noWait || r.maxWait == 0 }
 
 // lock takes the lock, calls f, and unlocks. Even a try waits for a server that is unavailable:
 // otherwise a restart at the wrong moment would drop a job on all hosts.
-func (r *request) lock(ctx context.Context, s *session, f func(grant)) error {
+func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error {
 	if r.slots > 0 {
 		return r.lockSlot(ctx, s, f)
 	}
@@ -256,28 +256,28 @@ func (r *request) lock(ctx context.Context, s *session, f func(grant)) error {
 		do, try = m.RDo, m.TryRDo
 	}
 	// What keeps a reader out waits for the readers that are in, and so for an outer dmutex too.
-	nested := r.shared && outerHolds().reads(r.name)
+	nested := r.shared && outerHolds().hasLiveReader(r.name)
 	if r.onlyTries() || nested {
 		do, ctx = try, filelock.WithGapLimit(ctx, 0)
-	} else if r.wait > 0 {
-		ctx = filelock.WithGapLimit(ctx, r.wait/2)
+	} else if r.maxWait > 0 {
+		ctx = filelock.WithGapLimit(ctx, r.maxWait/2)
 	}
 	err := do(ctx, func(ctx context.Context) error {
 		h := mutex.FromContext(ctx)
-		f(grant{holdable: h, key: r.name, token: h.Token()})
+		f(grant{heldLock: h, key: r.name, token: h.Token()})
 		return nil
 	})
 	if nested && !r.onlyTries() && errors.Is(err, mutex.ErrHeld) && !errors.Is(err, backend.ErrUnavailable) {
-		return r.waitsForItself()
+		return r.selfDeadlockError()
 	}
 	return err
 }
 
-func (r *request) waitsForItself() error {
-	return failed(r.conflictCode, "this dmutex runs under the lock %q already, so it would wait for itself", r.name)
+func (r *lockRequest) selfDeadlockError() error {
+	return exitErrorf(r.conflictCode, "this dmutex runs under the lock %q already, so it would wait for itself", r.name)
 }
 
-func (r *request) lockSlot(ctx context.Context, s *session, f func(grant)) error {
+func (r *lockRequest) lockSlot(ctx context.Context, s *session, f func(grant)) error {
 	semaphore := s.Semaphore(r.name, r.slots)
 	acquire := semaphore.Acquire
 	if r.onlyTries() {
@@ -288,7 +288,7 @@ func (r *request) lockSlot(ctx context.Context, s *session, f func(grant)) error
 	mayEndInTime := func(err error) bool {
 		return errors.Is(err, backend.ErrUnavailable) && backend.UnavailableFor(err) < time.Until(giveUp)
 	}
-	for r.onlyTries() && mayEndInTime(err) && pause(ctx, 250*time.Millisecond) {
+	for r.onlyTries() && mayEndInTime(err) && sleepContext(ctx, 250*time.Millisecond) {
 		hs, err = acquire(ctx, 1) // TryAcquire does not wait for a server
 	}
 	if err != nil {
@@ -296,12 +296,12 @@ func (r *request) lockSlot(ctx context.Context, s *session, f func(grant)) error
 	}
 	slot := hs.Slots()[0]
 	key := slotKey(r.name, slot)
-	f(grant{holdable: hs, key: key, token: hs.Token(key), slot: slot})
+	f(grant{heldLock: hs, key: key, token: hs.Token(key), slot: slot})
 	return hs.Unlock(ctx)
 }
 
-// pause waits for d, and reports whether ctx has lasted.
-func pause(ctx context.Context, d time.Duration) bool {
+// sleepContext waits for d, and reports whether ctx has lasted.
+func sleepContext(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
 		return false
@@ -310,61 +310,61 @@ func pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func exitBy(sig os.Signal) error {
+func exitForSignal(sig os.Signal) error {
 	n, _ := sig.(syscall.Signal)
-	e := &exit{code: codeSignal + int(n)}
+	e := &exitError{code: codeSignal + int(n)}
 	if n == syscall.SIGINT {
-		e.last = job.Interrupt
+		e.beforeExit = job.Interrupt
 	}
 	return e
 }
 
-// holdersDescribed is how long after a grant its holder is known: it describes itself after a second.
-const holdersDescribed = 1500 * time.Millisecond
+// holderInfoDelay is how long after a grant its holder is known: it describes itself after a second.
+const holderInfoDelay = 1500 * time.Millisecond
 
 // watchHolders tells a person at a terminal who has the lock, whenever that changes, until ctx ends.
 // It returns an *exit if the wait can never end, because this process runs under the lock.
-func (r *request) watchHolders(ctx context.Context, s *session) error {
+func (r *lockRequest) watchHolders(ctx context.Context, s *session) error {
 	outer, tell := outerHolds(), isTerminal(os.Stderr)
 	keys := keysOf(r.name, r.slots)
 	nested := !slices.ContainsFunc(keys, func(key string) bool { return !outer.Has(key) })
-	if r.shared && outer.reads(r.name) {
+	if r.shared && outer.hasLiveReader(r.name) {
 		return nil // it only tries
 	}
 	if !tell && !nested {
 		return nil
 	}
 	var told string
-	for d := holdersDescribed; pause(ctx, d); d = min(2*d, 5*time.Second) {
+	for d := holderInfoDelay; sleepContext(ctx, d); d = min(2*d, 5*time.Second) {
 		all, err := inspectAll(ctx, s, keys)
 		switch {
 		case ctx.Err() != nil:
 			return nil
-		case err == nil && !slices.ContainsFunc(all, func(st status) bool { return !outer.includes(st) }):
-			return r.waitsForItself()
+		case err == nil && !slices.ContainsFunc(all, func(st lockStatus) bool { return !outer.holdsLock(st) }):
+			return r.selfDeadlockError()
 		}
-		now, who := "", holdersOf(all)
+		now, who := "", describeStatuses(all)
 		for _, st := range all {
-			now += st.identity()
+			now += st.fingerprint()
 		}
 		if err != nil {
 			now, who = "unknown", explain.Error(err)
 		}
-		howLong := r.timeLeft(ctx, err)
+		howLong := r.describeWaitLimit(ctx, err)
 		if left := s.quarantine.left(); left > 0 {
 			now, who = "quarantine", whyQuarantined
 			howLong = fmt.Sprintf("until a quarantine ends in %v", left.Round(time.Second))
 		}
 		if tell && now != told {
 			told = now
-			say(fmt.Sprintf("waiting for %q %s: %s", r.name, howLong, who))
+			printMessage(fmt.Sprintf("waiting for %q %s: %s", r.name, howLong, who))
 		}
 	}
 	return nil
 }
 
-// timeLeft says how long the wait may go on, given the last error of the backend.
-func (r *request) timeLeft(ctx context.Context, err error) string {
+// describeWaitLimit says how long the wait may go on, given the last error of the backend.
+func (r *lockRequest) describeWaitLimit(ctx context.Context, err error) string {
 	if deadline, ok := ctx.Deadline(); ok {
 		return fmt.Sprintf("for at most another %v", time.Until(deadline).Round(time.Second))
 	}
@@ -374,8 +374,8 @@ func (r *request) timeLeft(ctx context.Context, err error) string {
 	return "until it is free"
 }
 
-// saySkipped tells a person at a terminal who has the lock. Cron would mail it, so it gets nothing.
-func (r *request) saySkipped(s *session, waited time.Duration) {
+// reportSkipped tells a person at a terminal who has the lock. Cron would mail it, so it gets nothing.
+func (r *lockRequest) reportSkipped(s *session, waited time.Duration) {
 	if !isTerminal(os.Stderr) {
 		return
 	}
@@ -383,17 +383,17 @@ func (r *request) saySkipped(s *session, waited time.Duration) {
 	defer cancel()
 	who := "another process has it"
 	all, err := inspectAll(ctx, s, keysOf(r.name, r.slots))
-	if err == nil && slices.ContainsFunc(all, func(st status) bool { return st.Held }) {
-		who = holdersOf(all)
+	if err == nil && slices.ContainsFunc(all, func(st lockStatus) bool { return st.Held }) {
+		who = describeStatuses(all)
 	}
 	if r.onlyTries() {
-		say(fmt.Sprintf("did not get %q: %s", r.name, who))
+		printMessage(fmt.Sprintf("did not get %q: %s", r.name, who))
 	} else {
-		say(fmt.Sprintf("did not get %q in %v: %s", r.name, waited.Round(time.Second/10), who))
+		printMessage(fmt.Sprintf("did not get %q in %v: %s", r.name, waited.Round(time.Second/10), who))
 	}
 }
 
-func holdersOf(all []status) string {
+func describeStatuses(all []lockStatus) string {
 	var each []string
 	for _, st := range all {
 		each = append(each, st.String())

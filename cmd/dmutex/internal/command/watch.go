@@ -26,17 +26,17 @@ func watchCommand() *cli.Command {
 		Flags: append(backendFlags(&flags), jsonFlag(&asJSON)),
 		Action: func(ctx context.Context, c *cli.Command) error {
 			if c.Args().Len() != 1 {
-				return failed(codeUsage, "write: %s", usage)
+				return exitErrorf(codeUsage, "write: %s", usage)
 			}
-			return withOnlooker(ctx, flags, func(s *session) error {
+			return withReadOnlySession(ctx, flags, func(s *session) error {
 				for last := ""; !readerGone(os.Stdout); time.Sleep(time.Second) {
-					st, err := inspect(ctx, s, c.Args().First())
+					st, err := inspectLock(ctx, s, c.Args().First())
 					if errors.Is(err, backend.ErrUnavailable) && last != "" {
 						st.Error = explain.Error(err)
 					} else if err != nil {
 						return err
 					}
-					if now := st.identity(); now != last {
+					if now := st.fingerprint(); now != last {
 						last, st.Time = now, time.Now()
 						if err := st.print(c.Root().Writer, asJSON); err != nil {
 							return err

@@ -32,9 +32,9 @@ type Finding struct {
 	Verdict Verdict `json:"verdict"`
 	Text    string  `json:"text"` // what was found, and what helps
 
-	blocking bool // the server can't grant locks for this reason
-	logged   bool // the backend logs this too
-	noTrial  bool // the user may take locks, but not that of doctor
+	blocking       bool // the server can't grant locks for this reason
+	logged         bool // the backend logs this too
+	trialForbidden bool // the user may take locks, but not that of doctor
 }
 
 // Report is a list of findings, with one finding for each cause.
@@ -47,15 +47,15 @@ func (r Report) Broken() bool {
 
 // AllowsTrial reports whether the user may take the lock of doctor, as far as the findings tell.
 func (r Report) AllowsTrial() bool {
-	return !slices.ContainsFunc(r, func(f Finding) bool { return f.noTrial })
+	return !slices.ContainsFunc(r, func(f Finding) bool { return f.trialForbidden })
 }
 
 func (r *Report) add(v Verdict, format string, args ...any) {
-	*r = append(*r, Finding{Verdict: v, Text: describe(format, args)})
+	*r = append(*r, Finding{Verdict: v, Text: formatFinding(format, args)})
 }
 
-// describe is fmt.Sprintf with errors in an operator's words.
-func describe(format string, args []any) string {
+// formatFinding is fmt.Sprintf with errors in an operator's words.
+func formatFinding(format string, args []any) string {
 	args = slices.Clone(args)
 	for i, arg := range args {
 		if err, ok := arg.(error); ok {
@@ -112,7 +112,7 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 		if w.err == nil {
 			r.add(Broken, "two sessions had the same lock at once")
 		} else {
-			r.add(Broken, "a lock can be taken, but not waited for: %v%s", w.err, cure(w.err))
+			r.add(Broken, "a lock can be taken, but not waited for: %v%s", w.err, remedyFor(w.err))
 		}
 		return
 	}
@@ -126,7 +126,7 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 		r.AddRefusal(err)
 		return
 	}
-	r.add(Healthy, "a lock was taken in %v, and passed on to a waiter in %v", round(took), round(w.at.Sub(freed)))
+	r.add(Healthy, "a lock was taken in %v, and passed on to a waiter in %v", roundDuration(took), roundDuration(w.at.Sub(freed)))
 }
 
 // AddRefusal notes that no lock can be taken. The findings that explain that become Broken, and only
@@ -134,8 +134,8 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 func (r *Report) AddRefusal(err error) {
 	q, isQuorum := errors.AsType[*backend.QuorumError](err)
 	if !isQuorum {
-		if !r.blame(func(Finding) bool { return true }) {
-			r.add(Broken, "no lock can be taken: %v%s", err, cure(err))
+		if !r.markBroken(func(Finding) bool { return true }) {
+			r.add(Broken, "no lock can be taken: %v%s", err, remedyFor(err))
 		}
 		return
 	}
@@ -143,13 +143,13 @@ func (r *Report) AddRefusal(err error) {
 	var longest time.Duration
 	for _, err := range q.Nodes {
 		node, ok := errors.AsType[*backend.Error](err)
-		if !ok || r.blame(func(f Finding) bool { return f.Server == node.Node }) {
+		if !ok || r.markBroken(func(f Finding) bool { return f.Server == node.Node }) {
 			continue
 		}
 		if e, ok := errors.AsType[*quorum.UncountedError](err); ok {
 			quarantined, longest = append(quarantined, node.Node), max(longest, e.Left)
 		} else {
-			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: explain.Error(node.Err) + cure(err), blocking: true})
+			*r = append(*r, Finding{Server: node.Node, Verdict: Broken, Text: explain.Error(node.Err) + remedyFor(err), blocking: true})
 		}
 	}
 	if len(quarantined) > 0 {
@@ -160,8 +160,8 @@ func (r *Report) AddRefusal(err error) {
 	}
 }
 
-// blame makes the blocking findings that match Broken, and reports whether there are any.
-func (r Report) blame(matches func(Finding) bool) (found bool) {
+// markBroken makes the blocking findings that match Broken, and reports whether there are any.
+func (r Report) markBroken(matches func(Finding) bool) (found bool) {
 	for i, f := range r {
 		if f.blocking && matches(f) {
 			r[i].Verdict, found = Broken, true
@@ -170,10 +170,10 @@ func (r Report) blame(matches func(Finding) bool) (found bool) {
 	return found
 }
 
-const givePassword = "check the user, and give the password in the URL, DMUTEX_PASSWORD, --password-file"
+const passwordAdvice = "check the user, and give the password in the URL, DMUTEX_PASSWORD, --password-file"
 
-// cure says what helps against an error of a server.
-func cure(err error) string {
+// remedyFor says what helps against an error of a server.
+func remedyFor(err error) string {
 	switch text := err.Error(); { // the Redis backend names the remedies for these denials itself
 	case strings.Contains(text, "the user may not use the lock's key"):
 		return "; you can also name a lock that the user may take (--lock)"
@@ -183,8 +183,8 @@ func cure(err error) string {
 	for word, cure := range map[string]string{
 		"NOAUTH":     "give the password in the URL, DMUTEX_PASSWORD or --password-file",
 		"WRONGPASS":  "check the user and the password; in a URL, write special characters as %XX",
-		"28P01":      givePassword + ", PGPASSWORD or ~/.pgpass",
-		"Error 1045": givePassword + " or MYSQL_PWD",
+		"28P01":      passwordAdvice + ", PGPASSWORD or ~/.pgpass",
+		"Error 1045": passwordAdvice + " or MYSQL_PWD",
 		"NOPERM":     "give the user the rights that doc/security.md lists, or name a lock that it may take (--lock)",
 	} {
 		if strings.Contains(err.Error(), word) {
@@ -194,7 +194,7 @@ func cure(err error) string {
 	return ""
 }
 
-func round(d time.Duration) time.Duration {
+func roundDuration(d time.Duration) time.Duration {
 	if d > 10*time.Millisecond {
 		return d.Round(time.Millisecond)
 	}

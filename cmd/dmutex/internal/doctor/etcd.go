@@ -17,11 +17,11 @@ import (
 func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	cluster := &notes{name: name}
+	cluster := &serverFindings{name: name}
 	client, err := connect()
 	if err != nil {
-		cluster.unusable(err)
-		return cluster.found
+		cluster.addUnusable(err)
+		return cluster.findings
 	}
 	defer client.Close()
 
@@ -36,25 +36,25 @@ func Etcd(ctx context.Context, connect func() (*clientv3.Client, error), prefix,
 	var all []Finding
 	first := slices.IndexFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 })
 	for _, m := range members {
-		for _, f := range m.found {
+		for _, f := range m.findings {
 			f.blocking = f.blocking && first < 0 // otherwise this member is not why locks fail
 			all = append(all, f)
 		}
 		if first >= 0 && m.status != nil && m.status.GetHeader().GetClusterId() != members[first].status.GetHeader().GetClusterId() {
-			cluster.block(Broken, "are not one cluster, so two hosts can get the same lock: %s and %s differ", members[first].name, m.name)
+			cluster.addBlocking(Broken, "are not one cluster, so two hosts can get the same lock: %s and %s differ", members[first].name, m.name)
 		}
 	}
-	if first >= 0 && len(cluster.found) == 0 {
+	if first >= 0 && len(cluster.findings) == 0 {
 		members[first].checkCluster(ctx, client, cluster)
 	}
 	if slices.ContainsFunc(members, func(m etcdMember) bool { return m.status.GetLeader() != 0 || m.denied }) {
 		checkPrefix(ctx, client, strings.TrimSuffix(prefix, "/")+"/", cluster)
 	}
-	return append(all, cluster.found...)
+	return append(all, cluster.findings...)
 }
 
 type etcdMember struct {
-	notes
+	serverFindings
 	status *pb.StatusResponse // nil if it is not known
 	denied bool               // it answers, but does not tell this user its status
 }
@@ -65,7 +65,7 @@ func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
 	conn, err := client.Dial(m.name)
 	if err == nil {
 		defer conn.Close()
-		err = m.measure(ctx, slow, func(ctx context.Context) (err error) {
+		err = m.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) (err error) {
 			m.status, err = pb.NewMaintenanceClient(conn).Status(ctx, new(pb.StatusRequest))
 			return rpctypes.Error(err)
 		})
@@ -75,9 +75,9 @@ func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
 		m.denied = true
 		m.add(Unknown, "does not tell this user about its leader, members and alarms: run dmutex doctor as etcd's root to see those")
 	case err != nil:
-		m.unusable(err)
+		m.addUnusable(err)
 	case m.status.Leader == 0:
-		m.block(AtRisk, "has no leader: a majority of the members has to run, and to reach each other")
+		m.addBlocking(AtRisk, "has no leader: a majority of the members has to run, and to reach each other")
 	case m.status.IsLearner:
 		m.add(AtRisk, "is a learner, which refuses locks: name only members that vote")
 	case m.status.DbSizeQuota > 0 && m.status.DbSize > m.status.DbSizeQuota/5*4:
@@ -86,10 +86,10 @@ func (m *etcdMember) check(ctx context.Context, client *clientv3.Client) {
 }
 
 // checkCluster adds the findings about the cluster of m, which has a leader.
-func (m *etcdMember) checkCluster(ctx context.Context, client *clientv3.Client, cluster *notes) {
+func (m *etcdMember) checkCluster(ctx context.Context, client *clientv3.Client, cluster *serverFindings) {
 	// The status has the alarms of all members.
 	for _, alarm := range m.status.Errors {
-		cluster.block(Broken, "has an alarm (%s), and refuses writes: remove its cause, and run etcdctl alarm disarm", strings.Join(strings.Fields(alarm), " "))
+		cluster.addBlocking(Broken, "has an alarm (%s), and refuses writes: remove its cause, and run etcdctl alarm disarm", strings.Join(strings.Fields(alarm), " "))
 	}
 	conn, err := client.Dial(m.name)
 	var list *pb.MemberListResponse

@@ -10,7 +10,7 @@ import (
 
 // checkPrefix looks for keys which suggest that prefix, which ends with a slash, is the wrong one. It
 // says nothing about keys that this user may not read.
-func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *notes) {
+func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *serverFindings) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	twin, hasSlash := strings.CutPrefix(prefix, "/")
@@ -22,7 +22,7 @@ func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *no
 			"to share them write etcd://HOST/%s, or delete their keys if nobody uses them", twin, prefix, strings.TrimSuffix(twin, "/"))
 	}
 	for i, c := range prefix {
-		if c == '/' && i > 0 && hasOldMutex(ctx, kv, prefix[:i]) {
+		if c == '/' && i > 0 && hasConcurrencyMutex(ctx, kv, prefix[:i]) {
 			cluster.add(AtRisk, "has a concurrency.Mutex or Election named %q, which waits for ever for the keys under %q: "+
 				"choose a prefix outside of it, and delete those keys", prefix[:i], prefix)
 		}
@@ -38,9 +38,9 @@ func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 	return err == nil && len(locks.Kvs) > 0 && strings.Contains(string(locks.Kvs[0].Key), "/queue/")
 }
 
-// hasOldMutex reports whether a client of package concurrency holds or waits for name. Its key is
+// hasConcurrencyMutex reports whether a client of package concurrency holds or waits for name. Its key is
 // the name, a slash, and its lease in hexadecimal.
-func hasOldMutex(ctx context.Context, kv clientv3.KV, name string) bool {
+func hasConcurrencyMutex(ctx context.Context, kv clientv3.KV, name string) bool {
 	found, err := kv.Get(ctx, name+"/0", clientv3.WithRange(name+"/g"), clientv3.WithLimit(100))
 	if err != nil {
 		return false

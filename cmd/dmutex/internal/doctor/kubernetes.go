@@ -19,24 +19,24 @@ import (
 func Kubernetes(ctx context.Context, config *rest.Config, namespace, lease, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	a := &apiServer{notes: notes{name: name}, config: config}
+	a := &kubernetesChecker{serverFindings: serverFindings{name: name}, config: config}
 	var version struct{ GitVersion string }
 	var err error
 	if a.client, err = rest.HTTPClientFor(config); err == nil {
-		err = a.measure(ctx, slow, func(ctx context.Context) error { return a.call(ctx, http.MethodGet, "version", nil, &version) })
+		err = a.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) error { return a.call(ctx, http.MethodGet, "version", nil, &version) })
 	}
 	if err != nil {
-		a.unusable(err)
-		return a.found
+		a.addUnusable(err)
+		return a.findings
 	}
 	a.compareDate(a.sent, a.date)
 	a.add(Healthy, "is in the cluster at %s, with Kubernetes %s", a.host, version.GitVersion)
-	a.rights(ctx, namespace, lease)
-	return a.found
+	a.checkRights(ctx, namespace, lease)
+	return a.findings
 }
 
-type apiServer struct {
-	notes
+type kubernetesChecker struct {
+	serverFindings
 	config *rest.Config
 	client *http.Client
 
@@ -47,7 +47,7 @@ type apiServer struct {
 }
 
 // call exchanges JSON with the server. The typed clients would link every API group into dmutex.
-func (a *apiServer) call(ctx context.Context, method, path string, body []byte, result any) error {
+func (a *kubernetesChecker) call(ctx context.Context, method, path string, body []byte, result any) error {
 	base, _, err := rest.DefaultServerUrlFor(a.config)
 	if err != nil {
 		return err
@@ -69,9 +69,9 @@ func (a *apiServer) call(ctx context.Context, method, path string, body []byte, 
 	return json.NewDecoder(io.LimitReader(reply.Body, 1<<20)).Decode(result)
 }
 
-// rights asks which verbs the user has, which every user may do.
-func (a *apiServer) rights(ctx context.Context, namespace, lease string) {
-	denied, err := a.denied(ctx, namespace, lease)
+// checkRights asks which verbs the user has, which every user may do.
+func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease string) {
+	denied, err := a.deniedVerbs(ctx, namespace, lease)
 	if err != nil {
 		a.add(Unknown, "does not tell this user's rights: %v", err)
 		return
@@ -86,23 +86,23 @@ func (a *apiServer) rights(ctx context.Context, namespace, lease string) {
 	if !slices.ContainsFunc(denied, blocks) {
 		for _, verb := range denied {
 			a.add(AtRisk, "does not let this user %s leases, so %s: %s", verb, lost[verb], cure)
-			a.found[len(a.found)-1].logged = true
+			a.findings[len(a.findings)-1].logged = true
 		}
 		return
 	}
 	// doctor does not take such a lock unasked: a cron job that found it held would be skipped.
 	if named := a.namedLeases(ctx, namespace); len(named) > 0 {
-		if denied, err := a.denied(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
+		if denied, err := a.deniedVerbs(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
 			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
-			a.found[len(a.found)-1].noTrial = true
+			a.findings[len(a.findings)-1].trialForbidden = true
 			return
 		}
 	}
-	a.block(AtRisk, "does not let this user %s leases: %s", strings.Join(denied, ", "), cure)
+	a.addBlocking(AtRisk, "does not let this user %s leases: %s", strings.Join(denied, ", "), cure)
 }
 
-// denied returns the verbs of the Role that the user lacks for the lock of one Lease.
-func (a *apiServer) denied(ctx context.Context, namespace, lease string) (verbs []string, err error) {
+// deniedVerbs returns the verbs of the Role that the user lacks for the lock of one Lease.
+func (a *kubernetesChecker) deniedVerbs(ctx context.Context, namespace, lease string) (verbs []string, err error) {
 	for _, verb := range []string{"get", "create", "patch", "watch", "list", "delete"} {
 		name := lease
 		if verb == "create" || verb == "list" { // these requests name no Lease
@@ -122,7 +122,7 @@ func (a *apiServer) denied(ctx context.Context, namespace, lease string) (verbs 
 	return verbs, nil
 }
 
-func (a *apiServer) allows(ctx context.Context, namespace, verb, lease string) (bool, error) {
+func (a *kubernetesChecker) allows(ctx context.Context, namespace, verb, lease string) (bool, error) {
 	var review struct{ Status struct{ Allowed bool } }
 	err := a.call(ctx, http.MethodPost, "apis/authorization.k8s.io/v1/selfsubjectaccessreviews", fmt.Appendf(nil,
 		`{"spec": {"resourceAttributes": {"group": "coordination.k8s.io", "resource": "leases", "namespace": %q, "verb": %q, "name": %q}}}`,
@@ -131,7 +131,7 @@ func (a *apiServer) allows(ctx context.Context, namespace, verb, lease string) (
 }
 
 // namedLeases returns the Leases that the user's Roles name, as far as the server tells.
-func (a *apiServer) namedLeases(ctx context.Context, namespace string) (names []string) {
+func (a *kubernetesChecker) namedLeases(ctx context.Context, namespace string) (names []string) {
 	var review struct {
 		Status struct {
 			ResourceRules []struct{ Resources, ResourceNames []string }

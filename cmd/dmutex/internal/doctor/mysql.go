@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-func (d *database) mysql(ctx context.Context) {
-	v, err := d.variables(ctx, "read_only", "innodb_flush_log_at_trx_commit", "log_bin", "sync_binlog",
+func (d *sqlChecker) checkMySQL(ctx context.Context) {
+	v, err := d.readVariables(ctx, "read_only", "innodb_flush_log_at_trx_commit", "log_bin", "sync_binlog",
 		"rpl_semi_sync_master_enabled", "rpl_semi_sync_source_enabled", "wsrep_on", "group_replication_single_primary_mode")
 	if err != nil {
 		d.add(Unknown, "does not tell its settings: %v", err)
@@ -14,10 +14,10 @@ func (d *database) mysql(ctx context.Context) {
 	}
 	// An administrator can write to a read-only replica, and would have locks that nobody else sees.
 	if v["read_only"] != "" && v["read_only"] != "OFF" {
-		d.block(Broken, "is read-only, as a replica is: name the primary")
+		d.addBlocking(Broken, "is read-only, as a replica is: name the primary")
 		return
 	}
-	if !d.table(ctx) {
+	if !d.checkTable(ctx) {
 		return
 	}
 	schema, table, qualified := strings.Cut(d.Table, ".")
@@ -45,11 +45,11 @@ func (d *database) mysql(ctx context.Context) {
 	case v["log_bin"] == "ON" && v["rpl_semi_sync_master_enabled"] != "ON" && v["rpl_semi_sync_source_enabled"] != "ON":
 		d.add(Unknown, "may have replicas, which were not checked: a failover to one that lags can lose a lock")
 	}
-	d.clock(ctx, "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) / 1000000")
+	d.checkClock(ctx, "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) / 1000000")
 }
 
-// variables returns those of the named variables that the server has.
-func (d *database) variables(ctx context.Context, names ...string) (map[string]string, error) {
+// readVariables returns those of the named variables that the server has.
+func (d *sqlChecker) readVariables(ctx context.Context, names ...string) (map[string]string, error) {
 	rows, err := d.DB.QueryContext(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')")
 	if err != nil {
 		return nil, err

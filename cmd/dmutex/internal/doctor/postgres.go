@@ -10,7 +10,7 @@ import (
 // ErrPooler is the error of a Database.Listen whose connection goes through a pooler.
 var ErrPooler = errors.New("the connection goes through a pooler, so waiters poll")
 
-func (d *database) postgres(ctx context.Context) {
+func (d *sqlChecker) checkPostgres(ctx context.Context) {
 	var standby, readOnly, fsync bool
 	var commit, synchronous string
 	err := d.DB.QueryRowContext(ctx, `SELECT pg_is_in_recovery(), current_setting('transaction_read_only')::bool,
@@ -21,12 +21,12 @@ func (d *database) postgres(ctx context.Context) {
 		d.add(Unknown, "does not tell its settings: %v", err)
 		return
 	case standby:
-		d.block(Broken, "is a standby: name the primary, or all servers with commas between them")
+		d.addBlocking(Broken, "is a standby: name the primary, or all servers with commas between them")
 		return
 	case readOnly:
-		d.block(Broken, "is read-only for this user: set default_transaction_read_only = off")
+		d.addBlocking(Broken, "is read-only for this user: set default_transaction_read_only = off")
 		return
-	case !d.table(ctx):
+	case !d.checkTable(ctx):
 		return
 	}
 	var unlogged bool
@@ -43,23 +43,23 @@ func (d *database) postgres(ctx context.Context) {
 	default:
 		d.add(Healthy, "keeps its locks over a crash")
 	}
-	d.otherTables(ctx, schema)
-	d.standbys(ctx, synchronous != "" && commit != "local")
-	d.clock(ctx, "SELECT extract(epoch FROM clock_timestamp())::float8")
-	d.notifications(ctx)
+	d.checkOtherTables(ctx, schema)
+	d.checkStandbys(ctx, synchronous != "" && commit != "local")
+	d.checkClock(ctx, "SELECT extract(epoch FROM clock_timestamp())::float8")
+	d.checkNotifications(ctx)
 }
 
 // schemaOfOnlyTable returns the table's schema as SQL, or "" unless exactly one schema has such a table. The
 // backend uses that one even if a dump has emptied search_path.
-func (d *database) schemaOfOnlyTable(ctx context.Context) (schema string) {
+func (d *sqlChecker) schemaOfOnlyTable(ctx context.Context) (schema string) {
 	// After an error, the statements on the table report what is wrong.
 	_ = d.DB.QueryRowContext(ctx, "SELECT min(relnamespace::regnamespace::text) FROM pg_class WHERE relname = $1 HAVING count(*) = 1",
 		d.Table).Scan(&schema)
 	return schema
 }
 
-// otherTables looks for tables of the same name, which clients with another search_path would use.
-func (d *database) otherTables(ctx context.Context, schema string) {
+// checkOtherTables looks for tables of the same name, which clients with another search_path would use.
+func (d *sqlChecker) checkOtherTables(ctx context.Context, schema string) {
 	var others string
 	err := d.DB.QueryRowContext(ctx, `SELECT coalesce(string_agg(relnamespace::regnamespace::text, ', '), '') FROM pg_class
 		WHERE relname = $1 AND relkind = 'r' AND oid <> to_regclass($2)`, d.Table, d.quotedTable()).Scan(&others)
@@ -69,8 +69,8 @@ func (d *database) otherTables(ctx context.Context, schema string) {
 	}
 }
 
-// standbys says what a failover costs. Every user can count the rows of pg_stat_replication.
-func (d *database) standbys(ctx context.Context, waits bool) {
+// checkStandbys says what a failover costs. Every user can count the rows of pg_stat_replication.
+func (d *sqlChecker) checkStandbys(ctx context.Context, waits bool) {
 	var n int
 	switch err := d.DB.QueryRowContext(ctx, "SELECT count(*) FROM pg_stat_replication").Scan(&n); {
 	case err != nil:
@@ -82,8 +82,8 @@ func (d *database) standbys(ctx context.Context, waits bool) {
 	}
 }
 
-// notifications checks that the server can wake waiters.
-func (d *database) notifications(ctx context.Context) {
+// checkNotifications checks that the server can wake waiters.
+func (d *sqlChecker) checkNotifications(ctx context.Context) {
 	const channel = "dmutex_doctor"
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -110,7 +110,7 @@ func (d *database) notifications(ctx context.Context) {
 			default:
 				d.add(Healthy, "does not wake waiters by LISTEN (%v), so they poll, and get a lock up to 100 ms late", err)
 			}
-			d.found[len(d.found)-1].logged = !heard
+			d.findings[len(d.findings)-1].logged = !heard
 			return
 		}
 	}

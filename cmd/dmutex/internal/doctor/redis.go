@@ -19,16 +19,16 @@ func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding)
 		if scheme, _, _ := strings.Cut(u, "://"); strings.Contains(scheme, "+") {
 			all = append(all, Finding{Server: hostOf(u), Verdict: Unknown, Text: "memory, disk and clocks were not checked: name one server by redis:// to see those"})
 			if len(urls) == 1 {
-				all = append(all, redisGroup(ctx, o, u)...)
+				all = append(all, checkRedisGroup(ctx, o, u)...)
 			}
 			continue
 		}
-		all = append(all, redisServer(ctx, o, u, len(urls) > 1, servers)...)
+		all = append(all, checkRedisServer(ctx, o, u, len(urls) > 1, servers)...)
 	}
 	return all
 }
 
-func redisServer(ctx context.Context, options *redis.Options, url string, quorum bool, servers map[string]string) []Finding {
+func checkRedisServer(ctx context.Context, options *redis.Options, url string, quorum bool, servers map[string]string) []Finding {
 	b, refusal := redis.Open(ctx, options, url)
 	if _, invalid := errors.AsType[*backend.InvalidError](refusal); invalid {
 		return nil // the caller's own Open reports it
@@ -40,10 +40,10 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 	if err != nil {
 		return nil
 	}
-	s := &server{notes: notes{name: o.Addr}, quorum: quorum}
+	s := &redisChecker{serverFindings: serverFindings{name: o.Addr}, inQuorum: quorum}
 	if refusal != nil {
-		s.block(Broken, "%v%s", refusal, cure(refusal))
-		return s.found
+		s.addBlocking(Broken, "%v%s", refusal, remedyFor(refusal))
+		return s.findings
 	}
 	if o.TLSConfig != nil && options.GetTLS != nil {
 		own := options.GetTLS()
@@ -52,35 +52,35 @@ func redisServer(ctx context.Context, options *redis.Options, url string, quorum
 	o.DialTimeout, o.ReadTimeout, o.MaxRetries, o.DialerRetries = time.Second, time.Second, -1, 1
 	s.client = goredis.NewClient(o)
 	defer s.client.Close()
-	if !s.answers(ctx) {
-		return s.found
+	if !s.checkLatency(ctx) {
+		return s.findings
 	}
 	d, _ := b.(*redis.Backend).Deployment(ctx) // check reports a failure of INFO
-	s.quarantine = d.Quarantine > 0
+	s.hasQuarantine = d.Quarantine > 0
 	s.check(ctx)
-	if !quorum && (s.quarantine || d.Online > 0) {
-		s.failover(d)
+	if !quorum && (s.hasQuarantine || d.Online > 0) {
+		s.checkFailover(d)
 	}
 	if id := s.info["run_id"]; id != "" {
 		if other := servers[id]; other != "" {
-			s.block(Broken, "is the same server as %s, whose vote would count twice: name another one", other)
+			s.addBlocking(Broken, "is the same server as %s, whose vote would count twice: name another one", other)
 		}
 		servers[id] = s.name
 	}
-	return s.found
+	return s.findings
 }
 
-type server struct {
-	notes
-	client     *goredis.Client
-	quorum     bool // it is a node of a quorum
-	quarantine bool // it has redis.Options.Quarantine
-	info       map[string]string
+type redisChecker struct {
+	serverFindings
+	client        *goredis.Client
+	inQuorum      bool // it is a node of a quorum
+	hasQuarantine bool // it has redis.Options.Quarantine
+	info          map[string]string
 }
 
-// answers measures the time of a reply. It sends TIME, since locks need that right and not PING.
-func (s *server) answers(ctx context.Context) bool {
-	err := s.measure(ctx, slow, func(ctx context.Context) error {
+// checkLatency measures the time of a reply. It sends TIME, since locks need that right and not PING.
+func (s *redisChecker) checkLatency(ctx context.Context) bool {
+	err := s.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) error {
 		err := s.client.Time(ctx).Err()
 		if _, replied := errors.AsType[goredis.Error](err); replied {
 			return nil
@@ -88,12 +88,12 @@ func (s *server) answers(ctx context.Context) bool {
 		return err
 	})
 	if err != nil {
-		s.block(AtRisk, "does not answer: %v", err) // it becomes Broken if locks fail for it
+		s.addBlocking(AtRisk, "does not answer: %v", err) // it becomes Broken if locks fail for it
 	}
 	return err == nil
 }
 
-func (s *server) check(ctx context.Context) {
+func (s *redisChecker) check(ctx context.Context) {
 	text, err := s.client.Info(ctx).Result()
 	if err != nil {
 		s.add(Unknown, "does not say what it is (%v): allow +info", err)
@@ -104,22 +104,22 @@ func (s *server) check(ctx context.Context) {
 		name, value, _ := strings.Cut(strings.TrimSpace(line), ":")
 		s.info[name] = value
 	}
-	s.memory()
-	s.counters(ctx)
-	s.disk(ctx)
-	s.clock(ctx)
+	s.checkEviction()
+	s.checkCounters(ctx)
+	s.checkPersistence(ctx)
+	s.checkClock(ctx)
 }
 
-func (s *server) memory() {
+func (s *redisChecker) checkEviction() {
 	policy := s.info["maxmemory_policy"]
 	if limit := s.info["maxmemory"]; limit != "" && limit != "0" && policy != "noeviction" {
 		s.add(Broken, "deletes locks when its memory is full (%s): CONFIG SET maxmemory-policy noeviction", policy)
-		s.found[len(s.found)-1].blocking = s.quorum // a single server grants locks all the same
+		s.findings[len(s.findings)-1].blocking = s.inQuorum // a single server grants locks all the same
 	}
 }
 
-// disk says what a restart costs.
-func (s *server) disk(ctx context.Context) {
+// checkPersistence says what a restart costs.
+func (s *redisChecker) checkPersistence(ctx context.Context) {
 	kept := s.info["aof_enabled"] == "1"
 	var sync string
 	if kept {
@@ -130,8 +130,8 @@ func (s *server) disk(ctx context.Context) {
 	switch {
 	case kept && sync == "always":
 		s.add(Healthy, "keeps its locks over a restart")
-	case s.quarantine: // failover says what a restart costs
-	case s.quorum:
+	case s.hasQuarantine: // failover says what a restart costs
+	case s.inQuorum:
 		s.add(Healthy, "is quarantined for half a minute after a restart, since it may forget locks")
 	case kept && sync == "":
 		s.add(Unknown, "does not say whether a restart loses the last locks: appendfsync should be always")
@@ -142,8 +142,8 @@ func (s *server) disk(ctx context.Context) {
 	}
 }
 
-// clock compares the server's clock with this machine's.
-func (s *server) clock(ctx context.Context) {
+// checkClock compares the server's clock with this machine's.
+func (s *redisChecker) checkClock(ctx context.Context) {
 	sent := time.Now()
 	server, err := s.client.Time(ctx).Result()
 	if err != nil {

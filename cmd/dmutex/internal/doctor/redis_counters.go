@@ -11,25 +11,25 @@ const (
 	counterPrefix   = "distmutex:1:token\x00" // doc/dev/formats/wire.md
 	counterOverhead = 85                      // bytes that a counter takes besides its key
 
-	sampledKeys   = 1000
-	worthAMention = 10_000 // counters
+	sampledKeys         = 1000
+	minCountersToReport = 10_000 // counters
 )
 
-// counters estimates the memory of the token counters from a sample of the keys. They are a risk
+// checkCounters estimates the memory of the token counters from a sample of the keys. They are a risk
 // from a tenth of the server's memory on, since they pile up for a day.
-func (s *server) counters(ctx context.Context) {
+func (s *redisChecker) checkCounters(ctx context.Context) {
 	var keys float64
 	if _, err := fmt.Sscanf(s.info[fmt.Sprint("db", s.client.Options().DB)], "keys=%g,", &keys); err != nil {
 		return // the database is empty
 	}
-	used, limit, of := s.number("used_memory"), s.number("maxmemory"), "its maxmemory"
+	used, limit, of := s.infoNumber("used_memory"), s.infoNumber("maxmemory"), "its maxmemory"
 	full := limit > 0 && used >= 0.98*limit
 	if limit == 0 {
-		limit, of = s.number("total_system_memory"), "its machine's memory"
+		limit, of = s.infoNumber("total_system_memory"), "its machine's memory"
 	}
 	share, size, err := s.sampleCounters(ctx)
 	if err != nil {
-		if keys >= worthAMention {
+		if keys >= minCountersToReport {
 			s.add(Unknown, "does not say how many of its %.0f keys are token counters (%v): allow +scan", keys, err)
 		}
 		return
@@ -43,17 +43,17 @@ func (s *server) counters(ctx context.Context) {
 	const advice = "each name that was locked leaves one for a day, so set redis.Options.CounterLife in programs that lock many names, or add memory"
 	switch risky := limit > 0 && bytes >= limit/10; {
 	case risky && full:
-		s.block(AtRisk, "is full, and %s: %s", found, advice)
+		s.addBlocking(AtRisk, "is full, and %s: %s", found, advice)
 	case risky:
 		s.add(AtRisk, "%s: %s", found, advice)
-	case count >= worthAMention:
+	case count >= minCountersToReport:
 		s.add(Healthy, "%s", found)
 	}
 }
 
 // sampleCounters returns which share of the keys are counters, and their mean size in bytes. SCAN
 // returns keys in the order of their hashes, so its first pages are a fair sample.
-func (s *server) sampleCounters(ctx context.Context) (share, size float64, err error) {
+func (s *redisChecker) sampleCounters(ctx context.Context) (share, size float64, err error) {
 	var seen, counters, bytes float64
 	for keys := s.client.Scan(ctx, 0, "", sampledKeys).Iterator(); seen < sampledKeys; seen++ {
 		if !keys.Next(ctx) {
@@ -68,8 +68,8 @@ func (s *server) sampleCounters(ctx context.Context) (share, size float64, err e
 	return counters / max(seen, 1), bytes / max(counters, 1), err
 }
 
-// number returns a field of INFO, or zero if the server does not report it.
-func (s *server) number(field string) float64 {
+// infoNumber returns a field of INFO, or zero if the server does not report it.
+func (s *redisChecker) infoNumber(field string) float64 {
 	n, _ := strconv.ParseFloat(s.info[field], 64)
 	return n
 }

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// redisGroup says what a failover does to the locks of a cluster, or of a primary behind sentinels.
-func redisGroup(ctx context.Context, o *redis.Options, address string) []Finding {
+// checkRedisGroup says what a failover does to the locks of a cluster, or of a primary behind sentinels.
+func checkRedisGroup(ctx context.Context, o *redis.Options, address string) []Finding {
 	b, err := redis.Open(ctx, o, address)
 	if err != nil {
 		return nil // the caller's own Open reports it
@@ -20,13 +20,13 @@ func redisGroup(ctx context.Context, o *redis.Options, address string) []Finding
 	if err != nil {
 		return nil // the trial of a lock reports it
 	}
-	n := notes{name: hostOf(address)}
-	n.failover(d)
-	return n.found
+	n := serverFindings{name: hostOf(address)}
+	n.checkFailover(d)
+	return n.findings
 }
 
-// failover says what to set for a deployment, what that costs, and what stays open.
-func (n *notes) failover(d redis.Deployment) {
+// checkFailover says what to set for a deployment, what that costs, and what stays open.
+func (n *serverFindings) checkFailover(d redis.Deployment) {
 	if d.Quarantine == 0 {
 		n.add(AtRisk, "can grant a lock twice after a failover, even a planned one: add quarantine=true to the URL of every client, "+
 			"which stops new locks for max_ttl + 2s after each")
@@ -39,7 +39,7 @@ func (n *notes) failover(d redis.Deployment) {
 	case d.Cluster:
 		n.add(AtRisk, "%s, or if a slot leaves a primary in quarantine: check fencing tokens", cutOff)
 	case d.Online < d.Replicas:
-		n.block(Broken, "has %d replicas online, and each lock needs %d: start them", d.Online, d.Replicas)
+		n.addBlocking(Broken, "has %d replicas online, and each lock needs %d: start them", d.Online, d.Replicas)
 	case d.Replicas > 0 && d.Online == d.Replicas:
 		n.add(AtRisk, "loses all holds if any one server fails: add a replica")
 	case d.Replicas > 0:

@@ -14,19 +14,19 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// slowBucket is slow for a store whose requests take tens of milliseconds at best.
-const slowBucket = 300 * time.Millisecond
+// maxHealthyS3Latency is slow for a store whose requests take tens of milliseconds at best.
+const maxHealthyS3Latency = 300 * time.Millisecond
 
 // S3 checks a bucket. The backend itself tests conditional writes, and reports a harmful lifecycle rule.
 func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	n := &notes{name: name}
+	n := &serverFindings{name: name}
 	once := func(o *s3.Options) { o.Retryer = aws.NopRetryer{} }
 	folder := strings.TrimPrefix(strings.TrimSuffix(prefix, "/")+"/distmutex-v1/", "/")
 	var sent time.Time
 	var listing *s3.ListObjectsV2Output
-	err := n.measure(ctx, slowBucket, func(ctx context.Context) (err error) {
+	err := n.measureLatency(ctx, maxHealthyS3Latency, func(ctx context.Context) (err error) {
 		sent = time.Now()
 		listing, err = client.ListObjectsV2(ctx, &s3.ListObjectsV2Input{Bucket: &bucket, Prefix: &folder, MaxKeys: aws.Int32(1)}, once)
 		return err
@@ -34,8 +34,8 @@ func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []F
 	if e, ok := errors.AsType[smithy.APIError](err); ok && e.ErrorCode() == "AccessDenied" {
 		n.add(AtRisk, "does not let this user list, so dmutex list fails, and on Amazon S3 every new lock: allow s3:ListBucket")
 	} else if err != nil {
-		n.unusable(err)
-		return n.found
+		n.addUnusable(err)
+		return n.findings
 	} else if reply, ok := middleware.GetRawResponse(listing.ResultMetadata).(*smithyhttp.Response); ok {
 		n.compareDate(sent, reply.Header.Get("Date"))
 	}
@@ -47,5 +47,5 @@ func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []F
 	default:
 		n.add(Healthy, "keeps no old versions of the locks")
 	}
-	return n.found
+	return n.findings
 }

@@ -9,33 +9,33 @@ import (
 )
 
 const (
-	probes       = 5
-	slow         = 50 * time.Millisecond
-	maxClock     = time.Second      // tokens follow the servers' clocks, and jump if those are further apart
-	probeTimeout = 5 * time.Second  // as for a call of a backend, so a slower server grants no locks
-	checkTimeout = 20 * time.Second // for the checks of one server
+	latencySamples    = 5
+	maxHealthyLatency = 50 * time.Millisecond
+	maxClockOffset    = time.Second      // tokens follow the servers' clocks, and jump if those are further apart
+	probeTimeout      = 5 * time.Second  // as for a call of a backend, so a slower server grants no locks
+	checkTimeout      = 20 * time.Second // for the checks of one server
 )
 
-// notes collects the findings about one server.
-type notes struct {
-	name  string
-	found []Finding
+// serverFindings collects the findings about one server.
+type serverFindings struct {
+	name     string
+	findings []Finding
 }
 
-func (n *notes) add(v Verdict, format string, args ...any) {
-	n.found = append(n.found, Finding{Server: n.name, Verdict: v, Text: describe(format, args)})
+func (n *serverFindings) add(v Verdict, format string, args ...any) {
+	n.findings = append(n.findings, Finding{Server: n.name, Verdict: v, Text: formatFinding(format, args)})
 }
 
-// block adds a finding that explains why the server grants no locks.
-func (n *notes) block(v Verdict, format string, args ...any) {
+// addBlocking adds a finding that explains why the server grants no locks.
+func (n *serverFindings) addBlocking(v Verdict, format string, args ...any) {
 	n.add(v, format, args...)
-	n.found[len(n.found)-1].blocking = true
+	n.findings[len(n.findings)-1].blocking = true
 }
 
-// measure notes how long a request usually takes, or returns its error. The usual time is healthy
+// measureLatency notes how long a request usually takes, or returns its error. The usual time is healthy
 // up to limit.
-func (n *notes) measure(ctx context.Context, limit time.Duration, request func(context.Context) error) error {
-	var took [1 + probes]time.Duration
+func (n *serverFindings) measureLatency(ctx context.Context, limit time.Duration, request func(context.Context) error) error {
+	var took [1 + latencySamples]time.Duration
 	for i := range took {
 		began := time.Now()
 		if err := probe(ctx, request); err != nil {
@@ -44,10 +44,10 @@ func (n *notes) measure(ctx context.Context, limit time.Duration, request func(c
 		took[i] = time.Since(began)
 	}
 	slices.Sort(took[1:]) // the first one connects
-	if usual := took[1+probes/2]; usual > limit {
-		n.add(AtRisk, "takes %v to answer, which each lock costs at least: choose a nearer server, or check its load", round(usual))
+	if usual := took[1+latencySamples/2]; usual > limit {
+		n.add(AtRisk, "takes %v to answer, which each lock costs at least: choose a nearer server, or check its load", roundDuration(usual))
 	} else {
-		n.add(Healthy, "answers in %v", round(usual))
+		n.add(Healthy, "answers in %v", roundDuration(usual))
 	}
 	return nil
 }
@@ -64,22 +64,22 @@ func probe(ctx context.Context, request func(context.Context) error) error {
 	return err
 }
 
-// unusable notes the error of a first request.
-func (n *notes) unusable(err error) {
-	n.block(AtRisk, "can't be used: %v%s", err, cure(err)) // it becomes Broken if locks fail for it
+// addUnusable notes the error of a first request.
+func (n *serverFindings) addUnusable(err error) {
+	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err)) // it becomes Broken if locks fail for it
 }
 
 // compareClock compares the server's time, in the reply to a request that has just ended, with this machine's.
-func (n *notes) compareClock(sent, server time.Time) {
+func (n *serverFindings) compareClock(sent, server time.Time) {
 	took := time.Since(sent)
 	ahead := server.Sub(sent.Add(took / 2))
-	if ahead.Abs() > maxClock+took {
+	if ahead.Abs() > maxClockOffset+took {
 		n.add(AtRisk, "has a clock that is %v off this machine's: let both follow a time server (chrony)", ahead.Round(time.Second/10).Abs())
 	}
 }
 
 // compareDate is compareClock for the Date header of a reply, which has whole seconds.
-func (n *notes) compareDate(sent time.Time, header string) {
+func (n *serverFindings) compareDate(sent time.Time, header string) {
 	if date, err := http.ParseTime(header); err != nil {
 		n.add(AtRisk, "sends no Date header, without which dmutex run -n never gets the lock of a dead host: check the proxy before it")
 	} else {

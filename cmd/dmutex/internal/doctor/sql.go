@@ -29,30 +29,30 @@ type Database struct {
 func SQL(ctx context.Context, db Database) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	d := &database{notes: notes{name: db.Name}, Database: db}
-	if err := d.measure(ctx, slow, func(ctx context.Context) error { return d.exec(ctx, "SELECT 1") }); err != nil {
-		d.unusable(err)
-		return d.found
+	d := &sqlChecker{serverFindings: serverFindings{name: db.Name}, Database: db}
+	if err := d.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) error { return d.exec(ctx, "SELECT 1") }); err != nil {
+		d.addUnusable(err)
+		return d.findings
 	}
 	switch d.Dialect {
 	case sqldb.PostgreSQL:
-		d.postgres(ctx)
+		d.checkPostgres(ctx)
 	case sqldb.MySQL:
-		d.mysql(ctx)
+		d.checkMySQL(ctx)
 	case sqldb.SQLite:
-		d.sqlite(ctx)
+		d.checkSQLite(ctx)
 	}
-	return d.found
+	return d.findings
 }
 
-type database struct {
-	notes
+type sqlChecker struct {
+	serverFindings
 	Database
 	schema string // as SQL; empty if the table's name is enough to find it
 }
 
 // exec runs a statement. It repeats it while another process is writing to SQLite's file.
-func (d *database) exec(ctx context.Context, statement string, args ...any) error {
+func (d *sqlChecker) exec(ctx context.Context, statement string, args ...any) error {
 	for {
 		_, err := d.DB.ExecContext(ctx, statement, args...)
 		const busy = 5 // the low byte of a result code is its primary one
@@ -68,7 +68,7 @@ func (d *database) exec(ctx context.Context, statement string, args ...any) erro
 }
 
 // quotedTable returns the table's name for a statement.
-func (d *database) quotedTable() string {
+func (d *sqlChecker) quotedTable() string {
 	quote := `"`
 	if d.Dialect == sqldb.MySQL {
 		quote = "`"
@@ -80,29 +80,29 @@ func (d *database) quotedTable() string {
 	return table
 }
 
-// readNothing returns a statement that reads no row of the table.
-func (d *database) readNothing() string {
+// emptySelect returns a statement that reads no row of the table.
+func (d *sqlChecker) emptySelect() string {
 	return "SELECT name, version, record FROM " + d.quotedTable() + " WHERE 1 = 0"
 }
 
 // findTable finds the table as a lock would, and creates it if it is missing. It reports whether there is one.
-func (d *database) findTable(ctx context.Context) bool {
-	if !isMissingTable(d.exec(ctx, d.readNothing())) {
+func (d *sqlChecker) findTable(ctx context.Context) bool {
+	if !isMissingTable(d.exec(ctx, d.emptySelect())) {
 		return true
 	}
 	// The backend knows where a table belongs, and when a second one would split the locks.
 	switch err := d.Check(ctx); {
 	case errors.Is(err, sqldb.ErrSearchPath) && errors.Is(err, sqldb.ErrNoTable):
 		create, _ := sqldb.Schema(d.Dialect, "public."+d.Table)
-		d.block(Broken, "shows no table %s, since search_path names no schema that this user may use: write ?table=schema.name in the URL, "+
+		d.addBlocking(Broken, "shows no table %s, since search_path names no schema that this user may use: write ?table=schema.name in the URL, "+
 			"and GRANT USAGE on that schema. Only if no other client has a table yet, create it there, as in %s", d.Table, create)
 		return false
 	case errors.Is(err, sqldb.ErrSearchPath):
-		d.block(Broken, "%v", err)
+		d.addBlocking(Broken, "%v", err)
 		return false
-	case err != nil && d.exec(ctx, d.readNothing()) != nil:
+	case err != nil && d.exec(ctx, d.emptySelect()) != nil:
 		create, _ := sqldb.Schema(d.Dialect, d.Table)
-		d.block(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, answer(err), create)
+		d.addBlocking(Broken, "has no table %s, and can't create it (%v): run %s", d.Table, driverError(err), create)
 		return false
 	}
 	if d.Dialect == sqldb.PostgreSQL {
@@ -111,14 +111,14 @@ func (d *database) findTable(ctx context.Context) bool {
 	return true
 }
 
-// table checks the table and the rights on it, with statements that match no row. It reports
+// checkTable checks the table and the rights on it, with statements that match no row. It reports
 // whether locks can use the table.
-func (d *database) table(ctx context.Context) bool {
+func (d *sqlChecker) checkTable(ctx context.Context) bool {
 	if !d.findTable(ctx) {
 		return false
 	}
 	table := d.quotedTable()
-	read := d.readNothing()
+	read := d.emptySelect()
 	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has this one
 	var denied []string
 	for _, statement := range []string{
@@ -131,7 +131,7 @@ func (d *database) table(ctx context.Context) bool {
 		if err := d.exec(ctx, statement); isDenied(err) {
 			denied = append(denied, right)
 		} else if err != nil {
-			d.block(Broken, "has a table %s that locks can't use: %v", d.Table, err)
+			d.addBlocking(Broken, "has a table %s that locks can't use: %v", d.Table, err)
 			return false
 		}
 	}
@@ -140,14 +140,14 @@ func (d *database) table(ctx context.Context) bool {
 	case "DELETE":
 		d.add(AtRisk, "keeps the rows of unused locks for ever: GRANT DELETE ON %s to this user", d.Table)
 	default:
-		d.block(Broken, "does not let this user use the table, if it exists: GRANT %s ON %s", rights, d.Table)
+		d.addBlocking(Broken, "does not let this user use the table, if it exists: GRANT %s ON %s", rights, d.Table)
 		return false
 	}
 	return true
 }
 
-// answer returns the database's own error in err, or else err.
-func answer(err error) error {
+// driverError returns the database's own error in err, or else err.
+func driverError(err error) error {
 	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
 		return e
 	}
@@ -175,8 +175,8 @@ func hasCode(err error, state string, number uint16) bool {
 	return ok && e.Number == number
 }
 
-// clock runs a query for the server's time in seconds since 1970.
-func (d *database) clock(ctx context.Context, query string) {
+// checkClock runs a query for the server's time in seconds since 1970.
+func (d *sqlChecker) checkClock(ctx context.Context, query string) {
 	sent := time.Now()
 	var seconds float64
 	if err := d.DB.QueryRowContext(ctx, query).Scan(&seconds); err != nil {
@@ -186,8 +186,8 @@ func (d *database) clock(ctx context.Context, query string) {
 	d.compareClock(sent, time.UnixMilli(int64(seconds*1000)))
 }
 
-func (d *database) sqlite(ctx context.Context) {
-	if !d.table(ctx) {
+func (d *sqlChecker) checkSQLite(ctx context.Context) {
+	if !d.checkTable(ctx) {
 		return
 	}
 	if kind := filelock.NetworkFileSystem(d.Name); kind != "" {

@@ -26,14 +26,14 @@ import (
 func Error(err error) string {
 	message, joined := err.Error(), false
 	var advice []string
-	walk(err, func(e error) {
+	walkErrors(err, func(e error) {
 		if own := reword(e); own != "" {
 			message = strings.Replace(message, e.Error(), own, 1)
 		}
-		if a := advise(e); a != "" && !slices.Contains(advice, a) {
+		if a := adviceFor(e); a != "" && !slices.Contains(advice, a) {
 			advice = append(advice, a)
 		}
-		joined = joined || len(causes(e)) > 1
+		joined = joined || len(directCauses(e)) > 1
 	})
 	if joined { // errors.Join has a line for each error, and pgx indents them
 		message = strings.NewReplacer("\n\t", " ", "\n", "; ").Replace(message)
@@ -64,19 +64,19 @@ func Attr(_ []string, a slog.Attr) slog.Attr {
 	return a
 }
 
-// walk visits err, and then each of its causes.
-func walk(err error, visit func(error)) {
+// walkErrors visits err, and then each of its causes.
+func walkErrors(err error, visit func(error)) {
 	if err == nil {
 		return
 	}
 	visit(err)
-	for _, cause := range causes(err) {
-		walk(cause, visit)
+	for _, cause := range directCauses(err) {
+		walkErrors(cause, visit)
 	}
 }
 
-// causes returns the errors that err wraps directly. Some may be nil.
-func causes(err error) []error {
+// directCauses returns the errors that err wraps directly. Some may be nil.
+func directCauses(err error) []error {
 	switch e := err.(type) {
 	case *backend.QuorumError: // its Unwrap leaves some out
 		return e.Nodes
@@ -86,8 +86,8 @@ func causes(err error) []error {
 	return []error{errors.Unwrap(err)}
 }
 
-// fields has the operator's words for the fields of a *backend.InvalidError.
-var fields = map[string]string{
+// operatorFieldNames has the operator's words for the fields of a *backend.InvalidError.
+var operatorFieldNames = map[string]string{
 	"Key": "name of a lock", "TTL": "--ttl", "MinHold": "--min-hold", "MaxHold": "--max-hold",
 	"Semaphore": "--slots", "park": "time to keep the lock", "nodes": "list of servers",
 	"Replicas": "parameter replicas",
@@ -99,19 +99,19 @@ func reword(err error) string {
 		if e.Field == "Credential" {
 			return "invalid credential: it is not what dmutex acquire printed"
 		}
-		return (&backend.InvalidError{Field: cmp.Or(fields[e.Field], e.Field), Reason: e.Reason}).Error()
+		return (&backend.InvalidError{Field: cmp.Or(operatorFieldNames[e.Field], e.Field), Reason: e.Reason}).Error()
 	}
 	// An error that wraps one of these adds advice for a programmer, and perhaps the server's answer.
 	for _, sentinel := range []error{redis.ErrClientCertificate, sqldb.ErrNoTable} {
-		if all := causes(err); len(all) > 1 && all[0] == sentinel {
+		if all := directCauses(err); len(all) > 1 && all[0] == sentinel {
 			return fmt.Sprintf("%v: %v", sentinel, all[1])
 		}
 	}
 	return ""
 }
 
-// advise returns what an operator can do about err itself, or "".
-func advise(err error) string {
+// adviceFor returns what an operator can do about err itself, or "".
+func adviceFor(err error) string {
 	const region = "name the bucket's region with ?region= or AWS_REGION"
 	switch e := err.(type) {
 	case *quorum.LeftoverError:

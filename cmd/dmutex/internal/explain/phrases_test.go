@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// nameFromGo matches what only a programmer can set or call.
-var nameFromGo = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
+// goNamePattern matches what only a programmer can set or call.
+var goNamePattern = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
 	`\b(DeclareNew|MinHold|MaxHold|MaxTTL|MaxInFlight|NodeTimeout|Patience|Unguarded|Addr)\b`)
 
 // neverShown has parts of the messages that name something of Go and need no phrase, by the reason.
@@ -30,7 +30,7 @@ func TestNoMessageOfTheLibraryNamesGoToAnOperator(t *testing.T) {
 	messages := libraryMessages(t)
 	for _, message := range messages {
 		exempt := slices.ContainsFunc(neverShown, func(part string) bool { return strings.Contains(message, part) })
-		if name := nameFromGo.FindString(inOperatorsWords(message)); name != "" && !exempt {
+		if name := goNamePattern.FindString(inOperatorsWords(message)); name != "" && !exempt {
 			t.Errorf("%s names %s: add a pair to phrases, or a reason to neverShown", message, name)
 		}
 	}

@@ -33,12 +33,12 @@ type Backend struct {
 
 // hold is a lease of this process.
 type hold struct {
-	*record         // the key's file for a writer, and a file of its own for a reader
-	shared  *record // the key's file for a reader; nil for a writer
-	about   description
-	state
+	*lockedFile             // the key's file for a writer, and a file of its own for a reader
+	sharedFile  *lockedFile // the key's file for a reader; nil for a writer
+	about       holderDescription
+	lockState
 	timer     *time.Timer // unlocks the file at the end of the term
-	stopWatch func()      // of a reader: see makeWay
+	stopWatch func()      // of a reader: see yieldToOldWriters
 }
 
 // Open returns the backend of a folder, which it creates for this user alone if it is missing.
@@ -60,8 +60,8 @@ func (b *Backend) path(key string) string {
 	return filepath.Join(b.dir, fmt.Sprintf("%x.lock", sha256.Sum256([]byte(key))))
 }
 
-// verb runs one verb for a lease. The hold is nil unless its owner holds the key.
-func (b *Backend) verb(ctx context.Context, op string, l backend.Lease, f func(h *hold) error) error {
+// withHold runs one verb for a lease. The hold is nil unless its owner holds the key.
+func (b *Backend) withHold(ctx context.Context, op string, l backend.Lease, f func(h *hold) error) error {
 	if err := l.Validate(); err != nil {
 		return err
 	}
@@ -81,7 +81,7 @@ func (b *Backend) verb(ctx context.Context, op string, l backend.Lease, f func(h
 // prune frees the holds of a key whose term is over, or whose file was deleted.
 func (b *Backend) prune(key string) {
 	for owner, h := range b.held[key] {
-		if !time.Now().Before(h.ends) || cmp.Or(h.shared, h.record).gone() {
+		if !time.Now().Before(h.expires) || cmp.Or(h.sharedFile, h.lockedFile).isDeleted() {
 			b.free(key, owner)
 		}
 	}
@@ -99,10 +99,10 @@ func (b *Backend) free(key, owner string) {
 }
 
 func (h *hold) unlock() {
-	if h.shared != nil {
+	if h.sharedFile != nil {
 		h.stopWatch()
 		_ = h.Truncate(0) // or it would describe the next reader for a moment
-		defer h.shared.Close()
+		defer h.sharedFile.Close()
 	}
 	h.Close()
 }
@@ -110,14 +110,14 @@ func (h *hold) unlock() {
 // excludes reports whether a hold of this process excludes l.
 func (b *Backend) excludes(l backend.Lease) bool {
 	for _, h := range b.held[l.Key] {
-		return h.shared == nil || !l.Reader // the others are of the same kind
+		return h.sharedFile == nil || !l.Reader // the others are of the same kind
 	}
 	return false
 }
 
 // Acquire locks the file of a key, unless another process has done so.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	err := b.verb(ctx, "acquire", want, func(h *hold) (err error) {
+	err := b.withHold(ctx, "acquire", want, func(h *hold) (err error) {
 		if h == nil {
 			switch {
 			case b.excludes(want):
@@ -141,9 +141,9 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 				b.prune(key)
 			})
 		}
-		err = h.extend(want, h.ends)
+		err = h.extend(want, h.expires)
 		want.Token = h.token
-		want.Shared = h.shared != nil
+		want.Shared = h.sharedFile != nil
 		return err
 	})
 	if errors.Is(err, backend.ErrHeld) {
@@ -156,12 +156,12 @@ func lockToWrite(path string) (*hold, error) {
 	if hasReaders(path) {
 		return nil, backend.ErrHeld // without opening the file, which they would take for waiting
 	}
-	r, err := lock(path, exclusive)
+	r, err := openAndLock(path, exclusive)
 	if err != nil {
 		return nil, err
 	}
-	h := &hold{record: r}
-	if h.token, err = r.next(); err != nil {
+	h := &hold{lockedFile: r}
+	if h.token, err = r.nextToken(); err != nil {
 		r.Close()
 		return nil, err
 	}
@@ -170,8 +170,8 @@ func lockToWrite(path string) (*hold, error) {
 
 // The intervals at which Wait tries, less up to a half at random.
 const (
-	firstPoll = 10 * time.Millisecond
-	lastPoll  = 200 * time.Millisecond
+	minPollInterval = 10 * time.Millisecond
+	maxPollInterval = 200 * time.Millisecond
 )
 
 // Wait tries until it gets the key. Unlike a caller that repeats Acquire, it can be seen: a writer
@@ -185,7 +185,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 			turnstile.closeUntil(time.Time{}) // another writer that waits closes it again
 		}
 	}()
-	for poll := firstPoll; ; poll = min(2*poll, lastPoll) {
+	for poll := minPollInterval; ; poll = min(2*poll, maxPollInterval) {
 		want.Start = time.Now()
 		got, err := b.Acquire(ctx, want)
 		if err == nil {
@@ -195,7 +195,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 		seen.Key = want.Key
 		if got.Shared {
-			turnstile.closeUntil(time.Now().Add(closedFor))
+			turnstile.closeUntil(time.Now().Add(turnstileTTL))
 			closed = true
 		}
 		sleep.For(ctx, poll-rand.N(poll/2))
@@ -204,7 +204,7 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 
 // Renew starts the term of a lease anew.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
-	return b.verb(ctx, "renew", held, func(h *hold) error {
+	return b.withHold(ctx, "renew", held, func(h *hold) error {
 		if h == nil {
 			return backend.ErrLost
 		}
@@ -215,25 +215,25 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 // extend starts the term of l, which ends no sooner than least. It raises a writer's token to that of l.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
 	now := time.Now()
-	to := state{h.token, least}
-	if h.shared == nil {
+	to := lockState{h.token, least}
+	if h.sharedFile == nil {
 		to.token = max(l.Token, h.token)
 	}
-	if end := now.Add(l.TTL); end.After(to.ends) {
-		to.ends = end
+	if end := now.Add(l.TTL); end.After(to.expires) {
+		to.expires = end
 	}
-	if err := h.write(to); err != nil {
+	if err := h.writeState(to); err != nil {
 		return err
 	}
-	h.state = to
-	h.timer.Reset(to.ends.Sub(now))
+	h.lockState = to
+	h.timer.Reset(to.expires.Sub(now))
 	return nil
 }
 
 // Release unlocks the file.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	found := backend.BeginRelease(ctx)
-	return b.verb(ctx, "release", held, func(h *hold) error {
+	return b.withHold(ctx, "release", held, func(h *hold) error {
 		switch {
 		case h != nil:
 			b.free(held.Key, held.Owner)
@@ -248,7 +248,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		if held.Reader {
 			kind = shared
 		}
-		r, err := lock(b.path(held.Key), kind) // only to see whether another has it
+		r, err := openAndLock(b.path(held.Key), kind) // only to see whether another has it
 		if errors.Is(err, backend.ErrHeld) {
 			return backend.ErrLost
 		} else if err != nil {

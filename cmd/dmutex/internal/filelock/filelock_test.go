@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/receipt"
 )
 
-func open(t testing.TB, dir string) backend.Backend {
+func mustOpen(t testing.TB, dir string) backend.Backend {
 	b, err := filelock.Open(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -25,8 +25,8 @@ func open(t testing.TB, dir string) backend.Backend {
 func TestConformance(t *testing.T) {
 	dir := t.TempDir()
 	conformance.Run(t, conformance.Harness{
-		New:    func(t testing.TB) backend.Backend { return open(t, dir) },
-		Peer:   func(t testing.TB, _ backend.Backend) backend.Backend { return open(t, dir) },
+		New:    func(t testing.TB) backend.Backend { return mustOpen(t, dir) },
+		Peer:   func(t testing.TB, _ backend.Backend) backend.Backend { return mustOpen(t, dir) },
 		Server: "files",
 		Faults: conformance.Faults{
 			Forget: func(t testing.TB, _ backend.Backend) {
@@ -63,7 +63,7 @@ func TestInspectSaysWhoHasTheLock(t *testing.T) {
 	if err := b.Describe(t.Context(), l, backend.Holder{Host: "ann", PID: 7}); err != nil {
 		t.Fatal(err)
 	}
-	seen, err := open(t, dir).(*filelock.Backend).Inspect(t.Context(), "a")
+	seen, err := mustOpen(t, dir).(*filelock.Backend).Inspect(t.Context(), "a")
 	if err != nil || !seen.Held || seen.Token != l.Token || seen.Left > time.Minute || seen.Left < time.Second || seen.Holder == nil || seen.Holder.PID != 7 {
 		t.Errorf("locked: %+v, %v", seen, err)
 	}
@@ -78,7 +78,7 @@ func TestInspectSaysWhoHasTheLock(t *testing.T) {
 func TestReleaseNoticesADeletedFile(t *testing.T) {
 	for _, deleted := range []bool{false, true} {
 		dir := t.TempDir()
-		b := open(t, dir)
+		b := mustOpen(t, dir)
 		held, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "a", TTL: time.Hour})
 		if err != nil {
 			t.Fatal(err)

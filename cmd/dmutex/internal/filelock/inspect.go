@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// description is the second line of a file.
-type description struct {
+// holderDescription is the second line of a file.
+type holderDescription struct {
 	backend.Holder
 	Key []byte `json:"key,omitempty"` // for List, since the file's name is a hash; older versions neither write nor read it
 
@@ -28,7 +28,7 @@ type description struct {
 
 // Describe notes in the file who has locked it.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
-	return b.verb(ctx, "describe", held, func(h *hold) error {
+	return b.withHold(ctx, "describe", held, func(h *hold) error {
 		if h == nil {
 			return backend.ErrLost
 		}
@@ -52,7 +52,7 @@ func (b *Backend) Inspect(ctx context.Context, key string) (seen backend.Inspect
 		return seen, err
 	}
 	if err = ctx.Err(); err == nil {
-		seen, _, err = inspect(b.path(key))
+		seen, _, err = inspectFiles(b.path(key))
 	}
 	if err != nil {
 		return seen, &backend.Error{Op: "inspect", Key: key, Err: err}
@@ -76,7 +76,7 @@ func (b *Backend) List(ctx context.Context, prefix string) (all []backend.Listin
 			continue
 		}
 		path := filepath.Join(b.dir, e.Name())
-		seen, key, err := inspect(path)
+		seen, key, err := inspectFiles(path)
 		if err != nil && !errors.Is(err, fs.ErrPermission) {
 			return nil, &backend.Error{Op: "list", Key: prefix, Err: err}
 		}
@@ -88,9 +88,9 @@ func (b *Backend) List(ctx context.Context, prefix string) (all []backend.Listin
 	return all, nil
 }
 
-// inspect reads the files of a lock. The key is empty unless a holder has noted it.
-func inspect(path string) (seen backend.Inspection, key string, err error) {
-	var all []holder
+// inspectFiles reads the files of a lock. The key is empty unless a holder has noted it.
+func inspectFiles(path string) (seen backend.Inspection, key string, err error) {
+	var all []holderInfo
 	writer, err := holderOf(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -108,7 +108,7 @@ func inspect(path string) (seen backend.Inspection, key string, err error) {
 		seen.Held = true
 		seen.Waiting = -1
 		seen.Token = max(seen.Token, h.token)
-		seen.Left = max(seen.Left, time.Until(h.ends))
+		seen.Left = max(seen.Left, time.Until(h.expires))
 		key = cmp.Or(key, string(h.Key))
 		described := h.Holder != backend.Holder{}
 		oldest := seen.Holder == nil || h.Since.Before(seen.Holder.Since)
@@ -119,14 +119,14 @@ func inspect(path string) (seen backend.Inspection, key string, err error) {
 	return seen, key, nil
 }
 
-// holder is what a locked file says.
-type holder struct {
-	state
-	description
+// holderInfo is what a locked file says.
+type holderInfo struct {
+	lockState
+	holderDescription
 }
 
 // holderOf reads a file, or returns nil if nobody has locked it exclusively.
-func holderOf(path string) (*holder, error) {
+func holderOf(path string) (*holderInfo, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
@@ -135,10 +135,10 @@ func holderOf(path string) (*holder, error) {
 	if err := tryLock(f, shared); !errors.Is(err, backend.ErrHeld) {
 		return nil, err
 	}
-	var h holder
-	if h.state, err = (&record{f}).read(); err != nil {
+	var h holderInfo
+	if h.lockState, err = (&lockedFile{f}).readState(); err != nil {
 		return nil, err
 	}
-	_ = json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&h.description) // there may be none yet
+	_ = json.NewDecoder(io.NewSectionReader(f, stateLength, 1<<16)).Decode(&h.holderDescription) // there may be none yet
 	return &h, nil
 }

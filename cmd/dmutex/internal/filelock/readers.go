@@ -19,7 +19,7 @@ import (
 func readerFile(path string, n int) string { return fmt.Sprintf("%s.v1.reader%d", path, n) }
 
 // readersOf returns the readers of the lock in path.
-func readersOf(path string) (all []holder, err error) {
+func readersOf(path string) (all []holderInfo, err error) {
 	for n := 0; ; n++ {
 		h, err := holderOf(readerFile(path, n))
 		switch {
@@ -44,7 +44,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	if err != nil {
 		return nil, err
 	}
-	h := &hold{about: description{Key: []byte(key), Run: now, First: true}}
+	h := &hold{about: holderDescription{Key: []byte(key), Run: now, First: true}}
 	for _, other := range others {
 		if !other.Run.IsZero() { // else it is about to write that
 			h.about.Run = other.Run
@@ -54,7 +54,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	if turnstileOf(path).isClosed(now) {
 		return nil, backend.ErrHeld
 	}
-	if h.stopWatch, err = b.makeWay(ctx, path, others, now.Sub(h.about.Run)); err != nil {
+	if h.stopWatch, err = b.yieldToOldWriters(ctx, path, others, now.Sub(h.about.Run)); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -63,32 +63,32 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 		}
 	}()
 
-	if h.shared, err = lock(path, shared); err != nil {
+	if h.sharedFile, err = openAndLock(path, shared); err != nil {
 		return nil, err
 	}
-	if h.record, err = freeReaderFile(path); err != nil {
-		h.shared.Close()
+	if h.lockedFile, err = lockUnusedReaderFile(path); err != nil {
+		h.sharedFile.Close()
 		return nil, err
 	}
 	// The next writer's token is above the last one's, and above 1.
-	last, err := h.shared.read()
+	last, err := h.sharedFile.readState()
 	h.token = max(last.token, 1)
-	if err = errors.Join(err, h.Truncate(0), h.write(state{h.token, now}), h.describe()); err != nil {
+	if err = errors.Join(err, h.Truncate(0), h.writeState(lockState{h.token, now}), h.describe()); err != nil {
 		h.unlock()
 		return nil, err
 	}
 	return h, nil
 }
 
-// freeReaderFile locks the first file for readers that is not in use.
-func freeReaderFile(path string) (*record, error) {
+// lockUnusedReaderFile locks the first file for readers that is not in use.
+func lockUnusedReaderFile(path string) (*lockedFile, error) {
 	for n := 0; ; n++ {
 		f, err := openOrCreate(readerFile(path, n))
 		if err != nil {
 			return nil, err
 		}
 		if err = tryLock(f, exclusive); err == nil {
-			return &record{f}, nil
+			return &lockedFile{f}, nil
 		}
 		f.Close()
 		if !errors.Is(err, backend.ErrHeld) {
@@ -101,19 +101,19 @@ func freeReaderFile(path string) (*record, error) {
 // depend on it, so a turnstile that can't be read or written is open.
 type turnstile string
 
-// closedFor is the time for which the turnstile stays closed after a writer has died or stopped. It is
+// turnstileTTL is the time for which the turnstile stays closed after a writer has died or stopped. It is
 // several times the longest pause between two tries of a writer.
-const closedFor = time.Second
+const turnstileTTL = time.Second
 
 // turnstileOf returns the turnstile that waiting writers close. Its stored name is "door".
 func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// gapOf returns the turnstile that readers close for writers that can't.
-func gapOf(path string) turnstile { return turnstile(path + ".v1.gap") }
+// gapTurnstileOf returns the turnstile that readers close for writers that can't.
+func gapTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
 func (t turnstile) closeUntil(end time.Time) {
 	if f, err := openOrCreate(string(t)); err == nil {
-		_ = (&record{f}).write(state{ends: end})
+		_ = (&lockedFile{f}).writeState(lockState{expires: end})
 		f.Close()
 	}
 }
@@ -124,6 +124,6 @@ func (t turnstile) isClosed(now time.Time) bool {
 		return false
 	}
 	defer f.Close()
-	s, err := (&record{f}).read()
-	return err == nil && s.ends.After(now) && s.ends.Sub(now) < 2*closedFor // or the clock was set back
+	s, err := (&lockedFile{f}).readState()
+	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL // or the clock was set back
 }

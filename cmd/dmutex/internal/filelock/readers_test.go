@@ -13,22 +13,22 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// process has a backend of its own, and one lease on the key a.
-type process struct {
+// fakeProcess has a backend of its own, and one lease on the key a.
+type fakeProcess struct {
 	*Backend
 	t     *testing.T
 	lease backend.Lease
 }
 
-func newProcess(t *testing.T, dir string, reader bool) *process {
-	p := &process{In(dir), t, backend.Lease{Key: "a", Owner: "me", TTL: 24 * time.Hour, Reader: reader}}
-	t.Cleanup(p.end)
+func newFakeProcess(t *testing.T, dir string, reader bool) *fakeProcess {
+	p := &fakeProcess{In(dir), t, backend.Lease{Key: "a", Owner: "me", TTL: 24 * time.Hour, Reader: reader}}
+	t.Cleanup(p.exit)
 	return p
 }
 
-func (p *process) end() { _ = p.Close(context.Background()) }
+func (p *fakeProcess) exit() { _ = p.Close(context.Background()) }
 
-func (p *process) try() bool {
+func (p *fakeProcess) tryAcquire() bool {
 	p.t.Helper()
 	got, err := p.Acquire(p.t.Context(), p.lease)
 	if err == nil {
@@ -39,8 +39,8 @@ func (p *process) try() bool {
 	return err == nil
 }
 
-// wait calls Wait in the background. The function that it returns waits for the result.
-func (p *process) wait(ctx context.Context) (result func() error) {
+// startWait calls Wait in the background. The function that it returns waits for the result.
+func (p *fakeProcess) startWait(ctx context.Context) (result func() error) {
 	done := make(chan error, 1)
 	go func() {
 		_, err := p.Wait(ctx, p.lease)
@@ -54,9 +54,9 @@ func (p *process) wait(ctx context.Context) (result func() error) {
 func TestWaitingWriterStopsNewReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		first, second, late := newProcess(t, dir, true), newProcess(t, dir, true), newProcess(t, dir, true)
-		writer := newProcess(t, dir, false)
-		if !first.try() || writer.try() || !second.try() {
+		first, second, late := newFakeProcess(t, dir, true), newFakeProcess(t, dir, true), newFakeProcess(t, dir, true)
+		writer := newFakeProcess(t, dir, false)
+		if !first.tryAcquire() || writer.tryAcquire() || !second.tryAcquire() {
 			t.Fatal("readers have to share, and a writer that only tries has to leave no trace")
 		}
 		if all, err := writer.List(t.Context(), ""); err != nil || len(all) != 1 || all[0].Key != "a" || all[0].Readers != 2 {
@@ -65,34 +65,34 @@ func TestWaitingWriterStopsNewReaders(t *testing.T) {
 
 		impatient, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		result := writer.wait(impatient)
+		result := writer.startWait(impatient)
 		time.Sleep(9 * time.Second)
-		if late.try() {
+		if late.tryAcquire() {
 			t.Fatal("a reader has passed a writer that waits")
 		}
 		if err := result(); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want the end of the writer's wait", err)
 		}
-		if !late.try() {
+		if !late.tryAcquire() {
 			t.Fatal("a writer that has given up still stops readers")
 		}
 
-		result = writer.wait(t.Context())
+		result = writer.startWait(t.Context())
 		time.Sleep(time.Second)
-		first.end()
-		second.end()
-		late.end()
-		if first.try() {
+		first.exit()
+		second.exit()
+		late.exit()
+		if first.tryAcquire() {
 			t.Fatal("a reader has come back before the writer's turn")
 		}
 		if err := result(); err != nil {
 			t.Fatal(err)
 		}
-		if first.try() {
+		if first.tryAcquire() {
 			t.Fatal("a reader is in beside the writer")
 		}
-		writer.end()
-		if !first.try() || !second.try() {
+		writer.exit()
+		if !first.tryAcquire() || !second.tryAcquire() {
 			t.Error("readers stay out after the writer has left")
 		}
 	})
@@ -110,15 +110,15 @@ func TestReadersAloneAreNeverRefused(t *testing.T) {
 	needsWatch(t)
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		inside, next, writer := newProcess(t, dir, true), newProcess(t, dir, true), newProcess(t, dir, false)
-		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(closedFor * 3 / 4) {
-			if !next.try() {
+		inside, next, writer := newFakeProcess(t, dir, true), newFakeProcess(t, dir, true), newFakeProcess(t, dir, false)
+		for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(turnstileTTL * 3 / 4) {
+			if !next.tryAcquire() {
 				t.Fatalf("a reader was refused after %v, although no writer waits", time.Since(began))
 			}
-			if writer.try() {
+			if writer.tryAcquire() {
 				t.Fatal("a writer is in beside readers")
 			}
-			inside.end()
+			inside.exit()
 			inside, next = next, inside
 		}
 	})
@@ -141,7 +141,7 @@ func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limi
 		defer readers.Wait()
 		defer cancel()
 		for range 2 {
-			reader := newProcess(t, dir, true)
+			reader := newFakeProcess(t, dir, true)
 			reader.watch = watch
 			readers.Go(func() {
 				for ctx.Err() == nil {
@@ -150,14 +150,14 @@ func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limi
 						case <-time.After(20 * time.Second):
 						case <-ctx.Done():
 						}
-						reader.end()
+						reader.exit()
 					}
 				}
 			})
 			time.Sleep(10 * time.Second)
 		}
 		for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) {
-			if r, err := lock(In(dir).path("a"), exclusive); err == nil {
+			if r, err := openAndLock(In(dir).path("a"), exclusive); err == nil {
 				r.Close()
 				break
 			}
@@ -171,14 +171,14 @@ func pollAmongReaders(t *testing.T, watch func(string) (writerWatch, bool), limi
 func TestLongReaderKeepsNoReaderOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir := t.TempDir()
-		long, short := newProcess(t, dir, true), newProcess(t, dir, true)
+		long, short := newFakeProcess(t, dir, true), newFakeProcess(t, dir, true)
 		short.watch = noWatch
-		long.try()
+		long.tryAcquire()
 		for range 100 {
-			if time.Sleep(3 * time.Second); !short.try() {
+			if time.Sleep(3 * time.Second); !short.tryAcquire() {
 				t.Fatal("a reader was refused for a gap that can't come")
 			}
-			short.end()
+			short.exit()
 		}
 		if files, _ := os.ReadDir(dir); len(files) != 3 {
 			t.Errorf("got %v, want the key's file and two for readers", files)

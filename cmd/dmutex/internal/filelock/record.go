@@ -11,14 +11,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// record is a locked file. Its first line is the state of the lock, and its second a description of
+// lockedFile is a locked file. Its first line is the state of the lock, and its second a description of
 // the holder. Each line takes one write, so that a killed process leaves no partial line.
-type record struct{ *os.File }
+type lockedFile struct{ *os.File }
 
-// state is what other processes can read of a lock.
-type state struct {
-	token backend.Token // of the latest hold
-	ends  time.Time     // the end of that hold's term
+// lockState is what other processes can read of a lock.
+type lockState struct {
+	token   backend.Token // of the latest hold
+	expires time.Time     // the end of that hold's term
 }
 
 const (
@@ -29,12 +29,12 @@ const (
 // lockKind is shared or exclusive.
 type lockKind int
 
-// moment is the longest time for which Inspect locks a file, unless the machine stalls.
-const moment = 5 * time.Millisecond
+// inspectLockTime is the longest time for which Inspect locks a file, unless the machine stalls.
+const inspectLockTime = 5 * time.Millisecond
 
-// lock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this process
+// openAndLock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this process
 // starts don't inherit the file, and so can't keep the lock.
-func lock(path string, kind lockKind) (*record, error) {
+func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	f, err := openToLock(path, kind)
 	if err != nil {
 		return nil, err
@@ -44,11 +44,11 @@ func lock(path string, kind lockKind) (*record, error) {
 		if !errors.Is(err, backend.ErrHeld) {
 			break
 		}
-		time.Sleep(moment / 2)
+		time.Sleep(inspectLockTime / 2)
 		err = tryLock(f, kind)
 	}
-	r := &record{f}
-	if err == nil && r.gone() {
+	r := &lockedFile{f}
+	if err == nil && r.isDeleted() {
 		err = backend.ErrHeld // it was just deleted, and another process may have locked a new file of that name
 	}
 	if err != nil {
@@ -80,7 +80,7 @@ func openOrCreate(path string) (f *os.File, err error) {
 	for range 10 {
 		f, err = os.OpenFile(path, os.O_RDWR|noFollow, 0)
 		if errors.Is(err, fs.ErrPermission) {
-			time.Sleep(moment) // another user may have just created it, and be about to share it
+			time.Sleep(inspectLockTime) // another user may have just created it, and be about to share it
 			continue
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
@@ -99,17 +99,17 @@ func openOrCreate(path string) (f *os.File, err error) {
 	return f, err
 }
 
-// gone reports whether the file was deleted, so that other processes don't find it locked.
-func (r *record) gone() bool {
+// isDeleted reports whether the file was deleted, so that other processes don't find it locked.
+func (r *lockedFile) isDeleted() bool {
 	own, err := r.Stat()
 	named, err2 := os.Stat(r.Name())
 	return err != nil || err2 != nil || !os.SameFile(own, named)
 }
 
-// next draws the token of a new hold, and forgets the last holder. As on a Redis server, the token
+// nextToken draws the token of a new hold, and forgets the last holder. As on a Redis server, the token
 // is at least the time in microseconds, in case the file was lost.
-func (r *record) next() (backend.Token, error) {
-	last, err := r.read()
+func (r *lockedFile) nextToken() (backend.Token, error) {
+	last, err := r.readState()
 	if err != nil {
 		return 0, err
 	}
@@ -119,7 +119,7 @@ func (r *record) next() (backend.Token, error) {
 	return max(last.token+1, backend.Token(time.Now().UnixMicro())), r.Truncate(stateLength)
 }
 
-func (r *record) read() (s state, err error) {
+func (r *lockedFile) readState() (s lockState, err error) {
 	line := make([]byte, stateLength)
 	n, err := r.ReadAt(line, 0)
 	if n == 0 && errors.Is(err, io.EOF) {
@@ -129,11 +129,11 @@ func (r *record) read() (s state, err error) {
 	if _, err := fmt.Sscanf(string(line[:n]), stateFormat, &s.token, &ends); err != nil {
 		return s, fmt.Errorf("%s is not the file of a lock: %w", r.Name(), err)
 	}
-	s.ends = time.UnixMilli(ends)
+	s.expires = time.UnixMilli(ends)
 	return s, nil
 }
 
-func (r *record) write(s state) error {
-	_, err := r.WriteAt(fmt.Appendf(nil, stateFormat, s.token, s.ends.UnixMilli()), 0)
+func (r *lockedFile) writeState(s lockState) error {
+	_, err := r.WriteAt(fmt.Appendf(nil, stateFormat, s.token, s.expires.UnixMilli()), 0)
 	return err
 }

@@ -14,27 +14,27 @@ import (
 // A version of dmutex without readers closes no turnstile while it waits. It only opens the key's file for
 // writing, at least four times a second. This file gives such a writer its turn.
 
-// watchAfter is the time for which readers overlap before they watch for such a writer. Most runs end
+// watchAfterOverlap is the time for which readers overlap before they watch for such a writer. Most runs end
 // sooner, and a user may have only 128 watches by default.
-const watchAfter = 3 * time.Second
+const watchAfterOverlap = 3 * time.Second
 
-// makeWay returns ErrHeld if a new reader should leave a gap. Otherwise the reader calls stop when it
+// yieldToOldWriters returns ErrHeld if a new reader should leave a gap. Otherwise the reader calls stop when it
 // leaves. The others have overlapped for the time run.
-func (b *Backend) makeWay(ctx context.Context, path string, others []holder, run time.Duration) (stop func(), err error) {
-	gap := gapOf(path)
+func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []holderInfo, run time.Duration) (stop func(), err error) {
+	gap := gapTurnstileOf(path)
 	now := time.Now()
-	limit, limited := ctx.Value(gapLimit{}).(time.Time)
+	limit, limited := ctx.Value(gapLimitKey{}).(time.Time)
 	patient := !limited || now.Before(limit)
 	refused := patient && gap.isClosed(now)
-	if run >= watchAfter {
+	if run >= watchAfterOverlap {
 		w, ok := b.watch(path)
 		switch {
 		case ok && refused:
 			w.close()
 		case ok:
-			return closeWhileTried(gap, w), nil
-		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holder) bool { return h.First }):
-			gap.closeUntil(now.Add(closedFor)) // and so until after the last reader has left
+			return closeWhileWriterPolls(gap, w), nil
+		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
+			gap.closeUntil(now.Add(turnstileTTL)) // and so until after the last reader has left
 			refused = true
 		}
 	}
@@ -44,19 +44,19 @@ func (b *Backend) makeWay(ctx context.Context, path string, others []holder, run
 	return func() {}, nil
 }
 
-// closeWhileTried closes a turnstile at each try of a writer, until stop is called or the tries end. A writer
+// closeWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the tries end. A writer
 // that comes later is noticed by the next reader, and without a next reader it needs no help.
-func closeWhileTried(t turnstile, w writerWatch) (stop func()) {
+func closeWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
 	watching.Go(func() {
 		defer w.close()
 		lastTry := time.Now()
-		for reading := true; reading && time.Since(lastTry) < 2*closedFor; {
-			reading = sleep.For(ctx, lastPoll)
+		for reading := true; reading && time.Since(lastTry) < 2*turnstileTTL; {
+			reading = sleep.For(ctx, maxPollInterval)
 			if w.tried() {
 				lastTry = time.Now()
-				t.closeUntil(lastTry.Add(closedFor))
+				t.closeUntil(lastTry.Add(turnstileTTL))
 			}
 		}
 	})
@@ -77,7 +77,7 @@ func gapIsDue(run time.Duration) bool {
 // WithGapLimit returns a context in which a reader leaves gaps for at most d from now. After that
 // only a writer keeps it out. There may be no writer to use a gap, so none should make a reader give up.
 func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
-	return context.WithValue(ctx, gapLimit{}, time.Now().Add(d))
+	return context.WithValue(ctx, gapLimitKey{}, time.Now().Add(d))
 }
 
-type gapLimit struct{}
+type gapLimitKey struct{}

@@ -25,14 +25,14 @@ type guard struct {
 	pipe *os.File // the guard reads orders from it; its end means that dmutex has ended
 }
 
-// order is a line in the guard's pipe. It replaces the orders before it.
-type order struct {
-	Tree     *tree         // nil: the job has ended, and the guard exits
+// guardOrder is a line in the guard's pipe. It replaces the orders before it.
+type guardOrder struct {
+	Tree     *processTree  // nil: the job has ended, and the guard exits
 	Deadline time.Duration // by the monotonic clock; zero: none yet
 }
 
-// monotonic reads a clock that all processes of the machine share, and that nobody can set.
-func monotonic() time.Duration {
+// monotonicNow reads a clock that all processes of the machine share, and that nobody can set.
+func monotonicNow() time.Duration {
 	var now unix.Timespec
 	_ = unix.ClockGettime(unix.CLOCK_MONOTONIC, &now) // fails only for an unknown clock
 	return time.Duration(now.Nano())
@@ -72,7 +72,7 @@ func startGuard(sameSession bool) *guard {
 
 // send drops the order if the pipe is full, since a stopped guard may not block the supervision of
 // the job. It sets no deadline, which a pause of this process could use up before the write.
-func (g *guard) send(o order) {
+func (g *guard) send(o guardOrder) {
 	if g == nil {
 		return
 	}
@@ -92,12 +92,12 @@ func Guard(args []string) bool {
 	}
 	signal.Ignore(Signals()...) // a service manager or pkill may signal every process of dmutex
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
-	var last order
+	var last guardOrder
 	for orders := bufio.NewReader(os.Stdin); ; {
-		if last.Deadline != 0 && orders.Buffered() == 0 && !readableBefore(last.Deadline) {
+		if last.Deadline != 0 && orders.Buffered() == 0 && !stdinReadableBefore(last.Deadline) {
 			last.Tree.kill()
 			// A late dmutex may still start the command, and stop before it says so.
-			for last.Tree.Starting && !readableBefore(monotonic()+nextScan) {
+			for last.Tree.Starting && !stdinReadableBefore(monotonicNow()+scanInterval) {
 				last.Tree.kill()
 			}
 		}
@@ -118,7 +118,7 @@ func Guard(args []string) bool {
 		if json.Unmarshal(line, &last) != nil || last.Tree == nil {
 			return true
 		}
-		for wait := firstScan; monotonic() < last.Deadline && orders.Buffered() == 0 && !readableBefore(min(last.Deadline, monotonic()+wait)); wait = nextScan {
+		for wait := firstScanDelay; monotonicNow() < last.Deadline && orders.Buffered() == 0 && !stdinReadableBefore(min(last.Deadline, monotonicNow()+wait)); wait = scanInterval {
 			last.Tree.scan() // once dmutex is dead, the orphans that it adopted can't be recognized
 			if last.Tree.Group != 0 {
 				break
@@ -127,20 +127,20 @@ func Guard(args []string) bool {
 	}
 }
 
-// firstScan is how long after an order the guard scans the processes. Short jobs need no scan.
-const firstScan = 200 * time.Millisecond
+// firstScanDelay is how long after an order the guard scans the processes. Short jobs need no scan.
+const firstScanDelay = 200 * time.Millisecond
 
-// nextScan is the time between further scans of a job that has no group of its own. They find the
+// scanInterval is the time between further scans of a job that has no group of its own. They find the
 // orphans that have dropped the job's mark.
-const nextScan = 500 * time.Millisecond
+const scanInterval = 500 * time.Millisecond
 
 // isGuard reports whether p is the guard of a dmutex.
 func isGuard(p process) bool { return slices.Equal(argumentsOf(p.PID), []string{"dmutex", guardArg}) }
 
-// readableBefore waits for standard input. Input that is there wins, however late this process runs.
-func readableBefore(deadline time.Duration) bool {
+// stdinReadableBefore waits for standard input. Input that is there wins, however late this process runs.
+func stdinReadableBefore(deadline time.Duration) bool {
 	for {
-		left := min(max(deadline-monotonic(), 0), time.Minute)
+		left := min(max(deadline-monotonicNow(), 0), time.Minute)
 		n, err := unix.Poll([]unix.PollFd{{Fd: 0, Events: unix.POLLIN}}, int(left.Milliseconds())+1)
 		if n > 0 || err == nil && left == 0 {
 			return n > 0

@@ -32,16 +32,16 @@ type Job struct {
 	// The caller then calls Follow.
 	Moved <-chan struct{}
 
-	tree   tree
-	group  int  // the process group of the command
-	home   int  // the process group in which this process was started
-	relays bool // the terminal stays with the group home, and this process passes its signals on
-	tty    *terminal
-	guard  *guard
+	tree      processTree
+	group     int  // the process group of the command
+	homeGroup int  // the process group in which this process was started
+	relays    bool // the terminal stays with the group home, and this process passes its signals on
+	tty       *terminal
+	guard     *guard
 
 	// Resume resets these.
-	leftToFg bool  // the command was stopped in the shared group, which fg continues
-	halted   []int // the processes that this one has stopped
+	resumedByFg bool  // the command was stopped in the shared group, which fg continues
+	stoppedPIDs []int // the processes that this one has stopped
 
 	deadline time.Duration // the last one that the guard was given
 }
@@ -58,46 +58,46 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 			signal.Notify(make(chan os.Signal, 1), s)
 		}
 	}
-	j := &Job{tree: tree{Parent: os.Getpid(), Foreign: inheritedChildren()}, home: unix.Getpgrp(), tty: openTerminal()}
+	j := &Job{tree: processTree{Parent: os.Getpid(), Foreign: inheritedChildren()}, homeGroup: unix.Getpgrp(), tty: openTerminal()}
 	adoptOrphans()
-	share := j.tty != nil && hasCompany() && canListProcesses()
+	share := j.tty != nil && othersMayNeedTerminal() && canListProcesses()
 	if j.guard = startGuard(share); j.guard != nil {
 		j.tree.Foreign = append(j.tree.Foreign, j.guard.pid)
 	} else {
 		share = false
 	}
 	if share {
-		j.tree.Shared = j.home
+		j.tree.Shared = j.homeGroup
 	}
 	// The name differs from that of an outer dmutex, whose mark has to stay.
-	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonic())
+	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	env = append(slices.Clip(env), j.tree.Mark)
 	// This process may be killed or stopped before it can tell the guard the command's PID.
 	j.tree.Starting = true
 	j.KillAt(until)
 	attr := &syscall.ProcAttr{Env: env, Files: []uintptr{0, 1, 2}, Sys: &syscall.SysProcAttr{Setpgid: !share}}
-	if !share && j.tty.ours() {
+	if !share && j.tty.inForeground() {
 		attr.Sys.Foreground, attr.Sys.Ctty = true, int(j.tty.file.Fd())
 	}
 	pid, err := syscall.ForkExec(path, args, attr)
 	signal.Ignore(syscall.SIGTTIN, syscall.SIGTTOU)
 	if err != nil {
 		if attr.Sys.Foreground {
-			j.tty.give(j.home)
+			j.tty.giveTo(j.homeGroup)
 		}
-		j.guard.send(order{})
+		j.guard.send(guardOrder{})
 		return nil, notStarted(args[0], err)
 	}
 	afterFork()
-	j.tree.Starting, j.tree.Command, j.group = false, pid, j.home
+	j.tree.Starting, j.tree.Command, j.group = false, pid, j.homeGroup
 	if !share {
 		j.tree.Group, j.group = pid, pid
 	}
-	j.guard.send(order{Tree: &j.tree, Deadline: j.deadline})
+	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
 	j.leaveSharedGroup()
 	ended, stopped := make(chan End, 1), make(chan syscall.Signal, 1)
 	j.Ended, j.Stopped = ended, stopped
-	go reap(pid, ended, stopped)
+	go reapChildren(pid, ended, stopped)
 	if share {
 		moved := make(chan struct{})
 		j.Moved = moved
@@ -128,28 +128,28 @@ func (j *Job) Follow() {
 	j.joinSharedGroup()
 	j.tree.Group, j.group = j.tree.Command, j.tree.Command
 	j.relays = inPipeline() // a pager needs the terminal, and a script that waits does not
-	if !j.relays && j.tty.ours() {
+	if !j.relays && j.tty.inForeground() {
 		j.Resume()
 	}
-	j.guard.send(order{Tree: &j.tree, Deadline: j.deadline})
+	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
 }
 
-func (j *Job) shared() bool { return j.group == j.home }
+func (j *Job) sharesGroup() bool { return j.group == j.homeGroup }
 
 func (j *Job) leaveSharedGroup() {
-	if j.shared() && j.tree.Command != 0 {
+	if j.sharesGroup() && j.tree.Command != 0 {
 		_ = syscall.Setpgid(0, j.guard.pid) // if the guard is gone, the job gets some signals twice
 	}
 }
 
 func (j *Job) joinSharedGroup() {
-	if j.shared() {
-		_ = syscall.Setpgid(0, j.home) // fails if nobody is left in it
+	if j.sharesGroup() {
+		_ = syscall.Setpgid(0, j.homeGroup) // fails if nobody is left in it
 	}
 }
 
-// reap waits for the children, including the adopted ones, and reports on the command.
-func reap(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
+// reapChildren waits for the children, including the adopted ones, and reports on the command.
+func reapChildren(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
 	for {
 		var status syscall.WaitStatus
 		got, err := waitChild(pid, &status)
@@ -174,8 +174,8 @@ func reap(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
 func (j *Job) CommandEnded() {
 	j.tree.Command = 0
 	j.joinSharedGroup()
-	if !j.shared() {
-		j.tty.take(j.group)
+	if !j.sharesGroup() {
+		j.tty.takeFrom(j.group)
 	}
 }
 
@@ -187,9 +187,9 @@ func (j *Job) Signal(s os.Signal) (denied []Process) {
 	}
 	group := slices.DeleteFunc(j.tree.scan(), j.outsideGroup)
 	if n == syscall.SIGTSTP {
-		return j.halt(group, n)
+		return j.stopProcesses(group, n)
 	}
-	return j.tree.send(group, n)
+	return j.tree.sendSignal(group, n)
 }
 
 // outsideGroup reports whether p is neither the command nor in its group.
@@ -198,8 +198,8 @@ func (j *Job) outsideGroup(p process) bool { return p.group != j.group && p.PID 
 // Stop asks all processes of the job to end.
 func (j *Job) Stop() (denied []Process) {
 	all := j.tree.scan()
-	denied = j.tree.send(all, syscall.SIGTERM)
-	j.tree.send(all, syscall.SIGCONT) // a stopped process could not react
+	denied = j.tree.sendSignal(all, syscall.SIGTERM)
+	j.tree.sendSignal(all, syscall.SIGCONT) // a stopped process could not react
 	return denied
 }
 
@@ -209,8 +209,8 @@ func (j *Job) Kill() (denied []Process) { return j.tree.kill() }
 // KillAt has the guard kill the job at t, even if this process is stopped then. It replaces the time
 // of an earlier call.
 func (j *Job) KillAt(t time.Time) {
-	j.deadline = monotonic() + time.Until(t)
-	j.guard.send(order{Tree: &j.tree, Deadline: j.deadline})
+	j.deadline = monotonicNow() + time.Until(t)
+	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
 }
 
 // Alive reports whether a process of the job is left.
@@ -240,27 +240,27 @@ func (j *Job) Suspends(s syscall.Signal) bool {
 // command with s. It returns when a shell continues this process, or at once if there is no need to
 // stop. The caller then calls Resume or Kill. The channel is the one that is notified of Signals.
 func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
-	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relays && j.tty.group() == j.home {
+	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relays && j.tty.foregroundGroup() == j.homeGroup {
 		return // the command wanted the terminal, and can have it now
 	}
-	if session, err := unix.Getsid(0); err != nil || session == j.home {
-		if j.shared() { // no shell has started this group, so none would continue it
-			_ = syscall.Kill(-j.home, syscall.SIGCONT)
+	if session, err := unix.Getsid(0); err != nil || session == j.homeGroup {
+		if j.sharesGroup() { // no shell has started this group, so none would continue it
+			_ = syscall.Kill(-j.homeGroup, syscall.SIGCONT)
 		}
 		return
 	}
-	j.awaitInner()
+	j.awaitNestedDmutexStop()
 	// The terminal has stopped only one group of the job, and nothing renews the lock from now on.
 	// The guard of an inner dmutex has to stay awake, since its lock may end first.
-	j.halt(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
+	j.stopProcesses(slices.DeleteFunc(j.tree.scan(), func(p process) bool { return p.group == j.group || isGuard(p) }), syscall.SIGSTOP)
 	command, stopped := j.stoppedCommand()
-	j.leftToFg = j.shared() && (!stopped || command.group == j.home)
+	j.resumedByFg = j.sharesGroup() && (!stopped || command.group == j.homeGroup)
 	if canListProcesses() && !stopped {
 		return // it was continued or killed meanwhile
 	}
-	defer ignore(syscall.SIGCONT, signals)() // Resume answers it, and a second answer could undo the next Ctrl-Z
-	if j.shared() {
-		defer ignore(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
+	defer ignoreSignal(syscall.SIGCONT, signals)() // Resume answers it, and a second answer could undo the next Ctrl-Z
+	if j.sharesGroup() {
+		defer ignoreSignal(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
 		j.joinSharedGroup()
 		// The others got the signal from the terminal, so the shell may continue them at any moment.
 		stopSelfIf(func() bool {
@@ -269,7 +269,7 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		})
 		j.leaveSharedGroup()
 	} else {
-		j.tty.take(j.group)
+		j.tty.takeFrom(j.group)
 		stopSelf(0) // this process's whole group, since a shell reports a job only when all of it has stopped
 	}
 }
@@ -284,8 +284,8 @@ func (j *Job) stoppedCommand() (process, bool) {
 	return process{}, false
 }
 
-// ignore discards a signal until restore is called. From then on, c is notified of it.
-func ignore(s os.Signal, c chan<- os.Signal) (restore func()) {
+// ignoreSignal discards a signal until restore is called. From then on, c is notified of it.
+func ignoreSignal(s os.Signal, c chan<- os.Signal) (restore func()) {
 	if signal.Ignored(s) {
 		return func() {}
 	}
@@ -302,20 +302,20 @@ func stopSelf(whom int) {
 	awaitDelivery()
 }
 
-// halt sends a signal that stops processes, and notes those that were running for Resume.
-func (j *Job) halt(all []process, s syscall.Signal) (denied []Process) {
+// stopProcesses sends a signal that stops processes, and notes those that were running for Resume.
+func (j *Job) stopProcesses(all []process, s syscall.Signal) (denied []Process) {
 	for _, p := range all {
 		if !p.stopped {
-			j.halted = append(j.halted, p.PID)
+			j.stoppedPIDs = append(j.stoppedPIDs, p.PID)
 		}
 	}
-	return j.tree.send(all, s)
+	return j.tree.sendSignal(all, s)
 }
 
-// awaitInner gives each dmutex in the job time to stop itself. If it were stopped on its way there,
+// awaitNestedDmutexStop gives each dmutex in the job time to stop itself. If it were stopped on its way there,
 // one whose stopSelfIf is not atomic could stop again after fg. One that the terminal has not reached
 // never stops itself.
-func (j *Job) awaitInner() {
+func (j *Job) awaitNestedDmutexStop() {
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		all := j.tree.scan()
 		if !slices.ContainsFunc(all, func(g process) bool {
@@ -332,41 +332,41 @@ func (j *Job) awaitInner() {
 // It leaves out the processes that fg or an inner dmutex continues. A second SIGCONT would undo a
 // Ctrl-Z that was typed since the first, but only for a part of the pipeline, and the shell would hang.
 func (j *Job) Resume() {
-	afterFg := j.leftToFg && j.HasTerminal()
+	afterFg := j.resumedByFg && j.HasTerminal()
 	// The scan comes first, since SIGCONT discards a Ctrl-Z that was typed before it.
 	stopped := slices.DeleteFunc(j.tree.scan(), func(p process) bool {
-		return !slices.Contains(j.halted, p.PID) && (afterFg || j.outsideGroup(p))
+		return !slices.Contains(j.stoppedPIDs, p.PID) && (afterFg || j.outsideGroup(p))
 	})
-	if !j.shared() && !j.relays && j.tree.Command != 0 && j.tty.ours() {
-		j.tty.give(j.group)
+	if !j.sharesGroup() && !j.relays && j.tree.Command != 0 && j.tty.inForeground() {
+		j.tty.giveTo(j.group)
 	}
-	j.tree.send(stopped, syscall.SIGCONT)
-	j.leftToFg, j.halted = false, nil
+	j.tree.sendSignal(stopped, syscall.SIGCONT)
+	j.resumedByFg, j.stoppedPIDs = false, nil
 }
 
 // HasTerminal reports whether what is typed goes to the command.
-func (j *Job) HasTerminal() bool { return j.tty.group() == j.group }
+func (j *Job) HasTerminal() bool { return j.tty.foregroundGroup() == j.group }
 
 // Relays reports whether what is typed goes to this process instead, which passes the signals on.
-func (j *Job) Relays() bool { return j.relays && j.tty.ours() }
+func (j *Job) Relays() bool { return j.relays && j.tty.inForeground() }
 
 // Leave dismisses the guard, so that the processes that the command has left behind live on.
-func (j *Job) Leave() { j.guard.send(order{}) }
+func (j *Job) Leave() { j.guard.send(guardOrder{}) }
 
 // Interrupt ends this process with SIGINT, after Ctrl-C has ended the command. A script that called
 // dmutex ends only if it gets the signal too, and sees its child die of it.
 func (j *Job) Interrupt() {
-	if j.shared() || j.relays {
+	if j.sharesGroup() || j.relays {
 		Interrupt() // the terminal has sent the signal to the rest of the group
 		return
 	}
-	interrupt(0)
+	dieOfSIGINT(0)
 }
 
 // Interrupt ends this process with SIGINT.
-func Interrupt() { interrupt(os.Getpid()) }
+func Interrupt() { dieOfSIGINT(os.Getpid()) }
 
-func interrupt(pid int) {
+func dieOfSIGINT(pid int) {
 	signal.Reset(syscall.SIGINT)
 	_ = syscall.Kill(pid, syscall.SIGINT)
 	awaitDelivery()

@@ -9,9 +9,9 @@ import (
 	"syscall"
 )
 
-// own are the signals that concern only this process: its children, memory, terminal and
+// unforwardedSignals are the signals that concern only this process: its children, memory, terminal and
 // pipes. Go uses SIGURG for itself.
-var own = []syscall.Signal{
+var unforwardedSignals = []syscall.Signal{
 	syscall.SIGCHLD, syscall.SIGURG, syscall.SIGPIPE, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGPROF,
 	syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGFPE, syscall.SIGILL, syscall.SIGTRAP, syscall.SIGSYS,
 	syscall.SIGKILL, syscall.SIGSTOP, 32, 33, 34, // the last ones are the C library's
@@ -24,7 +24,7 @@ const lastSignal = 64
 func Signals() []os.Signal {
 	var all []os.Signal
 	for s := syscall.Signal(1); s <= lastSignal; s++ {
-		if !slices.Contains(own, s) && !signal.Ignored(s) {
+		if !slices.Contains(unforwardedSignals, s) && !signal.Ignored(s) {
 			all = append(all, s)
 		}
 	}

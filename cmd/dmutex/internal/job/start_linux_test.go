@@ -98,8 +98,8 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	defer syscall.Wait4(g.pid, nil, 0, nil)
 	defer syscall.Kill(g.pid, syscall.SIGKILL)
 	defer g.pipe.Close()
-	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonic())
-	g.send(order{Tree: &tree{Starting: true, Mark: mark}, Deadline: monotonic()})
+	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
+	g.send(guardOrder{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
 	for _, which := range []string{"first", "second"} { // the end of the first shows that the guard has acted
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
@@ -122,7 +122,7 @@ func TestStoppedGuardDoesNotBlockOrders(t *testing.T) {
 	defer r.Close()
 	g := &guard{pipe: w}
 	for range 10_000 { // more than the pipe holds
-		g.send(order{})
+		g.send(guardOrder{})
 	}
 	w.Close()
 	sent, _ := io.ReadAll(r)

@@ -15,14 +15,14 @@ import (
 // For that, the stop signal is sent first, and stays blocked during the check: SIGCONT discards
 // pending stop signals. It is SIGTSTP, since SIGSTOP can't be blocked.
 func stopSelfIf(needed func() bool) {
-	ignoring, err := swapAction(unix.SIGTSTP, action{})
+	ignoring, err := swapSigaction(unix.SIGTSTP, sigaction{})
 	if err != nil {
 		if needed() {
 			stopSelf(os.Getpid())
 		}
 		return
 	}
-	restore := func() { _, _ = swapAction(unix.SIGTSTP, ignoring) }
+	restore := func() { _, _ = swapSigaction(unix.SIGTSTP, ignoring) }
 	defer restore()
 
 	// None of these calls fails with valid arguments.
@@ -39,17 +39,17 @@ func stopSelfIf(needed func() bool) {
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 }
 
-// action has room for the kernel's struct sigaction. The zero value is a signal's default action.
-type action [8]uint64
+// sigaction has room for the kernel's struct sigaction. The zero value is a signal's default action.
+type sigaction [8]uint64
 
-// swapAction sets what a signal does. Package signal can't go back to the default action of SIGTSTP.
+// swapSigaction sets what a signal does. Package signal can't go back to the default action of SIGTSTP.
 // It fails on MIPS, which has larger sets of signals.
-func swapAction(s unix.Signal, next action) (previous action, err error) {
+func swapSigaction(s unix.Signal, next sigaction) (previous sigaction, err error) {
 	const setSize = 8
 	_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(s),
 		uintptr(unsafe.Pointer(&next)), uintptr(unsafe.Pointer(&previous)), setSize, 0, 0)
 	if errno != 0 {
-		return action{}, errno
+		return sigaction{}, errno
 	}
 	return previous, nil
 }

@@ -19,9 +19,9 @@ func openTerminal() *terminal {
 	return &terminal{f}
 }
 
-// group returns the foreground process group, which may read from the terminal and gets its
+// foregroundGroup returns the foreground process group, which may read from the terminal and gets its
 // signals. It returns zero if there is none.
-func (t *terminal) group() int {
+func (t *terminal) foregroundGroup() int {
 	if t == nil {
 		return 0
 	}
@@ -32,25 +32,27 @@ func (t *terminal) group() int {
 	return group
 }
 
-// ours reports whether this process is in the foreground. A group that was made outside of this
+// inForeground reports whether this process is in the foreground. A group that was made outside of this
 // process's container has the number 0 here, and does not count.
-func (t *terminal) ours() bool { return t.group() != 0 && t.group() == unix.Getpgrp() }
+func (t *terminal) inForeground() bool {
+	return t.foregroundGroup() != 0 && t.foregroundGroup() == unix.Getpgrp()
+}
 
-// give puts a group into the foreground. SIGTTOU has to be ignored.
-func (t *terminal) give(group int) {
+// giveTo puts a group into the foreground. SIGTTOU has to be ignored.
+func (t *terminal) giveTo(group int) {
 	_ = unix.IoctlSetPointerInt(int(t.file.Fd()), unix.TIOCSPGRP, group) // a group may just have ended
 }
 
-// take gives the terminal to this process's group, if the group from has it.
-func (t *terminal) take(from int) {
-	if t != nil && t.group() == from {
-		t.give(unix.Getpgrp())
+// takeFrom gives the terminal to this process's group, if the group from has it.
+func (t *terminal) takeFrom(from int) {
+	if t != nil && t.foregroundGroup() == from {
+		t.giveTo(unix.Getpgrp())
 	}
 }
 
-// hasCompany reports whether other programs in this process's group may need the terminal: the rest
+// othersMayNeedTerminal reports whether other programs in this process's group may need the terminal: the rest
 // of a pipeline, or the script that started this process.
-func hasCompany() bool {
+func othersMayNeedTerminal() bool {
 	session, err := unix.Getsid(0)
 	switch group := unix.Getpgrp(); {
 	case err != nil, group == 0, session == os.Getpid():

@@ -17,9 +17,9 @@ type process struct {
 	inStopHandler bool // it is handling a stop signal of the terminal; known on Linux only
 }
 
-// tree finds the processes of a job: the command, its process group, and all their descendants.
+// processTree finds the processes of a job: the command, its process group, and all their descendants.
 // The exported fields are sent to the guard.
-type tree struct {
+type processTree struct {
 	Command int   // zero once it has ended, since its PID may then be used again
 	Group   int   // zero if the job shares its group with other programs
 	Parent  int   // dmutex, whose children belong to the job
@@ -36,7 +36,7 @@ type tree struct {
 }
 
 // scan returns the processes of the job that have not ended.
-func (t *tree) scan() (found []process) {
+func (t *processTree) scan() (found []process) {
 	children := make(map[int][]process)
 	for _, p := range listProcesses() {
 		started, known := t.known[p.PID]
@@ -63,9 +63,9 @@ func (t *tree) scan() (found []process) {
 	return found
 }
 
-// send sends s once to each of the processes, and to the job's own group. It returns the processes
+// sendSignal sends s once to each of the processes, and to the job's own group. It returns the processes
 // that this user may not signal.
-func (t *tree) send(to []process, s syscall.Signal) (denied []Process) {
+func (t *processTree) sendSignal(to []process, s syscall.Signal) (denied []Process) {
 	if t.Group != 0 {
 		_ = syscall.Kill(-t.Group, s) // succeeds if any one member gets it, so each is tested below
 	}
@@ -83,8 +83,8 @@ func (t *tree) send(to []process, s syscall.Signal) (denied []Process) {
 
 // freeze stops all processes of the job, and returns them. It scans until no new ones appear, since
 // a process can start another before it stops.
-func (t *tree) freeze() (all []process) {
-	t.send(nil, syscall.SIGSTOP)
+func (t *processTree) freeze() (all []process) {
+	t.sendSignal(nil, syscall.SIGSTOP)
 	stopped := make(map[int]bool)
 	for range 10 { // a process that can't be stopped may go on starting others
 		all = t.scan()
@@ -92,7 +92,7 @@ func (t *tree) freeze() (all []process) {
 		if len(fresh) == 0 {
 			break
 		}
-		t.send(fresh, syscall.SIGSTOP)
+		t.sendSignal(fresh, syscall.SIGSTOP)
 		for _, p := range fresh {
 			stopped[p.PID] = true
 		}
@@ -102,7 +102,7 @@ func (t *tree) freeze() (all []process) {
 
 // kill kills all processes of the job. It freezes them first: a killed process no longer leads to
 // its children.
-func (t *tree) kill() (denied []Process) { return t.send(t.freeze(), syscall.SIGKILL) }
+func (t *processTree) kill() (denied []Process) { return t.sendSignal(t.freeze(), syscall.SIGKILL) }
 
 // inheritedChildren returns the children that this process had before it became dmutex, such as the
 // tee in "exec dmutex ... > >(tee log)".

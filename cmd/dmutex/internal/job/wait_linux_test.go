@@ -19,7 +19,7 @@ func TestHelpersOfClientsKeepTheirExitStatus(t *testing.T) {
 	helperGrace = time.Minute // a loaded machine may stall a helper's goroutine for longer than usual
 	ended := make(chan End, 1)
 	var reaper sync.WaitGroup
-	reaper.Go(func() { reap(command.Process.Pid, ended, nil) })
+	reaper.Go(func() { reapChildren(command.Process.Pid, ended, nil) })
 	defer reaper.Wait() // it would take the children of later tests
 	for i := range 40 {
 		if err := exec.Command("true").Run(); err != nil {

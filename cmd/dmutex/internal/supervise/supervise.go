@@ -11,22 +11,22 @@ import (
 )
 
 const (
-	// margin is how long before the end of the lock the job is killed: it takes time to die.
-	margin = 50 * time.Millisecond
+	// killMargin is how long before the end of the lock the job is killed: it takes time to die.
+	killMargin = 50 * time.Millisecond
 
-	// poll is how often Run checks whether the rest of a job has ended, which no signal reports.
-	poll = 10 * time.Millisecond
+	// exitPollInterval is how often Run checks whether the rest of a job has ended, which no signal reports.
+	exitPollInterval = 10 * time.Millisecond
 
-	// recheck is how often Run reads how long the lock lasts. Timers pause while the machine is
+	// lockCheckInterval is how often Run reads how long the lock lasts. Timers pause while the machine is
 	// suspended, and Lock.Until does not.
-	recheck = time.Second
+	lockCheckInterval = time.Second
 
-	// linger is how long the rest of a failed job may take to end by itself. A tee has to write the
+	// lingerTime is how long the rest of a failed job may take to end by itself. A tee has to write the
 	// job's last lines.
-	linger = time.Second
+	lingerTime = time.Second
 
-	// dying is how long Run waits for killed processes.
-	dying = time.Second
+	// killedExitTimeout is how long Run waits for killed processes.
+	killedExitTimeout = time.Second
 )
 
 // Lock is a *mutex.Hold or a *mutex.Holds.
@@ -64,28 +64,28 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 	for {
 		select {
 		case e := <-ended:
-			e.Typed = e.Signal == syscall.SIGINT && (!s.told && j.HasTerminal() || s.relayed)
+			e.Typed = e.Signal == syscall.SIGINT && (!s.toldToEnd && j.HasTerminal() || s.relayedCtrlC)
 			j.CommandEnded()
-			ended, s.end = nil, &e
-			switch byItself := e.Signal == 0 && !s.told; {
-			case lock.Err() != nil || !s.killed.IsZero():
+			ended, s.commandEnd = nil, &e
+			switch byItself := e.Signal == 0 && !s.toldToEnd; {
+			case lock.Err() != nil || !s.killedAt.IsZero():
 			case byItself && e.Code == 0:
 				return s.outcome(false)
 			case byItself: // it may have handled a Ctrl-C, which does not reach this process
-				s.stopAt = time.Now().Add(min(linger, killAfter/2))
+				s.stopRestAt = time.Now().Add(min(lingerTime, killAfter/2))
 			default:
 				s.stop()
 			}
-			s.deadline = time.Now().Add(killAfter)
+			s.killRestAt = time.Now().Add(killAfter)
 		case <-moved:
 			moved = nil
 			j.Follow()
 		case sig := <-signals:
-			s.pass(sig)
+			s.forwardSignal(sig)
 		case sig := <-j.Stopped:
-			if s.killed.IsZero() && j.Suspends(sig) {
+			if s.killedAt.IsZero() && j.Suspends(sig) {
 				for len(signals) > 0 { // a SIGTSTP among them would stop the job again after fg
-					s.pass(<-signals)
+					s.forwardSignal(<-signals)
 				}
 				j.Suspend(sig, signals)
 				s.resume()
@@ -95,8 +95,8 @@ func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration,
 		case <-timer.C:
 		}
 		next := s.check()
-		if s.end != nil {
-			if alive := j.Alive(); !alive || s.givenUp() {
+		if s.commandEnd != nil {
+			if alive := j.Alive(); !alive || s.shouldGiveUp() {
 				return s.outcome(alive)
 			}
 		}
@@ -110,104 +110,104 @@ type supervisor struct {
 	killAfter time.Duration
 	onDenied  func(job.Process)
 
-	until time.Time     // the end of validity that the guard was told last
-	grace time.Duration // how long before that end the job is asked to stop
+	guardDeadline time.Time     // the end of validity that the guard was told last
+	stopGrace     time.Duration // how long before that end the job is asked to stop
 
-	end       *job.End  // of the command; other processes of the job may go on
-	deadline  time.Time // by which those have to end
-	stopAt    time.Time // when they are asked to; zero if that is not pending
-	relayed   bool      // dmutex has passed on a Ctrl-C
-	told      bool      // the job got a signal that ends most programs
-	signalled bool      // dmutex got such a signal, and passed it on
-	impatient bool      // dmutex got one after the command had ended
-	expiring  bool      // the job is being stopped because the lock ends
-	killed    time.Time // when the job was first killed
-	denied    []int     // the processes that could not be signalled
-	overran   bool      // one of them was alive while the lock was ending
+	commandEnd        *job.End  // of the command; other processes of the job may go on
+	killRestAt        time.Time // by which those have to end
+	stopRestAt        time.Time // when they are asked to; zero if that is not pending
+	relayedCtrlC      bool      // dmutex has passed on a Ctrl-C
+	toldToEnd         bool      // the job got a signal that ends most programs
+	signalled         bool      // dmutex got such a signal, and passed it on
+	signalledAfterEnd bool      // dmutex got one after the command had ended
+	expiring          bool      // the job is being stopped because the lock ends
+	killedAt          time.Time // when the job was first killed
+	deniedPIDs        []int     // the processes that could not be signalled
+	overran           bool      // one of them was alive while the lock was ending
 }
 
 func (s *supervisor) outcome(survivors bool) Outcome {
 	return Outcome{
-		End:       *s.end,
+		End:       *s.commandEnd,
 		Lost:      s.expiring || s.lock.Err() != nil,
-		Signalled: s.signalled || s.end.Typed,
+		Signalled: s.signalled || s.commandEnd.Typed,
 		Overran:   s.overran,
 		Survivors: survivors,
 	}
 }
 
-// givenUp reports whether it is pointless to wait for processes that were killed and still run.
-func (s *supervisor) givenUp() bool {
-	return !s.killed.IsZero() && time.Since(s.killed) > dying && (s.expiring || s.impatient)
+// shouldGiveUp reports whether it is pointless to wait for processes that were killed and still run.
+func (s *supervisor) shouldGiveUp() bool {
+	return !s.killedAt.IsZero() && time.Since(s.killedAt) > killedExitTimeout && (s.expiring || s.signalledAfterEnd)
 }
 
 // check stops the job if the time has come, and returns when to check again.
 func (s *supervisor) check() time.Duration {
 	until := s.lock.Until()
-	left := time.Until(until) - margin
+	left := time.Until(until) - killMargin
 	switch {
-	case !s.until.IsZero() && time.Now().After(s.until):
+	case !s.guardDeadline.IsZero() && time.Now().After(s.guardDeadline):
 		left = 0 // the guard kills the job, even if a renewal has succeeded just now
-	case until.Sub(s.until) > margin: // the lock was renewed
+	case until.Sub(s.guardDeadline) > killMargin: // the lock was renewed
 		// A lock that another holder has passed on begins with a short term.
-		s.until, s.grace = until, min(s.killAfter, left/2)
+		s.guardDeadline, s.stopGrace = until, min(s.killAfter, left/2)
 		s.job.KillAt(until)
 	}
 	switch {
 	case left <= 0:
 		s.expiring = true
 		s.kill()
-	case left <= s.grace && !s.expiring:
+	case left <= s.stopGrace && !s.expiring:
 		s.expiring = true
 		s.stop()
-	case s.end != nil && time.Until(s.deadline) <= 0:
+	case s.commandEnd != nil && time.Until(s.killRestAt) <= 0:
 		s.kill()
-	case !s.stopAt.IsZero() && time.Until(s.stopAt) <= 0:
+	case !s.stopRestAt.IsZero() && time.Until(s.stopRestAt) <= 0:
 		s.stop()
 	}
 	switch {
-	case !s.killed.IsZero() && time.Since(s.killed) > dying:
-		return recheck / 4
-	case s.end != nil, !s.killed.IsZero():
-		return poll
+	case !s.killedAt.IsZero() && time.Since(s.killedAt) > killedExitTimeout:
+		return lockCheckInterval / 4
+	case s.commandEnd != nil, !s.killedAt.IsZero():
+		return exitPollInterval
 	case s.expiring:
-		return min(left, recheck)
+		return min(left, lockCheckInterval)
 	}
 	// Half of what is left, so that the guard hears of a renewal well before its deadline.
-	return min(left-s.grace, max(left/2, poll), recheck)
+	return min(left-s.stopGrace, max(left/2, exitPollInterval), lockCheckInterval)
 }
 
 func (s *supervisor) stop() {
-	s.told, s.stopAt = true, time.Time{}
-	s.report(s.job.Stop())
+	s.toldToEnd, s.stopRestAt = true, time.Time{}
+	s.reportDenied(s.job.Stop())
 }
 
 // kill is called again at each check, since a process may have been about to start another.
 func (s *supervisor) kill() {
-	if s.killed.IsZero() {
-		s.killed = time.Now()
+	if s.killedAt.IsZero() {
+		s.killedAt = time.Now()
 	}
-	s.told = true
-	s.report(s.job.Kill())
+	s.toldToEnd = true
+	s.reportDenied(s.job.Kill())
 }
 
-func (s *supervisor) report(denied []job.Process) {
+func (s *supervisor) reportDenied(denied []job.Process) {
 	s.overran = s.overran || s.expiring && len(denied) > 0
 	for _, p := range denied {
-		if !slices.Contains(s.denied, p.PID) {
-			s.denied = append(s.denied, p.PID)
+		if !slices.Contains(s.deniedPIDs, p.PID) {
+			s.deniedPIDs = append(s.deniedPIDs, p.PID)
 			s.onDenied(p)
 		}
 	}
 }
 
-// pass passes a signal on to the job.
-func (s *supervisor) pass(sig os.Signal) {
+// forwardSignal passes a signal on to the job.
+func (s *supervisor) forwardSignal(sig os.Signal) {
 	switch sig {
 	case syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM:
-		s.told, s.signalled, s.impatient = true, true, s.end != nil
-		s.relayed = sig == syscall.SIGINT && s.job.Relays()
-		s.report(s.job.Signal(sig))
+		s.toldToEnd, s.signalled, s.signalledAfterEnd = true, true, s.commandEnd != nil
+		s.relayedCtrlC = sig == syscall.SIGINT && s.job.Relays()
+		s.reportDenied(s.job.Signal(sig))
 	default:
 		if job.Continues(sig) {
 			s.resume()
@@ -219,7 +219,7 @@ func (s *supervisor) pass(sig os.Signal) {
 
 // resume continues a job that was stopped, unless the lock has ended meanwhile.
 func (s *supervisor) resume() {
-	if time.Until(s.lock.Until()) > margin {
+	if time.Until(s.lock.Until()) > killMargin {
 		s.job.Resume()
 	}
 }

@@ -9,9 +9,9 @@ import (
 	"time"
 )
 
-// units has the units of Go, sleep, timeout and systemd. Months and years have no fixed length, and
+// durationUnits has the units of Go, sleep, timeout and systemd. Months and years have no fixed length, and
 // systemd reads M as months.
-var units = map[string]time.Duration{
+var durationUnits = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "usec": time.Microsecond, "ms": time.Millisecond, "msec": time.Millisecond,
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
 	"m": time.Minute, "min": time.Minute, "mins": time.Minute, "minute": time.Minute, "minutes": time.Minute,
@@ -38,7 +38,7 @@ func ParseDuration(s string) (time.Duration, error) {
 		case part[2] == "" && part[0] == s:
 			unit = time.Second
 		default:
-			unit = units[strings.ToLower(part[2])]
+			unit = durationUnits[strings.ToLower(part[2])]
 		}
 		if unit == 0 {
 			return 0, errors.New("write a time like 30 (seconds), 0.5, 90s, 5min, 1h30m or 1d")

@@ -11,8 +11,8 @@ import (
 	"unicode/utf8"
 )
 
-// acts reports whether a terminal may do something with r other than show it.
-func acts(r rune) bool {
+// affectsTerminal reports whether a terminal may do something with r other than show it.
+func affectsTerminal(r rune) bool {
 	return unicode.In(r, unicode.Cc, unicode.Zl, unicode.Zp, unicode.Bidi_Control)
 }
 
@@ -22,7 +22,7 @@ func Escape(s string) string {
 	var b strings.Builder
 	for s != "" {
 		r, n := utf8.DecodeRuneInString(s)
-		if acts(r) || r == utf8.RuneError && n == 1 {
+		if affectsTerminal(r) || r == utf8.RuneError && n == 1 {
 			b.WriteString(strings.Trim(strconv.Quote(s[:n]), `"`))
 		} else {
 			b.WriteString(s[:n])
@@ -40,7 +40,7 @@ func WriteJSON(w io.Writer, v any) error {
 	}
 	var line []byte
 	for _, r := range string(raw) {
-		if !acts(r) {
+		if !affectsTerminal(r) {
 			line = utf8.AppendRune(line, r)
 			continue
 		}

@@ -43,9 +43,9 @@ type call struct {
 	asked, answered time.Time
 	err             error
 	got             backend.Lease
-	results         []backend.Result // of a batch
-	left            time.Duration    // of a Revoke
-	seen            backend.Inspection
+	batchResults    []backend.Result // of a batch
+	revokeLeft      time.Duration    // of a Revoke
+	inspection      backend.Inspection
 }
 
 // errChangedInput stands for the answer of a call that has written to its caller's memory.
@@ -73,9 +73,9 @@ func (c *call) send(ctx context.Context) {
 	case transferVerb:
 		c.got, c.err = c.client.Optional.Transfer(ctx, c.fromLease, c.lease)
 	case revokeVerb:
-		c.left, c.err = c.client.Optional.Revoke(ctx, c.lease.Key, c.lease.Token)
+		c.revokeLeft, c.err = c.client.Optional.Revoke(ctx, c.lease.Key, c.lease.Token)
 	case inspectVerb:
-		c.seen, c.err = c.client.Optional.Inspect(ctx, c.lease.Key)
+		c.inspection, c.err = c.client.Optional.Inspect(ctx, c.lease.Key)
 	}
 	c.answered = time.Now()
 }
@@ -85,22 +85,22 @@ func (c *call) send(ctx context.Context) {
 func (c *call) sendBatch(ctx context.Context) bool {
 	wants := []backend.Lease{c.lease}
 	defer clear(wants)
-	c.results, c.err = c.client.Optional.AcquireBatch(ctx, wants)
+	c.batchResults, c.err = c.client.Optional.AcquireBatch(ctx, wants)
 	switch {
 	case errors.Is(c.err, errors.ErrUnsupported):
 		return false
 	case wants[0] != c.lease:
 		c.err = errChangedInput
-	case c.err == nil && len(c.results) != 1:
-		c.err = fmt.Errorf("AcquireBatch returns %d results for one lease", len(c.results))
+	case c.err == nil && len(c.batchResults) != 1:
+		c.err = fmt.Errorf("AcquireBatch returns %d results for one lease", len(c.batchResults))
 	case c.err == nil:
-		c.got, c.err = c.results[0].Lease, c.results[0].Err
+		c.got, c.err = c.batchResults[0].Lease, c.batchResults[0].Err
 	}
 	return true
 }
 
-// started returns the lease of the call, with the moment of the call if it has no Start.
-func (c *call) started() backend.Lease {
+// leaseWithStart returns the lease of the call, with the moment of the call if it has no Start.
+func (c *call) leaseWithStart() backend.Lease {
 	l := c.lease
 	if l.Start.IsZero() {
 		l.Start = c.asked
@@ -108,8 +108,8 @@ func (c *call) started() backend.Lease {
 	return l
 }
 
-// granted returns the grant as its owner uses it.
-func (c *call) granted() backend.Lease {
+// grantedLease returns the grant as its owner uses it.
+func (c *call) grantedLease() backend.Lease {
 	l := c.got
 	l.Reader = c.lease.Reader
 	if l.Start.IsZero() {
@@ -120,10 +120,10 @@ func (c *call) granted() backend.Lease {
 
 // String describes the call and its answer.
 func (c *call) String() string {
-	return strings.ReplaceAll(c.question()+": "+c.answer(), c.lease.Key, "KEY")
+	return strings.ReplaceAll(c.requestText()+": "+c.answerText(), c.lease.Key, "KEY")
 }
 
-func (c *call) question() string {
+func (c *call) requestText() string {
 	switch c.verb {
 	case inspectVerb:
 		return "Inspect"
@@ -155,7 +155,7 @@ func (c *call) question() string {
 	return text
 }
 
-func (c *call) answer() string {
+func (c *call) answerText() string {
 	switch {
 	case c.err != nil:
 		return fmt.Sprintf("%.300s", c.err)
@@ -164,9 +164,9 @@ func (c *call) answer() string {
 	case c.verb == acquireVerb, c.verb == transferVerb:
 		return fmt.Sprintf("granted for %v, token %d", c.got.TTL, c.got.Token)
 	case c.verb == revokeVerb:
-		return fmt.Sprintf("%v left", c.left)
+		return fmt.Sprintf("%v left", c.revokeLeft)
 	case c.verb == inspectVerb:
-		return fmt.Sprintf("%+v", c.seen)
+		return fmt.Sprintf("%+v", c.inspection)
 	}
 	return "nil"
 }

@@ -15,13 +15,13 @@ import (
 
 // exchange makes the call of a step, and stops the sequence at a fault.
 func (p *player) exchange(s Step, c *call) {
-	p.settle(func() *model.Fault { return p.repeat(s, c) })
+	p.retryTransient(func() *model.Fault { return p.repeat(s, c) })
 }
 
-// settle calls try until it returns no passing fault. One that lasts for stall.Soon counts.
-func (p *player) settle(try func() *model.Fault) {
+// retryTransient calls try until it returns no passing fault. One that lasts for stall.Soon counts.
+func (p *player) retryTransient(try func() *model.Fault) {
 	f := try()
-	for pause, slept := 10*time.Millisecond, time.Duration(0); f != nil && f.Passing && slept < stall.Soon; pause *= 4 {
+	for pause, slept := 10*time.Millisecond, time.Duration(0); f != nil && f.Passing && slept < stall.PromptCallLimit; pause *= 4 {
 		if !sleep.For(p.ctx, pause) {
 			return
 		}
@@ -56,12 +56,12 @@ func (p *player) withOneContext(template call, times int) *model.Fault {
 	if template.verb == releaseVerb {
 		ctx, receipt = backend.WithReceipt(ctx)
 		if !template.by.revoked {
-			promised = template.by.promised()
+			promised = template.by.promisedUntil()
 		}
 	}
 	for n := 0; n < times && !p.stopped; n++ {
 		c := template
-		if f := p.ask(ctx, &c, n > 0); f != nil {
+		if f := p.callAndJudge(ctx, &c, n > 0); f != nil {
 			return f
 		}
 	}
@@ -72,20 +72,20 @@ func (p *player) withOneContext(template call, times int) *model.Fault {
 	return nil
 }
 
-// ask makes a call, and has the model judge its answer.
-func (p *player) ask(ctx context.Context, c *call, sameContext bool) *model.Fault {
+// callAndJudge makes a call, and has the model judge its answer.
+func (p *player) callAndJudge(ctx context.Context, c *call, sameContext bool) *model.Fault {
 	c.send(ctx)
 	if errors.Is(c.err, errors.ErrUnsupported) && c.isOptional() {
 		return nil
 	}
-	p.latency = c.answered.Sub(c.asked)
+	p.lastLatency = c.answered.Sub(c.asked)
 	p.record(c, sameContext)
 	answered := c.err == nil || backend.IsDefinite(c.err)
 	switch {
 	case c.err == errChangedInput:
 		return model.Faultf(model.Input, "the caller still uses that slice; copy it")
 	case p.declinesTerm(c):
-		p.state.mayHaveRenewed(c)
+		p.state.applyUnknownRenew(c)
 		return nil
 	case !answered:
 		return p.giveUp(ctx, *c)
@@ -93,7 +93,7 @@ func (p *player) ask(ctx context.Context, c *call, sameContext bool) *model.Faul
 	p.log.Judged++
 	f := p.state.judge(c)
 	if f == nil {
-		p.adopt(c)
+		p.updateLease(c)
 	}
 	return f
 }
@@ -109,7 +109,7 @@ func (p *player) declinesTerm(c *call) bool {
 func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
 	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)
-	halfOver := failed.started().Start.Add(failed.lease.TTL / 2)
+	halfOver := failed.leaseWithStart().Start.Add(failed.lease.TTL / 2)
 	for range 3 {
 		time.Sleep(10 * time.Millisecond)
 		c := failed
@@ -132,7 +132,7 @@ func (p *player) record(c *call, sameContext bool) {
 		return c.String()
 	})
 	p.log.KeepError(c.err)
-	got, results, holder := c.got, c.results, c.seen.Holder
+	got, results, holder := c.got, c.batchResults, c.inspection.Holder
 	if got != (backend.Lease{}) {
 		p.log.Keep("lease", func() string { return got.Key + " " + got.Owner + " " + got.Ticket })
 	}

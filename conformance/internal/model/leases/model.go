@@ -29,8 +29,8 @@ func (l Limits) latestEnd(began time.Time, term time.Duration) time.Time {
 	return began.Add(term + l.Late)
 }
 
-// sayLate ends the text of a fault that a key which is freed late would explain.
-const sayLate = " (if the store frees keys that late, set Harness.Late)"
+// lateAdvice ends the text of a fault that a key which is freed late would explain.
+const lateAdvice = " (if the store frees keys that late, set Harness.Late)"
 
 // hold is what the model knows of one owner.
 type hold struct {
@@ -45,62 +45,62 @@ type hold struct {
 	freed   bool // by its own Release
 
 	// The token is in this range. A Renew that asserts a larger token need not change it.
-	least, most backend.Token
-	first       backend.Token // of its first grant; a park goes on under the token that it began with
+	minToken, maxToken backend.Token
+	firstToken         backend.Token // of its first grant; a park goes on under the token that it began with
 
-	longest time.Duration // of the terms that it has asked for
+	longestTerm time.Duration // of the terms that it has asked for
 
-	term, park time.Time // until when the key was promised to stay locked
-	valid      time.Time // until when the owner may rely on it; a repeated Acquire promises more
-	over       time.Time // by when the hold has to be over
+	termEnd, parkEnd time.Time // until when the key was promised to stay locked
+	validUntil       time.Time // until when the owner may rely on it; a repeated Acquire promises more
+	overBy           time.Time // by when the hold has to be over
 }
 
-func (h *hold) promised() time.Time { return later(h.term, h.park) }
+func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// locks reports whether h had to lock the key during the whole call, and mayLock whether it could.
-func (h *hold) locks(c *call) bool   { return c.answered.Before(h.promised()) }
-func (h *hold) mayLock(c *call) bool { return c.asked.Before(h.over) }
+// surelyLocks reports whether h had to lock the key during the whole call, and mayLock whether it could.
+func (h *hold) surelyLocks(c *call) bool { return c.answered.Before(h.promisedUntil()) }
+func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.overBy) }
 
-// owns reports whether h had to be the holder during the whole call, and mayOwn whether it could.
-func (h *hold) owns(c *call) bool   { return h.locks(c) && !h.revoked }
-func (h *hold) mayOwn(c *call) bool { return h.mayLock(c) && !h.revoked && !h.lost }
+// surelyOwns reports whether h had to be the holder during the whole call, and mayOwn whether it could.
+func (h *hold) surelyOwns(c *call) bool { return h.surelyLocks(c) && !h.revoked }
+func (h *hold) mayOwn(c *call) bool     { return h.mayLock(c) && !h.revoked && !h.lost }
 
 // lose withdraws the promises. The key may stay locked.
 func (h *hold) lose() {
 	h.lost = true
-	h.term = time.Time{}
-	h.park = time.Time{}
+	h.termEnd = time.Time{}
+	h.parkEnd = time.Time{}
 }
 
 // end makes the key free of h.
 func (h *hold) end() {
 	h.lose()
-	h.over = time.Time{}
+	h.overBy = time.Time{}
 }
 
-// state is the model of one key. Its methods judge a call and, if it has no fault, apply it.
-type state struct {
+// keyState is the model of one key. Its methods judge a call and, if it has no fault, apply it.
+type keyState struct {
 	Limits
-	holds   []*hold
-	longest time.Duration // of all terms and parks that were asked for
+	holds        []*hold
+	longestAsked time.Duration // of all terms and parks that were asked for
 }
 
 // judge returns the fault of a call whose answer is definite, or nil.
-func (s *state) judge(c *call) *model.Fault {
-	s.longest = max(s.longest, c.lease.TTL, c.park)
+func (s *keyState) judge(c *call) *model.Fault {
+	s.longestAsked = max(s.longestAsked, c.lease.TTL, c.park)
 	if f := s.judgeError(c); f != nil {
 		return f
 	}
-	overdue := s.find(func(h *hold) bool { return !h.over.IsZero() && !h.mayLock(c) }) != nil
+	overdue := s.find(func(h *hold) bool { return !h.overBy.IsZero() && !h.mayLock(c) }) != nil
 	granted := c.verb == acquireVerb && c.err == nil
 	f := s.judgeAnswer(c)
-	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, sayLate) {
-		f.Text += sayLate
+	if f != nil && overdue && !granted && !strings.HasSuffix(f.Text, lateAdvice) {
+		f.Text += lateAdvice
 	}
 	return f
 }
 
-func (s *state) judgeAnswer(c *call) *model.Fault {
+func (s *keyState) judgeAnswer(c *call) *model.Fault {
 	switch c.verb {
 	case acquireVerb:
 		if c.err != nil {
@@ -121,7 +121,7 @@ func (s *state) judgeAnswer(c *call) *model.Fault {
 	return s.judgeInspect(c)
 }
 
-func (s *state) judgeError(c *call) *model.Fault {
+func (s *keyState) judgeError(c *call) *model.Fault {
 	if c.err == nil {
 		return nil
 	}
@@ -142,33 +142,33 @@ func (s *state) judgeError(c *call) *model.Fault {
 }
 
 // revealedBy returns an owner whose secret is in text, or nil. It overlooks the caller's.
-func (s *state) revealedBy(text string, caller *hold) *hold {
+func (s *keyState) revealedBy(text string, caller *hold) *hold {
 	return s.find(func(h *hold) bool { return h != caller && strings.Contains(text, h.secret) })
 }
 
-func (s *state) find(match func(*hold) bool) *hold {
+func (s *keyState) find(match func(*hold) bool) *hold {
 	if i := slices.IndexFunc(s.holds, match); i >= 0 {
 		return s.holds[i]
 	}
 	return nil
 }
 
-// highest returns the largest token of all holds but one, which may be nil.
-func (s *state) highest(except *hold) (token backend.Token) {
+// highestToken returns the largest token of all holds but one, which may be nil.
+func (s *keyState) highestToken(except *hold) (token backend.Token) {
 	for _, h := range s.holds {
 		if h != except {
-			token = max(token, h.most)
+			token = max(token, h.maxToken)
 		}
 	}
 	return token
 }
 
-func (s *state) judgeGrant(c *call) *model.Fault {
+func (s *keyState) judgeGrant(c *call) *model.Fault {
 	h := c.by
 	excluded := func(other *hold) bool { return other != h && !(other.shared && c.got.Shared) }
-	if rival := s.find(func(other *hold) bool { return excluded(other) && other.locks(c) }); rival != nil {
+	if rival := s.find(func(other *hold) bool { return excluded(other) && other.surelyLocks(c) }); rival != nil {
 		return model.Provenf(model.Exclusion, "two held the key at once: %s got it %v before the end of the validity that %s was promised",
-			h.name, rival.promised().Sub(c.answered).Round(time.Microsecond), rival.name)
+			h.name, rival.promisedUntil().Sub(c.answered).Round(time.Microsecond), rival.name)
 	}
 	if h.revoked {
 		return model.Faultf(model.Ownership, "%s got the key although its hold was revoked", h.name)
@@ -181,43 +181,43 @@ func (s *state) judgeGrant(c *call) *model.Fault {
 			other.end()
 		}
 	}
-	renewed := c.granted()
-	if h.owns(c) { // a repeated Acquire keeps its Start, but starts the term anew
+	renewed := c.grantedLease()
+	if h.surelyOwns(c) { // a repeated Acquire keeps its Start, but starts the term anew
 		renewed.Start = c.asked
 	}
-	s.grant(h, c, renewed.Until())
+	s.applyGrant(h, c, renewed.Until())
 	return nil
 }
 
-// grant notes the grant that c has returned. It shortens no promise.
-func (s *state) grant(h *hold, c *call, until time.Time) {
+// applyGrant notes the grant that c has returned. It shortens no promise.
+func (s *keyState) applyGrant(h *hold, c *call, until time.Time) {
 	h.granted = true
 	h.lost = false
 	h.shared = c.got.Shared
-	if h.first <= s.highest(h) { // this is a new hold
-		h.first = c.got.Token
+	if h.firstToken <= s.highestToken(h) { // this is a new hold
+		h.firstToken = c.got.Token
 	}
-	h.least = c.got.Token
-	h.most = max(h.most, c.got.Token)
-	h.term = later(h.term, until)
-	h.valid = later(h.valid, c.granted().Until())
-	s.mayRestart(h, c)
+	h.minToken = c.got.Token
+	h.maxToken = max(h.maxToken, c.got.Token)
+	h.termEnd = later(h.termEnd, until)
+	h.validUntil = later(h.validUntil, c.grantedLease().Until())
+	s.allowNewTerm(h, c)
 }
 
-// mayRestart notes that c may have started the term of h anew. A backend that never shortens a term
+// allowNewTerm notes that c may have started the term of h anew. A backend that never shortens a term
 // may use the longest that h has had.
-func (s *state) mayRestart(h *hold, c *call) {
-	h.longest = max(h.longest, c.lease.TTL)
-	s.mayLast(h, c, h.longest)
+func (s *keyState) allowNewTerm(h *hold, c *call) {
+	h.longestTerm = max(h.longestTerm, c.lease.TTL)
+	s.allowLockedFor(h, c, h.longestTerm)
 }
 
-// mayLast notes that c may have locked the key for h for that long.
-func (s *state) mayLast(h *hold, c *call, d time.Duration) {
-	h.over = later(h.over, s.latestEnd(c.answered, d))
+// allowLockedFor notes that c may have locked the key for h for that long.
+func (s *keyState) allowLockedFor(h *hold, c *call, d time.Duration) {
+	h.overBy = later(h.overBy, s.latestEnd(c.answered, d))
 }
 
 // judgeFields compares a grant with the lease that was asked for.
-func (s *state) judgeFields(c *call) *model.Fault {
+func (s *keyState) judgeFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
 	inCall := !got.Start.Before(c.asked) && !got.Start.After(c.answered)
 	switch {
@@ -239,31 +239,31 @@ func (s *state) judgeFields(c *call) *model.Fault {
 	return nil
 }
 
-func (s *state) judgeToken(c *call) *model.Fault {
+func (s *keyState) judgeToken(c *call) *model.Fault {
 	h, floor, got := c.by, c.lease.Token, c.got
 	if s.Unfenced || got.Shared {
 		return nil
 	}
-	others := s.highest(h)
-	keepsToken := h.owns(c) && c.answered.Before(h.valid) && floor <= h.least
+	others := s.highestToken(h)
+	keepsToken := h.surelyOwns(c) && c.answered.Before(h.validUntil) && floor <= h.minToken
 	switch {
 	case got.Token < max(floor, 1):
 		return model.Provenf(model.Tokens, "the token is %d, want at least %d", got.Token, max(floor, 1))
-	case got.Token < h.least: // a layer may forget a token when its lease runs out
-		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, h.least)
+	case got.Token < h.minToken: // a layer may forget a token when its lease runs out
+		return model.Faultf(model.Tokens, "the token is %d, want at least %d", got.Token, h.minToken)
 	case got.Token <= others:
 		return model.Provenf(model.Tokens, "the token is %d, want more than the %d of an earlier hold", got.Token, others)
-	case got.Token > h.most && keepsToken:
-		return model.Faultf(model.Repetition, "the token of a holder has changed to %d, want %d", got.Token, h.most)
+	case got.Token > h.maxToken && keepsToken:
+		return model.Faultf(model.Repetition, "the token of a holder has changed to %d, want %d", got.Token, h.maxToken)
 	case got.First != 0 && (got.First <= others || got.First > got.Token):
 		return model.Provenf(model.Tokens, "First is %d, want zero or a token from %d to %d, which no earlier hold had", got.First, others+1, got.Token)
 	}
 	return nil
 }
 
-func (s *state) judgeRefusal(c *call) *model.Fault {
+func (s *keyState) judgeRefusal(c *call) *model.Fault {
 	h := c.by
-	if h.owns(c) {
+	if h.surelyOwns(c) {
 		return model.Faultf(model.Repetition, "%s holds the key, want the grant again", h.name)
 	}
 	if f := s.judgeRefusalFields(c); f != nil {
@@ -272,43 +272,43 @@ func (s *state) judgeRefusal(c *call) *model.Fault {
 	mayBeRefused := h.refused || h.granted || c.lease.Reader
 	h.refused = true
 	if !mayBeRefused && s.find(func(other *hold) bool { return other.mayLock(c) }) == nil {
-		return model.Passingf(model.NoOrphans, "every hold was released or is long over, want a grant")
+		return model.Transientf(model.NoOrphans, "every hold was released or is long over, want a grant")
 	}
 	return nil
 }
 
 // judgeRefusalFields checks the lease that comes with ErrHeld. Each field may be zero, or as in the call.
-func (s *state) judgeRefusalFields(c *call) *model.Fault {
+func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
 	if h := s.revealedBy(got.Key+got.Owner+got.Ticket, c.by); h != nil {
 		return model.Faultf(model.Ownership, "the lease that comes with ErrHeld contains the Owner of %s, with which anybody can release that hold; "+
 			"return only the holder's token and the rest of its term", h.name)
 	}
-	holder := s.find(func(h *hold) bool { return h.owns(c) && !h.shared })
+	holder := s.find(func(h *hold) bool { return h.surelyOwns(c) && !h.shared })
 	switch {
 	case got.Key != "" && got.Key != want.Key, got.Owner != "" && got.Owner != want.Owner:
 		return model.Faultf(model.Ownership, "the lease that comes with ErrHeld has another Key or Owner than the call")
 	case got.Token < 0 || got.Token > backend.MaxToken:
 		return model.Faultf(model.Tokens, "the lease that comes with ErrHeld has the token %d", got.Token)
 	case s.exceedsEveryTerm(c, got.TTL):
-		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+sayLate, got.TTL)
+		return model.Faultf(model.Validity, "the lease that comes with ErrHeld has a TTL of %v, want the rest of the holder's term"+lateAdvice, got.TTL)
 	case holder == nil || errors.Is(c.err, backend.ErrSplit):
 		return nil
 	case got.Shared:
-		return model.Passingf(model.Sharing, "the lease that comes with ErrHeld has Shared, but %s holds the key alone", holder.name)
+		return model.Transientf(model.Sharing, "the lease that comes with ErrHeld has Shared, but %s holds the key alone", holder.name)
 	case got.Token != want.Token && !s.mayBeTokenOf(holder, got.Token):
-		return model.Passingf(model.Tokens, "the lease that comes with ErrHeld has the token %d, want zero or the %d of %s", got.Token, holder.least, holder.name)
+		return model.Transientf(model.Tokens, "the lease that comes with ErrHeld has the token %d, want zero or the %d of %s", got.Token, holder.minToken, holder.name)
 	}
 	return nil
 }
 
-func (s *state) exceedsEveryTerm(c *call, rest time.Duration) bool {
-	return c.asked.Add(rest).After(s.latestEnd(c.asked, s.longest))
+func (s *keyState) exceedsEveryTerm(c *call, rest time.Duration) bool {
+	return c.asked.Add(rest).After(s.latestEnd(c.asked, s.longestAsked))
 }
 
 // mayBeTokenOf reports whether a backend may tell others of that token for h.
-func (s *state) mayBeTokenOf(h *hold, token backend.Token) bool {
-	return s.Unfenced || token == 0 || h.first <= token && token <= h.most
+func (s *keyState) mayBeTokenOf(h *hold, token backend.Token) bool {
+	return s.Unfenced || token == 0 || h.firstToken <= token && token <= h.maxToken
 }
 
 // judgeAsHolder checks the answer of a call that succeeds for the holder, and is ErrLost for others.
@@ -317,45 +317,45 @@ func judgeAsHolder(c *call) *model.Fault {
 	switch {
 	case c.err == nil && !h.mayOwn(c):
 		return model.Faultf(model.Ownership, "%s does not hold the key, want ErrLost", h.name)
-	case c.err != nil && h.owns(c):
-		return model.Faultf(model.Validity, "%s was promised the key for another %v", h.name, h.promised().Sub(c.answered).Round(time.Microsecond))
+	case c.err != nil && h.surelyOwns(c):
+		return model.Faultf(model.Validity, "%s was promised the key for another %v", h.name, h.promisedUntil().Sub(c.answered).Round(time.Microsecond))
 	case c.err != nil && !h.revoked:
 		h.lose()
 	}
 	return nil
 }
 
-func (s *state) judgeRenew(c *call) *model.Fault {
+func (s *keyState) judgeRenew(c *call) *model.Fault {
 	h := c.by
 	if f := judgeAsHolder(c); f != nil {
 		return f
 	}
 	if h.mayLock(c) { // even after ErrLost, some nodes of a quorum may have renewed
-		s.mayRestart(h, c)
+		s.allowNewTerm(h, c)
 	}
 	if c.err == nil {
-		if !c.answered.Before(h.valid) { // a layer may have forgotten the token, and take the caller's
-			h.least = min(h.least, c.lease.Token)
+		if !c.answered.Before(h.validUntil) { // a layer may have forgotten the token, and take the caller's
+			h.minToken = min(h.minToken, c.lease.Token)
 		}
-		h.term = c.started().Until() // a shorter term may replace a longer one
-		h.valid = h.term
-		h.most = max(h.most, c.lease.Token)
+		h.termEnd = c.leaseWithStart().Until() // a shorter term may replace a longer one
+		h.validUntil = h.termEnd
+		h.maxToken = max(h.maxToken, c.lease.Token)
 	}
 	return nil
 }
 
-// mayHaveRenewed applies a Renew whose outcome is unknown, and which has asserted no new token.
-func (s *state) mayHaveRenewed(c *call) {
+// applyUnknownRenew applies a Renew whose outcome is unknown, and which has asserted no new token.
+func (s *keyState) applyUnknownRenew(c *call) {
 	h := c.by
-	s.longest = max(s.longest, c.lease.TTL)
-	h.term = earlier(h.term, c.started().Until())
-	h.valid = earlier(h.valid, h.term)
+	s.longestAsked = max(s.longestAsked, c.lease.TTL)
+	h.termEnd = earlier(h.termEnd, c.leaseWithStart().Until())
+	h.validUntil = earlier(h.validUntil, h.termEnd)
 	if h.mayLock(c) {
-		s.mayRestart(h, c)
+		s.allowNewTerm(h, c)
 	}
 }
 
-func (s *state) judgeRelease(c *call) *model.Fault {
+func (s *keyState) judgeRelease(c *call) *model.Fault {
 	h := c.by
 	mayHaveFreed := backend.SentAgain(c.err)
 	if !mayHaveFreed {
@@ -368,15 +368,15 @@ func (s *state) judgeRelease(c *call) *model.Fault {
 	case h.revoked, c.err != nil && !mayHaveFreed:
 		h.lose()
 	default:
-		h.freed = h.freed || h.owns(c)
+		h.freed = h.freed || h.surelyOwns(c)
 		h.end()
 	}
 	return nil
 }
 
-func (s *state) judgeReleaseAnswer(c *call) *model.Fault {
+func (s *keyState) judgeReleaseAnswer(c *call) *model.Fault {
 	h := c.by
-	taker := s.find(func(other *hold) bool { return other.locks(c) && !other.shared && (other != h || h.revoked) })
+	taker := s.find(func(other *hold) bool { return other.surelyLocks(c) && !other.shared && (other != h || h.revoked) })
 	free := s.find(func(other *hold) bool { return other.mayLock(c) }) == nil
 	valid := c.answered.Before(c.lease.Until())
 	longOver := c.asked.After(s.latestEnd(c.lease.Start, c.lease.TTL))
@@ -385,10 +385,10 @@ func (s *state) judgeReleaseAnswer(c *call) *model.Fault {
 		return model.Faultf(model.NoOrphans, "a Release without a token has lost nothing, want nil (see backend.ReleaseAnswer)")
 	case c.lease.Token == 0:
 		return nil
-	case lost && valid && h.owns(c):
+	case lost && valid && h.surelyOwns(c):
 		return model.Faultf(model.Validity, "%s holds the key, want nil", h.name)
 	case lost && valid && free && h.freed:
-		return model.Passingf(model.Repetition, "the key is free and the term of %s goes on, want nil (see backend.ReleaseAnswer)", h.name)
+		return model.Transientf(model.Repetition, "the key is free and the term of %s goes on, want nil (see backend.ReleaseAnswer)", h.name)
 	case !lost && taker != nil:
 		return model.Faultf(model.Ownership, "the key is locked for %s, want ErrLost (see backend.ReleaseAnswer)", taker.name)
 	case !lost && free && longOver && !s.Unfenced:

@@ -8,22 +8,22 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-func (s *state) judgePark(c *call) *model.Fault {
+func (s *keyState) judgePark(c *call) *model.Fault {
 	h := c.by
 	if f := judgeAsHolder(c); f != nil {
 		return f
 	}
 	if h.mayLock(c) { // even after ErrLost, some nodes of a quorum may have parked
 		h.parked = true
-		s.mayLast(h, c, c.park)
+		s.allowLockedFor(h, c, c.park)
 	}
 	if c.err == nil {
-		h.park = later(h.park, c.lease.Start.Add(c.park-backend.Drift(c.park)))
+		h.parkEnd = later(h.parkEnd, c.lease.Start.Add(c.park-backend.Drift(c.park)))
 	}
 	return nil
 }
 
-func (s *state) judgeTransfer(c *call) *model.Fault {
+func (s *keyState) judgeTransfer(c *call) *model.Fault {
 	from, to := c.from, c.by
 	source := from
 	if to.granted { // the call is repeated
@@ -32,11 +32,11 @@ func (s *state) judgeTransfer(c *call) *model.Fault {
 	// On a store without a clock, a term may be over for one client and not yet for the other. So
 	// ErrLost at one of them does not bind the other.
 	switch {
-	case c.err != nil && source.owns(c):
+	case c.err != nil && source.surelyOwns(c):
 		return model.Faultf(model.Validity, "%s holds the key, want a grant", source.name)
 	case c.err != nil && from.mayLock(c): // some nodes of a quorum may have transferred
 		to.lose()
-		s.mayRestart(to, c)
+		s.allowNewTerm(to, c)
 		return nil
 	case c.err != nil:
 		return nil
@@ -47,50 +47,50 @@ func (s *state) judgeTransfer(c *call) *model.Fault {
 		return f
 	}
 	from.end()
-	s.grant(to, c, c.granted().Until())
+	s.applyGrant(to, c, c.grantedLease().Until())
 	return nil
 }
 
-func (s *state) judgeRevoke(c *call) *model.Fault {
+func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	h := c.by
 	switch {
-	case c.err != nil && h.locks(c) && (!h.parked || h.first == h.most):
+	case c.err != nil && h.surelyLocks(c) && (!h.parked || h.firstToken == h.maxToken):
 		return model.Faultf(model.Ownership, "%s has the key with that token, want nil", h.name)
 	case c.err != nil:
 		return nil
 	case !h.mayLock(c):
-		return model.Passingf(model.Ownership, "the hold of %s is over, want ErrLost", h.name)
-	case c.answered.Before(h.term) && c.answered.Add(c.left).Before(h.term):
-		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.term.Sub(c.answered).Round(time.Microsecond))
-	case s.exceedsEveryTerm(c, c.left):
-		return model.Faultf(model.Validity, "no term of the key was that long"+sayLate)
+		return model.Transientf(model.Ownership, "the hold of %s is over, want ErrLost", h.name)
+	case c.answered.Before(h.termEnd) && c.answered.Add(c.revokeLeft).Before(h.termEnd):
+		return model.Faultf(model.Exclusion, "%s may rely on the key for another %v", h.name, h.termEnd.Sub(c.answered).Round(time.Microsecond))
+	case s.exceedsEveryTerm(c, c.revokeLeft):
+		return model.Faultf(model.Validity, "no term of the key was that long"+lateAdvice)
 	}
 	h.revoked = true
-	h.park = time.Time{}
+	h.parkEnd = time.Time{}
 	return nil
 }
 
 // judgeInspect returns only passing faults, since the state that Inspect reports may be out of date.
-func (s *state) judgeInspect(c *call) *model.Fault {
-	seen := c.seen
-	h := s.find(func(h *hold) bool { return h.locks(c) })
+func (s *keyState) judgeInspect(c *call) *model.Fault {
+	seen := c.inspection
+	h := s.find(func(h *hold) bool { return h.surelyLocks(c) })
 	switch {
 	case seen.Held && s.find(func(h *hold) bool { return h.mayLock(c) }) == nil:
-		return model.Passingf(model.NoOrphans, "every hold was released or is long over, want Held false")
+		return model.Transientf(model.NoOrphans, "every hold was released or is long over, want Held false")
 	case h == nil:
 		return nil
 	case !seen.Held:
-		return model.Passingf(model.Ownership, "the key is locked for %s, want Held", h.name)
+		return model.Transientf(model.Ownership, "the key is locked for %s, want Held", h.name)
 	case h.shared:
 		return nil
 	case seen.Revoked != h.revoked, seen.Parked && !h.parked, seen.Readers != 0, seen.Endless && !s.Endless:
-		return model.Passingf(model.Ownership, "that is not the state of the hold of %s", h.name)
+		return model.Transientf(model.Ownership, "that is not the state of the hold of %s", h.name)
 	case !s.mayBeTokenOf(h, seen.Token):
-		return model.Passingf(model.Tokens, "want the token %d of %s, or zero", h.least, h.name)
+		return model.Transientf(model.Tokens, "want the token %d of %s, or zero", h.minToken, h.name)
 	case seen.Endless:
 		return nil
-	case s.exceedsEveryTerm(c, seen.Left), !h.parked && c.answered.Add(seen.Left+s.Late).Before(h.term):
-		return model.Passingf(model.Validity, "want Left to be about the %v that %s was promised"+sayLate, h.promised().Sub(c.answered).Round(time.Millisecond), h.name)
+	case s.exceedsEveryTerm(c, seen.Left), !h.parked && c.answered.Add(seen.Left+s.Late).Before(h.termEnd):
+		return model.Transientf(model.Validity, "want Left to be about the %v that %s was promised"+lateAdvice, h.promisedUntil().Sub(c.answered).Round(time.Millisecond), h.name)
 	}
 	return nil
 }

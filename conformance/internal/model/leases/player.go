@@ -39,17 +39,17 @@ type player struct {
 	ctx   context.Context
 	key   string
 	log   *model.Log
-	state state
+	state keyState
 
-	owners  []*owner
-	latest  *owner        // of the last grant
-	latency time.Duration // of the last call
-	stopped bool          // by a fault, or by a call whose outcome is unknown
+	owners      []*owner
+	lastGranted *owner        // of the last grant
+	lastLatency time.Duration // of the last call
+	stopped     bool          // by a fault, or by a call whose outcome is unknown
 }
 
 // Play plays the steps on a new key, and releases what they have left.
 func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
-	p := &player{Config: c, ctx: ctx, key: c.KeyPrefix + rand.Text()[:10], log: model.NewLog(), state: state{Limits: c.Limits}}
+	p := &player{Config: c, ctx: ctx, key: c.KeyPrefix + rand.Text()[:10], log: model.NewLog(), state: keyState{Limits: c.Limits}}
 	for _, s := range steps {
 		if p.stopped || ctx.Err() != nil {
 			break
@@ -63,19 +63,19 @@ func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
 }
 
 func (p *player) play(s Step) {
-	if s.action == challenge {
+	if s.action == acquireBeforeEnd {
 		p.awaitPromisedEnd(s)
 	}
-	if s.action == acquire || s.action == challenge {
+	if s.action == acquire || s.action == acquireBeforeEnd {
 		p.acquire(s)
 		return
 	}
-	if p.latest == nil {
+	if p.lastGranted == nil {
 		return
 	}
-	o := p.latest
-	if s.who > 0 {
-		o = p.owners[s.who%len(p.owners)]
+	o := p.lastGranted
+	if s.ownerChoice > 0 {
+		o = p.owners[s.ownerChoice%len(p.owners)]
 	}
 	switch s.action {
 	case reacquire:
@@ -93,11 +93,11 @@ func (p *player) play(s Step) {
 	case inspect:
 		p.exchange(s, &call{verb: inspectVerb, client: p.clientOf(s), lease: backend.Lease{Key: p.key}})
 	case pause:
-		p.sleep(partOf(time.Until(p.latestOf((*hold).promised)), s))
-	case lapse:
-		p.sleep(time.Until(p.latestOf((*hold).promised)) + partOf(p.latest.lease.TTL, s))
-	case outlast:
-		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.over })) + time.Millisecond)
+		p.sleep(partOf(time.Until(p.latestOf((*hold).promisedUntil)), s))
+	case pausePastPromise:
+		p.sleep(time.Until(p.latestOf((*hold).promisedUntil)) + partOf(p.lastGranted.lease.TTL, s))
+	case pauseUntilOver:
+		p.sleep(time.Until(p.latestOf(func(h *hold) time.Time { return h.overBy })) + time.Millisecond)
 	}
 }
 
@@ -107,7 +107,7 @@ func (p *player) sleep(d time.Duration) {
 	}
 }
 
-func partOf(d time.Duration, s Step) time.Duration { return time.Duration(s.part * float64(d)) }
+func partOf(d time.Duration, s Step) time.Duration { return time.Duration(s.fraction * float64(d)) }
 
 func (p *player) latestOf(end func(*hold) time.Time) time.Time {
 	latest := time.Now()
@@ -119,9 +119,9 @@ func (p *player) latestOf(end func(*hold) time.Time) time.Time {
 
 // awaitPromisedEnd sleeps until a call can just return before the key may be free.
 func (p *player) awaitPromisedEnd(s Step) {
-	if p.latest != nil {
-		lead := partOf(p.latest.lease.TTL, s) + 2*p.latency + time.Millisecond
-		p.sleep(time.Until(p.latestOf((*hold).promised)) - lead)
+	if p.lastGranted != nil {
+		lead := partOf(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond
+		p.sleep(time.Until(p.latestOf((*hold).promisedUntil)) - lead)
 	}
 }
 
@@ -149,8 +149,8 @@ func (p *player) newOwner(s Step) *owner {
 	return o
 }
 
-// call returns a call with the owner's lease, and the step's term if it has one.
-func (p *player) call(v verb, o *owner, s Step) *call {
+// newCall returns a call with the owner's lease, and the step's term if it has one.
+func (p *player) newCall(v verb, o *owner, s Step) *call {
 	c := &call{verb: v, client: o.client, by: o.hold, lease: o.lease, batched: s.batched && v == acquireVerb}
 	if v == acquireVerb || v == renewVerb {
 		c.lease.TTL = min(p.termOf(o, s), p.LongestTerm)
@@ -160,8 +160,8 @@ func (p *player) call(v verb, o *owner, s Step) *call {
 
 // termOf returns the term or park that a step asks for.
 func (p *player) termOf(o *owner, s Step) time.Duration {
-	if rest := time.Until(o.promised()); s.shorter > 0 && rest > p.ShortestTerm {
-		shorter := time.Duration(float64(rest) * (1 - s.shorter))
+	if rest := time.Until(o.promisedUntil()); s.shortenBy > 0 && rest > p.ShortestTerm {
+		shorter := time.Duration(float64(rest) * (1 - s.shortenBy))
 		return max(shorter.Truncate(time.Millisecond), p.ShortestTerm)
 	}
 	return cmp.Or(s.term, o.lease.TTL)
@@ -173,17 +173,17 @@ func (p *player) floor(s Step) backend.Token {
 		return 0
 	}
 	offset := map[tokenChoice]backend.Token{olderToken: -1, nextToken: 1, farToken: 1000}[s.token]
-	return max(p.state.highest(nil)+offset, 0)
+	return max(p.state.highestToken(nil)+offset, 0)
 }
 
 func (p *player) acquire(s Step) {
-	p.settle(func() *model.Fault { // a refused owner is spent, so each try has a new one
+	p.retryTransient(func() *model.Fault { // a refused owner is spent, so each try has a new one
 		o := p.newOwner(s)
 		o.lease.Reader = s.reader
 		if s.start == startedEarlier {
 			o.lease.Start = o.lease.Start.Add(-o.lease.TTL / 5)
 		}
-		c := p.call(acquireVerb, o, s)
+		c := p.newCall(acquireVerb, o, s)
 		c.lease.Token = p.floor(s)
 		if s.start == noStart {
 			c.lease.Start = time.Time{}
@@ -196,21 +196,21 @@ func (p *player) reacquire(o *owner, s Step) {
 	if !o.granted || o.retired || o.refused {
 		return
 	}
-	c := p.call(acquireVerb, o, s)
+	c := p.newCall(acquireVerb, o, s)
 	c.lease.Token = p.floor(s)
 	c.lease.Shared = false
 	// The Start stays, and a backend may refuse a grant that would hardly be valid any more.
 	if time.Until(c.lease.Until()) < p.ShortestTerm/2 {
 		c.lease.TTL += time.Since(c.lease.Start).Truncate(time.Millisecond)
 	}
-	forgotten := o.revoked && time.Until(o.promised()) < stall.Soon // a store need not remember that for ever
+	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit // a store need not remember that for ever
 	if c.lease.TTL <= p.LongestTerm && !forgotten {
 		p.exchange(s, c)
 	}
 }
 
 func (p *player) renew(o *owner, s Step) {
-	c := p.call(renewVerb, o, s)
+	c := p.newCall(renewVerb, o, s)
 	c.lease.Token = p.heldToken(o, s)
 	// A Renew for another term may fail, and then nobody would know whether it has asserted a token.
 	if s.token >= nextToken && !o.shared && c.lease.TTL == o.lease.TTL {
@@ -230,15 +230,15 @@ func (p *player) heldToken(o *owner, s Step) backend.Token {
 	case s.action == abandon:
 		return 0
 	case !o.granted:
-		return p.latest.lease.Token
+		return p.lastGranted.lease.Token
 	case s.token == olderToken && !o.shared:
-		return o.first
+		return o.firstToken
 	}
 	return o.lease.Token
 }
 
 func (p *player) release(o *owner, s Step) {
-	c := p.call(releaseVerb, o, s)
+	c := p.newCall(releaseVerb, o, s)
 	c.lease.Token = p.heldToken(o, s)
 	o.retired = true
 	p.exchange(s, c)
@@ -248,7 +248,7 @@ func (p *player) park(o *owner, s Step) {
 	if o.lease.Reader {
 		return
 	}
-	c := p.call(parkVerb, o, s)
+	c := p.newCall(parkVerb, o, s)
 	c.lease.Start = time.Now()
 	c.park = p.termOf(o, s)
 	p.exchange(s, c)
@@ -258,7 +258,7 @@ func (p *player) transfer(from *owner, s Step) {
 	if from.lease.Reader || !p.clientOf(s).Optional.CanTransfer() {
 		return
 	}
-	c := p.call(transferVerb, p.newOwner(s), s)
+	c := p.newCall(transferVerb, p.newOwner(s), s)
 	c.from = from.hold
 	c.fromLease = from.lease
 	from.retired = true
@@ -266,39 +266,39 @@ func (p *player) transfer(from *owner, s Step) {
 }
 
 func (p *player) revoke(o *owner, s Step) {
-	if p.Unfenced || !o.granted || o.least != o.most {
+	if p.Unfenced || !o.granted || o.minToken != o.maxToken {
 		return
 	}
-	c := p.call(revokeVerb, o, s)
+	c := p.newCall(revokeVerb, o, s)
 	c.client = p.clientOf(s)
-	c.lease.Token = o.most
+	c.lease.Token = o.maxToken
 	p.exchange(s, c)
 }
 
 func (p *player) ownerOf(h *hold) *owner { return p.owners[slices.Index(p.state.holds, h)] }
 
-// adopt gives the caller of c the lease that c has granted or renewed.
-func (p *player) adopt(c *call) {
+// updateLease gives the caller of c the lease that c has granted or renewed.
+func (p *player) updateLease(c *call) {
 	switch {
 	case c.err != nil:
 	case c.verb == renewVerb:
 		o := p.ownerOf(c.by)
-		o.lease = c.started()
-		o.lease.Token = o.most
+		o.lease = c.leaseWithStart()
+		o.lease.Token = o.maxToken
 	case c.verb == acquireVerb, c.verb == transferVerb:
 		o := p.ownerOf(c.by)
-		o.lease = c.granted()
-		p.latest = o
+		o.lease = c.grantedLease()
+		p.lastGranted = o
 	}
 }
 
 // cleanUp releases what may still be locked, since others may use the store too.
 func (p *player) cleanUp() {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), stall.Soon)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), stall.PromptCallLimit)
 	defer cancel()
 	for _, o := range p.owners {
 		unanswered := !o.granted && !o.refused
-		if unanswered || time.Now().Before(o.over) {
+		if unanswered || time.Now().Before(o.overBy) {
 			o.lease.Token = 0
 			_ = o.client.Basic.Release(ctx, o.lease) // or else it ends with its term
 		}

@@ -27,9 +27,9 @@ import (
 type action int
 
 const (
-	acquire   action = iota // by a new owner
-	challenge               // acquire, shortly before the promised end
-	reacquire               // by an owner that was granted the key
+	acquire          action = iota // by a new owner
+	acquireBeforeEnd               // acquire, shortly before the promised end
+	reacquire                      // by an owner that was granted the key
 	renew
 	release
 	abandon // release without a token
@@ -37,9 +37,9 @@ const (
 	transfer
 	revoke
 	inspect
-	pause   // for a part of the time until the promised end
-	lapse   // pause until shortly after the promised end
-	outlast // pause until every hold has to be over
+	pause            // for a part of the time until the promised end
+	pausePastPromise // pause until shortly after the promised end
+	pauseUntilOver   // pause until every hold has to be over
 )
 
 // tokenChoice is the token of a call, compared with the largest that the caller knows.
@@ -65,26 +65,26 @@ const (
 // Step is one call or pause. The zero value of each option is the usual call. The player skips a
 // step that the contract forbids at that point, or that the backend does not offer.
 type Step struct {
-	action  action
-	who     int           // zero is the owner of the last grant; other numbers choose among all owners
-	peer    bool          // a new owner uses the second client
-	term    time.Duration // zero is the owner's last term, or the shortest for a new owner
-	part    float64       // the length of a pause, or the part of the last term by which a challenge is early or a lapse late
-	shorter float64       // replaces term by one that ends this part of the promised time earlier
-	token   tokenChoice
-	start   startChoice
-	reader  bool
-	batched bool
-	repeat  model.Repeat
+	action      action
+	ownerChoice int           // zero is the owner of the last grant; other numbers choose among all owners
+	peer        bool          // a new owner uses the second client
+	term        time.Duration // zero is the owner's last term, or the shortest for a new owner
+	fraction    float64       // the length of a pause, or the part of the last term by which a challenge is early or a lapse late
+	shortenBy   float64       // replaces term by one that ends this part of the promised time earlier
+	token       tokenChoice
+	start       startChoice
+	reader      bool
+	batched     bool
+	repeat      model.Repeat
 }
 
 // Simplify returns the variants of s that lack one option.
 func Simplify(s Step) []Step {
 	return model.Without(s,
 		func(s *Step) { s.repeat = model.Once },
-		func(s *Step) { s.who = 0 },
+		func(s *Step) { s.ownerChoice = 0 },
 		func(s *Step) { s.term = 0 },
-		func(s *Step) { s.shorter = 0 },
+		func(s *Step) { s.shortenBy = 0 },
 		func(s *Step) { s.token = usualToken },
 		func(s *Step) { s.start = startsNow },
 		func(s *Step) { s.reader = false },
@@ -109,10 +109,10 @@ func (c Config) Generate(r *rand.Rand) []Step {
 		}
 		steps = append(steps, g.step(next))
 		if beginsTerm(next) && r.IntN(3) == 0 {
-			steps = append(steps, g.step(challenge))
+			steps = append(steps, g.step(acquireBeforeEnd))
 		}
 	}
-	return append(steps, g.step(challenge), g.step(outlast), g.step(acquire))
+	return append(steps, g.step(acquireBeforeEnd), g.step(pauseUntilOver), g.step(acquire))
 }
 
 func beginsTerm(a action) bool {
@@ -120,7 +120,7 @@ func beginsTerm(a action) bool {
 }
 
 func endsHold(a action) bool {
-	return slices.Contains([]action{release, abandon, lapse, outlast}, a)
+	return slices.Contains([]action{release, abandon, pausePastPromise, pauseUntilOver}, a)
 }
 
 // generator makes the steps of one sequence.
@@ -136,7 +136,7 @@ type generator struct {
 // (A. Groce and others, "Swarm testing", 2012).
 func (g *generator) chooseMix() {
 	g.actions = []action{acquire, reacquire, renew, renew, release}
-	further := []action{acquire, reacquire, renew, release, abandon, lapse, outlast, inspect}
+	further := []action{acquire, reacquire, renew, release, abandon, pausePastPromise, pauseUntilOver, inspect}
 	g.shortTerms = g.IntN(4) == 0
 	switch g.IntN(4) {
 	case 0:
@@ -152,12 +152,12 @@ func (g *generator) chooseMix() {
 
 func (g *generator) step(a action) Step {
 	s := Step{
-		action:  a,
-		who:     model.OneOf(g.Rand, 0, 0, 0, 1+g.IntN(100)),
-		peer:    g.IntN(2) == 0,
-		reader:  g.readers && g.IntN(3) > 0,
-		batched: g.IntN(6) == 0,
-		repeat:  model.RandomRepeat(g.Rand),
+		action:      a,
+		ownerChoice: model.OneOf(g.Rand, 0, 0, 0, 1+g.IntN(100)),
+		peer:        g.IntN(2) == 0,
+		reader:      g.readers && g.IntN(3) > 0,
+		batched:     g.IntN(6) == 0,
+		repeat:      model.RandomRepeat(g.Rand),
 	}
 	if g.IntN(3) == 0 {
 		s.token = model.OneOf(g.Rand, olderToken, sameToken, nextToken, farToken)
@@ -170,13 +170,13 @@ func (g *generator) step(a action) Step {
 	}
 	switch a {
 	case reacquire, renew, park:
-		s.shorter = model.OneOf(g.Rand, 0, 0, g.between(0.01, 0.9))
+		s.shortenBy = model.OneOf(g.Rand, 0, 0, g.logUniform(0.01, 0.9))
 	case pause:
-		s.part = model.OneOf(g.Rand, g.between(0.002, 0.2), g.Float64(), g.Float64())
-	case challenge:
-		s.part = model.OneOf(g.Rand, 0, 0, g.between(0.001, 0.2))
-	case lapse:
-		s.part = g.between(0.005, 0.5)
+		s.fraction = model.OneOf(g.Rand, g.logUniform(0.002, 0.2), g.Float64(), g.Float64())
+	case acquireBeforeEnd:
+		s.fraction = model.OneOf(g.Rand, 0, 0, g.logUniform(0.001, 0.2))
+	case pausePastPromise:
+		s.fraction = g.logUniform(0.005, 0.5)
 	}
 	return s
 }
@@ -190,12 +190,12 @@ func (g *generator) term() time.Duration {
 	if g.IntN(6) == 0 {
 		longest = max(longest, 20*time.Second)
 	}
-	term := time.Duration(g.between(float64(g.ShortestTerm), float64(max(longest, g.ShortestTerm))))
+	term := time.Duration(g.logUniform(float64(g.ShortestTerm), float64(max(longest, g.ShortestTerm))))
 	unit := model.OneOf(g.Rand, time.Millisecond, time.Millisecond, time.Second)
 	return max(term.Truncate(unit), g.ShortestTerm)
 }
 
-// between returns a number from low to high, with each order of magnitude equally likely.
-func (g *generator) between(low, high float64) float64 {
+// logUniform returns a number from low to high, with each order of magnitude equally likely.
+func (g *generator) logUniform(low, high float64) float64 {
 	return low * math.Pow(high/low, g.Float64())
 }

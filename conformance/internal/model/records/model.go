@@ -17,8 +17,8 @@ type record struct {
 	versions  []string // all that the key has had, the oldest first
 }
 
-// choose returns one of the key's versions, or none.
-func (r *record) choose(c versionChoice) string {
+// chooseVersion returns one of the key's versions, or none.
+func (r *record) chooseVersion(c versionChoice) string {
 	switch {
 	case c == noVersion || len(r.versions) == 0:
 		return ""
@@ -64,17 +64,17 @@ func (r *record) judgeEntry(e cas.Entry) *model.Fault {
 	return nil
 }
 
-// reading is the store's clock in the result of a Get, with the local times between which it was read.
-type reading struct {
+// clockReading is the store's clock in the result of a Get, with the local times between which it was read.
+type clockReading struct {
 	earliest, latest time.Time
 	asked, answered  time.Time
 }
 
-// clock is the model of the store's clock: all readings so far.
-type clock []reading
+// clockReadings is the model of the store's clock: all readings so far.
+type clockReadings []clockReading
 
 // judge checks that the clock has advanced as the local one has, and adds the reading.
-func (c *clock) judge(now reading) *model.Fault {
+func (c *clockReadings) judge(now clockReading) *model.Fault {
 	if now.earliest.IsZero() != now.latest.IsZero() || now.latest.Before(now.earliest) {
 		return model.Faultf(model.Validity, "Earliest is %v and Latest %v, want both and in that order, or neither", now.earliest, now.latest)
 	}

@@ -27,7 +27,7 @@ type player struct {
 	log     *model.Log
 	prefix  string // of both keys
 	records [2]*record
-	clock   clock
+	clock   clockReadings
 	stopped bool // by a fault, or by a call whose outcome is unknown
 }
 
@@ -74,7 +74,7 @@ func (p *player) play(s Step) {
 // prepare chooses the arguments of a step's call, so that a repetition has the same ones.
 func (p *player) prepare(s Step) func(request) *model.Fault {
 	r := p.records[s.key]
-	version := r.choose(s.version)
+	version := r.chooseVersion(s.version)
 	switch s.action {
 	case swap:
 		data := newRecord(s)
@@ -86,7 +86,7 @@ func (p *player) prepare(s Step) func(request) *model.Fault {
 		return func(q request) *model.Fault { return p.remove(q, r, version) }
 	case removeBatch:
 		other := p.records[1-s.key]
-		versions := map[*record]string{r: version, other: other.choose(previousVersion)}
+		versions := map[*record]string{r: version, other: other.chooseVersion(previousVersion)}
 		return func(q request) *model.Fault { return p.removeBatch(q, versions) }
 	case scan:
 		return p.scan
@@ -112,9 +112,9 @@ func (p *player) withOneContext(s Step, call func(request) *model.Fault, times i
 	}
 }
 
-// answered logs a call, and reports whether it has an answer to judge. If not, the sequence stops,
+// logAnswer logs a call, and reports whether it has an answer to judge. If not, the sequence stops,
 // and the result is a fault unless the store is out of service or full.
-func (p *player) answered(q request, asked time.Time, question, answer string, err error) (bool, *model.Fault) {
+func (p *player) logAnswer(q request, asked time.Time, question, answer string, err error) (bool, *model.Fault) {
 	if err != nil {
 		answer = fmt.Sprintf("%.300s", err)
 	}
@@ -133,7 +133,7 @@ func (p *player) answered(q request, asked time.Time, question, answer string, e
 	return false, model.Faultf(model.Errors, "the call is valid, want an answer; mark an error that passes by itself with backend.Unavailable")
 }
 
-// keep has the end of the sequence look at an entry again.
-func (p *player) keep(e cas.Entry) {
+// keepEntry has the end of the sequence look at an entry again.
+func (p *player) keepEntry(e cas.Entry) {
 	p.log.Keep("Entry", func() string { return e.Version + " " + string(e.Data) })
 }

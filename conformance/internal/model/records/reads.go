@@ -14,14 +14,14 @@ import (
 func (p *player) read(q request, r *record) (e cas.Entry, ok bool, _ *model.Fault) {
 	asked := time.Now()
 	e, err := q.store.Get(q.ctx, r.key)
-	now := reading{e.Earliest, e.Latest, asked, time.Now()}
-	if ok, f := p.answered(q, asked, "Get of "+r.name, describe(e), err); !ok {
+	now := clockReading{e.Earliest, e.Latest, asked, time.Now()}
+	if ok, f := p.logAnswer(q, asked, "Get of "+r.name, describeEntry(e), err); !ok {
 		return e, false, f
 	}
 	if err != nil {
 		return e, false, model.Faultf(model.Errors, "a read has no conflicts")
 	}
-	p.keep(e)
+	p.keepEntry(e)
 	f := p.clock.judge(now)
 	return e, f == nil, f
 }
@@ -34,7 +34,7 @@ func (p *player) get(q request, r *record) *model.Fault {
 	return r.judgeEntry(e)
 }
 
-func describe(e cas.Entry) string {
+func describeEntry(e cas.Entry) string {
 	if e.Version == "" {
 		return "no record"
 	}
@@ -83,13 +83,13 @@ func (p *player) page(q request) *model.Fault {
 
 // judgeListing compares the result of a Scan, or of all pages, with the records.
 func (p *player) judgeListing(q request, asked time.Time, method string, found map[string]cas.Entry, err error) *model.Fault {
-	if ok, f := p.answered(q, asked, method+" of the prefix KEY", fmt.Sprintf("%d records", len(found)), err); !ok {
+	if ok, f := p.logAnswer(q, asked, method+" of the prefix KEY", fmt.Sprintf("%d records", len(found)), err); !ok {
 		return f
 	}
 	for _, r := range p.records {
 		e := found[r.key]
 		delete(found, r.key)
-		p.keep(e)
+		p.keepEntry(e)
 		if f := r.judgeEntry(e); f != nil {
 			return f
 		}

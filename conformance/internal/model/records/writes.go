@@ -48,7 +48,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		passed := []byte(data)
 		next, err := q.store.Swap(q.ctx, r.key, version, passed)
 		question := fmt.Sprintf("Swap of %s from version %.40q to %d bytes", r.name, version, len(data))
-		if ok, f := p.answered(q, asked, question, fmt.Sprintf("version %.40q", next), err); !ok {
+		if ok, f := p.logAnswer(q, asked, question, fmt.Sprintf("version %.40q", next), err); !ok {
 			return f
 		}
 		if string(passed) != data {
@@ -106,7 +106,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 	asked := time.Now()
 	written, err := swapper.SwapEntry(q.ctx, r.key, old, passed)
 	question := fmt.Sprintf("SwapEntry of %s from version %.40q", r.name, old.Version)
-	if ok, f := p.answered(q, asked, question, describe(written), err); !ok {
+	if ok, f := p.logAnswer(q, asked, question, describeEntry(written), err); !ok {
 		return f
 	}
 	if err != nil { // allowed in any case of doubt, and the write may have met its own copy
@@ -119,7 +119,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 		}
 		written = e
 	}
-	p.keep(written)
+	p.keepEntry(written)
 	switch {
 	case !matches:
 		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
@@ -145,7 +145,7 @@ func (p *player) remove(q request, r *record, version string) *model.Fault {
 	}
 	asked := time.Now()
 	err := deleter.Delete(q.ctx, r.key, version)
-	if ok, f := p.answered(q, asked, fmt.Sprintf("Delete of %s with version %.40q", r.name, version), "nil", err); !ok {
+	if ok, f := p.logAnswer(q, asked, fmt.Sprintf("Delete of %s with version %.40q", r.name, version), "nil", err); !ok {
 		return f
 	}
 	switch {
@@ -181,7 +181,7 @@ func (p *player) removeBatch(q request, versions map[*record]string) *model.Faul
 	}
 	asked := time.Now()
 	deleted, err := deleter.DeleteBatch(q.ctx, passed)
-	if ok, f := p.answered(q, asked, question, fmt.Sprintf("%d removed", deleted), err); !ok {
+	if ok, f := p.logAnswer(q, asked, question, fmt.Sprintf("%d removed", deleted), err); !ok {
 		return f
 	}
 	clear(passed)

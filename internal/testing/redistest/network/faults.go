@@ -8,17 +8,17 @@ import (
 	"time"
 )
 
-// loss waits for a request, to lose it or its reply.
-type loss struct {
-	match   []byte
-	left    int
-	request bool // lose the request itself
-	keep    bool // keep the reply, and the connection open
-	done    chan struct{}
-	once    sync.Once
+// plannedLoss waits for a request, to lose it or its reply.
+type plannedLoss struct {
+	match         []byte
+	matchesLeft   int
+	loseRequest   bool // lose the request itself
+	withholdReply bool // keep the reply, and the connection open
+	done          chan struct{}
+	once          sync.Once
 }
 
-func (f *loss) happened() { f.once.Do(func() { close(f.done) }) }
+func (f *plannedLoss) markDone() { f.once.Do(func() { close(f.done) }) }
 
 // LoseReply lets the n-th next request that contains match ("" for any) reach
 // the server, throws the reply away and resets the connection: the request was
@@ -27,23 +27,23 @@ func (f *loss) happened() { f.once.Do(func() { close(f.done) }) }
 // A request is what a client sends at one time; clients that pipeline send
 // several.
 func (p *Proxy) LoseReply(n int, match string) <-chan struct{} {
-	return p.lose(&loss{match: []byte(match), left: n})
+	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n})
 }
 
 // LoseRequest resets the connection instead of passing on the n-th next request
 // that contains match: to its sender the same as LoseReply, but nothing was
 // carried out.
 func (p *Proxy) LoseRequest(n int, match string) <-chan struct{} {
-	return p.lose(&loss{match: []byte(match), left: n, request: true})
+	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n, loseRequest: true})
 }
 
 // KeepReply is LoseReply for a client with a time-out: the connection stays open,
 // and nothing more comes from it.
 func (p *Proxy) KeepReply(n int, match string) <-chan struct{} {
-	return p.lose(&loss{match: []byte(match), left: n, keep: true})
+	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n, withholdReply: true})
 }
 
-func (p *Proxy) lose(f *loss) <-chan struct{} {
+func (p *Proxy) planLoss(f *plannedLoss) <-chan struct{} {
 	f.done = make(chan struct{})
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -51,15 +51,15 @@ func (p *Proxy) lose(f *loss) <-chan struct{} {
 	return f.done
 }
 
-// meets returns the loss, if any, that applies to requests which were sent together.
-func (p *Proxy) meets(together []request) *loss {
+// takeLossFor returns the loss, if any, that applies to requests which were sent together.
+func (p *Proxy) takeLossFor(together []request) *plannedLoss {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for i, f := range p.losses {
 		if !slices.ContainsFunc(together, func(r request) bool { return bytes.Contains(r.raw, f.match) }) {
 			continue
 		}
-		if f.left--; f.left == 0 {
+		if f.matchesLeft--; f.matchesLeft == 0 {
 			p.losses = append(p.losses[:i:i], p.losses[i+1:]...)
 			return f
 		}
@@ -87,8 +87,8 @@ type Counts struct {
 	LostPushes, LatePushes, TwicePushes         atomic.Int64
 }
 
-// Latest is the longest time for which a request or a push is held back.
-const Latest = 1500 * time.Millisecond
+// MaxHoldBack is the longest time for which a request or a push is held back.
+const MaxHoldBack = 1500 * time.Millisecond
 
 // Random injects random faults into messages from now on.
 func (p *Proxy) Random(r Rates) {
@@ -97,51 +97,51 @@ func (p *Proxy) Random(r Rates) {
 	p.rates = r
 }
 
-// fate is the fault, if any, that a message gets.
-type fate int
+// faultKind is the fault, if any, that a message gets.
+type faultKind int
 
 const (
-	loseRequest fate = iota
+	loseRequest faultKind = iota
 	loseReply
-	late
-	twice
+	lateRequest
+	duplicateRequest
 	losePush
 	latePush
-	twicePush
-	passes
+	duplicatePush
+	noFault
 )
 
 // drawRequest picks the fate of a request.
-func (p *Proxy) drawRequest() fate {
+func (p *Proxy) drawRequest() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.draw(loseRequest, p.rates.LoseRequest, p.rates.LoseReply, p.rates.Late, p.rates.Twice)
 }
 
 // drawPush picks the fate of a push.
-func (p *Proxy) drawPush() fate {
+func (p *Proxy) drawPush() faultKind {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.draw(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
 }
 
 // draw has p.mu held. The shares are those of first and the fates that follow it.
-func (p *Proxy) draw(first fate, shares ...float64) fate {
-	at := p.dice.Float64()
+func (p *Proxy) draw(first faultKind, shares ...float64) faultKind {
+	at := p.rng.Float64()
 	for i, share := range shares {
 		if at < share {
-			return first + fate(i)
+			return first + faultKind(i)
 		}
 		at -= share
 	}
-	return passes
+	return noFault
 }
 
-// pause is a random time up to longest.
-func (p *Proxy) pause(longest time.Duration) time.Duration {
+// randDuration is a random time up to longest.
+func (p *Proxy) randDuration(longest time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return time.Duration(p.dice.Int64N(int64(longest) + 1))
+	return time.Duration(p.rng.Int64N(int64(longest) + 1))
 }
 
 // Moment is a point at which the proxy has forwarded a message that concerns a lock.
@@ -155,9 +155,9 @@ const (
 )
 
 type trap struct {
-	act   func()
-	at    Moment
-	after int // how many such moments more until it is called
+	act         func()
+	at          Moment
+	momentsLeft int // how many such moments more until it is called
 }
 
 // Trap calls f once, when the n-th next request of a lock, reply to one, or push
@@ -168,13 +168,13 @@ func (p *Proxy) Trap(at Moment, n int, f func()) {
 	p.trap = trap{f, at, n}
 }
 
-// passed counts down to the trap.
-func (p *Proxy) passed(at Moment) {
+// noteForwarded counts down to the trap.
+func (p *Proxy) noteForwarded(at Moment) {
 	p.mu.Lock()
 	act := p.trap.act
 	if at != p.trap.at {
 		act = nil
-	} else if p.trap.after--; p.trap.after > 0 {
+	} else if p.trap.momentsLeft--; p.trap.momentsLeft > 0 {
 		act = nil
 	} else {
 		p.trap.act = nil

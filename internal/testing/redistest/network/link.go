@@ -11,18 +11,18 @@ import (
 
 // link is one connection through a proxy.
 type link struct {
-	p       *Proxy
-	ends    [2]*net.TCPConn // by the direction that leads to them
-	once    sync.Once
-	gone    chan struct{}
-	losing  atomic.Pointer[loss] // of the next reply
-	awaited atomic.Bool          // the next reply is a lock's
-	hears   atomic.Bool          // it has subscribed to channels
-	writing sync.Mutex           // to the client
+	p               *Proxy
+	ends            [2]*net.TCPConn // by the direction that leads to them
+	once            sync.Once
+	closed          chan struct{}
+	nextReplyLoss   atomic.Pointer[plannedLoss] // of the next reply
+	awaitsLockReply atomic.Bool                 // the next reply is a lock's
+	subscribed      atomic.Bool                 // it has subscribed to channels
+	clientWriteMu   sync.Mutex                  // to the client
 }
 
-// parcel is data that was read together, and the time at which to deliver it.
-type parcel struct {
+// chunk is data that was read together, and the time at which to deliver it.
+type chunk struct {
 	requests []request
 	replies  []byte
 	moments  []Moment // of the replies
@@ -30,21 +30,21 @@ type parcel struct {
 	due      time.Time
 }
 
-// way is one direction of a link.
-type way struct {
-	read func(*bufio.Reader) (parcel, error)
-	pass func(parcel) bool
+// forwarder is one direction of a link.
+type forwarder struct {
+	read func(*bufio.Reader) (chunk, error)
+	pass func(chunk) bool
 }
 
-// opaqueWay carries bytes as they come.
-func (l *link) opaqueWay(dir int) way {
+// opaqueForwarder carries bytes as they come.
+func (l *link) opaqueForwarder(dir int) forwarder {
 	buf := make([]byte, 16<<10)
-	return way{
-		read: func(in *bufio.Reader) (parcel, error) {
+	return forwarder{
+		read: func(in *bufio.Reader) (chunk, error) {
 			n, err := in.Read(buf)
-			return parcel{opaque: bytes.Clone(buf[:n])}, err
+			return chunk{opaque: bytes.Clone(buf[:n])}, err
 		},
-		pass: func(pc parcel) bool {
+		pass: func(pc chunk) bool {
 			_, err := l.ends[dir].Write(pc.opaque)
 			return err == nil
 		},
@@ -53,13 +53,13 @@ func (l *link) opaqueWay(dir int) way {
 
 // run carries requests and replies until either end closes.
 func (l *link) run() {
-	ways := [2]way{ToServer: {l.readRequests, l.passRequests}, ToClient: {l.readReplies, l.passReplies}}
+	ways := [2]forwarder{ToServer: {l.readRequests, l.passRequests}, ToClient: {l.readReplies, l.passReplies}}
 	if l.p.opaque {
-		ways = [2]way{ToServer: l.opaqueWay(ToServer), ToClient: l.opaqueWay(ToClient)}
+		ways = [2]forwarder{ToServer: l.opaqueForwarder(ToServer), ToClient: l.opaqueForwarder(ToClient)}
 	}
 	var wg sync.WaitGroup
 	for dir, way := range ways {
-		c := make(chan parcel, 1024)
+		c := make(chan chunk, 1024)
 		wg.Go(func() { l.read(dir, way.read, c) })
 		wg.Go(func() { l.write(dir, way.pass, c) })
 	}
@@ -69,7 +69,7 @@ func (l *link) run() {
 // end closes both connections. A hard end resets them, as a crash does.
 func (l *link) end(hard bool) {
 	l.once.Do(func() {
-		close(l.gone)
+		close(l.closed)
 		for _, c := range l.ends {
 			if hard {
 				c.SetLinger(0)
@@ -80,7 +80,7 @@ func (l *link) end(hard bool) {
 }
 
 // read takes what one end sends.
-func (l *link) read(dir int, next func(*bufio.Reader) (parcel, error), out chan<- parcel) {
+func (l *link) read(dir int, next func(*bufio.Reader) (chunk, error), out chan<- chunk) {
 	defer close(out)
 	in := bufio.NewReaderSize(l.ends[1-dir], 64<<10)
 	for {
@@ -89,7 +89,7 @@ func (l *link) read(dir int, next func(*bufio.Reader) (parcel, error), out chan<
 		if len(pc.requests)+len(pc.replies)+len(pc.opaque) > 0 {
 			select {
 			case out <- pc:
-			case <-l.gone:
+			case <-l.closed:
 				return
 			}
 		}
@@ -100,25 +100,25 @@ func (l *link) read(dir int, next func(*bufio.Reader) (parcel, error), out chan<
 }
 
 // write delivers parcels when they are due, and after the last one closes the link.
-func (l *link) write(dir int, pass func(parcel) bool, in <-chan parcel) {
+func (l *link) write(dir int, pass func(chunk) bool, in <-chan chunk) {
 	for pc := range in {
-		if !l.arrive(dir, pc.due) || !pass(pc) {
+		if !l.waitUntilDeliverable(dir, pc.due) || !pass(pc) {
 			l.end(true)
 			return
 		}
 	}
-	if l.arrive(dir, time.Time{}) {
+	if l.waitUntilDeliverable(dir, time.Time{}) {
 		l.end(false)
 	}
 }
 
-// arrive waits until data is due and the direction is not held. It returns false if the link has
+// waitUntilDeliverable waits until data is due and the direction is not held. It returns false if the link has
 // closed.
-func (l *link) arrive(dir int, due time.Time) bool {
+func (l *link) waitUntilDeliverable(dir int, due time.Time) bool {
 	if wait := time.Until(due); wait > 0 {
 		select {
 		case <-time.After(wait):
-		case <-l.gone:
+		case <-l.closed:
 			return false
 		}
 	}
@@ -131,7 +131,7 @@ func (l *link) arrive(dir int, due time.Time) bool {
 		}
 		select {
 		case <-changed:
-		case <-l.gone:
+		case <-l.closed:
 			return false
 		}
 	}

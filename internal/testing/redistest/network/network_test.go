@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// open puts a network before a server, and a client behind it.
-func open(t *testing.T) (p *network.Proxy, counts *network.Counts, through, direct *goredis.Client) {
+// startProxy puts a network before a server, and a client behind it.
+func startProxy(t *testing.T) (p *network.Proxy, counts *network.Counts, through, direct *goredis.Client) {
 	s := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 	counts = new(network.Counts)
 	p, err := network.New(s.Addr, 1, counts)
@@ -26,8 +26,8 @@ func incr(t *testing.T, c *goredis.Client) error {
 	return c.Eval(t.Context(), "return redis.call('INCR', KEYS[1])", []string{"n"}).Err()
 }
 
-// eventually waits for what happens behind a client's back.
-func eventually(t *testing.T, direct *goredis.Client, want string) {
+// wantCounterEventually waits for what happens behind a client's back.
+func wantCounterEventually(t *testing.T, direct *goredis.Client, want string) {
 	t.Helper()
 	got := ""
 	for deadline := time.Now().Add(30 * time.Second); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
@@ -54,26 +54,26 @@ func TestEachFaultDoesWhatItSays(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			p, _, through, direct := open(t)
+			p, _, through, direct := startProxy(t)
 			tc.set(p)
 			if err := incr(t, through); (err != nil) != tc.fail {
 				t.Errorf("got %v", err)
 			}
-			eventually(t, direct, tc.want)
+			wantCounterEventually(t, direct, tc.want)
 		})
 	}
 }
 
 func TestHeldMessagesArriveLate(t *testing.T) {
 	for dir, meanwhile := range map[int]string{network.ToServer: "", network.ToClient: "1"} {
-		p, _, through, direct := open(t)
+		p, _, through, direct := startProxy(t)
 		if err := through.Ping(t.Context()).Err(); err != nil {
 			t.Fatal(err)
 		}
 		p.Hold(dir == network.ToServer, dir == network.ToClient)
 		done := make(chan error, 1)
 		go func() { done <- incr(t, through) }()
-		eventually(t, direct, meanwhile)
+		wantCounterEventually(t, direct, meanwhile)
 		select {
 		case err := <-done:
 			t.Errorf("it did not wait: %v", err)
@@ -83,12 +83,12 @@ func TestHeldMessagesArriveLate(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		eventually(t, direct, "1")
+		wantCounterEventually(t, direct, "1")
 	}
 }
 
 func TestTrapComesAfterTheReply(t *testing.T) {
-	p, _, through, _ := open(t)
+	p, _, through, _ := startProxy(t)
 	sprung := make(chan struct{})
 	p.Trap(network.Reply, 2, func() { close(sprung) })
 	for range 2 {
@@ -105,7 +105,7 @@ func TestTrapComesAfterTheReply(t *testing.T) {
 }
 
 func TestLeadGoesToAnotherServer(t *testing.T) {
-	p, counts, through, direct := open(t)
+	p, counts, through, direct := startProxy(t)
 	other := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 	if err := incr(t, through); err != nil {
 		t.Fatal(err)
@@ -115,8 +115,8 @@ func TestLeadGoesToAnotherServer(t *testing.T) {
 	for incr(t, through) != nil { // the old connection has ended
 		time.Sleep(time.Millisecond)
 	}
-	eventually(t, other.Client(), "1")
-	eventually(t, direct, "1")
+	wantCounterEventually(t, other.Client(), "1")
+	wantCounterEventually(t, direct, "1")
 	if counts.Cut.Load() == 0 {
 		t.Error("nothing was cut")
 	}

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func (l *link) readRequests(in *bufio.Reader) (pc parcel, err error) {
+func (l *link) readRequests(in *bufio.Reader) (pc chunk, err error) {
 	for first := true; first || in.Buffered() > 0; first = false {
 		r, err := readRequest(in)
 		if err != nil {
@@ -19,25 +19,25 @@ func (l *link) readRequests(in *bufio.Reader) (pc parcel, err error) {
 
 // passRequests forwards requests, keeping together those that arrived together. It returns false if
 // the connection has to end.
-func (l *link) passRequests(pc parcel) bool {
+func (l *link) passRequests(pc chunk) bool {
 	l.p.countRequests(len(pc.requests))
 	if l.p.keepsBack(pc.requests) {
 		return false
 	}
-	if l.losing.Load() == nil { // else this connection has its fault already
-		switch f := l.p.meets(pc.requests); {
+	if l.nextReplyLoss.Load() == nil { // else this connection has its fault already
+		switch f := l.p.takeLossFor(pc.requests); {
 		case f == nil:
-		case f.request:
-			f.happened()
+		case f.loseRequest:
+			f.markDone()
 			return false
 		default:
-			l.losing.Store(f)
+			l.nextReplyLoss.Store(f)
 		}
 	}
 	var raw []byte
 	locks, on := 0, true
 	for _, r := range pc.requests {
-		if on = l.befall(r); !on {
+		if on = l.applyRandomFault(r); !on {
 			break
 		}
 		raw = append(raw, r.raw...)
@@ -47,45 +47,45 @@ func (l *link) passRequests(pc parcel) bool {
 	}
 	_, err := l.ends[ToServer].Write(raw)
 	for range locks {
-		l.p.passed(Request)
+		l.p.noteForwarded(Request)
 	}
 	return on && err == nil
 }
 
-// befall applies a random fault to a request. It returns false if the connection ends instead of
+// applyRandomFault applies a random fault to a request. It returns false if the connection ends instead of
 // carrying the request.
-func (l *link) befall(r request) bool {
+func (l *link) applyRandomFault(r request) bool {
 	if r.verb == "subscribe" {
-		l.hears.Store(true)
+		l.subscribed.Store(true)
 	}
 	if !r.mutates() {
 		return true
 	}
-	l.awaited.Store(true)
+	l.awaitsLockReply.Store(true)
 	switch l.p.drawRequest() {
 	case loseRequest:
 		l.p.counts.LostRequests.Add(1)
 		return false
 	case loseReply:
 		l.p.counts.LostReplies.Add(1)
-		l.losing.CompareAndSwap(nil, &loss{done: make(chan struct{})})
-	case late:
+		l.nextReplyLoss.CompareAndSwap(nil, &plannedLoss{done: make(chan struct{})})
+	case lateRequest:
 		l.p.counts.Late.Add(1)
-		l.p.later(r)
+		l.p.deliverLater(r)
 		return false
-	case twice:
+	case duplicateRequest:
 		l.p.counts.Twice.Add(1)
-		l.p.later(r)
+		l.p.deliverLater(r)
 	}
 	return true
 }
 
-// later delivers a request on a connection of its own, after a while.
-func (p *Proxy) later(r request) {
+// deliverLater delivers a request on a connection of its own, after a while.
+func (p *Proxy) deliverLater(r request) {
 	p.mu.Lock()
 	target := p.target
 	p.mu.Unlock()
-	wait := p.pause(Latest)
+	wait := p.randDuration(MaxHoldBack)
 	p.wg.Go(func() {
 		select {
 		case <-p.closed:
@@ -105,16 +105,16 @@ func (p *Proxy) later(r request) {
 }
 
 // readReplies reads what came together, but for the pushes that do not pass.
-func (l *link) readReplies(in *bufio.Reader) (pc parcel, err error) {
+func (l *link) readReplies(in *bufio.Reader) (pc chunk, err error) {
 	pushed := false
 	for first := true; first || in.Buffered() > 0; first = false {
 		r, err := readReply(in)
 		if err != nil {
 			return pc, err
 		}
-		if f := l.losing.Load(); f != nil {
-			f.happened() // before anybody can notice
-			if !f.keep {
+		if f := l.nextReplyLoss.Load(); f != nil {
+			f.markDone() // before anybody can notice
+			if !f.withholdReply {
 				l.end(true)
 			}
 			continue
@@ -122,7 +122,7 @@ func (l *link) readReplies(in *bufio.Reader) (pc parcel, err error) {
 		if rewrite := l.p.rewrite.Load(); rewrite != nil {
 			r.raw = []byte(rewrite.Replace(string(r.raw)))
 		}
-		if r.push && l.hears.Load() {
+		if r.push && l.subscribed.Load() {
 			if !l.passPush(r.raw) {
 				continue
 			}
@@ -130,7 +130,7 @@ func (l *link) readReplies(in *bufio.Reader) (pc parcel, err error) {
 		}
 		pc.replies = append(pc.replies, r.raw...)
 	}
-	if l.awaited.Swap(false) {
+	if l.awaitsLockReply.Swap(false) {
 		pc.moments = append(pc.moments, Reply)
 	}
 	if pushed {
@@ -139,20 +139,20 @@ func (l *link) readReplies(in *bufio.Reader) (pc parcel, err error) {
 	return pc, nil
 }
 
-func (l *link) passReplies(pc parcel) bool {
-	if !l.arrive(ToClient, pc.due) || !l.send(pc.replies) {
+func (l *link) passReplies(pc chunk) bool {
+	if !l.waitUntilDeliverable(ToClient, pc.due) || !l.send(pc.replies) {
 		return false
 	}
 	for _, at := range pc.moments {
-		l.p.passed(at)
+		l.p.noteForwarded(at)
 	}
 	return true
 }
 
 // send reports whether everything was written to the client.
 func (l *link) send(raw []byte) bool {
-	l.writing.Lock()
-	defer l.writing.Unlock()
+	l.clientWriteMu.Lock()
+	defer l.clientWriteMu.Unlock()
 	_, err := l.ends[ToClient].Write(raw)
 	return err == nil
 }
@@ -167,7 +167,7 @@ func (l *link) passPush(raw []byte) bool {
 		l.p.counts.LatePushes.Add(1)
 		l.pushLater(raw)
 		return false
-	case twicePush:
+	case duplicatePush:
 		l.p.counts.TwicePushes.Add(1)
 		l.pushLater(raw)
 	}
@@ -176,9 +176,9 @@ func (l *link) passPush(raw []byte) bool {
 
 // pushLater delivers a push after a while, behind later ones.
 func (l *link) pushLater(raw []byte) {
-	due := time.Now().Add(l.p.pause(Latest))
+	due := time.Now().Add(l.p.randDuration(MaxHoldBack))
 	l.p.wg.Go(func() {
-		if l.arrive(ToClient, due) {
+		if l.waitUntilDeliverable(ToClient, due) {
 			l.send(raw)
 		}
 	})

@@ -32,21 +32,21 @@ type Proxy struct {
 
 	rewrite atomic.Pointer[strings.Replacer]
 
-	mu      sync.Mutex
-	target  string
-	ln      net.Listener // nil: refusing or closed
-	links   map[*link]bool
-	delay   [2]time.Duration // by direction
-	jitter  time.Duration
-	lag     lag
-	traffic Traffic
-	held    [2]bool       // by direction
-	changed chan struct{} // closed when held has changed
-	losses  []*loss
-	strays  []*stray
-	dice    *rand.Rand
-	rates   Rates
-	trap    trap
+	mu           sync.Mutex
+	target       string
+	ln           net.Listener // nil: refusing or closed
+	links        map[*link]bool
+	delay        [2]time.Duration // by direction
+	jitter       time.Duration
+	lag          lag
+	traffic      Traffic
+	held         [2]bool       // by direction
+	changed      chan struct{} // closed when held has changed
+	losses       []*plannedLoss
+	heldRequests []*heldRequest
+	rng          *rand.Rand
+	rates        Rates
+	trap         trap
 }
 
 // New puts a proxy in front of the server at target. Faults of Random are drawn
@@ -69,7 +69,7 @@ func NewOpaque(target string, seed uint64) (*Proxy, error) {
 func newProxy(target string, seed uint64, counts *Counts) *Proxy {
 	return &Proxy{
 		counts: counts, closed: make(chan struct{}), target: target, links: make(map[*link]bool),
-		changed: make(chan struct{}), dice: rand.New(rand.NewPCG(seed, 1)),
+		changed: make(chan struct{}), rng: rand.New(rand.NewPCG(seed, 1)),
 	}
 }
 
@@ -132,9 +132,9 @@ func (p *Proxy) drawDelay(dir int) time.Duration {
 	defer p.mu.Unlock()
 	delay := p.delay[dir]
 	if p.jitter > 0 {
-		delay += time.Duration(p.dice.Int64N(int64(p.jitter) + 1))
+		delay += time.Duration(p.rng.Int64N(int64(p.jitter) + 1))
 	}
-	if dir == ToClient && p.lag.share > 0 && p.dice.Float64() < p.lag.share {
+	if dir == ToClient && p.lag.share > 0 && p.rng.Float64() < p.lag.share {
 		delay += p.lag.by
 	}
 	return delay
@@ -258,7 +258,7 @@ func (p *Proxy) connect(client *net.TCPConn) *link {
 		p.mu.Lock()
 		if p.target == target {
 			defer p.mu.Unlock()
-			l := &link{p: p, ends: [2]*net.TCPConn{ToServer: server, ToClient: client}, gone: make(chan struct{})}
+			l := &link{p: p, ends: [2]*net.TCPConn{ToServer: server, ToClient: client}, closed: make(chan struct{})}
 			p.links[l] = true
 			p.traffic.Opened++
 			if p.isClosed() {

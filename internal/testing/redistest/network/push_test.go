@@ -25,17 +25,17 @@ func TestEachPushFaultDoesWhatItSays(t *testing.T) {
 		for _, version := range []int{2, 3} {
 			t.Run(name+string(rune('0'+version)), func(t *testing.T) {
 				t.Parallel()
-				p, counts, _, direct := open(t)
-				heard := listen(t, p, version)
+				p, counts, _, direct := startProxy(t)
+				heard := mustSubscribe(t, p, version)
 				p.Random(tc.set)
 				for _, text := range []string{"a", "b"} {
-					say(t, direct, text)
+					mustPublish(t, direct, text)
 				}
 				for name != "well" && counts.LostPushes.Load()+counts.LatePushes.Load()+counts.TwicePushes.Load() < 2 {
 					time.Sleep(time.Millisecond) // they have not reached the network
 				}
 				p.Random(network.Rates{})
-				say(t, direct, "last")
+				mustPublish(t, direct, "last")
 				var got []string
 				for deadline := time.After(10 * time.Second); len(got) <= len(tc.want); {
 					select {
@@ -54,24 +54,24 @@ func TestEachPushFaultDoesWhatItSays(t *testing.T) {
 	}
 }
 
-func TestTrapAtAPush(t *testing.T) {
-	p, _, _, direct := open(t)
-	heard := listen(t, p, 3)
+func TestTrapFiresAfterAPush(t *testing.T) {
+	p, _, _, direct := startProxy(t)
+	heard := mustSubscribe(t, p, 3)
 	sprung := make(chan struct{})
 	p.Trap(network.Push, 2, func() { close(sprung) })
-	say(t, direct, "a")
+	mustPublish(t, direct, "a")
 	<-heard
 	select {
 	case <-sprung:
 		t.Error("too early")
 	default:
 	}
-	say(t, direct, "b")
+	mustPublish(t, direct, "b")
 	<-sprung
 }
 
-// listen subscribes to a channel through a network.
-func listen(t *testing.T, p *network.Proxy, version int) <-chan string {
+// mustSubscribe subscribes to a channel through a network.
+func mustSubscribe(t *testing.T, p *network.Proxy, version int) <-chan string {
 	c := goredis.NewClient(&goredis.Options{Addr: p.Addr, Protocol: version})
 	t.Cleanup(func() { c.Close() })
 	ps := c.Subscribe(t.Context(), "channel")
@@ -92,7 +92,7 @@ func listen(t *testing.T, p *network.Proxy, version int) <-chan string {
 	return heard
 }
 
-func say(t *testing.T, c *goredis.Client, text string) {
+func mustPublish(t *testing.T, c *goredis.Client, text string) {
 	if n, err := c.Publish(t.Context(), "channel", text).Result(); n != 1 || err != nil {
 		t.Fatalf("%d heard %q: %v", n, text, err)
 	}
@@ -101,7 +101,7 @@ func say(t *testing.T, c *goredis.Client, text string) {
 // What a server may answer passes as it is, of either version of the protocol.
 func TestRepliesPassUnchanged(t *testing.T) {
 	for _, version := range []int{2, 3} {
-		_, _, _, direct := open(t)
+		_, _, _, direct := startProxy(t)
 		p, err := network.New(direct.Options().Addr, 1, new(network.Counts))
 		if err != nil {
 			t.Fatal(err)

@@ -17,13 +17,13 @@ type reply struct {
 
 // readReply reads one value.
 func readReply(in *bufio.Reader) (r reply, err error) {
-	err = r.value(in)
+	err = r.readValue(in)
 	_, first, _ := bytes.Cut(r.raw, []byte("\r\n"))
 	r.push = err == nil && (r.raw[0] == '>' || r.raw[0] == '*') && bytes.HasPrefix(first, []byte("$7\r\nmessage\r\n"))
 	return r, err
 }
 
-func (r *reply) value(in *bufio.Reader) error {
+func (r *reply) readValue(in *bufio.Reader) error {
 	line, err := in.ReadSlice('\n')
 	if err != nil {
 		return err
@@ -38,7 +38,7 @@ func (r *reply) value(in *bufio.Reader) error {
 		return fmt.Errorf("not a reply: %q", line)
 	}
 	n, err := strconv.Atoi(string(bytes.TrimRight(line[1:], "\r\n")))
-	if err != nil || n > longest {
+	if err != nil || n > maxValueLength {
 		return fmt.Errorf("not a reply: %q", line)
 	}
 	switch kind {
@@ -58,7 +58,7 @@ func (r *reply) value(in *bufio.Reader) error {
 		values = n
 	}
 	for range values {
-		if err := r.value(in); err != nil {
+		if err := r.readValue(in); err != nil {
 			return err
 		}
 	}

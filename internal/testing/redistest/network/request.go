@@ -24,18 +24,18 @@ func (r request) mutates() bool {
 	return false
 }
 
-const longest = 512 << 20 // what a server takes at most
+const maxValueLength = 512 << 20 // what a server takes at most
 
 // readRequest reads one command: an array of bulk strings, which is what all
 // clients send.
 func readRequest(in *bufio.Reader) (request, error) {
 	var r request
-	parts, err := r.length(in, '*')
+	parts, err := r.readLength(in, '*')
 	if err != nil {
 		return r, err
 	}
 	for i := range parts {
-		size, err := r.length(in, '$')
+		size, err := r.readLength(in, '$')
 		if err != nil {
 			return r, err
 		}
@@ -51,15 +51,15 @@ func readRequest(in *bufio.Reader) (request, error) {
 	return r, nil
 }
 
-// length reads a line of a kind and a number.
-func (r *request) length(in *bufio.Reader, kind byte) (int, error) {
+// readLength reads a line of a kind and a number.
+func (r *request) readLength(in *bufio.Reader, kind byte) (int, error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil {
 		return 0, err
 	}
 	r.raw = append(r.raw, line...)
 	n, err := strconv.Atoi(strings.TrimRight(string(line[1:]), "\r\n"))
-	if err != nil || line[0] != kind || n < 0 || n > longest {
+	if err != nil || line[0] != kind || n < 0 || n > maxValueLength {
 		return 0, fmt.Errorf("not a request: %q", line)
 	}
 	return n, nil

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// stray is a request that arrives after all that its client sends later.
-type stray struct {
+// heldRequest is a request that arrives after all that its client sends later.
+type heldRequest struct {
 	match    []byte
 	requests []request
 	sent     bool // off: nothing is caught any more
@@ -19,10 +19,10 @@ type stray struct {
 // same time, and resets its connection. Other connections are not affected. Calling deliver sends
 // the request to the server, and reports whether there was one.
 func (p *Proxy) KeepBack(match string) (deliver func() bool) {
-	s := &stray{match: []byte(match)}
+	s := &heldRequest{match: []byte(match)}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.strays = append(p.strays, s)
+	p.heldRequests = append(p.heldRequests, s)
 	return sync.OnceValue(func() bool {
 		p.mu.Lock()
 		requests, target := s.requests, p.target
@@ -56,7 +56,7 @@ func deliverAll(target string, requests []request) bool {
 func (p *Proxy) keepsBack(together []request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range p.strays {
+	for _, s := range p.heldRequests {
 		if !s.sent && s.requests == nil && slices.ContainsFunc(together, func(r request) bool { return bytes.Contains(r.raw, s.match) }) {
 			s.requests = together
 			return true

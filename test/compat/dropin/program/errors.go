@@ -10,17 +10,17 @@ import (
 	"github.com/go-redsync/redsync/v4"
 )
 
-var errOwn = errors.New("the program's own")
+var errFromProgram = errors.New("the program's own")
 
-// describe says all that a program can find out about an error.
-func describe(err error) string {
+// describeError says all that a program can find out about an error.
+func describeError(err error) string {
 	if err == nil {
 		return "ok"
 	}
 	facts := []string{fmt.Sprintf("%T", err)}
 	for _, sentinel := range []error{
 		redsync.ErrFailed, redsync.ErrExtendFailed, redsync.ErrLockAlreadyExpired, redislock.ErrNotObtained, redislock.ErrLockNotHeld,
-		context.Canceled, context.DeadlineExceeded, syscall.ECONNREFUSED, errOwn,
+		context.Canceled, context.DeadlineExceeded, syscall.ECONNREFUSED, errFromProgram,
 	} {
 		if err == sentinel {
 			facts = append(facts, "== "+sentinel.Error())
@@ -29,15 +29,15 @@ func describe(err error) string {
 		}
 	}
 	facts = append(facts, fmt.Sprint("as ",
-		as[*redsync.ErrTaken](err), as[*redsync.ErrNodeTaken](err), as[*redsync.RedisError](err),
-		as[redsync.ErrTaken](err), as[redsync.ErrNodeTaken](err), as[redsync.RedisError](err)))
+		hasErrorType[*redsync.ErrTaken](err), hasErrorType[*redsync.ErrNodeTaken](err), hasErrorType[*redsync.RedisError](err),
+		hasErrorType[redsync.ErrTaken](err), hasErrorType[redsync.ErrNodeTaken](err), hasErrorType[redsync.RedisError](err)))
 	if len(clients) == 1 { // else the text depends on the order of the answers
 		facts = append(facts, err.Error())
 	}
 	return fmt.Sprintf("%q", facts)
 }
 
-func as[E error](err error) bool {
+func hasErrorType[E error](err error) bool {
 	_, ok := errors.AsType[E](err)
 	return ok
 }

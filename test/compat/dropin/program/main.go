@@ -62,22 +62,22 @@ func main() {
 	scenarios[flag.Arg(0)]()
 }
 
-// say prints a result. It then waits for requests in the background, so that the next result does not
+// printResult prints a result. It then waits for requests in the background, so that the next result does not
 // depend on the speed of a server.
-func say(what string, results ...any) {
+func printResult(what string, results ...any) {
 	fmt.Print(what, ": ", fmt.Sprintln(results...))
-	for request.Match(stacks[:runtime.Stack(stacks, true)]) {
+	for requestGoroutinePattern.Match(stackBuffer[:runtime.Stack(stackBuffer, true)]) {
 		time.Sleep(time.Millisecond)
 	}
 }
 
 var (
-	request = regexp.MustCompile(`created by \S*redsync`)
-	stacks  = make([]byte, 1<<20)
+	requestGoroutinePattern = regexp.MustCompile(`created by \S*redsync`)
+	stackBuffer             = make([]byte, 1<<20)
 )
 
-// stored says for each server whether key has the value, when it expires, and how many keys there are.
-func stored(key, value string) (all []string) {
+// describeStored says for each server whether key has the value, when it expires, and how many keys there are.
+func describeStored(key, value string) (all []string) {
 	for _, c := range clients {
 		left := c.PTTL(ctx, key).Val().Round(time.Hour)
 		all = append(all, fmt.Sprint(c.Get(ctx, key).Val() == value, left, c.DBSize(ctx).Val()))
@@ -85,7 +85,7 @@ func stored(key, value string) (all []string) {
 	return all
 }
 
-func cancelled() context.Context {
+func cancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(ctx)
 	cancel()
 	return ctx

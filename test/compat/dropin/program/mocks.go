@@ -12,16 +12,16 @@ import (
 
 func redsyncZeroValues() {
 	m := &redsync.Mutex{}
-	say("mutex", m.Name(), m.Value(), m.Until().IsZero())
-	say("its calls", result(valid(m)), result(m.Extend()), result(m.Unlock()))
+	printResult("mutex", m.Name(), m.Value(), m.Until().IsZero())
+	printResult("its calls", describeResult(callValid(m)), describeResult(m.Extend()), describeResult(m.Unlock()))
 	redsync.WithValue("v").Apply(m)
-	say("with a value", m.Value(), result(m.UnlockContext(ctx)))
+	printResult("with a value", m.Value(), describeResult(m.UnlockContext(ctx)))
 	redsync.WithGenValueFunc(func() (string, error) { return "own", nil }).Apply(m)
-	say("lock", describe(m.Lock()), describe(m.TryLock()))
+	printResult("lock", describeError(m.Lock()), describeError(m.TryLock()))
 
 	m = new(redsync.Redsync).NewMutex("k", redsync.WithRetryDelay(0))
-	say("of a zero Redsync", m.Name(), describe(m.Lock()), m.Until().IsZero())
-	say("its calls", result(valid(m)), result(m.Extend()), result(m.Unlock()))
+	printResult("of a zero Redsync", m.Name(), describeError(m.Lock()), m.Until().IsZero())
+	printResult("its calls", describeResult(callValid(m)), describeResult(m.Extend()), describeResult(m.Unlock()))
 }
 
 // mockConn grants every lock, and has one reply for all scripts.
@@ -41,7 +41,7 @@ func (p mockPool) Get(context.Context) (redis.Conn, error) { return p.conn, nil 
 func redsyncReplies() {
 	for _, reply := range []any{nil, int64(0), int64(1), 1, true, "OK"} {
 		m := redsync.New(mockPool{mockConn{reply: reply}}).NewMutex("k", redsync.WithExpiry(time.Hour))
-		say("reply", reply, describe(m.Lock()), result(m.Extend()), result(m.Unlock()))
+		printResult("reply", reply, describeError(m.Lock()), describeResult(m.Extend()), describeResult(m.Unlock()))
 	}
 }
 
@@ -53,22 +53,22 @@ type mockScripter struct {
 
 func (m mockScripter) EvalSha(context.Context, string, []string, ...any) *goredis.Cmd { return m.reply }
 
-func replying(reply any, err error) *redislock.Client {
+func clientWithReply(reply any, err error) *redislock.Client {
 	return redislock.New(mockScripter{reply: goredis.NewCmdResult(reply, err)})
 }
 
 func redislockZeroValues() {
 	l := &redislock.Lock{}
-	say("lock", l.Keys(), l.Token(), l.Metadata())
-	for _, client := range []*redislock.Client{replying(int64(1), nil), replying(int64(-3), nil), replying(nil, goredis.Nil), replying(nil, errOwn)} {
+	printResult("lock", l.Keys(), l.Token(), l.Metadata())
+	for _, client := range []*redislock.Client{clientWithReply(int64(1), nil), clientWithReply(int64(-3), nil), clientWithReply(nil, goredis.Nil), clientWithReply(nil, errFromProgram)} {
 		l := &redislock.Lock{Client: client}
-		say("with a client", lasts(l), describe(l.Refresh(ctx, time.Hour, nil)), describe(l.Release(ctx)))
+		printResult("with a client", describeTTL(l), describeError(l.Refresh(ctx, time.Hour, nil)), describeError(l.Release(ctx)))
 	}
 }
 
 func redislockReplies() {
-	for _, client := range []*redislock.Client{replying(nil, nil), replying("OK", nil), replying(int64(1), nil), replying(nil, goredis.Nil)} {
+	for _, client := range []*redislock.Client{clientWithReply(nil, nil), clientWithReply("OK", nil), clientWithReply(int64(1), nil), clientWithReply(nil, goredis.Nil)} {
 		l, err := client.Obtain(ctx, "k", time.Hour, nil)
-		say("cycle", describe(err), describe(l.Refresh(ctx, time.Hour, nil)), describe(l.Release(ctx)))
+		printResult("cycle", describeError(err), describeError(l.Refresh(ctx, time.Hour, nil)), describeError(l.Release(ctx)))
 	}
 }

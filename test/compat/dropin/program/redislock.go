@@ -10,38 +10,38 @@ import (
 	"github.com/redis/go-redis/v9"
 )
 
-// obtain locks keys for an hour, as another process.
-func obtain(what string, o *redislock.Options, keys ...string) *redislock.Lock {
+// obtainAndPrint locks keys for an hour, as another process.
+func obtainAndPrint(what string, o *redislock.Options, keys ...string) *redislock.Lock {
 	l, err := newRedislock().ObtainMulti(ctx, keys, time.Hour, o)
-	say(what, l != nil, describe(err))
+	printResult(what, l != nil, describeError(err))
 	return l
 }
 
-func lasts(l *redislock.Lock) string {
+func describeTTL(l *redislock.Lock) string {
 	left, err := l.TTL(ctx)
-	return fmt.Sprint(left > 0, left == 0, describe(err))
+	return fmt.Sprint(left > 0, left == 0, describeError(err))
 }
 
 type strategyFunc func() time.Duration
 
 func (f strategyFunc) NextBackoff() time.Duration { return f() }
 
-func retrying(s redislock.RetryStrategy) *redislock.Options {
+func retryOptions(s redislock.RetryStrategy) *redislock.Options {
 	return &redislock.Options{RetryStrategy: s}
 }
 
 func redislockCycle() {
-	l := obtain("obtain", &redislock.Options{Metadata: "host-1"}, "b", "a")
-	say("lock", l.Key(), l.Keys(), len(l.Token()), l.Metadata(), lasts(l))
-	none := obtain("one key is held", nil, "c", "a")
-	say("nil", lasts(none), describe(none.Refresh(ctx, time.Hour, nil)), describe(none.Release(ctx)))
+	l := obtainAndPrint("obtain", &redislock.Options{Metadata: "host-1"}, "b", "a")
+	printResult("lock", l.Key(), l.Keys(), len(l.Token()), l.Metadata(), describeTTL(l))
+	none := obtainAndPrint("one key is held", nil, "c", "a")
+	printResult("nil", describeTTL(none), describeError(none.Refresh(ctx, time.Hour, nil)), describeError(none.Release(ctx)))
 	_, err := l.Obtain(ctx, "c", time.Hour, nil)
-	say("the other stayed free", describe(err))
-	say("refresh", describe(l.Refresh(ctx, time.Hour, nil)))
-	say("refresh for no time", describe(l.Refresh(ctx, 0, nil)), lasts(l))
-	say("release", describe(l.Release(ctx)))
-	next := obtain("next", nil, "a")
-	say("after the release", lasts(l), describe(l.Refresh(ctx, time.Hour, nil)), describe(l.Release(ctx)), lasts(next))
+	printResult("the other stayed free", describeError(err))
+	printResult("refresh", describeError(l.Refresh(ctx, time.Hour, nil)))
+	printResult("refresh for no time", describeError(l.Refresh(ctx, 0, nil)), describeTTL(l))
+	printResult("release", describeError(l.Release(ctx)))
+	next := obtainAndPrint("next", nil, "a")
+	printResult("after the release", describeTTL(l), describeError(l.Refresh(ctx, time.Hour, nil)), describeError(l.Release(ctx)), describeTTL(next))
 }
 
 func redislockTries() {
@@ -54,27 +54,27 @@ func redislockTries() {
 		for range 30 {
 			pauses = append(pauses, s.NextBackoff())
 		}
-		say("pauses", pauses)
+		printResult("pauses", pauses)
 	}
 
-	holder := obtain("obtain", nil, "k")
+	holder := obtainAndPrint("obtain", nil, "k")
 	calls := 0
-	obtain("limited", retrying(strategyFunc(func() time.Duration {
+	obtainAndPrint("limited", retryOptions(strategyFunc(func() time.Duration {
 		calls++
 		return time.Duration(4-calls) * time.Millisecond
 	})), "k")
-	say("calls", calls)
+	printResult("calls", calls)
 
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	_, err := newRedislock().Obtain(waiting, "k", time.Hour, retrying(strategyFunc(func() time.Duration {
+	_, err := newRedislock().Obtain(waiting, "k", time.Hour, retryOptions(strategyFunc(func() time.Duration {
 		cancel()
 		return time.Hour
 	})))
-	say("cancelled in a pause", describe(err))
-	_, err = holder.Obtain(ctx, "k", 2*time.Second, retrying(redislock.LinearBackoff(time.Hour)))
-	say("the TTL ends the wait", describe(err))
-	obtain("released in a pause", retrying(strategyFunc(func() time.Duration {
+	printResult("cancelled in a pause", describeError(err))
+	_, err = holder.Obtain(ctx, "k", 2*time.Second, retryOptions(redislock.LinearBackoff(time.Hour)))
+	printResult("the TTL ends the wait", describeError(err))
+	obtainAndPrint("released in a pause", retryOptions(strategyFunc(func() time.Duration {
 		_ = holder.Release(ctx)
 		return 10 * time.Millisecond
 	})), "k")
@@ -84,75 +84,75 @@ func redislockExpiry() {
 	patient, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	first, err := newRedislock().Obtain(patient, "k", 5*time.Millisecond, nil)
-	say("obtain", describe(err))
-	second := obtain("left to expire", retrying(redislock.LinearBackoff(10*time.Millisecond)), "k")
-	say("too late", lasts(first), describe(first.Refresh(ctx, time.Hour, nil)), describe(first.Release(ctx)))
-	say("shorten", describe(second.Refresh(patient, 5*time.Millisecond, nil)))
-	obtain("left to expire", retrying(redislock.LinearBackoff(10*time.Millisecond)), "k")
+	printResult("obtain", describeError(err))
+	second := obtainAndPrint("left to expire", retryOptions(redislock.LinearBackoff(10*time.Millisecond)), "k")
+	printResult("too late", describeTTL(first), describeError(first.Refresh(ctx, time.Hour, nil)), describeError(first.Release(ctx)))
+	printResult("shorten", describeError(second.Refresh(patient, 5*time.Millisecond, nil)))
+	obtainAndPrint("left to expire", retryOptions(redislock.LinearBackoff(10*time.Millisecond)), "k")
 }
 
 func redislockValues() {
-	first := obtain("obtain", &redislock.Options{Token: "job-17", Metadata: "/first"}, "a", "b")
-	say("stored", first.Token(), stored("a", "job-17/first"), stored("b", "job-17/first"))
-	obtain("another token", &redislock.Options{Token: "job-18"}, "a")
-	obtain("its own key and a free one", &redislock.Options{Token: "job-17"}, "a", "c")
-	second := obtain("take over", &redislock.Options{Token: "job-17", Metadata: "/second"}, "a")
-	say("the first has ended", lasts(first), describe(first.Release(ctx)), stored("b", "job-17/first"))
-	say("refresh", describe(second.Refresh(ctx, 5*time.Hour, nil)), stored("a", "job-17/second"))
-	say("release", describe(second.Release(ctx)), stored("a", ""))
+	first := obtainAndPrint("obtain", &redislock.Options{Token: "job-17", Metadata: "/first"}, "a", "b")
+	printResult("stored", first.Token(), describeStored("a", "job-17/first"), describeStored("b", "job-17/first"))
+	obtainAndPrint("another token", &redislock.Options{Token: "job-18"}, "a")
+	obtainAndPrint("its own key and a free one", &redislock.Options{Token: "job-17"}, "a", "c")
+	second := obtainAndPrint("take over", &redislock.Options{Token: "job-17", Metadata: "/second"}, "a")
+	printResult("the first has ended", describeTTL(first), describeError(first.Release(ctx)), describeStored("b", "job-17/first"))
+	printResult("refresh", describeError(second.Refresh(ctx, 5*time.Hour, nil)), describeStored("a", "job-17/second"))
+	printResult("release", describeError(second.Release(ctx)), describeStored("a", ""))
 
-	both := obtain("obtain", nil, "c", "d", "c")
+	both := obtainAndPrint("obtain", nil, "c", "d", "c")
 	clients[0].Expire(ctx, "c", 9*time.Hour)
 	left, err := both.TTL(ctx)
-	say("the shortest TTL", left.Round(time.Hour), describe(err), stored("d", both.Token()))
+	printResult("the shortest TTL", left.Round(time.Hour), describeError(err), describeStored("d", both.Token()))
 }
 
 func redislockInput() {
 	for _, key := range []string{"", "a\x00b", strings.Repeat("long", 1000)} {
-		l := obtain("key", nil, key)
-		say("stored", stored(key, l.Token()), describe(l.Release(ctx)))
+		l := obtainAndPrint("key", nil, key)
+		printResult("stored", describeStored(key, l.Token()), describeError(l.Release(ctx)))
 	}
 	patient, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for _, ttl := range []time.Duration{-time.Second, 0, time.Microsecond, time.Hour + 1, 1000 * 24 * time.Hour} {
 		_, err := redislock.Obtain(patient, clients[0], ttl.String(), ttl, nil)
-		say("ttl", ttl, describe(err), clients[0].PTTL(ctx, ttl.String()).Val().Round(time.Hour))
+		printResult("ttl", ttl, describeError(err), clients[0].PTTL(ctx, ttl.String()).Val().Round(time.Hour))
 	}
 	_, err := redislock.Obtain(ctx, clients[0], "k", 0, nil)
-	say("no TTL and no deadline", describe(err))
-	_, err = redislock.Obtain(cancelled(), clients[0], "k", time.Hour, nil)
-	say("cancelled", describe(err))
+	printResult("no TTL and no deadline", describeError(err))
+	_, err = redislock.Obtain(cancelledContext(), clients[0], "k", time.Hour, nil)
+	printResult("cancelled", describeError(err))
 	_, err = redislock.ObtainMulti(ctx, clients[0], nil, time.Hour, nil)
-	say("no keys", err != nil)
+	printResult("no keys", err != nil)
 }
 
-// flaky is a program's own client, whose next calls fail.
-type flaky struct {
+// flakyClient is a program's own client, whose next calls fail.
+type flakyClient struct {
 	redis.Scripter
 	failures int
 }
 
-func (f *flaky) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *redis.Cmd {
+func (f *flakyClient) EvalSha(ctx context.Context, hash string, keys []string, args ...any) *redis.Cmd {
 	if f.failures > 0 {
 		f.failures--
-		return redis.NewCmdResult(nil, errOwn)
+		return redis.NewCmdResult(nil, errFromProgram)
 	}
 	return f.Scripter.EvalSha(ctx, hash, keys, args...)
 }
 
 func redislockFailures() {
-	client := &flaky{Scripter: clients[0], failures: 1}
-	twice := func() *redislock.Options { return retrying(redislock.LimitRetry(redislock.LinearBackoff(1), 2)) }
+	client := &flakyClient{Scripter: clients[0], failures: 1}
+	twice := func() *redislock.Options { return retryOptions(redislock.LimitRetry(redislock.LinearBackoff(1), 2)) }
 	_, err := redislock.Obtain(ctx, client, "k", time.Hour, twice())
-	say("obtain gives up", describe(err))
+	printResult("obtain gives up", describeError(err))
 	l, err := redislock.Obtain(ctx, client, "k", time.Hour, nil)
-	say("obtain", describe(err))
+	printResult("obtain", describeError(err))
 	for n := range 4 {
 		client.failures = n
-		say("refresh", n, describe(l.Refresh(ctx, time.Hour, twice())))
+		printResult("refresh", n, describeError(l.Refresh(ctx, time.Hour, twice())))
 	}
 	client.failures = 3
-	say("cancelled refresh", describe(l.Refresh(cancelled(), time.Hour, retrying(redislock.LinearBackoff(time.Hour)))))
-	say("failed", lasts(l), describe(l.Release(ctx)))
-	say("release", describe(l.Release(ctx)))
+	printResult("cancelled refresh", describeError(l.Refresh(cancelledContext(), time.Hour, retryOptions(redislock.LinearBackoff(time.Hour)))))
+	printResult("failed", describeTTL(l), describeError(l.Release(ctx)))
+	printResult("release", describeError(l.Release(ctx)))
 }

@@ -16,58 +16,58 @@ func newMutex(name string, options ...redsync.Option) *redsync.Mutex {
 	return newRedsync().NewMutex(name, append([]redsync.Option{redsync.WithExpiry(time.Hour)}, options...)...)
 }
 
-func result(ok bool, err error) string { return fmt.Sprint(ok, " ", describe(err)) }
+func describeResult(ok bool, err error) string { return fmt.Sprint(ok, " ", describeError(err)) }
 
 func redsyncCycle() {
 	a, b := newMutex("k"), newMutex("k", redsync.WithFailFast(true), redsync.WithShufflePools(true))
-	say("new", a.Name(), a.Value(), a.Until().IsZero())
-	say("unlock before lock", result(a.Unlock()))
-	say("extend before lock", result(a.Extend()))
-	say("lock", describe(a.Lock()), len(a.Value()), a.Until().After(time.Now()))
+	printResult("new", a.Name(), a.Value(), a.Until().IsZero())
+	printResult("unlock before lock", describeResult(a.Unlock()))
+	printResult("extend before lock", describeResult(a.Extend()))
+	printResult("lock", describeError(a.Lock()), len(a.Value()), a.Until().After(time.Now()))
 	value := a.Value()
-	say("not re-entrant", describe(a.TryLock()), a.Value() == value)
-	say("refused", describe(b.TryLock()), b.Value(), b.Until().IsZero())
+	printResult("not re-entrant", describeError(a.TryLock()), a.Value() == value)
+	printResult("refused", describeError(b.TryLock()), b.Value(), b.Until().IsZero())
 	ok, err := b.Unlock()
-	say("unlock of the refused", ok, err != nil)
-	say("still refused", describe(b.TryLock()))
-	say("valid", result(valid(a)), result(valid(b)))
-	say("extend", result(a.Extend()))
-	say("unlock", result(a.Unlock()), a.Value() == value)
-	say("unlock again", result(a.Unlock()))
-	say("extend after unlock", result(a.Extend()))
-	say("valid after unlock", result(valid(a)))
+	printResult("unlock of the refused", ok, err != nil)
+	printResult("still refused", describeError(b.TryLock()))
+	printResult("valid", describeResult(callValid(a)), describeResult(callValid(b)))
+	printResult("extend", describeResult(a.Extend()))
+	printResult("unlock", describeResult(a.Unlock()), a.Value() == value)
+	printResult("unlock again", describeResult(a.Unlock()))
+	printResult("extend after unlock", describeResult(a.Extend()))
+	printResult("valid after unlock", describeResult(callValid(a)))
 	var none context.Context
-	say("lock with a nil context", describe(a.LockContext(none)), a.Value() == value)
-	say("unlock with a nil context", result(a.UnlockContext(none)))
+	printResult("lock with a nil context", describeError(a.LockContext(none)), a.Value() == value)
+	printResult("unlock with a nil context", describeResult(a.UnlockContext(none)))
 }
 
-func valid(m interface{ Valid() (bool, error) }) (bool, error) { return m.Valid() }
+func callValid(m interface{ Valid() (bool, error) }) (bool, error) { return m.Valid() }
 
 func redsyncTries() {
 	holder := newMutex("k")
-	say("lock", describe(holder.Lock()))
+	printResult("lock", describeError(holder.Lock()))
 	var calls []int
 	counted := redsync.WithRetryDelayFunc(func(tries int) time.Duration {
 		calls = append(calls, tries)
 		return time.Millisecond
 	})
 	err := newMutex("k", counted).Lock()
-	say("default tries", describe(err), calls)
+	printResult("default tries", describeError(err), calls)
 	for _, n := range []int{-1, 0, 1, 3} {
 		calls = nil
 		err := newMutex("k", counted, redsync.WithTries(n)).Lock()
-		say("tries", n, describe(err), calls)
+		printResult("tries", n, describeError(err), calls)
 	}
 
 	waiting, cancel := context.WithCancel(ctx)
 	defer cancel()
-	say("cancelled in a pause", describe(newMutex("k", redsync.WithRetryDelayFunc(func(int) time.Duration {
+	printResult("cancelled in a pause", describeError(newMutex("k", redsync.WithRetryDelayFunc(func(int) time.Duration {
 		cancel()
 		return time.Hour
 	})).LockContext(waiting)))
-	say("cancelled before", describe(newMutex("free").LockContext(cancelled())))
-	say("no value", describe(newMutex("free", redsync.WithGenValueFunc(func() (string, error) { return "", errOwn })).Lock()))
-	say("released in a pause", describe(newMutex("k", redsync.WithRetryDelayFunc(func(int) time.Duration {
+	printResult("cancelled before", describeError(newMutex("free").LockContext(cancelledContext())))
+	printResult("no value", describeError(newMutex("free", redsync.WithGenValueFunc(func() (string, error) { return "", errFromProgram })).Lock()))
+	printResult("released in a pause", describeError(newMutex("k", redsync.WithRetryDelayFunc(func(int) time.Duration {
 		_, _ = holder.Unlock()
 		return 100 * time.Millisecond
 	})).Lock()))
@@ -75,59 +75,59 @@ func redsyncTries() {
 
 func redsyncExpiry() {
 	first, next := newMutex("k"), newMutex("k", redsync.WithTries(400))
-	say("lock", describe(first.Lock()))
+	printResult("lock", describeError(first.Lock()))
 	redsync.WithExpiry(30 * time.Millisecond).Apply(first)
 	_, err := first.Extend()
-	say("shorten", err == nil || errors.Is(err, redsync.ErrExtendFailed))
-	say("left to expire", describe(next.Lock()), first.Until().IsZero())
-	say("extend too late", result(first.Extend()))
+	printResult("shorten", err == nil || errors.Is(err, redsync.ErrExtendFailed))
+	printResult("left to expire", describeError(next.Lock()), first.Until().IsZero())
+	printResult("extend too late", describeResult(first.Extend()))
 	ok, err := first.Unlock()
-	say("unlock too late", ok, err != nil)
-	say("unlock of the next", result(next.Unlock()))
+	printResult("unlock too late", ok, err != nil)
+	printResult("unlock of the next", describeResult(next.Unlock()))
 	redsync.WithSetNXOnExtend().Apply(next)
-	say("take again by Extend", result(next.Extend()))
-	say("refused", describe(newMutex("k").TryLock()))
+	printResult("take again by Extend", describeResult(next.Extend()))
+	printResult("refused", describeError(newMutex("k").TryLock()))
 }
 
 func redsyncValues() {
 	random := newMutex("k", redsync.WithDriftFactor(0.5), redsync.WithExpiry(4*time.Hour))
-	say("lock", describe(random.Lock()), time.Until(random.Until()).Round(time.Hour))
-	say("stored", stored("k", random.Value()))
-	say("unlock with a wrong value", result(newMutex("k", redsync.WithValue("wrong")).Unlock()))
-	say("unlock without a value", result(newMutex("k").Unlock()))
+	printResult("lock", describeError(random.Lock()), time.Until(random.Until()).Round(time.Hour))
+	printResult("stored", describeStored("k", random.Value()))
+	printResult("unlock with a wrong value", describeResult(newMutex("k", redsync.WithValue("wrong")).Unlock()))
+	printResult("unlock without a value", describeResult(newMutex("k").Unlock()))
 	nextOwner := newMutex("k", redsync.WithValue(random.Value()))
-	say("next owner", nextOwner.Value() == random.Value(), nextOwner.Until().IsZero(), result(valid(nextOwner)))
-	say("its extend", result(nextOwner.Extend()), nextOwner.Until().IsZero())
-	say("stored", stored("k", random.Value()))
-	say("its unlock", result(nextOwner.Unlock()))
-	say("its own lock", describe(nextOwner.Lock()), nextOwner.Value() == random.Value())
-	say("unlock", result(nextOwner.Unlock()))
-	say("nothing is left", stored("k", ""))
+	printResult("next owner", nextOwner.Value() == random.Value(), nextOwner.Until().IsZero(), describeResult(callValid(nextOwner)))
+	printResult("its extend", describeResult(nextOwner.Extend()), nextOwner.Until().IsZero())
+	printResult("stored", describeStored("k", random.Value()))
+	printResult("its unlock", describeResult(nextOwner.Unlock()))
+	printResult("its own lock", describeError(nextOwner.Lock()), nextOwner.Value() == random.Value())
+	printResult("unlock", describeResult(nextOwner.Unlock()))
+	printResult("nothing is left", describeStored("k", ""))
 
 	own := redsync.WithGenValueFunc(func() (string, error) { return "job-17", nil })
 	m := newMutex("k", own)
-	say("own value", describe(m.Lock()), m.Value())
-	say("stored", stored("k", "job-17"))
-	say("unlock elsewhere", result(newMutex("k", redsync.WithValue("job-17")).Unlock()))
-	say("unlock after that", result(m.Unlock()))
-	say("lock", describe(m.Lock()))
-	say("the same value is refused", describe(newMutex("k", own).TryLock()))
+	printResult("own value", describeError(m.Lock()), m.Value())
+	printResult("stored", describeStored("k", "job-17"))
+	printResult("unlock elsewhere", describeResult(newMutex("k", redsync.WithValue("job-17")).Unlock()))
+	printResult("unlock after that", describeResult(m.Unlock()))
+	printResult("lock", describeError(m.Lock()))
+	printResult("the same value is refused", describeError(newMutex("k", own).TryLock()))
 }
 
 // redsyncLoss takes the key away on no server, then on one, and so on.
 func redsyncLoss() {
 	for n := range len(clients) + 1 {
 		deleted, replaced := newMutex(fmt.Sprint("deleted", n)), newMutex(fmt.Sprint("replaced", n))
-		say("lock", n, describe(deleted.Lock()), describe(replaced.Lock()))
+		printResult("lock", n, describeError(deleted.Lock()), describeError(replaced.Lock()))
 		for _, c := range clients[:n] {
 			c.Del(ctx, deleted.Name())
 			c.Set(ctx, replaced.Name(), "another", time.Hour)
 		}
 		for _, m := range []*redsync.Mutex{deleted, replaced} {
-			say("extend", result(m.Extend()))
-			say("unlock", result(m.Unlock()))
-			say("lock again", describe(m.TryLock()))
-			say("stored", stored(m.Name(), m.Value()))
+			printResult("extend", describeResult(m.Extend()))
+			printResult("unlock", describeResult(m.Unlock()))
+			printResult("lock again", describeError(m.TryLock()))
+			printResult("stored", describeStored(m.Name(), m.Value()))
 		}
 	}
 }
@@ -135,25 +135,25 @@ func redsyncLoss() {
 func redsyncInput() {
 	for _, name := range []string{"", "a\x00b", "{tag}", strings.Repeat("long", 1000)} {
 		m := newMutex(name)
-		say("name", len(name), describe(m.Lock()))
-		say("stored", stored(name, m.Value()))
-		say("unlock", result(m.Unlock()))
+		printResult("name", len(name), describeError(m.Lock()))
+		printResult("stored", describeStored(name, m.Value()))
+		printResult("unlock", describeResult(m.Unlock()))
 	}
 	for _, expiry := range []time.Duration{-time.Second, 0, time.Hour + 1, 1000 * 24 * time.Hour} {
 		m := newMutex(expiry.String(), redsync.WithExpiry(expiry))
-		say("expiry", expiry, describe(m.TryLock()))
-		say("stored", stored(m.Name(), m.Value()))
+		printResult("expiry", expiry, describeError(m.TryLock()))
+		printResult("stored", describeStored(m.Name(), m.Value()))
 	}
-	say("no validity", describe(newMutex("k", redsync.WithDriftFactor(1)).TryLock()))
-	say("no time", describe(newMutex("k", redsync.WithTimeoutFactor(0)).TryLock()))
-	say("cancelled", describe(newMutex("k").TryLockContext(cancelled())))
+	printResult("no validity", describeError(newMutex("k", redsync.WithDriftFactor(1)).TryLock()))
+	printResult("no time", describeError(newMutex("k", redsync.WithTimeoutFactor(0)).TryLock()))
+	printResult("cancelled", describeError(newMutex("k").TryLockContext(cancelledContext())))
 	m := newMutex("k")
-	say("lock", describe(m.TryLock()))
-	say("cancelled extend", result(m.ExtendContext(cancelled())))
+	printResult("lock", describeError(m.TryLock()))
+	printResult("cancelled extend", describeResult(m.ExtendContext(cancelledContext())))
 	redsync.WithDriftFactor(1).Apply(m)
-	say("extend without validity", result(m.Extend()))
+	printResult("extend without validity", describeResult(m.Extend()))
 	nowhere := redsync.New().NewMutex("k", redsync.WithRetryDelay(0))
-	say("no pools", describe(nowhere.Lock()), result(nowhere.Unlock()))
+	printResult("no pools", describeError(nowhere.Lock()), describeResult(nowhere.Unlock()))
 }
 
 // spyPool is a program's own pool. It prints the default expiry.
@@ -173,15 +173,15 @@ func (c spyConn) SetNX(name, value string, expiry time.Duration) (bool, error) {
 func redsyncOwnPool() {
 	pool := spyPool{newPool(clients[0])}
 	m := redsync.New(pool).NewMutex("k", redsync.WithTimeoutFactor(1), redsync.WithTries(2))
-	say("lock", describe(m.Lock()))
-	say("refused", describe(m.Lock()))
-	say("unlock", result(m.Unlock()))
+	printResult("lock", describeError(m.Lock()))
+	printResult("refused", describeError(m.Lock()))
+	printResult("unlock", describeResult(m.Unlock()))
 
 	conn, _ := pool.Get(ctx)
 	script := redis.NewScript(1, "return redis.call('GET', KEYS[1])", "")
 	if *driver != "redigo" { // the original panics there, so our pool has a test of its own
 		err := conn.ScriptLoad(script)
-		say("load", err, script.Hash)
+		printResult("load", err, script.Hash)
 	}
 	fmt.Println(conn.Get("k"))
 	fmt.Println(conn.Eval(script, "k"))
@@ -194,11 +194,11 @@ func redsyncOwnPool() {
 func redsyncOutage() {
 	m := newMutex("k", redsync.WithTries(2))
 	err := m.Lock()
-	say("lock", describe(err))
-	say("another", describe(newMutex("k").TryLock()))
+	printResult("lock", describeError(err))
+	printResult("another", describeError(newMutex("k").TryLock()))
 	if err == nil {
-		say("extend", result(m.Extend()))
-		say("unlock", result(m.Unlock()))
+		printResult("extend", describeResult(m.Extend()))
+		printResult("unlock", describeResult(m.Unlock()))
 	}
-	say("stored", stored("k", ""))
+	printResult("stored", describeStored("k", ""))
 }

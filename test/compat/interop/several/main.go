@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	workers = 3
-	slots   = 100
+	workerCount = 3
+	slotCount   = 100
 )
 
 func main() {
@@ -34,24 +34,24 @@ func main() {
 	var o redis.Options
 	o.Quorum.NodeTimeout = 10 * time.Second // no call fails on a busy machine
 	b, err := redis.Open(context.Background(), &o, os.Args[2:]...)
-	check(err)
+	exitOnError(err)
 	s, err := mutex.NewSession(b, nil)
-	check(err)
+	exitOnError(err)
 	first, err := goredis.ParseURL(os.Args[2])
-	check(err)
+	exitOnError(err)
 	w := worker{s, goredis.NewClient(first)}
-	job := map[string]func(context.Context) error{"group": w.group, "acquire": w.acquire, "try": w.try}[os.Args[1]]
+	job := map[string]func(context.Context) error{"group": w.workInGroup, "acquire": w.acquire, "try": w.try}[os.Args[1]]
 
 	ctx, stop := context.WithCancel(context.Background())
 	var all sync.WaitGroup
-	for range workers {
+	for range workerCount {
 		all.Go(func() {
 			for {
 				err := job(ctx)
 				if ctx.Err() != nil {
 					return
 				}
-				check(err)
+				exitOnError(err)
 				fmt.Println("done")
 			}
 		})
@@ -59,10 +59,10 @@ func main() {
 	_, err = io.Copy(io.Discard, os.Stdin)
 	stop()
 	all.Wait()
-	check(errors.Join(err, s.Close(context.Background()), b.Close(context.Background())))
+	exitOnError(errors.Join(err, s.Close(context.Background()), b.Close(context.Background())))
 }
 
-func check(err error) {
+func exitOnError(err error) {
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -73,7 +73,7 @@ type worker struct {
 	counter *goredis.Client
 }
 
-func (w worker) group(ctx context.Context) error {
+func (w worker) workInGroup(ctx context.Context) error {
 	var keys []string
 	for _, i := range rand.Perm(12)[:4] {
 		keys = append(keys, fmt.Sprint("account/", i))
@@ -82,25 +82,25 @@ func (w worker) group(ctx context.Context) error {
 }
 
 func (w worker) acquire(ctx context.Context) error {
-	return w.inSlot(w.s.Semaphore("pool", slots).Acquire(ctx, 1))
+	return w.workInSlot(w.s.Semaphore("pool", slotCount).Acquire(ctx, 1))
 }
 
 // try does not queue, and asks again at once.
 func (w worker) try(ctx context.Context) error {
 	for {
-		hs, err := w.s.Semaphore("pool", slots).TryAcquire(ctx, 1)
+		hs, err := w.s.Semaphore("pool", slotCount).TryAcquire(ctx, 1)
 		if !errors.Is(err, mutex.ErrHeld) || ctx.Err() != nil {
-			return w.inSlot(hs, err)
+			return w.workInSlot(hs, err)
 		}
 		time.Sleep(time.Millisecond)
 	}
 }
 
-func (w worker) inSlot(hs *mutex.Holds, err error) error {
+func (w worker) workInSlot(hs *mutex.Holds, err error) error {
 	if err != nil {
 		return err
 	}
-	for i := range slots {
+	for i := range slotCount {
 		if slot := fmt.Sprint("pool#", i); hs.Token(slot) != 0 {
 			return errors.Join(w.work(slot), hs.Unlock(context.Background()))
 		}

@@ -85,21 +85,21 @@ func unreachable(all []ast.Node, info *types.Info, wanted *regexp.Regexp) []ast.
 	needed := func(d ast.Node) bool {
 		switch f, ok := d.(*ast.FuncDecl); {
 		case ok && f.Recv != nil:
-			return slices.Contains(used, uses(f.Recv, info)[0])
+			return slices.Contains(used, referencedPositions(f.Recv, info)[0])
 		case ok && (wanted.MatchString(f.Name.Name) || f.Name.Name == "init"):
 			return true
 		}
 		return slices.ContainsFunc(used, func(at token.Pos) bool { return d.Pos() <= at && at < d.End() })
 	}
 	for i := slices.IndexFunc(all, needed); i >= 0; i = slices.IndexFunc(all, needed) {
-		used = append(used, uses(all[i], info)...)
+		used = append(used, referencedPositions(all[i], info)...)
 		all = slices.Delete(all, i, i+1)
 	}
 	return all
 }
 
-// uses returns where the names in n are declared.
-func uses(n ast.Node, info *types.Info) (at []token.Pos) {
+// referencedPositions returns where the names in n are declared.
+func referencedPositions(n ast.Node, info *types.Info) (at []token.Pos) {
 	for n := range ast.Preorder(n) {
 		if name, ok := n.(*ast.Ident); ok && info.Uses[name] != nil {
 			at = append(at, info.Uses[name].Pos())

@@ -11,175 +11,175 @@ import (
 
 // In the loads of this file, one process uses many keys. At first, the store is never overloaded.
 
-// steady locks free keys at a constant rate, on a store that is far and answers unevenly.
-func steady(w *world) {
-	s := w.holder(20)
+// steadyLoad locks free keys at a constant rate, on a store that is far and answers unevenly.
+func steadyLoad(w *simulation) {
+	s := w.newHolder(20)
 	l := w.drawLatency(100*ms, 400*ms, 1)
-	w.network.set(l)
-	w.stream(s, draw(w, "rate", 80, 250), 8*sec, draw(w, "deadline", 6*l.median, 16*l.median))
+	w.network.setLatency(l)
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 80, 250), 8*sec, drawParam(w, "deadline", 6*l.median, 16*l.median))
 }
 
-// busy is steady with hundreds of calls in flight, on a store that answers evenly.
-func busy(w *world) {
-	s := w.holder(20)
-	w.network.set(w.drawLatency(200*ms, 500*ms, 0.1))
-	w.stream(s, draw(w, "rate", 600, 1000), 8*sec, 3*sec)
+// busyLoad is steady with hundreds of calls in flight, on a store that answers evenly.
+func busyLoad(w *simulation) {
+	s := w.newHolder(20)
+	w.network.setLatency(w.drawLatency(200*ms, 500*ms, 0.1))
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 600, 1000), 8*sec, 3*sec)
 }
 
-// slowdown holds many locks while the store becomes slow.
-func slowdown(w *world) {
-	w.holder(draw(w, "locks", 300, 800))
-	w.network.set(w.drawLatency(150*ms, 600*ms, 1))
+// slowdownLoad holds many locks while the store becomes slow.
+func slowdownLoad(w *simulation) {
+	w.newHolder(drawParam(w, "locks", 300, 800))
+	w.network.setLatency(w.drawLatency(150*ms, 600*ms, 1))
 	time.Sleep(20 * sec)
 }
 
-// spell holds many locks and takes new ones, while the store is for a time so slow that renewals seem late.
-func spell(w *world) {
-	s := w.holder(draw(w, "locks", 400, 1000))
+// slowSpellLoad holds many locks and takes new ones, while the store is for a time so slow that renewals seem late.
+func slowSpellLoad(w *simulation) {
+	s := w.newHolder(drawParam(w, "locks", 400, 1000))
 	usual := latency{median: 20 * ms, spread: 0.1}
-	slow := latency{median: draw(w, "spell", 600*ms, 800*ms), spread: usual.spread}
-	w.network.set(usual)
-	time.AfterFunc(2*sec, func() { w.network.set(slow) })
-	time.AfterFunc(14*sec, func() { w.network.set(usual) })
-	w.stream(s, draw(w, "rate", 50, 150), 16*sec, 3*sec)
+	slow := latency{median: drawParam(w, "spell", 600*ms, 800*ms), spread: usual.spread}
+	w.network.setLatency(usual)
+	time.AfterFunc(2*sec, func() { w.network.setLatency(slow) })
+	time.AfterFunc(14*sec, func() { w.network.setLatency(usual) })
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 50, 150), 16*sec, 3*sec)
 }
 
-// hiccup locks free keys at a constant rate. For a while, the answers are slow.
-func hiccup(w *world) {
-	s := w.holder(20)
+// hiccupLoad locks free keys at a constant rate. For a while, the answers are slow.
+func hiccupLoad(w *simulation) {
+	s := w.newHolder(20)
 	usual := w.drawLatency(100*ms, 200*ms, 0.3)
-	deadline := draw(w, "deadline", sec, 2*sec)
-	slow := latency{median: draw(w, "hiccup", deadline/3, deadline), spread: usual.spread}
-	w.network.set(usual)
-	time.AfterFunc(sec/2, func() { w.network.set(slow) })
-	time.AfterFunc(sec/2+draw(w, "length", sec, 3*sec), func() { w.network.set(usual) })
-	w.stream(s, draw(w, "rate", 200, 400), 8*sec, deadline)
+	deadline := drawParam(w, "deadline", sec, 2*sec)
+	slow := latency{median: drawParam(w, "hiccup", deadline/3, deadline), spread: usual.spread}
+	w.network.setLatency(usual)
+	time.AfterFunc(sec/2, func() { w.network.setLatency(slow) })
+	time.AfterFunc(sec/2+drawParam(w, "length", sec, 3*sec), func() { w.network.setLatency(usual) })
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 200, 400), 8*sec, deadline)
 }
 
-// burst locks many free keys at once.
-func burst(w *world) {
-	s := w.holder(1)
-	w.network.set(w.drawLatency(50*ms, 300*ms, 0.5))
-	deadline := draw(w, "deadline", sec, 3*sec)
-	w.each(draw(w, "calls", 400, 1200), func(i int) { w.useFree(s, i, deadline) })
+// burstLoad locks many free keys at once.
+func burstLoad(w *simulation) {
+	s := w.newHolder(1)
+	w.network.setLatency(w.drawLatency(50*ms, 300*ms, 0.5))
+	deadline := drawParam(w, "deadline", sec, 3*sec)
+	w.startAtOnce(drawParam(w, "calls", 400, 1200), func(i int) { w.useFreeKey(s, i, deadline) })
 }
 
-// slowWrites locks free keys at a constant rate, on a store that reads much faster than it writes.
-func slowWrites(w *world) {
-	s := w.holder(20)
-	w.network.set(w.drawLatency(20*ms, 40*ms, 0.2))
-	w.network.slowDown(draw(w, "write", 150*ms, 250*ms), func(r request) bool { return r.writes })
-	w.stream(s, draw(w, "rate", 250, 350), 15*sec, 3*sec)
+// slowWritesLoad locks free keys at a constant rate, on a store that reads much faster than it writes.
+func slowWritesLoad(w *simulation) {
+	s := w.newHolder(20)
+	w.network.setLatency(w.drawLatency(20*ms, 40*ms, 0.2))
+	w.network.slowDown(drawParam(w, "write", 150*ms, 250*ms), func(r request) bool { return r.writes })
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 250, 350), 15*sec, 3*sec)
 }
 
-// slowKeys holds many locks while half of them become slow, as if their shards were.
-func slowKeys(w *world) {
-	w.holder(draw(w, "locks", 800, 1200))
+// slowKeysLoad holds many locks while half of them become slow, as if their shards were.
+func slowKeysLoad(w *simulation) {
+	w.newHolder(drawParam(w, "locks", 800, 1200))
 	isEven := func(r request) bool { return strings.ContainsAny(r.key[len(r.key)-1:], "02468") }
-	w.network.slowDown(draw(w, "delay", 400*ms, 600*ms), isEven)
+	w.network.slowDown(drawParam(w, "delay", 400*ms, 600*ms), isEven)
 	time.Sleep(20 * sec)
 }
 
-// silent locks free keys, beside calls for other keys that get no answer and don't count.
-func silent(w *world) { lockBesideSilentKeys(w, 20, 150) }
+// silentKeysLoad locks free keys, beside calls for other keys that get no answer and don't count.
+func silentKeysLoad(w *simulation) { lockBesideSilentKeys(w, 20, 150) }
 
-// hanging is silent with so many of those calls that they are the majority.
-func hanging(w *world) { lockBesideSilentKeys(w, 110, 200) }
+// hangingCallsLoad is silent with so many of those calls that they are the majority.
+func hangingCallsLoad(w *simulation) { lockBesideSilentKeys(w, 110, 200) }
 
-func lockBesideSilentKeys(w *world, leastRate, mostRate int) {
+func lockBesideSilentKeys(w *simulation, leastRate, mostRate int) {
 	const length = 6 * sec
-	s := w.holder(20)
-	w.network.set(w.drawLatency(5*ms, 50*ms, 0.5))
-	w.atRate(draw(w, "silent", leastRate, mostRate), length, func(i int) {
-		_ = use(s.Mutex(fmt.Sprint(silentPrefix, i)).Hold, 3*sec, briefly)
+	s := w.newHolder(20)
+	w.network.setLatency(w.drawLatency(5*ms, 50*ms, 0.5))
+	w.startAtRate(drawParam(w, "silent", leastRate, mostRate), length, func(i int) {
+		_ = withLock(s.Mutex(fmt.Sprint(silentPrefix, i)).Hold, 3*sec, workBriefly)
 	})
-	w.stream(s, draw(w, "rate", 20, 100), length, sec)
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", 20, 100), length, sec)
 }
 
-// exodus has many waiters give up at once. Soon afterwards their keys are unlocked, and another process wants them.
-func exodus(w *world) {
+// exodusLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another process wants them.
+func exodusLoad(w *simulation) {
 	const waitFor = 4 * sec
-	s := w.holder(10)
-	taken := w.takeKeys(draw(w, "waiters", 200, 600))
-	next := w.nearProcess()
-	w.network.set(w.drawLatency(10*ms, 150*ms, 0.5))
-	unlockAfter := draw(w, "unlock", 100*ms, sec)
-	w.each(len(taken), func(i int) {
+	s := w.newHolder(10)
+	taken := w.takeKeys(drawParam(w, "waiters", 200, 600))
+	next := w.newNearSession()
+	w.network.setLatency(w.drawLatency(10*ms, 150*ms, 0.5))
+	unlockAfter := drawParam(w, "unlock", 100*ms, sec)
+	w.startAtOnce(len(taken), func(i int) {
 		key := taken[i].Key()
-		_ = use(s.Mutex(key).Hold, waitFor, briefly)
+		_ = withLock(s.Mutex(key).Hold, waitFor, workBriefly)
 		time.Sleep(unlockAfter)
 		_ = taken[i].Unlock(context.Background())
-		w.tally.called(use(next.Mutex(key).Hold, sec/2, briefly))
+		w.tally.recordCall(withLock(next.Mutex(key).Hold, sec/2, workBriefly))
 	})
 }
 
 // The remaining loads ask for more than the store can serve.
 
-// waiters wait for held keys, give up, and come again.
-func waiters(w *world) {
-	s, capacity := w.holderOnNarrowStore()
-	taken := w.takeKeys(draw(w, "waiters", 2*capacity, 5*capacity))
-	deadline := draw(w, "deadline", 2*sec, 8*sec)
-	w.loops(len(taken), 20*sec, func(i int) { _ = use(s.Mutex(taken[i].Key()).Hold, deadline, briefly) })
+// waitersLoad wait for held keys, give up, and come again.
+func waitersLoad(w *simulation) {
+	s, capacity := w.newHolderOnLimitedStore()
+	taken := w.takeKeys(drawParam(w, "waiters", 2*capacity, 5*capacity))
+	deadline := drawParam(w, "deadline", 2*sec, 8*sec)
+	w.startLoops(len(taken), 20*sec, func(i int) { _ = withLock(s.Mutex(taken[i].Key()).Hold, deadline, workBriefly) })
 }
 
-// workers each lock a free key of their own, again and again.
-func workers(w *world) {
-	s, capacity := w.holderOnNarrowStore()
-	deadline := draw(w, "deadline", 4*sec, 10*sec)
-	w.loops(draw(w, "workers", capacity/2, 2*capacity), 12*sec, func(i int) { w.useFree(s, i, deadline) })
+// workersLoad each lock a free key of their own, again and again.
+func workersLoad(w *simulation) {
+	s, capacity := w.newHolderOnLimitedStore()
+	deadline := drawParam(w, "deadline", 4*sec, 10*sec)
+	w.startLoops(drawParam(w, "workers", capacity/2, 2*capacity), 12*sec, func(i int) { w.useFreeKey(s, i, deadline) })
 }
 
-// flood locks free keys at a constant rate. Each takes at least two requests.
-func flood(w *world) {
-	s, capacity := w.holderOnNarrowStore()
-	w.stream(s, draw(w, "rate", capacity/2, 3*capacity/2), 10*sec, draw(w, "deadline", sec, 3*sec))
+// floodLoad locks free keys at a constant rate. Each takes at least two requests.
+func floodLoad(w *simulation) {
+	s, capacity := w.newHolderOnLimitedStore()
+	w.useFreeKeysAtRate(s, drawParam(w, "rate", capacity/2, 3*capacity/2), 10*sec, drawParam(w, "deadline", sec, 3*sec))
 }
 
-// stall is a flood in which the store's answers take seconds for a moment.
-func stall(w *world) {
-	flood(w)
-	time.Sleep(draw(w, "begin", sec/2, 3*sec))
-	w.network.slowDown(draw(w, "stall", sec, 3*sec), func(request) bool { return true })
+// stallLoad is a flood in which the store's answers take seconds for a moment.
+func stallLoad(w *simulation) {
+	floodLoad(w)
+	time.Sleep(drawParam(w, "begin", sec/2, 3*sec))
+	w.network.slowDown(drawParam(w, "stall", sec, 3*sec), func(request) bool { return true })
 	time.Sleep(100 * ms)
 	w.network.slowDown(0, nil)
 }
 
-// hoard asks for more locks than it can renew, and keeps what it gets.
-func hoard(w *world) {
-	s, capacity := w.holderOnNarrowStore()
+// hoardLoad asks for more locks than it can renew, and keeps what it gets.
+func hoardLoad(w *simulation) {
+	s, capacity := w.newHolderOnLimitedStore()
 	ctx, cancel := context.WithTimeout(context.Background(), 25*sec)
 	defer cancel()
-	w.each(draw(w, "locks", 4*capacity, 10*capacity), func(i int) {
+	w.startAtOnce(drawParam(w, "locks", 4*capacity, 10*capacity), func(i int) {
 		h, err := s.Mutex(fmt.Sprint("shard/", i)).Hold(ctx)
-		w.tally.called(err)
+		w.tally.recordCall(err)
 		if err == nil {
-			w.tally.keep(h)
+			w.tally.trackUntilEnd(h)
 		}
 	})
 	<-ctx.Done()
 }
 
-// holder returns a process that holds n locks, and should keep them.
-func (w *world) holder(n int) *mutex.Session {
-	s := w.process()
+// newHolder returns a process that holds n locks, and should keep them.
+func (w *simulation) newHolder(n int) *mutex.Session {
+	s := w.newSession()
 	for i := range n {
-		w.tally.keep(must(s.Mutex(fmt.Sprint("own/", i)).Hold(context.Background())))
+		w.tally.trackUntilEnd(must(s.Mutex(fmt.Sprint("own/", i)).Hold(context.Background())))
 	}
 	return s
 }
 
-// holderOnNarrowStore also returns the number of requests that the store serves in a second.
-func (w *world) holderOnNarrowStore() (s *mutex.Session, capacity int) {
+// newHolderOnLimitedStore also returns the number of requests that the store serves in a second.
+func (w *simulation) newHolderOnLimitedStore() (s *mutex.Session, capacity int) {
 	const roundTrip = 20 * ms
-	w.network.connections = draw(w, "connections", 2, 5)
-	w.network.set(latency{median: roundTrip, spread: 0.2})
-	return w.holder(10), w.network.connections * int(sec/roundTrip)
+	w.network.connectionsPerLink = drawParam(w, "connections", 2, 5)
+	w.network.setLatency(latency{median: roundTrip, spread: 0.2})
+	return w.newHolder(10), w.network.connectionsPerLink * int(sec/roundTrip)
 }
 
 // takeKeys has another process lock n keys.
-func (w *world) takeKeys(n int) []*mutex.Hold {
-	rival := w.nearProcess()
+func (w *simulation) takeKeys(n int) []*mutex.Hold {
+	rival := w.newNearSession()
 	holds := make([]*mutex.Hold, n)
 	for i := range holds {
 		m := rival.Mutex(fmt.Sprint("taken/", i)).With(mutex.LockOptions{TTL: time.Hour})
@@ -188,17 +188,17 @@ func (w *world) takeKeys(n int) []*mutex.Hold {
 	return holds
 }
 
-func (w *world) useFree(s *mutex.Session, i int, deadline time.Duration) {
-	w.tally.called(use(s.Mutex(fmt.Sprint("free/", i)).Hold, deadline, briefly))
+func (w *simulation) useFreeKey(s *mutex.Session, i int, deadline time.Duration) {
+	w.tally.recordCall(withLock(s.Mutex(fmt.Sprint("free/", i)).Hold, deadline, workBriefly))
 }
 
-// stream uses rate free keys a second.
-func (w *world) stream(s *mutex.Session, rate int, length, deadline time.Duration) {
-	w.atRate(rate, length, func(i int) { w.useFree(s, i, deadline) })
+// useFreeKeysAtRate uses rate free keys a second.
+func (w *simulation) useFreeKeysAtRate(s *mutex.Session, rate int, length, deadline time.Duration) {
+	w.startAtRate(rate, length, func(i int) { w.useFreeKey(s, i, deadline) })
 }
 
-// atRate starts rate calls a second, whether or not the earlier calls have returned.
-func (w *world) atRate(rate int, length time.Duration, call func(i int)) {
+// startAtRate starts rate calls a second, whether or not the earlier calls have returned.
+func (w *simulation) startAtRate(rate int, length time.Duration, call func(i int)) {
 	w.callers.Go(func() {
 		for i := range rate * int(length/sec) {
 			w.callers.Go(func() { call(i) })
@@ -207,17 +207,17 @@ func (w *world) atRate(rate int, length time.Duration, call func(i int)) {
 	})
 }
 
-// each starts n calls at once.
-func (w *world) each(n int, call func(i int)) {
+// startAtOnce starts n calls at once.
+func (w *simulation) startAtOnce(n int, call func(i int)) {
 	for i := range n {
 		w.callers.Go(func() { call(i) })
 	}
 }
 
-// loops starts n callers that repeat their call.
-func (w *world) loops(n int, length time.Duration, call func(i int)) {
+// startLoops starts n callers that repeat their call.
+func (w *simulation) startLoops(n int, length time.Duration, call func(i int)) {
 	end := time.Now().Add(length)
-	w.each(n, func(i int) {
+	w.startAtOnce(n, func(i int) {
 		for time.Now().Before(end) {
 			call(i)
 			time.Sleep(ms) // or a call that fails at once would stop virtual time

@@ -24,33 +24,33 @@ import (
 var seeds = flag.Uint64("seeds", 2, "the number of loads to draw of each kind")
 
 // loads draw their parameters, start their callers, and return. They may also wait.
-var loads = map[string]func(*world){
+var loads = map[string]func(*simulation){
 	// keys.go
-	"steady":      steady,
-	"busy":        busy,
-	"slowdown":    slowdown,
-	"spell":       spell,
-	"hiccup":      hiccup,
-	"burst":       burst,
-	"slow-writes": slowWrites,
-	"slow-keys":   slowKeys,
-	"silent":      silent,
-	"hanging":     hanging,
-	"exodus":      exodus,
-	"waiters":     waiters,
-	"workers":     workers,
-	"flood":       flood,
-	"stall":       stall,
-	"hoard":       hoard,
+	"steady":      steadyLoad,
+	"busy":        busyLoad,
+	"slowdown":    slowdownLoad,
+	"spell":       slowSpellLoad,
+	"hiccup":      hiccupLoad,
+	"burst":       burstLoad,
+	"slow-writes": slowWritesLoad,
+	"slow-keys":   slowKeysLoad,
+	"silent":      silentKeysLoad,
+	"hanging":     hangingCallsLoad,
+	"exodus":      exodusLoad,
+	"waiters":     waitersLoad,
+	"workers":     workersLoad,
+	"flood":       floodLoad,
+	"stall":       stallLoad,
+	"hoard":       hoardLoad,
 
 	// contention.go
-	"crowd":          crowd,
-	"tight-loop":     tightLoop,
-	"pausing-loop":   pausingLoop,
-	"semaphore":      semaphore,
-	"tight-writer":   tightWriter,
-	"pausing-writer": pausingWriter,
-	"long-read":      longRead,
+	"crowd":          crowdLoad,
+	"tight-loop":     tightLoopLoad,
+	"pausing-loop":   pausingLoopLoad,
+	"semaphore":      semaphoreLoad,
+	"tight-writer":   tightWriterLoad,
+	"pausing-writer": pausingWriterLoad,
+	"long-read":      longReadLoad,
 }
 
 // result is a line of the output.
@@ -65,15 +65,15 @@ func main() {
 	testing.Init()
 	flag.Parse()
 	if flag.NArg() == 0 {
-		fmt.Println(strings.Join(kinds(), "\n"))
+		fmt.Println(strings.Join(loadKinds(), "\n"))
 		return
 	}
 	// Only a test can have virtual time.
 	testing.Main(regexp.MatchString, []testing.InternalTest{{Name: "measure", F: measureAll}}, nil, nil)
 }
 
-// kinds returns each load on each store.
-func kinds() []string {
+// loadKinds returns each load on each store.
+func loadKinds() []string {
 	var all []string
 	for _, load := range slices.Sorted(maps.Keys(loads)) {
 		for _, store := range slices.Sorted(maps.Keys(stores)) {
@@ -85,7 +85,7 @@ func kinds() []string {
 
 func measureAll(t *testing.T) {
 	for _, kind := range flag.Args() {
-		if !slices.Contains(kinds(), kind) {
+		if !slices.Contains(loadKinds(), kind) {
 			t.Fatalf("%q is no kind of load: run without arguments for a list", kind)
 		}
 		for seed := range *seeds {
@@ -101,11 +101,11 @@ func measureAll(t *testing.T) {
 func measure(kind string, seed uint64) result {
 	load, store, _ := strings.Cut(kind, "/")
 	stream := uint64(crc32.ChecksumIEEE([]byte(kind)))
-	w := newWorld(stores[store](), rand.New(rand.NewPCG(seed, stream)))
+	w := newSimulation(stores[store](), rand.New(rand.NewPCG(seed, stream)))
 	defer w.close()
 	loads[load](w)
 	w.callers.Wait()
-	return result{Kind: kind, Seed: seed, Drawn: strings.Join(w.drawn, " "), Figures: w.tally.figures()}
+	return result{Kind: kind, Seed: seed, Drawn: strings.Join(w.drawnParams, " "), Figures: w.tally.figures()}
 }
 
 // must is for the set-up of a load, which can't fail.

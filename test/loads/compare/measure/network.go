@@ -26,16 +26,16 @@ type request struct {
 
 // network delays requests.
 type network struct {
-	connections int // of each link that is made from now on; zero means no limit
+	connectionsPerLink int // of each link that is made from now on; zero means no limit
 
-	mu      sync.Mutex
-	random  *rand.Rand
-	latency latency
-	delay   time.Duration // see slowDown
-	isSlow  func(request) bool
+	mu        sync.Mutex
+	random    *rand.Rand
+	latency   latency
+	slowDelay time.Duration // see slowDown
+	isSlow    func(request) bool
 }
 
-func (n *network) set(l latency) {
+func (n *network) setLatency(l latency) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.latency = l
@@ -45,7 +45,7 @@ func (n *network) set(l latency) {
 func (n *network) slowDown(d time.Duration, isSlow func(request) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.delay, n.isSlow = d, isSlow
+	n.slowDelay, n.isSlow = d, isSlow
 }
 
 func (n *network) roundTrip(r request) time.Duration {
@@ -56,14 +56,14 @@ func (n *network) roundTrip(r request) time.Duration {
 	defer n.mu.Unlock()
 	factor := min(math.Exp(n.latency.spread*n.random.NormFloat64()), 6)
 	roundTrip := time.Duration(float64(n.latency.median) * factor)
-	if n.delay > 0 && n.isSlow(r) {
-		roundTrip += n.delay
+	if n.slowDelay > 0 && n.isSlow(r) {
+		roundTrip += n.slowDelay
 	}
 	return roundTrip
 }
 
-// travel calls serve in the middle of a round trip.
-func (n *network) travel(ctx context.Context, r request, serve func()) error {
+// send calls serve in the middle of a round trip.
+func (n *network) send(ctx context.Context, r request, serve func()) error {
 	oneWay := n.roundTrip(r) / 2
 	if err := sleep(ctx, oneWay); err != nil {
 		return err
@@ -72,20 +72,20 @@ func (n *network) travel(ctx context.Context, r request, serve func()) error {
 	return sleep(ctx, oneWay)
 }
 
-// link takes the requests of one process to one server.
-type link func(ctx context.Context, r request, serve func()) error
+// sendFunc takes the requests of one process to one server.
+type sendFunc func(ctx context.Context, r request, serve func()) error
 
 // newLink returns a link whose requests queue for its connections.
-func (n *network) newLink() link {
-	if n.connections == 0 {
-		return n.travel
+func (n *network) newLink() sendFunc {
+	if n.connectionsPerLink == 0 {
+		return n.send
 	}
-	inUse := make(chan struct{}, n.connections)
+	inUse := make(chan struct{}, n.connectionsPerLink)
 	return func(ctx context.Context, r request, serve func()) error {
 		select {
 		case inUse <- struct{}{}:
 			defer func() { <-inUse }()
-			return n.travel(ctx, r, serve)
+			return n.send(ctx, r, serve)
 		case <-ctx.Done():
 			return ctx.Err()
 		}

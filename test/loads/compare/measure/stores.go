@@ -13,20 +13,20 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// store returns a new client, which reaches it over the network.
-type store func(*network) backend.Backend
+// clientFactory returns a new client, which reaches it over the network.
+type clientFactory func(*network) backend.Backend
 
-var stores = map[string]func() store{"memory": newMemory, "quorum": newQuorum, "cas": newCAS}
+var stores = map[string]func() clientFactory{"memory": newMemory, "quorum": newQuorum, "cas": newCAS}
 
 // newMemory stands for one server that wakes its waiters.
-func newMemory() store {
+func newMemory() clientFactory {
 	server := memory.New(nil)
 	return func(n *network) backend.Backend {
 		pooled := n.newLink()
 		around := func(ctx context.Context, c backend.Call) (reply backend.Reply, err error) {
 			send := pooled
 			if c.Wait {
-				send = n.travel // a subscription occupies no connection
+				send = n.send // a subscription occupies no connection
 			}
 			r := request{key: c.Keys()[0], writes: !c.Wait && c.Op != backend.OpInspect}
 			cut := send(ctx, r, func() { reply, err = c.Next(ctx) })
@@ -39,7 +39,7 @@ func newMemory() store {
 	}
 }
 
-func newQuorum() store {
+func newQuorum() clientFactory {
 	a, b, c := newMemory(), newMemory(), newMemory()
 	return func(n *network) backend.Backend {
 		return must(quorum.New([]backend.Backend{a(n), b(n), c(n)}, nil))
@@ -47,7 +47,7 @@ func newQuorum() store {
 }
 
 // newCAS stands for SQL, Kubernetes and S3.
-func newCAS() store {
+func newCAS() clientFactory {
 	t := &table{rows: make(map[string]cas.Entry)}
 	return func(n *network) backend.Backend {
 		return must(cas.New(tableClient{t, n.newLink()}, nil))
@@ -84,7 +84,7 @@ func (t *table) swap(key, version string, data []byte) (string, error) {
 // tableClient is a cas.Store.
 type tableClient struct {
 	table *table
-	send  link
+	send  sendFunc
 }
 
 func (c tableClient) Get(ctx context.Context, key string) (e cas.Entry, err error) {

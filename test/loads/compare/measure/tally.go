@@ -34,27 +34,27 @@ func (t *tally) addOutcome(figure string, err error) {
 	}
 }
 
-// called counts a call that should succeed.
-func (t *tally) called(err error) { t.addOutcome("failed", err) }
+// recordCall counts a call that should succeed.
+func (t *tally) recordCall(err error) { t.addOutcome("failed", err) }
 
-// held counts a hold whose work is done.
-func (t *tally) held(h hold) { t.addOutcome("lost", h.Err()) }
+// recordHold counts a hold whose work is done.
+func (t *tally) recordHold(h hold) { t.addOutcome("lost", h.Err()) }
 
-// offered adds to the time for which a contended lock could be in use.
-func (t *tally) offered(d time.Duration) { t.add("use", 0, d.Seconds()) }
+// addAvailableTime adds to the time for which a contended lock could be in use.
+func (t *tally) addAvailableTime(d time.Duration) { t.add("use", 0, d.Seconds()) }
 
-// used adds to the time for which it was.
-func (t *tally) used(d time.Duration) { t.add("use", d.Seconds(), 0) }
+// addUsedTime adds to the time for which it was.
+func (t *tally) addUsedTime(d time.Duration) { t.add("use", d.Seconds(), 0) }
 
-// keep notes a hold that should last until the end of the load.
-func (t *tally) keep(h hold) {
+// trackUntilEnd notes a hold that should last until the end of the load.
+func (t *tally) trackUntilEnd(h hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.kept = append(t.kept, h)
 }
 
-// finished notes how many turns a contender has had.
-func (t *tally) finished(turns int) {
+// recordTurns notes how many turns a contender has had.
+func (t *tally) recordTurns(turns int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.turns = append(t.turns, turns)
@@ -63,7 +63,7 @@ func (t *tally) finished(turns int) {
 // figures returns the percentages that apply to the load. It is called once, when all callers have ended.
 func (t *tally) figures() map[string]float64 {
 	for _, h := range t.kept {
-		t.held(h)
+		t.recordHold(h)
 	}
 	for _, turns := range t.turns {
 		t.add("share", float64(slices.Min(t.turns)), float64(turns))

@@ -32,10 +32,10 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-var loads = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
+var loadNames = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
 
-// slowCycle is the time for a free lock above which a machine can't show whether waiters are served promptly.
-const slowCycle = 10 * time.Millisecond
+// slowMachineCycle is the time for a free lock above which a machine can't show whether waiters are served promptly.
+const slowMachineCycle = 10 * time.Millisecond
 
 // server is a running store.
 type server struct {
@@ -51,9 +51,9 @@ type server struct {
 
 // route is a client's way to the server.
 type route struct {
-	dial        func() (net.Conn, error)
-	connections int               // the most; zero: no limit
-	process     *progress.Process // nil if the client is not measured
+	dial           func() (net.Conn, error)
+	maxConnections int               // the most; zero: no limit
+	process        *progress.Process // nil if the client is not measured
 }
 
 func (r route) dialContext(context.Context, string, string) (net.Conn, error) { return r.dial() }
@@ -78,10 +78,10 @@ func TestRedis(t *testing.T) {
 	redistest.NeedsReal(t, flavour)
 	addr := redistest.Start(t, flavour, 1, redistest.Durable()...)[0].Addr
 	server{addr: addr, connect: func(t *testing.T, way route) (backend.Backend, error) {
-		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: way.dialContext, PoolSize: way.connections})
+		client := goredis.NewClient(&goredis.Options{Addr: addr, Dialer: way.dialContext, PoolSize: way.maxConnections})
 		t.Cleanup(func() { client.Close() })
 		return redis.New(client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
-	}}.check(t)
+	}}.checkAllLoads(t)
 }
 
 func TestEtcd(t *testing.T) {
@@ -104,7 +104,7 @@ func TestEtcd(t *testing.T) {
 		// The first waiters renew and read their places once a second, so that a hand-over needs no request.
 		idleRequests: 2.5,
 	}
-	s.check(t)
+	s.checkAllLoads(t)
 
 	// On a busy machine, the two processes of this load can overload etcd together.
 	t.Run("1000 waiters with MaxInFlight", func(t *testing.T) {
@@ -161,17 +161,17 @@ func TestPostgreSQL(t *testing.T) {
 		db.SetMaxOpenConns(4) // as in the manual
 		db.SetMaxIdleConns(4)
 		return sqldb.New(db, sqldb.PostgreSQL, nil)
-	}}.check(t)
+	}}.checkAllLoads(t)
 }
 
-func (s server) check(t *testing.T) {
-	for _, name := range loads {
+func (s server) checkAllLoads(t *testing.T) {
+	for _, name := range loadNames {
 		t.Run(name, func(t *testing.T) { s.checkLoad(t, progress.Named(name)) })
 	}
 }
 
 func (s server) checkLoad(t *testing.T, load progress.Load) {
-	stopWatching := s.watchMachine(t)
+	stopWatching := s.monitorMachineSpeed(t)
 	got, err := progress.RunInRealTime(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
 		dial, connections := p.RemoteDialer(s.dial)
 		return s.open(t, route{dial, connections, p}), nil
@@ -185,9 +185,9 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
 		// Calls miss their deadlines on a slow machine. But only a stall of seconds excuses the other figures.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
-		slow := mean > slowCycle || worst > 200*time.Millisecond
+		slow := mean > slowMachineCycle || worst > 200*time.Millisecond
 		switch {
-		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowCycle)):
+		case miss.Figure == progress.Idle && miss.Got <= s.idleBound(load, miss.Bound, min(mean, slowMachineCycle)):
 		case miss.Figure == progress.Requests && miss.Got <= s.idleRequests:
 		case timed && slow, worst > 2*time.Second:
 			defer t.Skipf("not checked: the machine is too slow to judge %v", miss)
@@ -226,9 +226,9 @@ func (s server) open(t *testing.T, way route) backend.Backend {
 	return backend.Wrap(b, backend.Prefix(t.Name()))
 }
 
-// watchMachine keeps taking a lock that nobody else wants, until stop is called. The time of that depends
+// monitorMachineSpeed keeps taking a lock that nobody else wants, until stop is called. The time of that depends
 // on the CPU and the disk, and on no rule of waiting.
-func (s server) watchMachine(t *testing.T) (stop func() (mean, worst time.Duration)) {
+func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time.Duration)) {
 	const pause = 50 * time.Millisecond
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
 	if err != nil {

@@ -27,7 +27,7 @@ func must[T any](v T, err error) T {
 
 func errorOf[T any](_ T, err error) error { return err }
 
-func check(t *testing.T, want, got error) {
+func wantError(t *testing.T, want, got error) {
 	t.Helper()
 	if !errors.Is(got, want) {
 		t.Errorf("got %v, want %v", got, want)
@@ -37,8 +37,8 @@ func check(t *testing.T, want, got error) {
 func newSession(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.Session {
 	locks := must(mutex.NewSession(b, o))
 	t.Cleanup(func() {
-		check(t, nil, locks.Close(context.Background()))
-		check(t, nil, backend.Close(context.Background(), b))
+		wantError(t, nil, locks.Close(context.Background()))
+		wantError(t, nil, backend.Close(context.Background(), b))
 	})
 	return locks
 }
@@ -57,23 +57,23 @@ func TestConnecting(t *testing.T) {
 		client, url := servers[0].Client(), "redis://"+servers[0].Addr
 		clients := []goredis.UniversalClient{servers[1].Client(), servers[2].Client(), servers[3].Client()}
 		quorum := must(redis.NewQuorum(clients, nil))
-		check(t, nil, quorum.DeclareNew(ctx))
+		wantError(t, nil, quorum.DeclareNew(ctx))
 		for _, b := range []backend.Backend{quorum, must(redis.New(client, nil)), must(redis.Open(ctx, nil, url))} {
 			h := must(newSession(t, b, nil).Mutex(name).Hold(ctx))
-			check(t, nil, h.Unlock(ctx))
+			wantError(t, nil, h.Unlock(ctx))
 		}
 	})
 }
 
-func TestHoldEndsOnlyItself(t *testing.T) {
+func TestRepeatedUnlockLeavesTheNextHoldAlone(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *mutex.Session, m *mutex.Leased) {
 		h := must(m.Hold(ctx))
-		check(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
-		check(t, nil, h.Unlock(ctx))
+		wantError(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
+		wantError(t, nil, h.Unlock(ctx))
 		next := must(m.TryHold(ctx))
 		defer next.Unlock(ctx)
-		check(t, nil, h.Unlock(ctx))
-		check(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
+		wantError(t, nil, h.Unlock(ctx))
+		wantError(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
 		if h.Token() >= next.Token() {
 			t.Error("the later token is not the larger")
 		}
@@ -91,34 +91,34 @@ func TestRenewalsEndAtTheLimit(t *testing.T) {
 		if got := h.Until().Sub(began).Round(time.Second); got != time.Minute {
 			t.Errorf("the hold lasted %v, want a minute", got)
 		}
-		check(t, mutex.ErrLost, h.Unlock(ctx))
+		wantError(t, mutex.ErrLost, h.Unlock(ctx))
 	})
 }
 
 func TestKeyStaysLockedAfterTheWork(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, _ *mutex.Session, m *mutex.Leased) {
 		h := must(m.With(mutex.LockOptions{MinHold: time.Hour}).Hold(ctx))
-		check(t, nil, h.Unlock(ctx))
+		wantError(t, nil, h.Unlock(ctx))
 		time.Sleep(59 * time.Minute)
-		check(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
+		wantError(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
 	})
 }
 
-func TestHoldTravels(t *testing.T) {
+func TestHoldCanBeExportedAndImported(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, locks *mutex.Session, m *mutex.Leased) {
 		h := must(m.Hold(ctx))
 		credential, _, err := h.Export(ctx, time.Minute)
-		check(t, nil, errors.Join(err, h.Unlock(ctx)))
-		check(t, nil, must(locks.Import(ctx, credential)).Unlock(ctx))
+		wantError(t, nil, errors.Join(err, h.Unlock(ctx)))
+		wantError(t, nil, must(locks.Import(ctx, credential)).Unlock(ctx))
 	})
 }
 
 func TestLockIsTakenByForce(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, locks *mutex.Session, m *mutex.Leased) {
 		h := must(m.Hold(ctx))
-		check(t, nil, locks.Revoke(ctx, name, h.Token()))
-		check(t, mutex.ErrLost, h.Unlock(ctx))
-		check(t, nil, must(m.Hold(ctx)).Unlock(ctx))
+		wantError(t, nil, locks.Revoke(ctx, name, h.Token()))
+		wantError(t, mutex.ErrLost, h.Unlock(ctx))
+		wantError(t, nil, must(m.Hold(ctx)).Unlock(ctx))
 	})
 }
 
@@ -126,11 +126,11 @@ func TestGroupsAndReadersExcludeAWriter(t *testing.T) {
 	inBubble(t, func(t *testing.T, ctx context.Context, locks *mutex.Session, m *mutex.Leased) {
 		keys := []string{name, "order-18"}
 		all := must(locks.All(keys...).TryHold(ctx))
-		check(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
-		check(t, nil, all.Unlock(ctx))
+		wantError(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
+		wantError(t, nil, all.Unlock(ctx))
 		for range 2 {
 			defer must(locks.RWMutex(name).RHold(ctx)).Unlock(ctx)
 		}
-		check(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
+		wantError(t, mutex.ErrHeld, errorOf(m.TryHold(ctx)))
 	})
 }

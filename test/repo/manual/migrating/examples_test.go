@@ -30,9 +30,9 @@ func onASession(ctx context.Context, client *goredis.Client, use func(*redsync.R
 	return use(rs)
 }
 
-func TestOneLineGivesTokens(t *testing.T) {
+func TestRedsyncOnASessionGivesTokens(t *testing.T) {
 	client := redistest.Start(t, redistest.Miniredis, 1)[0].Client()
-	check(t, nil, onASession(t.Context(), client, func(rs *redsync.Redsync) error {
+	wantError(t, nil, onASession(t.Context(), client, func(rs *redsync.Redsync) error {
 		m := rs.NewMutex(name)
 		err := m.Lock()
 		if m.FencingToken() == 0 {
@@ -55,9 +55,9 @@ func request(ctx context.Context, locks *mutex.Session, work func()) error {
 
 func TestRefusedRequestLeavesTheHolderAlone(t *testing.T) {
 	ctx, locks := t.Context(), newSession(t, memory.New(nil), nil)
-	check(t, nil, request(ctx, locks, func() {
+	wantError(t, nil, request(ctx, locks, func() {
 		for range 2 {
-			check(t, mutex.ErrHeld, request(ctx, locks, func() {}))
+			wantError(t, mutex.ErrHeld, request(ctx, locks, func() {}))
 		}
 	}))
 }

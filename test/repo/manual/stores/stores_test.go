@@ -60,7 +60,7 @@ func fromPool(pool *pgxpool.Pool) (*cas.Backend, error) {
 	return b, err
 }
 
-func listening(db *sql.DB, directURL string) (*cas.Backend, error) {
+func newListeningBackend(db *sql.DB, directURL string) (*cas.Backend, error) {
 	listen := func(ctx context.Context, channel string, notify func(payload string)) error {
 		conn, err := pgx.Connect(ctx, directURL)
 		if err != nil {
@@ -114,8 +114,8 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// block returns the first block of SQL in a page that begins with the given words.
-func block(t *testing.T, page, begins string) string {
+// sqlBlock returns the first block of SQL in a page that begins with the given words.
+func sqlBlock(t *testing.T, page, begins string) string {
 	text, err := os.ReadFile("../../../../doc/stores/" + page)
 	must(t, err)
 	_, rest, ok := strings.Cut(string(text), "```sql\n"+begins)
@@ -129,7 +129,7 @@ func block(t *testing.T, page, begins string) string {
 func TestPagesShowTheSchema(t *testing.T) {
 	for page, d := range map[string]sqldb.Dialect{"postgresql.md": sqldb.PostgreSQL, "mysql.md": sqldb.MySQL, "sqlite.md": sqldb.SQLite} {
 		want, err := sqldb.Schema(d, "")
-		if got := strings.Join(strings.Fields(block(t, page, "CREATE TABLE")), " "); err != nil || got != want {
+		if got := strings.Join(strings.Fields(sqlBlock(t, page, "CREATE TABLE")), " "); err != nil || got != want {
 			t.Errorf("%s shows %s, want %s (%v)", page, got, want, err)
 		}
 	}
@@ -163,8 +163,8 @@ func handOver(b backend.Backend) error {
 	return <-waited
 }
 
-// refusesALateWrite has a caller without a token write first, and an old holder after its successor.
-func refusesALateWrite(t *testing.T, db *sql.DB, schema string, b backend.Backend) {
+// wantLateWriteRefused has a caller without a token write first, and an old holder after its successor.
+func wantLateWriteRefused(t *testing.T, db *sql.DB, schema string, b backend.Backend) {
 	for statement := range strings.SplitSeq(schema+"; CREATE TABLE invoices (token bigint)", ";") {
 		_, err := db.Exec(statement)
 		must(t, err)
@@ -195,7 +195,7 @@ func TestPostgreSQL(t *testing.T) {
 	pg := sqltest.PostgreSQL(t)
 	url := pg.DSN(pg.Addr)
 	must(t, withPostgreSQL(t.Context(), url, func(b backend.Backend) error {
-		refusesALateWrite(t, pg.Open(t), block(t, "sql.md", "CREATE TABLE fences"), b)
+		wantLateWriteRefused(t, pg.Open(t), sqlBlock(t, "sql.md", "CREATE TABLE fences"), b)
 		return handOver(b)
 	}))
 
@@ -206,7 +206,7 @@ func TestPostgreSQL(t *testing.T) {
 	must(t, err)
 	must(t, errors.Join(handOver(b), b.Close(t.Context())))
 
-	b, err = listening(pg.Open(t), url)
+	b, err = newListeningBackend(pg.Open(t), url)
 	must(t, err)
 	must(t, errors.Join(handOver(b), b.Close(t.Context())))
 }
@@ -220,10 +220,10 @@ func TestMySQL(t *testing.T) {
 }
 
 func TestSQLite(t *testing.T) {
-	schema := block(t, "sql.md", "CREATE TABLE fences")
+	schema := sqlBlock(t, "sql.md", "CREATE TABLE fences")
 	t.Chdir(t.TempDir())
 	b, err := sqldb.New(sqltest.Open(t, "sqlite", "file:locks.db"), sqldb.SQLite, nil)
 	must(t, err)
-	refusesALateWrite(t, sqltest.Open(t, "sqlite", "file:app.db"), schema, b)
+	wantLateWriteRefused(t, sqltest.Open(t, "sqlite", "file:app.db"), schema, b)
 	must(t, errors.Join(handOver(b), b.Close(t.Context())))
 }

@@ -23,7 +23,7 @@ func NewClock() Clock {
 	closest := time.Hour
 	for range 100 { // the process may be stopped between any two readings
 		before := time.Now()
-		now := machine.Read(unix.CLOCK_MONOTONIC)
+		now := machine.ReadClock(unix.CLOCK_MONOTONIC)
 		if gap := time.Since(before); gap < closest {
 			closest, c = gap, Clock{before, now}
 		}
@@ -32,34 +32,34 @@ func NewClock() Clock {
 }
 
 // Now is the machine's time in nanoseconds.
-func (c Clock) Now() int64 { return machine.Read(unix.CLOCK_BOOTTIME) }
+func (c Clock) Now() int64 { return machine.ReadClock(unix.CLOCK_BOOTTIME) }
 
-// sleep is longer than the measuring error of asleep, and shorter than any suspension.
-const sleep = 10 * time.Millisecond
+// suspendThreshold is longer than the measuring error of asleep, and shorter than any suspension.
+const suspendThreshold = 10 * time.Millisecond
 
 // Of converts the instant that ask returns from this process's clock to the machine's. If the
 // machine was suspended meanwhile, it calls ask again, since the instant could be on either side of
 // the suspension.
 func (c Clock) Of(ask func() time.Time) int64 {
-	for before := asleep(); ; {
+	for before := suspendedTime(); ; {
 		t := ask()
-		after := asleep()
-		if after-before < int64(sleep) {
+		after := suspendedTime()
+		if after-before < int64(suspendThreshold) {
 			return c.base + int64(t.Sub(c.origin)) + after
 		}
 		before = after
 	}
 }
 
-// asleep returns how long the machine has been suspended. The process may be descheduled between
+// suspendedTime returns how long the machine has been suspended. The process may be descheduled between
 // two readings, so the closest pair of several counts. Package mutex has similar code, which the
 // checker must not depend on.
-func asleep() (best int64) {
+func suspendedTime() (best int64) {
 	narrow := int64(time.Hour)
 	for range 20 {
-		before := machine.Read(unix.CLOCK_MONOTONIC)
-		boot := machine.Read(unix.CLOCK_BOOTTIME)
-		width := machine.Read(unix.CLOCK_MONOTONIC) - before
+		before := machine.ReadClock(unix.CLOCK_MONOTONIC)
+		boot := machine.ReadClock(unix.CLOCK_BOOTTIME)
+		width := machine.ReadClock(unix.CLOCK_MONOTONIC) - before
 		if width < narrow {
 			best, narrow = boot-before-width/2, width
 		}

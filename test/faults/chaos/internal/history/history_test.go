@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// held is a hold from its call to its release.
-func held(id string, token, invoked, returned, released int64) history.Hold {
+// releasedHold is a hold from its call to its release.
+func releasedHold(id string, token, invoked, returned, released int64) history.Hold {
 	return history.Hold{
 		ID: id, Key: "k", Token: token, Invoked: invoked, Returned: returned, Until: returned + 1000,
 		Released: released, Done: released + 5, Outcome: "ok",
@@ -19,37 +19,37 @@ func held(id string, token, invoked, returned, released int64) history.Hold {
 }
 
 func TestGoodHistoriesPass(t *testing.T) {
-	lapsed := held("b/0", 2, 5, 120, 0)
+	lapsed := releasedHold("b/0", 2, 5, 120, 0)
 	lapsed.Done, lapsed.Until = 0, 500
-	killed := held("c/0", 3, 30, 510, 0)
+	killed := releasedHold("c/0", 3, 30, 510, 0)
 	killed.Done, killed.Killed = 0, 600
-	all := []history.Hold{held("a/0", 1, 0, 10, 100), lapsed, killed, held("d/0", 7, 40, 601, 900), {ID: "e/0", Key: "k", Invoked: 3, Refused: "held"}}
+	all := []history.Hold{releasedHold("a/0", 1, 0, 10, 100), lapsed, killed, releasedHold("d/0", 7, 40, 601, 900), {ID: "e/0", Key: "k", Invoked: 3, Refused: "held"}}
 	if vs := history.TwoHolders(all); len(vs) > 0 {
 		t.Error(vs)
 	}
-	if vs := history.Tokens(all); len(vs) > 0 {
+	if vs := history.CheckTokens(all); len(vs) > 0 {
 		t.Error(vs)
 	}
-	if vs := history.Truth(all); len(vs) > 0 {
+	if vs := history.CheckValidity(all); len(vs) > 0 {
 		t.Error(vs)
 	}
-	if vs, n := history.Linear(all, true); len(vs) > 0 || n == 0 {
+	if vs, n := history.CheckLinearizable(all, true); len(vs) > 0 || n == 0 {
 		t.Error(n, vs)
 	}
 }
 
 // Each planted violation is found, by the law that names it.
 func TestViolationsAreFound(t *testing.T) {
-	overrun := held("a/0", 1, 0, 10, 100)
+	overrun := releasedHold("a/0", 1, 0, 10, 100)
 	overrun.Believed = overrun.Until + 1
 	for law, all := range map[string][]history.Hold{
-		history.TwoIn:       {held("a/0", 1, 0, 10, 100), held("b/0", 2, 5, 99, 200)},
-		history.TokenFell:   {held("a/0", 2, 0, 10, 20), held("b/0", 1, 30, 40, 50)},
-		history.TokenTwice:  {held("a/0", 2, 0, 10, 20), held("b/0", 2, 5, 40, 50)},
-		history.ToldTooLate: {overrun},
+		history.HoldsOverlap: {releasedHold("a/0", 1, 0, 10, 100), releasedHold("b/0", 2, 5, 99, 200)},
+		history.TokenFell:    {releasedHold("a/0", 2, 0, 10, 20), releasedHold("b/0", 1, 30, 40, 50)},
+		history.TokenTwice:   {releasedHold("a/0", 2, 0, 10, 20), releasedHold("b/0", 2, 5, 40, 50)},
+		history.ToldTooLate:  {overrun},
 	} {
 		var found []string
-		for _, vs := range [][]history.Violation{history.TwoHolders(all), history.Tokens(all), history.Truth(all)} {
+		for _, vs := range [][]history.Violation{history.TwoHolders(all), history.CheckTokens(all), history.CheckValidity(all)} {
 			for _, v := range vs {
 				found = append(found, v.Law)
 			}
@@ -57,15 +57,15 @@ func TestViolationsAreFound(t *testing.T) {
 		if fmt.Sprint(found) != fmt.Sprint([]string{law}) {
 			t.Errorf("got %q, want %q", found, law)
 		}
-		if linear, _ := history.Linear(all, true); (law != history.ToldTooLate) != (len(linear) == 1) {
+		if linear, _ := history.CheckLinearizable(all, true); (law != history.ToldTooLate) != (len(linear) == 1) {
 			t.Errorf("%s: porcupine found %v", law, linear)
 		}
 	}
-	if linear, _ := history.Linear([]history.Hold{held("a/0", 0, 0, 10, 20), held("b/0", 0, 30, 40, 50)}, false); len(linear) > 0 {
+	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 0, 0, 10, 20), releasedHold("b/0", 0, 30, 40, 50)}, false); len(linear) > 0 {
 		t.Errorf("a lock without tokens: %v", linear)
 	}
 	// The process was stopped as it got the grant, and another had the lock before it logged that.
-	if linear, _ := history.Linear([]history.Hold{held("a/0", 1, 0, 100, 50), held("b/0", 2, 60, 70, 80)}, true); len(linear) > 0 {
+	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 1, 0, 100, 50), releasedHold("b/0", 2, 60, 70, 80)}, true); len(linear) > 0 {
 		t.Errorf("told after the end of validity: %v", linear)
 	}
 }
@@ -102,7 +102,7 @@ func TestLogIsReadBack(t *testing.T) {
 }
 
 func TestPictureShowsWhatHappened(t *testing.T) {
-	all := []history.Hold{held("a/0", 1, 0, 10, 100), held("b/0", 2, 5, 99, 200)}
+	all := []history.Hold{releasedHold("a/0", 1, 0, 10, 100), releasedHold("b/0", 2, 5, 99, 200)}
 	p := history.NewPicture(history.TwoHolders(all)[0], all, []history.Mark{{From: 50, To: 60, Label: "flushed nodes [2]"}})
 	var text, page bytes.Buffer
 	if err := p.Text(&text); err != nil {
@@ -111,7 +111,7 @@ func TestPictureShowsWhatHappened(t *testing.T) {
 	if err := p.HTML(&page); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"HAS IT, token 2", "gives it up", "fault begins: flushed nodes [2]", history.TwoIn} {
+	for _, want := range []string{"HAS IT, token 2", "gives it up", "fault begins: flushed nodes [2]", history.HoldsOverlap} {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("the text does not say %q:\n%s", want, &text)
 		}

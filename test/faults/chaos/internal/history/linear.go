@@ -13,18 +13,18 @@ type step struct {
 	grant bool
 }
 
-// lock is a lock between two steps.
-type lock struct {
+// lockState is a lock between two steps.
+type lockState struct {
 	holder string // empty: free
 	token  int64  // the largest so far
 }
 
-// model is a lock with tokens, or one without.
-func model(fenced bool) porcupine.Model {
+// lockModel is a lock with tokens, or one without.
+func lockModel(fenced bool) porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return lock{} },
+		Init: func() any { return lockState{} },
 		Step: func(state, input, output any) (bool, any) {
-			l, s := state.(lock), input.(step)
+			l, s := state.(lockState), input.(step)
 			if !s.grant {
 				if l.holder == s.id {
 					l.holder = ""
@@ -35,31 +35,31 @@ func model(fenced bool) porcupine.Model {
 			if l.holder != "" || fenced && token <= l.token {
 				return false, l
 			}
-			return true, lock{s.id, token}
+			return true, lockState{s.id, token}
 		},
 	}
 }
 
-// window is how many holds are checked together. Windows overlap by half, so each hold is checked
+// windowSize is how many holds are checked together. Windows overlap by half, so each hold is checked
 // with its neighbours. Leaving holds out never makes a correct history look wrong.
-const window = 40
+const windowSize = 40
 
-// Linear checks holds with porcupine, window by window. A grant happens between its call and its
+// CheckLinearizable checks holds with porcupine, window by window. A grant happens between its call and its
 // return. A hold ends after its release was sent or, if it expired, at any time after its validity.
 // Expiry is legal, and so is a key that stays locked without a holder. If a process was stopped as
 // it got a grant, the validity may end before the grant is logged.
-func Linear(all []Hold, fenced bool) (found []Violation, windows int) {
-	m := model(fenced)
-	for key, holds := range byKey(all) {
-		for first := 0; first < len(holds); first += window / 2 {
-			some := holds[first:min(first+window, len(holds))]
+func CheckLinearizable(all []Hold, fenced bool) (found []Violation, windows int) {
+	m := lockModel(fenced)
+	for key, holds := range grantsByKey(all) {
+		for first := 0; first < len(holds); first += windowSize / 2 {
+			some := holds[first:min(first+windowSize, len(holds))]
 			windows++
 			if !porcupine.CheckOperations(m, operations(some)) {
 				found = append(found, Violation{NotLinear, key, some[0].Returned, some[len(some)-1].Returned, slices.Clone(some)})
 			}
 		}
 	}
-	return inOrder(found), windows
+	return sortByStart(found), windows
 }
 
 func operations(holds []Hold) []porcupine.Operation {

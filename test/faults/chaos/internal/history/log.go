@@ -117,7 +117,7 @@ func Read(r io.Reader) ([]Hold, error) {
 			holds[h.ID] = h
 			order = append(order, h)
 		}
-		if err := h.note(f); err != nil {
+		if err := h.applyEvent(f); err != nil {
 			return nil, fmt.Errorf("line %d, %q: %w", n, line, err)
 		}
 	}
@@ -128,7 +128,7 @@ func Read(r io.Reader) ([]Hold, error) {
 	return all, nil
 }
 
-func (h *Hold) note(f []string) (err error) {
+func (h *Hold) applyEvent(f []string) (err error) {
 	number := func(s string) int64 {
 		n, e := strconv.ParseInt(s, 10, 64)
 		if e != nil {

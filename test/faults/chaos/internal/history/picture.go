@@ -45,8 +45,8 @@ func NewPicture(v Violation, all []Hold, marks []Mark) *Picture {
 	return p
 }
 
-// line is a line of the text.
-type line struct {
+// textLine is a line of the text.
+type textLine struct {
 	at   int64
 	text string
 }
@@ -54,7 +54,7 @@ type line struct {
 // Text writes what happened, line by line, in milliseconds from the violation.
 func (p *Picture) Text(w io.Writer) error {
 	lines := p.lines()
-	slices.SortStableFunc(lines, func(a, b line) int { return cmp.Compare(a.at, b.at) })
+	slices.SortStableFunc(lines, func(a, b textLine) int { return cmp.Compare(a.at, b.at) })
 	if _, err := fmt.Fprintf(w, "%s\n\n", p.Violation); err != nil {
 		return err
 	}
@@ -66,10 +66,10 @@ func (p *Picture) Text(w io.Writer) error {
 	return nil
 }
 
-func (p *Picture) lines() (all []line) {
+func (p *Picture) lines() (all []textLine) {
 	add := func(at int64, format string, args ...any) {
 		if at != 0 {
-			all = append(all, line{at, fmt.Sprintf(format, args...)})
+			all = append(all, textLine{at, fmt.Sprintf(format, args...)})
 		}
 	}
 	for _, h := range p.Holds {
@@ -103,9 +103,9 @@ type bar struct {
 }
 
 const (
-	width  = 1000
-	margin = 260
-	pitch  = 22
+	chartWidth = 1000
+	leftMargin = 260
+	rowHeight  = 22
 )
 
 // HTML draws the same: a line for each hold and each fault.
@@ -113,10 +113,10 @@ func (p *Picture) HTML(w io.Writer) error {
 	var bars []bar
 	x := func(at int64) int {
 		at = min(max(at, p.from), p.to)
-		return margin + int((at-p.from)*width/max(1, p.to-p.from))
+		return leftMargin + int((at-p.from)*chartWidth/max(1, p.to-p.from))
 	}
 	add := func(label, fill string, ask, from, to int64) {
-		bars = append(bars, bar{Y: 40 + pitch*len(bars), X: x(from), Width: max(1, x(to)-x(from)), Ask: x(ask), Label: label, Fill: fill})
+		bars = append(bars, bar{Y: 40 + rowHeight*len(bars), X: x(from), Width: max(1, x(to)-x(from)), Ask: x(ask), Label: label, Fill: fill})
 	}
 	for _, h := range p.Holds {
 		if !h.Granted() {
@@ -131,14 +131,14 @@ func (p *Picture) HTML(w io.Writer) error {
 	for _, m := range p.Marks {
 		add(m.Label, "#bbb", m.From, m.From, m.To)
 	}
-	return page.Execute(w, map[string]any{
-		"Title": p.Violation.String(), "Bars": bars, "Height": 60 + pitch*len(bars), "Width": margin + width + 20,
-		"From": x(p.Violation.From), "To": max(x(p.Violation.To), x(p.Violation.From)+1), "Margin": margin,
+	return pageTemplate.Execute(w, map[string]any{
+		"Title": p.Violation.String(), "Bars": bars, "Height": 60 + rowHeight*len(bars), "Width": leftMargin + chartWidth + 20,
+		"From": x(p.Violation.From), "To": max(x(p.Violation.To), x(p.Violation.From)+1), "Margin": leftMargin,
 		"Span": fmt.Sprintf("%.0f ms", float64(p.to-p.from)/1e6),
 	})
 }
 
-var page = template.Must(template.New("").Funcs(template.FuncMap{"minus": func(a, b int) int { return a - b }}).Parse(`<!doctype html>
+var pageTemplate = template.Must(template.New("").Funcs(template.FuncMap{"minus": func(a, b int) int { return a - b }}).Parse(`<!doctype html>
 <meta charset="utf-8"><title>{{.Title}}</title>
 <h3 style="font-family:sans-serif">{{.Title}}</h3>
 <p style="font-family:sans-serif">Thin: waits for the lock. Thick: relies on it, from the moment it was told to the end of its validity,

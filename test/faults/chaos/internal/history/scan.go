@@ -25,34 +25,34 @@ func (v Violation) String() string {
 
 // The laws, by what breaks them.
 const (
-	TwoIn       = "two held the lock at once"
-	TokenFell   = "a later hold has no larger token"
-	TokenTwice  = "two holds have one token"
-	ToldTooLate = "a holder was told that it holds after the end of validity"
-	NotLinear   = "no order of grants and ends explains what the clients saw"
+	HoldsOverlap = "two held the lock at once"
+	TokenFell    = "a later hold has no larger token"
+	TokenTwice   = "two holds have one token"
+	ToldTooLate  = "a holder was told that it holds after the end of validity"
+	NotLinear    = "no order of grants and ends explains what the clients saw"
 )
 
 // TwoHolders finds holds that overlap, in one pass over each key. A hold lasts from its grant until
 // its holder stops relying on it.
 func TwoHolders(all []Hold) (found []Violation) {
-	for key, holds := range byKey(all) {
+	for key, holds := range grantsByKey(all) {
 		var last Hold // the earlier hold that ends last
 		for _, h := range holds {
 			if end := min(last.End(), h.End()); h.Returned < end {
-				found = append(found, Violation{TwoIn, key, h.Returned, end, []Hold{last, h}})
+				found = append(found, Violation{HoldsOverlap, key, h.Returned, end, []Hold{last, h}})
 			}
 			if h.End() > last.End() {
 				last = h
 			}
 		}
 	}
-	return inOrder(found)
+	return sortByStart(found)
 }
 
-// Tokens finds tokens that were given twice, and holds whose token is not larger than those of all
+// CheckTokens finds tokens that were given twice, and holds whose token is not larger than those of all
 // holds granted before they were requested.
-func Tokens(all []Hold) (found []Violation) {
-	for key, returned := range byKey(all) {
+func CheckTokens(all []Hold) (found []Violation) {
+	for key, returned := range grantsByKey(all) {
 		owners := make(map[int64]Hold)
 		for _, h := range returned {
 			if first, twice := owners[h.Token]; twice {
@@ -74,11 +74,11 @@ func Tokens(all []Hold) (found []Violation) {
 			}
 		}
 	}
-	return inOrder(found)
+	return sortByStart(found)
 }
 
-// Truth finds holds that were reported as valid after the end of their own validity.
-func Truth(all []Hold) (found []Violation) {
+// CheckValidity finds holds that were reported as valid after the end of their own validity.
+func CheckValidity(all []Hold) (found []Violation) {
 	for _, h := range all {
 		if h.Granted() && h.Believed > h.Until {
 			found = append(found, Violation{ToldTooLate, h.Key, h.Until, h.Believed, []Hold{h}})
@@ -87,8 +87,8 @@ func Truth(all []Hold) (found []Violation) {
 	return found
 }
 
-// byKey sorts grants by their return, key by key.
-func byKey(all []Hold) map[string][]Hold {
+// grantsByKey sorts grants by their return, key by key.
+func grantsByKey(all []Hold) map[string][]Hold {
 	keys := make(map[string][]Hold)
 	for _, h := range Grants(all) {
 		keys[h.Key] = append(keys[h.Key], h)
@@ -96,7 +96,7 @@ func byKey(all []Hold) map[string][]Hold {
 	return keys
 }
 
-func inOrder(vs []Violation) []Violation {
+func sortByStart(vs []Violation) []Violation {
 	slices.SortFunc(vs, func(a, b Violation) int { return cmp.Compare(a.From, b.From) })
 	return vs
 }

@@ -17,15 +17,15 @@ import (
 
 // Machine is the machine of one process. Its methods are safe for concurrent use.
 type Machine struct {
-	pid      int
-	process  int // descriptors
-	listener int
-	gone     chan struct{}
+	pid        int
+	pidFD      int // descriptors
+	listenerFD int
+	gone       chan struct{}
 
-	mu     sync.Mutex
-	asleep bool
-	at     int64 // of the monotonic clock, when it fell asleep
-	slept  int64 // before
+	mu          sync.Mutex
+	asleep      bool
+	suspendedAt int64 // of the monotonic clock, when it fell asleep
+	slept       int64 // before
 }
 
 // Adopt waits until a process has called Enter, and answers its clock readings until it ends.
@@ -39,8 +39,8 @@ func Adopt(pid int) (*Machine, error) {
 		unix.Close(process)
 		return nil, fmt.Errorf("process %d: %w", pid, err)
 	}
-	m := &Machine{pid: pid, process: process, listener: listener, gone: make(chan struct{})}
-	go m.answer()
+	m := &Machine{pid: pid, pidFD: process, listenerFD: listener, gone: make(chan struct{})}
+	go m.serveReadings()
 	return m, nil
 }
 
@@ -82,10 +82,10 @@ func (m *Machine) Suspend() error {
 	if err := m.signal(unix.SIGSTOP); err != nil {
 		return err
 	}
-	if err := m.stopped(); err != nil {
+	if err := m.awaitStopped(); err != nil {
 		return errors.Join(err, m.signal(unix.SIGCONT))
 	}
-	m.asleep, m.at = true, Read(unix.CLOCK_MONOTONIC)
+	m.asleep, m.suspendedAt = true, ReadClock(unix.CLOCK_MONOTONIC)
 	return nil
 }
 
@@ -96,7 +96,7 @@ func (m *Machine) Resume() error {
 	if !m.asleep {
 		return nil
 	}
-	m.slept += Read(unix.CLOCK_MONOTONIC) - m.at
+	m.slept += ReadClock(unix.CLOCK_MONOTONIC) - m.suspendedAt
 	m.asleep = false
 	return m.signal(unix.SIGCONT)
 }
@@ -107,15 +107,15 @@ func (m *Machine) signal(sig unix.Signal) error {
 	case <-m.gone:
 		return unix.ESRCH
 	default:
-		return unix.PidfdSendSignal(m.process, sig, nil, 0)
+		return unix.PidfdSendSignal(m.pidFD, sig, nil, 0)
 	}
 }
 
 // Gone is closed when the process has ended.
 func (m *Machine) Gone() <-chan struct{} { return m.gone }
 
-// stopped waits until all threads have stopped, since a signal takes a moment.
-func (m *Machine) stopped() error {
+// awaitStopped waits until all threads have stopped, since a signal takes a moment.
+func (m *Machine) awaitStopped() error {
 	for begun := time.Now(); time.Since(begun) < 5*time.Second; time.Sleep(100 * time.Microsecond) {
 		threads, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/stat", m.pid))
 		if err != nil || len(threads) == 0 {
@@ -136,7 +136,7 @@ func (m *Machine) stopped() error {
 
 // The kernel's struct seccomp_notif and seccomp_notif_resp.
 type (
-	question struct {
+	seccompRequest struct {
 		id         uint64
 		pid, flags uint32
 		nr         int32
@@ -144,7 +144,7 @@ type (
 		ip         uint64
 		args       [6]uint64
 	}
-	response struct {
+	seccompResponse struct {
 		id    uint64
 		val   int64
 		err   int32
@@ -152,16 +152,16 @@ type (
 	}
 )
 
-// answer serves one reading after the other. The caller may be stopped or killed at any time, and
+// serveReadings serves one reading after the other. The caller may be stopped or killed at any time, and
 // repeats its reading when it continues.
-func (m *Machine) answer() {
+func (m *Machine) serveReadings() {
 	runtime.LockOSThread() // never unlocked, so nothing else gets its priority
 	atOnce := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: 1}
 	unix.SchedSetAttr(0, &atOnce, 0) // where that is not allowed, clocks are slow
-	defer m.leave()
+	defer m.markGone()
 	for {
-		var q question
-		switch _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(m.listener), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&q))); errno {
+		var q seccompRequest
+		switch _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(m.listenerFD), unix.SECCOMP_IOCTL_NOTIF_RECV, uintptr(unsafe.Pointer(&q))); errno {
 		case 0:
 		case unix.EINTR:
 			continue
@@ -171,34 +171,34 @@ func (m *Machine) answer() {
 			}
 			continue
 		}
-		r := response{id: q.id}
-		if err := m.tell(int(q.pid), uintptr(q.args[1])); err != nil {
+		r := seccompResponse{id: q.id}
+		if err := m.writeTime(int(q.pid), uintptr(q.args[1])); err != nil {
 			r.err = -int32(unix.EFAULT)
 		}
-		unix.Syscall(unix.SYS_IOCTL, uintptr(m.listener), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
+		unix.Syscall(unix.SYS_IOCTL, uintptr(m.listenerFD), unix.SECCOMP_IOCTL_NOTIF_SEND, uintptr(unsafe.Pointer(&r)))
 	}
 }
 
-func (m *Machine) leave() {
+func (m *Machine) markGone() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	close(m.gone)
-	unix.Close(m.listener)
-	unix.Close(m.process)
+	unix.Close(m.listenerFD)
+	unix.Close(m.pidFD)
 }
 
 func (m *Machine) ended() bool {
-	fds := []unix.PollFd{{Fd: int32(m.listener), Events: unix.POLLIN}}
+	fds := []unix.PollFd{{Fd: int32(m.listenerFD), Events: unix.POLLIN}}
 	n, err := unix.Poll(fds, 0)
 	return err == nil && n == 1 && fds[0].Revents&unix.POLLHUP != 0
 }
 
-// tell writes the process's time to the address that its thread has passed.
-func (m *Machine) tell(thread int, where uintptr) error {
+// writeTime writes the process's time to the address that its thread has passed.
+func (m *Machine) writeTime(thread int, where uintptr) error {
 	m.mu.Lock()
-	now := m.at
+	now := m.suspendedAt
 	if !m.asleep {
-		now = Read(unix.CLOCK_MONOTONIC)
+		now = ReadClock(unix.CLOCK_MONOTONIC)
 	}
 	t := unix.NsecToTimespec(now - m.slept)
 	m.mu.Unlock()
@@ -209,8 +209,8 @@ func (m *Machine) tell(thread int, where uintptr) error {
 	return err
 }
 
-// Read reads a clock with a system call, in nanoseconds.
-func Read(clock int32) int64 {
+// ReadClock reads a clock with a system call, in nanoseconds.
+func ReadClock(clock int32) int64 {
 	var t unix.Timespec
 	if err := unix.ClockGettime(clock, &t); err != nil {
 		panic(err) // there is no such clock

@@ -20,17 +20,17 @@ const childEnv = "DISTMUTEX_MACHINE_CHILD"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) != "" {
-		child()
+		childMain()
 		return
 	}
 	os.Exit(m.Run())
 }
 
-// child prints, for each line that it reads, how far three clocks have gone on
+// childMain prints, for each line that it reads, how far three clocks have gone on
 // since the last: the monotonic one, the wall clock and CLOCK_BOOTTIME. Then it
 // sleeps, and prints whether it slept for that time by its own clock.
-func child() {
-	if os.Getenv(childEnv) == busy {
+func childMain() {
+	if os.Getenv(childEnv) == busyChild {
 		go func() {
 			for {
 				runtime.GC() // which stops all goroutines, over and over
@@ -42,22 +42,22 @@ func child() {
 		return
 	}
 	in := bufio.NewScanner(os.Stdin)
-	last, boot := clocks()
+	last, boot := readClocks()
 	for in.Scan() {
-		now, b := clocks()
+		now, b := readClocks()
 		fmt.Println(int64(now.Sub(last)), int64(now.Round(0).Sub(last.Round(0))), b-boot)
 		last, boot = now, b
-		time.Sleep(nap)
+		time.Sleep(childSleep)
 		fmt.Println(int64(time.Since(now)))
 	}
 }
 
-// clocks reads all clocks at one moment. Of ten tries it returns the one whose readings are closest
+// readClocks reads all clocks at one moment. Of ten tries it returns the one whose readings are closest
 // together.
-func clocks() (now time.Time, boot int64) {
+func readClocks() (now time.Time, boot int64) {
 	narrow := time.Hour
 	for range 10 {
-		n, b := time.Now(), machine.Read(unix.CLOCK_BOOTTIME)
+		n, b := time.Now(), machine.ReadClock(unix.CLOCK_BOOTTIME)
 		if width := time.Since(n); width < narrow {
 			now, boot, narrow = n, b, width
 		}
@@ -66,11 +66,11 @@ func clocks() (now time.Time, boot int64) {
 }
 
 const (
-	calm = "calm" // what a child is
-	busy = "busy"
+	idleChild = "calm" // what a child is
+	busyChild = "busy"
 )
 
-const nap = 400 * time.Millisecond
+const childSleep = 400 * time.Millisecond
 
 // process is a child and what it says.
 type process struct {
@@ -81,7 +81,7 @@ type process struct {
 	out *bufio.Reader
 }
 
-func start(t *testing.T, how string) *process {
+func startChild(t *testing.T, how string) *process {
 	cmd := exec.Command(os.Args[0])
 	cmd.Env = append(os.Environ(), childEnv+"="+how)
 	cmd.Stderr = os.Stderr
@@ -99,8 +99,8 @@ func start(t *testing.T, how string) *process {
 	return p
 }
 
-// hear reads a line of durations.
-func (p *process) hear(into ...any) {
+// readDurations reads a line of durations.
+func (p *process) readDurations(into ...any) {
 	p.t.Helper()
 	line, err := p.out.ReadString('\n')
 	if _, scan := fmt.Sscan(line, into...); err != nil || scan != nil {
@@ -108,7 +108,7 @@ func (p *process) hear(into ...any) {
 	}
 }
 
-func (p *process) asleep(d time.Duration) {
+func (p *process) suspendFor(d time.Duration) {
 	p.t.Helper()
 	if err := p.Suspend(); err != nil || !p.Asleep() {
 		p.t.Fatal("suspend: ", err)
@@ -121,14 +121,14 @@ func (p *process) asleep(d time.Duration) {
 
 // The monotonic clock and timers skip a suspension; the other clocks include it.
 func TestMonotonicClockStandsStillInASleep(t *testing.T) {
-	p := start(t, calm)
+	p := startChild(t, idleChild)
 	var mono, wall, boot, napped int64
-	ask := func() { fmt.Fprintln(p.in); p.hear(&mono, &wall, &boot) }
+	ask := func() { fmt.Fprintln(p.in); p.readDurations(&mono, &wall, &boot) }
 	ask()
-	p.hear(&napped)
+	p.readDurations(&napped)
 	begun := time.Now()
-	p.asleep(2 * time.Second)
-	p.asleep(time.Second)
+	p.suspendFor(2 * time.Second)
+	p.suspendFor(time.Second)
 	ask()
 	slept := 3 * time.Second
 	for name, d := range map[string]int64{"wall": wall, "boot": boot} {
@@ -137,14 +137,14 @@ func TestMonotonicClockStandsStillInASleep(t *testing.T) {
 		}
 	}
 	begun = time.Now()
-	p.asleep(time.Second) // in the nap
-	if p.hear(&napped); time.Duration(napped) < nap || time.Since(begun) < time.Second+nap/2 {
+	p.suspendFor(time.Second) // in the nap
+	if p.readDurations(&napped); time.Duration(napped) < childSleep || time.Since(begun) < time.Second+childSleep/2 {
 		t.Errorf("it slept for %v by its clock, and %v of ours", time.Duration(napped), time.Since(begun))
 	}
 }
 
-func TestProcessThatIsKilledInItsSleep(t *testing.T) {
-	p := start(t, calm)
+func TestResumeAndSuspendFailAfterAKill(t *testing.T) {
+	p := startChild(t, idleChild)
 	if err := p.Suspend(); err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func TestProcessThatIsKilledInItsSleep(t *testing.T) {
 	}
 }
 
-func TestNoProcessIsAdopted(t *testing.T) {
+func TestAdoptFailsIfTheProcessEnds(t *testing.T) {
 	cmd := exec.Command("cat") // it ends without having entered
 	in, err1 := cmd.StdinPipe()
 	if err := errors.Join(err1, cmd.Start()); err != nil {
@@ -178,10 +178,10 @@ func TestNoProcessIsAdopted(t *testing.T) {
 // A process continues after Enter, however busy it was.
 func TestBusyProcessIsAdopted(t *testing.T) {
 	for range 20 {
-		p := start(t, busy)
+		p := startChild(t, busyChild)
 		var mono, wall, boot int64
 		fmt.Fprintln(p.in)
-		p.hear(&mono, &wall, &boot)
+		p.readDurations(&mono, &wall, &boot)
 		p.cmd.Process.Kill()
 		p.cmd.Wait()
 		<-p.Gone()

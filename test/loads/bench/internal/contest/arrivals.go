@@ -20,25 +20,25 @@ type arrival struct {
 	key     int
 }
 
-func (t traffic) length() time.Duration {
+func (t traffic) duration() time.Duration {
 	return time.Duration(t.Calls) * time.Second / time.Duration(t.PerSecond)
 }
 
 // arrivals returns calls at random times, in order: a Poisson process with a given number of events.
 // They follow from the seed, so every process, peer and machine gets the same calls.
 func (t traffic) arrivals(processes, keys int) []arrival {
-	dice := rand.New(rand.NewPCG(t.Seed, 0))
+	rng := rand.New(rand.NewPCG(t.Seed, 0))
 	times := make([]time.Duration, t.Calls)
 	for i := range times {
-		times[i] = time.Duration(dice.Float64() * float64(t.length()))
+		times[i] = time.Duration(rng.Float64() * float64(t.duration()))
 	}
 	slices.Sort(times)
 	all := make([]arrival, t.Calls)
 	for i, at := range times {
-		all[i] = arrival{at: at, process: dice.IntN(processes)}
+		all[i] = arrival{at: at, process: rng.IntN(processes)}
 	}
 	for i := range all {
-		all[i].key = dice.IntN(keys)
+		all[i].key = rng.IntN(keys)
 	}
 	return all
 }

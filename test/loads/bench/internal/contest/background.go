@@ -5,42 +5,44 @@ import (
 	"sync"
 )
 
-// background is a client whose locks are released in goroutines, as a program can do with any
+// asyncUnlockClient is a client whose locks are released in goroutines, as a program can do with any
 // library. Each of its locks is for one cycle.
-type background struct {
+type asyncUnlockClient struct {
 	Client
-	releases sync.WaitGroup
-	failed   chan error // of an earlier release, for the next Unlock
+	releases   sync.WaitGroup
+	releaseErr chan error // of an earlier release, for the next Unlock
 }
 
-func inBackground(c Client) *background { return &background{Client: c, failed: make(chan error, 1)} }
+func withAsyncUnlock(c Client) *asyncUnlockClient {
+	return &asyncUnlockClient{Client: c, releaseErr: make(chan error, 1)}
+}
 
-func (b *background) Mutex(key string) Lock { return backgroundLock{b.Client.Mutex(key), b} }
+func (b *asyncUnlockClient) Mutex(key string) Lock { return asyncUnlockLock{b.Client.Mutex(key), b} }
 
-func (b *background) Close() {
+func (b *asyncUnlockClient) Close() {
 	b.releases.Wait()
 	b.Client.Close()
 }
 
-type backgroundLock struct {
+type asyncUnlockLock struct {
 	inner Lock
-	b     *background
+	b     *asyncUnlockClient
 }
 
-func (l backgroundLock) Lock(ctx context.Context) error { return l.inner.Lock(ctx) }
-func (l backgroundLock) Token() int64                   { return l.inner.Token() }
+func (l asyncUnlockLock) Lock(ctx context.Context) error { return l.inner.Lock(ctx) }
+func (l asyncUnlockLock) Token() int64                   { return l.inner.Token() }
 
-func (l backgroundLock) Unlock() error {
+func (l asyncUnlockLock) Unlock() error {
 	l.b.releases.Go(func() {
 		if err := l.inner.Unlock(); err != nil {
 			select {
-			case l.b.failed <- err:
+			case l.b.releaseErr <- err:
 			default:
 			}
 		}
 	})
 	select {
-	case err := <-l.b.failed:
+	case err := <-l.b.releaseErr:
 		return err
 	default:
 		return nil

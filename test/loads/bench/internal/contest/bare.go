@@ -18,7 +18,7 @@ type bareClient struct {
 	c     goredis.Cmdable
 }
 
-func newBare(s *spec) (*bareClient, error) {
+func newBare(s *jobSpec) (*bareClient, error) {
 	conns := dialAll(s)[0]
 	c, err := autoPipeline(s, conns)
 	return &bareClient{conns, c}, err
@@ -36,7 +36,7 @@ type bareLock struct {
 func (l *bareLock) Lock(ctx context.Context) error {
 	l.owner = rand.Text()
 	for {
-		ok, err := setNX(ctx, l.b.c, l.key, l.owner, ttl)
+		ok, err := setNX(ctx, l.b.c, l.key, l.owner, lockTTL)
 		if ok || err != nil {
 			return err
 		}
@@ -65,22 +65,22 @@ func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) erro
 	return err
 }
 
-// bareNodes sends the same two commands to several servers at once, and continues when a majority
+// bareQuorumClient sends the same two commands to several servers at once, and continues when a majority
 // has answered. Each server gets its commands in order, so that no late SET outlives its own release.
-type bareNodes struct {
-	all    []goredis.UniversalClient
-	queues []chan func()
+type bareQuorumClient struct {
+	clients []goredis.UniversalClient
+	queues  []chan func()
 }
 
-// behind is how many commands may be pending for a server. A server that is merely slow must not
+// maxPendingCommands is how many commands may be pending for a server. A server that is merely slow must not
 // miss a release: its key would stay for the whole term, and with two other servers dead nobody
 // could lock.
-const behind = 1 << 12
+const maxPendingCommands = 1 << 12
 
-func newBareNodes(s *spec) *bareNodes {
-	b := &bareNodes{all: dialAll(s)}
-	for range b.all {
-		queue := make(chan func(), behind)
+func newBareQuorumClient(s *jobSpec) *bareQuorumClient {
+	b := &bareQuorumClient{clients: dialAll(s)}
+	for range b.clients {
+		queue := make(chan func(), maxPendingCommands)
 		b.queues = append(b.queues, queue)
 		go func() {
 			for f := range queue {
@@ -91,27 +91,27 @@ func newBareNodes(s *spec) *bareNodes {
 	return b
 }
 
-func (b *bareNodes) Mutex(key string) Lock { return &bareNodesLock{b: b, key: key} }
+func (b *bareQuorumClient) Mutex(key string) Lock { return &bareQuorumLock{b: b, key: key} }
 
-func (b *bareNodes) Close() {
+func (b *bareQuorumClient) Close() {
 	for _, queue := range b.queues {
 		close(queue)
 	}
-	closeAll(b.all)
+	closeAll(b.clients)
 }
 
-type bareNodesLock struct {
-	b          *bareNodes
+type bareQuorumLock struct {
+	b          *bareQuorumClient
 	key, owner string
 }
 
 // Lock ignores the end of its context. Nobody else wants the key, so it is brief, and a refusal by
 // a live server would make it wait for the dead ones.
-func (l *bareNodesLock) Lock(context.Context) error {
+func (l *bareQuorumLock) Lock(context.Context) error {
 	owner := rand.Text()
 	l.owner = owner
-	err := l.b.most(func(c goredis.UniversalClient) error {
-		ok, err := setNX(context.Background(), c, l.key, owner, ttl)
+	err := l.b.runOnMajority(func(c goredis.UniversalClient) error {
+		ok, err := setNX(context.Background(), c, l.key, owner, lockTTL)
 		if err == nil && !ok {
 			err = errors.New("held")
 		}
@@ -123,24 +123,24 @@ func (l *bareNodesLock) Lock(context.Context) error {
 	return err
 }
 
-func (l *bareNodesLock) Unlock() error {
+func (l *bareQuorumLock) Unlock() error {
 	owner := l.owner
-	return l.b.most(func(c goredis.UniversalClient) error { return deleteOwned(context.Background(), c, l.key, owner) })
+	return l.b.runOnMajority(func(c goredis.UniversalClient) error { return deleteOwned(context.Background(), c, l.key, owner) })
 }
 
-func (l *bareNodesLock) Token() int64 { return 0 }
+func (l *bareQuorumLock) Token() int64 { return 0 }
 
-var errBehind = errors.New("too much is left behind on this server")
+var errTooManyPending = errors.New("too much is left behind on this server")
 
-// most calls f for all servers at once, and returns when a majority has succeeded or no longer can.
-func (b *bareNodes) most(f func(goredis.UniversalClient) error) error {
-	n := len(b.all)
+// runOnMajority calls f for all servers at once, and returns when a majority has succeeded or no longer can.
+func (b *bareQuorumClient) runOnMajority(f func(goredis.UniversalClient) error) error {
+	n := len(b.clients)
 	answers := make(chan error, n)
-	for i, c := range b.all {
+	for i, c := range b.clients {
 		select {
 		case b.queues[i] <- func() { answers <- f(c) }:
 		default:
-			answers <- errBehind
+			answers <- errTooManyPending
 		}
 	}
 	good, bad := 0, 0

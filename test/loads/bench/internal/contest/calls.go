@@ -12,10 +12,10 @@ import (
 // having waited that long.
 const callTimeout = 2 * time.Second
 
-// calls is one process's part of an open load. Each call starts at its planned time in a goroutine
+// openLoadJob is one process's part of an open load. Each call starts at its planned time in a goroutine
 // of its own, whether or not earlier calls were served.
-type calls struct {
-	s      *spec
+type openLoadJob struct {
+	s      *jobSpec
 	client Client
 	checks *checks
 
@@ -25,12 +25,12 @@ type calls struct {
 	endOfHold []alarm
 }
 
-func newCalls(s *spec) (*calls, error) {
+func newOpenLoadJob(s *jobSpec) (*openLoadJob, error) {
 	all, err := openChecks(s.Shared)
 	if err != nil {
 		return nil, err
 	}
-	j := &calls{s: s, checks: all, endOfHold: make([]alarm, s.Keys)}
+	j := &openLoadJob{s: s, checks: all, endOfHold: make([]alarm, s.Keys)}
 	if j.nextCall, err = newAlarm(); err != nil {
 		return nil, err
 	}
@@ -39,11 +39,11 @@ func newCalls(s *spec) (*calls, error) {
 			return nil, err
 		}
 	}
-	j.client, err = open(s)
+	j.client, err = openClient(s)
 	return j, err
 }
 
-func (j *calls) close() {
+func (j *openLoadJob) close() {
 	j.client.Close()
 	j.nextCall.Close()
 	for _, a := range j.endOfHold {
@@ -51,18 +51,18 @@ func (j *calls) close() {
 	}
 }
 
-// outcome is what happened to one call.
-type outcome struct {
-	runner                 // with the checks, and the error of Unlock
-	due      time.Time     // its planned start
-	served   bool          // it got the lock
-	wait     time.Duration // since it was due, so that a late start can't hide a wait
-	handOver time.Duration // since another process began to unlock; 0 unless the call waited for that
-	alarmErr error
+// callOutcome is what happened to one call.
+type callOutcome struct {
+	cycleRunner               // with the checks, and the error of Unlock
+	due         time.Time     // its planned start
+	served      bool          // it got the lock
+	wait        time.Duration // since it was due, so that a late start can't hide a wait
+	handOver    time.Duration // since another process began to unlock; 0 unless the call waited for that
+	alarmErr    error
 }
 
-func (j *calls) round(o order, r *report) error {
-	var outcomes []*outcome
+func (j *openLoadJob) round(o roundOrder, r *roundReport) error {
+	var outcomes []*callOutcome
 	var due time.Time
 	var running sync.WaitGroup
 	defer running.Wait()
@@ -74,9 +74,9 @@ func (j *calls) round(o order, r *report) error {
 		if err := j.nextCall.sleep(time.Until(due)); err != nil {
 			return err
 		}
-		out := &outcome{due: due}
+		out := &callOutcome{due: due}
 		outcomes = append(outcomes, out)
-		running.Go(func() { j.serve(call.key, out) })
+		running.Go(func() { j.runCall(call.key, out) })
 	}
 	running.Wait()
 	time.Sleep(time.Until(due)) // an earlier report would take the core from the last calls of other processes
@@ -88,8 +88,8 @@ func (j *calls) round(o order, r *report) error {
 	return err
 }
 
-// serve locks, holds and unlocks once.
-func (j *calls) serve(key int, out *outcome) {
+// runCall locks, holds and unlocks once.
+func (j *openLoadJob) runCall(key int, out *callOutcome) {
 	ctx, cancel := context.WithDeadline(context.Background(), out.due.Add(callTimeout))
 	defer cancel()
 	out.l = j.client.Mutex(j.s.numberedKey(key))
@@ -111,22 +111,22 @@ func (j *calls) serve(key int, out *outcome) {
 	}
 
 	out.alarmErr = j.endOfHold[key].sleep(j.s.Hold)
-	out.count()
+	out.countCycle()
 	atomic.StoreInt64(&out.check.released, time.Now().UnixNano())
 	out.leave()
 	if err := out.l.Unlock(); err != nil {
-		out.failed(err)
+		out.recordFailure(err)
 	}
 }
 
-func (out *outcome) addTo(r *report) {
-	r.Workers = append(r.Workers, worker{out.cycles, micros(out.wait)})
+func (out *callOutcome) addTo(r *roundReport) {
+	r.Workers = append(r.Workers, workerResult{out.cycles, micros(out.wait)})
 	r.Samples["wait"] = append(r.Samples["wait"], micros(out.wait))
 	if out.handOver > 0 {
 		r.Samples["handover"] = append(r.Samples["handover"], micros(out.handOver))
 	}
 	if !out.served {
-		r.Sums[failedCalls.key]++
+		r.Sums[failedCallsColumn.key]++
 	}
-	out.addWrongs(r)
+	out.addErrorCounts(r)
 }

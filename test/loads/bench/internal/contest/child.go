@@ -19,27 +19,27 @@ const childEnv = "DISTMUTEX_BENCH_PROCESS"
 
 // job is what a process does in each round.
 type job interface {
-	round(o order, r *report) error
+	round(o roundOrder, r *roundReport) error
 	close()
 }
 
-func newJob(s *spec) (job, error) {
+func newJob(s *jobSpec) (job, error) {
 	switch s.Job {
 	case "cycles":
-		return newCycles(s)
+		return newClosedLoopJob(s)
 	case "calls":
-		return newCalls(s)
+		return newOpenLoadJob(s)
 	case "tight":
-		return newTight(s)
+		return newTightLoopJob(s)
 	}
 	return nil, fmt.Errorf("there is no job %q", s.Job)
 }
 
-// child is the main function of a child process. It reads a spec, announces that it is ready, and
+// runChild is the main function of a child process. It reads a spec, announces that it is ready, and
 // answers each order with a report until its input ends.
-func child(in io.Reader, out io.Writer) error {
+func runChild(in io.Reader, out io.Writer) error {
 	dec, enc := json.NewDecoder(bufio.NewReader(in)), json.NewEncoder(out)
-	var s spec
+	var s jobSpec
 	if err := dec.Decode(&s); err != nil {
 		return err
 	}
@@ -52,30 +52,30 @@ func child(in io.Reader, out io.Writer) error {
 	}
 	defer j.close()
 	if s.Profile != "" {
-		end, err := profile(s.Profile)
+		end, err := startProfile(s.Profile)
 		if err != nil {
 			return err
 		}
 		defer end()
 	}
-	if err := enc.Encode(&report{}); err != nil {
+	if err := enc.Encode(&roundReport{}); err != nil {
 		return err
 	}
 	for {
-		var o order
+		var o roundOrder
 		if err := dec.Decode(&o); errors.Is(err, io.EOF) {
 			return nil
 		} else if err != nil {
 			return err
 		}
-		if err := enc.Encode(answer(j, o)); err != nil {
+		if err := enc.Encode(runOrder(j, o)); err != nil {
 			return err
 		}
 	}
 }
 
-// profile starts a CPU profile, and samples allocations over the life of the process.
-func profile(name string) (end func(), err error) {
+// startProfile starts a CPU profile, and samples allocations over the life of the process.
+func startProfile(name string) (end func(), err error) {
 	cpu, err := os.Create(name + ".cpu")
 	if err != nil {
 		return nil, err
@@ -93,10 +93,10 @@ func profile(name string) (end func(), err error) {
 	}, nil
 }
 
-// answer carries out an order. Allocations and processor time are counted around the job, so they
+// runOrder carries out an order. Allocations and processor time are counted around the job, so they
 // include a little of the harness's own.
-func answer(j job, o order) *report {
-	r := &report{Sums: map[string]float64{}, Samples: map[string][]float64{}}
+func runOrder(j job, o roundOrder) *roundReport {
+	r := &roundReport{Sums: map[string]float64{}, Samples: map[string][]float64{}}
 	runtime.GC()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)

@@ -26,25 +26,25 @@ import (
 type settings struct {
 	scenarios, peers string
 	rounds           int
-	length           time.Duration // of one round
-	limit            time.Duration // of the whole run; 0 for none
-	out              string
+	roundLength      time.Duration // of one round
+	timeLimit        time.Duration // of the whole run; 0 for none
+	outDir           string
 	flavour          redistest.Flavour
-	stores           string // the program that has BenchmarkStores
+	storesProgram    string // the program that has BenchmarkStores
 	reportOnly       bool
 	profile          bool
-	page             string // to paste the results into; empty for none
-	readme           string // likewise, for the short table
+	pagePath         string // to paste the results into; empty for none
+	readmePath       string // likewise, for the short table
 	machine          string // describes it
 	log              io.Writer
 }
 
-func (s settings) wants(peer string) bool {
+func (s settings) includesPeer(peer string) bool {
 	return s.peers == "" || slices.Contains(strings.Split(s.peers, ","), peer)
 }
 
-// processor returns the name of the machine's processor, or at least its architecture.
-func processor() string {
+// processorName returns the name of the machine's processor, or at least its architecture.
+func processorName() string {
 	text, _ := os.ReadFile("/proc/cpuinfo")
 	for line := range strings.Lines(string(text)) {
 		if field, name, _ := strings.Cut(line, ":"); strings.TrimSpace(field) == "model name" {
@@ -59,19 +59,19 @@ func processor() string {
 func Main() {
 	logging.Disable() // go-redis writes a line for each try to reach a node that was killed
 	if os.Getenv(childEnv) != "" {
-		if err := child(os.Stdin, os.Stdout); err != nil {
+		if err := runChild(os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, "bench process:", err)
 			os.Exit(1)
 		}
 		return
 	}
-	s := parse()
+	s := parseFlags()
 	pinned, err := pin()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "bench: pin to cores:", err)
 		os.Exit(1)
 	}
-	s.machine = runtime.Version() + ", " + processor() + "; " + pinned
+	s.machine = runtime.Version() + ", " + processorName() + "; " + pinned
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, s, os.Stdout); err != nil {
@@ -80,7 +80,7 @@ func Main() {
 	}
 }
 
-func parse() settings {
+func parseFlags() settings {
 	// The packages that start servers read the flags of package testing, which stay at their defaults.
 	testing.Init()
 	flag.CommandLine.Parse(nil)
@@ -91,16 +91,16 @@ func parse() settings {
 	flags.StringVar(&s.peers, "peer", "", "which, by commas; all if empty")
 	flags.IntVar(&s.rounds, "rounds", 5, "rounds that count, after one that does not")
 	seconds := flags.Float64("seconds", 0.4, "length of a round, unless the scenario needs longer ones")
-	flags.StringVar(&s.out, "out", "bench-out", "folder for the raw figures, the table and the plot")
-	flags.StringVar(&s.page, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
-	flags.StringVar(&s.readme, "readme", "", "paste the short table into this file; only with -page")
-	flags.StringVar(&s.stores, "stores", "./stores.test", "the program that go test -c ./test/stores/command makes, for the scenario stores")
+	flags.StringVar(&s.outDir, "out", "bench-out", "folder for the raw figures, the table and the plot")
+	flags.StringVar(&s.pagePath, "page", "", "paste the tables into this page, and write the plot beside it; not with -peer")
+	flags.StringVar(&s.readmePath, "readme", "", "paste the short table into this file; only with -page")
+	flags.StringVar(&s.storesProgram, "stores", "./stores.test", "the program that go test -c ./test/stores/command makes, for the scenario stores")
 	flavour := flags.String("flavour", string(redistest.Redis8), "servers: redis7, redis8 or valkey9")
 	flags.BoolVar(&s.reportOnly, "report", false, "measure nothing: print what the folder has")
 	flags.BoolVar(&s.profile, "profile", false, "have the first process of each peer write a profile of its CPU time and allocations")
-	flags.DurationVar(&s.limit, "limit", 0, "stop after this time, and report what was measured; 0: no limit")
+	flags.DurationVar(&s.timeLimit, "limit", 0, "stop after this time, and report what was measured; 0: no limit")
 	flags.Parse(os.Args[1:])
-	s.length = time.Duration(*seconds * float64(time.Second))
+	s.roundLength = time.Duration(*seconds * float64(time.Second))
 	s.flavour = redistest.Flavour(*flavour)
 	return s
 }
@@ -108,11 +108,11 @@ func parse() settings {
 // run measures what was requested, and reports all results in the folder. Its error names the peers
 // that have failed.
 func run(ctx context.Context, s settings, w io.Writer) error {
-	chosen, err := choose(s.scenarios)
+	chosen, err := selectScenarios(s.scenarios)
 	if err != nil {
 		return err
 	}
-	if err := os.MkdirAll(s.out, 0o777); err != nil {
+	if err := os.MkdirAll(s.outDir, 0o777); err != nil {
 		return err
 	}
 	if !s.reportOnly {
@@ -120,37 +120,37 @@ func run(ctx context.Context, s settings, w io.Writer) error {
 			return err
 		}
 	}
-	all, err := load(s.out)
+	all, err := loadResults(s.outDir)
 	if err != nil {
 		return err
 	}
-	table := markdown(all)
+	table := markdownReport(all)
 	if _, err := io.WriteString(w, table); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(s.out, "table.md"), []byte(table), 0o666); err != nil {
+	if err := os.WriteFile(filepath.Join(s.outDir, "table.md"), []byte(table), 0o666); err != nil {
 		return err
 	}
-	if s.page != "" && s.peers == "" && ctx.Err() == nil {
-		if err := publish(all, s.page, s.readme); err != nil {
+	if s.pagePath != "" && s.peers == "" && ctx.Err() == nil {
+		if err := publish(all, s.pagePath, s.readmePath); err != nil {
 			return err
 		}
 	}
-	if err := os.WriteFile(filepath.Join(s.out, "plot.svg"), []byte(plot(all)), 0o666); err != nil {
+	if err := os.WriteFile(filepath.Join(s.outDir, "plot.svg"), []byte(plot(all)), 0o666); err != nil {
 		return err
 	}
 	return all.failures(chosen)
 }
 
 func measureAll(ctx context.Context, s settings, chosen []scenario) error {
-	if s.limit > 0 {
+	if s.timeLimit > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, s.limit, fmt.Errorf("the run has reached its limit of %v", s.limit))
+		ctx, cancel = context.WithTimeoutCause(ctx, s.timeLimit, fmt.Errorf("the run has reached its limit of %v", s.timeLimit))
 		defer cancel()
 	}
 	began := time.Now()
 	for _, sc := range chosen {
-		fmt.Fprintf(s.log, "%v %s: %s\n", time.Since(began).Round(time.Second), sc.name, sc.what)
+		fmt.Fprintf(s.log, "%v %s: %s\n", time.Since(began).Round(time.Second), sc.name, sc.title)
 		if err := measure(ctx, s, sc); err != nil {
 			return fmt.Errorf("%s: %w", sc.name, err)
 		}
@@ -158,13 +158,13 @@ func measureAll(ctx context.Context, s settings, chosen []scenario) error {
 	return nil
 }
 
-func choose(list string) ([]scenario, error) {
+func selectScenarios(list string) ([]scenario, error) {
 	if list == "" {
 		return pageScenarios(), nil
 	}
 	var chosen []scenario
 	for _, name := range strings.Split(list, ",") {
-		sc, found := find(name)
+		sc, found := findScenario(name)
 		if !found {
 			return nil, fmt.Errorf("there is no scenario %q", name)
 		}

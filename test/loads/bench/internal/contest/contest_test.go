@@ -20,7 +20,7 @@ import (
 // The processes of a run are this binary again.
 func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) != "" {
-		if err := child(os.Stdin, os.Stdout); err != nil {
+		if err := runChild(os.Stdin, os.Stdout); err != nil {
 			fmt.Fprintln(os.Stderr, "bench process:", err)
 			os.Exit(1)
 		}
@@ -31,33 +31,33 @@ func TestMain(m *testing.M) {
 
 // Every job runs for two short rounds with each of its peers, and the results make a table and a
 // plot. Nothing here depends on speed.
-func TestRun(t *testing.T) {
+func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 	effort.Long(t, "the benchmark on real servers")
 	redistest.NeedsControl(t, redistest.Redis8)
 	few := []scenario{ // of each kind, smaller
-		small(t, "open-5ms", 2, 1),
-		small(t, "open-sentinels-5ms", 2, 1),
-		small(t, "open-cluster-5ms", 2, 1),
-		small(t, "open-quorum-5ms", 2, 1),
-		small(t, "keys-1ms", 2, 1),
-		small(t, "one", 1, 1),
-		small(t, "distinct-0.2ms", 1, 1),
-		small(t, "processes", 3, 1),
-		small(t, "sentinels-free", 1, 2),
-		small(t, "cluster-free", 1, 2),
-		small(t, "quorum-one-1ms", 1, 1),
-		small(t, "dead1", 1, 1),
-		small(t, "postgres-8", 2, 1),
-		small(t, "postgres-8-readers-4", 2, 2),
-		small(t, "etcd-32", 2, 1),
+		smallScenario(t, "open-5ms", 2, 1),
+		smallScenario(t, "open-sentinels-5ms", 2, 1),
+		smallScenario(t, "open-cluster-5ms", 2, 1),
+		smallScenario(t, "open-quorum-5ms", 2, 1),
+		smallScenario(t, "keys-1ms", 2, 1),
+		smallScenario(t, "one", 1, 1),
+		smallScenario(t, "distinct-0.2ms", 1, 1),
+		smallScenario(t, "processes", 3, 1),
+		smallScenario(t, "sentinels-free", 1, 2),
+		smallScenario(t, "cluster-free", 1, 2),
+		smallScenario(t, "quorum-one-1ms", 1, 1),
+		smallScenario(t, "dead1", 1, 1),
+		smallScenario(t, "postgres-8", 2, 1),
+		smallScenario(t, "postgres-8-readers-4", 2, 2),
+		smallScenario(t, "etcd-32", 2, 1),
 	}
-	s := settings{rounds: 2, length: 50 * time.Millisecond, out: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
+	s := settings{rounds: 2, roundLength: 50 * time.Millisecond, outDir: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
 	for _, sc := range few {
 		if err := measure(t.Context(), s, sc); err != nil {
 			t.Fatalf("%s: %v", sc.name, err)
 		}
 	}
-	all, err := load(s.out)
+	all, err := loadResults(s.outDir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -70,29 +70,29 @@ func TestRun(t *testing.T) {
 				t.Errorf("%s: %s has %d rounds of %d", sc.name, peer, n, s.rounds)
 			}
 			for _, c := range sc.columns {
-				optional := c == handOver || peer == idealPeer && c == serverTime // a call may never have waited
+				optional := c == handOverColumn || peer == idealPeer && c == serverCPUColumn // a call may never have waited
 				if c.cell(all, sc, peer) == "–" && !optional {
-					t.Errorf("%s: %s has no %q", sc.name, peer, c.head)
+					t.Errorf("%s: %s has no %q", sc.name, peer, c.heading)
 				}
 			}
 		}
 		for _, what := range []string{"violations", "stale", "failures"} {
-			if v := all.values(sc.name, ours, what); len(v) > 0 && quantile(v, 1) > 0 {
+			if v := all.values(sc.name, distmutexPeer, what); len(v) > 0 && quantile(v, 1) > 0 {
 				t.Errorf("%s: %v %s", sc.name, v, what)
 			}
 		}
 	}
-	for _, name := range namesOf(usualHolds) { // a client that bypassed the links would send nothing over them
+	for _, name := range namesOf(usualHoldScenarios) { // a client that bypassed the links would send nothing over them
 		for peer := range all[name] {
-			if n := quantile(all.values(name, peer, requestsEach.key), 0); !(n > 0) {
+			if n := quantile(all.values(name, peer, requestsPerLockColumn.key), 0); !(n > 0) {
 				t.Errorf("%s: %s sent %v requests for a lock", name, peer, n)
 			}
 		}
 	}
-	if n := all.values("processes", bare, "cycles"); len(n) == 0 || quantile(n, 0) == 0 {
+	if n := all.values("processes", barePeer, "cycles"); len(n) == 0 || quantile(n, 0) == 0 {
 		t.Errorf("the bare client made %v cycles", n)
 	}
-	if table := markdown(all); !strings.Contains(table, "### 8 processes, one key") {
+	if table := markdownReport(all); !strings.Contains(table, "### 8 processes, one key") {
 		t.Errorf("the table lacks a scenario:\n%s", table)
 	}
 	if svg := plot(all); !strings.Contains(svg, ">distmutex<") {
@@ -100,47 +100,47 @@ func TestRun(t *testing.T) {
 	}
 }
 
-// small is a scenario with fewer processes, goroutines and peers.
-func small(t *testing.T, name string, processes, goroutines int) scenario {
-	chosen, err := choose(name)
+// smallScenario is a scenario with fewer processes, goroutines and peers.
+func smallScenario(t *testing.T, name string, processes, goroutines int) scenario {
+	chosen, err := selectScenarios(name)
 	if err != nil {
 		t.Fatal(err)
 	}
 	sc := chosen[0]
-	sc.processes, sc.job.Goroutines, sc.length = processes, goroutines, 0
+	sc.processes, sc.job.Goroutines, sc.minRoundLength = processes, goroutines, 0
 	sc.traffic.Calls = min(sc.traffic.Calls, 20)
 	if sc.job.Patient && processes > 1 { // only cycles that end within a round count
-		sc.length = time.Second
+		sc.minRoundLength = time.Second
 	}
 	if name == "processes" || name == "dead1" {
-		sc.peers = []string{bare, ours}
+		sc.peers = []string{barePeer, distmutexPeer}
 	}
 	return sc
 }
 
 // The harness reports real violations, and only those.
-func TestTwoInsideAreSeen(t *testing.T) {
+func TestRunnerDetectsTwoHoldersAndAStaleToken(t *testing.T) {
 	all, err := openChecks(filepath.Join(t.TempDir(), "shared"))
 	if err != nil {
 		t.Skip("not checked: ", err)
 	}
-	one := runner{l: numbered(7), check: all.of(0)}
-	two := runner{l: numbered(7), check: all.of(0)}
+	one := cycleRunner{l: fixedTokenLock(7), check: all.of(0)}
+	two := cycleRunner{l: fixedTokenLock(7), check: all.of(0)}
 	one.enter()
 	two.enter()
-	if one.violations != 0 || two.violations != 1 || one.stale != 0 || two.stale != 1 {
-		t.Errorf("%d and %d violations, %d and %d stale tokens; want 0 and 1 of each", one.violations, two.violations, one.stale, two.stale)
+	if one.violations != 0 || two.violations != 1 || one.staleTokens != 0 || two.staleTokens != 1 {
+		t.Errorf("%d and %d violations, %d and %d stale tokens; want 0 and 1 of each", one.violations, two.violations, one.staleTokens, two.staleTokens)
 	}
 }
 
-// numbered is a lock that excludes nobody, with a token.
-type numbered int64
+// fixedTokenLock is a lock that excludes nobody, with a token.
+type fixedTokenLock int64
 
-func (n numbered) Lock(context.Context) error { return nil }
-func (n numbered) Unlock() error              { return nil }
-func (n numbered) Token() int64               { return int64(n) }
+func (n fixedTokenLock) Lock(context.Context) error { return nil }
+func (n fixedTokenLock) Unlock() error              { return nil }
+func (n fixedTokenLock) Token() int64               { return int64(n) }
 
-func TestStatistics(t *testing.T) {
+func TestQuantileInterpolates(t *testing.T) {
 	v := []float64{4, 1, 3, 2}
 	for q, want := range map[float64]float64{0: 1, 0.25: 1.75, 0.5: 2.5, 1: 4} {
 		if got := quantile(v, q); got != want {
@@ -154,37 +154,37 @@ func TestStatistics(t *testing.T) {
 
 // A ratio compares figures of the same round, and is missing if one was not measured.
 func TestRatiosAreOfTheSameRound(t *testing.T) {
-	of := func(round int, rate float64) record {
-		return record{Round: round, Values: map[string]float64{"rate": rate}}
+	of := func(round int, rate float64) roundRecord {
+		return roundRecord{Round: round, Values: map[string]float64{"rate": rate}}
 	}
 	a := results{"one": {
-		ours: {of(1, 10), of(2, 30), of(3, 99)},
-		bare: {of(1, 5), of(2, 10)},
+		distmutexPeer: {of(1, 10), of(2, 30), of(3, 99)},
+		barePeer:      {of(1, 5), of(2, 10)},
 	}}
-	if got := a.ratios("one", ours, bare, "rate"); !slices.Equal(got, []float64{2, 3}) {
+	if got := a.ratios("one", distmutexPeer, barePeer, "rate"); !slices.Equal(got, []float64{2, 3}) {
 		t.Errorf("ratios %v, want 2 and 3", got)
 	}
 }
 
 // A ratio refers to the library that is hardest to match, with any of its settings.
 func TestRatesAreComparedWithTheFastestLibrary(t *testing.T) {
-	of := func(rates ...float64) (rounds []record) {
+	of := func(rates ...float64) (rounds []roundRecord) {
 		for _, rate := range rates {
-			rounds = append(rounds, record{Values: map[string]float64{"rate": rate}})
+			rounds = append(rounds, roundRecord{Values: map[string]float64{"rate": rate}})
 		}
 		return rounds
 	}
 	a := results{"free": {
-		ours: of(30, 10, 40), oursUnsharded: of(60), bare: of(90),
-		redsyncPeer: of(10), redsyncPeer + tuned: of(12), redislockPeer + duplex: of(50, 20, 15),
+		distmutexPeer: of(30, 10, 40), distmutexUnshardedPeer: of(60), barePeer: of(90),
+		redsyncPeer: of(10), redsyncPeer + tunedSuffix: of(12), redislockPeer + duplexSuffix: of(50, 20, 15),
 	}}
-	wantParts(t, redisRateTable(a),
+	wantContains(t, redisRateTable(a),
 		"| 64 goroutines, free keys | 30 (10–40) | 20 (15–50) | 1.5 | redislock/tuned | 10 (10–10) |",
 		"| the same with `Unsharded` | 60 (60–60) | 20 (15–50) | 3.0 |")
 }
 
 // A link passes everything on in order, and nothing early.
-func TestLink(t *testing.T) {
+func TestLinkDelaysDataAndKeepsItsOrder(t *testing.T) {
 	echo, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -196,10 +196,10 @@ func TestLink(t *testing.T) {
 			io.Copy(c, c)
 		}
 	}()
-	h := newHost()
-	defer h.end(&err)
+	h := newFakeTB()
+	defer h.finish(&err)
 	const delay = 20 * time.Millisecond
-	c, err := net.Dial("tcp", h.link(onEtcd, echo.Addr().String(), delay).addr)
+	c, err := net.Dial("tcp", h.startLink(onEtcd, echo.Addr().String(), delay).addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +221,7 @@ func TestFiguresAreRounded(t *testing.T) {
 	for v, want := range map[float64]string{
 		0: "0", 5.27: "5.3", 9.96: "10", 99.6: "100", 351.4: "351", 7244: "7,240", 50379: "50,400", 1099375: "1,100,000", 999.6: "1,000", math.NaN(): "–",
 	} {
-		if got := rounded(v); got != want {
+		if got := formatRounded(v); got != want {
 			t.Errorf("%v is shown as %q, want %q", v, got, want)
 		}
 	}

@@ -11,13 +11,13 @@ import (
 	"unsafe"
 )
 
-// cores is a set of processors, as sched_setaffinity takes it.
-type cores [128]byte
+// cpuSet is a set of processors, as sched_setaffinity takes it.
+type cpuSet [128]byte
 
 // clientCores and serverCores are set once, by pin. Until then they are empty.
-var clientCores, serverCores cores
+var clientCores, serverCores cpuSet
 
-func (c *cores) call(trap uintptr, thread int) error {
+func (c *cpuSet) affinitySyscall(trap uintptr, thread int) error {
 	if _, _, errno := syscall.RawSyscall(trap, uintptr(thread), uintptr(len(c)), uintptr(unsafe.Pointer(c))); errno != 0 {
 		return errno
 	}
@@ -31,8 +31,8 @@ func pin() (how string, err error) {
 	if n < 2 {
 		return "one core", nil
 	}
-	var all cores
-	if err := all.call(syscall.SYS_SCHED_GETAFFINITY, 0); err != nil {
+	var all cpuSet
+	if err := all.affinitySyscall(syscall.SYS_SCHED_GETAFFINITY, 0); err != nil {
 		return "", err
 	}
 	for i, seen := 0, 0; i < 8*len(all); i++ {
@@ -52,7 +52,7 @@ func pin() (how string, err error) {
 		}
 		for _, t := range threads {
 			id, _ := strconv.Atoi(t.Name())
-			if err := serverCores.call(syscall.SYS_SCHED_SETAFFINITY, id); err != nil && err != syscall.ESRCH {
+			if err := serverCores.affinitySyscall(syscall.SYS_SCHED_SETAFFINITY, id); err != nil && err != syscall.ESRCH {
 				return "", err
 			}
 		}
@@ -63,7 +63,7 @@ func pin() (how string, err error) {
 func startClient(cmd *exec.Cmd) error { return clientCores.start(cmd) }
 
 func startUnpinned(cmd *exec.Cmd) error {
-	var all cores
+	var all cpuSet
 	for i := range all {
 		all[i] = clientCores[i] | serverCores[i]
 	}
@@ -71,14 +71,14 @@ func startUnpinned(cmd *exec.Cmd) error {
 }
 
 // start starts a process on the cores, which it inherits from the calling thread.
-func (c *cores) start(cmd *exec.Cmd) error {
-	if *c == (cores{}) {
+func (c *cpuSet) start(cmd *exec.Cmd) error {
+	if *c == (cpuSet{}) {
 		return cmd.Start()
 	}
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
-	if err := c.call(syscall.SYS_SCHED_SETAFFINITY, 0); err != nil {
+	if err := c.affinitySyscall(syscall.SYS_SCHED_SETAFFINITY, 0); err != nil {
 		return err
 	}
-	return errors.Join(cmd.Start(), serverCores.call(syscall.SYS_SCHED_SETAFFINITY, 0))
+	return errors.Join(cmd.Start(), serverCores.affinitySyscall(syscall.SYS_SCHED_SETAFFINITY, 0))
 }

@@ -7,19 +7,19 @@ import (
 	"time"
 )
 
-// cycles locks and unlocks for as long as a round lasts.
-type cycles struct {
-	s       *spec
-	clients []Client
-	locks   []Lock
-	checks  *checks
-	keys    atomic.Int64 // distinct ones so far
+// closedLoopJob locks and unlocks for as long as a round lasts.
+type closedLoopJob struct {
+	s                *jobSpec
+	clients          []Client
+	locks            []Lock
+	checks           *checks
+	distinctKeyCount atomic.Int64 // distinct ones so far
 }
 
-func newCycles(s *spec) (*cycles, error) {
-	j := &cycles{s: s}
+func newClosedLoopJob(s *jobSpec) (*closedLoopJob, error) {
+	j := &closedLoopJob{s: s}
 	for i := range s.Clients {
-		c, err := open(s)
+		c, err := openClient(s)
 		if err != nil {
 			return nil, err
 		}
@@ -34,13 +34,13 @@ func newCycles(s *spec) (*cycles, error) {
 	return j, err
 }
 
-func (j *cycles) close() {
+func (j *closedLoopJob) close() {
 	for _, c := range j.clients {
 		c.Close()
 	}
 }
 
-func (j *cycles) round(o order, r *report) error {
+func (j *closedLoopJob) round(o roundOrder, r *roundReport) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer time.AfterFunc(o.For, cancel).Stop()
 	waiting := ctx
@@ -52,16 +52,16 @@ func (j *cycles) round(o order, r *report) error {
 	}
 	steady := time.Now().Add(o.For / 4)
 	var wg sync.WaitGroup
-	all := make([]runner, len(j.locks))
+	all := make([]cycleRunner, len(j.locks))
 	for i, l := range j.locks {
 		_, number := j.s.key(i)
-		all[i] = runner{j: j, l: l, check: j.checks.of(number), reader: j.s.Readers, waiting: waiting, steady: steady}
+		all[i] = cycleRunner{j: j, l: l, check: j.checks.of(number), reader: j.s.Readers, lockCtx: waiting, steadyFrom: steady}
 		if j.s.Samples {
 			all[i].samples = make([]float64, 0, 1<<16)
 		}
 		wg.Go(func() { all[i].run(ctx) })
 	}
-	if j.s.queues() {
+	if j.s.formsQueue() {
 		<-ctx.Done()
 		r.Sums["seconds"] = time.Since(steady).Seconds()
 	}
@@ -69,8 +69,8 @@ func (j *cycles) round(o order, r *report) error {
 	var err error
 	for i := range all {
 		w := &all[i]
-		r.Workers = append(r.Workers, worker{w.cycles, micros(w.longest)})
-		w.addWrongs(r)
+		r.Workers = append(r.Workers, workerResult{w.cycles, micros(w.longestWait)})
+		w.addErrorCounts(r)
 		r.Samples["cycle"] = append(r.Samples["cycle"], w.samples...)
 		if err == nil && w.cycles == 0 {
 			err = w.err // it never worked
@@ -79,27 +79,27 @@ func (j *cycles) round(o order, r *report) error {
 	return err
 }
 
-// runner is one goroutine's part of a round.
-type runner struct {
-	j       *cycles
-	l       Lock
-	check   *check
-	reader  bool
-	waiting context.Context // of each Lock
-	steady  time.Time       // from which cycles count, if the processes queue
+// cycleRunner is one goroutine's part of a round.
+type cycleRunner struct {
+	j          *closedLoopJob
+	l          Lock
+	check      *check
+	reader     bool
+	lockCtx    context.Context // of each Lock
+	steadyFrom time.Time       // from which cycles count, if the processes queue
 
-	cycles, failures  int
-	violations, stale int
-	longest           time.Duration
-	samples           []float64
-	err               error
+	cycles, failures        int
+	violations, staleTokens int
+	longestWait             time.Duration
+	samples                 []float64
+	err                     error
 }
 
-func (w *runner) run(ctx context.Context) {
+func (w *cycleRunner) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		began := time.Now()
 		if w.j.s.Distinct {
-			w.l = w.j.clients[0].Mutex(w.j.s.Peer + ":new:" + itoa(int(w.j.keys.Add(1))))
+			w.l = w.j.clients[0].Mutex(w.j.s.Peer + ":new:" + itoa(int(w.j.distinctKeyCount.Add(1))))
 			atomic.StoreInt64(&w.check.token, 0) // tokens of different keys have no order
 		}
 		if !w.lock(ctx, began) {
@@ -109,12 +109,12 @@ func (w *runner) run(ctx context.Context) {
 		time.Sleep(w.j.s.Hold)
 		w.leave()
 		if err := w.l.Unlock(); err != nil {
-			w.failed(err)
+			w.recordFailure(err)
 		}
-		if w.j.s.queues() && (ctx.Err() != nil || time.Now().Before(w.steady)) {
+		if w.j.s.formsQueue() && (ctx.Err() != nil || time.Now().Before(w.steadyFrom)) {
 			continue
 		}
-		w.count()
+		w.countCycle()
 		if w.samples != nil {
 			w.samples = append(w.samples, micros(time.Since(began)))
 		}
@@ -123,46 +123,46 @@ func (w *runner) run(ctx context.Context) {
 
 // lock tries until it has the lock or the round is over, since some peers give up by themselves. A
 // wait that the round cuts off counts up to that moment.
-func (w *runner) lock(ctx context.Context, began time.Time) bool {
+func (w *cycleRunner) lock(ctx context.Context, began time.Time) bool {
 	for {
-		err := w.l.Lock(w.waiting)
-		w.longest = max(w.longest, time.Since(began))
+		err := w.l.Lock(w.lockCtx)
+		w.longestWait = max(w.longestWait, time.Since(began))
 		if err == nil {
 			return true
 		}
 		if ctx.Err() != nil {
 			return false
 		}
-		w.failed(err)
+		w.recordFailure(err)
 	}
 }
 
-func (w *runner) failed(err error) {
+func (w *cycleRunner) recordFailure(err error) {
 	w.failures++
 	w.err = err
 }
 
-// addWrongs reports the figures that should be 0.
-func (w *runner) addWrongs(r *report) {
+// addErrorCounts reports the figures that should be 0.
+func (w *cycleRunner) addErrorCounts(r *roundReport) {
 	r.Sums["failures"] += float64(w.failures)
 	r.Sums["violations"] += float64(w.violations)
-	r.Sums["stale"] += float64(w.stale)
+	r.Sums["stale"] += float64(w.staleTokens)
 }
 
 // enter and leave check exclusion and, if the peer has tokens, their order.
-func (w *runner) enter() {
+func (w *cycleRunner) enter() {
 	if atomic.AddInt64(&w.check.inside, 1) != 1 && !w.reader {
 		w.violations++
 	}
 	if t := w.l.Token(); t > 0 && t <= atomic.SwapInt64(&w.check.token, t) {
-		w.stale++
+		w.staleTokens++
 	}
 }
 
-// count counts a cycle, for this goroutine and for all of the key.
-func (w *runner) count() {
+// countCycle counts a cycle, for this goroutine and for all of the key.
+func (w *cycleRunner) countCycle() {
 	w.cycles++
 	atomic.AddInt64(&w.check.cycles, 1)
 }
 
-func (w *runner) leave() { atomic.AddInt64(&w.check.inside, -1) }
+func (w *cycleRunner) leave() { atomic.AddInt64(&w.check.inside, -1) }

@@ -13,14 +13,14 @@ import (
 )
 
 // startEtcd starts one member. Several would share a disk and the servers' cores, as no cluster does.
-func (h *host) startEtcd() *servers {
+func (h *fakeTB) startEtcd() *serverSet {
 	c := etcdtest.Start(h, etcdtest.Options{Fsync: true})
-	return &servers{addrs: c.Endpoints(), version: c.Version}
+	return &serverSet{addrs: c.Endpoints(), version: c.Version}
 }
 
-func (h *host) etcdRequests(addr string) requests {
+func (h *fakeTB) etcdProbes(addr string) latencyProbes {
 	c := etcdtest.Connect(h, clientv3.Config{Endpoints: []string{addr}})
-	return requests{
+	return latencyProbes{
 		read: func(ctx context.Context) error {
 			_, err := c.Get(ctx, "writes", clientv3.WithSerializable())
 			return err
@@ -32,11 +32,11 @@ func (h *host) etcdRequests(addr string) requests {
 	}
 }
 
-func dialEtcd(s *spec) (*clientv3.Client, error) {
+func dialEtcd(s *jobSpec) (*clientv3.Client, error) {
 	return clientv3.New(clientv3.Config{Endpoints: s.Addrs, Logger: zap.NewNop()})
 }
 
-func newOursOnEtcd(s *spec) (*session, error) {
+func openDistmutexOnEtcd(s *jobSpec) (*distmutexClient, error) {
 	c, err := dialEtcd(s)
 	if err != nil {
 		return nil, err
@@ -45,19 +45,19 @@ func newOursOnEtcd(s *spec) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newSession(s, b, func() { b.Close(cancelled()); c.Close() })
+	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); c.Close() })
 }
 
 // concurrencyClient takes etcd's own locks, all with one lease. They belong to its session, so it
 // serves one goroutine.
 type concurrencyClient struct{ session *concurrency.Session }
 
-func newConcurrency(s *spec) (concurrencyClient, error) {
+func newConcurrency(s *jobSpec) (concurrencyClient, error) {
 	c, err := dialEtcd(s)
 	if err != nil {
 		return concurrencyClient{}, err
 	}
-	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(ttl/time.Second)))
+	session, err := concurrency.NewSession(c, concurrency.WithTTL(int(lockTTL/time.Second)))
 	return concurrencyClient{session}, err
 }
 

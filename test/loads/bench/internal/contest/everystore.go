@@ -11,24 +11,24 @@ import (
 	"time"
 )
 
-// everyStore is the scenario that runs BenchmarkStores of test/stores/command. That is a program of its own,
+// everyStoreScenario is the scenario that runs BenchmarkStores of test/stores/command. That is a program of its own,
 // so that the processes of the other scenarios don't carry the clients of all stores.
-const everyStore = "stores"
+const everyStoreScenario = "stores"
 
 // storeNames are the sub-benchmarks of BenchmarkStores.
 var storeNames = []string{"Redis", "quorum", "PostgreSQL", "MariaDB", "SQLite", "Kubernetes", "etcd", "MinIO"}
 
 // The keys of these columns are the units that BenchmarkStores reports.
 var storeColumns = []column{
-	{head: "a cycle", key: "cycle-ms", unit: 1, digits: 2},
-	{head: "a hand-over", key: "hand-over-ms", unit: 1, digits: 2},
+	{heading: "a cycle", key: "cycle-ms", divisor: 1, digits: 2},
+	{heading: "a hand-over", key: "hand-over-ms", divisor: 1, digits: 2},
 }
 
 func measureEveryStore(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
 	return measureOnce(s, sc, raw, func(store string) (map[string]float64, error) {
-		ctx, cancel := context.WithTimeout(ctx, patience)
+		ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 		defer cancel()
-		text, err := output(ctx, s.stores, "-test.run=^$", "-test.v", "-test.bench=^BenchmarkStores$/^"+store+"$")
+		text, err := runUnpinned(ctx, s.storesProgram, "-test.run=^$", "-test.v", "-test.bench=^BenchmarkStores$/^"+store+"$")
 		if err != nil {
 			return nil, err
 		}
@@ -36,8 +36,8 @@ func measureEveryStore(ctx context.Context, s settings, sc scenario, raw io.Writ
 	})
 }
 
-// output runs a program on all cores.
-func output(ctx context.Context, program string, args ...string) (string, error) {
+// runUnpinned runs a program on all cores.
+func runUnpinned(ctx context.Context, program string, args ...string) (string, error) {
 	var out bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stdout = &out
@@ -61,7 +61,7 @@ func storeFigures(text string) (map[string]float64, error) {
 		if unit < 1 {
 			return nil, fmt.Errorf("the benchmark reported no %s:\n%s", c.key, text)
 		}
-		figures[c.key] = number(words[unit-1])
+		figures[c.key] = floatOrZero(words[unit-1])
 	}
 	return figures, nil
 }

@@ -21,7 +21,7 @@ func (f figure) String() string {
 	if f.failed {
 		return failedCell
 	}
-	return rounded(f.value)
+	return formatRounded(f.value)
 }
 
 // withRange also shows the lowest and the highest round.
@@ -29,13 +29,13 @@ func (f figure) withRange() string {
 	if math.IsNaN(f.value) {
 		return f.String()
 	}
-	return fmt.Sprintf("%s (%s–%s)", f, rounded(f.low), rounded(f.high))
+	return fmt.Sprintf("%s (%s–%s)", f, formatRounded(f.low), formatRounded(f.high))
 }
 
 // dividedBy divides the figures as they are shown, so that a reader can check the ratio. It has two
 // digits, but at most two decimals, and is "–" if a figure is missing.
 func (f figure) dividedBy(other figure) string {
-	shown := func(f figure) float64 { return number(strings.ReplaceAll(rounded(f.value), ",", "")) }
+	shown := func(f figure) float64 { return floatOrZero(strings.ReplaceAll(formatRounded(f.value), ",", "")) }
 	v := shown(f) / shown(other)
 	switch {
 	case math.IsNaN(f.value) || math.IsNaN(v) || math.IsInf(v, 0):
@@ -45,12 +45,12 @@ func (f figure) dividedBy(other figure) string {
 	case v < 9.95:
 		return fmt.Sprintf("%.1f", v)
 	}
-	return rounded(number(fmt.Sprintf("%.2g", v)))
+	return formatRounded(floatOrZero(fmt.Sprintf("%.2g", v)))
 }
 
-// rounded shows at most three digits of a figure, and commas between thousands; "–"
+// formatRounded shows at most three digits of a figure, and commas between thousands; "–"
 // if there is none.
-func rounded(v float64) string {
+func formatRounded(v float64) string {
 	switch {
 	case math.IsNaN(v):
 		return "–"

@@ -17,27 +17,27 @@ import (
 // fleet is the processes of one peer in one scenario.
 type fleet struct {
 	scenario, peer string
-	servers        *servers
-	length         time.Duration // the shortest round
+	servers        *serverSet
+	minRoundLength time.Duration // the shortest round
 	faulty         bool          // some of the servers will not answer
 	traffic        traffic       // of the next round, under an open load
-	all            []*process
+	processes      []*childProcess
 	checks         *checks
-	overlong       int // rounds so far that took far too long
-	gone           bool
+	slowRoundCount int // rounds so far that took far too long
+	failed         bool
 }
 
-type process struct {
+type childProcess struct {
 	cmd *exec.Cmd
 	in  io.WriteCloser
 	enc *json.Encoder
 	dec *json.Decoder
 }
 
-// launch starts the processes and returns when all are ready. The first one
+// startFleet starts the processes and returns when all are ready. The first one
 // writes a profile, if there is a name for it.
-func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s *servers) (*fleet, error) {
-	f := &fleet{scenario: sc.name, peer: peer, servers: s, length: sc.length, faulty: sc.fault != nil}
+func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile string, s *serverSet) (*fleet, error) {
+	f := &fleet{scenario: sc.name, peer: peer, servers: s, minRoundLength: sc.minRoundLength, faulty: sc.fault != nil}
 	shared := h.TempDir() + "/checks"
 	var err error
 	if f.checks, err = openChecks(shared); err != nil {
@@ -54,11 +54,11 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 			f.stop()
 			return nil, err
 		}
-		f.all = append(f.all, p)
+		f.processes = append(f.processes, p)
 	}
-	defer f.bound(patience)()
-	for _, p := range f.all {
-		var ready report
+	defer f.killAfter(stepTimeout)()
+	for _, p := range f.processes {
+		var ready roundReport
 		if err := p.dec.Decode(&ready); err != nil {
 			f.stop()
 			return nil, fmt.Errorf("a process did not start: %w", err)
@@ -68,7 +68,7 @@ func (h *host) launch(ctx context.Context, sc scenario, peer, profile string, s 
 }
 
 // spawn starts a process for a job, as the last argument of wrapper if there is one.
-func spawn(ctx context.Context, s spec, wrapper ...string) (*process, error) {
+func spawn(ctx context.Context, s jobSpec, wrapper ...string) (*childProcess, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -88,14 +88,14 @@ func spawn(ctx context.Context, s spec, wrapper ...string) (*process, error) {
 	if err := startClient(cmd); err != nil {
 		return nil, err
 	}
-	p := &process{cmd, in, json.NewEncoder(in), json.NewDecoder(bufio.NewReader(out))}
+	p := &childProcess{cmd, in, json.NewEncoder(in), json.NewDecoder(bufio.NewReader(out))}
 	return p, p.enc.Encode(&s)
 }
 
-// bound kills processes that take far too long. The function that it returns cancels that.
-func (f *fleet) bound(d time.Duration) func() bool {
+// killAfter kills processes that take far too long. The function that it returns cancels that.
+func (f *fleet) killAfter(d time.Duration) func() bool {
 	return time.AfterFunc(d, func() {
-		for _, p := range f.all {
+		for _, p := range f.processes {
 			p.cmd.Process.Kill()
 		}
 	}).Stop
@@ -103,41 +103,41 @@ func (f *fleet) bound(d time.Duration) func() bool {
 
 // stop ends the processes. What they hold ends with the servers.
 func (f *fleet) stop() {
-	for _, p := range f.all {
+	for _, p := range f.processes {
 		p.in.Close() // which ends them, unless a server keeps them waiting
 	}
-	defer f.bound(3 * time.Second)()
-	for _, p := range f.all {
+	defer f.killAfter(3 * time.Second)()
+	for _, p := range f.processes {
 		p.cmd.Wait() // their exit status no longer matters
 	}
 }
 
 // round lets all processes do their job at the same time.
-func (f *fleet) round(ctx context.Context, length time.Duration) (record, error) {
-	r := record{Scenario: f.scenario, Peer: f.peer, Server: f.servers.version, When: time.Now().UTC(), Load: loadAverage()}
-	if err := f.tidy(ctx); err != nil {
+func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, error) {
+	r := roundRecord{Scenario: f.scenario, Peer: f.peer, Server: f.servers.version, When: time.Now().UTC(), Load: loadAverage()}
+	if err := f.deleteRedsyncLeftovers(ctx); err != nil {
 		return r, err
 	}
-	before, err := f.info(ctx)
+	before, err := f.readStats(ctx)
 	if err != nil {
 		return r, err
 	}
-	sent := f.servers.requests()
-	inTime := f.bound(patience/2 + 10*length)
+	sent := f.servers.requestCount()
+	inTime := f.killAfter(stepTimeout/2 + 10*length)
 	defer inTime()
-	o := order{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.all))*time.Millisecond/2), For: length, Traffic: f.traffic}
-	for _, p := range f.all {
+	o := roundOrder{At: time.Now().Add(20*time.Millisecond + time.Duration(len(f.processes))*time.Millisecond/2), For: length, Traffic: f.traffic}
+	for _, p := range f.processes {
 		if err := p.enc.Encode(&o); err != nil {
 			return r, err
 		}
 	}
-	middle, err := f.middle(ctx, o)
+	middle, err := f.measureMidRound(ctx, o)
 	if err != nil {
 		return r, err
 	}
-	all := report{Sums: map[string]float64{}, Samples: map[string][]float64{}}
-	for _, p := range f.all {
-		var one report
+	all := roundReport{Sums: map[string]float64{}, Samples: map[string][]float64{}}
+	for _, p := range f.processes {
+		var one roundReport
 		if err := p.dec.Decode(&one); err != nil {
 			if !inTime() {
 				return r, errors.New("a process hung, and was killed")
@@ -149,16 +149,16 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 		}
 		all.add(one)
 	}
-	after, err := f.info(ctx)
+	after, err := f.readStats(ctx)
 	if err != nil {
 		return r, err
 	}
-	all.Sums["seconds"] /= float64(len(f.all))
+	all.Sums["seconds"] /= float64(len(f.processes))
 	if f.traffic.Calls > 0 {
-		all.Sums["requests"] = float64(f.servers.requests() - sent)
+		all.Sums["requests"] = float64(f.servers.requestCount() - sent)
 	}
 	if middle.cycles == 0 {
-		middle = after.less(before)
+		middle = after.minus(before)
 	}
 	if v, s := all.Sums["violations"], all.Sums["stale"]; v+s > 0 {
 		return r, fmt.Errorf("%.0f times two held the lock, and %.0f times a token did not rise", v, s)
@@ -167,13 +167,13 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (record, error)
 	return r, nil
 }
 
-// tidy deletes what redsync leaves on a minority of the nodes when the end of a round cancels its
+// deleteRedsyncLeftovers deletes what redsync leaves on a minority of the nodes when the end of a round cancels its
 // Lock. Otherwise the next rounds would wait for those keys to expire.
-func (f *fleet) tidy(ctx context.Context) error {
-	if f.faulty || untuned(f.peer) != redsyncPeer {
+func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
+	if f.faulty || withoutTuning(f.peer) != redsyncPeer {
 		return nil
 	}
-	key, _ := (&spec{Peer: f.peer}).key(0)
+	key, _ := (&jobSpec{Peer: f.peer}).key(0)
 	for _, c := range f.servers.clients {
 		err := c.Del(ctx, key).Err()
 		if _, elsewhere := goredis.IsMovedError(err); err != nil && !elsewhere {
@@ -183,31 +183,31 @@ func (f *fleet) tidy(ctx context.Context) error {
 	return nil
 }
 
-// middle measures the servers in the middle half of a round. Waiters that are just starting, or are
+// measureMidRound measures the servers in the middle half of a round. Waiters that are just starting, or are
 // cut off, cost commands that belong to no cycle. An open load has no such waiters, and the
 // measurement would delay its calls.
-func (f *fleet) middle(ctx context.Context, o order) (info, error) {
+func (f *fleet) measureMidRound(ctx context.Context, o roundOrder) (serverStats, error) {
 	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
-		return info{}, nil
+		return serverStats{}, nil
 	}
 	sleep(ctx, time.Until(o.At.Add(o.For/4)))
-	before, err := f.info(ctx)
+	before, err := f.readStats(ctx)
 	if err != nil {
 		return before, err
 	}
 	sleep(ctx, time.Until(o.At.Add(o.For*3/4)))
-	after, err := f.info(ctx)
-	return after.less(before), err
+	after, err := f.readStats(ctx)
+	return after.minus(before), err
 }
 
-// info adds up the statistics of the servers. It returns nothing if one of them has none.
-func (f *fleet) info(ctx context.Context) (info, error) {
-	sum := info{calls: map[string]float64{}, cycles: float64(f.checks.cycles())}
+// readStats adds up the statistics of the servers. It returns nothing if one of them has none.
+func (f *fleet) readStats(ctx context.Context) (serverStats, error) {
+	sum := serverStats{calls: map[string]float64{}, cycles: float64(f.checks.cycles())}
 	if f.faulty {
 		return sum, nil
 	}
 	for _, c := range f.servers.clients {
-		one, err := readInfo(ctx, c)
+		one, err := readServerStats(ctx, c)
 		if err != nil {
 			return sum, err
 		}
@@ -217,7 +217,7 @@ func (f *fleet) info(ctx context.Context) (info, error) {
 }
 
 // add merges the reports of two processes.
-func (r *report) add(other report) {
+func (r *roundReport) add(other roundReport) {
 	r.Workers = append(r.Workers, other.Workers...)
 	for name, v := range other.Sums {
 		r.Sums[name] += v

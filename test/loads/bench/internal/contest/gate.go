@@ -5,17 +5,17 @@ import (
 	"sync"
 )
 
-// gate is a client whose goroutines queue inside the process, so that only the first of them asks
+// gatedClient is a client whose goroutines queue inside the process, so that only the first of them asks
 // the server. A program can do that with any library. Without it, the requests of a lock that polls
 // grow with its backlog, until they overload the machine.
-type gate struct {
+type gatedClient struct {
 	Client
 	firstByKey sync.Map // It has the channel gateLock.first of each key.
 }
 
-func behindGate(c Client) *gate { return &gate{Client: c} }
+func behindGate(c Client) *gatedClient { return &gatedClient{Client: c} }
 
-func (g *gate) Mutex(key string) Lock {
+func (g *gatedClient) Mutex(key string) Lock {
 	first, _ := g.firstByKey.LoadOrStore(key, make(chan struct{}, 1))
 	return gateLock{g.Client.Mutex(key), first.(chan struct{})}
 }

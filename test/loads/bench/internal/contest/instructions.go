@@ -22,7 +22,7 @@ const fewCycles, manyCycles = 300, 2300
 
 // countInstructions measures a free cycle with client and server under valgrind. It does not see
 // the kernel's instructions.
-func (h *host) countInstructions(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
+func (h *fakeTB) countInstructions(ctx context.Context, s settings, sc scenario, raw io.Writer) error {
 	if _, err := exec.LookPath("valgrind"); err != nil {
 		fmt.Fprintln(s.log, "  not measured:", err)
 		return nil
@@ -47,7 +47,7 @@ func (h *host) countInstructions(ctx context.Context, s settings, sc scenario, r
 				if !found {
 					return nil, errors.Join(fmt.Errorf("valgrind has not counted the %s", who), err)
 				}
-				counts[who+" instructions"] += sign * number(strings.TrimSpace(total)) / (manyCycles - fewCycles)
+				counts[who+" instructions"] += sign * floatOrZero(strings.TrimSpace(total)) / (manyCycles - fewCycles)
 			}
 		}
 		return counts, nil
@@ -56,17 +56,17 @@ func (h *host) countInstructions(ctx context.Context, s settings, sc scenario, r
 
 // serverCommand returns how a server is started, without its options. It asks a running one, since
 // the executable of a flavour may be a script.
-func (h *host) serverCommand(ctx context.Context, f redistest.Flavour) ([]string, error) {
+func (h *fakeTB) serverCommand(ctx context.Context, f redistest.Flavour) ([]string, error) {
 	redistest.NeedsControl(h, f)
 	running := redistest.Start(h, f, 1, "--set-proc-title", "no")[0]
-	line, err := os.ReadFile("/proc/" + serverFact(ctx, running.Client(), "process_id") + "/cmdline")
+	line, err := os.ReadFile("/proc/" + serverInfoField(ctx, running.Client(), "process_id") + "/cmdline")
 	command, _, _ := strings.Cut(string(line), "\x00--port\x00")
 	return strings.Split(command, "\x00"), err
 }
 
 // runCounted runs a job on a new server, and leaves the counts in dir, as "client" and "server".
-func runCounted(ctx context.Context, command []string, dir string, job spec) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*patience)
+func runCounted(ctx context.Context, command []string, dir string, job jobSpec) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	defer cancel()
 	valgrind := func(who string) []string {
 		out := filepath.Join(dir, who)
@@ -102,8 +102,8 @@ func runCounted(ctx context.Context, command []string, dir string, job spec) err
 	if err != nil {
 		return err
 	}
-	var ready, done report
-	err = errors.Join(p.enc.Encode(&order{}), p.dec.Decode(&ready), p.dec.Decode(&done), p.in.Close(), p.cmd.Wait())
+	var ready, done roundReport
+	err = errors.Join(p.enc.Encode(&roundOrder{}), p.dec.Decode(&ready), p.dec.Decode(&done), p.in.Close(), p.cmd.Wait())
 	if done.Err != "" {
 		return errors.New(done.Err)
 	}

@@ -20,10 +20,10 @@ import (
 type redsyncClient struct {
 	rs   *redsync.Redsync
 	all  []goredis.UniversalClient
-	spec *spec
+	spec *jobSpec
 }
 
-func newRedsync(s *spec) (*redsyncClient, error) {
+func newRedsync(s *jobSpec) (*redsyncClient, error) {
 	c := &redsyncClient{all: dialAll(s), spec: s}
 	var pools []redsyncredis.Pool
 	for _, g := range c.all {
@@ -40,11 +40,11 @@ func newRedsync(s *spec) (*redsyncClient, error) {
 func (c *redsyncClient) Close() { closeAll(c.all) }
 
 func (c *redsyncClient) Mutex(key string) Lock {
-	options := []redsync.Option{redsync.WithExpiry(ttl)}
+	options := []redsync.Option{redsync.WithExpiry(lockTTL)}
 	switch {
-	case c.spec.gated():
+	case c.spec.isGated():
 		options = append(options, redsync.WithRetryDelayFunc(func(int) time.Duration { return c.spec.randomPause() }), redsync.WithTries(math.MaxInt))
-	case c.spec.tuned():
+	case c.spec.isTuned():
 		options = append(options, redsync.WithRetryDelay(tunedPause), redsync.WithTries(math.MaxInt), redsync.WithFailFast(true))
 	}
 	return &redsyncLock{c.rs.NewMutex(key, options...)}
@@ -65,10 +65,10 @@ func (l *redsyncLock) Unlock() error {
 type redislockClient struct {
 	c    goredis.UniversalClient
 	l    *redislock.Client
-	spec *spec
+	spec *jobSpec
 }
 
-func newRedislock(s *spec) (*redislockClient, error) {
+func newRedislock(s *jobSpec) (*redislockClient, error) {
 	c := dialAll(s)[0]
 	sender, err := autoPipeline(s, c)
 	return &redislockClient{c, redislock.New(sender), s}, err
@@ -87,19 +87,19 @@ type redislockLock struct {
 func (l *redislockLock) Lock(ctx context.Context) (err error) {
 	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(100 * time.Millisecond)}
 	switch {
-	case l.c.spec.gated():
+	case l.c.spec.isGated():
 		wait.RetryStrategy = randomBackoff{l.c.spec}
-	case l.c.spec.tuned():
+	case l.c.spec.isTuned():
 		wait.RetryStrategy = redislock.LinearBackoff(tunedPause)
 	}
-	l.held, err = l.c.l.Obtain(ctx, l.key, ttl, wait)
+	l.held, err = l.c.l.Obtain(ctx, l.key, lockTTL, wait)
 	return err
 }
 
 func (l *redislockLock) Unlock() error { return l.held.Release(context.Background()) }
 func (l *redislockLock) Token() int64  { return 0 }
 
-type randomBackoff struct{ spec *spec }
+type randomBackoff struct{ spec *jobSpec }
 
 func (b randomBackoff) NextBackoff() time.Duration { return b.spec.randomPause() }
 
@@ -107,19 +107,19 @@ func (b randomBackoff) NextBackoff() time.Duration { return b.spec.randomPause()
 // one server.
 type rueidisClient struct{ l rueidislock.Locker }
 
-func newRueidis(s *spec) (*rueidisClient, error) {
+func newRueidis(s *jobSpec) (*rueidisClient, error) {
 	client := rueidis.ClientOption{InitAddress: s.Addrs} // it detects a cluster
-	if s.Topology == sentinels {
+	if s.Topology == sentinelTopology {
 		client.Sentinel.MasterSet = redistest.Watched
 	}
 	l, err := rueidislock.NewLocker(rueidislock.LockerOption{
 		ClientOption:   client,
 		KeyMajority:    1,
 		NoLoopTracking: true,
-		KeyValidity:    ttl,
+		KeyValidity:    lockTTL,
 
 		// By default it gives up a request after 20 ms, and may then wait for a free key for ever.
-		TryNextAfter: ttl,
+		TryNextAfter: lockTTL,
 	})
 	return &rueidisClient{l}, err
 }

@@ -9,23 +9,23 @@ import (
 	"time"
 )
 
-// link is a relay that makes the round trip to a server longer, and needs no privileges. It delays
+// delayLink is a relay that makes the round trip to a server longer, and needs no privileges. It delays
 // only what the server sends: no client can tell that from half of the delay in each direction.
-type link struct {
+type delayLink struct {
 	addr, server string
 	toRedis      bool
 	delay        atomic.Int64 // nanoseconds
 	requests     atomic.Int64 // that clients have sent, if the server is Redis
 }
 
-// link starts a relay that ends with the host.
-func (h *host) link(on store, server string, delay time.Duration) *link {
+// startLink starts a relay that ends with the host.
+func (h *fakeTB) startLink(on storeKind, server string, delay time.Duration) *delayLink {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		h.Fatal(err)
 	}
 	h.Cleanup(func() { listener.Close() })
-	l := &link{addr: listener.Addr().String(), server: server, toRedis: on == onRedis}
+	l := &delayLink{addr: listener.Addr().String(), server: server, toRedis: on == onRedis}
 	l.delay.Store(int64(delay))
 	go func() {
 		for {
@@ -40,7 +40,7 @@ func (h *host) link(on store, server string, delay time.Duration) *link {
 }
 
 // relay serves one connection until either side closes it.
-func (l *link) relay(client net.Conn) {
+func (l *delayLink) relay(client net.Conn) {
 	defer client.Close()
 	alarm, err := newAlarm()
 	if err != nil {
@@ -82,15 +82,15 @@ func (l *link) relay(client net.Conn) {
 	}
 }
 
-// delays are what a link was measured to cost, in microseconds.
-type delays struct {
+// linkDelays are what a link was measured to cost, in microseconds.
+type linkDelays struct {
 	added       float64 // to a round trip
 	read, write float64 // the whole time of the cheapest requests
 }
 
 // calibrate takes the relay's own time off the delay, by comparing requests that go directly to the
 // server with those that go through the link.
-func (l *link) calibrate(ctx context.Context, direct, linked requests) (d delays, err error) {
+func (l *delayLink) calibrate(ctx context.Context, direct, linked latencyProbes) (d linkDelays, err error) {
 	const corrections = 2
 	want := l.delay.Load()
 	for i := range corrections + 1 {

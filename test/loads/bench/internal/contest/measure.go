@@ -12,54 +12,54 @@ import (
 	"time"
 )
 
-// patience limits a step that takes seconds, so that a lock that hangs leaves time for the others.
-const patience = time.Minute
+// stepTimeout limits a step that takes seconds, so that a lock that hangs leaves time for the others.
+const stepTimeout = time.Minute
 
 // measure runs one scenario, and replaces its file of records. A peer that fails gets a record with
 // its error, and the others go on. So measure itself fails only if it can't write.
 func measure(ctx context.Context, s settings, sc scenario) error {
-	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return peer != idealPeer && !s.wants(peer) })
+	sc.peers = slices.DeleteFunc(slices.Clone(sc.peers), func(peer string) bool { return peer != idealPeer && !s.includesPeer(peer) })
 	if len(sc.peers) == 0 {
 		return nil
 	}
-	raw, err := os.Create(filepath.Join(s.out, sc.name+".jsonl"))
+	raw, err := os.Create(filepath.Join(s.outDir, sc.name+".jsonl"))
 	if err != nil {
 		return err
 	}
 	defer raw.Close()
-	cause := contend(ctx, s, sc, raw)
+	cause := runRounds(ctx, s, sc, raw)
 	if cause == nil {
 		return nil
 	}
 	for _, peer := range sc.peers {
-		if err := s.keep(raw, failure(sc.name, peer, cause)); err != nil {
+		if err := s.saveRecord(raw, failureRecord(sc.name, peer, cause)); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// keep writes a record, and a line of progress.
-func (s settings) keep(raw io.Writer, r record) error {
+// saveRecord writes a record, and a line of progress.
+func (s settings) saveRecord(raw io.Writer, r roundRecord) error {
 	r.Machine = s.machine
 	fmt.Fprintf(s.log, "  %d %-25s %s\n", r.Round, r.Peer, r)
 	return r.write(raw)
 }
 
-// contend lets the peers take turns, round by round. Its error concerns all of them.
-func contend(ctx context.Context, s settings, sc scenario, raw io.Writer) (err error) {
+// runRounds lets the peers take turns, round by round. Its error concerns all of them.
+func runRounds(ctx context.Context, s settings, sc scenario, raw io.Writer) (err error) {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	h := newHost()
-	defer h.end(&err)
+	h := newFakeTB()
+	defer h.finish(&err)
 	switch sc.name {
-	case instructions:
+	case instructionsScenario:
 		return h.countInstructions(ctx, s, sc, raw)
-	case everyStore:
+	case everyStoreScenario:
 		return measureEveryStore(ctx, s, sc, raw)
 	}
-	fleets, err := h.enlist(ctx, s, sc, raw)
+	fleets, err := h.startFleets(ctx, s, sc, raw)
 	if err != nil || len(fleets) == 0 {
 		return err
 	}
@@ -67,10 +67,10 @@ func contend(ctx context.Context, s settings, sc scenario, raw io.Writer) (err e
 		if n == 1 && sc.fault != nil {
 			sc.fault(fleets[0].servers)
 		}
-		if sc.isOpen() {
-			err = openTurn(ctx, s, sc, fleets, n, raw)
+		if sc.isOpenLoad() {
+			err = runOpenLoadRound(ctx, s, sc, fleets, n, raw)
 		} else {
-			err = turn(ctx, s, fleets, n, raw)
+			err = runRound(ctx, s, fleets, n, raw)
 		}
 		if err != nil {
 			return err
@@ -82,21 +82,21 @@ func contend(ctx context.Context, s settings, sc scenario, raw io.Writer) (err e
 // measureOnce keeps the figures of each peer, for a scenario without rounds.
 func measureOnce(s settings, sc scenario, raw io.Writer, figures func(peer string) (map[string]float64, error)) error {
 	for _, peer := range sc.peers {
-		r := record{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage()}
+		r := roundRecord{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage()}
 		var err error
 		if r.Values, err = figures(peer); err != nil {
-			r = failure(sc.name, peer, err)
+			r = failureRecord(sc.name, peer, err)
 		}
-		if err := s.keep(raw, r); err != nil {
+		if err := s.saveRecord(raw, r); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// enlist starts the servers, and the processes of each peer. They end with the host.
-func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Writer) (fleets []*fleet, err error) {
-	on, err := h.serve(ctx, s.flavour, sc)
+// startFleets starts the servers, and the processes of each peer. They end with the host.
+func (h *fakeTB) startFleets(ctx context.Context, s settings, sc scenario, raw io.Writer) (fleets []*fleet, err error) {
+	on, err := h.startServers(ctx, s.flavour, sc)
 	if err != nil {
 		return nil, err
 	}
@@ -106,11 +106,11 @@ func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Write
 		}
 		profile := ""
 		if s.profile {
-			profile = filepath.Join(s.out, sc.name+"-"+strings.ReplaceAll(peer, "/", "-"))
+			profile = filepath.Join(s.outDir, sc.name+"-"+strings.ReplaceAll(peer, "/", "-"))
 		}
-		f, err := h.launch(ctx, sc, peer, profile, on)
+		f, err := h.startFleet(ctx, sc, peer, profile, on)
 		if err != nil {
-			if err := s.keep(raw, failure(sc.name, peer, err)); err != nil {
+			if err := s.saveRecord(raw, failureRecord(sc.name, peer, err)); err != nil {
 				return nil, err
 			}
 			continue
@@ -121,35 +121,35 @@ func (h *host) enlist(ctx context.Context, s settings, sc scenario, raw io.Write
 	return fleets, nil
 }
 
-// slowRounds is the number of rounds for a peer whose rounds take far too long. A few are enough to
+// maxSlowRounds is the number of rounds for a peer whose rounds take far too long. A few are enough to
 // judge it.
-const slowRounds = 2
+const maxSlowRounds = 2
 
-// turn is one round of each peer.
-func turn(ctx context.Context, s settings, fleets []*fleet, n int, raw io.Writer) error {
+// runRound is one round of each peer.
+func runRound(ctx context.Context, s settings, fleets []*fleet, n int, raw io.Writer) error {
 	for i := range fleets {
 		f := fleets[(i+n)%len(fleets)] // nobody is always the first
-		if f.gone || f.overlong >= slowRounds {
+		if f.failed || f.slowRoundCount >= maxSlowRounds {
 			continue
 		}
 		began := time.Now()
-		length := max(s.length, f.length)
+		length := max(s.roundLength, f.minRoundLength)
 		if n == 0 {
 			length = min(length, time.Second/2)
 		}
 		r, err := f.round(ctx, length)
 		switch {
 		case err != nil:
-			r = failure(f.scenario, f.peer, errors.Join(context.Cause(ctx), err))
-			f.gone = true
+			r = failureRecord(f.scenario, f.peer, errors.Join(context.Cause(ctx), err))
+			f.failed = true
 		case n == 0:
 			continue
 		}
 		if time.Since(began) > 3*length+time.Second {
-			f.overlong++
+			f.slowRoundCount++
 		}
 		r.Round = n
-		if err := s.keep(raw, r); err != nil {
+		if err := s.saveRecord(raw, r); err != nil {
 			return err
 		}
 	}

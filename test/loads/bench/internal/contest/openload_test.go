@@ -39,10 +39,10 @@ func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 
 // A call finds its key busy as often as a key is in use.
 func TestCallsForManyKeysSeldomCollide(t *testing.T) {
-	sc := manyKeys[0]
+	sc := manyKeyScenarios[0]
 	round := traffic{Calls: 50_000, PerSecond: sc.traffic.PerSecond, Seed: 1}
-	waits := idealWaits(round.arrivals(sc.processes, sc.job.Keys), sc.job.Hold, sc.link)
-	collided := slices.DeleteFunc(waits, func(wait float64) bool { return wait == micros(sc.link) })
+	waits := idealWaits(round.arrivals(sc.processes, sc.job.Keys), sc.job.Hold, sc.linkDelay)
+	collided := slices.DeleteFunc(waits, func(wait float64) bool { return wait == micros(sc.linkDelay) })
 	if got := 100 * float64(len(collided)) / float64(round.Calls); math.Abs(got-2.1) > 0.3 {
 		t.Errorf("%.1f %% of the calls collide, want 2.1 %%", got)
 	}
@@ -51,7 +51,7 @@ func TestCallsForManyKeysSeldomCollide(t *testing.T) {
 // grantingClient has locks that exclude nobody.
 type grantingClient struct{ Client }
 
-func (grantingClient) Mutex(string) Lock { return numbered(0) }
+func (grantingClient) Mutex(string) Lock { return fixedTokenLock(0) }
 
 func TestGateQueuesOnlyCallsForTheSameKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -84,35 +84,35 @@ func TestCountRequests(t *testing.T) {
 }
 
 // roundWith returns a round of 100 calls. Two of them wait for the tail, and the others for the median, both in ms.
-func roundWith(median, tail float64) record {
+func roundWith(median, tail float64) roundRecord {
 	waits := append(slices.Repeat([]float64{1000 * median}, 98), 1000*tail, 1000*tail)
-	return record{Waits: waits, Values: map[string]float64{requestsEach.key: 3, failedCalls.key: 1}}
+	return roundRecord{Waits: waits, Values: map[string]float64{requestsPerLockColumn.key: 3, failedCallsColumn.key: 1}}
 }
 
 func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
-	a := results{usualHolds[0].name: {
-		ours:                  {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
-		redsyncPeer + gated:   {roundWith(5, 11), roundWith(5, 17)},
-		redsyncPeer + relaxed: {roundWith(2, 55)},
-		redislockPeer + gated: {roundWith(3, 33)},
-		redsyncPeer:           {roundWith(1, 888)},
-		redislockPeer:         {roundWith(4, 777)},
+	a := results{usualHoldScenarios[0].name: {
+		distmutexPeer:               {roundWith(6, 20), roundWith(7, 21), roundWith(8, 22), roundWith(9, 30), roundWith(9, 900)},
+		redsyncPeer + gatedSuffix:   {roundWith(5, 11), roundWith(5, 17)},
+		redsyncPeer + relaxedSuffix: {roundWith(2, 55)},
+		redislockPeer + gatedSuffix: {roundWith(3, 33)},
+		redsyncPeer:                 {roundWith(1, 888)},
+		redislockPeer:               {roundWith(4, 777)},
 	}}
-	table := a.waitTable(usualHolds)
-	wantParts(t, table,
+	table := a.waitTable(usualHoldScenarios)
+	wantContains(t, table,
 		"| **distmutex** | 8 (6–9) | 22 (20–900) | 5 | 3.0 |",
 		"| redsync/tuned | 5 (5–5) | 11 (11–17) | 2 | 3.0 |",
 		"| redsync/relaxed | 2 (2–2) | 55 (55–55) | 1 | 3.0 |",
 		"| redislock | 4 (4–4) | 777 (777–777) | 1 | 3.0 |")
-	wantParts(t, waitsInBrief(a), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
-	wantParts(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
+	wantContains(t, readmeWaitTable(a), "| one key, one server | 8 / 22 | 1 / 888 | 2 / 11 |")
+	wantContains(t, plot(a), ">22<", ">11<", ">33<", "from the best round to the worst")
 
 	// Without pooling, the middle round would give a 99th percentile of 1.
-	a[usualHolds[0].name][ours] = []record{roundWith(1, 1), roundWith(1, 1), roundWith(50, 50)}
-	wantParts(t, a.waitTable(usualHolds), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
+	a[usualHoldScenarios[0].name][distmutexPeer] = []roundRecord{roundWith(1, 1), roundWith(1, 1), roundWith(50, 50)}
+	wantContains(t, a.waitTable(usualHoldScenarios), "| **distmutex** | 1 (1–50) | 50 (1–50) |")
 
-	a[usualHolds[0].name][redsyncPeer+relaxed] = []record{{Err: "it hung"}}
-	wantParts(t, waitsInBrief(a), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
+	a[usualHoldScenarios[0].name][redsyncPeer+relaxedSuffix] = []roundRecord{{Err: "it hung"}}
+	wantContains(t, readmeWaitTable(a), "| one key, one server | 1 / 50 | 1 / 888 | failed / failed |")
 	if svg := plot(a); strings.Contains(svg, "NaN") || !strings.Contains(svg, ">failed<") {
 		t.Errorf("the plot does not show that a lock has failed:\n%s", svg)
 	}
@@ -121,7 +121,7 @@ func TestWaitsArePooledAndNoneIsWithheld(t *testing.T) {
 // make bench writes both files, so a figure that differs was changed by hand.
 func TestReadmeHasTheWaitsOfThePage(t *testing.T) {
 	figuresOf := func(path, section string) (figures []string) {
-		_, table, _ := strings.Cut(contents(t, path), "<!-- "+section+" -->")
+		_, table, _ := strings.Cut(mustReadFile(t, path), "<!-- "+section+" -->")
 		table, _, _ = strings.Cut(table, "<!-- end of "+section+" -->")
 		for _, match := range regexp.MustCompile(`[|/] ([0-9.,]+) `).FindAllStringSubmatch(table, -1) {
 			figures = append(figures, match[1])

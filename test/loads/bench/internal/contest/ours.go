@@ -14,14 +14,14 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// session is distmutex with every feature: tokens, renewal, and telemetry with no-op providers.
-type session struct {
-	s       *mutex.Session
-	clean   func()
-	readers bool
+// distmutexClient is distmutex with every feature: tokens, renewal, and telemetry with no-op providers.
+type distmutexClient struct {
+	s            *mutex.Session
+	closeBackend func()
+	readers      bool
 }
 
-func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
+func newDistmutexClient(s *jobSpec, b backend.Backend, clean func()) (*distmutexClient, error) {
 	tel, err := telemetry.New(&telemetry.Options{
 		TracerProvider: tracenoop.NewTracerProvider(),
 		MeterProvider:  metricnoop.NewMeterProvider(),
@@ -29,33 +29,33 @@ func newSession(s *spec, b backend.Backend, clean func()) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	o := &mutex.Options{TTL: ttl, AsyncUnlock: s.Peer == oursAsync}
+	o := &mutex.Options{TTL: lockTTL, AsyncUnlock: s.Peer == distmutexAsyncPeer}
 	m, err := mutex.NewSession(backend.Wrap(b, tel.Middleware), o)
 	if err != nil {
 		return nil, err
 	}
-	return &session{m, clean, s.Readers}, nil
+	return &distmutexClient{m, clean, s.Readers}, nil
 }
 
-func newOurs(s *spec) (*session, error) {
+func openDistmutex(s *jobSpec) (*distmutexClient, error) {
 	switch s.Store {
 	case onPostgres:
-		return newOursOnPostgres(s)
+		return openDistmutexOnPostgres(s)
 	case onEtcd:
-		return newOursOnEtcd(s)
+		return openDistmutexOnEtcd(s)
 	}
-	return newOursOnRedis(s)
+	return openDistmutexOnRedis(s)
 }
 
-func newOursOnRedis(s *spec) (*session, error) {
-	o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Unsharded: s.Peer == oursUnsharded}
-	if s.Peer == oursNew {
+func openDistmutexOnRedis(s *jobSpec) (*distmutexClient, error) {
+	o := &redis.Options{Logger: slog.New(slog.DiscardHandler), Unsharded: s.Peer == distmutexUnshardedPeer}
+	if s.Peer == distmutexNewPeer {
 		c := dialAll(s)[0]
 		b, err := redis.New(c, o)
 		if err != nil {
 			return nil, err
 		}
-		return newSession(s, b, func() { b.Close(cancelled()); c.Close() })
+		return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); c.Close() })
 	}
 	b, err := redis.Open(context.Background(), o, s.Topology.urls(s.Addrs)...)
 	if err != nil {
@@ -67,37 +67,37 @@ func newOursOnRedis(s *spec) (*session, error) {
 			return nil, err
 		}
 	}
-	return newSession(s, b, func() { b.Close(cancelled()) })
+	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()) })
 }
 
-// cancelled is a context that has ended: servers may be frozen, and nobody waits.
-func cancelled() context.Context {
+// cancelledContext is a context that has ended: servers may be frozen, and nobody waits.
+func cancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	return ctx
 }
 
-func (s *session) Mutex(key string) Lock {
+func (s *distmutexClient) Mutex(key string) Lock {
 	if s.readers {
-		return &leased{hold: s.s.RWMutex(key).RHold}
+		return &distmutexLock{hold: s.s.RWMutex(key).RHold}
 	}
-	return &leased{hold: s.s.Mutex(key).Hold}
+	return &distmutexLock{hold: s.s.Mutex(key).Hold}
 }
 
-func (s *session) Close() {
-	s.s.Close(cancelled())
-	s.clean()
+func (s *distmutexClient) Close() {
+	s.s.Close(cancelledContext())
+	s.closeBackend()
 }
 
-type leased struct {
+type distmutexLock struct {
 	hold func(context.Context) (*mutex.Hold, error)
 	h    *mutex.Hold
 }
 
-func (l *leased) Lock(ctx context.Context) (err error) {
+func (l *distmutexLock) Lock(ctx context.Context) (err error) {
 	l.h, err = l.hold(ctx)
 	return err
 }
 
-func (l *leased) Unlock() error { return l.h.Unlock(context.Background()) }
-func (l *leased) Token() int64  { return int64(l.h.Token()) }
+func (l *distmutexLock) Unlock() error { return l.h.Unlock(context.Background()) }
+func (l *distmutexLock) Token() int64  { return int64(l.h.Token()) }

@@ -8,27 +8,27 @@ import (
 	"time"
 )
 
-// line is a line of a table of closed loops.
-type line struct {
-	what, scenario string
-	ours           string // the variant of distmutex
+// rateRow is a line of a table of closed loops.
+type rateRow struct {
+	title, scenario string
+	ourPeer         string // the variant of distmutex
 }
 
-var redisRates = []line{
-	{"**one server**: 1 goroutine", "one", ours},
-	{"1 goroutine, over 1 ms", "one-1ms", ours},
-	{"64 goroutines, free keys", "free", ours},
-	{"the same with `Unsharded`", "free", oursUnsharded},
-	{"32 goroutines, one key", "local", ours},
-	{"8 processes, one key", "processes", ours},
-	{"**sentinels**: 8 processes, one key", "sentinels-processes", ours},
-	{"**cluster**: 8 processes, one key", "cluster-processes", ours},
-	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", ours},
-	{"8 processes, one key, over 1 ms", "quorum-processes-1ms", ours},
+var redisRateRows = []rateRow{
+	{"**one server**: 1 goroutine", "one", distmutexPeer},
+	{"1 goroutine, over 1 ms", "one-1ms", distmutexPeer},
+	{"64 goroutines, free keys", "free", distmutexPeer},
+	{"the same with `Unsharded`", "free", distmutexUnshardedPeer},
+	{"32 goroutines, one key", "local", distmutexPeer},
+	{"8 processes, one key", "processes", distmutexPeer},
+	{"**sentinels**: 8 processes, one key", "sentinels-processes", distmutexPeer},
+	{"**cluster**: 8 processes, one key", "cluster-processes", distmutexPeer},
+	{"**quorum of three**: 1 goroutine, over 1 ms", "quorum-one-1ms", distmutexPeer},
+	{"8 processes, one key, over 1 ms", "quorum-processes-1ms", distmutexPeer},
 }
 
 // scenariosOf returns each scenario of a table once.
-func scenariosOf(table []line) (names []string) {
+func scenariosOf(table []rateRow) (names []string) {
 	for _, l := range table {
 		if !slices.Contains(names, l.scenario) {
 			names = append(names, l.scenario)
@@ -39,21 +39,21 @@ func scenariosOf(table []line) (names []string) {
 
 // redisRateTable has the medians over the rounds, and how they were measured. It is empty if none was.
 func redisRateTable(a results) string {
-	heads := []string{ours, "fastest other library", "ratio", "which library", "redsync's defaults"}
-	text := a.rateTable(heads, redisRates, func(l line) []string {
+	heads := []string{distmutexPeer, "fastest other library", "ratio", "which library", "redsync's defaults"}
+	text := a.rateTable(heads, redisRateRows, func(l rateRow) []string {
 		fastest := a.fastestLibrary(l.scenario)
-		return append(a.compare(l, fastest), label(fastest), a.median(l.scenario, redsyncPeer, rate).withRange())
+		return append(a.comparisonCells(l, fastest), peerLabel(fastest), a.median(l.scenario, redsyncPeer, rateColumn).withRange())
 	})
 	if text == "" {
 		return ""
 	}
-	return text + a.setup(scenariosOf(redisRates))
+	return text + a.describeSetup(scenariosOf(redisRateRows))
 }
 
-// compare returns the cells for our rate, the other peer's rate, and their ratio.
-func (a results) compare(l line, other string) []string {
-	ourRate := a.median(l.scenario, l.ours, rate)
-	otherRate := a.median(l.scenario, other, rate)
+// comparisonCells returns the cells for our rate, the other peer's rate, and their ratio.
+func (a results) comparisonCells(l rateRow, other string) []string {
+	ourRate := a.median(l.scenario, l.ourPeer, rateColumn)
+	otherRate := a.median(l.scenario, other, rateColumn)
 	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.dividedBy(otherRate)}
 }
 
@@ -65,7 +65,7 @@ func (a results) fastestLibrary(scenario string) (fastest string) {
 		if !isLibrary(peer) {
 			continue
 		}
-		cycles := a.median(scenario, peer, rate)
+		cycles := a.median(scenario, peer, rateColumn)
 		if cycles.failed {
 			return peer
 		}
@@ -77,40 +77,40 @@ func (a results) fastestLibrary(scenario string) (fastest string) {
 }
 
 // rateTable has the lines that were measured, and ends with a blank line. It is empty if none was.
-func (a results) rateTable(heads []string, lines []line, cells func(line) []string) string {
+func (a results) rateTable(heads []string, lines []rateRow, cells func(rateRow) []string) string {
 	var rows strings.Builder
 	for _, l := range lines {
 		if a.has(l.scenario) {
-			writeRow(&rows, append([]string{l.what}, cells(l)...))
+			writeRow(&rows, append([]string{l.title}, cells(l)...))
 		}
 	}
 	if rows.Len() == 0 {
 		return ""
 	}
-	return header(rate.head, heads) + rows.String() + "\n"
+	return tableHeader(rateColumn.heading, heads) + rows.String() + "\n"
 }
 
-func header(corner string, heads []string) string {
+func tableHeader(corner string, heads []string) string {
 	var s strings.Builder
 	writeRow(&s, append([]string{corner}, heads...))
 	return s.String() + "|---|" + strings.Repeat("--:|", len(heads)) + "\n"
 }
 
-// setup says on what the scenarios were measured, and how exact their links were.
-func (a results) setup(names []string) string {
+// describeSetup says on what the scenarios were measured, and how exact their links were.
+func (a results) describeSetup(names []string) string {
 	var machine string
 	var rounds int
 	added := map[time.Duration][]float64{}
 	for _, name := range names {
-		sc, _ := find(name)
+		sc, _ := findScenario(name)
 		for _, r := range a.rounds(sc) {
 			if r.Peer == idealPeer { // it has no server and no link
 				continue
 			}
 			machine = r.Server + ", " + r.Machine
 			rounds = max(rounds, r.Round)
-			if sc.link > 0 {
-				added[sc.link] = append(added[sc.link], r.Values["link"]/1000)
+			if sc.linkDelay > 0 {
+				added[sc.linkDelay] = append(added[sc.linkDelay], r.Values["link"]/1000)
 			}
 		}
 	}
@@ -121,19 +121,19 @@ func (a results) setup(names []string) string {
 	return text
 }
 
-// byPeer is the table of one scenario, with a column for each peer. It is empty without results.
-func (a results) byPeer(name, corner string) string {
+// tableByPeer is the table of one scenario, with a column for each peer. It is empty without results.
+func (a results) tableByPeer(name, corner string) string {
 	if !a.has(name) {
 		return ""
 	}
-	sc, _ := find(name)
+	sc, _ := findScenario(name)
 	var rows strings.Builder
 	for _, c := range sc.columns {
-		row := []string{c.head}
+		row := []string{c.heading}
 		for _, peer := range sc.peers {
 			row = append(row, a.median(name, peer, c).String())
 		}
 		writeRow(&rows, row)
 	}
-	return header(corner, sc.peers) + rows.String()
+	return tableHeader(corner, sc.peers) + rows.String()
 }

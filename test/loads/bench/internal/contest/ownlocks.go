@@ -9,60 +9,60 @@ import (
 // readerHold is long enough that the lock limits the readers, and not the processors.
 const readerHold = 20 * time.Millisecond
 
-// besideOwnLock returns a scenario in which processes use one key of PostgreSQL or etcd.
-func besideOwnLock(on store, processes int) scenario {
-	sc := scenario{servers: 1, link: farLink, processes: processes, length: time.Second,
-		job:     spec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
-		columns: []column{rate, perFirst, inReads, inWrites, jain, longest}}
+// nativeLockScenario returns a scenario in which processes use one key of PostgreSQL or etcd.
+func nativeLockScenario(on storeKind, processes int) scenario {
+	sc := scenario{servers: 1, linkDelay: farLinkDelay, processes: processes, minRoundLength: time.Second,
+		job:     jobSpec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
+		columns: []column{rateColumn, rateRatioColumn, periodInReadsColumn, periodInWritesColumn, fairnessColumn, longestWaitColumn}}
 	who := fmt.Sprintf("%d processes, one key, over 1 ms", processes)
 	if processes == 1 {
 		who = "free key, over 1 ms"
-		sc.length = contendedRound
+		sc.minRoundLength = contendedRoundLength
 	}
 	if on == onEtcd {
 		sc.name = "etcd-" + itoa(processes)
-		sc.what = "etcd, " + who
-		sc.peers = []string{concurrencyPeer, ours}
-		sc.length *= 2 // etcd serves a new watch of the past only every 100 ms
+		sc.title = "etcd, " + who
+		sc.peers = []string{concurrencyPeer, distmutexPeer}
+		sc.minRoundLength *= 2 // etcd serves a new watch of the past only every 100 ms
 	} else {
 		sc.name = "postgres-" + itoa(processes)
-		sc.what = "PostgreSQL, " + who
-		sc.peers = []string{advisoryPeer, ours, oursListening}
+		sc.title = "PostgreSQL, " + who
+		sc.peers = []string{advisoryPeer, distmutexPeer, distmutexListenPeer}
 	}
 	return sc
 }
 
-// reading returns the scenario with some readers in each process, and no writer.
-func (sc scenario) reading(goroutines int) scenario {
+// withReaders returns the scenario with some readers in each process, and no writer.
+func (sc scenario) withReaders(goroutines int) scenario {
 	sc.name += "-readers-" + itoa(goroutines)
-	sc.what += fmt.Sprintf(": readers alone, %d in each process", goroutines)
-	sc.peers = []string{advisoryPeer, ours} // readers never wait, so Listen changes nothing
+	sc.title += fmt.Sprintf(": readers alone, %d in each process", goroutines)
+	sc.peers = []string{advisoryPeer, distmutexPeer} // readers never wait, so Listen changes nothing
 	sc.job.Readers = true
 	sc.job.Goroutines = goroutines
 	sc.job.Hold = readerHold
 	return sc
 }
 
-var ownLockRates = []line{
-	{"**PostgreSQL**: free key", "postgres-1", ours},
-	{"8 processes, one key", "postgres-8", ours},
-	{"the same with `Listen`", "postgres-8", oursListening},
-	{"32 processes that only read", "postgres-32-readers-1", ours},
-	{"**etcd**: free key", "etcd-1", ours},
-	{"32 processes, one key", "etcd-32", ours},
+var nativeLockRateRows = []rateRow{
+	{"**PostgreSQL**: free key", "postgres-1", distmutexPeer},
+	{"8 processes, one key", "postgres-8", distmutexPeer},
+	{"the same with `Listen`", "postgres-8", distmutexListenPeer},
+	{"32 processes that only read", "postgres-32-readers-1", distmutexPeer},
+	{"**etcd**: free key", "etcd-1", distmutexPeer},
+	{"32 processes, one key", "etcd-32", distmutexPeer},
 }
 
-// ownLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
-func ownLockTable(a results) string {
-	text := a.rateTable([]string{ours, "the store's own lock", "ratio"}, ownLockRates, func(l line) []string {
-		sc, _ := find(l.scenario)
-		return a.compare(l, sc.peers[0])
+// nativeLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
+func nativeLockTable(a results) string {
+	text := a.rateTable([]string{distmutexPeer, "the store's own lock", "ratio"}, nativeLockRateRows, func(l rateRow) []string {
+		sc, _ := findScenario(l.scenario)
+		return a.comparisonCells(l, sc.peers[0])
 	})
-	return text + a.delaysOf(onPostgres) + a.delaysOf(onEtcd)
+	return text + a.describeDelays(onPostgres) + a.describeDelays(onEtcd)
 }
 
-// delaysOf says how long the cheapest requests to a store took. It is empty if none was measured.
-func (a results) delaysOf(on store) string {
+// describeDelays says how long the cheapest requests to a store took. It is empty if none was measured.
+func (a results) describeDelays(on storeKind) string {
 	var server string
 	var reads, writes []float64
 	for _, sc := range scenarios {

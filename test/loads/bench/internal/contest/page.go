@@ -7,35 +7,35 @@ import (
 	"strings"
 )
 
-// section is the tables of a page between two comments with its name.
-type section struct {
+// pageSection is the tables of a page between two comments with its name.
+type pageSection struct {
 	name      string
 	scenarios []string // that it shows
 	table     func(results) string
 }
 
-func sections() []section {
-	return []section{
-		{"waits", namesOf(usualHolds), func(a results) string { return a.waitTable(usualHolds) }},
-		{"short holds", namesOf(shortHolds), func(a results) string { return a.waitTable(shortHolds) }},
-		{"many keys", namesOf(manyKeys), func(a results) string { return a.waitTable(manyKeys) }},
-		{"times", scenariosOf(redisRates), redisRateTable},
-		{"own locks", scenariosOf(ownLockRates), ownLockTable},
-		{"stores", []string{everyStore}, func(a results) string { return a.byPeer(everyStore, "ms") }},
+func pageSections() []pageSection {
+	return []pageSection{
+		{"waits", namesOf(usualHoldScenarios), func(a results) string { return a.waitTable(usualHoldScenarios) }},
+		{"short holds", namesOf(shortHoldScenarios), func(a results) string { return a.waitTable(shortHoldScenarios) }},
+		{"many keys", namesOf(manyKeyScenarios), func(a results) string { return a.waitTable(manyKeyScenarios) }},
+		{"times", scenariosOf(redisRateRows), redisRateTable},
+		{"own locks", scenariosOf(nativeLockRateRows), nativeLockTable},
+		{"stores", []string{everyStoreScenario}, func(a results) string { return a.tableByPeer(everyStoreScenario, "ms") }},
 	}
 }
 
 // readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
 // run gives the README no figure that the page lacks.
-func readmeSections() []section {
-	return []section{{"waits", namesOf(slices.Concat(usualHolds, manyKeys)), waitsInBrief}}
+func readmeSections() []pageSection {
+	return []pageSection{{"waits", namesOf(slices.Concat(usualHoldScenarios, manyKeyScenarios)), readmeWaitTable}}
 }
 
 // pageScenarios returns the scenarios that the page shows, section by section.
 func pageScenarios() (all []scenario) {
-	for _, s := range sections() {
+	for _, s := range pageSections() {
 		for _, name := range s.scenarios {
-			sc, _ := find(name)
+			sc, _ := findScenario(name)
 			all = append(all, sc)
 		}
 	}
@@ -50,22 +50,22 @@ func (a results) has(scenarios ...string) bool {
 // publish puts the tables into the page and, if it has a path, into the README. It writes the plot
 // beside the page, unless rows would be missing.
 func publish(a results, page, readme string) error {
-	if err := paste(a, sections(), page); err != nil {
+	if err := replaceSections(a, pageSections(), page); err != nil {
 		return err
 	}
 	if readme != "" {
-		if err := paste(a, readmeSections(), readme); err != nil {
+		if err := replaceSections(a, readmeSections(), readme); err != nil {
 			return err
 		}
 	}
-	if !a.has(namesOf(usualHolds)...) {
+	if !a.has(namesOf(usualHoldScenarios)...) {
 		return nil
 	}
 	return os.WriteFile(strings.TrimSuffix(page, ".md")+".svg", []byte(plot(a)), 0o666)
 }
 
-// paste replaces the sections of a file. A section that would lack a row stays as it is.
-func paste(a results, all []section, path string) error {
+// replaceSections replaces the sections of a file. A section that would lack a row stays as it is.
+func replaceSections(a results, all []pageSection, path string) error {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		return err

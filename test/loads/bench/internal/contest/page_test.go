@@ -24,7 +24,7 @@ func copyOfPage(t *testing.T) (path string) {
 	return path
 }
 
-func contents(t *testing.T, path string) string {
+func mustReadFile(t *testing.T, path string) string {
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
@@ -32,7 +32,7 @@ func contents(t *testing.T, path string) string {
 	return string(text)
 }
 
-func wantParts(t *testing.T, text string, parts ...string) {
+func wantContains(t *testing.T, text string, parts ...string) {
 	t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(text, part) {
@@ -41,17 +41,17 @@ func wantParts(t *testing.T, text string, parts ...string) {
 	}
 }
 
-// uniform returns results for the whole page, in which every figure is v.
-func uniform(v float64) results {
+// uniformResults returns results for the whole page, in which every figure is v.
+func uniformResults(v float64) results {
 	a := results{}
 	for _, sc := range pageScenarios() {
-		r := record{Round: 1, Waits: []float64{1000 * v}, Values: map[string]float64{}}
+		r := roundRecord{Round: 1, Waits: []float64{1000 * v}, Values: map[string]float64{}}
 		for _, c := range sc.columns {
-			r.Values[c.key] = v * c.unit
+			r.Values[c.key] = v * c.divisor
 		}
-		a[sc.name] = map[string][]record{}
+		a[sc.name] = map[string][]roundRecord{}
 		for _, peer := range sc.peers {
-			a[sc.name][peer] = []record{r}
+			a[sc.name][peer] = []roundRecord{r}
 		}
 	}
 	return a
@@ -59,58 +59,58 @@ func uniform(v float64) results {
 
 func TestPasteReplacesOnlyWholeTables(t *testing.T) {
 	path := copyOfPage(t)
-	partial := uniform(222e6)
+	partial := uniformResults(222e6)
 	delete(partial, "etcd-32")
 	delete(partial, "open-cluster-5ms")
-	if err := errors.Join(publish(uniform(111e6), path, ""), publish(partial, path, "")); err != nil {
+	if err := errors.Join(publish(uniformResults(111e6), path, ""), publish(partial, path, "")); err != nil {
 		t.Fatal(err)
 	}
-	page := contents(t, path)
-	wantParts(t, page, "1 goroutine | 222,000,000", "| a cycle | 222,000,000", "**etcd**: free key | 111,000,000",
+	page := mustReadFile(t, path)
+	wantContains(t, page, "1 goroutine | 222,000,000", "| a cycle | 222,000,000", "**etcd**: free key | 111,000,000",
 		"| **distmutex** | 111,000,000", "| **distmutex** | 222,000,000")
 	if strings.Contains(page, "1 goroutine | 111,000,000") {
 		t.Errorf("the page keeps a table that was replaced:\n%s", page)
 	}
-	wantParts(t, contents(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
+	wantContains(t, mustReadFile(t, strings.TrimSuffix(path, "md")+"svg"), "111,000,000")
 }
 
 func TestPublishRewritesTheReadme(t *testing.T) {
 	readme := filepath.Join(t.TempDir(), "README.md")
-	if err := os.WriteFile(readme, []byte(contents(t, "../../../../../README.md")), 0o666); err != nil {
+	if err := os.WriteFile(readme, []byte(mustReadFile(t, "../../../../../README.md")), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	if err := publish(uniform(777), copyOfPage(t), readme); err != nil {
+	if err := publish(uniformResults(777), copyOfPage(t), readme); err != nil {
 		t.Fatal(err)
 	}
-	wantParts(t, contents(t, readme),
+	wantContains(t, mustReadFile(t, readme),
 		"| one key, quorum of three | 777 / 777 | 777 / 777 | 777 / 777 |",
 		"| many keys, one server, over 1 ms | 777 / 777 | 777 / 777 | 777 / 777 |")
 }
 
 func TestSavedResultsRewriteThePage(t *testing.T) {
-	s := settings{reportOnly: true, out: t.TempDir(), page: copyOfPage(t)}
+	s := settings{reportOnly: true, outDir: t.TempDir(), pagePath: copyOfPage(t)}
 	var saved bytes.Buffer
-	for _, sc := range usualHolds {
+	for _, sc := range usualHoldScenarios {
 		r := roundWith(444, 888)
-		r.Scenario, r.Peer = sc.name, ours
+		r.Scenario, r.Peer = sc.name, distmutexPeer
 		if err := r.write(&saved); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := os.WriteFile(filepath.Join(s.out, "saved.jsonl"), saved.Bytes(), 0o666); err != nil {
+	if err := os.WriteFile(filepath.Join(s.outDir, "saved.jsonl"), saved.Bytes(), 0o666); err != nil {
 		t.Fatal(err)
 	}
-	_, otherTables, _ := strings.Cut(contents(t, s.page), "<!-- end of waits -->")
+	_, otherTables, _ := strings.Cut(mustReadFile(t, s.pagePath), "<!-- end of waits -->")
 	if err := run(t.Context(), s, io.Discard); err != nil {
 		t.Fatal(err)
 	}
-	wantParts(t, contents(t, s.page), "| **cluster** | **distmutex** | 444 (444–444) | 888 (888–888) |", otherTables)
+	wantContains(t, mustReadFile(t, s.pagePath), "| **cluster** | **distmutex** | 444 (444–444) | 888 (888–888) |", otherTables)
 }
 
 func TestTablesNameScenariosAndTheirPeers(t *testing.T) {
-	for _, l := range slices.Concat(redisRates, ownLockRates) {
-		if sc, _ := find(l.scenario); !slices.Contains(sc.peers, l.ours) {
-			t.Errorf("no scenario %q measures %s", l.scenario, l.ours)
+	for _, l := range slices.Concat(redisRateRows, nativeLockRateRows) {
+		if sc, _ := findScenario(l.scenario); !slices.Contains(sc.peers, l.ourPeer) {
+			t.Errorf("no scenario %q measures %s", l.scenario, l.ourPeer)
 		}
 	}
 }
@@ -130,56 +130,56 @@ func TestRatiosFollowFromTheCells(t *testing.T) {
 	}
 }
 
-func TestTableOfOwnLocks(t *testing.T) {
-	of := func(cycles int) []record {
-		var r record
-		round := report{Workers: []worker{{Cycles: cycles, Longest: 1e6 / float64(cycles)}}, Sums: map[string]float64{"seconds": 1}}
-		r.fill(round, info{}, delays{read: 2000, write: 4000})
-		return []record{r}
+func TestNativeLockTableShowsRatiosFailuresAndDelays(t *testing.T) {
+	of := func(cycles int) []roundRecord {
+		var r roundRecord
+		round := roundReport{Workers: []workerResult{{Cycles: cycles, Longest: 1e6 / float64(cycles)}}, Sums: map[string]float64{"seconds": 1}}
+		r.fill(round, serverStats{}, linkDelays{read: 2000, write: 4000})
+		return []roundRecord{r}
 	}
 	a := results{
-		"postgres-1": {advisoryPeer: of(100), ours: of(20), oursListening: of(50)},
-		"postgres-8": {advisoryPeer: of(400), ours: of(10), oursListening: {{Err: "it hung"}}},
-		"etcd-32":    {concurrencyPeer: of(100), ours: of(200)},
+		"postgres-1": {advisoryPeer: of(100), distmutexPeer: of(20), distmutexListenPeer: of(50)},
+		"postgres-8": {advisoryPeer: of(400), distmutexPeer: of(10), distmutexListenPeer: {{Err: "it hung"}}},
+		"etcd-32":    {concurrencyPeer: of(100), distmutexPeer: of(200)},
 	}
-	wantParts(t, ownLockTable(a),
+	wantContains(t, nativeLockTable(a),
 		"| **PostgreSQL**: free key | 20 (20–20) | 100 (100–100) | 0.20 |",
 		"| the same with `Listen` | failed | 400 (400–400) | – |",
 		"a round trip took 2.00 to 2.00 ms, and with a write 4.00 to 4.00 ms")
 }
 
-func TestFailedTuningDoesNotFlatterUs(t *testing.T) {
-	a := uniform(7)
-	a["free"][redislockPeer+duplex] = []record{{Err: "it hung"}}
-	wantParts(t, redisRateTable(a), "| 64 goroutines, free keys | 7 (7–7) | failed | – | redislock/tuned |")
+func TestRateTableShowsAFailedTuningInsteadOfTheNextBest(t *testing.T) {
+	a := uniformResults(7)
+	a["free"][redislockPeer+duplexSuffix] = []roundRecord{{Err: "it hung"}}
+	wantContains(t, redisRateTable(a), "| 64 goroutines, free keys | 7 (7–7) | failed | – | redislock/tuned |")
 }
 
-func TestPeerThatFailsLeavesTheOthers(t *testing.T) {
+func TestFailedPeerDoesNotStopTheOthers(t *testing.T) {
 	if _, err := openChecks(filepath.Join(t.TempDir(), "shared")); err != nil {
 		t.Skip("not checked: ", err)
 	}
 	redistest.NeedsControl(t, redistest.Redis8)
-	sc, _ := find("one")
-	sc.peers = []string{ours + "/unknown", bare}
-	s := settings{rounds: 1, length: time.Millisecond, out: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
+	sc, _ := findScenario("one")
+	sc.peers = []string{distmutexPeer + "/unknown", barePeer}
+	s := settings{rounds: 1, roundLength: time.Millisecond, outDir: t.TempDir(), flavour: redistest.Redis8, log: t.Output()}
 	if err := measure(t.Context(), s, sc); err != nil {
 		t.Fatal(err)
 	}
-	a, err := load(s.out)
+	a, err := loadResults(s.outDir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !a.failed(sc.name, sc.peers[0]) || len(a.values(sc.name, bare, rate.key)) != 1 {
+	if !a.failed(sc.name, sc.peers[0]) || len(a.values(sc.name, barePeer, rateColumn.key)) != 1 {
 		t.Errorf("got %v, want a failure of the first peer and a round of the second", a)
 	}
 }
 
 func TestRunAtItsLimitWritesThePageAndFails(t *testing.T) {
-	s := settings{scenarios: everyStore, limit: time.Nanosecond, out: t.TempDir(), page: copyOfPage(t), log: io.Discard}
+	s := settings{scenarios: everyStoreScenario, timeLimit: time.Nanosecond, outDir: t.TempDir(), pagePath: copyOfPage(t), log: io.Discard}
 	if err := run(t.Context(), s, io.Discard); err == nil {
 		t.Error("the run has succeeded")
 	}
-	wantParts(t, contents(t, s.page), "| a cycle | failed | failed |")
+	wantContains(t, mustReadFile(t, s.pagePath), "| a cycle | failed | failed |")
 }
 
 func TestStoreFigures(t *testing.T) {

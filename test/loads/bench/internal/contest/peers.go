@@ -11,23 +11,23 @@ import (
 
 // The names of the peers. bare is no library: it only sends SET NX PX and a script that compares and deletes.
 const (
-	bare            = "bare"
-	idealPeer       = "ideal" // computed, for an open load
-	redsyncPeer     = "redsync"
-	redislockPeer   = "redislock"
-	rueidisPeer     = "rueidislock"
-	ours            = "distmutex"
-	oursNew         = "distmutex/New" // on the program's own client
-	oursAsync       = "distmutex/AsyncUnlock"
-	oursUnsharded   = "distmutex/Unsharded"
-	oursListening   = "distmutex/Listen" // on PostgreSQL
-	advisoryPeer    = "advisory lock"
-	concurrencyPeer = "concurrency.Mutex"
+	barePeer               = "bare"
+	idealPeer              = "ideal" // computed, for an open load
+	redsyncPeer            = "redsync"
+	redislockPeer          = "redislock"
+	rueidisPeer            = "rueidislock"
+	distmutexPeer          = "distmutex"
+	distmutexNewPeer       = "distmutex/New" // on the program's own client
+	distmutexAsyncPeer     = "distmutex/AsyncUnlock"
+	distmutexUnshardedPeer = "distmutex/Unsharded"
+	distmutexListenPeer    = "distmutex/Listen" // on PostgreSQL
+	advisoryPeer           = "advisory lock"
+	concurrencyPeer        = "concurrency.Mutex"
 )
 
 // isLibrary says whether a peer is a lock that a program could use in place of distmutex.
 func isLibrary(peer string) bool {
-	return !strings.HasPrefix(peer, ours) && peer != idealPeer && peer != bare
+	return !strings.HasPrefix(peer, distmutexPeer) && peer != idealPeer && peer != barePeer
 }
 
 // Client is one program's connection to a lock server.
@@ -44,25 +44,25 @@ type Lock interface {
 	Token() int64 // of the hold; 0 if the peer has none
 }
 
-// open makes a client of a peer. Unless it is tuned, it has its own defaults but for the term.
-func open(s *spec) (Client, error) {
+// openClient makes a client of a peer. Unless it is tuned, it has its own defaults but for the term.
+func openClient(s *jobSpec) (Client, error) {
 	c, err := openPeer(s)
 	switch {
 	case err != nil:
 		return nil, err
-	case s.gated():
+	case s.isGated():
 		return behindGate(c), nil
-	case s.tuned() && s.Distinct:
-		return inBackground(c), nil
+	case s.isTuned() && s.Distinct:
+		return withAsyncUnlock(c), nil
 	}
 	return c, nil
 }
 
-func openPeer(s *spec) (Client, error) {
-	switch untuned(s.Peer) {
-	case bare:
+func openPeer(s *jobSpec) (Client, error) {
+	switch withoutTuning(s.Peer) {
+	case barePeer:
 		if len(s.Addrs) > 1 {
-			return newBareNodes(s), nil
+			return newBareQuorumClient(s), nil
 		}
 		return newBare(s)
 	case redsyncPeer:
@@ -75,13 +75,13 @@ func openPeer(s *spec) (Client, error) {
 		return newAdvisory(s)
 	case concurrencyPeer:
 		return newConcurrency(s)
-	case ours, oursListening, oursNew, oursAsync, oursUnsharded:
-		return newOurs(s)
+	case distmutexPeer, distmutexListenPeer, distmutexNewPeer, distmutexAsyncPeer, distmutexUnshardedPeer:
+		return openDistmutex(s)
 	}
 	return nil, fmt.Errorf("there is no peer %q", s.Peer)
 }
 
-func dial(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }
+func dialRedis(addr string) *goredis.Client { return goredis.NewClient(&goredis.Options{Addr: addr}) }
 
 func closeAll(clients []goredis.UniversalClient) {
 	for _, c := range clients {

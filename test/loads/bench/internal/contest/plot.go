@@ -23,7 +23,7 @@ type plotRow struct {
 
 // plotRows leaves out the defaults of the libraries, since their bars would dwarf the others.
 func (a results) plotRows() (rows []plotRow) {
-	for _, sc := range usualHolds {
+	for _, sc := range usualHoldScenarios {
 		rows = append(rows, plotRow{scenario: sc})
 		for _, peer := range a.peers(sc) {
 			if isTuned(peer) || !isLibrary(peer) {
@@ -45,17 +45,17 @@ func plot(a results) string {
 <text x="10" y="20" font-size="14" font-weight="bold">How long a call waits for the lock, with holds of %[3]d ms. Shorter is better.</text>
 <text x="10" y="%[4]d" fill="#555">A bar is the figure for the calls of all rounds. Its line runs from the best round to the worst. Each panel has its own scale.</text>
 <g transform="translate(0 %[5]d)">
-`, plotWidth, height, usualHolds[0].job.Hold.Milliseconds(), height-12, top)
+`, plotWidth, height, usualHoldScenarios[0].job.Hold.Milliseconds(), height-12, top)
 	for i, row := range rows {
 		y := i*rowHeight + 13
 		if row.peer == "" {
-			fmt.Fprintf(&s, "<text x=\"10\" y=\"%d\" font-weight=\"bold\">%s</text>\n", y, row.scenario.where)
+			fmt.Fprintf(&s, "<text x=\"10\" y=\"%d\" font-weight=\"bold\">%s</text>\n", y, row.scenario.deployment)
 		} else {
-			fmt.Fprintf(&s, "<text x=\"%d\" y=\"%d\" text-anchor=\"end\">%s</text>\n", labelWidth-8, y, label(row.peer))
+			fmt.Fprintf(&s, "<text x=\"%d\" y=\"%d\" text-anchor=\"end\">%s</text>\n", labelWidth-8, y, peerLabel(row.peer))
 		}
 	}
-	s.WriteString(a.panel(rows, waitMedian.head, half, labelWidth))
-	s.WriteString(a.panel(rows, waitTail.head, nearlyAll, labelWidth+panelWidth))
+	s.WriteString(a.panel(rows, waitMedianColumn.heading, p50, labelWidth))
+	s.WriteString(a.panel(rows, waitP99Column.heading, p99, labelWidth+panelWidth))
 	return s.String() + "</g>\n</svg>\n"
 }
 
@@ -64,7 +64,7 @@ func (a results) panel(rows []plotRow, title string, share float64, left float64
 	waits := make([]figure, len(rows))
 	most := math.SmallestNonzeroFloat64 // a panel may have no bar
 	for i, row := range rows {
-		waits[i] = a.wait(row.scenario.name, row.peer, share)
+		waits[i] = a.waitPercentile(row.scenario.name, row.peer, share)
 		if waits[i].high > most {
 			most = waits[i].high
 		}
@@ -80,7 +80,7 @@ func (a results) panel(rows []plotRow, title string, share float64, left float64
 		end := left
 		if !math.IsNaN(wait.value) {
 			end += length(wait.high)
-			fmt.Fprintf(&s, "<rect x=\"%.0f\" y=\"%d\" width=\"%.1f\" height=\"14\" fill=\"%s\"/>\n", left, middle-7, length(wait.value), colour(rows[i].peer))
+			fmt.Fprintf(&s, "<rect x=\"%.0f\" y=\"%d\" width=\"%.1f\" height=\"14\" fill=\"%s\"/>\n", left, middle-7, length(wait.value), barColour(rows[i].peer))
 			fmt.Fprintf(&s, "<path d=\"M%.1f %d v6 m0 -3 H%.1f m0 -3 v6\" fill=\"none\" stroke=\"#222\"/>\n", left+length(wait.low), middle-3, end)
 		}
 		fmt.Fprintf(&s, "<text x=\"%.1f\" y=\"%d\">%s</text>\n", end+5, middle+4, wait)
@@ -88,9 +88,9 @@ func (a results) panel(rows []plotRow, title string, share float64, left float64
 	return s.String()
 }
 
-func colour(peer string) string {
+func barColour(peer string) string {
 	switch peer {
-	case ours:
+	case distmutexPeer:
 		return "#4a90d9"
 	case idealPeer:
 		return "#9ccc9c"

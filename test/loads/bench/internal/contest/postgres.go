@@ -11,31 +11,31 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-func (h *host) startPostgres() *servers {
+func (h *fakeTB) startPostgres() *serverSet {
 	pg := sqltest.PostgreSQL(h, "fsync=on", "synchronous_commit=on", "max_connections=500")
 	if _, err := pg.Open(h).Exec("CREATE TABLE writes ()"); err != nil {
 		h.Fatal(err)
 	}
-	return &servers{addrs: []string{pg.Addr}, version: pg.Version}
+	return &serverSet{addrs: []string{pg.Addr}, version: pg.Version}
 }
 
 func postgresURL(addr string) string {
 	return "postgres://postgres@" + addr + "/postgres?sslmode=disable"
 }
 
-func (h *host) postgresRequests(addr string) requests {
+func (h *fakeTB) postgresProbes(addr string) latencyProbes {
 	db := sqltest.Open(h, "pgx", postgresURL(addr))
-	send := func(statement string) request {
+	send := func(statement string) latencyProbe {
 		return func(ctx context.Context) error {
 			_, err := db.ExecContext(ctx, statement)
 			return err
 		}
 	}
-	return requests{read: send("SELECT 1"), write: send("INSERT INTO writes DEFAULT VALUES")}
+	return latencyProbes{read: send("SELECT 1"), write: send("INSERT INTO writes DEFAULT VALUES")}
 }
 
-// newOursOnPostgres connects as doc/stores/postgresql.md does.
-func newOursOnPostgres(s *spec) (*session, error) {
+// openDistmutexOnPostgres connects as doc/stores/postgresql.md does.
+func openDistmutexOnPostgres(s *jobSpec) (*distmutexClient, error) {
 	url := postgresURL(s.Addrs[0])
 	db, err := sql.Open("pgx", url)
 	if err != nil {
@@ -44,7 +44,7 @@ func newOursOnPostgres(s *spec) (*session, error) {
 	db.SetMaxOpenConns(4)
 	db.SetMaxIdleConns(4)
 	var o sqldb.Options
-	if s.Peer == oursListening {
+	if s.Peer == distmutexListenPeer {
 		o.Listen = listenTo(url)
 	}
 	b, err := sqldb.New(db, sqldb.PostgreSQL, &o)
@@ -54,7 +54,7 @@ func newOursOnPostgres(s *spec) (*session, error) {
 	if err := b.Check(context.Background()); err != nil { // creates the table before the first round
 		return nil, err
 	}
-	return newSession(s, b, func() { b.Close(cancelled()); db.Close() })
+	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); db.Close() })
 }
 
 func listenTo(url string) sqldb.ListenFunc {
@@ -80,16 +80,16 @@ func listenTo(url string) sqldb.ListenFunc {
 // advisoryClient takes PostgreSQL's advisory locks in the cheapest way: by prepared statements, on a
 // connection of pgx that each goroutine keeps.
 type advisoryClient struct {
-	conns        []*pgx.Conn
-	used         int
-	lock, unlock string // the statements
+	conns              []*pgx.Conn
+	used               int
+	lockSQL, unlockSQL string // the statements
 }
 
-func newAdvisory(s *spec) (*advisoryClient, error) {
-	c := &advisoryClient{lock: "SELECT pg_advisory_lock($1)", unlock: "SELECT pg_advisory_unlock($1)"}
+func newAdvisory(s *jobSpec) (*advisoryClient, error) {
+	c := &advisoryClient{lockSQL: "SELECT pg_advisory_lock($1)", unlockSQL: "SELECT pg_advisory_unlock($1)"}
 	if s.Readers {
-		c.lock = "SELECT pg_advisory_lock_shared($1)"
-		c.unlock = "SELECT pg_advisory_unlock_shared($1)"
+		c.lockSQL = "SELECT pg_advisory_lock_shared($1)"
+		c.unlockSQL = "SELECT pg_advisory_unlock_shared($1)"
 	}
 	for range s.Goroutines {
 		conn, err := pgx.Connect(context.Background(), postgresURL(s.Addrs[0]))
@@ -120,12 +120,12 @@ type advisoryLock struct {
 }
 
 func (l advisoryLock) Lock(ctx context.Context) error {
-	_, err := l.conn.Exec(ctx, l.c.lock, l.key)
+	_, err := l.conn.Exec(ctx, l.c.lockSQL, l.key)
 	return err
 }
 
 func (l advisoryLock) Unlock() error {
-	_, err := l.conn.Exec(context.Background(), l.c.unlock, l.key)
+	_, err := l.conn.Exec(context.Background(), l.c.unlockSQL, l.key)
 	return err
 }
 

@@ -13,8 +13,8 @@ import (
 	"time"
 )
 
-// record is what one peer did in one round. A scenario's file has one record per line.
-type record struct {
+// roundRecord is what one peer did in one round. A scenario's file has one record per line.
+type roundRecord struct {
 	Scenario, Peer string
 	Round          int
 	When           time.Time
@@ -27,12 +27,12 @@ type record struct {
 	Commands       map[string]float64 `json:",omitempty"` // a cycle, by name
 }
 
-func failure(scenario, peer string, err error) record {
-	return record{Scenario: scenario, Peer: peer, When: time.Now().UTC(), Load: loadAverage(), Err: err.Error()}
+func failureRecord(scenario, peer string, err error) roundRecord {
+	return roundRecord{Scenario: scenario, Peer: peer, When: time.Now().UTC(), Load: loadAverage(), Err: err.Error()}
 }
 
 // fill computes the figures of a round.
-func (r *record) fill(rep report, server info, link delays) {
+func (r *roundRecord) fill(rep roundReport, server serverStats, link linkDelays) {
 	v := map[string]float64{}
 	r.Values = v
 	cycles, longest := 0.0, 0.0
@@ -56,17 +56,17 @@ func (r *record) fill(rep report, server info, link delays) {
 				samples = samples[1:]
 			}
 		}
-		v[name+" median"], v[name+" p99"] = percentile(samples, half), percentile(samples, nearlyAll)
+		v[name+" median"], v[name+" p99"] = percentile(samples, p50), percentile(samples, p99)
 		v[name+" max"] = quantile(samples, 1)
 	}
 	if len(rep.Samples["wait"]) > 0 {
 		for _, wait := range rep.Samples["wait"] {
 			r.Waits = append(r.Waits, math.Round(wait))
 		}
-		v[failedCalls.key] = rep.Sums[failedCalls.key] // also if there were none
-		v[requestsEach.key] = v["requests"] / cycles
+		v[failedCallsColumn.key] = rep.Sums[failedCallsColumn.key] // also if there were none
+		v[requestsPerLockColumn.key] = v["requests"] / cycles
 	}
-	if link != (delays{}) {
+	if link != (linkDelays{}) {
 		v["link"], v["link read"], v["link write"] = link.added, link.read, link.write
 		period := 1e6 / v["rate"]
 		v["in reads"], v["in writes"] = period/link.read, period/link.write
@@ -80,13 +80,13 @@ func (r *record) fill(rep report, server info, link delays) {
 }
 
 // fillServer adds the servers' statistics.
-func (r *record) fillServer(server info) {
+func (r *roundRecord) fillServer(server serverStats) {
 	v := r.Values
 	of := server.cycles
-	if server.total() == 0 || of == 0 {
+	if server.totalCalls() == 0 || of == 0 {
 		return
 	}
-	v["commands"] = server.total() / of
+	v["commands"] = server.totalCalls() / of
 	v["server cpu"] = server.cpu / of * 1e6
 	v["reads"] = server.reads / of
 	r.Commands = map[string]float64{}
@@ -95,7 +95,7 @@ func (r *record) fillServer(server info) {
 	}
 }
 
-func (r record) write(w io.Writer) error {
+func (r roundRecord) write(w io.Writer) error {
 	line, err := json.Marshal(r)
 	if err == nil {
 		_, err = w.Write(append(line, '\n'))
@@ -104,23 +104,23 @@ func (r record) write(w io.Writer) error {
 }
 
 // String returns a line for the progress output.
-func (r record) String() string {
+func (r roundRecord) String() string {
 	if r.Err != "" {
 		return failedCell + ": " + r.Err
 	}
 	var s strings.Builder
-	for _, c := range append([]column{rate, median, waitMedian, waitTail, handOver, longest, clientInstructions, serverInstructions}, storeColumns...) {
+	for _, c := range append([]column{rateColumn, cycleMedianColumn, waitMedianColumn, waitP99Column, handOverColumn, longestWaitColumn, clientInstructionsColumn, serverInstructionsColumn}, storeColumns...) {
 		if v, ok := r.Values[c.key]; ok && v > 0 {
-			fmt.Fprintf(&s, "%s %s  ", c.head, c.show(v))
+			fmt.Fprintf(&s, "%s %s  ", c.heading, c.format(v))
 		}
 	}
 	return s.String()
 }
 
 // results are all records, by scenario and peer, in the order of rounds.
-type results map[string]map[string][]record
+type results map[string]map[string][]roundRecord
 
-func load(dir string) (results, error) {
+func loadResults(dir string) (results, error) {
 	paths, err := filepath.Glob(filepath.Join(dir, "*.jsonl"))
 	if err != nil {
 		return nil, err
@@ -132,12 +132,12 @@ func load(dir string) (results, error) {
 			return nil, err
 		}
 		for line := range strings.Lines(string(text)) {
-			var r record
+			var r roundRecord
 			if err := json.Unmarshal([]byte(line), &r); err != nil {
 				return nil, fmt.Errorf("%s: %w", path, err)
 			}
 			if all[r.Scenario] == nil {
-				all[r.Scenario] = map[string][]record{}
+				all[r.Scenario] = map[string][]roundRecord{}
 			}
 			if r.Err != "" {
 				all[r.Scenario][r.Peer] = nil // the earlier rounds of a lock that has failed prove nothing
@@ -167,7 +167,7 @@ func (a results) failures(of []scenario) error {
 }
 
 // rounds returns the records of a scenario that have figures.
-func (a results) rounds(sc scenario) (all []record) {
+func (a results) rounds(sc scenario) (all []roundRecord) {
 	for _, peer := range sc.peers {
 		if !a.failed(sc.name, peer) {
 			all = append(all, a[sc.name][peer]...)
@@ -190,14 +190,14 @@ func (a results) values(scenario, peer, key string) []float64 {
 // median returns the middle one of a peer's rounds, in the column's unit.
 func (a results) median(scenario, peer string, c column) figure {
 	rounds := a.values(scenario, peer, c.key)
-	return figure{quantile(rounds, 0.5) / c.unit, quantile(rounds, 0) / c.unit, quantile(rounds, 1) / c.unit, a.failed(scenario, peer)}
+	return figure{quantile(rounds, 0.5) / c.divisor, quantile(rounds, 0) / c.divisor, quantile(rounds, 1) / c.divisor, a.failed(scenario, peer)}
 }
 
 // ratios of one peer's figure to another's of the same round.
 func (a results) ratios(scenario, peer, to, key string) []float64 {
 	var vs []float64
 	for _, r := range a[scenario][peer] {
-		i := slices.IndexFunc(a[scenario][to], func(o record) bool { return o.Round == r.Round })
+		i := slices.IndexFunc(a[scenario][to], func(o roundRecord) bool { return o.Round == r.Round })
 		if i < 0 {
 			continue
 		}

@@ -8,71 +8,71 @@ import (
 
 // column is one figure of a table.
 type column struct {
-	head, key string
-	unit      float64 // what it is divided by
-	digits    int
-	worst     bool // show the largest of all rounds too
-	ratio     bool // to the scenario's first peer, round by round
+	heading, key string
+	divisor      float64 // what it is divided by
+	digits       int
+	showMax      bool // show the largest of all rounds too
+	showRatio    bool // to the scenario's first peer, round by round
 }
 
 var (
-	rate        = column{head: "cycles/s", key: "rate", unit: 1}
-	perFirst    = column{head: "× first row", key: "rate", unit: 1, digits: 2, ratio: true}
-	clientTime  = column{head: "client CPU a cycle, µs", key: "client cpu", unit: 1, digits: 1}
-	serverTime  = column{head: "server CPU a cycle, µs", key: "server cpu", unit: 1, digits: 1}
-	serverReads = column{head: "reads of the server a cycle", key: "reads", unit: 1, digits: 2}
-	commands    = column{head: "commands a cycle", key: "commands", unit: 1, digits: 1}
-	allocs      = column{head: "allocations a cycle", key: "allocs", unit: 1, digits: 1}
-	allocBytes  = column{head: "bytes a cycle", key: "alloc bytes", unit: 1}
-	jain        = column{head: "Jain", key: "jain", unit: 1, digits: 3}
-	longest     = column{head: "longest wait, ms", key: "longest", unit: 1000, digits: 1, worst: true}
+	rateColumn        = column{heading: "cycles/s", key: "rate", divisor: 1}
+	rateRatioColumn   = column{heading: "× first row", key: "rate", divisor: 1, digits: 2, showRatio: true}
+	clientCPUColumn   = column{heading: "client CPU a cycle, µs", key: "client cpu", divisor: 1, digits: 1}
+	serverCPUColumn   = column{heading: "server CPU a cycle, µs", key: "server cpu", divisor: 1, digits: 1}
+	serverReadsColumn = column{heading: "reads of the server a cycle", key: "reads", divisor: 1, digits: 2}
+	commandsColumn    = column{heading: "commands a cycle", key: "commands", divisor: 1, digits: 1}
+	allocsColumn      = column{heading: "allocations a cycle", key: "allocs", divisor: 1, digits: 1}
+	allocBytesColumn  = column{heading: "bytes a cycle", key: "alloc bytes", divisor: 1}
+	fairnessColumn    = column{heading: "Jain", key: "jain", divisor: 1, digits: 3}
+	longestWaitColumn = column{heading: "longest wait, ms", key: "longest", divisor: 1000, digits: 1, showMax: true}
 
-	inReads  = column{head: "from grant to grant, in round trips", key: "in reads", unit: 1, digits: 1}
-	inWrites = column{head: "in writes", key: "in writes", unit: 1, digits: 1}
+	periodInReadsColumn  = column{heading: "from grant to grant, in round trips", key: "in reads", divisor: 1, digits: 1}
+	periodInWritesColumn = column{heading: "in writes", key: "in writes", divisor: 1, digits: 1}
 
-	median  = column{head: "median, µs", key: "cycle median", unit: 1}
-	tail    = column{head: "99 %, µs", key: "cycle p99", unit: 1}
-	slowest = column{head: "slowest, ms", key: "cycle max", unit: 1000, digits: 1, worst: true}
-	first   = column{head: "first cycle of a round, ms", key: "first", unit: 1000, digits: 1, worst: true}
+	cycleMedianColumn  = column{heading: "median, µs", key: "cycle median", divisor: 1}
+	cycleP99Column     = column{heading: "99 %, µs", key: "cycle p99", divisor: 1}
+	slowestCycleColumn = column{heading: "slowest, ms", key: "cycle max", divisor: 1000, digits: 1, showMax: true}
+	firstCycleColumn   = column{heading: "first cycle of a round, ms", key: "first", divisor: 1000, digits: 1, showMax: true}
 
-	waitMedian   = column{head: "median, ms", key: "wait median", unit: 1000, digits: 1}
-	waitTail     = column{head: "99th percentile, ms", key: "wait p99", unit: 1000, digits: 1}
-	failedCalls  = column{head: "failed calls", key: "failed calls", unit: 1}
-	requestsEach = column{head: "requests for a lock", key: "requests each", unit: 1, digits: 1}
-	handOver     = column{head: "hand-over between processes, µs", key: "handover median", unit: 1}
+	waitMedianColumn      = column{heading: "median, ms", key: "wait median", divisor: 1000, digits: 1}
+	waitP99Column         = column{heading: "99th percentile, ms", key: "wait p99", divisor: 1000, digits: 1}
+	failedCallsColumn     = column{heading: "failed calls", key: "failed calls", divisor: 1}
+	requestsPerLockColumn = column{heading: "requests for a lock", key: "requests each", divisor: 1, digits: 1}
+	handOverColumn        = column{heading: "hand-over between processes, µs", key: "handover median", divisor: 1}
 
-	clientInstructions = column{head: "thousand instructions of the client", key: "client instructions", unit: 1000, digits: 1}
-	serverInstructions = column{head: "thousand instructions of the server", key: "server instructions", unit: 1000, digits: 1}
+	clientInstructionsColumn = column{heading: "thousand instructions of the client", key: "client instructions", divisor: 1000, digits: 1}
+	serverInstructionsColumn = column{heading: "thousand instructions of the server", key: "server instructions", divisor: 1000, digits: 1}
 )
 
-// wrongs are the figures that should be 0.
-var wrongs = []string{"violations", "stale", "failures"}
+// errorCountKeys are the figures that should be 0.
+var errorCountKeys = []string{"violations", "stale", "failures"}
 
-func (c column) show(v float64) string { return fmt.Sprintf("%.*f", c.digits, v/c.unit) }
+func (c column) format(v float64) string { return fmt.Sprintf("%.*f", c.digits, v/c.divisor) }
 
 // cell is a median over the rounds, with the quartiles.
 func (c column) cell(a results, sc scenario, peer string) string {
 	values := a.values(sc.name, peer, c.key)
-	if c.ratio {
+	if c.showRatio {
 		values = a.ratios(sc.name, peer, sc.peers[0], c.key)
 	}
 	if len(values) == 0 {
 		return "–"
 	}
-	s := c.show(quantile(values, 0.5))
-	if low, high := c.show(quantile(values, 0.25)), c.show(quantile(values, 0.75)); low != high {
+	s := c.format(quantile(values, 0.5))
+	if low, high := c.format(quantile(values, 0.25)), c.format(quantile(values, 0.75)); low != high {
 		s += fmt.Sprintf(" (%s–%s)", low, high)
 	}
-	if c.worst {
-		s += "; max " + c.show(quantile(values, 1))
+	if c.showMax {
+		s += "; max " + c.format(quantile(values, 1))
 	}
 	return s
 }
 
-// markdown is the tables of doc/performance.md and, for each scenario, a table.
-func markdown(a results) string {
+// markdownReport is the tables of doc/performance.md and, for each scenario, a table.
+func markdownReport(a results) string {
 	var s strings.Builder
-	for _, section := range sections() {
+	for _, section := range pageSections() {
 		if table := section.table(a); table != "" {
 			s.WriteString("\n" + table)
 		}
@@ -82,10 +82,10 @@ func markdown(a results) string {
 		if len(a.peers(sc)) == 0 {
 			continue
 		}
-		fmt.Fprintf(&s, "\n### %s\n\n%s\n\n", sc.what, a.conditions(sc))
+		fmt.Fprintf(&s, "\n### %s\n\n%s\n\n", sc.title, a.describeConditions(sc))
 		row := []string{""}
 		for _, c := range sc.columns {
-			row = append(row, c.head)
+			row = append(row, c.heading)
 		}
 		writeRow(&s, row)
 		s.WriteString("|" + strings.Repeat(" --- |", len(row)) + "\n")
@@ -109,20 +109,20 @@ func writeRow(s *strings.Builder, cells []string) {
 	s.WriteString("| " + strings.Join(cells, " | ") + " |\n")
 }
 
-// conditions says how a scenario was measured, and what went wrong in it.
-func (a results) conditions(sc scenario) string {
+// describeConditions says how a scenario was measured, and what went wrong in it.
+func (a results) describeConditions(sc scenario) string {
 	var loads, lengths []float64
 	rounds, wrong := 0, []string{}
 	for _, peer := range a.peers(sc) {
 		rounds = max(rounds, len(a[sc.name][peer]))
 		for _, r := range a[sc.name][peer] {
-			loads = append(loads, number(r.Load))
+			loads = append(loads, floatOrZero(r.Load))
 			lengths = append(lengths, r.Values["seconds"])
 		}
 		if a.failed(sc.name, peer) {
 			wrong = append(wrong, peer+": "+failedCell)
 		}
-		for _, what := range wrongs {
+		for _, what := range errorCountKeys {
 			if n := sum(a.values(sc.name, peer, what)); n > 0 {
 				wrong = append(wrong, fmt.Sprintf("%s: %.0f %s", peer, n, what))
 			}

@@ -21,8 +21,8 @@ func countRequests(stream io.Reader, n *atomic.Int64) {
 	}
 }
 
-// sentinelName begins the name that a sentinel gives its connection, with its first command.
-var sentinelName = []byte("sentinel-")
+// sentinelNamePrefix begins the name that a sentinel gives its connection, with its first command.
+var sentinelNamePrefix = []byte("sentinel-")
 
 // skipCommand reads one command, and says whether it has the name of a sentinel's connection.
 func skipCommand(r *bufio.Reader) (fromSentinel bool, err error) {
@@ -35,7 +35,7 @@ func skipCommand(r *bufio.Reader) (fromSentinel bool, err error) {
 		if err != nil {
 			return false, err
 		}
-		if start, _ := r.Peek(min(size, len(sentinelName))); bytes.Equal(start, sentinelName) {
+		if start, _ := r.Peek(min(size, len(sentinelNamePrefix))); bytes.Equal(start, sentinelNamePrefix) {
 			fromSentinel = true
 		}
 		if _, err := r.Discard(size + len("\r\n")); err != nil {

@@ -5,11 +5,11 @@ import (
 	"time"
 )
 
-// spec configures one process of a run.
-type spec struct {
+// jobSpec configures one process of a run.
+type jobSpec struct {
 	Job        string
 	Peer       string
-	Store      store
+	Store      storeKind
 	Topology   topology
 	Addrs      []string
 	Processes  int // of this peer
@@ -30,45 +30,45 @@ type spec struct {
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
 // on shared servers its leftovers can't block another peer.
-func (s *spec) key(goroutine int) (string, int) {
+func (s *jobSpec) key(goroutine int) (string, int) {
 	if !s.OwnKeys {
 		return s.numberedKey(0), 0
 	}
 	return s.numberedKey(s.First + goroutine), s.First + goroutine
 }
 
-func (s *spec) numberedKey(n int) string { return s.Peer + ":" + itoa(n) }
+func (s *jobSpec) numberedKey(n int) string { return s.Peer + ":" + itoa(n) }
 
-// tuned says whether a library has a tuning instead of its defaults.
-func (s *spec) tuned() bool { return isTuned(s.Peer) }
+// isTuned says whether a library has a tuning instead of its defaults.
+func (s *jobSpec) isTuned() bool { return isTuned(s.Peer) }
 
-// gated says whether a library has a tuning for an open load.
-func (s *spec) gated() bool { return strings.Contains(s.Peer, gated) }
+// isGated says whether a library has a tuning for an open load.
+func (s *jobSpec) isGated() bool { return strings.Contains(s.Peer, gatedSuffix) }
 
-// queues says whether processes form a queue when a round begins, and finish one by one after its end.
+// formsQueue says whether processes form a queue when a round begins, and finish one by one after its end.
 // Only the cycles in between count, since they show the steady state.
-func (s *spec) queues() bool { return s.Patient && s.Processes > 1 }
+func (s *jobSpec) formsQueue() bool { return s.Patient && s.Processes > 1 }
 
-// ttl is the term of every lock.
-const ttl = 8 * time.Second
+// lockTTL is the term of every lock.
+const lockTTL = 8 * time.Second
 
-// order begins a round in a process, at a moment that all share.
-type order struct {
+// roundOrder begins a round in a process, at a moment that all share.
+type roundOrder struct {
 	At      time.Time
 	For     time.Duration // of a closed loop
 	Traffic traffic       // of an open load
 }
 
-// report is what a process says of a round.
-type report struct {
-	Workers []worker
+// roundReport is what a process says of a round.
+type roundReport struct {
+	Workers []workerResult
 	Sums    map[string]float64   // add up over processes
 	Samples map[string][]float64 // in microseconds
 	Err     string
 }
 
-// worker is one goroutine's round.
-type worker struct {
+// workerResult is one goroutine's round.
+type workerResult struct {
 	Cycles  int
 	Longest float64 // wait, in microseconds
 }

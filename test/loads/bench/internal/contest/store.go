@@ -7,26 +7,26 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// store is the kind of server that a scenario runs on.
-type store int
+// storeKind is the kind of server that a scenario runs on.
+type storeKind int
 
 const (
-	onRedis store = iota
+	onRedis storeKind = iota
 	onPostgres
 	onEtcd
 )
 
-// request is sent to a server to see how long that takes.
-type request func(context.Context) error
+// latencyProbe is sent to a server to see how long that takes.
+type latencyProbe func(context.Context) error
 
-// requests are the cheapest ones of a server, on one connection.
-type requests struct {
-	read  request
-	write request // waits for the disk; nil if the server never does
+// latencyProbes are the cheapest ones of a server, on one connection.
+type latencyProbes struct {
+	read  latencyProbe
+	write latencyProbe // waits for the disk; nil if the server never does
 }
 
 // median returns the usual time of the request, in microseconds.
-func (r request) median(ctx context.Context) (float64, error) {
+func (r latencyProbe) median(ctx context.Context) (float64, error) {
 	var took []float64
 	for range 100 {
 		began := time.Now()
@@ -38,30 +38,30 @@ func (r request) median(ctx context.Context) (float64, error) {
 	return quantile(took, 0.5), nil
 }
 
-// serve starts the servers of a scenario, each behind a link if it has one. They end with the host.
-func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*servers, error) {
-	var s *servers
-	var connect func(addr string) requests
+// startServers starts the servers of a scenario, each behind a link if it has one. They end with the host.
+func (h *fakeTB) startServers(ctx context.Context, f redistest.Flavour, sc scenario) (*serverSet, error) {
+	var s *serverSet
+	var connect func(addr string) latencyProbes
 	switch sc.job.Store {
 	case onRedis:
-		s = h.start(f, sc)
-		connect = h.redisRequests
+		s = h.startRedis(f, sc)
+		connect = h.redisProbes
 	case onPostgres:
 		s = h.startPostgres()
-		connect = h.postgresRequests
+		connect = h.postgresProbes
 	case onEtcd:
 		s = h.startEtcd()
-		connect = h.etcdRequests
+		connect = h.etcdProbes
 	}
-	if sc.link == 0 {
+	if sc.linkDelay == 0 {
 		return s, nil
 	}
 	primaries := s.addrs
-	if sc.job.Topology == sentinels {
-		primaries = redistest.Addrs(s.all)
+	if sc.job.Topology == sentinelTopology {
+		primaries = redistest.Addrs(s.primaries)
 	}
 	for _, addr := range primaries {
-		l := h.link(sc.job.Store, addr, sc.link)
+		l := h.startLink(sc.job.Store, addr, sc.linkDelay)
 		s.links = append(s.links, l)
 		var err error
 		if s.delays, err = l.calibrate(ctx, connect(l.server), connect(l.addr)); err != nil {
@@ -71,8 +71,8 @@ func (h *host) serve(ctx context.Context, f redistest.Flavour, sc scenario) (*se
 	return s, sc.job.Topology.routeOverLinks(ctx, s)
 }
 
-func (h *host) redisRequests(addr string) requests {
-	c := dial(addr)
+func (h *fakeTB) redisProbes(addr string) latencyProbes {
+	c := dialRedis(addr)
 	h.Cleanup(func() { c.Close() })
-	return requests{read: func(ctx context.Context) error { return c.Ping(ctx).Err() }}
+	return latencyProbes{read: func(ctx context.Context) error { return c.Ping(ctx).Err() }}
 }

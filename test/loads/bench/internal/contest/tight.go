@@ -4,24 +4,24 @@ import (
 	"context"
 )
 
-// tight locks and unlocks a given number of times in a bare loop, whose instructions can be counted.
-type tight struct {
+// tightLoopJob locks and unlocks a given number of times in a bare loop, whose instructions can be counted.
+type tightLoopJob struct {
 	c      Client
 	l      Lock
 	cycles int
 }
 
-func newTight(s *spec) (*tight, error) {
-	c, err := open(s)
+func newTightLoopJob(s *jobSpec) (*tightLoopJob, error) {
+	c, err := openClient(s)
 	if err != nil {
 		return nil, err
 	}
-	return &tight{c, c.Mutex("bench:one"), s.Cycles}, nil
+	return &tightLoopJob{c, c.Mutex("bench:one"), s.Cycles}, nil
 }
 
-func (j *tight) close() { j.c.Close() }
+func (j *tightLoopJob) close() { j.c.Close() }
 
-func (j *tight) round(order, *report) error {
+func (j *tightLoopJob) round(roundOrder, *roundReport) error {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	for range j.cycles {

@@ -18,18 +18,18 @@ import (
 type topology string
 
 const (
-	independent topology = ""          // one server, or a quorum
-	sentinels   topology = "sentinels" // three, with a primary and one replica
-	cluster     topology = "cluster"   // three primaries without replicas
+	independentTopology topology = ""          // one server, or a quorum
+	sentinelTopology    topology = "sentinels" // three, with a primary and one replica
+	clusterTopology     topology = "cluster"   // three primaries without replicas
 )
 
 // start returns the primaries, and the addresses for clients. Only independent servers go by n.
-func (t topology) start(h *host, f redistest.Flavour, n int) (primaries []*redistest.Server, addrs []string) {
+func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*redistest.Server, addrs []string) {
 	switch t {
-	case sentinels:
+	case sentinelTopology:
 		s := redistest.StartSentinels(h, f, 1, 3)
 		return []*redistest.Server{s.Primary}, redistest.Addrs(s.Sentinels)
-	case cluster:
+	case clusterTopology:
 		primaries = redistest.StartCluster(h, f, 3, 0).Masters
 	default:
 		primaries = redistest.Start(h, f, n)
@@ -39,21 +39,21 @@ func (t topology) start(h *host, f redistest.Flavour, n int) (primaries []*redis
 
 // routeOverLinks makes clients reach the primaries over their links. Sentinels and a cluster tell
 // their clients where the primaries are, so they have to name the links.
-func (t topology) routeOverLinks(ctx context.Context, s *servers) error {
-	if t == sentinels {
+func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
+	if t == sentinelTopology {
 		return watchOverLink(ctx, s.addrs, s.links[0])
 	}
 	for i, l := range s.links {
 		s.addrs[i] = l.addr
 	}
-	if t == cluster {
+	if t == clusterTopology {
 		return announceLinks(ctx, s)
 	}
 	return nil
 }
 
 // watchOverLink has the sentinels take the link for the primary.
-func watchOverLink(ctx context.Context, sentinels []string, l *link) error {
+func watchOverLink(ctx context.Context, sentinels []string, l *delayLink) error {
 	host, port, _ := net.SplitHostPort(l.addr)
 	for _, addr := range sentinels {
 		c := goredis.NewSentinelClient(&goredis.Options{Addr: addr})
@@ -70,8 +70,8 @@ func watchOverLink(ctx context.Context, sentinels []string, l *link) error {
 }
 
 // announceLinks has each node of a cluster announce the port of its link, and waits until all know all.
-func announceLinks(ctx context.Context, s *servers) error {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func announceLinks(ctx context.Context, s *serverSet) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	for i, c := range s.clients {
 		_, port, _ := net.SplitHostPort(s.addrs[i])
@@ -94,10 +94,10 @@ func announceLinks(ctx context.Context, s *servers) error {
 // clients returns one client for sentinels or a cluster, and else one for each address.
 func (t topology) clients(addrs []string, poolSize int) (all []goredis.UniversalClient) {
 	switch t {
-	case sentinels:
+	case sentinelTopology:
 		o := &goredis.FailoverOptions{SentinelAddrs: addrs, MasterName: redistest.Watched, PoolSize: poolSize}
 		return append(all, goredis.NewFailoverClient(o))
-	case cluster:
+	case clusterTopology:
 		o := &goredis.ClusterOptions{Addrs: slices.Clone(addrs), PoolSize: poolSize}
 		return append(all, goredis.NewClusterClient(o))
 	}
@@ -110,9 +110,9 @@ func (t topology) clients(addrs []string, poolSize int) (all []goredis.Universal
 // urls is clients for redis.Open.
 func (t topology) urls(addrs []string) (all []string) {
 	switch t {
-	case sentinels:
+	case sentinelTopology:
 		return []string{"redis+sentinel://" + strings.Join(addrs, ",") + "/" + redistest.Watched}
-	case cluster:
+	case clusterTopology:
 		return []string{"redis+cluster://" + strings.Join(addrs, ",")}
 	}
 	for _, addr := range addrs {

@@ -18,31 +18,31 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// far is a backend at the end of a network: half of a round trip away.
-func far(half time.Duration, calls *atomic.Int64) *backendtest.Double {
+// delayedBackend is a backend at the end of a network: half of a round trip away.
+func delayedBackend(oneWay time.Duration, calls *atomic.Int64) *backendtest.Double {
 	return backendtest.Through(memory.New(nil), func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		calls.Add(1)
-		if !sleep(ctx, half) {
+		if !sleep(ctx, oneWay) {
 			return backend.Lease{}, ctx.Err()
 		}
 		got, err := next(ctx, c.Lease)
-		if !sleep(ctx, half) {
+		if !sleep(ctx, oneWay) {
 			return backend.Lease{}, ctx.Err()
 		}
 		return got, err
 	})
 }
 
-// news is far with waiting: the server keeps a queue, and notifies the first waiter.
-func news(half time.Duration, calls *atomic.Int64) backend.Backend {
-	return backendtest.Waiting{Double: far(half, calls)}
+// delayedWaitingBackend is far with waiting: the server keeps a queue, and notifies the first waiter.
+func delayedWaitingBackend(oneWay time.Duration, calls *atomic.Int64) backend.Backend {
+	return backendtest.Waiting{Double: delayedBackend(oneWay, calls)}
 }
 
-// nodesAt creates a quorum of nodes with these round-trip times, in a synctest bubble.
-func nodesAt(t *testing.T, calls *atomic.Int64, trips ...time.Duration) *quorum.Backend {
+// quorumWithRoundTrips creates a quorum of nodes with these round-trip times, in a synctest bubble.
+func quorumWithRoundTrips(t *testing.T, calls *atomic.Int64, trips ...time.Duration) *quorum.Backend {
 	var nodes []backend.Backend
 	for _, d := range trips {
-		nodes = append(nodes, far(d/2, calls))
+		nodes = append(nodes, delayedBackend(d/2, calls))
 	}
 	return quorumOf(t, nodes)
 }
@@ -61,7 +61,9 @@ func quorumOf(t *testing.T, nodes []backend.Backend) *quorum.Backend {
 	return q
 }
 
-func same(n int, d time.Duration) []time.Duration { return slices.Repeat([]time.Duration{d}, n) }
+func repeatDuration(n int, d time.Duration) []time.Duration {
+	return slices.Repeat([]time.Duration{d}, n)
+}
 
 // On a quorum, Lock and Unlock each take one round trip to the farthest node of the nearest
 // majority, however far the other nodes are.
@@ -73,14 +75,14 @@ func TestQuorumCostsTwoTripsToItsMajority(t *testing.T) {
 	}
 	for _, d := range []time.Duration{1 * ms, 50 * ms} {
 		for _, n := range []int{3, 5, 7, 9} {
-			cases[fmt.Sprintf("%d nodes at %v", n, d)] = same(n, d)
+			cases[fmt.Sprintf("%d nodes at %v", n, d)] = repeatDuration(n, d)
 		}
 	}
 	for name, trips := range cases {
 		t.Run(strings.ReplaceAll(name, " ", "_"), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var calls atomic.Int64
-				m, err := mutex.New(nodesAt(t, &calls, trips...), "k", nil)
+				m, err := mutex.New(quorumWithRoundTrips(t, &calls, trips...), "k", nil)
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -118,8 +120,8 @@ func TestHandOverInAQueueCostsOneTrip(t *testing.T) {
 		t.Run(d.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var calls atomic.Int64
-				server := news(d/2, &calls)
-				took := crowd(t, waiters, func() backend.Backend { return server })
+				server := delayedWaitingBackend(d/2, &calls)
+				took := timeContenders(t, waiters, func() backend.Backend { return server })
 				each := took / waiters
 				t.Logf("%d waiters, round trip %v: %v each, %.2f calls", waiters, d, each, float64(calls.Load())/waiters)
 				if each > d+d/10 {
@@ -131,7 +133,7 @@ func TestHandOverInAQueueCostsOneTrip(t *testing.T) {
 }
 
 // Processes that contend for a quorum all get the lock, whatever that costs.
-func TestContendedQuorum(t *testing.T) {
+func TestContendedQuorumServesEveryWaiter(t *testing.T) {
 	for _, d := range []time.Duration{time.Millisecond, 50 * time.Millisecond} {
 		for _, n := range []int{3, 5, 9} {
 			t.Run(fmt.Sprintf("%d_nodes_at_%v", n, d), func(t *testing.T) {
@@ -140,9 +142,9 @@ func TestContendedQuorum(t *testing.T) {
 					var calls atomic.Int64
 					var nodes []backend.Backend
 					for range n {
-						nodes = append(nodes, news(d/2, &calls))
+						nodes = append(nodes, delayedWaitingBackend(d/2, &calls))
 					}
-					took := crowd(t, waiters, func() backend.Backend { return quorumOf(t, nodes) })
+					took := timeContenders(t, waiters, func() backend.Backend { return quorumOf(t, nodes) })
 					t.Logf("%d waiters, %d nodes, round trip %v: %v each, %.0f calls of nodes",
 						waiters, n, d, took/waiters, float64(calls.Load())/waiters)
 				})
@@ -151,9 +153,9 @@ func TestContendedQuorum(t *testing.T) {
 	}
 }
 
-// crowd has n processes lock and unlock one key once, and returns how long all
+// timeContenders has n processes lock and unlock one key once, and returns how long all
 // of that took.
-func crowd(t *testing.T, n int, open func() backend.Backend) time.Duration {
+func timeContenders(t *testing.T, n int, open func() backend.Backend) time.Duration {
 	var inside, served atomic.Int64
 	var wg sync.WaitGroup
 	began := time.Now()

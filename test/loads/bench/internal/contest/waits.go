@@ -8,12 +8,12 @@ import (
 
 // The shares of the calls for which the tables give the wait.
 const (
-	half      = 0.5
-	nearlyAll = 0.99
+	p50 = 0.5
+	p99 = 0.99
 )
 
-// wait returns the time in ms within which a share of a peer's calls got the lock. It pools the calls of all rounds.
-func (a results) wait(scenario, peer string, share float64) figure {
+// waitPercentile returns the time in ms within which a share of a peer's calls got the lock. It pools the calls of all rounds.
+func (a results) waitPercentile(scenario, peer string, share float64) figure {
 	var pooled, ofRounds []float64
 	for _, r := range a[scenario][peer] {
 		if len(r.Waits) > 0 {
@@ -32,7 +32,7 @@ func (a results) bestTuned(sc scenario, share float64) (best string) {
 		if !isTuned(peer) {
 			continue
 		}
-		wait := a.wait(sc.name, peer, share)
+		wait := a.waitPercentile(sc.name, peer, share)
 		if wait.failed {
 			return peer
 		}
@@ -47,10 +47,10 @@ func (a results) bestTuned(sc scenario, share float64) (best string) {
 func (a results) waitTable(loads []scenario) string {
 	var rows strings.Builder
 	for _, sc := range loads {
-		where := "**" + sc.where + "**"
+		where := "**" + sc.deployment + "**"
 		for _, peer := range a.peers(sc) {
-			name := label(peer)
-			if peer == ours {
+			name := peerLabel(peer)
+			if peer == distmutexPeer {
 				name = "**" + name + "**"
 			}
 			writeRow(&rows, append([]string{where, name}, a.waitCells(sc.name, peer)...))
@@ -61,8 +61,8 @@ func (a results) waitTable(loads []scenario) string {
 		return ""
 	}
 	var head strings.Builder
-	writeRow(&head, []string{"", "lock", waitMedian.head, waitTail.head, failedCalls.head, requestsEach.head})
-	return head.String() + "|---|---|--:|--:|--:|--:|\n" + rows.String() + "\n" + a.setup(namesOf(loads))
+	writeRow(&head, []string{"", "lock", waitMedianColumn.heading, waitP99Column.heading, failedCallsColumn.heading, requestsPerLockColumn.heading})
+	return head.String() + "|---|---|--:|--:|--:|--:|\n" + rows.String() + "\n" + a.describeSetup(namesOf(loads))
 }
 
 func (a results) waitCells(scenario, peer string) []string {
@@ -70,35 +70,35 @@ func (a results) waitCells(scenario, peer string) []string {
 		return []string{failedCell, failedCell, "–", "–"}
 	}
 	return []string{
-		a.wait(scenario, peer, half).withRange(),
-		a.wait(scenario, peer, nearlyAll).withRange(),
-		rounded(sum(a.values(scenario, peer, failedCalls.key))),
-		fmt.Sprintf("%.1f", a.median(scenario, peer, requestsEach).value),
+		a.waitPercentile(scenario, peer, p50).withRange(),
+		a.waitPercentile(scenario, peer, p99).withRange(),
+		formatRounded(sum(a.values(scenario, peer, failedCallsColumn.key))),
+		fmt.Sprintf("%.1f", a.median(scenario, peer, requestsPerLockColumn).value),
 	}
 }
 
-// waitsInBrief is the README's table.
-func waitsInBrief(a results) string {
+// readmeWaitTable is the README's table.
+func readmeWaitTable(a results) string {
 	var rows strings.Builder
-	for _, sc := range usualHolds {
-		writeRow(&rows, a.briefRow("one key", sc))
+	for _, sc := range usualHoldScenarios {
+		writeRow(&rows, a.readmeRow("one key", sc))
 	}
-	for _, sc := range nearManyKeys {
-		writeRow(&rows, a.briefRow("many keys", sc))
+	for _, sc := range nearManyKeyScenarios {
+		writeRow(&rows, a.readmeRow("many keys", sc))
 	}
-	heads := []string{ours, "redsync's defaults", "best tuned"}
-	return header("wait in ms: median / 99th percentile", heads) + rows.String()
+	heads := []string{distmutexPeer, "redsync's defaults", "best tuned"}
+	return tableHeader("wait in ms: median / 99th percentile", heads) + rows.String()
 }
 
-// briefRow is a row of the README's table. The two tuned figures may come from different libraries.
-func (a results) briefRow(load string, sc scenario) []string {
+// readmeRow is a row of the README's table. The two tuned figures may come from different libraries.
+func (a results) readmeRow(load string, sc scenario) []string {
 	cell := func(medianPeer, tailPeer string) string {
-		return fmt.Sprintf("%s / %s", a.wait(sc.name, medianPeer, half), a.wait(sc.name, tailPeer, nearlyAll))
+		return fmt.Sprintf("%s / %s", a.waitPercentile(sc.name, medianPeer, p50), a.waitPercentile(sc.name, tailPeer, p99))
 	}
 	return []string{
-		load + ", " + sc.where,
-		cell(ours, ours),
+		load + ", " + sc.deployment,
+		cell(distmutexPeer, distmutexPeer),
 		cell(redsyncPeer, redsyncPeer),
-		cell(a.bestTuned(sc, half), a.bestTuned(sc, nearlyAll)),
+		cell(a.bestTuned(sc, p50), a.bestTuned(sc, p99)),
 	}
 }
