@@ -1,7 +1,9 @@
 // Package distmutex is a distributed mutex with pluggable backends. One Mutex interface, with
-// Lock(ctx) and Unlock(ctx), excludes other processes and machines, and can stand in for a sync.Locker.
+// Lock(ctx) and Unlock(ctx), excludes other processes and machines, and can stand in for a
+// sync.Locker.
 //
-// This package has no code. A program needs package [github.com/distmutex/distmutex/mutex] and one backend:
+// This package has no code. A program needs package [github.com/distmutex/distmutex/mutex] and one
+// backend:
 //
 //	locks, err := mutex.NewSession(memory.New(nil), nil) // one session for the whole process
 //	...
@@ -29,9 +31,10 @@
 // Each of these layers is optional, and works over every backend:
 //
 //   - [github.com/distmutex/distmutex/retry] repeats failed requests, with jittered pauses.
-//   - [github.com/distmutex/distmutex/telemetry] adds OpenTelemetry spans and metrics, and log records.
-//   - [github.com/distmutex/distmutex/fencing] gives tokens to a backend that has none. It also helps a
-//     resource to refuse the late write of a holder that was paused.
+//   - [github.com/distmutex/distmutex/telemetry] adds OpenTelemetry spans and metrics, and log
+//     records.
+//   - [github.com/distmutex/distmutex/fencing] gives tokens to a backend that has none. It also
+//     helps a resource to refuse the late write of a holder that was paused.
 //
 // # Writing a backend
 //

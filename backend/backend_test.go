@@ -65,7 +65,7 @@ func TestLeaseValidityEndsBeforeItsTerm(t *testing.T) {
 	}
 }
 
-// namedLayer is a backend of which only the name matters.
+// namedLayer is a layer that does nothing. Tests recognize it by its name.
 type namedLayer struct {
 	backend.Backend
 	name string
@@ -106,8 +106,8 @@ func TestWrapOrdersLayersAndAsLooksBelowThem(t *testing.T) {
 	}
 }
 
-// A node's answer is not the quorum's (case 36), and a golden table of what each
-// error is (case 40).
+// One node's answer does not decide the quorum's answer (case 36). The table lists which errors
+// each QuorumError matches (case 40).
 func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 	on := func(node string, err error) error {
 		return &backend.Error{Op: "acquire", Key: "k", Node: node, Err: err}
@@ -144,7 +144,7 @@ func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 	}
 }
 
-// ExampleAs finds what a backend offers besides its verbs.
+// As finds an optional interface of a backend, even below a layer.
 func ExampleAs() {
 	var b backend.Backend = namedLayer{stubWaiter{}, "layer"}
 	_, ok := backend.As[backend.Waiter](b)
@@ -152,7 +152,7 @@ func ExampleAs() {
 	// Output: true
 }
 
-// ttlLimitedBackend takes terms up to a limit of its own.
+// ttlLimitedBackend reports limit as its MaxTTL.
 type ttlLimitedBackend struct {
 	backend.Backend
 	limit time.Duration
@@ -176,7 +176,7 @@ func TestMaxTTLOfUsesTheOutermostLimiter(t *testing.T) {
 	}
 }
 
-// ExampleMaxTTLOf keeps a term within what a backend takes.
+// MaxTTLOf helps to keep a TTL within the backend's limit.
 func ExampleMaxTTLOf() {
 	b := ttlLimitedBackend{stubWaiter{}, 30 * time.Second}
 	fmt.Println(min(5*time.Minute, backend.MaxTTLOf(b)))
@@ -191,7 +191,7 @@ func ExampleWrap() {
 	// Output: traced
 }
 
-// ExampleLease_Validate is the first line of every verb of a backend.
+// Every method of a backend begins with a call of Validate.
 func ExampleLease_Validate() {
 	fmt.Println(backend.Lease{Key: "k", Owner: "o", TTL: time.Millisecond}.Validate())
 	// Output: invalid TTL: it is 1ms, less than 10ms

@@ -6,45 +6,48 @@ import (
 	"fmt"
 )
 
-// The largest batches. They keep one request from blocking a server for long. A backend may split
-// a batch further.
+// These limits on the size of a batch keep one request from blocking a server for long. A backend
+// may split a batch further.
 const (
 	MaxBatch = 256  // leases in one AcquireBatch
 	MaxProbe = 1024 // keys in one Probe
 )
 
-// Batcher is an optional interface of a Backend, for many keys in one request.
+// Batcher is an optional interface of a Backend that handles many keys in one request.
 //
 // Unlike other optional calls, a batch never skips a layer: it is used only if the backend and
 // every layer over it offer it themselves.
 //
-// To save a request, a Lock of a contended key may skip its first Acquire and begin with [Waiter.Wait].
-// It does so only where batches are offered, which shows that every layer was written with more than
-// Acquire in mind. So a Batcher that refuses some calls of Acquire has to refuse them in a Wait of its own too.
+// A Batcher that refuses some calls of Acquire must also implement Wait, and refuse the same leases
+// there. The reason is that a Lock of a contended key may skip its first Acquire and begin with
+// [Waiter.Wait], to save a request. Lock does so only where batches are offered, since that shows
+// that every layer was written with more than Acquire in mind.
 //
-// Either call may decline at any time, with an error that is errors.ErrUnsupported: for example
-// if the keys are on many servers, or the user lacks a right. The caller then makes single calls.
-// It may ask again for each batch, so a backend remembers a reason that took a request to find.
+// AcquireBatch and Probe may decline at any time, with an error that matches errors.ErrUnsupported:
+// for example if the keys are on many servers, or the user lacks a permission. The caller then
+// makes single calls, but may ask again for each batch. So if a backend needed a request to learn
+// that it must decline, it remembers the result.
 type Batcher interface {
-	// Batches reports whether self is the receiver itself. A type that embeds a Batcher inherits
-	// this method and gets false, so no batch bypasses the methods that it overrides. It also
-	// returns false if all batches would be declined. It sends nothing.
+	// Batches reports whether self offers batches. It returns false if self is not the receiver
+	// itself, or if all batches would be declined. A type that embeds a Batcher inherits this
+	// method and so gets false, which keeps batches from bypassing the methods that the type
+	// overrides. Batches sends no request.
 	Batches(self Backend) bool
 
 	// AcquireBatch makes one Acquire for each of 1 to MaxBatch leases with different keys, and
 	// returns their results in the same order. It is not atomic: each lease is granted, refused or
 	// fails by itself, and one that is not valid does not fail the others.
 	//
-	// Every rule of [Backend] applies to each lease as if Acquire had been called for it. If a reply
-	// is lost or ctx ends, each lease without an answer has that error in its result. The caller
-	// repeats, renews and releases a lease by single calls or in any other batch.
+	// Every rule of [Backend] applies to each lease as if Acquire had been called for it. If a
+	// reply is lost or ctx ends, each lease without an answer has that error in its result. The
+	// caller repeats, renews and releases a lease by single calls or in any other batch.
 	//
 	// The error of the call is nil, errors.ErrUnsupported or an *InvalidError. After an error
 	// there are no results, and the call has had no effect.
 	AcquireBatch(ctx context.Context, wants []Lease) ([]Result, error)
 
 	// Probe returns a stamp for each of 1 to MaxProbe valid keys, in the same order. It changes
-	// nothing. The result is a hint and no snapshot, so no lock may depend on it.
+	// nothing. The result is a hint, not a snapshot, so no lock may depend on it.
 	//
 	// Waiters call Probe several times a second. A backend that would need a request for each key
 	// declines.
@@ -61,9 +64,10 @@ type Result struct {
 // retry it, since that would delay the other results. The caller should retry it with Acquire.
 var ErrPostponed = errors.New("the lease is to be repeated outside its batch")
 
-// Stamp is the state of a key in a Probe: zero if it is free, and another value if it is held, parked or
-// revoked. The value changes when another owner gets the key, and rarely otherwise, so a waiter can
-// tell which keys change hands. A hold's token is a good stamp. A stamp never reveals an owner.
+// Stamp is the state of a key in a Probe: zero if it is free, and another value if it is held,
+// parked or revoked. The value changes when another owner gets the key, and rarely otherwise, so a
+// waiter can tell which keys change hands. A hold's token is a good stamp. A stamp never reveals an
+// owner.
 type Stamp uint64
 
 // ValidateBatch returns an *InvalidError unless there are 1 to MaxBatch leases with different keys.

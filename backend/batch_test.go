@@ -21,7 +21,7 @@ func leasesOf(owner string, keys ...string) []backend.Lease {
 }
 
 func TestNoLayerGainsBatchesByEmbedding(t *testing.T) {
-	type withSlice struct { // it can't be compared
+	type withSlice struct { // the slice makes the type incomparable
 		*memory.Backend
 		_ []int
 	}

@@ -2,12 +2,12 @@ package backend
 
 import "errors"
 
-// ErrClientClosed marks the error of a call that has failed because the program has closed the backend,
-// or the client library's connection that it gave to the backend. No later call can succeed. So
-// retry.Middleware does not repeat the call, and a session that is closing gives its releases up at once.
+// ErrClientClosed marks the error of a call that failed because the program has closed the backend,
+// or the client connection that the backend uses. No later call can succeed, so retry.Middleware
+// does not repeat the call, and a closing session stops trying to release its leases at once.
 // [ClientClosed] adds the mark.
 //
-// A [QuorumError] has the mark if the nodes whose errors lack it are no majority.
+// A [QuorumError] has the mark if so many nodes are closed that the others can't form a majority.
 //
 // The outcome of the call is unknown, unless the call is [Unsent].
 var ErrClientClosed = errors.New("the client is closed")

@@ -1,5 +1,6 @@
 // Package backend is the contract between distmutex and a store of locks. A program that only takes
-// locks passes a [Backend] to package mutex, and needs nothing else from here but [Wrap], which adds middleware:
+// locks passes a [Backend] to package mutex, and needs nothing else from here but [Wrap], which
+// adds middleware:
 //
 //	locks, err := mutex.NewSession(backend.Wrap(b, retry.Middleware(policy), tel.Middleware), nil)
 //
@@ -11,10 +12,12 @@
 //	Renew(ctx context.Context, held Lease) error
 //	Release(ctx context.Context, held Lease) error
 //
-// The package's example, which is also in doc/backends.md, is a whole backend. It uses only these names:
+// The package's example, which is also in doc/backends.md, is a whole backend. It uses only these
+// names:
 //
 //   - [Backend] states what each method has to do.
-//   - A [Lease] says which key is wanted, by whom and for how long. Each method begins with [Lease.Validate].
+//   - A [Lease] says which key is wanted, by whom and for how long. Each method begins with
+//     [Lease.Validate].
 //   - A [Token] grows with each holder of a key, up to [MaxToken].
 //   - [ErrHeld] is the answer of Acquire if another owner has the key.
 //   - [ErrLost] is the answer of Renew and Release if this owner no longer has the key.
@@ -28,18 +31,19 @@
 //
 // # Writing middleware
 //
-// Middleware, also called a layer, is a backend around a backend. [NewLayer] makes one from your [Hooks]:
-// a function that is called around every call, or one that renames keys. [Wrap] stacks layers, and
-// [Prefix] is a layer that gives an application keys of its own.
+// Middleware, also called a layer, is a backend around a backend. [NewLayer] makes one from your
+// [Hooks]: a function that is called around every call, or one that renames keys. [Wrap] stacks
+// layers, and [Prefix] is a layer that gives an application keys of its own.
 //
 // # Errors
 //
 // [ErrHeld], [ErrLost] and an [*InvalidError] are definite answers ([IsDefinite]). After any other
 // error the outcome is unknown, and the caller repeats the call or releases the lease.
 //
-// If your server has a temporary error, such as "starting up", mark it with [Unavailable].
-// Lock waits for the end of such an outage, and gives up at any other error. If the server has no room left,
-// wrap [ErrFull]. If the program has closed your backend or its client, mark the error with [ClientClosed].
+// If your server has a temporary error, such as "starting up", mark it with [Unavailable]. Lock
+// waits for the end of such an outage, and gives up at any other error. If the server has no room
+// left, wrap [ErrFull]. If the program has closed your backend or its client, mark the error with
+// [ClientClosed].
 //
 // # For specialists
 //
@@ -61,8 +65,9 @@
 //
 // [Resolve] finds the optional calls of a backend below its layers, and returns them as a [Stack].
 //
-// [Receipt], [RepeatPark], [ReleaseAfterPark] and [WillWait] pass details between a backend and its session, in
-// the context of a call. An error may implement [TypedError] to name its kind in metrics.
+// [Receipt], [RepeatPark], [ReleaseAfterPark] and [WillWait] pass details between a backend and its
+// session, in the context of a call. An error may implement [TypedError] to name its kind in
+// metrics.
 //
 // [QuorumError] and [NodeState] describe the nodes of package
 // [github.com/distmutex/distmutex/backend/quorum]. A node may also have the methods Identity,

@@ -9,15 +9,16 @@ import (
 	"github.com/distmutex/distmutex/internal/errtext"
 )
 
-// The two definite answers.
+// ErrHeld and ErrLost are definite answers: the outcome of the call is known.
 var (
 	ErrHeld = errors.New("held by another")
 	ErrLost = errors.New("lease lost")
 )
 
-// ErrSplit is the ErrHeld of a backend that needs a majority, when no owner has one. Either several
-// asked at the same time, or some nodes still have a lock that was just released. Another attempt,
-// after a random pause and with a new owner, is likely to get the key.
+// ErrSplit is a kind of ErrHeld. A backend that needs a majority of nodes returns it when no owner
+// has a majority. Either several owners asked at the same time, or some nodes still have a lock
+// that was just released. Another attempt, after a random pause and with a new owner, is likely to
+// get the key.
 var ErrSplit error = splitError{}
 
 type splitError struct{}
@@ -27,22 +28,25 @@ func (splitError) Unwrap() error { return ErrHeld }
 
 // InvalidError reports bad input: nothing was sent.
 type InvalidError struct {
-	Field  string // the field or argument
-	Reason string // what is wrong with it, as the rest of a sentence
+	Field string // the field or argument
+
+	// Reason says what is wrong with the field, as the rest of a sentence, such as "is empty".
+	Reason string
 }
 
 func (e *InvalidError) Error() string { return "invalid " + e.Field + ": it " + e.Reason }
 
-// IsDefinite reports whether the error of a verb is an answer: ErrHeld, ErrLost or an
-// *InvalidError. Repeating the call would give the same answer. After any other error the outcome
-// is unknown.
+// IsDefinite reports whether the error of a backend call is a definite answer: ErrHeld, ErrLost or
+// an *InvalidError. Repeating the call would give the same answer. After any other error the
+// outcome is unknown.
 func IsDefinite(err error) bool {
 	_, invalid := errors.AsType[*InvalidError](err)
 	return invalid || errors.Is(err, ErrHeld) || errors.Is(err, ErrLost)
 }
 
-// TypedError is an optional interface of a backend's error. Package telemetry uses it for an
-// error that is none of those in this package, and otherwise reports "unknown".
+// TypedError is an optional interface of a backend's error. Package telemetry uses it to classify
+// an error that matches no error of this package. Without the interface, telemetry reports such an
+// error as "unknown".
 type TypedError interface {
 	error
 
@@ -50,21 +54,22 @@ type TypedError interface {
 	ErrorType() string
 }
 
-// RepeatedError is an optional interface of the error of a layer that repeats calls. Without it,
-// callers take the error of the last attempt for the outcome of the whole call. [Repeated] makes such an
-// error, and [SentAgain] tests for it.
+// RepeatedError is an optional interface for the errors of a layer that repeats calls. Without it,
+// callers assume that the error of the last attempt describes the whole call. [Repeated] makes such
+// an error, and [SentAgain] tests for it.
 type RepeatedError interface {
 	error
 
-	// SentAgain reports whether an earlier attempt may have reached the server. Then the call is
-	// not [Unsent], and a Release that returned ErrLost may have freed the key. Unlock then reports no
-	// loss, so a Release whose first attempt got ErrLost must not say so.
+	// SentAgain reports whether an earlier attempt may have reached the server. If so, the call is
+	// not [Unsent], and a Release that returned ErrLost may have freed the key itself, so Unlock
+	// reports no loss. SentAgain must therefore return false for a Release whose first attempt got
+	// ErrLost.
 	SentAgain() bool
 }
 
-// Repeated marks err as the error of an attempt that has followed another, which may have reached the
-// server. The result is a [RepeatedError] with the text of err, and matches all that err matches. If err is
-// nil, so is the result.
+// Repeated marks err as the error of a retry, where an earlier attempt may have reached the server.
+// The result is a [RepeatedError] with the text of err, and matches every error that err matches.
+// If err is nil, so is the result.
 func Repeated(err error) error {
 	if err == nil {
 		return nil
@@ -77,25 +82,33 @@ type sentAgainError struct{ error }
 func (e sentAgainError) Unwrap() error   { return e.error }
 func (e sentAgainError) SentAgain() bool { return true }
 
-// SentAgain reports whether err is or wraps a [RepeatedError] which says that an earlier attempt may have
-// reached the server.
+// SentAgain reports whether err is or wraps a [RepeatedError] which says that an earlier attempt
+// may have reached the server.
 func SentAgain(err error) bool {
 	e, ok := errors.AsType[RepeatedError](err)
 	return ok && e.SentAgain()
 }
 
-// Error reports that a verb of a backend did not succeed. It never contains an owner. [WrapError]
-// makes one.
+// Error reports that a backend call did not succeed. It never contains an owner. [WrapError]
+// creates an Error.
 type Error struct {
-	Op   string // the verb in lower case, such as acquire
+	Op   string // the method in lower case, such as acquire
 	Key  string
 	Node string // the server; may be empty if there is only one
-	Err  error  // ErrHeld, ErrLost or the cause, marked as ErrUnavailable if it is likely to pass
 
-	Unsent bool          // no server has received the call or ever will, so there is nothing to release
-	For    time.Duration // with ErrUnavailable, the least time that it lasts; zero if unknown
+	// Err is ErrHeld, ErrLost or the cause of the failure. A cause that is probably temporary is
+	// marked as ErrUnavailable.
+	Err error
 
-	// Partial says, with ErrUnavailable, that other shards of the store are known to be in service.
+	// Unsent is true if no server has received the call or ever will, so there is nothing to
+	// release.
+	Unsent bool
+
+	// For is the minimum duration of the outage if Err is ErrUnavailable. Zero means unknown.
+	For time.Duration
+
+	// Partial is true if Err is ErrUnavailable, but other shards of the store are known to be in
+	// service.
 	Partial bool
 }
 

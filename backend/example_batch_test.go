@@ -35,8 +35,8 @@ func (p *printingLayer) Probe(ctx context.Context, keys []string) ([]backend.Sta
 	return p.below.Probe(ctx, keys)
 }
 
-// A layer that is written by hand has to offer batches itself. Without its last three methods, this one
-// would print "one key" three times.
+// A layer that is written by hand has to offer batches itself. Without its last three methods, this
+// one would print "one key" three times.
 func ExampleBatcher() {
 	s, err := mutex.NewSession(newPrintingLayer(memory.New(nil)), nil)
 	if err != nil {

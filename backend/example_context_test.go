@@ -79,7 +79,8 @@ func ExampleWillWait() {
 }
 
 func ExampleRankTicket() {
-	ticket := backend.RankTicket(42) // what Wait returns when the 42nd waiter gives up
+	// Wait returns this ticket when the 42nd waiter gives up.
+	ticket := backend.RankTicket(42)
 	fmt.Println(backend.RankOf(ticket), backend.RankOf("any other ticket"))
 	// Output: 42 0
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// A hundredth of the term and two milliseconds are given up for clocks that run
-// at different rates.
+// A holder gives up a hundredth of the term plus two milliseconds, since clocks run at different
+// rates.
 func ExampleDrift() {
 	fmt.Println(backend.Drift(10 * time.Second))
 	// Output: 102ms

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Cases 15, 17 and 18: what is refused is refused by name, and nothing else is.
+// Validate refuses exactly the invalid leases, and its error names an invalid field (cases 15, 17
+// and 18).
 func FuzzValidate(f *testing.F) {
 	f.Add("k", "o", int64(time.Second), int64(0))
 	f.Add("", "o", int64(time.Second), int64(0))

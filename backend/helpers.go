@@ -14,19 +14,20 @@ import (
 	"github.com/distmutex/distmutex/internal/errmask"
 )
 
-// WrapError returns the error of a verb that failed with err, as the contract wants it: an
-// [*Error] that names op, key and node, which may be empty. It returns nil and an
-// [*InvalidError] unchanged. ErrHeld and ErrLost stay definite, and for other errors:
+// WrapError turns err into the error that the contract requires of a failed call: an [*Error] that
+// names op, key and node. The node may be empty. WrapError returns nil and an [*InvalidError]
+// unchanged. ErrHeld and ErrLost stay definite, and for other errors:
 //
 //   - If ctx has ended, the result wraps ctx.Err(), whatever the client library returned.
-//   - Otherwise a context's error is the client library's own time-out. The result is
-//     ErrUnavailable, and hides that error, which would look like the caller's deadline.
-//   - A connection that is refused, breaks or times out is ErrUnavailable. A refused TLS
-//     handshake is not.
+//   - If ctx has not ended, a context error comes from the client library's own time-out. The
+//     result is ErrUnavailable, and hides the context error, which would look like the caller's
+//     deadline.
+//   - A connection that is refused, breaks or times out is ErrUnavailable. A refused TLS handshake
+//     is not.
 //
-// Only the backend knows which of its server's replies pass by themselves. Mark those with
-// [Unavailable] first. WrapError never sets Error.Unsent, since a verb may have sent other
-// requests before the one that failed.
+// Only the backend knows which of its server's errors are temporary. Mark those with [Unavailable]
+// first. WrapError never sets Error.Unsent, since a call may have sent other requests before the
+// one that failed.
 func WrapError(ctx context.Context, op, key, node string, err error) error {
 	if _, invalid := errors.AsType[*InvalidError](err); invalid || err == nil {
 		return err
@@ -60,12 +61,14 @@ func classifyError(ctx context.Context, err error) error {
 	return err
 }
 
-// connectionErrnos may come without their *net.OpError: go-redis strips it during its handshake.
+// connectionErrnos are the errors of a failed connection. They may come without their *net.OpError,
+// which go-redis strips during its handshake.
 var connectionErrnos = []syscall.Errno{syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.ECONNABORTED, syscall.EPIPE, syscall.ETIMEDOUT}
 
 func isConnectionError(err error) bool {
 	if op, ok := errors.AsType[*net.OpError](err); ok {
-		return op.Op != "remote error" && op.Op != "local error" // crypto/tls names its alerts so
+		// crypto/tls uses these two names for its alerts.
+		return op.Op != "remote error" && op.Op != "local error"
 	}
 	if errno, ok := errors.AsType[syscall.Errno](err); ok && slices.Contains(connectionErrnos, errno) {
 		return true
@@ -74,9 +77,9 @@ func isConnectionError(err error) bool {
 	return lookup || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, os.ErrDeadlineExceeded)
 }
 
-// ReleaseAnswer returns the answer of a Release that did not find the key held by held.Owner:
-// nil or ErrLost, by the rules of [Backend]. taken says that another owner has the key, or that it
-// is revoked.
+// ReleaseAnswer returns the answer of a Release that did not find the key held by held.Owner: nil
+// or ErrLost, by the rules of [Backend]. Set taken if another owner has the key, or if the key is
+// revoked.
 func ReleaseAnswer(held Lease, taken bool) error {
 	if held.Token != 0 && (taken || held.Ended(time.Now())) {
 		return ErrLost

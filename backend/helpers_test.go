@@ -44,7 +44,7 @@ func ExampleReleaseAnswer() {
 	// lease lost
 }
 
-// closableBackend is a backend with something to close.
+// closableBackend is a backend with a Close method.
 type closableBackend struct{ backend.Backend }
 
 func (closableBackend) Close(context.Context) error {

@@ -9,8 +9,9 @@ import (
 
 // Inspector is an optional interface of a Backend. It tells an operator who holds a key.
 type Inspector interface {
-	// Inspect returns the state of a key. It changes nothing, and neither takes nor reveals an owner.
-	// The state may have changed by the time the answer arrives, so no lock may depend on it.
+	// Inspect returns the state of a key. It changes nothing, and neither takes nor reveals an
+	// owner. The state may have changed by the time the answer arrives, so no lock may depend on
+	// it.
 	//
 	// A backend that can't inspect returns an error that is errors.ErrUnsupported.
 	Inspect(ctx context.Context, key string) (Inspection, error)
@@ -18,15 +19,29 @@ type Inspector interface {
 
 // Inspection is the state of a key.
 type Inspection struct {
-	Held    bool          // the key is locked
-	Revoked bool          // Revoke took the key from its holder; it stays locked for Left
-	Token   Token         // the hold's token; zero if it has none or that is unknown
-	Left    time.Duration // the rest of the term, which the next renewal starts anew
-	Endless bool          // the key has no expiry and stays until it is deleted by hand; Left means nothing
-	Waiting int           // the number of waiters; -1 if unknown
-	Holder  *Holder       // nil if the holder has not described itself, as package mutex does after a second
+	Held bool // the key is locked
 
-	// Parked says that the key needs no renewal (Parker). Left is then the rest of the park.
+	// Revoked is true if Revoke took the key from its holder. The key stays locked until Left has
+	// passed.
+	Revoked bool
+
+	Token Token // the hold's token; zero if it has none or that is unknown
+
+	// Left is the remaining time of the term. The next renewal starts the term anew.
+	Left time.Duration
+
+	// Endless is true if the key has no expiry and stays until it is deleted by hand. Left then has
+	// no meaning.
+	Endless bool
+
+	Waiting int // the number of waiters; -1 if unknown
+
+	// Holder is nil if the holder has not described itself. Package mutex sends the description
+	// when a hold is a second old.
+	Holder *Holder
+
+	// Parked is true if the key stays locked without renewals (see [Parker]). Left is then the
+	// remaining time of the park.
 	Parked bool
 
 	// Leftovers is the number of a quorum's nodes that still have the key parked, although the
@@ -34,13 +49,15 @@ type Inspection struct {
 	// and Revoke with the token removes it.
 	Leftovers int
 
-	// Readers is the number of shared leases that hold the key. Left is then the longest of their
-	// terms, and Holder is nil or one of them. Revoke with Token ends them all, also those that have
-	// joined since, at least while the oldest of them still reads.
+	// Readers is the number of shared leases that hold the key. If there are any, Left is the
+	// longest of their terms, and Holder is nil or describes one of the readers. Revoke with Token
+	// ends all shared leases, including those granted after this inspection. That works at least as
+	// long as the oldest of the readers holds the key.
 	Readers int
 
-	// WaitingReaders is the number of the waiters that are known to be readers. If it equals Waiting, no
-	// writer waits, and package mutex lets new readers join a shared lease without an Acquire.
+	// WaitingReaders is the number of the waiters that are known to be readers. If it equals
+	// Waiting, no writer waits, and package mutex lets new readers join a shared lease without an
+	// Acquire.
 	WaitingReaders int
 }
 
@@ -61,14 +78,16 @@ func (h Holder) Clone() Holder {
 	return h
 }
 
-// Describer is an optional interface of a Backend that has an Inspector. It records who holds a key.
+// Describer is an optional interface of a Backend that has an Inspector. It records who holds a
+// key.
 type Describer interface {
 	// Describe stores who holds a lease, and its token. Inspect reports both while held.Owner holds
-	// the key, but a backend may forget them DescribedFor after the call, so the holder repeats it.
+	// the key. A backend may forget them once DescribedFor has passed, so the holder repeats the
+	// call.
 	//
-	// Describe is meant for long holds: package mutex calls it when a hold is a second old. Unlike the
-	// verbs of Backend, it may overlap other calls for the same Owner. It neither acquires nor renews,
-	// and ErrLost is definite.
+	// Describe is meant for long holds: package mutex calls it when a hold is a second old. Unlike
+	// the methods of Backend, it may overlap other calls for the same Owner. It neither acquires
+	// nor renews, and ErrLost is definite.
 	Describe(ctx context.Context, held Lease, by Holder) error
 }
 
@@ -77,14 +96,14 @@ const DescribedFor = 2 * time.Minute
 
 // Lister is an optional interface of a Backend, which tells an operator what is locked.
 type Lister interface {
-	// List returns the keys that begin with prefix and are held, parked or revoked, sorted by
-	// their bytes, each once and with what Inspect says of it. The prefix is plain text, not a
-	// pattern, and may be empty.
+	// List returns the keys that begin with prefix and are held, parked or revoked, sorted by their
+	// bytes. Each key appears once, with the state that Inspect reports for it. The prefix is plain
+	// text, not a pattern, and may be empty.
 	//
-	// The result is no snapshot. It has every key that was parked, or held and described
+	// The result is not a snapshot. It has every key that was parked, or held and described
 	// (Describer), during the whole call. A backend may leave out holds that were never described.
 	//
-	// A backend that can't list returns an error that is errors.ErrUnsupported.
+	// A backend that can't list returns an error that matches errors.ErrUnsupported.
 	List(ctx context.Context, prefix string) ([]Listing, error)
 }
 

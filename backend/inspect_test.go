@@ -38,8 +38,8 @@ func ExampleStack_Describe() {
 	// Output: web-3 4711 <nil>
 }
 
-// renameKeysByHand is a layer that changes keys and is right by the contract of Middleware: it offers Wait
-// if b does, and knows nothing of other interfaces.
+// renameKeysByHand wraps b in a hand-written layer that changes keys. The layer follows the
+// contract of Middleware: it offers Wait if b does. It implements no other optional interface.
 func renameKeysByHand(b backend.Backend) backend.Backend {
 	d := backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		c.Lease.Key = "billing/" + c.Lease.Key
@@ -54,7 +54,7 @@ func renameKeysByHand(b backend.Backend) backend.Backend {
 	}{backendtest.Layer{Double: d}, backendtest.Waiting{Double: d}}
 }
 
-// inspectorWithoutWait has an Inspector and a Describer, but no Wait.
+// inspectorWithoutWait has Inspect and Describe, but no Wait.
 type inspectorWithoutWait struct {
 	backend.Backend
 	backend.Inspector
@@ -78,7 +78,7 @@ func TestInspectDoesNotBypassALayerThatChangesKeys(t *testing.T) {
 	}
 }
 
-// Each layer of ours passes on what is asked, under the caller's names.
+// Each built-in layer forwards Describe and Inspect, and the caller sees its own keys and tokens.
 func TestOurLayersLetInspectThrough(t *testing.T) {
 	tel, err := telemetry.New(nil)
 	if err != nil {
@@ -120,7 +120,7 @@ func TestOurLayersLetInspectThrough(t *testing.T) {
 	}
 }
 
-// The backend's own token is not one of the layer's.
+// The fencing layer issues its own tokens, so Inspect must not report the backend's token.
 func TestInspectThroughFencingHidesTheBackendsToken(t *testing.T) {
 	m := memory.New(nil)
 	b := backend.Wrap(m, fencing.Middleware(fencing.NewCounter(7)))

@@ -19,8 +19,8 @@ func Wrap(b Backend, ms ...Middleware) Backend {
 	return b
 }
 
-// NewLayer returns a layer that offers all that the backend below it offers, and takes every call
-// through the hooks.
+// NewLayer returns a layer that passes every call through the hooks. The layer supports the same
+// optional calls as the backend below it.
 func NewLayer(h Hooks) Middleware {
 	return func(b Backend) Backend {
 		s := Resolve(b)
@@ -34,31 +34,32 @@ func NewLayer(h Hooks) Middleware {
 
 // Hooks are the functions of a layer. Each may be nil, and is called concurrently.
 type Hooks struct {
-	// Key returns the key that the backend below sees. Its result depends only on key, is the same in
-	// all processes, and differs for different keys. Results and errors show the caller's key.
+	// Key returns the key that the backend below sees. Its result depends only on key, is the same
+	// in all processes, and differs for different keys. Results and errors show the caller's key.
 	//
 	// If a result is longer than MaxKey, Key is called again with the key's SHA-256 in hexadecimal.
 	// The key and its digest are then the same lock, and List shows the digest.
 	Key func(key string) string
 
-	// Unkey is the inverse of Key, and returns false for a key of somebody else. A layer with Key and
-	// without Unkey does not support List.
+	// Unkey is the inverse of Key. It returns false for a stored key that does not belong to this
+	// layer. A layer with Key and without Unkey does not support List.
 	Unkey func(stored string) (key string, ok bool)
 
 	// Around is called for every call, with the caller's keys. It returns the results of c.Next, or
-	// an error of its own to refuse the call: an *InvalidError if repeating the call would not help.
-	// The keys of a refused batch come again one by one. It may wrap the error of c.Next with %w,
-	// and return the zero Reply with any error.
+	// refuses the call with an error of its own. That error is an *InvalidError if repeating the
+	// call would not help. If Around refuses a batch, the keys come again in single calls. Around
+	// may wrap the error of c.Next with %w, and may return the zero Reply with any error.
 	Around func(ctx context.Context, c Call) (Reply, error)
 
-	prefix string // Prefix sets it: all results of Key begin with it
+	// prefix is set only by Prefix. All results of Key begin with it.
+	prefix string
 }
 
 // Op is the kind of a [Call]. Later versions may add kinds.
 type Op string
 
-// OpAcquire stands for Acquire, Wait and AcquireBatch, since each of them can take a free key. The
-// others stand for the method of their name.
+// OpAcquire stands for Acquire, Wait and AcquireBatch, since each of them can take a free key. Each
+// other Op stands for the method with the same name.
 const (
 	OpAcquire  Op = "acquire"
 	OpRenew    Op = "renew"
@@ -74,19 +75,24 @@ const (
 
 // Call is a call on its way through a layer.
 type Call struct {
-	Op    Op
-	Wait  bool // it is a Wait, and may last for as long as another owner holds the key
-	Batch bool // it is an AcquireBatch or a Probe
+	Op Op
+
+	// Wait is true for a call of Wait, which may last as long as another owner holds the key.
+	Wait bool
+
+	// Batch is true for a call of AcquireBatch or Probe.
+	Batch bool
 
 	lease       Lease
-	batchLeases []Lease  // of AcquireBatch
-	probeKeys   []string // of Probe
+	batchLeases []Lease
+	probeKeys   []string
 	stack       *Stack
 	around      aroundCall
 	send        func(context.Context, Call) Reply
 }
 
-// Keys returns the keys of the call, which are several only in a batch. For List it is the prefix.
+// Keys returns the keys of the call. Only a batch has more than one. For List, Keys returns the
+// prefix.
 func (c Call) Keys() []string {
 	if !c.Batch {
 		return []string{c.lease.Key}
@@ -115,7 +121,7 @@ func (c Call) Next(ctx context.Context) (Reply, error) {
 	switch {
 	case r.err != nil && before == stageSent:
 		r.err = Repeated(r.err)
-	case r.err == nil, !IsDefinite(r.err) && !Unsent(r.err): // it may have had an effect
+	case r.err == nil, !IsDefinite(r.err) && !Unsent(r.err): // the call may have had an effect
 		t.stage.CompareAndSwap(t.baseStage+stageCalled, t.baseStage+stageSent)
 	}
 	if r.err != nil {
@@ -139,16 +145,17 @@ func (c Call) sendWithStoredKey(ctx context.Context) (r Reply) {
 	return r
 }
 
-// aroundCall identifies one call of Around. Its stages count from begun, so the next call can reuse the counter.
+// aroundCall identifies one call of Around. Its stages count from baseStage, so the next call can
+// reuse the counter.
 type aroundCall struct {
 	*aroundState
 	baseStage uint64
 }
 
-// aroundState is what Next tells the caller of Around.
+// aroundState records what Next has done, for the caller of Around to read.
 type aroundState struct {
 	stage       atomic.Uint64
-	lastFailure atomic.Pointer[Reply] // of the last Next that failed
+	lastFailure atomic.Pointer[Reply] // the reply of the last Next that failed
 }
 
 const (
@@ -159,8 +166,8 @@ const (
 
 var aroundStatePool = sync.Pool{New: func() any { return new(aroundState) }}
 
-// Reply is the answer of the backend below. Only [Call.Next] can make one, and it answers no other
-// call. So a layer can't confirm what the backend has not.
+// Reply is the answer of the backend below. Only [Call.Next] can create a Reply, and it is valid
+// only for that call. So a layer can't report a success that the backend has not confirmed.
 type Reply struct {
 	lease   Lease
 	results []Result
@@ -174,7 +181,8 @@ func (r Reply) Lease() Lease { return r.lease }
 // Results returns the results of AcquireBatch.
 func (r Reply) Results() []Result { return r.results }
 
-// sendThroughHooks takes a call through the hooks to send.
+// sendThroughHooks runs the hooks for c. If they let the call through, send passes it to the
+// backend.
 func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.Context, Call) Reply) (Reply, error) {
 	c.stack = s
 	c.send = send
@@ -201,7 +209,7 @@ func (s *Stack) sendThroughHooks(ctx context.Context, c Call, send func(context.
 	return r, cmp.Or(err, r.err)
 }
 
-// sendForError is do for a call of which only the error counts.
+// sendForError is like sendThroughHooks, but returns only the error.
 func (s *Stack) sendForError(ctx context.Context, op Op, l Lease, send func(context.Context, Call) Reply) error {
 	_, err := s.sendThroughHooks(ctx, Call{Op: op, lease: l}, send)
 	return err

@@ -8,17 +8,22 @@ import (
 
 // The bounds of a valid lease.
 const (
-	MaxKey = 1024                  // bytes in a key
-	MinTTL = 10 * time.Millisecond // a shorter term is used up by drift and travel
-	MaxTTL = 24 * time.Hour        // an orphan lives this long at most; a backend may allow less
+	MaxKey = 1024 // bytes in a key
+
+	// MinTTL is the shortest term. Clock drift and network delay would use up a shorter term.
+	MinTTL = 10 * time.Millisecond
+
+	// MaxTTL is the longest term, and so limits how long an abandoned lease lasts. A backend may
+	// allow less.
+	MaxTTL = 24 * time.Hour
 
 	// MaxToken is the largest token. A double represents every integer up to it exactly, so servers
 	// and clients that count in doubles (Lua, JavaScript) never round a token.
 	MaxToken Token = 1 << 53
 )
 
-// Drift is the part of a term that a holder does not rely on, since clocks run at different rates
-// and servers round: ttl/100 + 2 ms. It is the allowance of the Redlock page (Redis documentation,
+// Drift returns the part of a term that a holder does not rely on, since clocks run at different
+// rates and servers round: ttl/100 + 2 ms. Redlock makes the same allowance (Redis documentation,
 // "Distributed locks with Redis").
 func Drift(ttl time.Duration) time.Duration { return ttl/100 + 2*time.Millisecond }
 
@@ -35,8 +40,9 @@ func (l Lease) Started() Lease {
 	return l
 }
 
-// Clone returns l with copies of its strings, which take one allocation together. It is for a backend or layer
-// that uses a lease after its call has returned, when the caller may have overwritten the bytes of those strings.
+// Clone returns l with copies of its strings, which take one allocation together. It is for a
+// backend or layer that uses a lease after its call has returned, when the caller may have
+// overwritten the bytes of those strings.
 func (l Lease) Clone() Lease {
 	var text strings.Builder
 	text.Grow(len(l.Key) + len(l.Owner) + len(l.Ticket))

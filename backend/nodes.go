@@ -21,21 +21,30 @@ type Namer interface {
 
 // NodeState tells an observer of a change in how a quorum uses one of its nodes.
 type NodeState struct {
-	Name  string // from the node's Namer, or else "node" and its index
-	Aside bool   // the node is set aside (not asked) or quarantined (its answers do not count)
-	Err   error  // the reason; nil if the node is in use, or only silent
+	Name string // the name from Namer, or else "node" and the index
+
+	// Aside is true if the quorum has stopped asking the node, or if the node is in quarantine, so
+	// that its answers do not count.
+	Aside bool
+
+	// Err says why the node is set aside. It is nil if the node is in use, or has merely not
+	// answered.
+	Err error
 }
 
-// QuorumError reports that a verb did not succeed on enough nodes, and what each node answered.
+// QuorumError reports that a call did not succeed on enough nodes, and what each node answered.
 //
-// It is ErrHeld or ErrLost only if enough nodes answered to make that definite. One node's refusal
-// is not enough while the others are silent.
+// It matches ErrHeld or ErrLost only if enough nodes answered to make that definite. One node's
+// refusal is not enough while the others are silent.
 type QuorumError struct {
 	Op      string
 	Key     string
-	Need    int     // how many nodes had to agree
-	Verdict error   // ErrHeld, ErrSplit, ErrLost, or nil if too few nodes answered
-	Nodes   []error // one for each node, in order; nil if it agreed or was not waited for
+	Need    int   // how many nodes had to agree
+	Verdict error // ErrHeld, ErrSplit, ErrLost, or nil if too few nodes answered
+
+	// Nodes has the error of each node, in order. An entry is nil if the node agreed, or if the
+	// quorum did not wait for it.
+	Nodes []error
 }
 
 func (e *QuorumError) Error() string {
@@ -67,7 +76,8 @@ func (e *QuorumError) Unwrap() []error {
 		case invalid:
 			refused = append(refused, err)
 		default:
-			all = append(all, errmask.Errors(err, ErrUnavailable, ErrClientClosed)) // the quorum decides those itself
+			// QuorumError.Is decides these two marks for the quorum as a whole.
+			all = append(all, errmask.Errors(err, ErrUnavailable, ErrClientClosed))
 		}
 	}
 	if len(refused) == len(e.Nodes) {
@@ -114,7 +124,7 @@ func (e *QuorumError) groupByCause() (all []sharedCause) {
 	return all
 }
 
-// nodeText returns the name of node i, and its error without the verb and the key.
+// nodeText returns the name of node i, and the text of its error without the operation and the key.
 func nodeText(i int, err error) (node, text string) {
 	node = fmt.Sprintf("node %d", i)
 	if e, ok := errors.AsType[*Error](err); ok {

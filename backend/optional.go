@@ -7,11 +7,11 @@ import (
 	"time"
 )
 
-// TTLLimiter is an optional interface of a Backend that has a largest term of its own.
+// TTLLimiter is an optional interface of a Backend that has its own upper limit for the TTL.
 type TTLLimiter interface {
-	// MaxTTL returns the largest term that Acquire, Renew and Wait accept. They refuse a longer one
-	// with an *InvalidError of TTL. It does not change while the Backend is in use. For a quorum it is
-	// the largest term that a majority of the nodes accept.
+	// MaxTTL returns the longest term that Acquire, Renew and Wait accept. They refuse a longer
+	// term with an *InvalidError for the field TTL. The limit does not change while the Backend is
+	// in use. For a quorum it is the longest term that a majority of the nodes accept.
 	MaxTTL() time.Duration
 }
 
@@ -31,10 +31,10 @@ const MaxPark = 31 * 24 * time.Hour
 // renewals, while nobody works under the lock: after a cron job, or while a hold travels to
 // another process. Without it, package mutex renews the lease, for terms of at most [MaxTTLOf].
 type Parker interface {
-	// Park keeps the key locked by held.Owner for at least d, counted from before the call, in
-	// one step and only while that owner has the key. It never shortens a term or an earlier
-	// park, and a backend's largest term does not bound it. held.Start is when the call began.
-	// Sent again, it parks for d again.
+	// Park keeps the key locked by held.Owner for at least d, counted from before the call. It acts
+	// atomically, and only while that owner has the key. It never shortens a term or an earlier
+	// park, and d may exceed the backend's longest term. held.Start is when the call began. A
+	// repeated call parks for d again.
 	//
 	// Parking adds nothing to the holder's validity. The backend remembers when the holder's own
 	// term ends, and until the park is over:
@@ -42,21 +42,25 @@ type Parker interface {
 	//   - Renew, and an Acquire by the owner, start that term anew and do not shorten the park.
 	//   - Release frees the key, and Transfer gives the new owner an ordinary term.
 	//   - Revoke ends the park, and keeps the key locked for what is left of the holder's term.
-	//   - Inspect reports Parked, the rest of the park as Left, held.Token, and by as the Holder.
-	//   - Other owners get ErrHeld. A grant after the park has a larger token, as any other.
+	//   - Inspect reports Parked, the rest of the park as Left, held.Token as Token, and by as
+	//     Holder.
+	//   - Other owners get ErrHeld. A grant after the park has a larger token, like any other
+	//     grant.
 	//
-	// Park is a verb like Renew: it does not overlap other calls for the same Owner, and ErrLost
-	// is definite. After any other error the key may be parked; the caller repeats the call, goes
-	// on renewing, or releases.
+	// Like Renew, Park does not overlap other calls for the same Owner, and its ErrLost is
+	// definite. After any other error the key may be parked; the caller repeats the call, goes on
+	// renewing, or releases.
 	//
-	// A caller need not release a park: it ends by itself, so the client should keep nothing for it.
+	// A caller need not release a park. It ends by itself, so the client should keep no state for
+	// it.
 	//
-	// A backend that can't park returns an error that is errors.ErrUnsupported, and changes nothing.
+	// A backend that can't park returns an error that matches errors.ErrUnsupported, and changes
+	// nothing.
 	Park(ctx context.Context, held Lease, d time.Duration, by Holder) error
 }
 
-// ValidatePark returns an *InvalidError if held is not valid or is a reader's, or if d is not a whole
-// number of milliseconds from MinTTL to MaxPark.
+// ValidatePark returns an *InvalidError if held is not valid or is a reader's, or if d is not a
+// whole number of milliseconds from MinTTL to MaxPark.
 func ValidatePark(held Lease, d time.Duration) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -77,9 +81,9 @@ type Transferrer interface {
 	// returns to with the TTL and the Token of the grant, as Acquire does. The token is larger than
 	// from.Token and than all earlier tokens of the key.
 	//
-	// Afterwards no request of from.Owner succeeds, whenever it was sent. A repeated call has the same
-	// effect and the same answer as one call. ErrLost is definite: neither owner holds the key. After
-	// any other error the caller repeats the same call, or releases to.
+	// Afterwards no request of from.Owner succeeds, whenever it was sent. A repeated call has the
+	// same effect and the same answer as one call. ErrLost is definite: neither owner holds the
+	// key. After any other error the caller repeats the same call, or releases to.
 	//
 	// A backend that can't transfer returns an error that is errors.ErrUnsupported, before it
 	// validates the leases.
@@ -108,11 +112,11 @@ type Revoker interface {
 	// Revoke takes the key from the hold with that token, in one step, and keeps it locked for the
 	// rest of the holder's term. It ends a park. The holder's next Renew returns ErrLost, and no
 	// Acquire of its Owner is granted any more. Revoke returns the rest of the term, after which
-	// others can get the key. A repeated call does the same. If readers hold the key, it does all this
-	// to each of them.
+	// others can get the key. A repeated call does the same. If readers hold the key, it does all
+	// this to each of them.
 	//
-	// ErrLost is definite: that hold does not have the key, and nothing has changed. A key without an
-	// expiry stays as it is, and the error says how to remove it. A backend that can't revoke returns
-	// an error that is errors.ErrUnsupported.
+	// ErrLost is definite: that hold does not have the key, and nothing has changed. A key without
+	// an expiry stays as it is, and the error says how to remove it. A backend that can't revoke
+	// returns an error that is errors.ErrUnsupported.
 	Revoke(ctx context.Context, key string, token Token) (left time.Duration, err error)
 }

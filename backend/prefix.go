@@ -29,7 +29,8 @@ func Prefix(prefix string) Middleware {
 	})
 }
 
-// storedKey returns the key that the backend below sees. After an error it is one that is not valid.
+// storedKey returns the key that the backend below sees. If it returns an error, the returned key
+// is invalid.
 func (h *Hooks) storedKey(key string) (string, error) {
 	if err := ValidateKey(key); err != nil {
 		return key, err
@@ -41,7 +42,8 @@ func (h *Hooks) storedKey(key string) (string, error) {
 	return stored, h.blameLayer("key", ValidateKey(stored))
 }
 
-// blameLayer turns the *InvalidError of a key or prefix that the layer has made into one of the layer.
+// blameLayer rewrites the *InvalidError for a key or prefix that the layer has produced, so that
+// the error names the layer as the cause.
 func (h *Hooks) blameLayer(made string, err error) error {
 	if err == nil {
 		return nil
@@ -67,7 +69,8 @@ func (h *Hooks) acquireBatch(ctx context.Context, b Batcher, wants []Lease) ([]R
 	}
 	sent := slices.Clone(wants)
 	for i := range sent {
-		sent[i].Key, _ = h.storedKey(sent[i].Key) // the backend refuses a bad key, and no other
+		// The backend refuses an invalid key without failing the rest of the batch.
+		sent[i].Key, _ = h.storedKey(sent[i].Key)
 	}
 	results, err := b.AcquireBatch(ctx, sent)
 	for i, r := range results {
@@ -94,7 +97,9 @@ func (h *Hooks) probe(ctx context.Context, b Batcher, keys []string) (_ []Stamp,
 }
 
 func (h *Hooks) list(ctx context.Context, l Lister, prefix string) (own []Listing, _ error) {
-	var sent string // Key in general keeps neither prefixes nor the order
+	// An arbitrary Key function preserves neither prefixes nor order, so by default all keys are
+	// listed.
+	var sent string
 	switch {
 	case h.Key == nil:
 		return l.List(ctx, prefix)
@@ -123,7 +128,7 @@ func renameKeyInError(err error, from, to string) error {
 	return &renamedError{err, from, to}
 }
 
-// renamedError shows the key to in place of the key from.
+// renamedError wraps an error, and shows callerKey in place of storedKey.
 type renamedError struct {
 	err                  error
 	storedKey, callerKey string
@@ -140,7 +145,8 @@ func (e *renamedError) As(target any) bool {
 	return asCopy(e.err, target, func(c *Error) { c.Key = e.callerKey }) || asCopy(e.err, target, func(c *QuorumError) { c.Key = e.callerKey })
 }
 
-// asCopy is errors.As for a target of type **E, which gets a changed copy.
+// asCopy is like errors.As for a target of type **E, but sets the target to a copy of the error,
+// modified by change.
 func asCopy[E any](err error, target any, change func(*E)) bool {
 	found, ok := target.(**E)
 	if !ok || !errors.As(err, target) {

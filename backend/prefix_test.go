@@ -26,7 +26,7 @@ func ExamplePrefix() {
 	_, err := billing.Acquire(ctx, report)
 	fmt.Println(err)
 	report.Owner = "b"
-	_, err = sales.Acquire(ctx, report) // another lock
+	_, err = sales.Acquire(ctx, report) // a different lock
 	fmt.Println(err)
 	report.Owner = "c"
 	_, err = billing.Acquire(ctx, report)
@@ -52,7 +52,8 @@ func TestPrefixConformance(t *testing.T) {
 	}
 }
 
-// Whatever wraps the error of the backend, its text and its fields have the caller's key.
+// The text and the fields of an error show the caller's key, however the backend has wrapped the
+// error.
 func TestPrefixIsNotInErrors(t *testing.T) {
 	lease := backend.Lease{Key: "report", Owner: "a", TTL: time.Second}
 	inner := &backend.Error{Op: "acquire", Key: `a"b/report`, Err: backend.ErrHeld}
@@ -88,7 +89,7 @@ func TestPrefixIsNotInErrors(t *testing.T) {
 	}
 }
 
-// Bad input is refused before anything is sent, by the name of what is wrong.
+// Prefix refuses bad input before anything is sent, and the error names the invalid field.
 func TestPrefixRefusesBadInput(t *testing.T) {
 	server := backendtest.New(memory.New(nil))
 	for _, c := range []struct{ prefix, key, want string }{

@@ -7,13 +7,13 @@ import (
 
 const rankPrefix = "distmutex-rank:"
 
-// RankTicket returns the Ticket by which a waiter that gives up can later rejoin the queue where it has
-// left it. rank is a positive number of the backend's choice, such as a time of arrival. For any other
-// number the ticket is empty.
+// RankTicket returns a Ticket that lets a waiter that gives up rejoin the queue later at the same
+// place. rank is a positive number of the backend's choice, such as a time of arrival. For any
+// other number the ticket is empty.
 //
-// A [Waiter] may return this ticket with an error. The caller releases its lease as always, so a rank
-// keeps nothing in the store. If the caller comes back soon, its next Wait has a new Owner and this
-// ticket. No other call gets it, and only the order may depend on it.
+// A [Waiter] may return this ticket with an error. The caller releases its lease as always, so a
+// rank keeps nothing in the store. If the caller comes back soon, its next Wait has a new Owner and
+// this ticket. No other call gets the ticket, and only the order of the waiters may depend on it.
 func RankTicket(rank int64) string {
 	if rank <= 0 {
 		return ""

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 )
 
-// redactedOwner takes the place of an owner in text for people.
+// redactedOwner replaces the owner when a lease is printed or logged.
 const redactedOwner = "REDACTED"
 
 // printedLease is a Lease without its methods, so that fmt prints its fields.
@@ -18,15 +18,17 @@ func (l Lease) withRedactedOwner() printedLease {
 	return printedLease(l)
 }
 
-// String returns the fields of the lease, and hides its owner. That covers the verbs that go vet
-// accepts. Lease has no Format, which would override the String of each type that embeds it.
+// String returns the fields of the lease, with the owner hidden. That covers the formatting verbs
+// that go vet accepts. Lease has no Format method, since that would override the String method of
+// each type that embeds Lease.
 func (l Lease) String() string { return fmt.Sprintf("%+v", l.withRedactedOwner()) }
 
 // GoString hides the owner from the verb %#v.
 func (l Lease) GoString() string { return "backend.Lease" + l.String() }
 
-// LogValue hides the owner from log/slog. Package encoding/json keeps it, so that a backend can store
-// a lease. So does slog's JSON handler for a lease inside a slice or a struct, such as a Result.
+// LogValue hides the owner from log/slog. Package encoding/json still writes the owner, so that a
+// backend can store a lease. The JSON handler of slog also writes it if the lease is inside a slice
+// or a struct, such as a Result.
 func (l Lease) LogValue() slog.Value { return slog.AnyValue(l.withRedactedOwner()) }
 
 // String returns the kind and the keys, and never an owner.

@@ -13,12 +13,13 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// Stack is a backend with its layers, resolved into the calls that it offers. An optional call that
-// it lacks returns errors.ErrUnsupported. Its methods may be called concurrently.
+// Stack is a backend with its layers, together with the optional calls that [Resolve] found in
+// them. An optional call that was not found returns errors.ErrUnsupported. The methods may be
+// called concurrently.
 type Stack struct {
 	_     bypass.Safe
 	top   Backend
-	hooks Hooks // zero unless NewLayer made it
+	hooks Hooks // zero unless NewLayer created the Stack
 
 	waiter      route[Waiter]
 	inspector   route[Inspector]
@@ -28,24 +29,27 @@ type Stack struct {
 	parker      route[Parker]
 	lister      route[Lister]
 
-	skippingDisabled atomic.Bool // a route was refuted, so no call skips a layer any more
+	// skippingDisabled is set once a Renew has contradicted the answer of any route. From then on,
+	// no call skips a layer.
+	skippingDisabled atomic.Bool
 
 	// uncheckedWaits has the owners that noteUncheckedWait has noted within the last term.
 	uncheckedWaits sync.Map
 }
 
-// Resolve finds out what b and the layers in it offer. It sends nothing, and calls each Unwrap only now.
+// Resolve finds out which calls b and its layers offer. It sends no request. It calls the layers'
+// Unwrap methods now, and the Stack does not call them later.
 //
-// A layer from [NewLayer] sees every call. For one that is written by hand, the rules are:
+// A layer from [NewLayer] sees every call. For a hand-written layer, the rules are:
 //
-//   - Wait skips a layer that lacks it and has a method Unwrap() Backend.
+//   - Wait skips a layer that has no Wait method and has a method Unwrap() Backend.
 //   - Batches skip no layer: see [Batcher].
 //   - The other optional calls skip only a layer that Wait skips too.
 //
-// A call may bypass a layer's code if it skips the layer, or if the layer embeds a type that has the
-// method. The Stack checks the grant or the ErrLost of such a Wait, Transfer or Park by a Renew
-// through all layers. If they disagree, it releases the grant where it was made. That call, and all
-// calls that skip a layer, are then unsupported.
+// A call may bypass a layer's code if it skips the layer, or if the layer embeds a type that has
+// the method. When such a Wait, Transfer or Park returns a grant or ErrLost, the Stack verifies the
+// answer with a Renew through all layers. If the Renew disagrees, the Stack releases the grant at
+// the backend that made it. That call, and all calls that skip a layer, are then unsupported.
 func Resolve(b Backend) *Stack {
 	s := resolveUnchecked(b)
 	s.waiter.detectBypass(b)
@@ -54,11 +58,11 @@ func Resolve(b Backend) *Stack {
 	return s
 }
 
-// resolveUnchecked resolves b for one call, which is taken at its word.
+// resolveUnchecked resolves b for a single call, whose answer is not verified with a Renew.
 func resolveUnchecked(b Backend) *Stack {
 	s := &Stack{top: b}
 	s.waiter.find(b, nil)
-	stop := func(layer Backend) bool { // at a layer that does not let Wait pass it by
+	stop := func(layer Backend) bool { // stop at a layer that Wait does not skip
 		_, waits := layer.(Waiter)
 		return waits || !s.waiter.found
 	}
@@ -86,14 +90,22 @@ func unwrap(b Backend) Backend {
 	return nil
 }
 
-// route is the way of an optional call through the layers.
+// route is the path of an optional call through the layers.
 type route[T any] struct {
-	target           T
-	found            bool
-	skipsUnsafeLayer bool    // it skips a layer that is not bypass.Safe, here or further down
-	mayBypass        bool    // it may bypass code, here or further down
-	bypassTarget     Backend // where it arrives if it does; nil if that is unknown
-	refuted          atomic.Bool
+	target T
+	found  bool
+
+	// skipsUnsafeLayer is true if the call skips a layer that is not bypass.Safe, here or further
+	// down.
+	skipsUnsafeLayer bool
+
+	// mayBypass is true if the call may bypass a layer's code, here or further down.
+	mayBypass bool
+
+	// bypassTarget is the backend that a bypassing call reaches, or nil if that is unknown.
+	bypassTarget Backend
+
+	refuted atomic.Bool
 }
 
 // find looks for the outermost T, but not below a layer for which stop is true.
@@ -117,8 +129,9 @@ func (r *route[T]) find(b Backend, stop func(Backend) bool) {
 	}
 }
 
-// detectBypass follows the call down to a layer that does its own checks. It goes on below a foreign layer
-// that has the method, since that layer may find the next one by As.
+// detectBypass sets mayBypass and bypassTarget. It follows the call down to a layer that does its
+// own checks. It continues below a third-party layer that has the method, since that layer may use
+// As to find the next layer.
 func (r *route[T]) detectBypass(b Backend) {
 	for {
 		if _, ok := As[T](b); !ok {
@@ -147,7 +160,7 @@ func (r *route[T]) isUsable(s *Stack) bool {
 	return r.found && !r.refuted.Load() && !(r.skipsUnsafeLayer && s.skippingDisabled.Load())
 }
 
-// checkUsable returns errors.ErrUnsupported unless the route is open.
+// checkUsable returns errors.ErrUnsupported unless the route is usable.
 func (r *route[T]) checkUsable(s *Stack, op Op, key string) error {
 	if r.isUsable(s) {
 		return nil
@@ -155,9 +168,10 @@ func (r *route[T]) checkUsable(s *Stack, op Op, key string) error {
 	return unsupportedError(op, key)
 }
 
-// verifyByRenew compares the answer of a call for l, a grant or ErrLost, with that of a Renew through all
-// layers. It returns answer if they agree. An Acquire would prove nothing, since it creates a key.
-// Without the check, a call that bypasses a layer which renames keys could lock the wrong key, and break exclusion.
+// verifyByRenew checks a grant or an ErrLost for l by sending a Renew through all layers, and
+// returns answer if the Renew agrees. An Acquire would prove nothing, since it creates a key.
+// Without the check, a call that bypasses a layer which renames keys could lock the wrong key, and
+// break exclusion.
 func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, answer Reply) Reply {
 	granted := answer.err == nil && answer.lease.TTL > 0
 	needsCheck := r.mayBypass && (granted || errors.Is(answer.err, ErrLost))
@@ -178,7 +192,8 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 	expired := lost && granted && !time.Now().Before(l.Until())
 	switch {
 	case unanswered, expired:
-		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err) // neither definite nor Unsent
+		// Use %v, so that the error is neither definite nor Unsent.
+		unknown := fmt.Errorf("a Renew through all layers did not confirm the answer: %v", err)
 		if errors.Is(err, ErrUnavailable) {
 			unknown = Unavailable(unknown)
 		}
@@ -186,10 +201,10 @@ func (r *route[T]) verifyByRenew(ctx context.Context, s *Stack, op Op, l Lease, 
 	case lost != granted:
 		return answer
 	case lost && r.bypassTarget != nil:
-		// The caller may ask again with this owner while a copy of the Release is on its way. After a
-		// Release without a token, a store such as Redis refuses that owner.
+		// The caller may ask again with this owner while a copy of the Release is on its way. After
+		// a Release without a token, a store such as Redis refuses that owner.
 		l.Token = 0
-		_ = r.bypassTarget.Release(ctx, l) // or else the grant ends with its term
+		_ = r.bypassTarget.Release(ctx, l) // if this fails, the grant expires
 	}
 	s.skippingDisabled.Store(true)
 	if !r.refuted.Swap(true) {
@@ -232,8 +247,8 @@ func (s *Stack) Waiter() Waiter {
 	return waiterStack{Stack: s}
 }
 
-// MayWaitFirst reports whether a caller may begin with Wait, and leave out the Acquire before it.
-// Each [Batcher] promises that.
+// MayWaitFirst reports whether a caller may begin with Wait, without calling Acquire first. Every
+// [Batcher] has to allow that.
 func (s *Stack) MayWaitFirst() bool {
 	return !s.waiter.skipsUnsafeLayer && s.waiter.found && s.CanBatch()
 }

@@ -48,7 +48,7 @@ func TestWaitOfAPrivateEmbeddedFieldIsChecked(t *testing.T) {
 	}
 }
 
-// Base has a Wait on its pointer, and is embedded by value.
+// Base has a Wait method with a pointer receiver, and is embedded by value.
 type Base struct{ backend.Backend }
 
 func (b *Base) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {

@@ -26,7 +26,7 @@ func ExampleStack_Revoke() {
 	// renew "report": lease lost
 }
 
-// Who revokes "report" through a layer must not hit the "report" below it.
+// A caller that revokes "report" through a layer must not revoke the "report" below the layer.
 func TestRevokeDoesNotBypassALayerThatChangesKeysOrTokens(t *testing.T) {
 	m := memory.New(nil)
 	held, err := m.Acquire(t.Context(), backend.Lease{Key: "report", Owner: "a", TTL: time.Second})

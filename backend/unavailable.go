@@ -7,28 +7,27 @@ import (
 	"time"
 )
 
-// ErrUnavailable marks an error that is likely to pass by itself: a server is starting, failing
-// over, unreachable or overloaded. Lock waits only after such errors. So an error that somebody has
-// to fix, such as a wrong password, must not have the mark. [WrapError] and [Unavailable] add it.
+// ErrUnavailable marks an error that is probably temporary: a server is starting, failing over,
+// unreachable or overloaded. Lock waits only after such errors. So an error that somebody has to
+// fix, such as a wrong password, must not have the mark. [WrapError] and [Unavailable] add it.
 //
-// A [QuorumError] has the mark if the nodes that answered and those whose errors have it are a
+// A [QuorumError] has the mark if the nodes that answered and the unavailable nodes together form a
 // majority.
 //
 // The outcome of the call is unknown, as after any error that is not definite, unless the call is
 // [Unsent].
 var ErrUnavailable = errors.New("unavailable")
 
-// ErrFull marks an error of a server that refuses writes because it is out of memory or can't
-// write to its disk. That may pass by itself, but often somebody has to act. So Lock returns such
-// an error at once, while a candidate in Lead reports it and goes on trying.
+// ErrFull marks an error of a server that refuses writes because it is out of memory or can't write
+// to its disk. That may be temporary, but often somebody has to act. So Lock returns such an error
+// at once, while a candidate in Lead reports it and goes on trying.
 var ErrFull = errors.New("the server is full")
 
-// Unsent reports whether a verb's error says that no server has received the call or ever will, so
-// that there is nothing to release. See Error.Unsent. For a quorum, that has to be true of each
-// node.
+// Unsent reports whether err says that no server has received the call or ever will, so that there
+// is nothing to release. See Error.Unsent. For a quorum, that has to be true of each node.
 //
-// A layer that repeats calls must not report that if any attempt may have been sent. It wraps the
-// error with [Repeated], as retry.Middleware does.
+// A layer that repeats calls must not report a call as unsent if any attempt may have been sent. It
+// wraps the error with [Repeated], as retry.Middleware does.
 func Unsent(err error) bool {
 	if SentAgain(err) {
 		return false
@@ -40,8 +39,9 @@ func Unsent(err error) bool {
 	return errors.As(err, &e) && e.Unsent
 }
 
-// UnavailableFor returns how long an ErrUnavailable lasts at least: Error.For, or for a quorum the
-// time until a majority can succeed. It returns zero if that is unknown.
+// UnavailableFor returns the minimum duration of the outage that an ErrUnavailable reports:
+// Error.For, or for a quorum the time until a majority can succeed. It returns zero if that is
+// unknown.
 func UnavailableFor(err error) time.Duration {
 	if q, ok := errors.AsType[*QuorumError](err); ok {
 		return q.unavailableFor()
@@ -73,7 +73,8 @@ func (e *QuorumError) unavailableFor() time.Duration {
 	return all[e.Need-1]
 }
 
-// Is reports whether target is ErrUnavailable or ErrClientClosed, and the quorum as a whole has that mark.
+// Is reports whether target is ErrUnavailable or ErrClientClosed, and the quorum as a whole has
+// that mark.
 func (e *QuorumError) Is(target error) bool {
 	if target == ErrClientClosed {
 		return e.isClosed()

@@ -55,7 +55,8 @@ func ExampleUnsent() {
 	// true true
 }
 
-// A release was sent twice. The second copy finds the key gone, perhaps because the first has freed it.
+// A release was sent twice. The second copy finds the key gone, perhaps because the first has freed
+// it.
 func ExampleRepeated() {
 	lost := &backend.Error{Op: "release", Key: "report", Err: backend.ErrLost}
 	err := backend.Repeated(lost)
@@ -66,7 +67,7 @@ func ExampleRepeated() {
 	// true true false
 }
 
-// A node that may have forgotten locks does not count until those have ended.
+// A node that may have forgotten locks is unavailable until those locks have expired.
 func ExampleUnavailableFor() {
 	err := &backend.Error{Op: "acquire", Key: "report", Err: backend.ErrUnavailable, For: 32 * time.Second}
 	fmt.Println(backend.UnavailableFor(err))

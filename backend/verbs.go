@@ -33,7 +33,8 @@ func (s *Stack) Release(ctx context.Context, held Lease) error {
 	})
 }
 
-// waiterStack is a Stack with Wait, which a layer may have only over a Waiter.
+// waiterStack is a Stack with a Wait method. It is a separate type because a layer may have Wait
+// only if the backend below it is a Waiter.
 type waiterStack struct {
 	_ bypass.Safe
 	*Stack
@@ -58,7 +59,7 @@ func (s *Stack) Transfer(ctx context.Context, from, to Lease) (Lease, error) {
 		return Lease{}, unsupportedError(OpTransfer, to.Key)
 	}
 	if err := ValidateTransfer(from, to); err != nil {
-		if !s.CanTransfer() { // CanTransfer of an outer layer asks with invalid leases
+		if !s.CanTransfer() { // an outer layer's CanTransfer probes with invalid leases
 			return Lease{}, unsupportedError(OpTransfer, to.Key)
 		}
 		return Lease{}, err
@@ -82,13 +83,15 @@ func (s *Stack) Park(ctx context.Context, held Lease, d time.Duration, by Holder
 	return s.sendForError(ctx, OpPark, held, func(ctx context.Context, c Call) (r Reply) {
 		r.err = s.parker.checkUsable(s, c.Op, c.lease.Key)
 		if r.err == nil {
-			r.err = s.parker.target.Park(ctx, c.lease, d, by) // a park of another key would be ErrLost
+			// If the call bypasses a layer and so names the wrong key, it returns ErrLost.
+			r.err = s.parker.target.Park(ctx, c.lease, d, by)
 		}
 		return s.parker.verifyByRenew(ctx, s, c.Op, c.lease, r)
 	})
 }
 
-// Describe implements [Describer]. It may overlap the owner's other calls, so no Renew can check it.
+// Describe implements [Describer]. It may overlap the owner's other calls, so no Renew can check
+// it.
 func (s *Stack) Describe(ctx context.Context, held Lease, by Holder) error {
 	if err := cmp.Or(held.Validate(), s.describer.checkUsable(s, OpDescribe, held.Key)); err != nil {
 		return err
@@ -155,7 +158,7 @@ func (s *Stack) AcquireBatch(ctx context.Context, wants []Lease) ([]Result, erro
 	switch {
 	case err != nil && answered.Load(): // the batch has had an effect
 		return slices.Repeat([]Result{{Err: err}}, len(wants)), nil
-	case err != nil && r.err == nil: // Around then decides on each key by itself
+	case err != nil && r.err == nil: // decline, so that Around sees each key in a single call
 		return nil, fmt.Errorf("%w: %v", unsupportedError(OpAcquire, wants[0].Key), err)
 	}
 	return r.results, r.err

@@ -44,7 +44,7 @@ func Benchmark(b *testing.B, h Harness) {
 	b.Run("hand-over", func(b *testing.B) { benchHandOver(b, h) })
 }
 
-// benchTerm outlasts a benchmark.
+// benchTerm is a TTL that is longer than a benchmark runs.
 const benchTerm = 20 * time.Second
 
 func benchKey() string { return "conformance:benchmark:" + rand.Text() }
@@ -93,7 +93,7 @@ func benchRefusal(b *testing.B, h Harness) {
 		got, err := c.Acquire(b.Context(), benchLease(c, key))
 		switch {
 		case err == nil:
-			held = got // the one before ran out
+			held = got // the previous lease has expired
 		case !errors.Is(err, backend.ErrHeld):
 			b.Fatal(err)
 		}
@@ -103,7 +103,7 @@ func benchRefusal(b *testing.B, h Harness) {
 	}
 }
 
-// benchHandOver has two callers pass a key back and forth: an operation is a hold.
+// benchHandOver makes two callers pass a key back and forth. Each hold counts as one operation.
 func benchHandOver(b *testing.B, h Harness) {
 	clients := []backend.Backend{h.New(b)}
 	if h.Peer != nil {

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/conformance"
 )
 
-// tenant is written by hand, and has only the three verbs and Unwrap.
+// tenant is a handwritten layer that has only Acquire, Renew, Release and Unwrap.
 type tenant struct{ inner backend.Backend }
 
 func (t tenant) Unwrap() backend.Backend { return t.inner }

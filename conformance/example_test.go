@@ -30,7 +30,7 @@ func ExampleRunLayer() {
 	// Output: the layer keeps the contract: true
 }
 
-// passes runs a test as go test does, without what it prints.
+// passes runs a test as go test does, discards its output, and reports whether it passed.
 func passes(test func(*testing.T)) bool {
 	stdout := os.Stdout
 	defer func() { os.Stdout = stdout }()

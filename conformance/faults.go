@@ -39,16 +39,17 @@ type Faults struct {
 	// nothing. Hold requires a Peer, whose requests still pass.
 	Hold func(t testing.TB, b backend.Backend) (deliver func())
 
-	// Delay keeps b's next request for the lease from the store until deliver is called. b gets
-	// no answer to it, and its later requests arrive, as if on another connection. deliver reports
-	// whether there was such a request; a case in which there was none fails. Delay requires a Peer.
+	// Delay keeps b's next request for the lease from the store until deliver is called. b gets no
+	// answer to it, and its later requests arrive, as if on another connection. deliver reports
+	// whether there was such a request; a case in which there was none fails. Delay requires a
+	// Peer.
 	//
 	// A case may call Delay several times for one client, each time for another lease, before it
 	// calls any deliver. Each call keeps one more request back.
 	Delay func(t testing.TB, b backend.Backend, l backend.Lease) (deliver func() bool)
 
-	// CutOff stops b in the middle of a verb, as if its machine lost power. b gets that many more
-	// answers, then nothing passes either way, and the store is not told. cut reports whether an
+	// CutOff stops b in the middle of a call, as if its machine lost power. b gets the given number
+	// of answers, then nothing passes either way, and the store is not told. cut reports whether an
 	// answer was kept from b. CutOff requires a Peer, and b is not used again.
 	CutOff func(t testing.TB, b backend.Backend, answers int) (cut func() bool)
 
@@ -63,13 +64,13 @@ type Faults struct {
 	// a server that has its data on disk, or a minority of the nodes. restart starts it again.
 	Crash func(t testing.TB, b backend.Backend) (restart func())
 
-	// Forget restarts as much of the store without its data as the backend claims to tolerate
-	// without a token going back. Leases may be lost.
+	// Forget restarts servers without their data: as many as the backend claims to tolerate while
+	// its tokens keep increasing. Leases may be lost.
 	Forget func(t testing.TB, b backend.Backend)
 
-	// MoveClock moves the store's clock from its current reading, on as many servers as the
-	// backend claims to tolerate without a token going back. To let the longest terms and parks pass,
-	// the suite moves it ahead by up to 32 days, and back again.
+	// MoveClock shifts the store's clock from its current reading, on as many servers as the
+	// backend claims to tolerate while its tokens keep increasing. To let the longest terms and
+	// parks pass, the suite moves the clock ahead by up to 32 days, and back again.
 	MoveClock func(t testing.TB, b backend.Backend, by time.Duration)
 
 	// NotApplicable names the faults that can't happen to the backend, such as "Minority" to one
@@ -77,25 +78,25 @@ type Faults struct {
 	// includes LoseReplyAfter and Disconnect, Delay includes DelayAfter, and Hold includes Slow.
 	NotApplicable []string
 
-	// LoseReplyAfter is LoseReply for any request of a verb that needs several: b gets that many
-	// more answers, and the next one is lost. Calling lost ends the fault.
+	// LoseReplyAfter is like LoseReply, for calls that send several requests: b gets the given
+	// number of answers, and the next answer is lost. Calling lost ends the fault.
 	LoseReplyAfter func(t testing.TB, b backend.Backend, answers int) (lost func() bool)
 
-	// DelayAfter is Delay for any request of a verb that needs several: b gets that many more
+	// DelayAfter is like Delay, for calls that send several requests: b gets the given number of
 	// answers, and its next request is kept back. Calling deliver ends the fault. DelayAfter
 	// requires a Peer.
 	DelayAfter func(t testing.TB, b backend.Backend, answers int) (deliver func() bool)
 
-	// Slow makes each answer reach b that much later, until restore is called. Requests arrive at
-	// once. Slow requires a Peer.
+	// Slow delays each answer to b by the given duration, until restore is called. Requests arrive
+	// at once. Slow requires a Peer.
 	Slow func(t testing.TB, b backend.Backend, by time.Duration) (restore func())
 
 	// Disconnect breaks b's connections, and each new one, until reconnect is called. b sees the
 	// errors that a stopped server causes, and has to mark them as backend.ErrUnavailable.
 	Disconnect func(t testing.TB, b backend.Backend) (reconnect func())
 
-	// Deny makes the store answer b with an error that somebody has to fix, such as a missing right,
-	// until allow is called. It may hit the other clients too. b may mark that error as
+	// Deny makes the store answer b with an error that somebody has to fix, such as a missing
+	// right, until allow is called. It may hit the other clients too. b may mark that error as
 	// backend.ErrUnavailable for 40 s at most.
 	Deny func(t testing.TB, b backend.Backend) (allow func())
 }

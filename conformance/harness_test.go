@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The compiler checks this for Faults.
+// The fields of Faults need no such test: the compiler checks their conversion.
 func TestEachHarnessFieldReachesTheSuite(t *testing.T) {
 	for field := range reflect.TypeFor[Harness]().Fields() {
 		var h Harness

@@ -18,13 +18,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// outputLine is what a host says.
+// outputLine is one line that a host has printed.
 type outputLine struct{ host, text string }
 
 var outputLinePattern = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 
-// Three processes run each example on a server, and one of them is killed as it works: the others
-// go on with its part.
+// Three processes run each example against one server, and one of them is killed while it works.
+// The others must take over its work.
 func TestExamplesOutliveAKill(t *testing.T) {
 	effort.Full(t, "the examples after a kill")
 	programs := t.TempDir()
@@ -35,10 +35,10 @@ func TestExamplesOutliveAKill(t *testing.T) {
 	redistest.NeedsReal(t, f)
 	for name, hasProgressed := range map[string]func(after []outputLine) bool{
 		"cron":     hasSeveralLines,
-		"leader":   hasSeveralLines,       // only a new leader says anything
-		"pool":     hasTwoConcurrentCalls, // so the slot of the dead one is in use again
-		"orders":   hasSeveralLines,       // what the dead one had accepted, or was shipping, is accepted again
-		"transfer": hasSeveralLines,       // each needs two of three accounts, and the dead one had two
+		"leader":   hasSeveralLines,       // only a new leader prints anything
+		"pool":     hasTwoConcurrentCalls, // the killed host's slot is in use again
+		"orders":   hasSeveralLines,       // the killed host's unfinished order is accepted again
+		"transfer": hasSeveralLines,       // a transfer locks two of three accounts; the killed host had two
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -55,7 +55,7 @@ func wantProgressAfterKill(t *testing.T, program, server string, hasProgressed f
 		t.Fatal(err)
 	}
 	defer out.Close()
-	folder := t.TempDir() // of the ledger
+	folder := t.TempDir() // holds the shared ledger
 	hosts := map[string]*exec.Cmd{}
 	for range 3 {
 		cmd := exec.CommandContext(ctx, program, "-redis", server)

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxConcurrentDraws limits the concurrent draws for one batch. A Source often has a small
-// pool of connections.
+// maxConcurrentDraws limits the concurrent calls of the Source for one batch. A Source often has a
+// small pool of connections.
 const maxConcurrentDraws = 16
 
 func (l *layer) Batches(self backend.Backend) bool { return l.stack.Batches(self) }
@@ -31,7 +31,8 @@ func (l *layer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]back
 	var batched, single []int
 	for i, want := range wants {
 		if _, raises := l.holds.renewalForRaise(want); raises || want.Validate() != nil {
-			single = append(single, i) // Acquire sends no Acquire for it
+			// Leave it out of the batch: the layer renews or refuses this lease itself.
+			single = append(single, i)
 		} else {
 			sent, batched = append(sent, withoutTokens(want.Started())), append(batched, i)
 		}

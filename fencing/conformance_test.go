@@ -15,10 +15,10 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newTokenlessBackend is a backend without tokens, and without a Waiter.
+// newTokenlessBackend returns a backend that has neither tokens nor Wait.
 func newTokenlessBackend() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
-// newTokenlessWaiter is one with a Waiter.
+// newTokenlessWaiter returns a backend that has Wait but no tokens.
 func newTokenlessWaiter() backend.Backend {
 	return backendtest.Waiting{Double: backendtest.Tokenless(memory.New(nil))}
 }
@@ -59,7 +59,7 @@ func TestConformance(t *testing.T) {
 	}
 }
 
-// Two processes over one store, with a Source that takes its time.
+// The suite runs with two processes that share one store and a slow Source.
 func TestConformanceOfTwoProcesses(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	type client struct {
@@ -84,7 +84,7 @@ func TestConformanceOfTwoProcesses(t *testing.T) {
 
 func unlimitedRetries() backend.Middleware { return retry.Middleware(retry.Constant(time.Millisecond)) }
 
-// slowSource takes a while before and after it draws.
+// slowSource sleeps before and after it draws a token.
 type slowSource struct {
 	fencing.Source
 	pause time.Duration

@@ -25,7 +25,7 @@ func setBalance(ctx context.Context, db *sql.DB, id string, balance int64) error
 	switch n, err := result.RowsAffected(); {
 	case err != nil:
 		return err
-	case n == 0: // or there is no such account
+	case n == 0: // the token is stale, or there is no such account
 		return fmt.Errorf("account %s: %w", id, fencing.ErrStale)
 	}
 	return nil
@@ -37,11 +37,11 @@ func Example_sql() {
 	db := sql.OpenDB(&fakeAccountDB{id: "anna", balance: 100})
 	defer db.Close()
 
-	first := fencing.NewContext(context.Background(), 33) // as Mutex.Do makes them
+	first := fencing.NewContext(context.Background(), 33) // Mutex.Do creates such contexts
 	second := fencing.NewContext(context.Background(), 34)
 	fmt.Println(setBalance(first, db, "anna", 110))
 	fmt.Println(setBalance(second, db, "anna", 130))
-	fmt.Println(setBalance(first, db, "anna", 120)) // the first holder wakes up after its lease
+	fmt.Println(setBalance(first, db, "anna", 120)) // the first holder wakes up too late
 	fmt.Println(setBalance(context.Background(), db, "anna", 0))
 
 	var balance int

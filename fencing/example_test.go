@@ -21,7 +21,7 @@ func ExampleGate_Do() {
 	}
 	fmt.Println(deposit(33, 100))
 	fmt.Println(deposit(34, 20))
-	fmt.Println(deposit(33, 100)) // the first holder wakes up after its lease
+	fmt.Println(deposit(33, 100)) // the first holder wakes up too late
 	fmt.Println(balance)
 	// Output:
 	// <nil>
@@ -47,7 +47,7 @@ func ExampleNewContext() {
 	// Output: 34 true
 }
 
-// What must not run unfenced asks for a token first.
+// Code that must not run without fencing checks for a token first.
 func ExampleFromContext() {
 	write := func(ctx context.Context) error {
 		token, ok := fencing.FromContext(ctx)
@@ -65,7 +65,7 @@ func ExampleFromContext() {
 	// <nil>
 }
 
-// newUnfencedBackend is a backend that has no tokens of its own.
+// newUnfencedBackend returns a backend that has no tokens of its own.
 func newUnfencedBackend() backend.Backend { return newTokenlessBackend() }
 
 func ExampleMiddleware() {
@@ -74,7 +74,8 @@ func ExampleMiddleware() {
 	for _, owner := range []string{"anna", "bert"} {
 		held, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: owner, TTL: time.Minute})
 		fmt.Println(owner, held.Token, err)
-		again, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: owner, TTL: time.Minute}) // the reply was lost, say
+		// Repeat the call, as after a lost reply.
+		again, err := b.Acquire(ctx, backend.Lease{Key: "report", Owner: owner, TTL: time.Minute})
 		fmt.Println(owner, again.Token, err)
 		b.Release(ctx, held)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// A counter that goes on where another ended.
+// A new counter can continue where an earlier counter ended.
 func ExampleNewCounter() {
 	c := fencing.NewCounter(41)
 	fmt.Println(c.Next(context.Background(), "report", 0))

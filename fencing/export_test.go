@@ -17,7 +17,7 @@ func Remembered(b backend.Backend) int {
 	return len(l.holds.byID)
 }
 
-// StopTimers makes a layer's timers as late as those of a machine that stalls.
+// StopTimers stops a layer's expiry timers, to simulate the late timers of a stalled machine.
 func StopTimers(b backend.Backend) {
 	l := layerOf(b)
 	l.holds.mu.Lock()

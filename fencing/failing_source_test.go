@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// hangingSource is a Source that answers nobody before hear is closed, whatever their
-// contexts say.
+// hangingSource returns a Source whose calls ignore their context, and block until resume is
+// closed.
 func hangingSource(resume <-chan struct{}) fencing.Source {
 	c := fencing.NewCounter(0)
 	return sourceFunc(func(_ context.Context, key string, floor fencing.Token) (fencing.Token, error) {
@@ -23,7 +23,8 @@ func hangingSource(resume <-chan struct{}) fencing.Source {
 	})
 }
 
-// wantUnknownOutcome checks an error of unknown outcome.
+// wantUnknownOutcome checks that err is a *backend.Error for the key "k", and not a definite
+// answer.
 func wantUnknownOutcome(t *testing.T, what string, err error) {
 	t.Helper()
 	var invalid *backend.InvalidError
@@ -54,7 +55,7 @@ func TestCallsEndWithTheirContextIfTheSourceHangs(t *testing.T) {
 			wantUnknownOutcome(t, name, err)
 			mustRelease(t, b, asked)
 		}
-		close(resume) // what was left behind draws tokens that nobody gets
+		close(resume) // the abandoned calls now draw tokens that nobody gets
 		synctest.Wait()
 		if n := fencing.Remembered(b); n != 0 {
 			t.Errorf("%d tokens are remembered, want none", n)
@@ -63,8 +64,8 @@ func TestCallsEndWithTheirContextIfTheSourceHangs(t *testing.T) {
 	})
 }
 
-// Nobody could use the token after the end of validity, so nobody waits longer;
-// and it is not the caller's time that is up.
+// A token is useless once the lease's validity has ended, so Acquire waits no longer. Its error
+// must not look like the caller's deadline.
 func TestAcquireWaitsForTheSourceOnlyWhileTheLeaseIsValid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		resume := make(chan struct{})
@@ -80,7 +81,7 @@ func TestAcquireWaitsForTheSourceOnlyWhileTheLeaseIsValid(t *testing.T) {
 	})
 }
 
-// The last moment counts, not the last but one.
+// The limit is exact: a token is accepted up to a nanosecond before the end of validity.
 func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 	for _, c := range []struct {
 		name         string
@@ -102,7 +103,7 @@ func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 				case !c.ok:
 					wantUnknownOutcome(t, "Acquire", err)
 				}
-				time.Sleep(testTTL) // for what was left behind
+				time.Sleep(testTTL) // let the abandoned draw finish
 			})
 		})
 	}
@@ -134,7 +135,8 @@ func TestARaiseThatFailsLeavesTheTokenAsItWas(t *testing.T) {
 	})
 }
 
-// What a Source says is no answer of the backend, nor the end of a context.
+// An error of a Source must look neither like an answer of the backend nor like the end of a
+// context.
 func TestASourcesErrorIsAnUnknownOutcome(t *testing.T) {
 	broken := errors.New("out of order")
 	answers := map[string]func(floor fencing.Token) (fencing.Token, error){

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// Whatever tokens come in whatever order, a gate lets through what is
-// not below the largest so far, and nothing else.
+// For any sequence of tokens, a gate admits exactly the positive tokens that are not below the
+// largest so far.
 func FuzzGate(f *testing.F) {
 	seed := func(tokens ...int64) []byte {
 		var b []byte
@@ -49,8 +49,7 @@ func FuzzGate(f *testing.F) {
 	})
 }
 
-// A counter gives what was asked for at least, more than before, and no token
-// that is none.
+// Each token of a counter is valid, reaches the floor, and is larger than the previous token.
 func FuzzCounter(f *testing.F) {
 	f.Add(int64(0), int64(0), int64(1))
 	f.Add(int64(5), int64(3), int64(1<<53))

@@ -11,10 +11,10 @@ import (
 // ErrStale says that a later holder has used the resource already.
 var ErrStale = errors.New("stale token")
 
-// StaleError is ErrStale with the tokens.
+// StaleError reports which token was refused, and why. It matches ErrStale.
 type StaleError struct {
-	Token Token // the one that was refused
-	Seen  Token // the largest that the resource has seen
+	Token Token // the token that was refused
+	Seen  Token // the largest token that the resource has seen
 }
 
 func (e *StaleError) Error() string {
@@ -45,9 +45,9 @@ func (g *Gate) Admit(token Token) error {
 	return g.admit(token)
 }
 
-// Do admits token and calls write before any other token can be admitted. It
-// returns Admit's error, without calling write, or what write returns. A token
-// stays admitted when its write fails. Write must not use the gate.
+// Do admits token and calls write before any other token can be admitted. If the token is refused,
+// Do returns the error of Admit and does not call write. Otherwise it returns the error of write. A
+// token stays admitted even if write fails. The function write must not use the gate.
 func (g *Gate) Do(token Token, write func() error) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()

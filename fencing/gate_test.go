@@ -89,8 +89,8 @@ func TestDoLeavesTheGateOpenAfterAPanic(t *testing.T) {
 	}
 }
 
-// Writes run one at a time and in the order of their tokens: the race detector
-// and the order of the log see any that do not.
+// Writes run one at a time and in the order of their tokens. The race detector catches an overlap,
+// and the log shows a wrong order.
 func TestDoOrdersConcurrentWrites(t *testing.T) {
 	var g fencing.Gate
 	var log []fencing.Token

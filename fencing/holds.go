@@ -12,22 +12,24 @@ type holdTable struct {
 	mu   sync.Mutex
 	byID map[holdID]*hold
 
-	sharedByKey map[string]sharedHold // by key
+	sharedByKey map[string]sharedHold
 }
 
 // sharedHold is a hold whose token later readers get too.
 type sharedHold struct {
 	*hold
-	backendToken Token // the backend's; it changes once the key has been free or has had a writer
+
+	// backendToken changes once the key has been free or has had a writer.
+	backendToken Token
 }
 
 type holdID struct{ key, owner string }
 
 type hold struct {
 	token      Token
-	longestTTL time.Duration // the longest that was granted
-	validUntil time.Time     // no other owner can get the key before
-	timer      *time.Timer   // fires then, or earlier if until has moved
+	longestTTL time.Duration // the longest term that was granted
+	validUntil time.Time     // no other owner can get the key before this time
+	timer      *time.Timer   // fires at validUntil, or earlier if that was extended
 }
 
 // knownToken returns the token of a hold that the backend has just confirmed for the term of l. It
@@ -44,9 +46,10 @@ func (hs *holdTable) knownToken(l backend.Lease) (Token, bool) {
 	return h.token, true
 }
 
-// renewalForRaise returns the renewal by which the Acquire l raises its hold's token without shortening its
-// term. It returns false if no hold is known, or if l asks for no larger token. It does so for a reader
-// too, since a Renew does not say whether the lease is shared.
+// renewalForRaise handles an Acquire l that asks for a larger token than its hold has. It returns
+// the lease for a Renew that raises the token without shortening the term. It returns false if no
+// hold is known, or if l asks for no larger token. It also returns false for a reader, since a
+// Renew does not say whether the lease is shared.
 func (hs *holdTable) renewalForRaise(l backend.Lease) (backend.Lease, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -65,7 +68,8 @@ func (h *hold) extend(l backend.Lease) {
 	}
 }
 
-// remember remembers l's token until the end of its validity. It returns false if that is over.
+// remember stores l's token until the end of l's validity. It returns false if the validity is
+// already over.
 func (hs *holdTable) remember(l backend.Lease) bool {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -88,7 +92,8 @@ func (hs *holdTable) remember(l backend.Lease) bool {
 	return true
 }
 
-// shareToken offers the token of the kept hold l to later readers. inner is the backend's token for it.
+// shareToken offers the token of the remembered hold l to later readers. inner is the backend's
+// token for that hold.
 func (hs *holdTable) shareToken(l backend.Lease, inner Token) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -97,8 +102,8 @@ func (hs *holdTable) shareToken(l backend.Lease, inner Token) {
 	}
 }
 
-// sharedToken returns the layer's token for readers that have the backend's token inner. It returns false
-// unless a hold shows that the key has had no writer since that token was drawn.
+// sharedToken returns the layer's token for readers that have the backend's token inner. It returns
+// false unless a hold shows that the key has had no writer since that token was drawn.
 func (hs *holdTable) sharedToken(key string, inner Token) (Token, bool) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
@@ -124,7 +129,7 @@ func (hs *holdTable) expire(id holdID, h *hold) {
 	hs.mu.Lock()
 	defer hs.mu.Unlock()
 	switch left := time.Until(h.validUntil); {
-	case hs.byID[id] != h: // forgotten before this timer could be stopped
+	case hs.byID[id] != h: // the hold was forgotten before this timer could be stopped
 	case left > 0:
 		h.timer.Reset(left)
 	default:
@@ -142,7 +147,7 @@ func (hs *holdTable) forget(l backend.Lease) {
 	}
 }
 
-// remove expects mu locked.
+// remove deletes h from the table. The caller holds hs.mu.
 func (hs *holdTable) remove(id holdID, h *hold) {
 	delete(hs.byID, id)
 	if hs.sharedByKey[id.key].hold == h {

@@ -12,39 +12,43 @@ import (
 	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
-// Middleware gives the holds of a backend tokens from s, in place of any that the backend has. Use
-// it for a backend without tokens, or for several backends that guard one resource with the same
-// keys. It panics if s is nil. Revoke is unsupported through it, since the backend does not know
-// these tokens.
+// Middleware gives each hold a token from s, in place of any token that the backend issues. Use it
+// for a backend without tokens, or for several backends that guard one resource with the same keys.
+// It panics if s is nil. The layer does not support Revoke, since the backend does not know these
+// tokens.
 //
-// Over a backend that has tokens, the layer has two costs. The tokens start anew, so a resource that
-// has stored a larger token refuses every holder. And nobody can acquire a lease while s is down.
+// Over a backend that has tokens, the layer has two costs. The tokens start anew, so a resource
+// that has stored a larger token refuses every holder. And nobody can acquire a lease while s is
+// down.
 //
-// The layer draws a token after the backend has granted the key, and returns it only if the lease
-// is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats the
-// call or releases. It offers batches if the backend does, and draws a token for each grant. Only
-// readers that overlap get the same one, if the backend's tokens show that no writer came between them.
+// The layer draws a token from s after the backend has granted the key, and returns it only if the
+// lease is still valid then. Otherwise, or if s fails, the outcome is unknown: the caller repeats
+// the call or releases. The layer offers batches if the backend does, and draws a token for each
+// grant. Two holds get the same token only if they are overlapping readers, and the backend's
+// tokens show that no writer came between them.
 //
 // # Why tokens increase
 //
-// If one hold was granted before another was asked for, its draw returned before the other's began.
-// So s gave it the smaller token, and s issues no token twice. That depends only on s.
+// If one hold was granted before another was requested, the first draw returned before the second
+// began. So s gave the first hold the smaller token, and s issues no token twice. This guarantee
+// depends only on s.
 //
-// Holds that were asked for concurrently get their tokens in the order in which they held the key,
-// as long as the backend excludes: a draw that returns while its lease is valid precedes the draw
-// of the next holder. Without that check of validity, a holder that stalled before its draw would
-// get a larger token than its successor, and the resource would refuse the wrong one.
+// Holds that were requested concurrently get their tokens in the order in which they held the key,
+// as long as the backend upholds mutual exclusion. That is because a draw that returns while its
+// lease is valid precedes the draw of the next holder. Without that check of validity, a holder
+// that stalled before its draw would get a larger token than its successor, and the resource would
+// refuse the wrong holder.
 //
 // # Repeated calls
 //
 // The layer remembers each Owner's token in this process until the lease is released or lost, or
 // its validity and park are over. So a repeated Acquire returns the same token.
 //
-// An Acquire with a larger want.Token raises the token to exactly that. The layer then draws a
-// token that nobody gets, only to put s above want.Token. It sends the backend a Renew, since an
-// Acquire could be granted a key that another owner has held meanwhile. No grant has a First, since
-// s does not say which tokens it issued before. Renew calls s only for a token that s may not have
-// issued, to put s above it.
+// An Acquire with a larger want.Token raises the token to exactly that value. The layer then draws
+// a token and discards it, only to advance s past want.Token. It sends the backend a Renew, since
+// an Acquire could be granted a key that another owner has held meanwhile. Lease.First is zero in
+// every grant, since s does not say which tokens it issued before. Renew calls s only for a token
+// that s may not have issued, to advance s past that token.
 func Middleware(s Source) backend.Middleware {
 	if nilcheck.IsNil(s) {
 		panic("fencing: Middleware of a nil Source")
@@ -82,13 +86,13 @@ func (l *layer) Acquire(ctx context.Context, want backend.Lease) (backend.Lease,
 	if held, ok := l.holds.renewalForRaise(want); ok {
 		if got, err := l.raiseToken(ctx, want, held); !errors.Is(err, backend.ErrLost) {
 			return got, err
-		} // otherwise a grant now begins another hold
+		} // the hold is lost, so a grant from here on begins a new hold
 	}
 	got, err := l.Unwrap().Acquire(ctx, withoutTokens(want))
 	return l.finishAcquire(ctx, want, got, err)
 }
 
-// finishAcquire turns the backend's answer to an Acquire of want into the layer's.
+// finishAcquire turns the backend's answer to an Acquire of want into the layer's answer.
 func (l *layer) finishAcquire(ctx context.Context, want, got backend.Lease, err error) (backend.Lease, error) {
 	if errors.Is(err, backend.ErrHeld) {
 		l.holds.forget(want)
@@ -126,9 +130,9 @@ func (l *layer) Renew(ctx context.Context, held backend.Lease) error {
 	if token, _ := l.holds.knownToken(held); held.Token <= token {
 		return nil
 	}
-	// The layer does not remember this token. It comes from another process or Source, or from a term
-	// that had ended here. No other owner has held the key meanwhile, so the token is safe if s is
-	// above it before another owner can get the key.
+	// The layer does not remember this token. It comes from another process or Source, or from a
+	// term that had ended here. No other owner has held the key meanwhile, so the token is safe if
+	// the Source advances past it before another owner can get the key.
 	held = held.Clone()
 	if _, err := l.drawToken(ctx, held, held.Token); err != nil {
 		return callError("renew", held.Key, err)
@@ -164,7 +168,8 @@ func (l *layer) raiseToken(ctx context.Context, want, held backend.Lease) (backe
 	return want, nil
 }
 
-// Release passes the token on. It only tells the backend that the caller knows of a grant.
+// Release passes the layer's token to the backend. There the token only shows that the caller knows
+// of a grant.
 func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -175,7 +180,7 @@ func (l *layer) Release(ctx context.Context, held backend.Lease) error {
 
 // assignToken gives a token to a lease that the backend has just granted.
 func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Lease) (backend.Lease, error) {
-	got = got.Clone() // the layer keeps it, and a draw may outlast the call
+	got = got.Clone() // the layer keeps the lease, and a draw may outlast the call
 	if got.Start.IsZero() {
 		got.Start = want.Start // Wait need not say when it granted
 	}
@@ -191,7 +196,7 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 		}
 		token = drawn
 	}
-	got.Token, got.First = token, 0 // s does not say which tokens it issued before
+	got.Token, got.First = token, 0 // the Source does not say which tokens it issued before
 	if !l.holds.remember(got) {
 		return backend.Lease{}, callError(op, want.Key, errTokenTooLate)
 	}
@@ -203,8 +208,9 @@ func (l *layer) assignToken(ctx context.Context, op string, want, got backend.Le
 
 var errTokenTooLate = errors.New("the lease was not valid any more when its token had been drawn")
 
-// drawToken asks the Source for a token while the lease is valid. If ctx or the validity ends first, it
-// abandons the call. A token that the call draws later is only a gap.
+// drawToken asks the Source for a token while the lease is valid. If ctx or the validity ends
+// first, it abandons the call. A token that the abandoned call draws later only leaves a gap in the
+// sequence.
 func (l *layer) drawToken(ctx context.Context, lease backend.Lease, floor Token) (Token, error) {
 	within, stop := context.WithDeadline(ctx, lease.Until())
 	defer stop()
@@ -235,8 +241,8 @@ func (l *layer) drawToken(ctx context.Context, lease backend.Lease, floor Token)
 	return 0, fmt.Errorf("no token was drawn: %w", asUnknownOutcome(err))
 }
 
-// asUnknownOutcome hides those causes of a Source's error that the caller would take for an answer about the
-// lease, or for the end of its own context.
+// asUnknownOutcome hides any cause of a Source's error that the caller would mistake for an answer
+// about the lease, or for the end of its own context.
 func asUnknownOutcome(err error) error {
 	if backend.IsDefinite(err) {
 		return errors.New(err.Error())
@@ -248,7 +254,8 @@ func callError(op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: err}
 }
 
-// withoutTokens returns l without its tokens, since the backend's tokens and the layer's are not comparable.
+// withoutTokens returns l without its tokens, since the backend's tokens and the layer's are not
+// comparable.
 func withoutTokens(l backend.Lease) backend.Lease {
 	l.Token, l.First = 0, 0
 	return l

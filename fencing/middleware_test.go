@@ -18,14 +18,14 @@ func newLease(owner string) backend.Lease {
 	return backend.Lease{Key: "k", Owner: owner, TTL: testTTL, Start: time.Now()}
 }
 
-// sourceFunc is a Source.
+// sourceFunc adapts a function to the Source interface.
 type sourceFunc func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error)
 
 func (f sourceFunc) Next(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
 	return f(ctx, key, floor)
 }
 
-// countingSource counts the draws from a Counter that begins after 10.
+// countingSource returns a Source that counts its calls in draws. Its first token is 11.
 func countingSource(draws *int) fencing.Source {
 	c := fencing.NewCounter(10)
 	return sourceFunc(func(ctx context.Context, key string, floor fencing.Token) (fencing.Token, error) {
@@ -57,8 +57,8 @@ func wantToken(t *testing.T, what string, got backend.Lease, want fencing.Token)
 	}
 }
 
-// wantReleaseCleansUp checks that an attempt whose outcome is unknown leaves nothing once it
-// was released.
+// wantReleaseCleansUp releases an attempt whose outcome is unknown, and checks that it leaves
+// nothing behind.
 func wantReleaseCleansUp(t *testing.T, b backend.Backend, w backend.Lease) {
 	t.Helper()
 	mustRelease(t, b, w)
@@ -89,8 +89,8 @@ func TestOneDrawServesTheWholeHold(t *testing.T) {
 	})
 }
 
-// A Source that counts by a clock is far ahead of the floor: the draw only puts
-// it above the token that was asked for.
+// A Source that follows a clock is far ahead of the floor, but the holder still gets exactly the
+// token that it asked for. The draw only advances the Source past that token.
 func TestRaisedTokenEqualsTheFloor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := fencing.Middleware(sourceFunc(func(_ context.Context, _ string, floor fencing.Token) (fencing.Token, error) {
@@ -111,12 +111,12 @@ func TestRaisedTokenEqualsTheFloor(t *testing.T) {
 	})
 }
 
-// The owner's lease ran out and another came and went. The key is the owner's
-// anew then, and its token must be too, however the calls and timers fall.
+// The owner's lease expires, and another owner acquires and releases the key. When the first owner
+// gets the key again, it must get a new token, whatever the timing of calls and timers.
 func TestATokenEndsWithItsValidity(t *testing.T) {
 	for _, c := range []struct {
 		name          string
-		pause, lag    time.Duration // before the call, and on its way
+		pause, lag    time.Duration // the delays before the call and in the network
 		timersStopped bool
 	}{{"asked after", 2 * testTTL, 0, false}, {"granted after", testTTL / 2, 3 * testTTL, false}, {"before the timers", 2 * testTTL, 0, true}} {
 		t.Run(c.name, func(t *testing.T) {
@@ -194,7 +194,7 @@ func TestNothingIsRememberedOfAnEndedHold(t *testing.T) {
 	})
 }
 
-// A token that the Source did not give is asserted, once.
+// Renew advances the Source past a token that the Source did not issue, and does so only once.
 func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		draws := 0
@@ -223,7 +223,7 @@ func TestRenewPutsTheSourceAboveAForeignToken(t *testing.T) {
 	})
 }
 
-// What the backend has seen of its own tokens says nothing in the layer's.
+// The backend's tokens are not comparable with the layer's, so ErrHeld must come without a token.
 func TestRefusalHidesTheBackendsToken(t *testing.T) {
 	seen := backend.Lease{Key: "k", TTL: testTTL, Token: 5}
 	refusing := backendtest.New(nil)

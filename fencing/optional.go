@@ -6,14 +6,15 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Inspect implements backend.Inspector. The backend knows a token of the layer only from the
-// holder's description, and the layer knows that of its own readers.
+// Inspect implements backend.Inspector. The token comes from the holder's description, which is the
+// only place where the backend stores a token of the layer. Without a description, the layer can
+// supply only the token of its own readers.
 func (l *layer) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := l.stack.Inspect(ctx, key)
 	return l.withLayerToken(key, seen), err
 }
 
-// List implements backend.Lister, with the tokens of Inspect.
+// List implements backend.Lister. It reports the same tokens as Inspect.
 func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	all, err := l.stack.List(ctx, prefix)
 	for i := range all {
@@ -22,7 +23,8 @@ func (l *layer) List(ctx context.Context, prefix string) ([]backend.Listing, err
 	return all, err
 }
 
-// withLayerToken replaces the token of seen, unless that comes from the holder's description.
+// withLayerToken replaces the backend's token in seen with the layer's token, or with zero if that
+// is unknown. It keeps a token that comes from the holder's description.
 func (l *layer) withLayerToken(key string, seen backend.Inspection) backend.Inspection {
 	if seen.Holder == nil {
 		seen.Token, _ = l.holds.sharedToken(key, seen.Token)

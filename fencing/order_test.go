@@ -17,10 +17,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// Processes contend over slow links for a key whose terms are short, draw from a
-// Source that is slower still at times, stall, lose leases, repeat and raise.
-// Whoever was told of a token has it in the order in which the key was had, and
-// the same run without the look at the clock shows that it matters.
+// Processes contend over slow links for a key with short terms, and draw from a Source that is
+// sometimes slower still. They stall, lose leases, repeat calls and raise tokens. The tokens that
+// they receive must rise in the order in which they held the key. A second run disables the check
+// of validity, to show that the check matters.
 func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 	seeds := effort.Rounds(300)
 	run := func(t *testing.T, blind bool) (told, unordered int) {
@@ -54,15 +54,15 @@ func TestTokensRiseInTheOrderOfHolds(t *testing.T) {
 	})
 }
 
-// simulation is one run. It sits between the layers and one store in memory, and
-// writes down in which order that granted the key: the ranks of the holds.
+// simulation is one run of the test. It sits between the layers and one store in memory, and
+// records the rank of each hold: its position in the order of the store's grants.
 type simulation struct {
 	counter      fencing.Counter
-	ignoreExpiry bool // grants look as if they never ended
+	ignoreExpiry bool // makes grants look as if they never ended
 
 	mu          sync.Mutex
 	rng         *rand.Rand
-	rankByOwner map[string]fencing.Token // by owner
+	rankByOwner map[string]fencing.Token
 	grants      []recordedGrant
 }
 
@@ -79,7 +79,7 @@ func (w *simulation) randomInt(n int) int {
 	return w.rng.IntN(n)
 }
 
-// sleepRandomly is seldom long: longer than a term, then.
+// sleepRandomly usually sleeps briefly, but now and then for longer than a term.
 func (w *simulation) sleepRandomly() {
 	d := time.Duration(w.randomInt(2000)) * time.Microsecond
 	if w.randomInt(6) == 0 {
@@ -94,7 +94,7 @@ func (w *simulation) Next(ctx context.Context, key string, floor fencing.Token) 
 	return w.counter.Next(context.WithoutCancel(ctx), key, floor)
 }
 
-// forwardSlowly is the slow link to the store.
+// forwardSlowly simulates the slow link to the store.
 func (w *simulation) forwardSlowly(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 	w.sleepRandomly()
 	if c.Verb != backendtest.Release {
@@ -122,7 +122,7 @@ func (w *simulation) run(t *testing.T) {
 			for n := range 40 {
 				w.runOwner(t, b, fmt.Sprint(p, "/", n))
 			}
-			time.Sleep(time.Second) // for draws that were left behind
+			time.Sleep(time.Second) // let the abandoned draws finish
 			if n := fencing.Remembered(b); n != 0 && !w.ignoreExpiry {
 				t.Errorf("%d tokens are remembered at the end", n)
 			}
@@ -132,14 +132,14 @@ func (w *simulation) run(t *testing.T) {
 	time.Sleep(time.Second)
 }
 
-// runOwner is one owner's life.
+// runOwner makes a random series of calls for one owner.
 func (w *simulation) runOwner(t *testing.T, b backend.Backend, owner string) {
 	want := backend.Lease{Key: "k", Owner: owner, TTL: time.Duration(20+w.randomInt(20)) * time.Millisecond}
 	if w.randomInt(3) > 0 { // else each call counts from its own beginning
 		want.Start = time.Now()
 	}
 	var last fencing.Token
-	var until time.Time // what was told lasts to here
+	var until time.Time // the end of the validity granted so far
 	for range 1 + w.randomInt(5) {
 		asked := time.Now()
 		got, err := w.acquireWithTimeout(b, want)
@@ -194,8 +194,8 @@ func (w *simulation) recordGrant(owner string, token fencing.Token, asked time.T
 	w.grants = append(w.grants, recordedGrant{w.rankByOwner[owner], token, asked, time.Now()})
 }
 
-// checkUniqueAndRising finds tokens that two holds share, and those that do not rise from a
-// grant to one that was asked for later.
+// checkUniqueAndRising returns an error if two holds share a token, or if a grant has a larger
+// token than a grant that was requested after it.
 func (w *simulation) checkUniqueAndRising() error {
 	for _, a := range w.grants {
 		for _, b := range w.grants {
@@ -207,7 +207,7 @@ func (w *simulation) checkUniqueAndRising() error {
 	return nil
 }
 
-// checkHoldOrder finds tokens that do not rise from hold to hold.
+// checkHoldOrder returns an error unless the tokens rise in the order of the holds.
 func (w *simulation) checkHoldOrder() error {
 	for _, a := range w.grants {
 		for _, b := range w.grants {

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// The key is deleted by hand, and another has it for a moment. The owner's raise is
-// granted anew, within its old validity: its token must be new, too.
+// The key is deleted by hand, and another owner holds it for a moment. The first owner then asks
+// for a larger token within its old validity. That is a new grant, so it must get a new token.
 func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
 	for name, source := range map[string]fencing.Source{
 		"that counts": fencing.NewCounter(0),
@@ -26,7 +26,9 @@ func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
 				b := fencing.Middleware(source)(store)
 				held := mustAcquire(t, b, newLease("a"))
 				deleted := held
-				deleted.Token = 1 // the store's own. After a larger one it would refuse this owner, as no deletion does
+				// Use the store's own token. After a Release with a larger token the store would
+				// refuse this owner, which it does not do after a deletion.
+				deleted.Token = 1
 				mustRelease(t, store, deleted)
 				time.Sleep(time.Millisecond)
 				other := mustAcquire(t, b, newLease("b"))
@@ -41,7 +43,8 @@ func TestRaiseOfADeletedKeyGetsAFreshToken(t *testing.T) {
 	}
 }
 
-// A raise is a renewal to the backend, which may shorten a term: an Acquire must not.
+// The layer raises a token by sending the backend a Renew. A Renew may shorten the term, but the
+// caller's Acquire must not.
 func TestARaiseShortensNoTerm(t *testing.T) {
 	store := backendtest.New(newTokenlessBackend())
 	b := fencing.Middleware(fencing.NewCounter(0))(store)

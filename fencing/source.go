@@ -12,11 +12,12 @@ import (
 // Source issues tokens for [Middleware]. All processes that contend for the keys may call it
 // concurrently.
 type Source interface {
-	// Next returns a token for key from floor to backend.MaxToken. It is larger than the token of
-	// every call for the key that returned before this one began, and no two calls get the same. Gaps
-	// are normal, so a repeated call or a lost answer does no harm.
+	// Next returns a token for key, in the range from floor to backend.MaxToken. The token is
+	// larger than the result of every call for the key that returned before this call began, and no
+	// two calls get the same token. Gaps are normal, so a repeated call or a lost answer does no
+	// harm.
 	//
-	// Next should return soon after ctx has ended. Middleware does not wait for it then.
+	// Next should return soon after ctx has ended. Middleware stops waiting for it at that point.
 	Next(ctx context.Context, key string, floor Token) (Token, error)
 }
 
@@ -24,8 +25,8 @@ type Source interface {
 // number for all keys, so its memory does not grow. The zero Counter returns 1 first.
 type Counter struct{ last atomic.Int64 }
 
-// NewCounter returns a Counter whose tokens all exceed after. If the resource outlives the process,
-// time.Now().UnixMicro() keeps them rising across a restart.
+// NewCounter returns a Counter whose tokens are all larger than after. If the resource outlives the
+// process, pass time.Now().UnixMicro(), so that tokens keep rising across a restart.
 func NewCounter(after Token) *Counter {
 	c := new(Counter)
 	c.last.Store(max(0, int64(after)))

@@ -8,8 +8,8 @@ import (
 	"sync"
 )
 
-// fakeAccountDB is a database of one row, which a database/sql driver reaches. It does
-// what a real one does for the one UPDATE of the example.
+// fakeAccountDB is a database/sql driver for a database with one row. It executes the example's
+// UPDATE as a real database would.
 type fakeAccountDB struct {
 	id string
 

@@ -23,7 +23,7 @@ func TestLayerOffersWaitOnlyIfTheBackendDoes(t *testing.T) {
 	}
 }
 
-// Wait need not say when it granted: then it counts from the call.
+// Wait need not say when it granted the lease. The term then counts from the call.
 func TestGrantWithoutAStartCountsFromTheCall(t *testing.T) {
 	store := memory.New(nil)
 	vague := backendtest.WithWait(store, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

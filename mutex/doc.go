@@ -35,11 +35,11 @@
 // If the work does not fit into one function, [Leased.Hold] returns a handle, a [*Hold].
 // [Hold.Until] is the time up to which the holder may rely on the lock. The session counts it on
 // this machine's clock, from before the request was sent, and leaves a margin for drift. About a
-// millisecond before that time, the session closes [Hold.Lost] and cancels the contexts of the hold,
-// even if no server answers.
+// millisecond before that time, the session closes [Hold.Lost] and cancels the contexts of the
+// hold, even if no server answers.
 //
-// A process that is paused between a check and a write notices none of this. A resource is safe from
-// such a late write only if it refuses old tokens: see package fencing.
+// A process that is paused between a check and a write notices none of this. A resource is safe
+// from such a late write only if it refuses old tokens: see package fencing.
 //
 // # Other ways to lock
 //
@@ -73,7 +73,8 @@
 // unlocked. Two sessions exclude each other only through the store, even within one process.
 // [New] is a shortcut that creates a session for a single key.
 //
-// Locks are not re-entrant. A hold needs no goroutine of its own, and an unused key needs no memory.
+// Locks are not re-entrant. A hold needs no goroutine of its own, and an unused key needs no
+// memory.
 //
 // # For specialists
 //
@@ -83,7 +84,8 @@
 //   - [Hold.Export], [Session.Import] and [Credential] pass a lock to another process.
 //   - [FromContext] returns the handle within Do, and [TryLocker] is a sync.Locker with TryLock.
 //   - [Observer], [Event] and [Op] are for instrumentation, such as package telemetry.
-//   - [Reporter], [Leased.WithDefaults], [Leased.ForJob] and [Leased.ForLeader] are for libraries that build on a lock.
+//   - [Reporter], [Leased.WithDefaults], [Leased.ForJob] and [Leased.ForLeader] are for libraries
+//     that build on a lock.
 package mutex
 
 // To read the code, begin with lock.go. It joins three parts, each of which can be read alone:
@@ -92,5 +94,6 @@ package mutex
 //	internal/acquire  gets a lease from the backend
 //	internal/lease    keeps that lease until it ends: renewals, loss, Unlock
 //
-// The name of a file begins with its part: session; lock, for the way to a hold; hold; and one for each kind of lock,
-// which are mutex, rwmutex, group and semaphore. A semaphore collects its slots as a group collects its keys.
+// The name of a file begins with its topic: session, lock (the steps that lead to a hold), hold, or
+// a kind of lock (mutex, rwmutex, group or semaphore). A semaphore collects its slots in the same
+// way as a group collects its keys.

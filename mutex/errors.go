@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	// ErrHeld says that another holds the lock. It is backend.ErrHeld.
+	// ErrHeld says that somebody else holds the lock. It is backend.ErrHeld.
 	ErrHeld = backend.ErrHeld
 
 	// ErrLost says that the hold ended before it was unlocked. It is
@@ -26,17 +26,19 @@ var (
 	// ErrClosed is the error of a Lock on a closed Session.
 	ErrClosed = errors.New("session closed")
 
-	// ErrBacklog says that a request was not sent, since too many others of this process were under way:
-	// see Options.MaxInFlight. The error is also backend.ErrUnavailable, or the error of the caller's context.
-	// backend.Unsent says whether no earlier attempt for the key was sent either.
+	// ErrBacklog says that a request was not sent, because this process had too many other requests
+	// in flight: see Options.MaxInFlight. The error also matches backend.ErrUnavailable, or the
+	// error of the caller's context. backend.Unsent reports whether all earlier attempts for the
+	// key were unsent too.
 	ErrBacklog = limit.ErrBusy
 
-	// ErrNotUnlocked tells Options.Report that an Unlock is missing: a Hold or Holds was garbage collected
-	// while it had the lock, or a hold was lost or exported a minute ago. The session does not unlock it,
-	// since the program may still be at work. No call returns this error.
+	// ErrNotUnlocked tells Options.Report that an Unlock is missing: a Hold or Holds was garbage
+	// collected while it had the lock, or a hold was lost or exported a minute ago. The session
+	// does not unlock it, since the program may still be at work. No call returns this error.
 	ErrNotUnlocked = errors.New("not unlocked")
 
-	// ErrRecovered tells Options.Report that a fault which it was told of is over. No call returns it.
+	// ErrRecovered tells Options.Report that a previously reported fault is over. No call returns
+	// it.
 	ErrRecovered = errors.New("recovered")
 )
 
@@ -46,20 +48,23 @@ type Reason string
 const (
 	Expired  Reason = "expired"  // no renewal succeeded before validity ended
 	Taken    Reason = "taken"    // the backend answered that the lease is not ours any more
-	MaxHold  Reason = "max_hold" // it was held for Options.MaxHold
-	Closed   Reason = "closed"   // its Session was closed
+	MaxHold  Reason = "max_hold" // the lock was held for Options.MaxHold
+	Closed   Reason = "closed"   // the Session was closed
 	Together Reason = "together" // another lock of the same Holds was lost
-	Unlocked Reason = "unlocked" // in events only: it was not lost
+	Unlocked Reason = "unlocked" // the hold was unlocked, not lost; used only in events
 )
 
-// LostError reports a lost hold. It is ErrLost.
+// LostError reports a lost hold. It matches ErrLost.
 type LostError struct {
 	Key    string
 	Reason Reason
-	Err    error // the backend's error that explains the loss, or nil; for Together, the other lock's loss
+
+	// Err is the backend's error that explains the loss, or nil. If Reason is Together, Err is the
+	// loss of the other lock.
+	Err error
 }
 
-// newLostError makes the error of every loss. Package lease finds most of them: see lease.Reason.
+// newLostError creates the error for any loss. Package lease detects most losses: see lease.Reason.
 func newLostError(key string, why lease.Reason, cause error) error {
 	return &LostError{Key: key, Reason: Reason(why), Err: cause}
 }
@@ -101,7 +106,7 @@ func withContextError(ctx context.Context, err error) error {
 	return err
 }
 
-// joinInOneLine is errors.Join in one line, for at least one error.
+// joinInOneLine is like errors.Join, but its text has only one line. errs must not be empty.
 func joinInOneLine(errs []error) error {
 	err := errs[0]
 	for _, e := range errs[1:] {

@@ -24,7 +24,7 @@ var _ = mutex.LostError(struct {
 	Err    error
 }{})
 
-// These identities never change.
+// The sentinel errors that each outcome matches must never change.
 func TestUnlockErrorsMatchOnlyTheirSentinel(t *testing.T) {
 	all := map[string]error{
 		"held": mutex.ErrHeld, "lost": mutex.ErrLost, "not locked": mutex.ErrNotLocked,

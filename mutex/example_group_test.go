@@ -27,7 +27,7 @@ func ExampleSession_All() {
 	// Output: <nil> <nil> 2
 }
 
-// A transfer has both accounts to itself.
+// A transfer locks both accounts.
 func ExampleGroup_Do() {
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
 	balance := map[string]int{"ann": 100, "bob": 20}
@@ -61,7 +61,7 @@ func ExampleGroup_TryHold() {
 
 	_, err := locks.All("ann", "bob").TryHold(ctx)
 	fmt.Println(err)
-	fmt.Println(locks.Mutex("ann").TryLock(ctx)) // it was given back
+	fmt.Println(locks.Mutex("ann").TryLock(ctx)) // TryHold has released "ann" again
 	// Output:
 	// lock "bob": held by another
 	// <nil>

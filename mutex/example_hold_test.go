@@ -25,8 +25,7 @@ func ExampleHold_Key() {
 	// Output: report
 }
 
-// The token goes along with what is written, so that the resource can refuse
-// that of an earlier holder.
+// Each write carries the token, so that the resource can refuse the writes of an earlier holder.
 func ExampleHold_Token() {
 	m, _ := mutex.New(memory.New(nil), "report", nil)
 	ctx := context.Background()

@@ -35,9 +35,9 @@ func ExampleSession_Revoke() {
 	stuck, _ := mutex.New(b, "report", &mutex.Options{TTL: 200 * time.Millisecond})
 	stuck.Lock(ctx)
 
-	s, _ := mutex.NewSession(b, nil) // the operator's
+	s, _ := mutex.NewSession(b, nil) // the operator's session
 	seen, _ := s.Inspect(ctx, "report")
-	err := s.Revoke(ctx, "report", seen.Token) // waits until the holder can't rely on it any more
+	err := s.Revoke(ctx, "report", seen.Token) // waits until the holder can't rely on the lock any more
 	fmt.Println("revoked:", err)
 
 	fmt.Println(s.Mutex("report").TryLock(ctx))

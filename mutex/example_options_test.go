@@ -27,7 +27,7 @@ func ExampleLeased_With() {
 	// skipped: true
 }
 
-// A library that holds locks for long turns MaxHold off, unless its user has chosen one.
+// A library that holds locks for a long time turns MaxHold off, unless its user has set MaxHold.
 func ExampleLeased_WithDefaults() {
 	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{TTL: 100 * time.Millisecond, MaxHold: 200 * time.Millisecond})
 	upload := s.Mutex("upload").WithDefaults(mutex.LockOptions{MaxHold: mutex.Unlimited})
@@ -103,7 +103,8 @@ func ExampleOptions_asyncUnlock() {
 	// <nil>
 }
 
-// A job locks many keys at once. Its store has capacity to spare, so no call has to wait for another.
+// A job locks many keys at once. Its store has capacity to spare, so no call has to wait for
+// another.
 func ExampleOptions_maxInFlight() {
 	s, _ := mutex.NewSession(memory.New(nil), &mutex.Options{MaxInFlight: -1})
 	ctx := context.Background()

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// At most three call a slow service at once, however many processes there are.
+// At most three callers use a slow service at once, however many processes there are.
 func ExampleSession_Semaphore() {
 	ctx := context.Background()
 	locks, _ := mutex.NewSession(memory.New(nil), nil)
@@ -83,7 +83,7 @@ func ExampleHolds_Slots() {
 	// Output: [0 1 2]
 }
 
-// Each worker has a number that no other has at the same time.
+// Each worker has a number that no other worker has at the same time.
 func ExampleHoldsFromContext() {
 	s, _ := mutex.NewSession(memory.New(nil), nil)
 	_ = s.Semaphore("workers", 1).Do(context.Background(), 1, func(ctx context.Context) error {

@@ -42,7 +42,7 @@ func ExampleNew() {
 func ExampleNewSession() {
 	s, err := mutex.NewSession(memory.New(nil), &mutex.Options{
 		TTL:     5 * time.Second, // how long others wait if this process dies
-		MaxHold: time.Minute,     // and if it hangs
+		MaxHold: time.Minute,     // how long others wait if this process hangs
 	})
 	if err != nil {
 		fmt.Println(err)

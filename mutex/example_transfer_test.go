@@ -27,7 +27,7 @@ func ExampleHold_Export() {
 	// order/42 2 <nil>
 }
 
-// What is delivered twice is of use once.
+// A credential that is delivered twice works only once.
 func ExampleSession_Import() {
 	s, _ := mutex.NewSession(memory.New(nil), nil)
 	ctx := context.Background()

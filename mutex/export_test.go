@@ -9,7 +9,7 @@ import (
 // SetSlept makes the session believe that the machine has been suspended for as long as read says.
 func (l *Leased) SetSlept(read func() time.Duration) { l.s.clock.Simulate(read) }
 
-// LocalLocks is how many keys the session keeps in mind.
+// LocalLocks returns the number of keys for which the session has a local lock.
 func (s *Session) LocalLocks() int {
 	s.locals.mu.Lock()
 	defer s.locals.mu.Unlock()
@@ -18,5 +18,5 @@ func (s *Session) LocalLocks() int {
 
 func (l *Leased) Session() *Session { return l.s }
 
-// Suspended is what the kernel says.
+// Suspended returns the time for which the machine has been suspended, according to the kernel.
 func Suspended() time.Duration { return clock.New().Now().Suspended }

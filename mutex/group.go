@@ -20,21 +20,21 @@ import (
 // called concurrently.
 type Group struct {
 	s    *Session
-	keys []string // sorted, each once
+	keys []string // sorted, without duplicates
 	opts *settings
-	err  error // what is wrong with the keys
+	err  error // non-nil if the keys are invalid
 }
 
-// All returns the lock of several keys, such as both accounts of a transfer. Their order does not
-// matter, and a key that is named twice is locked once. If there are none or more than MaxLocks,
-// or a key is not valid, Hold returns a *backend.InvalidError.
+// All returns a lock for several keys, such as both accounts of a transfer. The order of the keys
+// does not matter, and a key that is named twice is locked once. If there are no keys or more than
+// MaxLocks, or a key is not valid, Hold returns a *backend.InvalidError.
 //
-// Two groups that share keys don't block each other for ever, since every program waits for keys in
-// the order of their bytes. That is true of groups only. Locking one key after the other by hand,
-// or a group while holding another lock, can end in a deadlock.
+// Two groups that share keys don't deadlock, since every program waits for keys in byte order. That
+// is true of groups only. Locking one key after the other by hand, or locking a group while holding
+// another lock, can end in a deadlock.
 //
 // If the backend offers batches (backend.Batcher), a group tries up to 256 keys in one request. If
-// one is held, it gives back those after it before it waits.
+// one of these keys is held, the group releases the later keys before it waits.
 func (s *Session) All(keys ...string) *Group {
 	g := &Group{s: s, opts: s.opts}
 	if len(keys) == 0 {
@@ -65,18 +65,18 @@ func (g *Group) With(o LockOptions) *Group {
 	return &Group{s: g.s, keys: g.keys, opts: g.opts.with(o), err: g.err}
 }
 
-// Hold waits until all keys are locked, as Leased.Hold waits for one. While it waits for the next
-// key, it keeps those before it. If one of them is lost meanwhile, it gives back all and starts
-// again. After an error nothing is locked.
+// Hold waits until all keys are locked, as Leased.Hold waits for a single key. While it waits for a
+// key, it keeps the earlier keys locked. If an earlier key is lost meanwhile, Hold releases all
+// keys and starts again. After an error nothing is locked.
 func (g *Group) Hold(ctx context.Context) (*Holds, error) { return g.hold(ctx, false) }
 
-// TryHold locks all keys, or returns ErrHeld at once if another holds one of them. It locks the
-// first key before it asks for the others, so one of several callers that try the same free keys
-// gets them all.
+// TryHold locks all keys, or returns ErrHeld at once if somebody else holds one of them. It locks
+// the first key before it asks for the others. So if several callers try the same free keys, one
+// caller gets them all.
 func (g *Group) TryHold(ctx context.Context) (*Holds, error) { return g.hold(ctx, true) }
 
-// Do calls f while all keys are locked, as Leased.Do does for one. The holds have the token of
-// each key.
+// Do calls f while all keys are locked, as Leased.Do does for a single key. The Holds that f
+// receives has the token of each key.
 func (g *Group) Do(ctx context.Context, f func(ctx context.Context, hs *Holds) error) error {
 	hs, err := g.Hold(ctx)
 	if err != nil {
@@ -108,16 +108,18 @@ type groupCall struct {
 	try bool
 
 	gathered   *gatheredLocks
-	parts      []*Hold // of the first keys; a batch adds several
-	batchLimit int     // the most keys of the next request
+	parts      []*Hold // the holds of the keys locked so far; a batch adds several
+	batchLimit int     // the maximum number of keys in the next request
 	batchesOff bool    // a batch took longer than the term, so no more are sent
-	failure    error   // why the key after parts can't be locked, if a batch has shown that
+
+	// failure says why the next key can't be locked, if a batch has shown that.
+	failure error
 }
 
-// collect locks the keys in order. The observer sees an OpLock for each, and a batch is a part of
-// the OpLock of its first key.
+// collect locks the keys in order. The observer sees an OpLock for each key. A batch counts as part
+// of the OpLock of its first key.
 func (c *groupCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error) {
-	// Reset all fields but singly, since gather may call collect again.
+	// Reset all fields but batchesOff, since gather may call collect again.
 	c.gathered = g
 	c.parts = nil
 	c.failure = nil
@@ -150,7 +152,7 @@ func (c *groupCall) lockKey(ctx context.Context, i int) (*Hold, error) {
 	return nil, c.failure
 }
 
-// lockMore tries a batch of the next keys, or else waits for the next one.
+// lockMore tries the next keys in a batch or, if it can't form a batch, waits for the next key.
 func (c *groupCall) lockMore(ctx context.Context) {
 	batch := c.nextBatch()
 	if c.try {
@@ -172,8 +174,8 @@ func (c *groupCall) lockMore(ctx context.Context) {
 	c.parts = append(c.parts, h)
 }
 
-// nextBatch returns the keys that can be tried in one request. It stops before a key that another goroutine
-// of the session has or wants, since the local lock would refuse that key.
+// nextBatch returns the keys that can be tried in one request. It stops before a key that another
+// goroutine of the session has or wants, since the local lock would refuse that key.
 func (c *groupCall) nextBatch() []string {
 	if c.batchesOff || !c.s.stack.CanBatch() {
 		return nil
@@ -188,7 +190,8 @@ func (c *groupCall) nextBatch() []string {
 	return batch
 }
 
-// lockBatch tries the keys, and keeps those before the first that it does not get.
+// lockBatch tries the keys in one batch, and keeps the holds up to the first key that it can't
+// lock.
 func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	holds, err := c.tryInOrder(ctx, keys)
 	c.parts = append(c.parts, holds...)
@@ -199,8 +202,8 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 	refused := errors.Is(err, ErrHeld) || errors.Is(err, errBehindOutage)
 	switch {
 	case errors.Is(err, fail.ErrLate):
-		// Go on with one key at a time. A single key may be granted in time where a batch is not: package
-		// fencing, for one, draws a token for each key of a batch.
+		// Go on with one key at a time. A single key may be granted in time where a batch is not.
+		// For example, package fencing draws a token for each key of a batch.
 		c.batchesOff = true
 		// Wait until the late grants have ended. They are being released, and would refuse a try.
 		sleep.For(ctx, backend.Drift(c.opts.TTL)+lease.LossMargin)
@@ -214,7 +217,7 @@ func (c *groupCall) lockBatch(ctx context.Context, keys []string) {
 
 var errOutOfOrder = errors.New("an earlier key of the group is not locked")
 
-// keyTry is the try for one key of a batch.
+// keyTry is the attempt to lock one key of a batch.
 type keyTry struct {
 	key           string
 	ctx           context.Context
@@ -224,14 +227,15 @@ type keyTry struct {
 	err           error         // nil if the try was given up because of an earlier key
 }
 
-// tryInOrder tries the keys in one batch. It returns the holds of those before the first key that it
-// did not get, and the error of that key if it has failed by itself.
+// tryInOrder tries the keys in one batch. It returns the holds up to the first key that it could
+// not lock. It also returns that key's error, unless the try was given up because of another key.
 func (c *groupCall) tryInOrder(ctx context.Context, keys []string) (holds []*Hold, err error) {
 	c.s.withBatch(ctx, keys, c.opts, func(b batch) { holds, err = c.holdInOrder(ctx, keys, b) })
 	return holds, err
 }
 
-// holdInOrder is the part of tryInOrder that follows the batch. It runs the calls for all keys at the same time.
+// holdInOrder is the part of tryInOrder that follows the batch. It runs the calls for all keys at
+// the same time.
 func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]*Hold, error) {
 	all, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -263,8 +267,8 @@ func (c *groupCall) holdInOrder(ctx context.Context, keys []string, b batch) ([]
 
 // tryKey makes the ith try, and keeps its hold only if all earlier tries succeed.
 //
-// As soon as a key is refused or has to wait for its server, all later keys are given back. Another
-// group may have that key and wait for a later one, and the two would wait for each other for ever.
+// As soon as a key is refused or has to wait for its server, all later keys are released. Otherwise
+// this group could deadlock with another group that has that key and waits for a later key.
 func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *localGrant) {
 	t := &tries[i]
 	giveUpLater := func(err error) {
@@ -277,8 +281,8 @@ func (c *groupCall) tryKey(ctx context.Context, tries []keyTry, i int, batched *
 	}
 	r := request{key: t.key, opts: c.opts, waits: unlessTry(c.try, acquire.ForServer), unobserved: true, batched: batched}
 	r.onAttempt = giveUpLater
-	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those keys again while
-	// their releases are still under way, and be refused.
+	// Only a Hold gives back the later keys while this key is retried. A TryHold would try those
+	// keys again while their releases are still under way, and be refused.
 	if !c.try {
 		r.onRetry = giveUpLater
 	}

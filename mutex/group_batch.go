@@ -8,29 +8,31 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// A group or a semaphore can try many keys in one request. That batch runs first: it takes the local locks, and
-// sends the first Acquire for each key. Then an ordinary lockCall for each key gets the local lock with the
-// answer in it, and does all the rest. So a lost reply, an outage or a late grant needs no second implementation.
-// A key whose local lock comes with an idle lease, or has to yield, is left out of the request.
+// A group or a semaphore can try many keys in one request. That batch runs first: it takes the
+// local locks, and sends the first Acquire for each key. Then an ordinary lockCall for each key
+// gets the local lock with the answer in it, and does all the rest. So a lost reply, an outage or a
+// late grant needs no second implementation. A key whose local lock comes with an idle lease, or
+// has to yield, is left out of the request.
 //
-// With batches, All takes 100 free keys in one request, instead of 100 requests one after the other.
+// With batches, All takes 100 free keys in one request, instead of 100 requests one after the
+// other.
 
-// maxBatch is the most keys that are tried at once. Their calls wait for each other, so parallel.Each has to
-// run them all at the same time.
+// maxBatch is the maximum number of keys that are tried at once. The calls for these keys wait for
+// each other, so parallel.Each has to run them all at the same time.
 const maxBatch = min(backend.MaxBatch, parallel.Limit)
 
-// batch has a local lock for each key, in the order of the keys. An element is zero if the key's local lock
-// was busy, or if the key's call has taken it over.
+// batch has a local lock for each key, in the order of the keys. An element is zero if the key's
+// local lock was busy, or if the key's call has taken it over.
 type batch []localGrant
 
-// withBatch asks for the keys in one request if the backend offers batches, and then calls use. use has to try
-// each key without waiting for its holder, and pass batch.grant as request.batched. Afterwards withBatch frees the
-// local locks and leases that no call has taken.
+// withBatch asks for the keys in one request if the backend offers batches, and then calls use. use
+// has to try each key without waiting for its holder, and pass batch.grant as request.batched.
+// Afterwards withBatch frees the local locks and leases that no call has taken.
 func (s *Session) withBatch(ctx context.Context, keys []string, opts *settings, use func(batch)) {
 	b := make(batch, len(keys))
 	if len(keys) > 1 && s.stack.CanBatch() && ctx.Err() == nil && s.work.Begin() {
 		defer s.work.End()
-		defer s.releaseBatch(ctx, b) // also if the backend panics
+		defer s.releaseBatch(ctx, b) // runs even if the backend panics
 		s.sendBatch(ctx, b, keys, opts)
 	}
 	use(b)
@@ -59,7 +61,8 @@ func (s *Session) sendBatch(ctx context.Context, b batch, keys []string, opts *s
 	request.Send(ctx, untilClosed)
 }
 
-// releaseBatch unlocks the local locks that no call has taken. Their leases are released in the background.
+// releaseBatch unlocks the local locks that no call has taken. Their leases are released in the
+// background.
 func (s *Session) releaseBatch(ctx context.Context, b batch) {
 	for _, g := range b {
 		if g.lock != nil {

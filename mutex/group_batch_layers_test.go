@@ -36,7 +36,7 @@ var groupCalls = map[string]struct {
 	patience time.Duration
 }{"Hold": {}, "TryHold": {try: true}, "Hold without patience": {patience: -1}}
 
-// The tokens of a batch take longer than a term, although that of one key is quick.
+// Drawing the tokens for a batch takes longer than a term, although a single token is quick.
 func TestGroupSucceedsIfItsBatchOutlastsTheTerm(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {
@@ -59,7 +59,8 @@ func TestGroupSucceedsIfItsBatchOutlastsTheTerm(t *testing.T) {
 	}
 }
 
-// lockGroupThroughRetry locks and unlocks the keys "a" to "d" as a group, through the layer of retry.
+// lockGroupThroughRetry locks and unlocks the keys "a" to "d" as a group, through the layer of
+// retry.
 func lockGroupThroughRetry(t *testing.T, b backend.Backend, patience time.Duration, try bool) {
 	t.Helper()
 	layered := retry.Middleware(retry.Constant(100 * ms))(b)
@@ -75,8 +76,8 @@ func lockGroupThroughRetry(t *testing.T, b backend.Backend, patience time.Durati
 	}
 }
 
-// The server of the key "b" is unavailable for two seconds. With a negative Patience, only the layer
-// repeats calls. A try keeps its later keys, as it does when it repeats a call itself.
+// The server of the key "b" is unavailable for two seconds. With a negative Patience, only the
+// layer repeats calls. A try keeps its later keys, as it does when it repeats a call itself.
 func TestHoldKeepsNoLaterKeyWhileOneIsRetried(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {
@@ -99,7 +100,7 @@ func TestHoldKeepsNoLaterKeyWhileOneIsRetried(t *testing.T) {
 	}
 }
 
-// slowReleaseBatcher is a batcher whose releases take a second.
+// slowReleaseBatcher is a batchingBackend whose releases take a second.
 type slowReleaseBatcher struct{ *batchingBackend }
 
 func (b *slowReleaseBatcher) Batches(self backend.Backend) bool { return self == b }
@@ -109,8 +110,8 @@ func (b *slowReleaseBatcher) Release(ctx context.Context, held backend.Lease) er
 	return b.batchingBackend.Release(ctx, held)
 }
 
-// The first replies for "c" and "d" are lost. If the group gave up "d" and tried it again, its first
-// lease would refuse the second.
+// The first replies for "c" and "d" are lost. If the group gave up "d" and tried it again, its
+// first lease would refuse the second.
 func TestGroupIsNotRefusedByItsPostponedLease(t *testing.T) {
 	for name, c := range groupCalls {
 		t.Run(name, func(t *testing.T) {

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// batchingBackend is a client of a memory backend that offers batches. Each call takes a round trip of a
-// millisecond, and the leases of a batch arrive one by one in any order, as on a cluster.
+// batchingBackend is a client of a memory backend that offers batches. Each call takes a round trip
+// of a millisecond, and the leases of a batch arrive one by one in any order, as on a cluster.
 type batchingBackend struct {
 	*memory.Backend
 	declines bool
@@ -29,7 +29,7 @@ type batchingBackend struct {
 	onProbe  func(context.Context) error
 
 	mu    sync.Mutex
-	calls map[string]int // by verb, without the markers of semaphores
+	calls map[string]int // counts by verb, ignoring the size markers of semaphores
 }
 
 func newBatchingBackend(b *memory.Backend) *batchingBackend {
@@ -45,7 +45,7 @@ func (b *batchingBackend) send(verb, key string) {
 	}
 }
 
-// takeCalls returns the calls since the last time.
+// takeCalls returns the call counts, and resets them.
 func (b *batchingBackend) takeCalls() map[string]int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -116,7 +116,8 @@ func (b *batchingBackend) Release(ctx context.Context, held backend.Lease) error
 	return b.Backend.Release(ctx, held)
 }
 
-// unbatchedBackend hides the batches of a backend, so that a session behaves as released clients do.
+// unbatchedBackend hides the batches of a backend, so that a session behaves as released clients
+// do.
 type unbatchedBackend struct{ *batchingBackend }
 
 func wantLocked(t *testing.T, b backend.Backend, want ...string) {
@@ -339,7 +340,7 @@ func TestBatchTakesOverLingeringLeases(t *testing.T) {
 	})
 }
 
-// batchingObserver is a counter that offers batches.
+// batchingObserver is a countingObserver that offers batches.
 type batchingObserver struct{ countingObserver }
 
 func (c *batchingObserver) Batches(self backend.Backend) bool { return self == c }
@@ -361,8 +362,8 @@ func TestObserverSeesEachKeyOfABatchOnce(t *testing.T) {
 	})
 }
 
-// fillSlots locks the n slots of the semaphore k for an hour, except the given ones. It returns a
-// function that frees one.
+// fillSlots locks the n slots of the semaphore "k" for an hour, except the given slots. It returns
+// a function that frees a slot.
 func fillSlots(t *testing.T, b backend.Backend, n int, except ...int) (free func(slot int)) {
 	t.Helper()
 	lease := func(i int) backend.Lease {
@@ -378,7 +379,8 @@ func fillSlots(t *testing.T, b backend.Backend, n int, except ...int) (free func
 	return func(slot int) { wantNoErr(t, b.Release(t.Context(), lease(slot))) }
 }
 
-// markCrowded lets a session learn that most slots of pool are held, and that fewer than two are free.
+// markCrowded lets a session learn that most slots of pool are held, and that fewer than two are
+// free.
 func markCrowded(t *testing.T, b *batchingBackend, pool *mutex.Semaphore) {
 	t.Helper()
 	_, err := pool.TryAcquire(timeoutContext(t, time.Minute), 2)
@@ -444,7 +446,8 @@ func TestTryFindsScatteredSlotsOfSeveralProbes(t *testing.T) {
 	})
 }
 
-// One slot is free at every moment, but a rival moves to it just before the caller's first requests.
+// One slot is free at every moment, but a rival moves to it just before the caller's first
+// requests.
 func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
 	const n = 8
 	runInBubble(t, func(t *testing.T) {
@@ -458,7 +461,8 @@ func TestTryIsNotRefusedWhileTheFreeSlotMoves(t *testing.T) {
 	})
 }
 
-// movingSlotBackend has one free slot. If that is asked for, the filler takes it and frees the one before.
+// movingSlotBackend has one free slot. When a caller asks for that slot, the owner "filler" takes
+// it first and frees the previous slot.
 type movingSlotBackend struct {
 	*batchingBackend
 	t              *testing.T
@@ -477,7 +481,8 @@ func (b *movingSlotBackend) Acquire(ctx context.Context, want backend.Lease) (ba
 	return b.batchingBackend.Acquire(ctx, want)
 }
 
-// The queue lock admits far fewer callers than these slots serve, so most have to get by without it.
+// The queue lock admits far fewer callers than these slots serve, so most have to get by without
+// it.
 func TestSlotsStayBusyWhileCallersQueue(t *testing.T) {
 	const slots, job, run = 32, 25 * ms, time.Second
 	for _, workers := range []int{28, 64} {
@@ -593,7 +598,7 @@ func TestNewcomerLeavesFreeSlotsToTheQueue(t *testing.T) {
 		s := newSession(t, newBatchingBackend(store), nil)
 		defer s.Close(t.Context())
 		pool, passed := s.Semaphore("k", 1000), 0
-		for range 10 { // each has a chance of 8 in 1,000
+		for range 10 { // each newcomer picks the free slot with a chance of 8 in 1,000
 			if pool.Do(timeoutContext(t, 100*ms), 1, doNothing) == nil {
 				passed++
 			}
@@ -634,11 +639,11 @@ func TestAnsweredProbeEndsAnOutage(t *testing.T) {
 		fillSlots(t, b.Backend, 40, 0)
 		s := newSession(t, b, &mutex.Options{Patience: 6 * time.Second, TTL: time.Minute})
 		defer s.Close(context.Background())
-		mustAcquire(t, s.Semaphore("k", 40), 1) // so the session remembers that it is crowded
+		mustAcquire(t, s.Semaphore("k", 40), 1) // keep a slot, so that the session remembers that the semaphore is crowded
 		markCrowded(t, b, s.Semaphore("k", 40))
 		back := time.Now().Add(7 * time.Second)
 		b.onResult = func(_ context.Context, want backend.Lease, r *backend.Result) {
-			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) { // also the notice of n
+			if want.Key != "second" || time.Now().Before(back.Add(time.Second)) { // this also fails the announcement of n
 				r.Err = backend.ErrUnavailable
 			}
 		}
@@ -698,7 +703,8 @@ func TestTimeOutWithFreeSlotsIsNotErrHeld(t *testing.T) {
 	})
 }
 
-// Callers do job after job, half of them without batches. In order, each would wait for 150 ms.
+// Callers do job after job, half of them without batches. If they were served in order, each would
+// wait for 150 ms.
 func TestCallersWithAndWithoutBatchesShareASemaphore(t *testing.T) {
 	effort.Long(t, "a busy semaphore with and without batches")
 	const slots, callers, job = 40, 100, 100 * ms

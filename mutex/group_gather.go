@@ -14,16 +14,17 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// collector gets several locks for one caller. Group and Semaphore each have one.
+// collector gets several locks for one caller. Group and Semaphore each have an implementation.
 type collector interface {
 	// collect locks keys through g, and returns the holds that the caller asked for.
 	collect(ctx context.Context, g *gatheredLocks) ([]*Hold, error)
 
-	// blockedBy reports whether collect can't succeed without one of these keys.
+	// blockedBy reports whether collect needs one of these keys in order to succeed.
 	blockedBy(keys []string) bool
 }
 
-// overdueCheckInterval is the interval at which a caller that waits for several locks looks for overdue holds.
+// overdueCheckInterval is how often a caller that waits for several locks looks for overdue holds,
+// which have ended but were not unlocked.
 const overdueCheckInterval = 250 * time.Millisecond
 
 var (
@@ -31,11 +32,12 @@ var (
 	errOverdue     = errors.New("a goroutine of this session has not unlocked a hold that has ended")
 )
 
-// gather has c get all its locks, or none. The errors that gather itself makes have name as their key.
+// gather runs c, and returns either all of its locks or none. name is the key in the errors that
+// gather itself creates.
 //
-// If a lock is lost while c waits for another, all are given back, and c starts again. The same
-// happens if c waits for a goroutine of this session whose hold is over: that goroutine may hang,
-// and the locks that c has collected would then block other processes for ever.
+// If a lock is lost while c waits for another lock, gather releases all locks and starts c again.
+// The same happens if c waits for a goroutine of this session whose hold is over: that goroutine
+// may hang, and the locks that c has collected would then block other processes for ever.
 func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds, error) {
 	ctx = spanbudget.Share(ctx)
 	for {
@@ -58,8 +60,7 @@ func (s *Session) gather(ctx context.Context, name string, c collector) (*Holds,
 	}
 }
 
-// gatherOnce runs c once. Whichever way it ends, also by a panic, it gives back every lock that it
-// does not return.
+// gatherOnce runs c once. It releases every lock that it does not return, even after a panic.
 func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again bool, _ error) {
 	whole, interrupt := context.WithCancelCause(ctx)
 	defer interrupt(nil)
@@ -76,12 +77,13 @@ func (s *Session) gatherOnce(ctx context.Context, c collector) (_ *Holds, again 
 		interrupted := errors.Is(context.Cause(whole), errInterrupted)
 		return nil, interrupted, err
 	}
-	// First give back the locks that were needed only for collecting. If that panics, all locks are given back.
+	// First give back the locks that were needed only for collecting. If that panics, all locks are
+	// given back.
 	g.giveBack(ctx, g.except(parts)...)
 	if !hs.begin(parts) {
 		return nil, true, nil
 	}
-	clear(g.holds) // they are the caller's now
+	clear(g.holds) // the holds belong to the caller now
 	return hs.handOut(), false, nil
 }
 
@@ -94,7 +96,7 @@ func (s *Session) watchOverdue(ctx context.Context, c collector, interrupt conte
 	}
 }
 
-// gatheredLocks is the set of locks that a collector has got so far. Its methods may be called
+// gatheredLocks is the set of locks that a collector has acquired so far. Its methods may be called
 // concurrently.
 type gatheredLocks struct {
 	s  *Session
@@ -104,7 +106,8 @@ type gatheredLocks struct {
 	holds map[*Hold]struct{}
 }
 
-// lock gets one more lock. The hold is provisional until the caller has all locks. If it is lost, all count as lost.
+// lock gets one more lock. The hold is provisional until the caller has all locks. If it is lost,
+// all count as lost.
 func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	r.kind = provisionalHold
 	r.oneOfMany = true
@@ -116,7 +119,7 @@ func (g *gatheredLocks) lock(ctx context.Context, r request) (*Hold, error) {
 	return h, nil
 }
 
-// add makes a provisional hold one of the set.
+// add adds a provisional hold to the set.
 func (g *gatheredLocks) add(h *Hold) {
 	g.mu.Lock()
 	g.holds[h] = struct{}{}
@@ -143,8 +146,8 @@ func (g *gatheredLocks) except(parts []*Hold) []*Hold {
 	return slices.SortedFunc(maps.Keys(rest), compareByKey)
 }
 
-// giveBack releases locks under which nobody has worked. A release that is not confirmed when ctx ends goes
-// on in the background.
+// giveBack releases locks that the program has never used. A release that is not confirmed when ctx
+// ends continues in the background.
 func (g *gatheredLocks) giveBack(ctx context.Context, holds ...*Hold) {
 	g.mu.Lock()
 	for _, h := range holds {

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// multiKeyLockers lock k#0 and k#1.
+// multiKeyLockers has the two ways to lock both k#0 and k#1 in one call.
 var multiKeyLockers = map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
 	"All": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {
 		return s.All("k#0", "k#1").Hold(ctx)
@@ -163,7 +163,8 @@ func TestOversizedCallsAreRefusedAtOnce(t *testing.T) {
 	wantNoErr(t, s.Close(t.Context()))
 }
 
-// trackMaxConcurrency has each call take a millisecond, and returns a function that says how many overlapped.
+// trackMaxConcurrency makes each call take a millisecond. It returns a function that reports the
+// largest number of overlapping calls.
 func trackMaxConcurrency(n *backendtest.Double) func() int {
 	var mu sync.Mutex
 	now, most := 0, 0

@@ -19,16 +19,17 @@ import (
 // be called concurrently, and also after it has ended.
 type Holds struct {
 	parts []*Hold // at least one, sorted by key
-	slots []int   // of a Semaphore, sorted
+	slots []int   // the slot numbers of a Semaphore, sorted
 
-	lost     context.Context // ends with the first loss, which is its cause
+	lost     context.Context // cancelled at the first loss, with that loss as its cause
 	markLost context.CancelCauseFunc
-	onEnd    lease.Listener // of each part
+	onEnd    lease.Listener // listens for the end of each part
 
 	handle lease.Handle
 }
 
-// newHolds returns a Holds without parts. It can already listen for losses while they are collected.
+// newHolds returns a Holds without parts. It can already listen for losses while the parts are
+// being collected.
 func newHolds() *Holds {
 	hs := &Holds{}
 	hs.lost, hs.markLost = context.WithCancelCause(context.Background())
@@ -43,7 +44,8 @@ func newHolds() *Holds {
 // begin gives provisional holds to the caller, unless one of the locks was lost.
 func (hs *Holds) begin(parts []*Hold) bool {
 	hs.parts = slices.SortedFunc(slices.Values(parts), compareByKey)
-	// Err notices what has expired by now. lost also covers locks that are no parts, such as a semaphore's queue lock.
+	// Err detects the parts that have expired by now. hs.lost also covers locks that are not parts,
+	// such as a semaphore's queue lock.
 	if hs.Err() != nil || hs.lost.Err() != nil {
 		return false
 	}
@@ -57,8 +59,8 @@ func (hs *Holds) begin(parts []*Hold) bool {
 	return true
 }
 
-// handOut returns a copy of hs for the program. The session keeps no reference to the copy, so it can notice when
-// the program drops the copy without an Unlock.
+// handOut returns a copy of hs for the program. The session keeps no reference to the copy, so it
+// can notice when the program drops the copy without an Unlock.
 func (hs *Holds) handOut() *Holds {
 	out := *hs
 	out.parts[0].inner.Watch(&out.handle)
@@ -78,9 +80,9 @@ func (hs *Holds) Token(key string) backend.Token {
 	return hs.parts[i].Token()
 }
 
-// Slots returns the numbers of a Semaphore's slots that are held, from 0 to n-1, in ascending order.
-// No other holder has them at the same time, so one can serve as a worker number. For a Group it
-// returns nil.
+// Slots returns the numbers of a Semaphore's slots that are held, from 0 to n-1, in ascending
+// order. No other holder has them at the same time, so a slot number can serve as a worker number.
+// For a Group, Slots returns nil.
 func (hs *Holds) Slots() []int { return slices.Clone(hs.slots) }
 
 // Until returns the earliest Hold.Until of the holds.
@@ -94,8 +96,8 @@ func (hs *Holds) Until() time.Time {
 	return until
 }
 
-// Err returns nil while the holds last, and after an Unlock in time. Once they are lost, it returns
-// the *LostError of the lock that was lost first.
+// Err returns nil while the holds last, and if they were unlocked before any loss. Once they are
+// lost, it returns the *LostError of the lock that was lost first.
 func (hs *Holds) Err() error {
 	for _, h := range hs.parts {
 		if err := h.Err(); err != nil {
@@ -107,7 +109,7 @@ func (hs *Holds) Err() error {
 
 // Lost returns a channel that is closed when the holds are lost, as Hold.Lost does.
 func (hs *Holds) Lost() <-chan struct{} {
-	_ = hs.Err() // notices what has expired by now
+	_ = hs.Err() // Err detects the parts that have expired by now
 	return hs.lost.Done()
 }
 
@@ -127,8 +129,8 @@ func (hs *Holds) Renew(ctx context.Context) error {
 	return cmp.Or(hs.Err(), fail.Summarize(errs))
 }
 
-// Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one lock. It can
-// be called again while the outcome for one of them is unknown.
+// Unlock ends the holds and releases the locks, many at a time, as Hold.Unlock does for one lock.
+// It can be called again while the outcome for one of them is unknown.
 func (hs *Holds) Unlock(ctx context.Context) error {
 	begun := time.Now() // one time-out for all parts, however many there are
 	ctx = spanbudget.Share(ctx)
@@ -137,7 +139,8 @@ func (hs *Holds) Unlock(ctx context.Context) error {
 		errs[i] = hs.parts[i].inner.Unlock(ctx, begun)
 	})
 
-	// Return only the first loss, which stands for all keys. Return every unknown outcome, since each is about its own key.
+	// Return only the first loss, which stands for all keys. Return every unknown outcome, since
+	// each is about its own key.
 	var loss error
 	var unknown []error
 	for _, err := range errs {

@@ -56,8 +56,8 @@ func TestLossOfOneKeyIsALossOfAll(t *testing.T) {
 	})
 }
 
-// The first key is lost, and another has it, while the last is waited for: the others are
-// given back at once.
+// While the group waits for its last key, another client takes its first key. The group releases
+// its other keys at once.
 func TestGroupStartsAnewWhenAPartIsLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -95,8 +95,8 @@ func TestGroupStartsAnewWhenAPartIsLost(t *testing.T) {
 	})
 }
 
-// What was got in vain is given back at once, in spite of MinHold, which counts from the
-// moment when all keys are locked. So does MaxHold.
+// A failed TryHold releases its keys at once, in spite of MinHold. MinHold and MaxHold both count
+// from the moment when all keys are locked.
 func TestGroupHoldLimitsStartWhenAllKeysAreLocked(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
@@ -185,7 +185,7 @@ func TestGroupSendsNothingOnMisuse(t *testing.T) {
 	})
 }
 
-// Sessions that want the same keys in another order all get them, and nobody beside them.
+// Sessions that name the same keys in different orders all get them, and never at the same time.
 func TestGroupsDoNotDeadlock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
@@ -246,8 +246,8 @@ func TestGroupUnlockCanBeRepeated(t *testing.T) {
 	})
 }
 
-// MaxHold is for what the caller does with the locks: it does not end those that are kept while
-// another is waited for.
+// MaxHold limits the caller's work under the locks. It does not end the locks that a call keeps
+// while it waits for another key.
 func TestWaitForSeveralKeysMayOutlastMaxHold(t *testing.T) {
 	for name, hold := range map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){
 		"all": func(ctx context.Context, s *mutex.Session) (*mutex.Holds, error) {

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// silentlyCancelledContext is a context that has ended and does not wake who waits for it.
+// silentlyCancelledContext is a context that can end without waking the goroutines that wait for
+// it.
 type silentlyCancelledContext struct {
 	context.Context
 	ended atomic.Bool
@@ -26,7 +27,8 @@ func (g *silentlyCancelledContext) Err() error {
 	return nil
 }
 
-// startWaiters has a goroutine for each context lock m and unlock it, one behind the other.
+// startWaiters starts a goroutine for each context, which locks and unlocks m. The goroutines queue
+// in the order of ctxs.
 func startWaiters(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...context.Context) {
 	for _, ctx := range ctxs {
 		all.Go(func() {
@@ -42,8 +44,8 @@ func startWaiters(t *testing.T, m *mutex.Leased, all *sync.WaitGroup, ctxs ...co
 	}
 }
 
-// The next caller goes away after the lease was left to it, and before it saw that: the
-// next has it at once, and if there is none it is released.
+// A waiter gives up after the lease was passed to it, but before it has noticed. The waiter behind
+// it gets the lease at once. If there is no such waiter, the lease is released.
 func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 	for _, alone := range []bool{false, true} {
 		runInBubble(t, func(t *testing.T) {
@@ -74,8 +76,8 @@ func TestLeaseIsPassedOnIfTheNextCallerGoesAway(t *testing.T) {
 	}
 }
 
-// The next caller goes away at any moment: if that is while it gets more tokens for the
-// lease, the lease is given up, and the next one gets another.
+// A waiter gives up at an arbitrary moment. If it is reserving more tokens for the lease just then,
+// the lease is released, and the waiter behind it gets a new lease.
 func TestEachLeaseIsReleasedOnceWheneverTheNextCallerGoesAway(t *testing.T) {
 	for seed := range 50 {
 		runInBubble(t, func(t *testing.T) {

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The one to whom it was left went away in the same moment.
+// The waiter gives up at the moment when the lease is passed to it.
 func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 	for seed := range 50 {
 		runInBubble(t, func(t *testing.T) {
@@ -49,8 +49,8 @@ func TestLeaseThatNobodyTakesIsReleased(t *testing.T) {
 	}
 }
 
-// The first turn's raise finds the key lost, and another has had it: it is
-// granted anew then, and the tokens below are not this lease's.
+// Before the request for more tokens arrives, the lease expires and another client holds the key.
+// The request then gets a new grant, and the lower tokens don't belong to this lease.
 func TestTokenRaiseAfterALossSkipsTheTokensOfOthers(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -141,14 +141,15 @@ func TestClosedSessionPassesNothingOn(t *testing.T) {
 	})
 }
 
-// Nobody else has the key when a lease that can't be taken over was given back.
+// TryLock can't take over the lingering lease, and releases it. Nobody else has the key, so TryLock
+// has to succeed.
 func TestTryLockIsNotRefusedForTheLeaseOfItsOwnSession(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		delayReleases(n, ms)
 		n.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			if want.Token > 0 {
-				return backend.Lease{}, errLinkDown // no raise comes through
+				return backend.Lease{}, errLinkDown // every request for more tokens fails
 			}
 			return n.Inner.Acquire(ctx, want)
 		})

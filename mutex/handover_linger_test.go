@@ -65,7 +65,7 @@ func TestUnlockWithoutLingerReleases(t *testing.T) {
 	})
 }
 
-// However often the session comes again, others wait for HandOver and one hold.
+// However often the session locks again, other sessions wait for at most HandOver and one hold.
 func TestLingeringIsBounded(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -93,7 +93,7 @@ func TestLingeringIsBounded(t *testing.T) {
 	})
 }
 
-// What lingers at the end of HandOver is released there.
+// A lease that is still lingering when HandOver ends is released at that moment.
 func TestLingeringEndsWithHandOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -110,7 +110,7 @@ func TestLingeringEndsWithHandOver(t *testing.T) {
 	})
 }
 
-// The next hold is worth having: validity bounds the wait for it too.
+// A lease lingers only while it has enough validity left for the next hold.
 func TestLeaseLingersForAtMostHalfItsValidity(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -128,7 +128,8 @@ func TestLeaseLingersForAtMostHalfItsValidity(t *testing.T) {
 	})
 }
 
-// The first lease needs a raise for another turn; the second has tokens left.
+// In the first run, the lease needs more tokens for another hold. In the second run, it has tokens
+// left.
 func TestLingeringLeaseIsNotReusedAfterASuspend(t *testing.T) {
 	for before := range 2 {
 		runInBubble(t, func(t *testing.T) {
@@ -139,7 +140,7 @@ func TestLingeringLeaseIsNotReusedAfterASuspend(t *testing.T) {
 			for range before + 1 {
 				mustHold(t, m).Unlock(t.Context())
 			}
-			slept = time.Minute // another may have had it since
+			slept = time.Minute // another client may have held the key meanwhile
 			h := mustHold(t, m)
 			defer h.Unlock(t.Context())
 			if owner := n.Calls("acquire")[0].Lease.Owner; h.Err() != nil || len(n.Calls("release")) != 1 || n.Calls("release")[0].Lease.Owner != owner {
@@ -172,7 +173,8 @@ func TestTryLockTakesALingeringLease(t *testing.T) {
 	})
 }
 
-// Close releases what lingers, at any moment, once, and waits for it.
+// Whenever Close is called, the lingering lease is released exactly once, and Close waits for the
+// release.
 func TestCloseReleasesALingeringLease(t *testing.T) {
 	for _, when := range []time.Duration{0, ms - 1, ms, ms + 1, ms + ms/2, 2 * ms} {
 		runInBubble(t, func(t *testing.T) {
@@ -209,7 +211,7 @@ func TestCloseReturnsTheReleaseErrorOfALingeringLease(t *testing.T) {
 	})
 }
 
-// Who comes at the moment in which the lease is let go has it or the next one.
+// A caller that arrives just as the lingering ends gets either the old lease or a new lease.
 func TestLockSucceedsJustAsLingeringEnds(t *testing.T) {
 	for range 50 {
 		runInBubble(t, func(t *testing.T) {
@@ -254,14 +256,14 @@ func TestInvalidLingerIsRefused(t *testing.T) {
 	}
 }
 
-// A session that is being closed keeps nothing: neither does who unlocks then.
+// No lease lingers while the session is being closed, even if its holder unlocks just then.
 func TestNothingLingersInAClosedSession(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		delayReleases(n, 5*ms)
 		s := newMutex(t, n, lingerOptions(ms)).Session()
 		var holds []*mutex.Hold
-		for i := range 300 { // more than are released at a time
+		for i := range 300 { // more keys than Close releases at a time
 			holds = append(holds, mustHold(t, s.Mutex(fmt.Sprint("key", i))))
 		}
 		var wg sync.WaitGroup

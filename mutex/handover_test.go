@@ -30,8 +30,8 @@ func TestHandOverCostsTheSameHoweverManyGoroutinesWait(t *testing.T) {
 	}
 }
 
-// Among processes, where the backend keeps the queue (memory does): what
-// a waiter asks for does not depend on how many others there are.
+// If the backend keeps the queue, as memory does, the number of requests of a waiting process does
+// not depend on how many others wait.
 func TestHandOverCostsTheSameHoweverManyProcessesQueue(t *testing.T) {
 	for _, waiters := range []int{3, 30, 300} {
 		runInBubble(t, func(t *testing.T) {
@@ -45,7 +45,8 @@ func TestHandOverCostsTheSameHoweverManyProcessesQueue(t *testing.T) {
 	}
 }
 
-// lockConcurrently has many lock one key at the same moment, for a millisecond each.
+// lockConcurrently starts the given number of goroutines, which all lock one key at the same
+// moment, and hold it for a millisecond each.
 func lockConcurrently(t *testing.T, many int, mutexOf func(i int) mutex.Mutex) {
 	t.Helper()
 	var all sync.WaitGroup

@@ -10,9 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// handOverStolenLease has a lease of the session deleted while a second goroutine waits for it,
-// lets another have the key for a moment, and returns the tokens in the order of
-// the holds.
+// handOverStolenLease deletes a session's lease while a second goroutine waits for it, and lets
+// another client hold the key for a moment. It returns the tokens of the three holds in order.
 func handOverStolenLease(t *testing.T, n *backendtest.Double) (first, other, second backend.Token) {
 	t.Helper()
 	m := newMutex(t, n, nil)
@@ -34,8 +33,8 @@ func handOverStolenLease(t *testing.T, n *backendtest.Double) (first, other, sec
 	return h.Token(), thief.Token, g.Token()
 }
 
-// A raise within the old validity is granted anew where the key was deleted by
-// hand; the tokens below it are others'.
+// If the key was deleted by hand, a request for more tokens gets a new grant, even within the old
+// validity. The lower tokens belong to other holders.
 func TestHandOverOfADeletedLeaseKeepsTokensRising(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		if first, other, second := handOverStolenLease(t, newDouble()); first >= other || other >= second {
@@ -44,7 +43,7 @@ func TestHandOverOfADeletedLeaseKeepsTokensRising(t *testing.T) {
 	})
 }
 
-// Whoever does not say where a range begins has given one token.
+// A backend that does not set Lease.First grants a single token.
 func TestTokenRaiseWithoutFirstGivesOneToken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// holdInTurns has n goroutines of m's session wait in order and take turns of a given
-// length. It returns their tokens in the order in which they had the lock.
+// holdInTurns makes n goroutines queue for m and hold it for length each. It returns their tokens
+// in the order of the holds.
 func holdInTurns(t *testing.T, m *mutex.Leased, n int, length time.Duration) []backend.Token {
 	t.Helper()
 	var tokens []backend.Token
@@ -88,8 +88,8 @@ func TestUnfencedLeaseIsPassedWithoutACall(t *testing.T) {
 	})
 }
 
-// What others wait for is HandOver and one turn, however many goroutines wait
-// here.
+// Other sessions wait for at most HandOver and one hold, however many goroutines of this session
+// wait.
 func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -109,7 +109,7 @@ func TestHandOverDelaysOtherSessionsForABoundedTime(t *testing.T) {
 	})
 }
 
-// Where nobody is queued, others have a moment to get the key.
+// If the backend has no queue, the session pauses so that other sessions can get the key.
 func TestSessionYieldsTheKeyAfterHandOverEnds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -145,7 +145,7 @@ func TestHandOverCanBeTurnedOff(t *testing.T) {
 	}
 }
 
-// A renewal asserts all tokens that were given or may be.
+// A renewal asserts the last reserved token, which covers all past and future holds of the lease.
 func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -179,7 +179,7 @@ func TestRenewalOfAPassedLeaseAssertsItsLastToken(t *testing.T) {
 	})
 }
 
-// The whole lease lasts for longer than MaxHold, and no turn of it does.
+// The lease lasts for longer than MaxHold, but no single hold does.
 func TestMaxHoldCountsForEachTurn(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, newDouble(), &mutex.Options{TTL: time.Second, MaxHold: time.Second, HandOver: time.Minute})
@@ -191,7 +191,7 @@ func TestMaxHoldCountsForEachTurn(t *testing.T) {
 	})
 }
 
-// TryLock overtakes nobody who waits.
+// TryLock does not overtake a waiter.
 func TestTryLockDoesNotTakeALeaseMeantForAWaiter(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, newDouble(), nil)
@@ -212,7 +212,8 @@ func TestTryLockDoesNotTakeALeaseMeantForAWaiter(t *testing.T) {
 	})
 }
 
-// The lease that comes with ErrHeld may have the holder's token, which is not this session's to use.
+// The lease that comes with ErrHeld may have the holder's token, which is not this session's to
+// use.
 func TestRefusedRaiseBeginsNoHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

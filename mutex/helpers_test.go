@@ -19,10 +19,10 @@ const ms = time.Millisecond
 
 var errLinkDown = errors.New("link down")
 
-// newDouble returns the double of a backend in memory. It offers no Wait.
+// newDouble returns a test double over a memory backend. It offers no Wait.
 func newDouble() *backendtest.Double { return backendtest.New(memory.New(nil)) }
 
-// delayReleases has each Release take d before it is passed on.
+// delayReleases delays each Release by d.
 func delayReleases(n *backendtest.Double, d time.Duration) {
 	n.OnRelease(func(ctx context.Context, held backend.Lease) error {
 		time.Sleep(d)
@@ -30,7 +30,7 @@ func delayReleases(n *backendtest.Double, d time.Duration) {
 	})
 }
 
-// neverAnswer never answers.
+// neverAnswer blocks until ctx ends, like a call to a server that does not answer.
 func neverAnswer(ctx context.Context, l backend.Lease) error {
 	<-ctx.Done()
 	return &backend.Error{Op: "call", Key: l.Key, Err: ctx.Err()}
@@ -40,13 +40,13 @@ func silentAcquire(ctx context.Context, l backend.Lease) (backend.Lease, error) 
 	return backend.Lease{}, neverAnswer(ctx, l)
 }
 
-// runInBubble runs f with virtual time.
+// runInBubble runs f in a synctest bubble, where time is virtual.
 func runInBubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	synctest.Test(t, f)
 }
 
-// newMutex makes a mutex of "k".
+// newMutex returns a mutex for the key "k", in a new session.
 func newMutex(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.Leased {
 	t.Helper()
 	m, err := mutex.New(b, "k", o)
@@ -72,7 +72,8 @@ func wantNoErr(t *testing.T, err error) {
 	}
 }
 
-// deleteKey takes key from whoever got it last through n, as an operator does by hand.
+// deleteKey releases the last lease of key that was requested through n, like an operator who
+// deletes the key by hand.
 func deleteKey(t *testing.T, n *backendtest.Double, key string) {
 	t.Helper()
 	calls := n.Calls("acquire")
@@ -151,7 +152,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// lossReason is why h was lost, or empty.
+// lossReason returns why h was lost, or "" if it was not lost.
 func lossReason(h *mutex.Hold) mutex.Reason {
 	var lost *mutex.LostError
 	if errors.As(h.Err(), &lost) {
@@ -160,7 +161,7 @@ func lossReason(h *mutex.Hold) mutex.Reason {
 	return ""
 }
 
-// wantErr fails the test unless err is all of want.
+// wantErr fails the test unless err matches every error in want.
 func wantErr(t *testing.T, err error, want ...error) {
 	t.Helper()
 	for _, w := range want {

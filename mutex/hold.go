@@ -21,15 +21,19 @@ type Hold struct {
 
 // holdState is shared by the session's own Hold and the one that handOut gives to the program.
 type holdState struct {
-	own   Hold       // a field, to save an allocation
+	own   Hold       // stored by value, to save an allocation
 	inner lease.Hold // does the work: validity, loss and release
 	s     *Session
 
-	// localLock is guarded by localLockTable.mu. It is nil for readers, and once Leased.Unlock can't refer to this hold.
+	// localLock is guarded by localLockTable.mu. It is nil for readers, and once Leased.Unlock
+	// can't refer to this hold.
 	localLock *localLock
 
-	current bool // Lock or TryLock began it, so the local lock keeps it for Leased.Unlock
-	reader  bool // it belongs to a reader group
+	// current is set if Lock or TryLock began the hold. The local lock then keeps the hold for
+	// Leased.Unlock.
+	current bool
+
+	reader bool // the hold belongs to a reader group
 }
 
 // newHold returns the session's own Hold for a hold that is about to begin.
@@ -39,8 +43,9 @@ func newHold(s *Session) *Hold {
 	return &state.own
 }
 
-// handOut turns the session's own Hold into the Hold that a program gets, and passes an error through. The session
-// keeps no reference to the new Hold, so it can notice when the program drops the Hold without an Unlock.
+// handOut turns the session's own Hold into the Hold that a program gets, and passes an error
+// through. The session keeps no reference to the new Hold, so it can notice when the program drops
+// the Hold without an Unlock.
 func handOut(own *Hold, err error) (*Hold, error) {
 	if err != nil {
 		return nil, err
@@ -53,9 +58,9 @@ func handOut(own *Hold, err error) (*Hold, error) {
 // Key returns the key that is locked.
 func (h *Hold) Key() string { return h.inner.Key() }
 
-// Token orders the holds of a key: a later one has a larger token. Zero means that the backend
-// does not fence, that the hold is a reader's, or that there is no hold: h may be nil, as from
-// Leased.Current.
+// Token returns the hold's fencing token. A later hold of the key has a larger token. The token is
+// zero if the backend does not fence, if the hold is a reader's, or if h is nil, as the result of
+// Leased.Current may be.
 func (h *Hold) Token() backend.Token {
 	if h == nil || h.holdState == nil {
 		return 0
@@ -68,8 +73,8 @@ func (h *Hold) Token() backend.Token {
 // returns the time at which it ended.
 func (h *Hold) Until() time.Time { return h.inner.Status().Until }
 
-// Err returns nil while the hold lasts, and after an Unlock in time. Once the hold is lost, it
-// returns a *LostError, which is ErrLost.
+// Err returns nil while the hold lasts, and if it was unlocked before any loss. Once the hold is
+// lost, Err returns a *LostError, which matches ErrLost.
 func (h *Hold) Err() error { return h.inner.Status().Loss }
 
 // Lost returns a channel that is closed when the hold is lost, about a millisecond before Until.
@@ -84,28 +89,29 @@ func (h *Hold) Context(ctx context.Context) (hctx context.Context, cancel contex
 	return (&holdScope{hold: h, parts: []*Hold{h}}).context(ctx)
 }
 
-// Renew asks the store for a new term now, without waiting for the session's next renewal. Call it before a
-// step that should begin only if the store still has the lock. It does not move the end of MaxHold.
+// Renew asks the store for a new term now, without waiting for the session's next renewal. Call it
+// before a step that should begin only if the store still has the lock. It does not move the end of
+// MaxHold.
 //
-// The error is a *LostError if the hold is lost, and ErrNotLocked after Unlock or Export. After any other
-// error the hold goes on as before.
+// The error is a *LostError if the hold is lost, and ErrNotLocked after Unlock or Export. After any
+// other error the hold goes on as before.
 func (h *Hold) Renew(ctx context.Context) error { return h.inner.Renew(ctx) }
 
-// Unlock ends the hold and releases the lock, or passes it to another goroutine of the session
-// that waits for it (Options.HandOver).
+// Unlock ends the hold and releases the lock, or passes it to another goroutine of the session that
+// waits for it (Options.HandOver).
 //
-// It returns nil when that is confirmed, and a *LostError if the hold was lost before. That
-// includes a key that the store no longer has, unless the release had to be sent again. After any
-// other error the outcome is unknown: the key is free at the end of its term at the latest, and
-// Unlock can be called again to try once more. Otherwise a further Unlock returns the first result.
-// With Options.AsyncUnlock it does not wait for the confirmation.
+// It returns nil when the release is confirmed, and a *LostError if the hold was already lost. A
+// key that the store no longer has counts as lost, unless the release had to be sent again. After
+// any other error the outcome is unknown: the key is free at the end of its term at the latest, and
+// you can call Unlock again to retry. Once the outcome is known, a further Unlock returns the same
+// result. With Options.AsyncUnlock, Unlock does not wait for the confirmation.
 //
 // If MinHold has not passed, the key stays locked. Unlock then extends the lease if its term is too
 // short. If that fails, Unlock still returns nil: the session goes on trying, and tells
 // Options.Report.
 //
-// Unlock works with a ctx that has ended. It waits for the answer until ctx has ended and one
-// second has passed, but not past the end of validity. In any case renewals stop at once, and other
+// Unlock works even if ctx has ended. It stops waiting for the answer once ctx has ended and one
+// second has passed, or when the hold's validity ends. In any case renewals stop at once, and other
 // goroutines of the session can have the lock when Unlock returns.
 func (h *Hold) Unlock(ctx context.Context) error {
 	defer runtime.KeepAlive(h) // otherwise h could be reported as dropped while this call begins
@@ -115,16 +121,17 @@ func (h *Hold) Unlock(ctx context.Context) error {
 // Export gives the hold to another process, which takes it with Session.Import: from a web request
 // to a worker, or from one step of a workflow to the next. Nobody else has the lock in between.
 //
-// It leaves the key locked for the time that the message may travel, and returns the time at which
-// the credential expires. That is at least the TTL and at most backend.MaxPark. A backend that can't
-// park (backend.Parker) allows only its largest term (backend.MaxTTLOf), so check until. The hold
-// and its contexts have then ended here. Unlock still has to be called, for the next goroutine of
-// the session; it returns nil and sends nothing.
+// travel is the time that the message may take. Export leaves the key locked for that time, but for
+// at least the TTL and at most backend.MaxPark. The result until is the time at which the
+// credential expires. Check it, since a backend that can't park (backend.Parker) allows only its
+// largest term (backend.MaxTTLOf). Export ends the hold and its contexts in this process. You still
+// have to call Unlock, so that the next goroutine of the session can proceed. That Unlock returns
+// nil and sends nothing.
 //
-// After an error the hold goes on as before. The request may have arrived, however, and then the key
-// stays locked for the time of travel unless it is released: after Unlock, the session tries that until
-// it is closed. The error is errors.ErrUnsupported if the backend can't transfer (backend.Transferrer),
-// and for a reader.
+// After an error the hold goes on as before. But the request may have arrived, and then the key
+// stays locked for the travel time unless it is released. So after Unlock, the session keeps trying
+// to release the key until the session is closed. The error is errors.ErrUnsupported if the backend
+// can't transfer (backend.Transferrer), or if the hold is a reader's.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, until time.Time, err error) {
 	if h.reader {
 		return "", until, fail.WithKey("export", h.Key(), errReaderExport)
@@ -140,10 +147,10 @@ func (h *Hold) Export(ctx context.Context, travel time.Duration) (c Credential, 
 }
 
 // Wanted reports whether somebody waits for the lock, in this process or another. It is for long
-// jobs that can pause, such as an upload. They ask between two parts, and if the lock is wanted they
-// unlock and lock again, which puts them behind the waiters.
+// jobs that can pause, such as an upload. Such a job calls Wanted between two steps. If the lock is
+// wanted, the job unlocks and locks again, which puts it behind the waiters.
 //
-// It takes one request, unless a goroutine of this session waits. The answer is a hint, since a
+// Wanted sends one request, unless a goroutine of this session waits. The answer is a hint, since a
 // waiter may give up. The error is errors.ErrUnsupported if the backend does not know who waits,
 // and ErrLost or ErrNotLocked if the hold has ended.
 func (h *Hold) Wanted(ctx context.Context) (bool, error) {

@@ -16,13 +16,14 @@ type holdScope struct {
 	hold   *Hold  // nil for a Holds
 	holds  *Holds // nil for a Hold
 	parts  []*Hold
-	done   <-chan struct{} // the Done channel of that context
+	done   <-chan struct{} // the Done channel of the context that carries the scope
 	parent context.Context
 }
 
-// FromContext returns the hold under which a function of Leased.Do, TryDo or Lead runs, for its
-// Until, Wanted and Export. It works with the result of Hold.Context too. Of nested locks it returns
-// the innermost one. It returns nil if there is none, or if that is a Group or a Semaphore.
+// FromContext returns the hold under which the function passed to Leased.Do, TryDo or Lead runs, so
+// that the function can call Until, Wanted and Export. It works with the result of Hold.Context
+// too. If locks are nested, it returns the innermost hold. It returns nil if there is no lock, or
+// if the innermost lock is a Group or a Semaphore.
 func FromContext(ctx context.Context) *Hold {
 	if sc, ok := ctx.Value(holdScopeKey{}).(*holdScope); ok {
 		return sc.hold
@@ -39,8 +40,8 @@ func HoldsFromContext(ctx context.Context) *Holds {
 	return nil
 }
 
-// context returns a copy of ctx that carries sc, and ends when the first of its parts does. It hides
-// the token of an outer lock.
+// context returns a copy of ctx that carries sc, and ends when the first of its parts does. It
+// hides the token of an outer lock.
 func (sc *holdScope) context(ctx context.Context) (context.Context, context.CancelFunc) {
 	withToken := fencing.NewContext(ctx, sc.hold.Token())
 	withScope := context.WithValue(withToken, holdScopeKey{}, sc)
@@ -63,8 +64,9 @@ func (sc *holdScope) context(ctx context.Context) (context.Context, context.Canc
 	}
 }
 
-// enclosingHolds yields the holds with which ctx is known to end. A call with ctx that waits for one of
-// those holds can never succeed. A call whose context was detached from a hold may well wait for that hold.
+// enclosingHolds yields the holds whose end is known to cancel ctx. A call with ctx that waits for
+// one of those holds can never succeed. A call whose context was detached from a hold is allowed to
+// wait for that hold.
 func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ; {
@@ -84,15 +86,16 @@ func enclosingHolds(ctx context.Context) iter.Seq[*Hold] {
 
 // endsWith reports whether ctx is known to end when done is closed.
 //
-// Package context has no call for that: after WithTimeout, a detached context looks like any other.
-// But each of its contexts that ends with its parent embeds that parent, so endsWith follows the parents. A context
-// of another package may end for any reason, and is followed only if it has its parent's channel.
+// Package context can't answer that: after WithTimeout, a detached context looks like any other.
+// But a standard context that ends with its parent embeds that parent, so endsWith follows the
+// embedded parents. A context from another package may end for any reason, so endsWith follows it
+// only if it shares its parent's Done channel.
 func endsWith(ctx context.Context, done <-chan struct{}) bool {
 	for ctx.Done() != done {
 		v := reflect.Indirect(reflect.ValueOf(ctx))
 		parent := embeddedContext(v)
 		if parent == nil || ctx.Done() == nil {
-			return false // a root, or one that was detached
+			return false // ctx is a root context, or was detached
 		}
 		foreign := v.Type().PkgPath() != "context"
 		if foreign && parent.Done() != ctx.Done() {
@@ -120,7 +123,8 @@ func embeddedContext(v reflect.Value) context.Context {
 	return parent
 }
 
-// ancestorHolds yields the single holds from whose contexts ctx was derived in any way. They may have ended.
+// ancestorHolds yields each single-key hold from whose context ctx was derived, even if ctx was
+// detached. The holds may have ended.
 func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 	return func(yield func(*Hold) bool) {
 		for ctx := ctx; ctx.Err() == nil; {
@@ -136,7 +140,7 @@ func ancestorHolds(ctx context.Context) iter.Seq[*Hold] {
 	}
 }
 
-// checkNesting refuses a request that would wait for a hold with which ctx ends.
+// checkNesting refuses a request that would wait for a hold whose end cancels ctx.
 func (s *Session) checkNesting(ctx context.Context, r *request) error {
 	if r.oneOfMany {
 		return nil

@@ -43,8 +43,8 @@ func reportingSession(t *testing.T, b backend.Backend, o mutex.Options) (s *mute
 	}
 }
 
-// keepReachable keeps a handle reachable until the test ends, so that what Report is told does not depend on the
-// garbage collector.
+// keepReachable keeps a handle reachable until the test ends, so that what Report is told does not
+// depend on the garbage collector.
 func keepReachable[H anyHandle](t *testing.T, h H) H {
 	t.Cleanup(func() { runtime.KeepAlive(h) })
 	return h

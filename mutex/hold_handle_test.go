@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Unlock of a Leased is about Lock, and never ends a handle of somebody else.
+// Leased.Unlock undoes only Lock. It never ends a hold for which somebody has a handle.
 func TestUnlockDoesNotEndAHandle(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
@@ -27,7 +27,8 @@ func TestUnlockDoesNotEndAHandle(t *testing.T) {
 	})
 }
 
-// By the handle, and then again while the next one has got the local lock and asks.
+// The hold is unlocked through its handle. Leased.Unlock follows while the next goroutine has the
+// local lock and is asking the backend.
 func TestUnlockAfterTheHandleHasUnlockedIsErrNotLocked(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -53,7 +54,7 @@ func TestUnlockAfterTheHandleHasUnlockedIsErrNotLocked(t *testing.T) {
 	})
 }
 
-// Whichever Unlock returns first, others can have the lock then.
+// As soon as either of two concurrent Unlocks has returned, other goroutines can have the lock.
 func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -72,13 +73,14 @@ func TestEachUnlockThatReturnsHasFreedTheLocalLock(t *testing.T) {
 	})
 }
 
-// Another goroutine may want the local lock of a key: it has to be free by then.
+// When the first of two concurrent Unlocks has returned, the local lock of another key has to be
+// free.
 func TestConcurrentUnlocksLeaveOtherKeysAlone(t *testing.T) {
 	for range 20 {
 		runInBubble(t, func(t *testing.T) {
 			n := newDouble()
 			n.OnRenew(func(ctx context.Context, l backend.Lease) error {
-				defer time.Sleep(ms) // both Unlocks wait for it
+				defer time.Sleep(ms) // both Unlocks wait for this renewal
 				return neverAnswer(ctx, l)
 			})
 			s := newMutex(t, n, nil).Session()
@@ -108,7 +110,7 @@ func TestRepeatedLeasedUnlockEndsALaterHold(t *testing.T) {
 		m.Lock(t.Context())
 		wantErr(t, m.Unlock(t.Context()), errLinkDown)
 		n.OnRelease(nil)
-		m.Lock(t.Context()) // another goroutine does
+		m.Lock(t.Context()) // stands for the Lock of another goroutine
 		if err := m.Unlock(t.Context()); err != nil || m.Current() != nil {
 			t.Errorf("Unlock = %v; want that it ended the later lock", err)
 		}

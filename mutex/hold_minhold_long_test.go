@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// MinHold is longer than a term, than the longest that the backend takes, and than MaxHold.
+// MinHold is longer than the TTL, the backend's MaxTTL and MaxHold.
 func TestMinHoldOutlastsTermsAndOutages(t *testing.T) {
 	for name, outage := range map[string]time.Duration{"healthy": 0, "an outage of 15 s": 15 * time.Second} {
 		t.Run(name, func(t *testing.T) {
@@ -79,7 +79,7 @@ func TestMinHoldLastsForMaxTTLAfterTheProgramExits(t *testing.T) {
 				time.Sleep(time.Second)
 				end(t, h, m.Session())
 				ended := time.Now()
-				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLinkDown }) // as if it were gone
+				n.OnRequest(func(ctx context.Context, _ backendtest.Call) error { return errLinkDown }) // as if the process had exited
 				time.Sleep(30*time.Second - ms)
 				wantErr(t, newMutex(t, n.Inner, nil).TryLock(t.Context()), mutex.ErrHeld)
 				time.Sleep(ms)
@@ -91,7 +91,8 @@ func TestMinHoldLastsForMaxTTLAfterTheProgramExits(t *testing.T) {
 	}
 }
 
-// Somebody has deleted the key and locked it: Unlock says so, though MinHold is not over.
+// Somebody has deleted the key and locked it. Unlock returns the loss, although MinHold is not
+// over.
 func TestUnlockSaysThatMinHoldWasNotKept(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newLimitedTTLDouble()

@@ -67,7 +67,7 @@ func TestMinHoldRenewsATermThatIsTooShort(t *testing.T) {
 	})
 }
 
-// newSlowAcquireDouble answers an Acquire after six seconds.
+// newSlowAcquireDouble returns a double that answers an Acquire after six seconds.
 func newSlowAcquireDouble() *backendtest.Double {
 	n := newDouble()
 	n.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
@@ -78,8 +78,8 @@ func newSlowAcquireDouble() *backendtest.Double {
 	return n
 }
 
-// What a grant that came late has left is not enough either. MaxHold counts from
-// the grant all the same.
+// A grant that arrives late has too little of its term left for MinHold. MaxHold still counts from
+// the grant.
 func TestMinHoldRenewsATermThatCameLate(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newSlowAcquireDouble()
@@ -100,7 +100,7 @@ func TestMinHoldRenewsATermThatCameLate(t *testing.T) {
 	})
 }
 
-// What the machine slept while the grant travelled is gone, too.
+// If the machine is suspended while the grant is on its way, that time counts against the term.
 func TestMinHoldRenewsATermShortenedByASuspend(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var slept time.Duration
@@ -124,7 +124,7 @@ func TestMinHoldRenewsATermShortenedByASuspend(t *testing.T) {
 	})
 }
 
-// A grant that was lost before anybody had it is no loss of a hold.
+// The grant is lost before the caller gets a hold, so the error must not be ErrLost.
 func TestLockThatCannotSecureMinHoldFailsWithoutErrLost(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newSlowAcquireDouble()
@@ -167,7 +167,7 @@ func TestCloseWaitsForMinHoldOnlyIfThatHelps(t *testing.T) {
 	const s = time.Second
 	for name, c := range map[string]struct {
 		ttl, minHold, job, cancelAfter time.Duration
-		closedAfter, freeAfter         time.Duration // since the Lock
+		closedAfter, freeAfter         time.Duration // measured from the Lock
 	}{
 		"the term ends later":     {10 * s, 5 * s, s, time.Hour, 5 * s, 5 * s},
 		"a renewed term does":     {10 * s, 55 * s, 54 * s, time.Hour, 55 * s, 55 * s},
@@ -203,7 +203,7 @@ func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
 		b := newParkingBackend()
 		s := newSession(t, b, nil)
 		var others []string
-		for i := range 600 { // more than Close takes at a time
+		for i := range 600 { // more keys than Close handles at a time
 			wantNoErr(t, s.Mutex(fmt.Sprint("job", i)).With(mutex.LockOptions{MinHold: 5 * time.Second}).TryDo(t.Context(), doNothing))
 		}
 		for i := range 20 {
@@ -220,7 +220,8 @@ func TestCloseReleasesOtherLocksBeforeItWaits(t *testing.T) {
 	})
 }
 
-// The renewal has arrived, so the term on the server is longer than the one that the session relies on.
+// The renewal has arrived, so the term on the server is longer than the one that the session relies
+// on.
 func TestRenewalWithoutAnswerDoesNotOutlastMinHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := newParkingBackend(), time.Now()

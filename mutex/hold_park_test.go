@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// parkingBackend is a backend that can park, and whose largest term is 30 s, as that of Redis is.
+// parkingBackend can park. Its largest term is 30 s, as on Redis.
 type parkingBackend struct{ backendtest.Full }
 
 func (parkingBackend) MaxTTL() time.Duration { return 30 * time.Second }
@@ -66,7 +66,7 @@ func (r *reportLog) want(t *testing.T, texts ...string) {
 
 func doNothing(context.Context) error { return nil }
 
-// loseFirstRequest has the first call of one of the verbs get no answer.
+// loseFirstRequest leaves the first call with one of these verbs unanswered.
 func loseFirstRequest(n *backendtest.Double, verbs ...string) {
 	var lost atomic.Bool
 	n.OnRequest(func(ctx context.Context, c backendtest.Call) error {
@@ -107,7 +107,8 @@ func TestMinHoldOutlivesItsProcess(t *testing.T) {
 	}
 }
 
-// lateParkBackend asks for the release of each park, as etcd does.
+// lateParkBackend parks for an hour too long, and asks the session to release each park on time, as
+// etcd does.
 type lateParkBackend struct{ parkingBackend }
 
 func (b lateParkBackend) Park(ctx context.Context, l backend.Lease, d time.Duration, by backend.Holder) error {
@@ -151,7 +152,7 @@ func TestSessionRepeatsItsPark(t *testing.T) {
 
 func TestMinHoldSurvivesOneLostRenewal(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
-		n := newDouble() // it can't park
+		n := newDouble() // this backend can't park
 		loseFirstRequest(n, backendtest.Renew)
 		wantNoErr(t, newMutex(t, n, &mutex.Options{MinHold: time.Minute}).TryDo(t.Context(), doNothing))
 		time.Sleep(50 * time.Second)
@@ -297,7 +298,7 @@ func TestExportAndRenewalsDoNotOverlap(t *testing.T) {
 					return nil
 				})
 				time.Sleep(at)
-				exported := make(chan error, 2) // the second also waits for the first, and finds the hold over
+				exported := make(chan error, 2) // the second Export also waits for the first, and finds that the hold has ended
 				for range cap(exported) {
 					go func() {
 						_, _, err := h.Export(t.Context(), time.Minute)
@@ -350,7 +351,8 @@ func TestImportWithoutPatienceSendsOnce(t *testing.T) {
 	})
 }
 
-// The server counts a park from its arrival, so the session must not forget one that was slow.
+// The server counts a park from the request's arrival. So a slow park would end late, and the
+// session has to release it.
 func TestSlowParkIsReleasedWhenMinHoldEnds(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, begin := newParkingBackend(), time.Now()

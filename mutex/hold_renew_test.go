@@ -17,7 +17,7 @@ func TestRenewalsKeepAHold(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
 		h, begin := mustHold(t, newMutex(t, n, nil)), time.Now()
-		time.Sleep(1000 * time.Second) // each gap is one of twelve
+		time.Sleep(1000 * time.Second) // many renewals, since each gap has one of twelve lengths
 		if err := h.Err(); err != nil {
 			t.Fatal(err)
 		}
@@ -48,8 +48,8 @@ func TestRenewalsKeepAHold(t *testing.T) {
 	})
 }
 
-// Holds that are due at nearly the same time are renewed together: the tenth over
-// which they are spread has thirteen steps.
+// Holds that are due at nearly the same time are renewed together. Jitter spreads them over a tenth
+// of the interval, which is divided into thirteen steps.
 func TestRenewalsDueAtSimilarTimesAreSentTogether(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -92,8 +92,7 @@ func TestFailedRenewalsDoNotEndAValidHold(t *testing.T) {
 	})
 }
 
-// A renewal that succeeds ends an outage: after the next failure the first try comes as
-// soon as after the very first one.
+// A successful renewal resets the back-off, so the first retry comes equally soon in each outage.
 func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -120,7 +119,7 @@ func TestFirstRetryComesSoonInEachOutage(t *testing.T) {
 	})
 }
 
-// A loss names the failure that led to it, and not one that a good renewal has made up for.
+// A loss does not name a failure that a successful renewal has followed.
 func TestLossDoesNotNameAnOutageThatIsOver(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// defaultValidity of the default TTL.
+// defaultValidity is the default TTL minus the margin for clock drift.
 const defaultValidity = 10*time.Second - 102*ms
 
 func TestHoldIsLostInTimeThoughNoServerAnswers(t *testing.T) {
@@ -84,7 +84,7 @@ func TestHoldEndsEarlierIfTheMachineSlept(t *testing.T) {
 		n := newDouble()
 		m := newMutex(t, n, &mutex.Options{RenewEvery: -1})
 		m.SetSlept(func() time.Duration { return slept })
-		slept = time.Hour // before the lock: of no importance
+		slept = time.Hour // a suspend before the Lock does not count
 		h, begin := mustHold(t, m), time.Now()
 		lost := h.Lost()
 		slept += 4 * time.Second

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Whatever else begins and ends, in whatever order, each hold ends in its time.
+// Each hold ends on time, in whatever order the other holds begin and end.
 func TestManyHoldsOfASessionEachEndOnTime(t *testing.T) {
 	for seed := range uint64(effort.Rounds(20)) {
 		runInBubble(t, func(t *testing.T) {
@@ -45,7 +45,7 @@ func TestManyHoldsOfASessionEachEndOnTime(t *testing.T) {
 	}
 }
 
-// slowEndObserver is a layer whose observer takes an hour over each end of a hold of key.
+// slowEndObserver is a layer whose observer blocks for an hour when a hold of key ends.
 type slowEndObserver struct {
 	backend.Backend
 	key string
@@ -76,8 +76,8 @@ func TestSlowObserverOfOneLossDelaysNoOther(t *testing.T) {
 	})
 }
 
-// The holds of a lease share its timer. It may fire between two of them, while the second asks
-// for tokens, and that hold is still renewed.
+// The holds of a lease share its timer. The timer may fire between two holds, while the second
+// holder asks for tokens. The second hold is still renewed.
 func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 	for _, raiseTakes := range []time.Duration{0, 2 * time.Second, 4 * time.Second} {
 		runInBubble(t, func(t *testing.T) {
@@ -107,9 +107,10 @@ func TestHoldIsRenewedThoughItsTimerFiredDuringTheHandOver(t *testing.T) {
 	}
 }
 
-// The timer is set after the observer has seen the hold begin, and does not count from before that.
+// The timer is set after the observer has seen the hold begin, so it has to allow for the time that
+// the observer took.
 func TestSlowObserverOfAGrantDoesNotDelayTheLoss(t *testing.T) {
-	const ttl = 800 * ms // so the timer does not fire before, for a description
+	const ttl = 800 * ms // so short that the timer does not fire earlier to describe the holder
 	runInBubble(t, func(t *testing.T) {
 		begin := time.Now()
 		h := mustHold(t, newMutex(t, slowGrantObserver{memory.New(nil)}, &mutex.Options{TTL: ttl, RenewEvery: -1}))
@@ -118,7 +119,7 @@ func TestSlowObserverOfAGrantDoesNotDelayTheLoss(t *testing.T) {
 	})
 }
 
-// slowGrantObserver is a layer whose observer takes half a second over the beginning of each hold.
+// slowGrantObserver is a layer whose observer blocks for half a second when a hold begins.
 type slowGrantObserver struct{ backend.Backend }
 
 func (slowGrantObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {

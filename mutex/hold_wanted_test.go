@@ -29,13 +29,13 @@ func TestHolderLearnsThatOthersWait(t *testing.T) {
 				}
 				var done sync.WaitGroup
 				done.Go(func() { wantNoErr(t, other.Do(t.Context(), func(context.Context) error { return nil })) })
-				time.Sleep(ms) // longer than another may pass it
+				time.Sleep(ms) // after this time the waiter can't be overtaken
 				if wanted, err := h.Wanted(t.Context()); !wanted || err != nil {
 					t.Errorf("one waits, and Wanted is %v, %v", wanted, err)
 				}
 				wantNoErr(t, h.Unlock(t.Context()))
 				h2 := mustHold(t, job)
-				done.Wait() // it came first
+				done.Wait() // the waiter had the lock before h2
 				if _, err := h.Wanted(t.Context()); !errors.Is(err, mutex.ErrNotLocked) {
 					t.Errorf("after Unlock the error is %v", err)
 				}
@@ -95,7 +95,7 @@ func ExampleHold_Wanted() {
 		fmt.Println("uploading part", part)
 		if wanted, _ := h.Wanted(ctx); wanted {
 			_ = h.Unlock(ctx)
-			h, _ = m.Hold(ctx) // after those who wait
+			h, _ = m.Hold(ctx) // queues behind the waiters
 		}
 	}
 	_ = h.Unlock(ctx)

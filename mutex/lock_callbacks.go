@@ -6,16 +6,18 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// bargingWindow is the waiting time after which a lease is passed directly to the first waiter. Until
-// then the local lock is free while that waiter wakes, and a goroutine that comes just then may take it first:
-// waking a goroutine often takes longer than a lock is held. sync.Mutex has the same rule with a millisecond,
-// which is less fair.
+// bargingWindow is how long other goroutines may overtake the first waiter. During that time, an
+// Unlock leaves the local lock free while the waiter wakes, and a goroutine that arrives just then
+// may take it: waking a goroutine often takes longer than a lock is held. After that time, the
+// lease is passed directly to the waiter. sync.Mutex has the same rule with a millisecond, which is
+// less fair.
 //
-// With 32 goroutines that lock and unlock without a pause, barging saves about 40 % of the processor time.
+// With 32 goroutines that lock and unlock without a pause, barging saves about 40 % of the
+// processor time.
 const bargingWindow = 200 * time.Microsecond
 
-// holdCallbacks implements lease.HoldCallbacks: it keeps the local lock in step with a hold. The hold on the
-// shared lease of a reader group has no local lock, and its lease is never offered.
+// holdCallbacks implements lease.HoldCallbacks: it keeps the local lock in step with a hold. The
+// hold on the shared lease of a reader group has no local lock, and its lease is never offered.
 type holdCallbacks struct{ h *Hold }
 
 func (c holdCallbacks) table() *localLockTable { return &c.h.s.locals }
@@ -108,7 +110,7 @@ func (c holdCallbacks) Unlock(repeatable bool) {
 	}
 }
 
-// Forget ends the time in which Leased.Unlock can repeat the Unlock of the hold.
+// Forget detaches the hold, so that Leased.Unlock can no longer repeat its Unlock.
 func (c holdCallbacks) Forget() {
 	t := c.table()
 	t.mu.Lock()

@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// waitFirstBackend is a Double that a session joins at once, since it claims to have batches.
+// waitFirstBackend is a Double that claims to have batches, so that a session may call Wait without
+// a preceding Acquire.
 type waitFirstBackend struct {
 	backendtest.Waiting
 	backend.Batcher // nil: a single lock sends no batch
@@ -33,8 +34,8 @@ func newContendedLock(t *testing.T) *contendedLock {
 	return &contendedLock{t, w, newMutex(t, w, nil), newMutex(t, w.Inner, nil)}
 }
 
-// lockAndUnlock locks and unlocks, and returns the first call. If contended, the rival has the key for a
-// millisecond before.
+// lockAndUnlock locks and unlocks r.mine, and returns the verb of the first backend call. If
+// contended is set, the rival first holds the key for a millisecond.
 func (r *contendedLock) lockAndUnlock(contended bool) (first string) {
 	r.t.Helper()
 	if contended {
@@ -46,7 +47,7 @@ func (r *contendedLock) lockAndUnlock(contended bool) (first string) {
 	return r.double.Verbs()[0]
 }
 
-// contendRepeatedly makes the next Lock begin with Wait.
+// contendRepeatedly makes enough contended Locks that the next Lock begins with Wait.
 func (r *contendedLock) contendRepeatedly() {
 	for range 5 {
 		r.lockAndUnlock(true)

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// storeError is callerError for a call that has got the local lock, but no hold.
+// storeError returns the caller's error for a call that got the local lock, but no hold.
 func (c *lockCall) storeError(err error) error {
 	found := c.call.Findings()
 	found.Contended = found.Contended || c.heldBack
@@ -26,7 +26,8 @@ func (c *lockCall) storeError(err error) error {
 	return c.callerError(err, found)
 }
 
-// localError is callerError for a call that has not got the local lock. It says what the goroutine ahead waits for.
+// localError returns the caller's error for a call that did not get the local lock. The error says
+// what the goroutine ahead is waiting for.
 func (c *lockCall) localError(err error) error {
 	outage := &c.local.lock.outage
 	failure := outage.Failure()
@@ -47,7 +48,8 @@ func (c *lockCall) localError(err error) error {
 	return c.callerError(err, acquire.Findings{Contended: failure == nil, Unavailable: failure})
 }
 
-// silenceAhead returns an error if the goroutine ahead only asks for the key, and gets no answer.
+// silenceAhead returns an error if the goroutine ahead does not hold the key, but is asking a
+// server that does not answer.
 func (c *lockCall) silenceAhead() error {
 	silence := c.s.acquirer.Silence(c.key, &c.local.lock.outage)
 	if silence == nil || c.s.locals.isHeldAgainst(c.local.lock, c.opts) {
@@ -56,8 +58,8 @@ func (c *lockCall) silenceAhead() error {
 	return silence
 }
 
-// callerError returns the error that the caller of Lock sees. If the call was cut short, the error also says
-// what the call was waiting for.
+// callerError returns the error that the caller of Lock sees. If the call was cut short, the error
+// also says what the call was waiting for.
 func (c *lockCall) callerError(err error, found acquire.Findings) error {
 	var all []error
 	switch ended := c.ctx.Err(); {
@@ -70,7 +72,7 @@ func (c *lockCall) callerError(err error, found acquire.Findings) error {
 			all = append(all, cause)
 		}
 	case c.s.closed():
-		all = append(all, ErrClosed) // and not the cancellation that Close has caused
+		all = append(all, ErrClosed) // instead of the cancellation that Close has caused
 	default:
 		return fail.WithKey("lock", c.key, errmask.Context(err))
 	}
@@ -81,8 +83,8 @@ func (c *lockCall) callerError(err error, found acquire.Findings) error {
 	return &backend.Error{Op: "lock", Key: c.key, Err: joinInOneLine(all), Unsent: unsent}
 }
 
-// withOutage adds outage, which may be nil, to the error of a call whose context has ended with
-// the error ended.
+// withOutage adds outage, which may be nil, to err. err is the error of a call whose context has
+// ended, and ended is that context's error.
 func withOutage(err, ended, outage error) error {
 	if outage == nil || errors.Is(err, outage) {
 		return err

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// These identities never change.
+// The sentinel errors that each outcome matches must never change.
 func TestLockErrorsMatchOnlyTheirSentinels(t *testing.T) {
 	all := map[string]error{
 		"held": mutex.ErrHeld, "lost": mutex.ErrLost, "not locked": mutex.ErrNotLocked,
@@ -29,7 +29,7 @@ func TestLockErrorsMatchOnlyTheirSentinels(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		lock func(t *testing.T, n *backendtest.Double) error
-		want string // the names of what it is
+		want string // the names of the errors that the result matches
 	}{
 		{"held", func(t *testing.T, n *backendtest.Double) error {
 			mustHold(t, newMutex(t, n.Inner, nil))
@@ -112,13 +112,13 @@ func TestLockErrorsMatchOnlyTheirSentinels(t *testing.T) {
 				if errors.As(err, &invalid) != (c.want == "invalid") || err == nil || !strings.Contains(err.Error(), "k") && invalid == nil {
 					t.Errorf("Lock = %v; want an error that names the key", err)
 				}
-				time.Sleep(time.Minute) // what is released in the background has ended
+				time.Sleep(time.Minute) // let the background releases end
 			})
 		})
 	}
 }
 
-// Nothing in the options can make two attempts have one owner.
+// No option can give two attempts the same owner.
 func TestNoOptionSetsOwners(t *testing.T) {
 	o := reflect.TypeFor[mutex.Options]()
 	for i := range o.NumField() {

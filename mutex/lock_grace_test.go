@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The rhythm of beginGrace, and the grace that it earns.
+// The deadline and the pause of each call in loopUntilGrace, and the length of the resulting grace.
 const (
 	loopWait  = 50 * ms
 	loopPause = 20 * ms
@@ -54,7 +54,7 @@ func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 				wantNoErr(t, err)
 				m, err := mutex.New(b, "k", nil)
 				wantNoErr(t, err)
-				for range 2 { // as a function that is frozen between its runs
+				for range 2 { // like a function whose process is frozen between its runs
 					time.Sleep(2 * time.Second)
 					missDeadlines(t, m.Do, c.tries, c.wait, c.pause)
 					wantInQueue(t, b, 0)
@@ -171,7 +171,7 @@ func TestLoopGetsAFreeLockWhoseGrantArrivesInItsPause(t *testing.T) {
 func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 	for name, c := range map[string]struct {
 		pause time.Duration
-		want  time.Duration // its wait, from the first unlock
+		want  time.Duration // how long the caller waits after the first unlock
 	}{
 		"in time":  {time.Second, 0},
 		"too late": {time.Second + ms, 303 * ms},
@@ -198,7 +198,8 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 	}
 }
 
-// A backend that knows no ranks must never get the ticket of a queue entry that it was told to give up.
+// A backend that knows no ranks must never get the ticket of a queue entry that it was told to give
+// up.
 func TestOnlyARankOutlivesItsQueueEntry(t *testing.T) {
 	rank := backend.RankTicket(7)
 	for returned, want := range map[string]string{"7": "", rank: rank} {

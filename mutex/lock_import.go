@@ -23,16 +23,19 @@ type Credential string
 
 const (
 	credentialPlaceholder = "<credential of a hold>"
-	credentialVersion     = "distmutex1" // the first part of a Credential; a later form has another number
+
+	// credentialVersion is the first field of a Credential, so the exporting and the importing
+	// process must agree on it. A later format gets another number.
+	credentialVersion = "distmutex1"
 )
 
 // Format implements fmt.Formatter. It shows nothing of the text, whatever the verb.
 func (Credential) Format(s fmt.State, _ rune) { _, _ = io.WriteString(s, credentialPlaceholder) }
 
-// LogValue implements slog.LogValuer likewise.
+// LogValue implements slog.LogValuer. It shows nothing of the text.
 func (Credential) LogValue() slog.Value { return slog.StringValue(credentialPlaceholder) }
 
-// newCredential encodes an exported lease as form.key.owner.token.
+// newCredential encodes an exported lease as version.key.owner.token.
 func newCredential(l backend.Lease) Credential {
 	key := base64.RawURLEncoding.EncodeToString([]byte(l.Key))
 	owner := base64.RawURLEncoding.EncodeToString([]byte(l.Owner))
@@ -60,13 +63,13 @@ func (c Credential) lease(ttl time.Duration) (backend.Lease, error) {
 }
 
 // Import takes over a hold that another process has exported, and returns it with a larger token.
-// So a resource that checks tokens refuses what the other process still writes. The hold has the
-// options of the session, and MaxHold counts anew.
+// So a resource that checks tokens refuses any further writes of the other process. The hold has
+// the options of the session, and MaxHold counts anew.
 //
-// Import does not wait for other holders, not even those of this session. A credential is good
-// once, and until the time that Export returned. After that the error is ErrLost, and the lock is
-// free or another's. After other errors Import can be called again, which may find that an earlier
-// call has used the credential up.
+// Import does not wait for other holders, even within this session. A credential can be used once,
+// and only until the time that Export returned. Otherwise the error is ErrLost, and the lock is
+// free or has another holder. After any other error you can call Import again, but the failed call
+// may have used the credential up.
 func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	from, err := c.lease(s.opts.TTL)
 	if err != nil {
@@ -78,8 +81,8 @@ func (s *Session) Import(ctx context.Context, c Credential) (*Hold, error) {
 	return handOut(s.lock(ctx, request{key: from.Key, opts: s.opts, waits: acquire.ForNothing, exported: &from}))
 }
 
-// importHold gets a hold on r.exported. It takes a local lock of its own, since the key's local lock may
-// belong to the hold that it takes over.
+// importHold gets a hold on r.exported. It takes a local lock of its own, since the key's local
+// lock may belong to the hold that it takes over.
 func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
 	localKey := "\x00" + acquire.NewOwner() // no key has a NUL byte
 	c := s.newLockCall(ctx, r)
@@ -87,7 +90,8 @@ func (s *Session) importHold(ctx context.Context, r request) (*Hold, error) {
 	return c.run(localKey)
 }
 
-// holdExported has the backend transfer the exported lease to a new owner, and begins a hold on the new lease.
+// holdExported has the backend transfer the exported lease to a new owner, and begins a hold on the
+// new lease.
 func (c *lockCall) holdExported() (*Hold, error) {
 	err := c.call.Transfer(*c.exported)
 	return c.hold, err

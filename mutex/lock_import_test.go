@@ -57,7 +57,7 @@ func TestAHoldGoesOnInAnotherProcess(t *testing.T) {
 		}
 		_, err = worker.Import(t.Context(), c) // delivered twice
 		wantErr(t, err, mutex.ErrLost)
-		time.Sleep(time.Minute) // it is renewed
+		time.Sleep(time.Minute) // the imported hold is renewed meanwhile
 		wantErr(t, other.TryLock(t.Context()), mutex.ErrHeld)
 		if err := h.Unlock(t.Context()); err != nil {
 			t.Error(err)
@@ -86,7 +86,7 @@ func TestCredentialExpires(t *testing.T) {
 	})
 }
 
-// Within one session too: Import does not stand behind the giver, who has yet to unlock.
+// Even within one session, Import does not wait for the exporter, which has not unlocked yet.
 func TestImportDoesNotWaitForTheLocalLock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
@@ -182,11 +182,11 @@ func TestImportIsRepeatedAfterALostReply(t *testing.T) {
 		_, err = newSession(t, lossy, nil).Import(t.Context(), c)
 		wantErr(t, err, backend.ErrUnavailable)
 		time.Sleep(time.Second)
-		wantKeyFree(t, m) // what it may have got is given back
+		wantKeyFree(t, m) // a lease that the failed Import may have got is released
 	})
 }
 
-// lossyTransferBackend loses replies.
+// lossyTransferBackend loses the replies to Transfer.
 type lossyTransferBackend struct {
 	*memory.Backend
 	repliesToLose int

@@ -17,13 +17,16 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// localLockTable has the local locks of one session. A goroutine calls lock, and then unlock if it gets no hold.
-// If the goroutine gets a hold, the lease's manager unlocks the local lock, through holdCallbacks.
+// localLockTable has the local locks of one session. A goroutine calls lock, and then unlock if it
+// gets no hold. If the goroutine gets a hold, the lease's manager unlocks the local lock, through
+// holdCallbacks.
 //
 // mu may be locked after a manager's mutex, and never before it.
 type localLockTable struct {
 	clock *clock.Clock
-	work  *inflight.Counter // of the session; closed before close is called
+
+	// work counts the session's running calls. It is closed before close is called.
+	work *inflight.Counter
 
 	mu      sync.Mutex // guards the local locks, their waiters and Hold.localLock too
 	byKey   map[string]*localLock
@@ -34,29 +37,41 @@ func newLocalLockTable(clock *clock.Clock, work *inflight.Counter) localLockTabl
 	return localLockTable{clock: clock, work: work, byKey: make(map[string]*localLock), overdue: make(map[string]struct{})}
 }
 
-// localLock is the lock of one key among the goroutines of one session. A goroutine takes it before it asks the
-// backend, nearly first come, first served (see bargingWindow). It stays locked until the holder has unlocked,
-// whatever became of the lease. It exists while somebody needs it.
+// localLock is the lock of one key among the goroutines of one session. A goroutine takes it before
+// it asks the backend, nearly first come, first served (see bargingWindow). It stays locked until
+// the holder has unlocked, even if the lease was lost. It is deleted when nothing refers to it.
 //
-// Unlike an ordinary mutex, it can carry a lease from one holder to the next (see holdCallbacks.Offer).
+// Unlike an ordinary mutex, it can carry a lease from one holder to the next (see
+// holdCallbacks.Offer).
 type localLock struct {
-	key       string
-	refs      int            // callers, holds and idle leases that refer to it
-	locked    bool           // a goroutine has it, and asks the backend or holds the key
-	waiters   list.List      // of *localWaiter, in order
-	holder    *Hold          // the hold for which it is locked; nil while the backend is asked
-	current   *Hold          // the hold that Unlock and Current of a Leased refer to
-	idleLease *lease.Manager // while it is free: a lease that the next caller takes over
-	mustYield bool           // the next caller lets other processes have the key first
+	key     string
+	refs    int       // the number of callers, holds and idle leases that refer to the lock
+	locked  bool      // a goroutine has the lock, and asks the backend or holds the key
+	waiters list.List // the queue of *localWaiter values
+	holder  *Hold     // the hold that has the lock; nil while the backend is being asked
+	current *Hold     // the hold that Unlock and Current of a Leased refer to
+
+	// idleLease is a lease that the next caller takes over. It is set only while the lock is free.
+	idleLease *lease.Manager
+
+	mustYield bool // the next caller lets other processes have the key first
 
 	grace *grace[localGrant] // if set, the lock stays locked for a caller that is expected back (lock_grace.go)
 
-	reading       *readerState // nil unless goroutines of the session read (rwmutex_local.go)
-	ahead         aheadStatus  // of the goroutine that has it, for the readers that wait
-	behindReaders bool         // that goroutine is a writer, and took it while others of the session read
+	reading *readerState // nil unless goroutines of the session read (rwmutex_local.go)
 
-	backendCtx *lazy.Context  // of the caller that has it, until its hold begins; close cancels it
-	outage     acquire.Outage // of this key; needs no lock
+	// ahead tells waiting readers the status of the goroutine that has the lock.
+	ahead aheadStatus
+
+	// behindReaders is set if a writer has the lock, and took it while other goroutines of the
+	// session were reading.
+	behindReaders bool
+
+	// backendCtx is the context for the backend calls of the goroutine that has the lock, until its
+	// hold begins. close cancels it.
+	backendCtx *lazy.Context
+
+	outage acquire.Outage // this key's outage; needs no mutex
 }
 
 // localWaiter is a goroutine that waits for a local lock.
@@ -64,8 +79,8 @@ type localWaiter struct {
 	opts        *settings
 	since       time.Duration   // when the goroutine began to wait
 	hasDeadline bool            // the caller's context has a deadline
-	waits       acquire.WaitFor // only a reader can be here without waiting for a holder
-	wakeUp      chan struct{}   // has an element when the caller has to look at the local lock again
+	waits       acquire.WaitFor // always ForHolder, unless the waiter is a reader
+	wakeUp      chan struct{}   // signals that the waiter has to check the local lock again
 	element     *list.Element
 
 	grant   localGrant // zero until the wait has succeeded
@@ -75,15 +90,15 @@ type localWaiter struct {
 // localGrant is the result of taking a local lock.
 type localGrant struct {
 	lock          *localLock
-	inherited     acquire.Inheritance // from the last holder, or from a batch
-	pending       *pendingAcquisition // from a caller that has given up; or nil
+	inherited     acquire.Inheritance // left by the last holder, or by a batch
+	pending       *pendingAcquisition // left by a caller that has given up; may be nil
 	behindReaders bool                // the caller is a writer, and goroutines of the session still read
 	joined        *Hold               // a reader has got this hold from the reader ahead, and has nothing more to do
 }
 
-// lock takes the local lock of key. It fails if ctx ends or the session is closed. A caller that only tries
-// fails with ErrHeld, or with the error of an outage that the goroutine ahead is waiting out. The result
-// names the local lock even after an error.
+// lock takes the local lock of key. It fails if ctx ends or the session is closed. A caller that
+// only tries fails with ErrHeld, or with the error of an outage that the goroutine ahead is waiting
+// out. The result names the local lock even after an error.
 func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, error) {
 	g, me, err := t.lockOrQueue(ctx, key, opts, waits)
 	if me == nil {
@@ -111,7 +126,8 @@ func (t *localLockTable) lock(ctx context.Context, key string, opts *settings, w
 	return me.grant, nil
 }
 
-// lockOrQueue takes the local lock if it is free. Otherwise it joins the queue, and returns the waiter.
+// lockOrQueue takes the local lock if it is free. Otherwise it joins the queue, and returns the
+// waiter.
 func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *settings, waits acquire.WaitFor) (localGrant, *localWaiter, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -130,8 +146,8 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 		}
 	}
 
-	// Take a free lock. It may still have waiters, while the first waiter wakes. Only a writer may overtake
-	// those waiters, and a try was refused above.
+	// Take a free lock. It may still have waiters, while the first waiter wakes. Only a writer may
+	// overtake those waiters, and a try was refused above.
 	mayBarge := !opts.Reader
 	mayTake := !l.locked && (mayBarge || l.firstWaiter() == nil)
 	if mayTake {
@@ -149,8 +165,8 @@ func (t *localLockTable) lockOrQueue(ctx context.Context, key string, opts *sett
 	return localGrant{lock: l}, me, nil
 }
 
-// recheck takes the local lock if it is free, or was passed to me. Otherwise the caller stays in the
-// queue, or leaves it if there is an error: its own, or one from the goroutine ahead.
+// recheck takes the local lock if it is free, or was passed to the waiter me. Otherwise the waiter
+// stays in the queue, unless err is set or the goroutine ahead has failed the waiter.
 func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (granted bool, _ error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -159,7 +175,8 @@ func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (gran
 	case me.grant.lock != nil:
 		return true, err
 	case !l.locked && me.failure == nil:
-		// Take the lock even if the caller gives up. Its unlock then wakes the next waiter, which nobody else would do.
+		// Take the lock even if the caller gives up. Its unlock then wakes the next waiter, which
+		// nobody else would do.
 		l.dequeue(me, t.take(l, me.opts))
 		return true, err
 	case err != nil:
@@ -169,8 +186,8 @@ func (t *localLockTable) recheck(l *localLock, me *localWaiter, err error) (gran
 	return false, err
 }
 
-// untilClosed returns a context for calls of the backend that ends with parent, and when the session
-// is closed. Storing it in the local lock is much cheaper than context.AfterFunc.
+// untilClosed returns a context for calls of the backend that ends with parent, and when the
+// session is closed. Storing it in the local lock is much cheaper than context.AfterFunc.
 func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy.Context {
 	ctx := lazy.WithCancel(parent)
 	t.mu.Lock()
@@ -182,17 +199,18 @@ func (t *localLockTable) untilClosed(parent context.Context, l *localLock) *lazy
 	return ctx
 }
 
-// failWaiters fails the waiters whose patience is over too: those that have no deadline, and came before the
-// last call of the backend began. A call of their own would only take as long again.
-// So on a silent server, 20 waiters all fail after the 45 s of Patience, where the last would otherwise take 140 s.
+// failWaiters fails the waiters whose patience has run out too: they have no deadline, and arrived
+// before the last backend call began. Letting each of them call the backend would only repeat the
+// delay. So on a silent server, 20 waiters all fail after the 45 s of Patience, where the last
+// would otherwise take 140 s.
 func (t *localLockTable) failWaiters(l *localLock, called time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.fail(err, func(w *localWaiter) bool { return !w.hasDeadline && w.since <= called })
 }
 
-// unlock undoes lock for a reader, or for a writer that has got no hold. If nobody
-// takes over the lease, the attempt or the pending acquisition in g, unlock has it released in the background.
+// unlock undoes lock for a reader, or for a writer that has got no hold. If nobody takes over the
+// lease, the attempt or the pending acquisition in g, unlock has it released in the background.
 func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
 	if g.pending != nil {
 		if t.passOn(g) {
@@ -213,7 +231,8 @@ func (t *localLockTable) unlock(ctx context.Context, g localGrant) {
 	}
 }
 
-// endLinger takes the lease of m from its local lock, unless somebody has come for it.
+// endLinger removes the idle lease m from its local lock, unless a caller has taken it or is
+// waiting for it.
 func (t *localLockTable) endLinger(key string, m *lease.Manager) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -225,7 +244,8 @@ func (t *localLockTable) endLinger(key string, m *lease.Manager) bool {
 	return true
 }
 
-// takeCurrent returns the hold that Leased.Unlock ends, or nil. Of concurrent calls only one gets the hold.
+// takeCurrent returns the hold that Leased.Unlock ends, or nil. If calls are concurrent, only one
+// of them gets the hold.
 func (t *localLockTable) takeCurrent(key string) (h *Hold) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -249,7 +269,7 @@ func (t *localLockTable) restoreCurrent(h *Hold) {
 // localState is a snapshot of one local lock.
 type localState struct {
 	current *Hold // the hold that Lock or TryLock began, or nil
-	waiters int   // while goroutines read, only the writers
+	waiters int   // counts only writers while goroutines are reading
 	inUse   bool  // a goroutine has the local lock, waits for it, or reads
 	lingers bool  // an idle lease waits for the next caller
 }
@@ -272,7 +292,8 @@ func (t *localLockTable) state(key string) localState {
 	return s
 }
 
-// isHeldAgainst reports whether a goroutine of the session has a hold that excludes a caller with opts.
+// isHeldAgainst reports whether a goroutine of the session has a hold that excludes a caller with
+// opts.
 func (t *localLockTable) isHeldAgainst(l *localLock, opts *settings) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -286,8 +307,8 @@ func (t *localLockTable) overdueKeys() []string {
 	return slices.Collect(maps.Keys(t.overdue))
 }
 
-// close wakes all waiters, ends each grace, and returns the contexts that untilClosed has made. It drops the
-// idle leases, which lease.Pool.Close releases.
+// close wakes all waiters, ends each grace, and returns the contexts that untilClosed has made. It
+// drops the idle leases, which lease.Pool.Close releases.
 func (t *localLockTable) close() (calls []*lazy.Context) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -307,7 +328,7 @@ func (t *localLockTable) close() (calls []*lazy.Context) {
 	return calls
 }
 
-// The methods below expect mu locked.
+// The caller of the methods below must hold mu.
 
 // take locks l for the caller, which inherits the idle lease if there is one.
 func (t *localLockTable) take(l *localLock, opts *settings) localGrant {
@@ -343,8 +364,8 @@ func (l *localLock) firstWaiter() *localWaiter {
 	return nil
 }
 
-// passToFirst gives l to the first waiter, with the idle lease, which may be nil. If nobody waits, it
-// unlocks l and returns false.
+// passToFirst gives l to the first waiter, with the idle lease, which may be nil. If nobody waits,
+// it unlocks l and returns false.
 func (l *localLock) passToFirst(idle *lease.Manager) bool {
 	l.holder = nil
 	l.backendCtx = nil
@@ -363,10 +384,10 @@ func (l *localLock) unlockWith(idle *lease.Manager) {
 	l.holder = nil
 	l.locked = false
 	l.idleLease = idle
-	l.refs++ // for the lease, until takeIdle
+	l.refs++ // the lease counts as a reference until takeIdle
 }
 
-// newGrant notes what kind of goroutine takes l now, and returns what it gets.
+// newGrant records whether a reader or a writer takes l now, and returns that goroutine's grant.
 func (l *localLock) newGrant(idle *lease.Manager, opts *settings) localGrant {
 	l.ahead = aheadKeyTaken
 	if opts.Reader {
@@ -393,7 +414,8 @@ func (l *localLock) refusalError() error {
 	return ErrHeld
 }
 
-// waitersInOrder yields the waiters from first to last. The one that it yields may be removed.
+// waitersInOrder yields the waiters from first to last. The loop body may remove the current
+// waiter.
 func (l *localLock) waitersInOrder(yield func(*localWaiter) bool) {
 	for e := l.waiters.Front(); e != nil; {
 		next := e.Next()

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Whoever locks again at once overtakes one who still has to wake, but not for long.
+// A goroutine that locks again at once overtakes a waiter that is still waking, but not for long.
 func TestNobodyIsOvertakenForLong(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const held = 50 * time.Microsecond
@@ -46,8 +46,8 @@ func TestNobodyIsOvertakenForLong(t *testing.T) {
 	})
 }
 
-// A waiter that gives up just as it is woken leaves the local lock, and the lease, to the
-// next waiter, or the key to others.
+// A waiter that gives up just as it is woken passes the local lock and the lease to the next
+// waiter. If there is none, the key is released.
 func TestWaiterThatGivesUpWhileWakingBlocksNobody(t *testing.T) {
 	for _, others := range []int{0, 1} {
 		runInBubble(t, func(t *testing.T) {
@@ -86,7 +86,7 @@ func TestWaiterThatGivesUpWhileWakingBlocksNobody(t *testing.T) {
 	}
 }
 
-// slowErrContext is the context of who takes a while to look when called.
+// slowErrContext is a context whose Err is slow, so that a waiter takes a while to wake.
 type slowErrContext struct{ context.Context }
 
 func (d slowErrContext) Err() error {
@@ -94,7 +94,7 @@ func (d slowErrContext) Err() error {
 	return d.Context.Err()
 }
 
-// That holds as long as the session lasts, and for each who waits.
+// The barging window applies to each waiter, however old the session is.
 func TestWakingWaiterCanBeOvertaken(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, newDouble(), lingerOptions(ms))

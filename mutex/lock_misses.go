@@ -8,27 +8,29 @@ import (
 	"time"
 )
 
-// A session remembers missed deadlines, to decide which calls get a rank and which get a grace. lock_pending.go says
-// what those are for.
+// A session remembers missed deadlines, to decide which calls get a rank and which get a grace.
+// lock_pending.go says what those are for.
 const (
 	missRetention = time.Second
 
-	// minLoopComebacks is the number of comebacks that make a loop. A job that tries three times and exits is no loop.
+	// minLoopComebacks is the number of comebacks from which a caller counts as looping. A job that
+	// tries three times and exits does not count.
 	minLoopComebacks = 3
 
-	// A caller comes straight back if it pauses for at most half of its wait, within these bounds. A caller that
-	// pauses for longer means to let others pass.
+	// A caller counts as looping only if it pauses between calls for at most half of the time that
+	// it waits. That limit is clamped to these bounds. A caller that pauses for longer means to let
+	// others pass.
 	minLoopPause = 5 * time.Millisecond
 	maxLoopPause = 100 * time.Millisecond
 
-	// A grace lasts for twice the caller's last pause, plus minGrace. Once the queue entry's turn has come, the
-	// grace lasts for at most minGrace.
+	// A grace lasts for twice the caller's last pause, plus minGrace. Once the queue entry's turn
+	// has come, the grace lasts for at most minGrace.
 	minGrace = 5 * time.Millisecond
 
 	minSweepSize = 64 // a smaller map is not searched for old entries
 )
 
-// missID is what the store sees of a request.
+// missID identifies a kind of request by the properties that the store can see.
 type missID struct {
 	key    string
 	ttl    time.Duration
@@ -37,32 +39,34 @@ type missID struct {
 
 // missRecord is what a session remembers of the missed deadlines of one kind of request.
 type missRecord struct {
-	at        time.Time // of the last miss, or of the success that followed it
-	served    bool      // a call has succeeded since
+	at        time.Time // the time of the last miss, or of the success that followed it
+	served    bool      // a call has succeeded since the last miss
 	rank      int64     // see backend.RankTicket
-	comebacks int       // misses that another call has followed within missRetention
+	comebacks int       // the number of misses that were followed by another call within missRetention
 }
 
-// missTable remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing running.
-// Without this record, a caller whose deadline is shorter than the queue would get no turn.
+// missTable remembers missed deadlines. It has no timer, so that a failed Lock leaves nothing
+// running. Without this record, a caller whose deadline is shorter than the queue would get no
+// turn.
 type missTable struct {
 	mu      sync.Mutex
 	byID    map[missID]missRecord
 	sweepAt int // the size at which old entries are removed
 }
 
-// comeback describes a call that follows a miss. It is zero for any other call.
+// comeback describes a call that comes soon after another call has missed its deadline. It is zero
+// for any other call.
 type comeback struct {
 	at     time.Time
-	paused time.Duration // since the miss
-	count  int           // miss.comebacks, plus this call
+	paused time.Duration // the time between the miss and this call
+	count  int           // missRecord.comebacks, plus one for this call
 }
 
-// isPrompt reports whether the call may turn out to have come straight back.
+// isPrompt reports whether the call followed the miss soon enough that the caller may be looping.
 func (c comeback) isPrompt() bool { return c.count > 0 && c.paused <= maxLoopPause }
 
-// graceTime returns the time for which to expect another call, now that this call has ended with ctx. It is zero
-// unless the caller loops.
+// graceTime returns how long to wait for the caller's next call. ctx is the context of the call
+// that has just ended. The result is zero unless the caller loops.
 func (c comeback) graceTime(ctx context.Context) time.Duration {
 	if c.count < minLoopComebacks || !timedOut(ctx) {
 		return 0
@@ -75,7 +79,8 @@ func (c comeback) graceTime(ctx context.Context) time.Duration {
 	return 2*c.paused + minGrace
 }
 
-// findComeback returns the comeback of a call that is about to wait for the holder. It is zero if no recent call has missed.
+// findComeback returns the comeback of a call that is about to wait for the holder. It is zero if
+// no recent call has missed.
 func (ms *missTable) findComeback(id missID) comeback {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -102,8 +107,8 @@ func (ms *missTable) rank(id missID) int64 {
 	return ms.byID[id].rank
 }
 
-// noteSuccess notes that a call has got the lock, which uses up the rank. The count of comebacks stays for missRetention,
-// so that a loop need not miss three more deadlines for each turn.
+// noteSuccess notes that a call has got the lock, which uses up the rank. The count of comebacks
+// stays for missRetention, so that a loop need not miss three more deadlines for each turn.
 func (ms *missTable) noteSuccess(id missID) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
@@ -135,11 +140,11 @@ func (c *lockCall) recallMisses() {
 	}
 }
 
-// rank returns where the call joins the store's queue. The caller must have the local lock, since the goroutine
-// ahead may use the rank up.
+// rank returns where the call joins the store's queue. The caller must have the local lock, since
+// the goroutine ahead may use the rank up.
 //
-// A caller with short deadlines and pauses of 40 to 250 ms gets three quarters of its share of turns, and no turn
-// without a rank.
+// A caller with short deadlines and pauses of 40 to 250 ms gets three quarters of its share of
+// turns, and no turn without a rank.
 func (c *lockCall) rank() int64 {
 	if c.comeback.count == 0 {
 		return 0
@@ -147,7 +152,7 @@ func (c *lockCall) rank() int64 {
 	return c.s.misses.rank(c.missID())
 }
 
-// noteOutcome tells the session's next call how this call has ended.
+// noteOutcome records how this call has ended, for the session's next call.
 func (c *lockCall) noteOutcome(err error) {
 	switch {
 	case c.isTry(): // a try has no place in the queue to remember

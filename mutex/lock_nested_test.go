@@ -13,7 +13,8 @@ import (
 
 type requestID struct{}
 
-// The context of a hold ends before another can begin, so a Lock with it waits in vain.
+// The context of a hold ends before the next hold can begin, so a Lock with that context could
+// never succeed.
 func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
@@ -31,7 +32,7 @@ func TestLockWithinItsOwnHoldFailsAtOnce(t *testing.T) {
 	})
 }
 
-// With a context that outlives the hold, it is a job that follows.
+// A Lock whose context outlives the hold belongs to a follow-up job, so it waits.
 func TestLockOfAFollowUpJobWaits(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		m := newMutex(t, memory.New(nil), nil)
@@ -45,7 +46,7 @@ func TestLockOfAFollowUpJobWaits(t *testing.T) {
 		if err != nil || m.Current() == nil {
 			t.Errorf("Do = %v; is it locked: %v", err, m.Current() != nil)
 		}
-		// Nor is the context of another key's hold in the way.
+		// A Lock with the context of another key's hold waits too.
 		s, _ := mutex.NewSession(memory.New(nil), nil)
 		err = s.Mutex("a").Do(t.Context(), func(ctx context.Context) error {
 			wg.Go(func() {
@@ -59,7 +60,7 @@ func TestLockOfAFollowUpJobWaits(t *testing.T) {
 	})
 }
 
-// valuesOnlyContext is a context that ends with its own channel, and has the values of another.
+// valuesOnlyContext takes its values from the embedded context, and its cancellation from end.
 type valuesOnlyContext struct {
 	context.Context
 	end context.Context

@@ -18,7 +18,8 @@ func timeoutContext(t *testing.T, d time.Duration) context.Context {
 	return ctx
 }
 
-// After an outage of 40 s, something shows that the server is healthy. The next outage has its own Patience.
+// After an outage of 40 s, something shows that the server is healthy. The next outage has its own
+// Patience.
 func TestAnswerEndsAnOutage(t *testing.T) {
 	for name, answer := range map[string]func(*testing.T, *mutex.Session){
 		"ErrHeld":   func(t *testing.T, s *mutex.Session) { wantErr(t, s.Mutex("busy").TryLock(t.Context()), mutex.ErrHeld) },
@@ -31,7 +32,7 @@ func TestAnswerEndsAnOutage(t *testing.T) {
 				s := newSession(t, n, &mutex.Options{TTL: 2 * time.Minute})
 				mustHold(t, newMutexForKey(t, n.Inner, "busy"))
 				if name == "a renewal" {
-					mustHold(t, s.Mutex("renewed")) // within the first 40 s, and until that succeeds
+					mustHold(t, s.Mutex("renewed")) // its renewal is due within 40 s, and is retried until it succeeds
 				}
 				beginOutage(n, 40*time.Second+ms)
 				wantErr(t, s.Mutex("k").Lock(timeoutContext(t, 40*time.Second)), backend.ErrUnavailable)
@@ -73,7 +74,8 @@ func TestTimeWithoutCallsDoesNotUseUpPatience(t *testing.T) {
 	})
 }
 
-// The deadline cuts off a call. The caller, and one who waits behind it, learn what the server said before.
+// The deadline cuts off a call. The caller and the goroutine that waits behind it both get the
+// server's earlier error.
 func TestErrorAtTheDeadlineSaysWhatTheServerSaid(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -96,8 +98,8 @@ func TestErrorAtTheDeadlineSaysWhatTheServerSaid(t *testing.T) {
 	})
 }
 
-// A server is frozen for longer than a term. When it wakes, it grants the request that has waited in its
-// socket, for a whole term.
+// A server is frozen for longer than a term. When it wakes, it grants the request that has waited
+// in its socket, for a whole term.
 func TestTryDoIsNotRefusedByItsOwnOldRequest(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -123,7 +125,7 @@ func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
 	noWork := func(context.Context) error { return nil }
 	for name, c := range map[string]struct {
 		run                      func(context.Context, *mutex.Session) error
-		minAttempts, maxAttempts int // attempts
+		minAttempts, maxAttempts int
 	}{
 		"Do":        {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, noWork) }, 17, 17},
 		"Semaphore": {func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 1).Do(ctx, 1, noWork) }, 17, 17},

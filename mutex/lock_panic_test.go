@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Whoever recovers from a panic of the backend, as net/http does, can go on: the
-// session can lock the key again. So does a fake that calls t.Fatal end its test only.
+// After a program has recovered from a panic of the backend, as net/http does, the session can lock
+// the key again. Likewise, a fake backend that calls t.Fatal ends only its own test.
 func TestBackendThatPanicsLeavesTheLocalLockFree(t *testing.T) {
 	for name, end := range map[string]func(){
 		"panic":  func() { panic("the backend") },
@@ -59,7 +59,7 @@ func TestLossIsSignalledThoughRenewCallsGoexit(t *testing.T) {
 	})
 }
 
-// Who counts what is held would count the lock for ever.
+// Otherwise an observer that counts held locks would count this lock for ever.
 func TestObserverIsToldOfTheEndThoughTheBackendPanics(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// A hundred callers share one patience, whatever repeats their calls, and however long a call takes.
+// A hundred callers share one Patience, whether the session or a layer retries their calls, and
+// however long a call takes.
 func TestCallersSharePatienceForOneOutage(t *testing.T) {
 	refused := func(context.Context, backend.Lease) (backend.Lease, error) {
 		return backend.Lease{}, unavailableError(backend.Error{})
@@ -62,8 +63,8 @@ func TestCallersSharePatienceForOneOutage(t *testing.T) {
 	}
 }
 
-// A layer repeats calls whose errors have no mark for as long as a term. A hundred callers don't
-// wait for that one after the other.
+// A layer retries errors that are not marked as ErrUnavailable for a whole term. A hundred callers
+// don't wait for that one after the other.
 func TestCallersShareTheWaitForARetryLayer(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -83,7 +84,7 @@ func TestCallersShareTheWaitForARetryLayer(t *testing.T) {
 	})
 }
 
-// Clients that repeat at once what timed out keep an overloaded server so.
+// Clients that retry at once after a time-out would keep a server overloaded.
 func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -106,7 +107,7 @@ func TestPausesGrowLongerAfterTimeOuts(t *testing.T) {
 	})
 }
 
-// A program skips its job after ErrHeld, so an outage must not look like it.
+// A program skips its job after ErrHeld, so an outage must not look like ErrHeld.
 func TestWaitBehindAGoroutineInAnOutageIsNotErrHeld(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

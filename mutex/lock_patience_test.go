@@ -15,13 +15,13 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// unavailableError is the error of a server that may be back soon.
+// unavailableError turns e into the error of a server that may be back soon.
 func unavailableError(e backend.Error) error {
 	e.Err = fmt.Errorf("%w: %w", backend.ErrUnavailable, errLinkDown)
 	return &e
 }
 
-// beginOutage has no call arrive for d.
+// beginOutage makes every call fail with ErrUnavailable for d, without reaching the store.
 func beginOutage(n *backendtest.Double, d time.Duration) {
 	n.OnRequest(func(context.Context, backendtest.Call) error { return unavailableError(backend.Error{Unsent: true}) })
 	time.AfterFunc(d, func() { n.OnRequest(nil) })
@@ -30,7 +30,7 @@ func beginOutage(n *backendtest.Double, d time.Duration) {
 func TestLockWaitsForAServerUntilDeadlineOrPatienceEnds(t *testing.T) {
 	for name, tc := range map[string]struct {
 		patience, deadline, outage time.Duration
-		failsAfter                 time.Duration // when Lock does, if it does
+		failsAfter                 time.Duration // zero if Lock succeeds
 	}{
 		"back in time":                   {0, 0, 30 * time.Second, 0},
 		"away for too long":              {0, 0, time.Hour, 45 * time.Second},
@@ -83,7 +83,8 @@ func TestLockWaitsForAServerUntilDeadlineOrPatienceEnds(t *testing.T) {
 	}
 }
 
-// What needs somebody to act is no reason to wait, and neither is an error without a mark.
+// Lock does not wait if an operator has to act, if the error is not ErrUnavailable, or if the
+// outage is known to outlast Patience.
 func TestLockFailsAtOnceOnALastingError(t *testing.T) {
 	for name, err := range map[string]error{
 		"wrong password": errors.New("WRONGPASS"),
@@ -103,7 +104,7 @@ func TestLockFailsAtOnceOnALastingError(t *testing.T) {
 	}
 }
 
-// A caller with a deadline goes on when those without one give up.
+// A caller with a deadline keeps waiting when the callers without a deadline give up.
 func TestDeadlineOutlivesThePatienceOfOthers(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -128,7 +129,8 @@ func TestDeadlineOutlivesThePatienceOfOthers(t *testing.T) {
 	})
 }
 
-// Replies are lost, for a while. Lock never meets what an attempt of its own has left.
+// Replies are lost for a while. A lease that an earlier attempt has left behind never blocks the
+// Lock.
 func TestLockIsNotBlockedByItsOwnUnansweredGrant(t *testing.T) {
 	for _, outage := range []time.Duration{time.Second, 9 * time.Second, 30 * time.Second} {
 		runInBubble(t, func(t *testing.T) {
@@ -169,7 +171,7 @@ func TestLockIsNotBlockedByItsOwnUnansweredGrant(t *testing.T) {
 	}
 }
 
-// A connection was dead, and nobody knew: neither TryLock nor Unlock fails for that.
+// A connection has died unnoticed. Neither TryLock nor Unlock fails because of that.
 func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
 	for name, link := range map[string]func(*backendtest.Double, backendtest.CallHook){
 		"request lost": (*backendtest.Double).OnRequest,
@@ -200,7 +202,7 @@ func TestTryLockAndUnlockOutliveADeadConnection(t *testing.T) {
 	}
 }
 
-// An Unlock whose reply was lost is sent again, and finds that the next one has the lock by now.
+// An Unlock whose reply was lost is sent again, and finds that the next holder has the lock by now.
 func TestUnlockThatIsSentAgainIsNoLoss(t *testing.T) {
 	for name, layers := range map[string][]backend.Middleware{
 		"by the session": nil,
@@ -276,7 +278,8 @@ func TestPatienceCoversTheTakeOverOfALease(t *testing.T) {
 	})
 }
 
-// A layer that makes calls wait for room, as a bulkhead does, refuses a batch when the batch's context ends.
+// A layer that makes calls wait for room, as a bulkhead does, refuses a batch when the batch's
+// context ends.
 func TestPatienceCoversABatchThatALayerHoldsUp(t *testing.T) {
 	const patience = 45 * time.Second
 	calls := map[string]func(context.Context, *mutex.Session) (*mutex.Holds, error){

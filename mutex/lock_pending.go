@@ -8,25 +8,28 @@ import (
 
 // Work that outlives its caller
 //
-// A caller whose deadline is shorter than the store's queue would never reach the front. So the place in the queue
-// belongs to the session, and a caller that gives up leaves its work to the next caller. There are three parts.
+// A caller whose deadline is shorter than the wait in the store's queue would never reach the
+// front. So the place in the queue belongs to the session, and a caller that gives up leaves its
+// work to the next caller. There are three parts.
 //
-// What is left is a pending acquisition (this file). It has the caller's acquire.Attempt, which is the queue entry
-// and any request in flight, and a writer's turnstile. It goes, with the local lock, to the first waiting goroutine
-// that has the same mode and TTL. A request that may be left like this runs on a goroutine of its own
-// (asyncRequest in package acquire).
+// The caller leaves a pending acquisition (this file). It has the caller's acquire.Attempt, which
+// is the queue entry and any request in flight, and a writer's turnstile. It goes, with the local
+// lock, to the first waiting goroutine that has the same mode and TTL. A request that may be left
+// like this runs on a goroutine of its own (asyncRequest in package acquire).
 //
-// If no such goroutine waits, the pending acquisition is abandoned, or a grace keeps it for a moment (lock_grace.go). A
-// grace also keeps the queue lock of a semaphore, which is the place in the queue for a caller of the semaphore.
+// If no such goroutine waits, the pending acquisition is abandoned, or kept for a short grace
+// period (lock_grace.go). A grace also keeps the queue lock of a semaphore, which is the place in
+// the queue for a caller of the semaphore.
 //
-// The session's record of missed deadlines decides who gets a grace (lock_misses.go). A call that comes soon after a miss
-// is a comeback. Every comeback joins the queue with the rank of the call that missed, which costs nobody anything.
-// But a rank can't stop new readers, or finish a request that takes longer than the deadline. So a caller that keeps
-// coming straight back also gets a grace. Other callers get none, since other processes may have to wait for a
-// queue entry that has no caller, and a process that exits leaves the entry behind.
+// The session's record of missed deadlines decides which callers get a grace (lock_misses.go). A
+// call that comes soon after a miss is a comeback. Every comeback joins the queue with the rank of
+// the call that missed, which costs nobody anything. But a rank can't stop new readers, or finish a
+// request that takes longer than the deadline. So a caller that loops with short pauses also gets a
+// grace. Other callers get none, since other processes may have to wait for a queue entry that has
+// no caller, and a process that exits leaves the entry behind.
 
-// pendingAcquisition is an acquisition whose caller has given up.
-// When calls pile up on a store of package cas, passing the acquisition on cuts the missed deadlines from 56 to 30 %.
+// pendingAcquisition is an acquisition whose caller has given up. When calls pile up on a store of
+// package cas, passing the acquisition on cuts the missed deadlines from 56 to 30 %.
 type pendingAcquisition struct {
 	opts      *settings
 	attempt   *acquire.Attempt // may be nil
@@ -47,7 +50,8 @@ func (p *pendingAcquisition) abandon(ctx context.Context) {
 // sharesQueueEntry reports whether the store can't tell the requests of a and b apart.
 func sharesQueueEntry(a, b *settings) bool { return a.TTL == b.TTL && a.Reader == b.Reader }
 
-// nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu is locked.
+// nextCaller returns the first waiter that can continue a call with opts, or nil. localLockTable.mu
+// is locked.
 func (l *localLock) nextCaller(opts *settings) *localWaiter {
 	for w := range l.waitersInOrder {
 		if w.waits == acquire.ForHolder && sharesQueueEntry(w.opts, opts) {
@@ -81,13 +85,15 @@ func (t *localLockTable) passOn(g localGrant) bool {
 // isNextCaller reports whether the call follows a caller that has given up.
 func (c *lockCall) isNextCaller() bool { return c.local.pending != nil || c.comeback.isPrompt() }
 
-// HasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is expected back.
+// HasNextCaller reports whether a goroutine that can use this call's queue entry waits, or is
+// expected back.
 func (c *lockCall) HasNextCaller() bool {
 	return c.comeback.graceTime(c.ctx) > 0 || c.s.locals.hasNextCaller(c.local.lock, c.opts)
 }
 
-// takeInheritance returns what came with the local lock, and continues a pending acquisition if there is one.
-// From now on the call has to release these things, and unlockLocal does not.
+// takeInheritance returns the lease or attempt that came with the local lock, and continues a
+// pending acquisition if there is one. From now on the call, and not unlockLocal, has to release
+// them.
 func (c *lockCall) takeInheritance() acquire.Inheritance {
 	inherited := c.local.inherited
 	if left := c.local.pending; left != nil {
@@ -99,8 +105,8 @@ func (c *lockCall) takeInheritance() acquire.Inheritance {
 	return inherited
 }
 
-// leavePending follows a call that has failed. If the caller has given up, it leaves the acquisition in c.local,
-// which unlockLocal passes on.
+// leavePending runs after a call has failed. If the caller has given up, it leaves the acquisition
+// in c.local, which unlockLocal passes on.
 func (c *lockCall) leavePending() {
 	if c.ctx.Err() != nil {
 		c.local.pending = &pendingAcquisition{opts: c.opts, attempt: c.call.Left(), turnstile: c.turnstile}

@@ -18,7 +18,7 @@ import (
 // doFunc is Do or RDo.
 type doFunc func(context.Context, func(context.Context) error) error
 
-// doWithin takes a lock for no time, and waits at most d for it.
+// doWithin waits at most d for a lock, and unlocks it at once.
 func doWithin(t *testing.T, d time.Duration, do doFunc) error {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()

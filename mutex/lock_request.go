@@ -16,20 +16,26 @@ type request struct {
 	batched    *localGrant    // the local lock, if a batch has taken it for this request (group_batch.go); or nil
 	exported   *backend.Lease // the lease that an Import takes over; or nil
 
-	onAttempt func(error) // if set, gets the error when the backend is unavailable, and nil when it answers
-	onRetry   func(error) // if set, gets the error of any other attempt that is repeated after a pause
+	// onAttempt, if set, is called with the error when the backend is unavailable, and with nil
+	// when it answers.
+	onAttempt func(error)
+
+	// onRetry, if set, is called with the error of any other attempt that is repeated after a
+	// pause.
+	onRetry func(error)
 }
 
 // isTry reports whether the caller gives up if the key is held.
 func (r *request) isTry() bool { return r.waits != acquire.ForHolder }
 
-// queuesLater reports whether this try is a step of a call that waits, for several keys or for a slot.
+// queuesLater reports whether this try is a step of a call that waits, for several keys or for a
+// slot.
 func (r *request) queuesLater() bool { return r.oneOfMany && r.waits == acquire.ForServer }
 
 // isJob reports whether this is the try of a job that several hosts start, as by TryDo.
 func (r *request) isJob() bool { return !r.oneOfMany && r.waits == acquire.ForServer }
 
-// unlessTry returns acquire.ForNothing for a try, and waits otherwise.
+// unlessTry returns acquire.ForNothing if try is set, and otherwise the argument waits.
 func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 	if try {
 		return acquire.ForNothing
@@ -41,7 +47,7 @@ func unlessTry(try bool, waits acquire.WaitFor) acquire.WaitFor {
 type holdKind uint8
 
 const (
-	handleHold      holdKind = iota // the caller
-	currentHold                     // the local lock, where Leased.Unlock finds it
-	provisionalHold                 // nobody yet: see lease.Claim
+	handleHold      holdKind = iota // the caller gets the hold as a handle
+	currentHold                     // the local lock keeps the hold for Leased.Unlock
+	provisionalHold                 // nobody gets the hold yet: see lease.Claim
 )

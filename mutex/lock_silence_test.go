@@ -15,8 +15,8 @@ import (
 func TestCallerBehindAnUnansweredRequestIsToldOfSilenceAfterASecond(t *testing.T) {
 	for name, c := range map[string]struct {
 		missedKey string
-		misses    int           // each after 300 ms
-		pause     time.Duration // after the misses
+		misses    int           // the number of calls that miss a deadline of 300 ms
+		pause     time.Duration // the pause after the missed deadlines
 		answered  bool          // a Lock succeeds after the pause
 		asking    time.Duration // how long the goroutine ahead has waited
 		wantHeld  bool

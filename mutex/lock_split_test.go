@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// distantNode is a node of a quorum at the end of a network, whose tokens follow the clock as
-// those of Redis do.
+// distantNode adds network delays to a node of a quorum. The node's tokens follow the clock, as on
+// Redis.
 func distantNode(node backend.Backend) backend.Backend {
 	d := backendtest.New(node)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -32,8 +32,8 @@ func distantNode(node backend.Backend) backend.Backend {
 
 func networkDelay() time.Duration { return 100*time.Microsecond + rand.N(200*time.Microsecond) }
 
-// Those who try at the same moment get parts of the nodes, and each is refused. Who
-// wants a job done by one machine of many relies on it that one has the lock then.
+// Callers that try at the same moment each get some of the nodes, and are all refused. One of them
+// must still get the lock in the end, or a job for one machine of many would not run.
 func TestOneOfManyConcurrentTriesWinsAQuorum(t *testing.T) {
 	const rounds, clients = 100, 8
 	for _, nodes := range []int{3, 4, 5} {
@@ -54,7 +54,7 @@ func TestOneOfManyConcurrentTriesWinsAQuorum(t *testing.T) {
 	}
 }
 
-// newFrozenNode is a node that does not answer.
+// newFrozenNode returns a node that does not answer.
 func newFrozenNode() backend.Backend {
 	d := newDouble()
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
@@ -64,7 +64,7 @@ func newFrozenNode() backend.Backend {
 	return d
 }
 
-// Who had to wait for a silent node does not pause for as long again.
+// A caller that had to wait for a silent node does not pause for that long again before it retries.
 func TestSilentNodeDoesNotLengthenThePauseAfterASplitVote(t *testing.T) {
 	for round := range 20 {
 		synctest.Test(t, func(t *testing.T) {
@@ -78,7 +78,8 @@ func TestSilentNodeDoesNotLengthenThePauseAfterASplitVote(t *testing.T) {
 	}
 }
 
-// newQuorumSessions makes clients of a quorum that are a network away from its nodes.
+// newQuorumSessions returns a session for each client of a quorum, with network delays to the
+// nodes.
 func newQuorumSessions(t *testing.T, nodes []backend.Backend, clients int, o *mutex.Options) (all []*mutex.Session) {
 	for range clients {
 		mine := make([]backend.Backend, len(nodes))
@@ -102,7 +103,8 @@ func newQuorumSessions(t *testing.T, nodes []backend.Backend, clients int, o *mu
 	return all
 }
 
-// tryAtOnce says how many get the lock, which they keep.
+// tryAtOnce calls TryLock in all sessions at nearly the same time, and returns how many succeeded.
+// It does not unlock.
 func tryAtOnce(t *testing.T, all []*mutex.Session, key string) (won int) {
 	errs := make(chan error, len(all))
 	for i, s := range all {

@@ -174,7 +174,7 @@ func TestCancelledLockOfAHeldKeyAlsoMatchesErrHeld(t *testing.T) {
 	}
 }
 
-// What the nodes said is not lost when the context ends.
+// The errors of the nodes are kept when the context ends.
 func TestCancelKeepsTheCausesOfTheNodes(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

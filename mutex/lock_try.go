@@ -9,14 +9,16 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// holderCheckTimeout limits the look at a lock before a scheduled job waits for a quarantine.
+// holderCheckTimeout limits the Inspect with which a scheduled job checks for a holder before it
+// waits out a quarantine.
 const holderCheckTimeout = time.Second
 
-// ForJob returns the same mutex for one run of a scheduled job. Its TryLock and TryHold wait out an outage of known
-// length, such as a quarantine, but no other outage. A quarantine may begin with the first attempt to lock, so a job
-// that did not wait would run on no host.
+// ForJob returns the same mutex for one run of a scheduled job. Its TryLock and TryHold wait out an
+// outage of known length, such as a quarantine, but no other outage. A quarantine may begin with
+// the first attempt to lock, so a job that did not wait would run on no host.
 //
-// It is for a library whose scheduler locks and unlocks in separate calls. Other programs use TryDo.
+// It is for a library whose scheduler locks and unlocks in separate calls. Other programs use
+// TryDo.
 func (l *Leased) ForJob() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forJob()} }
 
 // try makes one attempt to lock. Only the try of a scheduled job waits: see ForJob.
@@ -26,8 +28,8 @@ func (l *Leased) try(ctx context.Context, kind holdKind) (*Hold, error) {
 	if err == nil || !l.opts.scheduled || backend.UnavailableFor(err) <= 0 || l.s.opts.Patience < 0 {
 		return h, err
 	}
-	// A quarantine refuses held and free keys alike. A holder has this run of the job, and may have
-	// released the key when the quarantine ends.
+	// A quarantine refuses held and free keys alike, so check for a holder now. A holder is doing
+	// this run of the job, and may have released the key by the time the quarantine ends.
 	if l.showsHolder(ctx) {
 		return nil, fail.WithKey("lock", l.key, ErrHeld)
 	}

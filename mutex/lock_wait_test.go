@@ -13,13 +13,13 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newHeldWaitingDouble is a network with a Wait, whose inner backend another client holds.
+// newHeldWaitingDouble returns a double that offers Wait, and another client's hold on "k".
 func newHeldWaitingDouble(t *testing.T) (backendtest.Waiting, *mutex.Hold) {
 	w := backendtest.Waiting{Double: newDouble()}
 	return w, mustHold(t, newMutex(t, w.Inner, nil))
 }
 
-// Progress without a single wake-up.
+// Lock makes progress even if it never gets a wake-up.
 func TestWaitingGoesOnWithoutWakeUps(t *testing.T) {
 	for name, wait := range map[string]func(context.Context, backend.Lease) (backend.Lease, error){
 		"fails":                 func(context.Context, backend.Lease) (backend.Lease, error) { return backend.Lease{}, errLinkDown },
@@ -132,7 +132,7 @@ func TestLateGrantOfWaitIsConfirmedOrGivenBack(t *testing.T) {
 					t.Errorf("%d releases; want one, of the queue entry", got)
 				}
 				time.Sleep(time.Second)
-				h := mustHold(t, m) // free now: no wait
+				h := mustHold(t, m) // the key is free now, so this does not wait
 				if want := time.Now().Add(defaultValidity); !h.Until().Equal(want) {
 					t.Errorf("Until is %v; want %v (%v after begin)", h.Until(), want, time.Since(begin))
 				}
@@ -156,7 +156,7 @@ func TestWaiterThatGivesUpLeavesTheQueue(t *testing.T) {
 	})
 }
 
-// The same while it rests between two attempts.
+// The waiter gives up during the pause between two attempts.
 func TestWaiterThatGivesUpAfterARefusalLeavesTheQueue(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		w, _ := newHeldWaitingDouble(t)

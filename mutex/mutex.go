@@ -16,8 +16,8 @@ type Mutex interface {
 	// cancelling it after Lock has returned changes nothing.
 	Lock(ctx context.Context) error
 
-	// TryLock makes one attempt, and returns ErrHeld at once if another holds
-	// the lock, or was trying at the same time.
+	// TryLock makes one attempt, and returns ErrHeld at once if somebody else holds the lock, or
+	// was trying at the same time.
 	TryLock(ctx context.Context) error
 
 	// Unlock releases the lock. It returns nil when that is confirmed, ErrLost
@@ -40,13 +40,13 @@ type noCopy struct{}
 func (*noCopy) Lock()   {}
 func (*noCopy) Unlock() {}
 
-// New makes the mutex of one key, in a session of its own. A bad key or bad
-// options are a *backend.InvalidError.
+// New returns the mutex of one key, in a session of its own. If the key or the options are invalid,
+// the error is a *backend.InvalidError.
 //
-// There is nothing to close. What an Unlock may leave running, a timer or a
-// release that was not confirmed, ends by itself within a TTL. A Lock that
-// gives up leaves the store's queue in the background. To wait for that before
-// the process exits, use [NewSession] and [Session.Close] instead.
+// There is nothing to close. An Unlock may leave a timer or an unconfirmed release running, but
+// these end by themselves within a TTL. A Lock that gives up leaves the store's queue in the
+// background. To wait for that before the process exits, use [NewSession] and [Session.Close]
+// instead.
 func New(b backend.Backend, key string, o *Options) (*Leased, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return nil, err
@@ -62,57 +62,58 @@ func New(b backend.Backend, key string, o *Options) (*Leased, error) {
 func (l *Leased) Key() string { return l.key }
 
 // With returns the same mutex with options of its own, such as the MinHold of one cron job. They
-// apply to the holds that are acquired through the result; l does not change. If they are not valid,
-// Lock returns a *backend.InvalidError.
+// apply to the holds that are acquired through the result; l does not change. If they are not
+// valid, Lock returns a *backend.InvalidError.
 func (l *Leased) With(o LockOptions) *Leased {
 	return &Leased{s: l.s, key: l.key, opts: l.opts.with(o)}
 }
 
-// WithDefaults is With for the fields that neither the session's Options nor With have set. It is
-// for a library that takes a user's mutex or session, and needs other defaults.
+// WithDefaults is like With, but sets only the fields that neither the session's Options nor With
+// have set. It is for a library that takes a user's mutex or session, and needs other defaults.
 func (l *Leased) WithDefaults(o LockOptions) *Leased {
 	return &Leased{s: l.s, key: l.key, opts: l.opts.withDefaults(o)}
 }
 
-// Lock waits until the lock is held, first come, first served among the
-// goroutines of the session, and as the backend orders it among processes. For the
-// first 200 µs of its wait, a goroutine that comes just as the lock is free may pass it.
+// Lock waits until the caller holds the lock. The goroutines of a session are served first come,
+// first served, and the backend decides the order among processes. During the first 200 µs of its
+// wait, a caller can be overtaken by a goroutine that arrives just as the lock becomes free.
 //
-// It also waits for a lock server that is unavailable (backend.ErrUnavailable) because
-// it restarts, fails over or can't be reached. It waits until ctx's deadline, or for
-// Options.Patience if ctx has none. It returns the error at once if the outage is known to last
-// longer, or if an operator has to act, as after a wrong password.
+// Lock also waits for a lock server that is unavailable (backend.ErrUnavailable) because it
+// restarts, fails over or can't be reached. It waits until ctx's deadline, or for Options.Patience
+// if ctx has none. It returns the error at once if the outage is known to last longer, or if an
+// operator has to act, as after a wrong password.
 //
-// When ctx ends it returns promptly, with an error that is ctx.Err(), and ErrHeld
-// too if another was seen to hold the lock. After any error, a lease that may have been granted
-// is released in the background.
+// When ctx ends, Lock returns promptly. The error matches ctx.Err(), and ErrHeld too if somebody
+// else was seen to hold the lock. After any error, a lease that may have been granted is released
+// in the background.
 //
-// Locks are not re-entrant. A Lock within Do of the same key, with the context that Do gave or one
-// derived from it, could never succeed, and is ErrHeld at once. After context.WithoutCancel it waits.
+// Locks are not re-entrant. Within Do of the same key, a Lock with Do's context or a context
+// derived from it could never succeed, so it returns ErrHeld at once. With a context detached by
+// context.WithoutCancel, it waits.
 func (l *Leased) Lock(ctx context.Context) error {
 	_, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, kind: currentHold})
 	return err
 }
 
-// TryLock makes one attempt, and returns ErrHeld at once if another holds the
-// lock, in this session or elsewhere. It does not wait for a server either, but sends a
-// call again that was lost with a dead connection.
+// TryLock makes one attempt, and returns ErrHeld at once if somebody else holds the lock, in this
+// session or elsewhere. It does not wait for an unavailable server either, but it resends a request
+// that was lost on a dead connection.
 //
-// Callers that try at the same moment on a quorum can split its nodes, so that nobody
-// has the lock. They then try again, up to four times and after random pauses of a few
-// round trips, until one of them has it.
+// On a quorum, callers that try at the same moment can each get some of the nodes, so that nobody
+// has the lock. They then try again, up to four times and after random pauses of a few round trips,
+// until one of them has it.
 func (l *Leased) TryLock(ctx context.Context) error {
 	_, err := l.try(ctx, currentHold)
 	return err
 }
 
-// Unlock unlocks what Lock or TryLock locked, as Hold.Unlock does. It returns
-// ErrNotLocked if there is nothing to unlock. If its outcome is unknown, this
-// session can lock the key again, and Unlock can be repeated until it does.
+// Unlock ends the hold that Lock or TryLock began, as Hold.Unlock does. It returns ErrNotLocked if
+// there is nothing to unlock. Even if the outcome is unknown, this session can lock the key again.
+// Until then, Unlock can be repeated.
 //
-// Like the Unlock of sync.Mutex, it does not know who calls it. If it is called after a Lock
-// that failed, or repeated after another goroutine has locked the key, it ends that
-// goroutine's hold. Hold.Unlock never does.
+// Like the Unlock of sync.Mutex, it does not know who calls it. So it can end another goroutine's
+// hold if it is called after a Lock that failed, or repeated after that goroutine has locked the
+// key. Hold.Unlock never does.
 func (l *Leased) Unlock(ctx context.Context) error {
 	if l.opts.Reader {
 		return l.unlockReader(ctx)
@@ -128,29 +129,28 @@ func (l *Leased) Unlock(ctx context.Context) error {
 	return err
 }
 
-// Hold is Lock that returns a handle: one critical section, which only
-// Hold.Unlock ends.
+// Hold is like Lock, but returns a handle for this one critical section. Only Hold.Unlock ends it.
 func (l *Leased) Hold(ctx context.Context) (*Hold, error) {
 	return handOut(l.s.lock(ctx, request{key: l.key, opts: l.opts}))
 }
 
-// TryHold is TryLock that returns a handle.
+// TryHold is like TryLock, but returns a handle.
 func (l *Leased) TryHold(ctx context.Context) (*Hold, error) {
 	return handOut(l.try(ctx, handleHold))
 }
 
-// Current returns the hold that Lock or TryLock began, for its token and its
-// loss. It returns nil if the key is not locked, or was locked by Hold or Do. The
-// next Lock begins another hold, so Current is for the goroutine that has the lock.
+// Current returns the hold that Lock or TryLock began, so that the holder can get its token or
+// check for a loss. It returns nil if the key is not locked, or was locked by Hold or Do. The next
+// Lock begins another hold, so only the goroutine that has the lock should call Current.
 func (l *Leased) Current() *Hold { return l.s.locals.state(l.key).current }
 
-// Do calls f while the lock is held. The context of f ends when ctx does, and
-// when the hold is lost, with the *LostError as its cause; it carries the token,
-// for fencing.FromContext. The lock is unlocked even if f panics.
+// Do calls f while the lock is held. The context of f ends when ctx does. It also ends when the
+// hold is lost, with the *LostError as its cause. It carries the token, for fencing.FromContext.
+// The lock is unlocked even if f panics.
 //
-// Do returns the error of Lock, or else those of f and Unlock. If the hold was lost, the
-// error is ErrLost, whatever f returned. A release that was not confirmed is tried
-// again in the background.
+// Do returns the error of Lock, or else the errors of f and Unlock. If the hold was lost, the error
+// is ErrLost, whatever f returned. A release that was not confirmed is tried again in the
+// background.
 func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) error {
 	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts})
 	if err != nil {
@@ -164,9 +164,9 @@ func (l *Leased) Do(ctx context.Context, f func(ctx context.Context) error) erro
 // is unavailable, as Lock does.
 //
 // MinHold (see With) keeps the key locked until the hosts with late clocks have tried too. No lock
-// can promise that the job gets done, since its host may crash. Nor can it promise that the job runs
-// only once: a host that stalls for longer than its lease goes on after another has begun, unless it
-// watches its context.
+// can promise that the job gets done, since its host may crash. Nor can it promise that the job
+// runs only once: a host that stalls for longer than its lease goes on after another has begun,
+// unless it watches its context.
 func (l *Leased) TryDo(ctx context.Context, f func(ctx context.Context) error) error {
 	h, err := l.s.lock(ctx, request{key: l.key, opts: l.opts, waits: acquire.ForServer})
 	if err != nil {
@@ -186,7 +186,7 @@ type anyHold interface {
 // runAndUnlock calls f within the hold, and unlocks.
 func runAndUnlock(ctx context.Context, h anyHold, f func(ctx context.Context) error) (err error) {
 	hctx, cancel := h.Context(ctx)
-	defer func() { // also if f panics
+	defer func() { // runs even if f panics
 		cancel()
 		unlockErr := h.Unlock(ctx)
 		h.retryInBackground(ctx)

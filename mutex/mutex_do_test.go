@@ -102,7 +102,7 @@ func TestDoUnlocksAfterItsContextEnded(t *testing.T) {
 	})
 }
 
-// Nobody has the hold of a Do, to repeat its Unlock.
+// The caller of Do has no handle with which to repeat the Unlock, so the session repeats it.
 func TestDoRepeatsAReleaseThatFailed(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

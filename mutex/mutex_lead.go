@@ -16,19 +16,20 @@ import (
 // campaignBackOff paces Lead after a Lock that has failed.
 var campaignBackOff = fail.BackOff{First: 50 * time.Millisecond, Longest: 2 * time.Second}
 
-// Lead makes this process the leader for as long as it lasts. It waits for the lock and calls f.
-// When the lock is lost, Lead waits for the lock and calls f again. It returns when ctx ends, or when f
-// returns while the lock is held, as Do does. If ctx ends while another leads, the error is ctx.Err().
+// Lead runs f whenever this process is the leader. It waits for the lock and calls f. When the lock
+// is lost, Lead waits for the lock and calls f again. It returns when ctx ends, or when f returns
+// while the lock is held, as Do does. If ctx ends while somebody else leads, the error is
+// ctx.Err().
 //
-// The context of f ends when ctx does and when the lock is lost, and carries the token. After a loss
-// another process may be the leader although f still runs, so the resource that f writes to should
-// refuse the older token (package fencing). What f returns after a loss is dropped. f is never called
-// before its last call has returned.
+// The context of f ends when ctx does and when the lock is lost, and carries the token. After a
+// loss another process may be the leader although f still runs, so the resource that f writes to
+// should refuse the older token (package fencing). Lead ignores the result of f after a loss. Calls
+// of f never overlap.
 //
-// Lead waits out a server that is unavailable (backend.ErrUnavailable), full (backend.ErrFull) or slow.
-// Any other error of Lock ends it. It tells Options.Report of such an outage and of a loss, once when
-// each begins and once when it is over. MaxHold bounds a leader only if it was set, and MinHold
-// applies only if it was set for this lock (With).
+// Lead waits out a server that is unavailable (backend.ErrUnavailable), full (backend.ErrFull) or
+// slow. It returns any other error of Lock. It tells Options.Report of such an outage and of a
+// loss, once when each begins and once when it is over. MaxHold limits a leader only if it was set
+// explicitly, and MinHold applies only if it was set for this lock (With).
 func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) error {
 	outage := l.Reporter()
 	loss := l.Reporter()
@@ -55,11 +56,12 @@ func (l *Leased) Lead(ctx context.Context, f func(ctx context.Context) error) er
 	}
 }
 
-// ForLeader returns the same mutex with the options that Lead uses: MaxHold is unlimited unless it was
-// set, and the session's MinHold does not apply. It is for a library that elects a leader by Hold or TryHold.
+// ForLeader returns the same mutex with the options that Lead uses: MaxHold is unlimited unless it
+// was set, and the session's MinHold does not apply. It is for a library that elects a leader by
+// Hold or TryHold.
 func (l *Leased) ForLeader() *Leased { return &Leased{s: l.s, key: l.key, opts: l.opts.forLeader()} }
 
-// campaign repeats a Lock until it succeeds, ctx ends, or it fails in a way that will not pass. It tells
+// campaign repeats a Lock until it succeeds, ctx ends, or it fails permanently. It tells
 // r.onAttempt of the success, and of each failure that it waits out.
 func (s *Session) campaign(ctx context.Context, r request) (*Hold, error) {
 	for n := 1; ; n++ {
@@ -118,15 +120,19 @@ func leadOnce(ctx context.Context, h *Hold, loss *Reporter, f func(context.Conte
 // Leader says who holds the lock of an election. The zero value means that nobody does.
 type Leader struct {
 	Elected bool
-	Token   backend.Token // larger than that of every earlier leader; zero if the backend does not fence
 
-	// Holder is what the leader says of itself; put its address into LockOptions.Label. It is zero
-	// if the leader has not described itself, as under Lock during the first second.
+	// Token is larger than the token of every earlier leader. It is zero if the backend does not
+	// fence.
+	Token backend.Token
+
+	// Holder is the leader's description of itself. To publish the leader's address, put it into
+	// LockOptions.Label. Holder is zero if the leader has not described itself, for example during
+	// the first second of a hold that Lock began.
 	backend.Holder
 }
 
-// Leader returns who leads now. The answer may be outdated when it arrives, and a leader that has
-// died counts until its term ends. The error is errors.ErrUnsupported if the backend can't tell
+// Leader returns the current leader. The answer may be outdated when it arrives, and a leader that
+// has died counts until its term ends. The error is errors.ErrUnsupported if the backend can't tell
 // (backend.Inspector).
 func (l *Leased) Leader(ctx context.Context) (Leader, error) {
 	seen, err := l.s.inspectSettled(ctx, l.key)

@@ -17,15 +17,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A leader that is healthy stays one for days, though MaxHold is an hour by default.
-// One that was set deposes it, and it campaigns again.
+// A healthy leader keeps leading, although MaxHold is an hour by default. An explicit MaxHold
+// deposes the leader, which then campaigns again.
 func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 	for _, c := range []struct {
 		o     *mutex.Options
-		terms int // in 3 h
+		terms int // how often the process becomes the leader in 3 h
 	}{
 		{nil, 1},
-		{&mutex.Options{TTL: 2 * time.Hour}, 1}, // longer than the default
+		{&mutex.Options{TTL: 2 * time.Hour}, 1}, // longer than the default MaxHold
 		{&mutex.Options{TTL: time.Minute, MaxHold: 40 * time.Minute}, 5},
 	} {
 		runInBubble(t, func(t *testing.T) {
@@ -76,7 +76,7 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 			time.AfterFunc(10*time.Second, func() { n.Inner.Release(context.Background(), thief) })
 			<-ctx.Done()
 			wantErr(t, context.Cause(ctx), mutex.ErrLost)
-			time.Sleep(time.Minute) // it does not listen
+			time.Sleep(time.Minute) // the function ignores its context
 			return errors.New("dropped")
 		})
 		if !errors.Is(err, errJob) || errors.Is(err, mutex.ErrLost) {
@@ -89,7 +89,8 @@ func TestDeposedLeaderCampaignsAgain(t *testing.T) {
 	})
 }
 
-// Servers that are away don't end a campaign, and a wrong password does.
+// An unavailable server does not end a campaign, but a permanent error such as a wrong password
+// does.
 func TestCampaignOutlastsAnOutage(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -113,7 +114,7 @@ func TestCampaignOutlastsAnOutage(t *testing.T) {
 		}
 		n.OnRequest(func(context.Context, backendtest.Call) error { return errLinkDown })
 		wantErr(t, m.Lead(t.Context(), func(context.Context) error { return nil }), errLinkDown)
-		time.Sleep(time.Minute) // until its release is given up
+		time.Sleep(time.Minute) // wait until the background release has given up
 	})
 }
 
@@ -177,7 +178,7 @@ func TestLeadOutlastsGrantsThatComeTooLate(t *testing.T) {
 }
 
 func TestCancelledLeadReturnsTheContextError(t *testing.T) {
-	for d := range 20 { // during a call, and in the pauses between calls
+	for d := range 20 { // cancel during a call, and in the pauses between calls
 		runInBubble(t, func(t *testing.T) {
 			n := newDouble()
 			beginOutage(n, time.Hour)
@@ -220,7 +221,7 @@ func TestFollowerIsToldOfEachLeaderOnce(t *testing.T) {
 					t.Errorf("in the first moment of %s: %+v, %v", name, l, err)
 				}
 				wantElapsed(t, begin, 0)
-				time.Sleep(5 * time.Minute) // it describes itself several times
+				time.Sleep(5 * time.Minute) // the leader describes itself several times
 				return nil
 			}))
 		}

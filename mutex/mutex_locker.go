@@ -16,27 +16,27 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// TryLocker is a sync.Locker that can also try.
+// TryLocker is a sync.Locker that also has TryLock.
 type TryLocker interface {
 	sync.Locker
 	TryLock() bool
 }
 
-// Locker makes a sync.Locker of m, for code that was written for sync.Mutex.
-// All calls use ctx.
+// Locker adapts m to sync.Locker, for code that was written for sync.Mutex. All calls use ctx.
 //
-// A Locker can't return an error. Misuse panics, as with sync.Mutex: unlocking what is not
-// locked, a bad key, or a closed session. Lock also panics when ctx ends.
+// A Locker can't return an error. Misuse panics, as with sync.Mutex: an Unlock without a Lock, a
+// bad key, or a closed session. Lock also panics when ctx ends.
 //
 // A fault of the network or of a server causes no panic, and nor does a closed backend. Lock keeps
-// trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its release is not
-// confirmed. Unlock reports such a fault, and so does Lock, once in each call: to Options.Report
-// if m is a *Leased, and otherwise to slog. A *Leased then repeats the release in the background.
+// trying until ctx ends, TryLock returns false, and Unlock returns even if the lock was lost or its
+// release is not confirmed. Lock and Unlock report such a fault once in each call: to
+// Options.Report if m is a *Leased, and otherwise to slog. A *Leased repeats an unconfirmed release
+// in the background.
 //
-// A *Leased reports a loss at the moment it happens, such as the end of Options.MaxHold, and not again
-// at Unlock. The code under the lock goes on regardless. Code that has to stop uses Do.
+// A *Leased reports a loss at the moment it happens, such as the end of Options.MaxHold, and not
+// again at Unlock. The code under the lock goes on regardless. Use Do for code that has to stop.
 //
-// A sync.Cond over it wakes goroutines of this process only.
+// A sync.Cond that uses the Locker wakes only goroutines of this process.
 func Locker(ctx context.Context, m Mutex) TryLocker {
 	if rw, ok := m.(*RWMutex); ok {
 		m = rw.Leased // unwrap it, since locker can do more for a *Leased
@@ -76,8 +76,10 @@ func (l *locker) Lock() {
 
 // waitingError tells why the Lock of a Locker does not return.
 type waitingError struct {
-	server string // empty if the backend has no name; the cause of a quorum names its nodes
-	cause  error
+	// server is empty if the backend has no name. For a quorum, cause names the nodes.
+	server string
+
+	cause error
 }
 
 func (e *waitingError) Error() string { return fmt.Sprintf("%s: %v", e.summary(), e.cause) }
@@ -107,7 +109,8 @@ func (l *locker) server() string {
 	return named.Name()
 }
 
-// lock is Lock or TryLock of the Mutex. A *Leased reports at once that its backend is unavailable.
+// lock calls Lock or TryLock of the Mutex. For a *Leased, it calls unavailable as soon as the
+// backend is unavailable.
 func (l *locker) lock(waits acquire.WaitFor, unavailable func(error)) error {
 	m, ok := l.m.(*Leased)
 	switch {
@@ -136,7 +139,7 @@ func (l *locker) Unlock() {
 	switch {
 	case err == nil:
 	case h != nil && errors.Is(err, ErrLost):
-		h.inner.ReportLoss() // unless it was reported when it happened
+		h.inner.ReportLoss() // does nothing if the loss was already reported
 	case errors.Is(err, ErrNotLocked) || isMisuse(err):
 		panic(fmt.Errorf("mutex: Unlock of a Locker: %w", err))
 	default:

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// recoverError is what f panics with.
+// recoverError calls f, and returns the error with which it panics, or nil.
 func recoverError(f func()) (err error) {
 	defer func() { err, _ = recover().(error) }()
 	f()
@@ -137,7 +137,8 @@ func TestCondOverALockerWakesThisProcess(t *testing.T) {
 	})
 }
 
-// Nobody can repeat the Unlock of a Locker: one lost connection is not to cost a term.
+// The caller can't repeat the Unlock of a Locker, so the session does. One lost connection must not
+// keep the key locked for a whole term.
 func TestLockerRepeatsAReleaseThatFailed(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -157,7 +158,7 @@ func TestLockerRepeatsAReleaseThatFailed(t *testing.T) {
 	})
 }
 
-// That another has the lock is not reported, though Options.Wait says stop.
+// A Locker does not report that the lock is held, even if Options.Wait gives up.
 func TestLockerDoesNotReportContention(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

@@ -18,8 +18,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// faultyLink is a link that delays, loses requests and loses replies. It stays within the
-// contract: a call returns when ctx ends, and what has not been applied by then never is.
+// faultyLink delays calls, loses requests and loses replies. It stays within the contract: a call
+// returns when ctx ends, and a request that has not been applied by then is never applied.
 type faultyLink struct {
 	mu  sync.Mutex
 	rng *rand.Rand
@@ -52,7 +52,7 @@ type exclusionChecker struct {
 
 	mu        sync.Mutex
 	lastToken backend.Token
-	holds     map[*mutex.Hold]bool // told, and not yet unlocked
+	holds     map[*mutex.Hold]bool // the holds that have begun, and are not yet unlocked
 	count     int
 }
 
@@ -77,8 +77,8 @@ func (w *exclusionChecker) noteUnlocked(h *mutex.Hold) {
 	delete(w.holds, h)
 }
 
-// Exclusion, rising tokens, prompt cancels and no orphans over a bad network, with waits,
-// cancels, unlocks that come too late, and Close in the middle of it.
+// Over a bad network, holds exclude each other, tokens rise, cancelled calls return promptly, and
+// no lease is left behind. Callers wait, cancel and unlock too late, and sessions close meanwhile.
 func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 	for seed := range uint64(effort.Rounds(40)) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
@@ -107,7 +107,7 @@ func TestHoldsExcludeEachOtherInAStorm(t *testing.T) {
 					})
 				}
 				wg.Wait()
-				if w.count < 3 { // some dozens, but a storm may be worse than usual
+				if w.count < 3 { // usually some dozens, but a seed may have more faults
 					t.Errorf("%d holds in half a minute", w.count)
 				}
 				time.Sleep(2 * time.Second) // an unlock that failed leaves its key for a term

@@ -36,8 +36,8 @@ func TestJobRunsOnOneOfManyHosts(t *testing.T) {
 	}
 }
 
-// scheduledJob is a job that all hosts start by their clocks, which differ by up to late. In every
-// second round they don't.
+// scheduledJob is a job that all hosts start by their own clocks. The clocks differ by up to
+// maxSkew, but agree in every second round.
 type scheduledJob struct {
 	interval, maxSkew, minHold time.Duration
 	rounds                     int
@@ -76,7 +76,7 @@ func TestTryDoWaitsForAServerAndNotForAHolder(t *testing.T) {
 		m, ran := newMutex(t, n, nil), 0
 		job := func(ctx context.Context) error {
 			ran++
-			wantErr(t, m.TryDo(ctx, nil), mutex.ErrHeld) // nothing is called
+			wantErr(t, m.TryDo(ctx, nil), mutex.ErrHeld) // the nil function is never called
 			if m.Current() != nil {
 				t.Error("Current shows a hold that Lock did not begin")
 			}

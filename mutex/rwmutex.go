@@ -8,29 +8,30 @@ import (
 // RWMutex is the read-write lock of one key in a Session: any number of readers can hold it, or one
 // writer. Its methods may be called concurrently.
 //
-// The writer is the ordinary lock of the key, so Session.Mutex waits for readers too. A writer that
-// waits stops new readers, in another session that reads already within Options.HandOver. When it has
-// left, the readers that wait enter together.
+// The write lock is the ordinary lock of the key, so Session.Mutex waits for readers too. A waiting
+// writer stops new readers. In another session that is already reading, this takes up to
+// Options.HandOver. When the writer has left, the waiting readers enter together.
 //
-// A reader's Hold has no token, since a resource would refuse the earlier of two good readers. It
+// A reader's Hold has no token, since a resource would refuse the earlier of two valid readers. It
 // can't be exported, and MinHold and Linger do not apply to it. MaxHold counts for each reader.
 //
-// A reader can't become a writer, nor a writer a reader. Within Do or RDo such a call is ErrHeld at
-// once, as Leased.Lock describes.
+// A reader can't become a writer, nor a writer a reader. Within Do or RDo such a call returns
+// ErrHeld at once, as Leased.Lock describes.
 //
 // On a backend that does not share leases (backend.Lease.Shared), goroutines of one session still
 // read together, and sessions take turns.
 //
-// Where a layer hides backend.Waiter, and on a quorum of other stores than Redis, a writer stops new
-// readers after a few seconds, with the lock key#turnstile.
+// If a layer hides backend.Waiter, or the backend is a quorum of stores other than Redis, a writer
+// stops new readers only after a few seconds. It uses a second lock for that, key#turnstile.
 type RWMutex struct {
 	*Leased // the writer's side
 
 	read *Leased
 }
 
-// RWMutex returns the read-write lock of key. It is cheap, and all those of one key in one session
-// are the same lock. If the key is not valid, its calls return a *backend.InvalidError.
+// RWMutex returns the read-write lock of key. The call is cheap, and all results for one key in one
+// session are the same lock. If the key is not valid, the lock's methods return a
+// *backend.InvalidError.
 func (s *Session) RWMutex(key string) *RWMutex { return newRWMutex(s.Mutex(key)) }
 
 func newRWMutex(writer *Leased) *RWMutex {
@@ -46,26 +47,29 @@ func (m *RWMutex) WithDefaults(o LockOptions) *RWMutex { return newRWMutex(m.Lea
 
 // RLock waits until the caller may read. It treats its context and outages as Lock does.
 //
-// Within RDo of the same key, and with its context or one derived from that, it succeeds at once. With
-// another context, a reader that locks again can deadlock with a writer that waits, as with sync.RWMutex.
+// Within RDo of the same key, and with its context or one derived from that, it succeeds at once.
+// With another context, a reader that locks again can deadlock with a writer that waits, as with
+// sync.RWMutex.
 func (m *RWMutex) RLock(ctx context.Context) error { return m.read.Lock(ctx) }
 
 // TryRLock is TryLock for a reader. It returns ErrHeld if a writer holds the lock or waits for it,
-// and if the backend has no room for another reader, is too busy with others, or leaves a gap for writers.
+// and if the backend has no room for another reader, is too busy with others, or leaves a gap for
+// writers.
 func (m *RWMutex) TryRLock(ctx context.Context) error { return m.read.TryLock(ctx) }
 
 // RUnlock undoes one RLock or TryRLock, as Hold.Unlock does. It returns ErrNotLocked if there is
-// none. Don't repeat it after an error: the session itself repeats a release that was not confirmed.
+// none. Don't repeat it after an error: the session itself repeats a release that was not
+// confirmed.
 //
-// It does not know who calls it, and ends one of these read locks that is lost, or else the one that
-// would end first. So ErrLost may reach another reader of the session than the one whose lock was
-// lost. Readers that have to know use RDo or RHold.
+// RUnlock does not know who calls it. It ends a lost read lock if there is one, and otherwise the
+// read lock that would end first. So when one reader's lock is lost, a different reader of the
+// session may get the ErrLost. Readers that have to know of their own loss should use RDo or RHold.
 func (m *RWMutex) RUnlock(ctx context.Context) error { return m.read.Unlock(ctx) }
 
-// RHold is RLock that returns a handle, which only Hold.Unlock ends.
+// RHold is like RLock, but returns a handle. Only Hold.Unlock ends the hold.
 func (m *RWMutex) RHold(ctx context.Context) (*Hold, error) { return m.read.Hold(ctx) }
 
-// TryRHold is TryRLock that returns a handle.
+// TryRHold is like TryRLock, but returns a handle.
 func (m *RWMutex) TryRHold(ctx context.Context) (*Hold, error) { return m.read.TryHold(ctx) }
 
 // RDo is Do for a reader: the context of f ends when the read lock is lost. It carries no token.

@@ -11,9 +11,11 @@ import (
 )
 
 // This file decides whether a reader joins a lease that its session has, or makes way for writers.
-// Exclusion does not depend on that decision, since a reader group admits readers only while its lease is valid.
+// Exclusion does not depend on that decision, since a reader group admits readers only while its
+// lease is valid.
 
-// join returns a hold in the older reader group, or nil and nil if the caller has to ask for a lease.
+// join returns a hold in the older reader group, or nil and nil if the caller has to ask for a
+// lease.
 func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	if older.shared {
 		return c.joinShared(older), nil
@@ -21,38 +23,43 @@ func (c *lockCall) join(older *localReaders) (*Hold, error) {
 	return c.joinExclusive(older) // the older lease is exclusive, so the backend would refuse a second lease
 }
 
-// reacquireInterval is the time after which a reader asks for a lease again, whatever Inspect says. Only Acquire
-// knows all reasons to stop readers, such as other processes that wait for room.
+// reacquireInterval is the time after which a reader asks for a lease again, whatever Inspect says.
+// Only Acquire knows all reasons to stop readers, such as other processes that wait for room.
 const reacquireInterval = 5 * time.Second
 
-// writerCheck caches the evidence that a shared lease still exists, and that no writer waits for it.
+// writerCheck caches the evidence that a shared lease still exists, and that no writer waits for
+// it.
 type writerCheck struct {
 	openUntil        time.Duration // readers join without a request before this time
 	acquireAt        time.Duration // from this time on, Inspect is not enough
 	skipInspectUntil time.Duration // Inspect could not tell, and is not called before this time
 
-	// lastSeen is the token that Inspect has shown last. It may be the token of another reader, node or store.
-	// Once a later grant has shown that the lease is still good, that token is confirmed, and stands for the lease too.
+	// lastSeen is the token that Inspect has shown last. It may be the token of another reader,
+	// node or store. Once a later grant has shown that the lease is still good, lastSeen is copied
+	// to confirmed, which then identifies the lease as its own token does.
 	lastSeen, confirmed backend.Token
 }
 
-// confirm notes that another grant has had the token of the lease.
+// confirm records that a new grant had the same token as the lease.
 func (c *writerCheck) confirm(now, openFor time.Duration) {
 	c.openUntil = now + openFor
 	c.acquireAt = now + reacquireInterval
 	c.confirmed = c.lastSeen
 }
 
-// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A new grant can't
-// remove that doubt: during a move the grant has the token of one store, and the other store may have lost the lease.
+// contradicted reports whether the token that Inspect shows has changed since it was confirmed. A
+// new grant can't remove that doubt: during a move the grant has the token of one store, and the
+// other store may have lost the lease.
 func (c *writerCheck) contradicted() bool { return c.confirmed != 0 && c.lastSeen != c.confirmed }
 
-// renews reports whether leases are renewed. If not, an older lease gives a reader less time than a new lease.
+// renews reports whether leases are renewed. If not, an older lease gives a reader less time than a
+// new lease.
 func (c *lockCall) renews() bool { return c.opts.RenewEvery >= 0 }
 
-// joinShared returns a hold in a reader group whose lease is shared, or nil if the caller has to ask for a lease.
-// It checks for waiting writers with Inspect, which is one read, where a second lease would cost two writes.
-// On a store of package cas with eight reading processes, a read lock then takes 1.2 requests instead of 9.6.
+// joinShared returns a hold in a reader group whose lease is shared, or nil if the caller has to
+// ask for a lease. It checks for waiting writers with Inspect, which is one read, where a second
+// lease would cost two writes. On a store of package cas with eight reading processes, a read lock
+// then takes 1.2 requests instead of 9.6.
 func (c *lockCall) joinShared(older *localReaders) *Hold {
 	known := &older.writerCheck
 	now := c.s.clock.Elapsed()
@@ -95,27 +102,30 @@ const (
 	// firstDrainAge is the age at which an exclusive lease first stops admitting readers.
 	firstDrainAge = time.Second
 
-	// maxPauseAfterDrain bounds the time for which a session leaves the key alone after such a lease has drained. Other
-	// processes may only poll, by default about once a second if they have waited for long.
+	// maxPauseAfterDrain limits how long a session leaves the key alone after an exclusive lease
+	// has drained. Other processes may only be polling, by default about once a second if they have
+	// waited for long.
 	maxPauseAfterDrain = time.Second
 )
 
-// currentDrain returns how much is left of the current drain, and its whole length, or zeros if there is none. A drain is a
-// time in which an exclusive lease admits no readers. The session can't see whether another process waits for the key.
-// So the lease drains whenever its age has doubled, for an eighth of that age, which in the end outlasts any reader.
-// Without drains, readers that overlap would keep all other processes from the key.
+// currentDrain returns how much is left of the current drain, and its whole length, or zeros if
+// there is none. A drain is a time in which an exclusive lease admits no readers. The session can't
+// see whether another process waits for the key. So the lease drains whenever its age has doubled,
+// for an eighth of that age, which in the end outlasts any reader. Without drains, readers that
+// overlap would keep all other processes from the key.
 func (rs *localReaders) currentDrain(now time.Duration) (left, length time.Duration) {
 	granted := rs.sharedLease.inner.Status().Since
 	if now-granted < firstDrainAge {
 		return 0, 0
 	}
 	doublings := bits.Len64(uint64((now-granted)/firstDrainAge)) - 1
-	age := firstDrainAge << doublings // at which the latest drain began
+	age := firstDrainAge << doublings // the lease's age when the latest drain began
 	began := granted + age
 	length = age / 8
 	left = began + length - now
 
-	// Skip the drain if a reader had already read for as long as the drain lasts. That reader would probably outlast it.
+	// Skip the drain if a reader had already read for as long as the drain lasts. That reader would
+	// probably outlast it.
 	if left <= 0 || rs.members.HasReaderSince(began-length) {
 		return 0, 0
 	}

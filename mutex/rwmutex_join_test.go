@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// countingStore counts the questions of readers about "k", and can change the answers of Inspect.
+// countingStore counts the calls of Acquire, and the calls of Inspect for "k". It can change the
+// answers of Inspect.
 type countingStore struct {
 	*memory.Backend
 	acquires, inspects atomic.Int64
@@ -44,7 +45,8 @@ func (s *countingStore) Inspect(ctx context.Context, key string) (backend.Inspec
 	return seen, err
 }
 
-// onEachStack runs f in a bubble, with a store and a backend that leads to it.
+// onEachStack runs f in a bubble for each stack of layers. f gets the store, and the top of the
+// stack.
 func onEachStack(t *testing.T, f func(*testing.T, *countingStore, backend.Backend)) {
 	for _, stack := range []string{"alone", "fenced", "move"} {
 		t.Run(stack, func(t *testing.T) {
@@ -214,7 +216,8 @@ func TestShortReadersKeepTheirLeaseWhileOneAsks(t *testing.T) {
 	})
 }
 
-// After a slow write, each reader that takes the local lock has less time left than one request takes.
+// After a slow write, each reader that takes the local lock has less time left than one request
+// takes.
 func TestReadersWithDeadlinesRecoverFromASlowWrite(t *testing.T) {
 	for name, writers := range map[string]func(backend.Backend) backend.Backend{
 		"writer queues": func(b backend.Backend) backend.Backend { return b },

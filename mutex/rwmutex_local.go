@@ -15,23 +15,23 @@ import (
 
 // readerState is the part of a local lock that exists while goroutines of the session read.
 //
-// A reader has the local lock only until its hold begins. So a writer can take the local lock while others read.
-// The writer then waits at the backend, where it stops the new readers of all processes. The new readers of its
-// own session wait for the local lock.
+// A reader has the local lock only until its hold begins. So a writer can take the local lock while
+// others read. The writer then waits at the backend, where it stops the new readers of all
+// processes. The new readers of its own session wait for the local lock.
 type readerState struct {
-	groups  []*localReaders          // whose readers have not all unlocked, oldest first
-	current []currentReader          // the holds that RUnlock ends, by their limits
+	groups  []*localReaders          // the groups whose readers have not all unlocked, oldest first
+	current []currentReader          // the holds that RUnlock ends, sorted by limit
 	overdue map[*lease.Hold]struct{} // readers that have ended, and not unlocked
 }
 
 // currentReader is the hold of an RLock.
 type currentReader struct {
 	hold  *Hold
-	limit time.Duration // the hold ends by then, however well its renewals go
+	limit time.Duration // the latest end of the hold, even if all renewals succeed
 }
 
-// localReaders ties a lease.ReaderGroup to its local lock, and has what decides whether more readers may join.
-// It implements lease.ReaderCallbacks.
+// localReaders ties a lease.ReaderGroup to its local lock, and keeps the state that decides whether
+// more readers may join. It implements lease.ReaderCallbacks.
 type localReaders struct {
 	members     lease.ReaderGroup
 	sharedLease *Hold // the hold on the lease that the members share; no caller gets it
@@ -43,7 +43,8 @@ type localReaders struct {
 	writerCheck writerCheck // used only if shared, and by the goroutine that has the local lock
 }
 
-// newReader returns a reader's hold that has not begun, and the request with which a reader group begins it.
+// newReader returns a reader's hold that has not begun, and the request with which a reader group
+// begins it.
 func newReader(s *Session, opts *settings) (*Hold, lease.Reader) {
 	h := newHold(s)
 	h.reader = true
@@ -60,15 +61,16 @@ func (rs *localReaders) admit(opts *settings) *Hold {
 	return h
 }
 
-// confirmedBy reports whether a new shared lease with this token shows that the group's lease is still good.
-// With an equal token the key has had no writer in between, and was not lost.
+// confirmedBy reports whether a new shared lease with this token shows that the group's lease is
+// still good. With an equal token the key has had no writer in between, and was not lost.
 func (rs *localReaders) confirmedBy(token backend.Token) bool {
 	return rs.shared && token != 0 && token == rs.sharedLease.Token() && !rs.writerCheck.contradicted()
 }
 
 func (rs *localReaders) table() *localLockTable { return &rs.sharedLease.s.locals }
 
-// AdmitWaiters gives a hold to each reader that waits before the first writer, and has the reader group's TTL.
+// AdmitWaiters gives a hold to each reader that waits before the first writer, and has the reader
+// group's TTL.
 func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
 	t := rs.table()
 	t.mu.Lock()
@@ -85,7 +87,7 @@ func (rs *localReaders) AdmitWaiters(add func(lease.Reader)) {
 		h, reader := newReader(rs.sharedLease.s, w.opts)
 		add(reader)
 		l.dequeue(w, localGrant{lock: l, joined: h})
-		t.unref(l) // for the waiter, which will not call unlock
+		t.unref(l) // drop the waiter's reference, since it will not call unlock
 		w.wake()
 	}
 }
@@ -160,9 +162,9 @@ func (t *localLockTable) newestReaders(l *localLock, ttl time.Duration) *localRe
 type aheadStatus uint8
 
 const (
-	aheadKeyTaken    aheadStatus = iota // it is a writer, or a reader that was refused
-	aheadUnavailable                    // it is a reader whose last attempt has failed otherwise
-	aheadReader                         // it is a reader that makes its first attempt, or has the key
+	aheadKeyTaken    aheadStatus = iota // a writer, or a reader that was refused
+	aheadUnavailable                    // a reader whose last attempt has failed with another error
+	aheadReader                         // a reader that is making its first attempt, or has the key
 )
 
 // deters reports whether a reader with this wait mode should give up.
@@ -176,7 +178,8 @@ func (a aheadStatus) deters(waits acquire.WaitFor) bool {
 	return false
 }
 
-// failTries ends the wait of the readers that would give up after the error of the attempt ahead.
+// failTries fails the waiting readers that only try and would give up on err. err is the error of
+// the goroutine ahead.
 func (t *localLockTable) failTries(l *localLock, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -202,9 +205,9 @@ func (t *localLockTable) putCurrentReader(h *Hold, limit time.Duration) {
 	r.current = slices.Insert(r.current, i, currentReader{h, limit})
 }
 
-// takeCurrentReader returns the hold that RUnlock ends, or nil. It picks a lost hold, or else the hold
-// with the earliest limit. Whichever reader calls, each remaining reader is then left with a hold that is at least as
-// good as the hold that it began.
+// takeCurrentReader returns the hold that RUnlock ends, or nil. It picks a lost hold, or else the
+// hold with the earliest limit. Whichever reader calls, each remaining reader is then left with a
+// hold that is at least as good as the hold that it began.
 func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -226,15 +229,16 @@ func (t *localLockTable) takeCurrentReader(key string) *Hold {
 	return h
 }
 
-// The methods below expect localLockTable.mu locked.
+// The caller of the methods below must hold localLockTable.mu.
 
 func (r *readerState) isOverdue(c currentReader) bool {
 	_, overdue := r.overdue[&c.hold.inner]
 	return overdue
 }
 
-// refusesTry reports whether a caller that only tries fails without asking the backend. A reader that
-// tries is not refused because of other readers: it waits for the backend's answer to the reader that has l.
+// refusesTry reports whether a caller that only tries fails without asking the backend. A reader
+// that tries is not refused because of other readers: it waits for the backend's answer to the
+// reader that has l.
 func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 	if !opts.Reader {
 		return l.inUse()
@@ -248,7 +252,7 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 		if !w.opts.Reader {
 			return true
 		}
-		if w.waits != acquire.ForHolder { // a try has no writer before it
+		if w.waits != acquire.ForHolder { // no writer can be ahead of a queued try
 			break
 		}
 	}
@@ -257,7 +261,7 @@ func (l *localLock) refusesTry(opts *settings, waits acquire.WaitFor) bool {
 
 // waitingWriters counts the writers that wait for the readers of l.
 func (l *localLock) waitingWriters() (n int) {
-	if l.locked && l.behindReaders { // it waits at the backend
+	if l.locked && l.behindReaders { // the writer that has l waits at the backend
 		n++
 	}
 	for w := range l.waitersInOrder {

@@ -7,12 +7,14 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// A reader takes the local lock as a writer does. Then it joins or begins a reader group (rwmutex_local.go), together
-// with the readers that wait right behind it. Three kinds of Hold take part:
+// A reader takes the local lock as a writer does. Then it joins or begins a reader group
+// (rwmutex_local.go), together with the readers that wait right behind it. Three kinds of Hold take
+// part:
 //
 //   - Each reader has its own hold, which is the only kind that a caller gets.
 //   - A group has a hold on its shared lease. The last reader to unlock ends that hold.
-//   - A spare hold is on a second lease, whose grant has shown that no writer waits. It is unlocked at once.
+//   - A spare hold is on a second lease, whose grant has shown that no writer waits. It is unlocked
+//     at once.
 
 // read gets a reader's hold.
 func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
@@ -33,8 +35,8 @@ func (s *Session) read(ctx context.Context, r request) (*Hold, error) {
 
 // readOnce gets a reader's hold, which may have ended already.
 func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
-	// A reader within another reader's hold joins that hold at once. The outer reader keeps writers out anyway,
-	// and an inner reader that queued behind a waiting writer would deadlock.
+	// A reader within another reader's hold joins that hold at once. The outer reader keeps writers
+	// out anyway, and an inner reader that queued behind a waiting writer would deadlock.
 	for outer := range ancestorHolds(ctx) {
 		if outer.reader && outer.s == s && outer.Key() == r.key {
 			h, nested := newReader(s, r.opts)
@@ -43,7 +45,7 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 			}
 		}
 	}
-	r.kind = provisionalHold // of the hold on the lease, which no caller gets
+	r.kind = provisionalHold // the kind of the hold on the shared lease, which no caller gets
 	c := s.newLockCall(ctx, r)
 	defer c.recycle()
 	c.inReaderGroup = true
@@ -54,7 +56,8 @@ func (s *Session) readOnce(ctx context.Context, r request) (*Hold, error) {
 	return h, err
 }
 
-// holdInGroup returns the caller's hold in a reader group, and gives the readers behind it theirs.
+// holdInGroup returns the caller's hold in a reader group. It also gives holds to the readers that
+// wait behind the caller.
 func (c *lockCall) holdInGroup() (*Hold, error) {
 	older := c.s.locals.newestReaders(c.local.lock, c.opts.TTL)
 	if older != nil && older.sharedLease.Err() == nil {
@@ -75,7 +78,8 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 		c.s.readRuns.noteGrant(c.key, granted.Token(), c.s.clock.Elapsed())
 	}
 
-	// Join the older lease if the new grant shows that it is still good. The process then has only one entry in the store.
+	// Join the older lease if the new grant shows that it is still good. The process then has only
+	// one entry in the store.
 	if shared && older != nil && older.confirmedBy(granted.Token()) && c.renews() {
 		older.writerCheck.confirm(c.s.clock.Elapsed(), c.opts.HandOver)
 		if h := older.admit(c.opts); h != nil {
@@ -86,7 +90,8 @@ func (c *lockCall) holdInGroup() (*Hold, error) {
 	return c.beginReaderGroup(granted, shared), nil
 }
 
-// beginReaderGroup makes a reader group of the caller, whose hold it returns, and the readers behind it.
+// beginReaderGroup starts a reader group with the caller and the readers behind it. It returns the
+// caller's hold.
 func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	readers := &localReaders{sharedLease: sharedLease, localLock: c.local.lock, ttl: c.opts.TTL, shared: shared, gone: make(chan struct{})}
 	readers.writerCheck.acquireAt = c.s.clock.Elapsed() + reacquireInterval
@@ -96,7 +101,8 @@ func (c *lockCall) beginReaderGroup(sharedLease *Hold, shared bool) *Hold {
 	return h
 }
 
-// holdBack notes that the caller has to make way for writers. It returns ErrHeld if the caller only tries.
+// holdBack notes that the caller has to make way for writers. It returns ErrHeld if the caller only
+// tries.
 func (c *lockCall) holdBack() error {
 	c.Failed(ErrHeld)
 	c.heldBack = true
@@ -106,8 +112,8 @@ func (c *lockCall) holdBack() error {
 	return nil
 }
 
-// Failed follows a failed attempt. If the caller is a reader, it tells the readers behind it that only try, since
-// they wait for the outcome of this attempt.
+// Failed is called after a failed attempt. If the caller is a reader, Failed passes the error to
+// the readers behind it that only try, since they wait for the outcome of this attempt.
 func (c *lockCall) Failed(err error) {
 	if !c.opts.Reader {
 		return
@@ -118,9 +124,9 @@ func (c *lockCall) Failed(err error) {
 	}
 }
 
-// Obstacle follows a writer's grant. It returns nil, or a channel for which the writer has to wait because
-// goroutines of the session still read. Those readers have lost their lease and not unlocked. They may hang, so
-// the writer holds nothing meanwhile.
+// Obstacle is called after a writer's grant. If goroutines of the session are still reading, it
+// returns a channel on which the writer has to wait, and otherwise nil. Those readers have lost
+// their lease and not unlocked. They may hang, so the writer holds nothing meanwhile.
 func (c *lockCall) Obstacle() <-chan struct{} {
 	if !c.local.behindReaders {
 		return nil
@@ -133,7 +139,8 @@ func (c *lockCall) Obstacle() <-chan struct{} {
 	return readers.gone
 }
 
-// giveBackSpare unlocks the spare hold. It waits for the release, so that the key is free when the last reader has unlocked.
+// giveBackSpare unlocks the spare hold. It waits for the release, so that the key is free when the
+// last reader has unlocked.
 func (c *lockCall) giveBackSpare(h *Hold) {
 	ctx, cancel := context.WithTimeout(c.ctx, lease.UnlockTimeout)
 	defer cancel()
@@ -147,7 +154,7 @@ func (c *lockCall) giveBackSpare(h *Hold) {
 	returned = true
 }
 
-// unlockReader is RUnlock.
+// unlockReader implements RUnlock.
 func (l *Leased) unlockReader(ctx context.Context) error {
 	h := l.s.locals.takeCurrentReader(l.key)
 	if h == nil {

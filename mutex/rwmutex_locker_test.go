@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// These tests ask of the adapter what Go's own tests ask of sync.RWMutex.
+// These tests check the adapter as Go's own tests check sync.RWMutex.
 
 func newRWLocker(t *testing.T, b backend.Backend) *mutex.SyncRWMutex {
 	return mutex.RWLocker(t.Context(), newRW(t, b, nil))

@@ -37,13 +37,14 @@ func (u exclusiveOnlyBackend) Release(ctx context.Context, l backend.Lease) erro
 	return u.inner.Release(ctx, l)
 }
 
-// onSharedAndExclusive runs f in a bubble, on a backend that shares leases and on one that does not.
+// onSharedAndExclusive runs f in a bubble, on a backend that shares leases and on one that does
+// not.
 func onSharedAndExclusive(t *testing.T, f func(*testing.T, backend.Backend)) {
 	t.Run("shared", func(t *testing.T) { runInBubble(t, func(t *testing.T) { f(t, memory.New(nil)) }) })
 	t.Run("exclusive", func(t *testing.T) { runInBubble(t, func(t *testing.T) { f(t, exclusiveOnlyBackend{memory.New(nil)}) }) })
 }
 
-// newRW makes the lock of "k" in a new session.
+// newRW returns an RWMutex for the key "k", in a new session.
 func newRW(t *testing.T, b backend.Backend, o *mutex.Options) *mutex.RWMutex {
 	t.Helper()
 	s := newSession(t, b, o)
@@ -60,14 +61,14 @@ func mustRHold(t *testing.T, m *mutex.RWMutex) *mutex.Hold {
 	return keepReachable(t, h)
 }
 
-// pendingAcquisition is a call that runs on another goroutine.
+// pendingAcquisition is a call that acquires a lock on another goroutine.
 type pendingAcquisition struct {
 	done chan struct{}
 	hold *mutex.Hold
 	err  error
 }
 
-// beginCall starts a call, and returns when that has ended or waits.
+// beginCall starts call on a new goroutine, and returns when the call has ended or is blocked.
 func beginCall(ctx context.Context, call func(context.Context) (*mutex.Hold, error)) *pendingAcquisition {
 	p := &pendingAcquisition{done: make(chan struct{})}
 	go func() {
@@ -102,7 +103,7 @@ func delayReplies(n *backendtest.Double, d time.Duration) {
 func TestUncontendedReadLockTakesTwoRequests(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
-		m := newRW(t, n, &mutex.Options{MinHold: time.Minute}) // not for readers
+		m := newRW(t, n, &mutex.Options{MinHold: time.Minute}) // MinHold does not apply to readers
 		wantNoErr(t, m.RLock(t.Context()))
 		wantNoErr(t, m.RUnlock(t.Context()))
 		if got := n.Verbs(); !slices.Equal(got, []string{"acquire", "release"}) {
@@ -403,7 +404,7 @@ func TestMaxHoldCountsForEachReader(t *testing.T) {
 		if lossReason(first) != mutex.MaxHold || lossReason(second) != mutex.MaxHold {
 			t.Errorf("the holds ended with %v and %v", first.Err(), second.Err())
 		}
-		wantSharedLeases(t, b, 1) // they may still be at work
+		wantSharedLeases(t, b, 1) // the readers may still be at work
 		time.Sleep(10 * time.Second)
 		wantKeyFree(t, b)
 	})
@@ -437,7 +438,8 @@ func TestOverlappingRLocksOutlastMaxHold(t *testing.T) {
 	})
 }
 
-// RUnlock does not know its caller, so it has to leave the hold that serves whoever remains.
+// RUnlock does not know its caller, so it has to leave the hold that is good enough for either
+// remaining reader.
 func TestRUnlockLeavesTheBetterHold(t *testing.T) {
 	for name, c := range map[string]struct {
 		session mutex.Options
@@ -487,7 +489,7 @@ func TestNestedReadWithADerivedContextPassesAWaitingWriter(t *testing.T) {
 		defer cancel()
 		wantNoErr(t, m.RDo(ctx, func(context.Context) error { return nil }))
 
-		// Work that has outlived its reader waits like any other.
+		// Once the outer reader has unlocked, a context derived from its hold gives no priority.
 		wantNoErr(t, outer.Unlock(t.Context()))
 		wantErr(t, m.TryRLock(context.WithoutCancel(ctx)), mutex.ErrHeld)
 		wantNoErr(t, other.Unlock(t.Context()))
@@ -646,14 +648,14 @@ func TestUnconfirmedReleaseOfReadersIsRepeated(t *testing.T) {
 		down.Store(true)
 		wantErr(t, h.Unlock(t.Context()), errLinkDown)
 		down.Store(false)
-		wantNoErr(t, h.Unlock(t.Context())) // by the caller
+		wantNoErr(t, h.Unlock(t.Context())) // the caller repeats the release
 		wantKeyFree(t, n)
 
 		wantNoErr(t, m.RLock(t.Context()))
 		down.Store(true)
 		wantErr(t, m.RUnlock(t.Context()), errLinkDown)
 		down.Store(false)
-		time.Sleep(time.Second) // by the session
+		time.Sleep(time.Second) // the session repeats the release
 		wantKeyFree(t, n)
 	})
 }

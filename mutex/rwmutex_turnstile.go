@@ -12,46 +12,51 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/parallel"
 )
 
-// New readers can pass a waiting writer if the backend has no Wait, or keeps no queue entry for the writer.
-// Such a writer stops them with a second lock, the key's turnstile (A. Downey, "The Little Book of Semaphores").
-// Errors of the turnstile are ignored, since only progress depends on that lock.
+// New readers can pass a waiting writer if the backend has no Wait, or keeps no queue entry for the
+// writer. Such a writer stops them with a second lock, the key's turnstile (A. Downey, "The Little
+// Book of Semaphores"). Errors of the turnstile are ignored, since only progress depends on that
+// lock.
 
 const (
-	// turnstileInterval is the interval at which such a writer tries to lock the turnstile, and at which
-	// a session checks the turnstile while the key is read without a break.
+	// turnstileInterval is how often a starving writer tries to lock the turnstile, and how often a
+	// session checks the turnstile while the key is read without a break.
 	turnstileInterval = time.Second
 
-	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile, whatever their
-	// tokens were. Readers that overlap may have different tokens, as the readers of different processes do on etcd.
+	// maxUncheckedLeases is the number of shared leases after which a session checks the turnstile,
+	// whatever their tokens were. Readers that overlap may have different tokens, as the readers of
+	// different processes do on etcd.
 	maxUncheckedLeases = 32
 
-	// maxReadRuns bounds the keys whose runs a session remembers.
+	// maxReadRuns is the maximum number of keys in a session's readRuns.
 	maxReadRuns = 1024
 )
 
 func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 
-// turnstileRequest returns one attempt at the turnstile of r's key, as a reader or a writer like r.
+// turnstileRequest returns a request that tries the turnstile of r's key once. It is a reader's
+// request if r is.
 func turnstileRequest(r *request) request {
 	opts := r.opts.auxiliary(r.opts.Label)
 	opts.RenewEvery = max(opts.RenewEvery, 0) // always renew, or readers would slip through at the end of each term
 	return request{key: turnstileKey(r.key), opts: opts, waits: acquire.ForNothing, kind: provisionalHold, unobserved: true}
 }
 
-// turnstile is a writer's hold on the key's turnstile, or its plan to get that hold. It passes from a call that
-// gives up to the next caller. Otherwise a writer with short deadlines would never lock the turnstile, or would
-// let readers through after each deadline.
+// turnstile is a writer's hold on the key's turnstile, or its plan to get that hold. It passes from
+// a call that gives up to the next caller. Otherwise a writer with short deadlines would never lock
+// the turnstile, or would let readers through after each deadline.
 type turnstile struct {
-	nextTryAt time.Duration // the next attempt, by the session's clock; zero until readers refuse the writer
+	// nextTryAt is on the session's clock. It is zero until the writer is refused because of
+	// readers.
+	nextTryAt time.Duration
 
-	// holdCtx lasts for an attempt and the hold that it gets. It is nil before the first attempt.
+	// holdCtx lasts for an attempt and the resulting hold. It is nil before the first attempt.
 	holdCtx    context.Context
 	cancelHold context.CancelFunc
 }
 
-// lock tries to lock the turnstile, at most once in turnstileInterval. The writer calls it each time that readers
-// have refused it. lock works in the background, since the caller may have less time left than a request takes.
-// Only the values of ctx are used.
+// lock tries to lock the turnstile, at most once in turnstileInterval. The writer calls it each
+// time that readers have refused it. lock works in the background, since the caller may have less
+// time left than a request takes. Only the values of ctx are used.
 func (t *turnstile) lock(ctx context.Context, s *Session, writer *request) {
 	now := s.clock.Elapsed()
 	if t.nextTryAt == 0 {
@@ -100,10 +105,11 @@ func (t *turnstile) unlock() {
 // Starving stops the new readers that would pass this writer.
 func (c *lockCall) Starving() { c.turnstile.lock(c.ctx, c.s, &c.request) }
 
-// passTurnstile waits while a writer has the turnstile, if it is time to look.
+// passTurnstile checks the turnstile if a check is due, and waits while a writer holds it.
 func (c *lockCall) passTurnstile() error {
 	s, r := c.s, c.request
-	// A reader that is already in the store's queue skips the turnstile. The store could grant it the key while it waits here.
+	// A reader that is already in the store's queue skips the turnstile. The store could grant it
+	// the key while it waits here.
 	inQueue := c.local.pending != nil && c.local.pending.attempt != nil
 	if inQueue || !s.readRuns.isCheckDue(r.key, s.clock.Elapsed()) {
 		return nil
@@ -119,8 +125,8 @@ func (c *lockCall) passTurnstile() error {
 		}
 	}
 
-	// If the caller has given up, repeat the check in the background. When readers have piled up, each may reach
-	// the local lock with too little time left for a request.
+	// If the caller has given up, repeat the check in the background. When readers have piled up,
+	// each may reach the local lock with too little time left for a request.
 	err := c.checkCancelled()
 	if err != nil && s.readRuns.mayRepeatCheck(r.key, s.clock.Elapsed()) && s.work.Begin() {
 		go func(ctx context.Context, r request) {
@@ -131,7 +137,8 @@ func (c *lockCall) passTurnstile() error {
 	return err
 }
 
-// checkTurnstile inspects the turnstile, or reads under it if a layer hides Inspect.
+// checkTurnstile reports whether a writer holds the turnstile. It uses Inspect, or tries a read
+// lock if a layer hides Inspect.
 func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bool) {
 	limited, cancel := context.WithTimeout(ctx, fail.SlowCall)
 	defer cancel()
@@ -152,8 +159,8 @@ func (s *Session) checkTurnstile(ctx context.Context, reader request) (locked bo
 	return locked
 }
 
-// readRuns remembers which keys are read without a break. A writer can starve only on such a key, so the
-// readers of other keys hardly ever look at the turnstile.
+// readRuns remembers which keys are read without a break. A writer can starve only on such a key,
+// so the readers of other keys hardly ever look at the turnstile.
 type readRuns struct {
 	mu    sync.Mutex
 	byKey map[string]readRun
@@ -161,12 +168,12 @@ type readRuns struct {
 
 // readRun is what a session remembers of its shared leases of one key.
 type readRun struct {
-	token      backend.Token // of the session's last shared lease
-	checksOwed int           // looks that are to come because two leases in a row had one token
+	token      backend.Token // the token of the session's last shared lease
+	checksOwed int           // checks that are due because two leases in a row had the same token
 	checkedAt  time.Duration // when the turnstile was last seen free, or the key was first read
-	leases     int           // shared leases since that time
+	leases     int           // the number of shared leases since checkedAt
 
-	repeatedAt time.Duration // when a look that was cut short was last repeated
+	repeatedAt time.Duration // when an interrupted check was last repeated
 }
 
 // noteGrant notes a shared lease.
@@ -179,8 +186,8 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 		r.makeRoom()
 	}
 	if known && token == run.token { // the key was not free in between
-		// Check the turnstile twice. If a writer locks it just after the first check, the other readers stop, and
-		// the repeated token that triggers a check is gone.
+		// Check the turnstile twice. If a writer locks it just after the first check, the other
+		// readers stop, and the repeated token that triggers a check is gone.
 		run.checksOwed = 2
 	}
 	run.token = token
@@ -188,8 +195,8 @@ func (r *readRuns) noteGrant(key string, token backend.Token, now time.Duration)
 	r.byKey[key] = run
 }
 
-// makeRoom forgets a key if there are too many. It picks the key at random, so every busy key is now and then
-// remembered for long enough. mu is locked.
+// makeRoom forgets a key if there are too many. It picks the key at random, so every busy key is
+// now and then remembered for long enough. mu is locked.
 func (r *readRuns) makeRoom() {
 	for key := range r.byKey {
 		if len(r.byKey) < maxReadRuns {
@@ -208,7 +215,7 @@ func (r *readRuns) isCheckDue(key string, now time.Duration) bool {
 	return mayBeUnbroken && now-run.checkedAt >= turnstileInterval
 }
 
-// mayRepeatCheck allows one look in the background in each turnstileInterval.
+// mayRepeatCheck allows one check in the background in each turnstileInterval.
 func (r *readRuns) mayRepeatCheck(key string, now time.Duration) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

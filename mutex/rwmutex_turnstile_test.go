@@ -21,7 +21,8 @@ import (
 // coreOnlyBackend is a layer that hides Wait and Inspect.
 type coreOnlyBackend struct{ backend.Backend }
 
-// keepReading has each of the locks read again and again, so that the key is never free, until the test ends.
+// keepReading has each of the locks read again and again, so that the key is never free, until the
+// test ends.
 func keepReading(t *testing.T, length time.Duration, locks ...*mutex.RWMutex) {
 	var wg sync.WaitGroup
 	t.Cleanup(wg.Wait)
@@ -146,7 +147,8 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 	}
 }
 
-// The others stop between one session's look and its next lease, so that lease has a new token.
+// The other readers stop between a session's turnstile check and its next lease, so that lease has
+// a new token.
 func TestLastReaderNoticesATurnstileLockedAfterItsCheck(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -229,7 +231,7 @@ func TestReadersLetInAWriterWhoseWaitKeepsNoQueueEntry(t *testing.T) {
 	}
 }
 
-// distinctTokenBackend is a layer that shows each reader another token.
+// distinctTokenBackend is a layer that gives each reader a different token.
 type distinctTokenBackend struct {
 	backend.Backend
 	last *atomic.Int64

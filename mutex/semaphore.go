@@ -32,13 +32,14 @@ type Semaphore struct {
 // Semaphore returns the semaphore of key with n slots. If the key or n is not valid, Acquire
 // returns a *backend.InvalidError.
 //
-// All processes have to use the same n. Otherwise as many get in as the largest n allows, and a
-// caller that takes all of a smaller n is not alone. A process that notices another n tells
-// Options.Report. It notices those that have been using the semaphore for a second or more. If some
-// callers take all slots, give them a larger n before the others, and a smaller n after the others.
+// All processes have to use the same n. Otherwise the largest n decides how many callers get in,
+// and a caller that takes all slots of a smaller n is not alone. A process that notices a different
+// n tells Options.Report. It notices processes that have been using the semaphore for a second or
+// more. If you change n and some callers take all slots, update those callers first when you raise
+// n, and last when you lower it.
 //
-// The slots are the locks key#0, key#1 and so on. Callers that have to wait queue for key#door,
-// and key#n1 and key#n2 say which n are in use.
+// The slots are the locks key#0, key#1 and so on. Callers that have to wait queue for the lock
+// key#door. The locks key#n1 and key#n2 record which values of n are in use.
 func (s *Session) Semaphore(key string, n int) *Semaphore {
 	return &Semaphore{s, strings.Clone(key), n, s.opts}
 }
@@ -48,18 +49,20 @@ func (m *Semaphore) With(o LockOptions) *Semaphore {
 	return &Semaphore{m.s, m.key, m.n, m.opts.with(o)}
 }
 
-// Acquire waits until weight slots are free, and takes them: 1 for most uses, n to be alone, and
-// at most MaxLocks. Holds.Unlock gives them back. ctx bounds the wait, as in Lock.
+// Acquire waits until weight slots are free, and takes them. weight is 1 for most uses, n to be the
+// only holder, and at most MaxLocks. Holds.Unlock releases the slots. ctx bounds the wait, as in
+// Lock.
 //
-// Callers that have to wait are served in order, so nobody starves, and one that wants many slots
-// gets them in the end. That needs a backend that queues the waiters of a lock; others promise no
-// order here either. A caller may take a slot that is free before the first waiter has asked for it.
-// If a slot is lost while the caller waits for more, all are given back, and it starts again.
+// Callers that have to wait are served in order, so nobody starves, and a caller that wants many
+// slots gets them in the end. That needs a backend that queues the waiters of a lock; other
+// backends promise no order here either. A new caller may take a free slot before the first waiter
+// has asked for it. If a slot is lost while the caller waits for more, Acquire releases all slots
+// and starts again.
 //
-// Slots are not re-entrant. Within Do of the same semaphore, and with a context that ends with Do, an
-// Acquire that needs the caller's own slots could never succeed, and is ErrHeld at once. Any other
-// nested Acquire can deadlock with a waiter that needs the caller's slots, as a second RLock of a
-// sync.RWMutex can. Take all slots in one call.
+// Slots are not re-entrant. Within Do of the same semaphore, and with a context that ends with Do,
+// an Acquire that needs the caller's own slots could never succeed, and returns ErrHeld at once.
+// Any other nested Acquire can deadlock with a waiter that needs the caller's slots, as a second
+// RLock of a sync.RWMutex can. Take all slots in one call.
 func (m *Semaphore) Acquire(ctx context.Context, weight int) (*Holds, error) {
 	return m.acquire(ctx, weight, false)
 }
@@ -68,9 +71,10 @@ func (m *Semaphore) Acquire(ctx context.Context, weight int) (*Holds, error) {
 // has collected are not free.
 //
 // If the backend can show all slots in one request (backend.Batcher, and n up to 1,023), a refusal
-// means that too few were free at one moment, or that other callers were faster five times in a row.
-// Elsewhere it means that the slots were held when they were asked for, one after the other. So
-// while holders come and go, a try may be refused there although a slot was free at every moment.
+// means that too few were free at one moment, or that other callers were faster five times in a
+// row. Elsewhere it means that the slots were held when they were asked for, one after the other.
+// So while holders come and go, a try may be refused there although a slot was free at every
+// moment.
 func (m *Semaphore) TryAcquire(ctx context.Context, weight int) (*Holds, error) {
 	return m.acquire(ctx, weight, true)
 }
@@ -90,8 +94,9 @@ type SemaphoreInspection struct {
 	// Held has the slots that are in use, or that a waiter has collected, by their numbers.
 	Held map[int]backend.Inspection
 
-	// Waiting is a lower bound of the callers that wait. All of this session's are counted. Of another
-	// session the backend sees only the first, and some backends see no queue at all.
+	// Waiting is a lower bound on the number of waiting callers. It counts all waiters of this
+	// session. The backend sees only the first waiter of each other session, and some backends see
+	// no queue at all.
 	Waiting int
 }
 
@@ -117,7 +122,8 @@ func (m *Semaphore) Inspect(ctx context.Context) (SemaphoreInspection, error) {
 	return SemaphoreInspection{Held: held, Waiting: waiting}, nil
 }
 
-// inspectSlots returns the slots that are held. It asks in rounds, and stops after a round with an error.
+// inspectSlots returns the slots that are held. It asks in rounds, and stops after a round with an
+// error.
 func (m *Semaphore) inspectSlots(ctx context.Context) (held map[int]backend.Inspection, failure error) {
 	held = make(map[int]backend.Inspection)
 	var mu sync.Mutex // guards the results
@@ -168,7 +174,8 @@ func (m *Semaphore) acquire(ctx context.Context, weight int, try bool) (*Holds, 
 	})
 }
 
-// take gets the slots, and has the session watch for another n while it waits for them or holds them.
+// take acquires the slots. While the caller waits for them or holds them, the session watches for
+// processes that use a different n.
 func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, err error) {
 	size := m.s.sizes.join(m)
 	defer func() {
@@ -193,7 +200,7 @@ func (m *Semaphore) take(ctx context.Context, weight int, try bool) (hs *Holds, 
 
 // ownSlots counts the slots that the caller holds for as long as ctx lasts.
 func (m *Semaphore) ownSlots(ctx context.Context) int {
-	own := make(map[*Hold]struct{}) // a hold can be behind several contexts
+	own := make(map[*Hold]struct{}) // several contexts can carry the same hold
 	for h := range enclosingHolds(ctx) {
 		if _, ok := m.slotNumber(h.Key()); ok && h.s == m.s {
 			own[h] = struct{}{}
@@ -215,13 +222,14 @@ func (m *Semaphore) withOwnKey(err error) error {
 	return err
 }
 
-// queueLockKey returns the key of the lock at which waiters queue. "#door" is its stored name.
+// queueLockKey returns the key of the lock at which waiters queue. The suffix "#door" is part of
+// the stored format, so all clients must agree on it.
 func (m *Semaphore) queueLockKey() string { return auxiliaryKey(m.key, "#door") }
 
 func (m *Semaphore) slotKey(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
-// auxiliaryKey returns the key of a lock that serves the lock or the semaphore of key. If there is no
-// room for the suffix, the SHA-256 of key stands for it.
+// auxiliaryKey returns the key of a helper lock for the lock or the semaphore of key. If there is
+// no room for the suffix, the SHA-256 of key replaces key.
 func auxiliaryKey(key, suffix string) string {
 	if len(key)+len(suffix) > backend.MaxKey {
 		return fmt.Sprintf("%x%s", sha256.Sum256([]byte(key)), suffix)
@@ -229,7 +237,7 @@ func auxiliaryKey(key, suffix string) string {
 	return key + suffix
 }
 
-// slotNumber is the inverse of slot.
+// slotNumber is the inverse of slotKey.
 func (m *Semaphore) slotNumber(key string) (int, bool) {
 	i, err := strconv.Atoi(strings.TrimPrefix(key, m.key+"#"))
 	if err != nil || i < 0 || i >= m.n {

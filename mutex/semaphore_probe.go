@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// smallSemaphoreSlots is the number of slots up to which the holder of the queue lock queues for each slot.
-	// With more slots it polls.
+	// smallSemaphoreSlots is the number of slots up to which the holder of the queue lock queues
+	// for each slot. With more slots it polls.
 	smallSemaphoreSlots = 32
 
 	// slotsPerProbe is the number of slots in one probe. It leaves room for the queue lock.
@@ -29,7 +29,8 @@ type prober struct {
 
 	state proberState
 
-	// The holder of the queue lock compares stamps, to find out whether others get slots before it does.
+	// The holder of the queue lock compares stamps, to find out whether others get slots before it
+	// does.
 	stamps    map[int]backend.Stamp // each slot's last stamp other than zero; nil for other callers
 	overtaken bool                  // a slot has changed hands between two probes
 }
@@ -51,8 +52,8 @@ func newProber(m *Semaphore, size *sizeWatch) prober {
 	return p
 }
 
-// allUsedLocally reports whether goroutines of the session have or want every slot. A try is then refused
-// without a request.
+// allUsedLocally reports whether goroutines of the session have or want every slot. A try is then
+// refused without a request.
 func (p *prober) allUsedLocally() bool {
 	for i := range p.n {
 		if !p.s.locals.state(p.slotKey(i)).inUse {
@@ -62,8 +63,8 @@ func (p *prober) allUsedLocally() bool {
 	return true
 }
 
-// probe returns those of the slots that look free, in the same order, and whether the queue lock is held.
-// If ok is false the caller tries the slots themselves, which also tells it what is wrong.
+// probe returns the slots that look free, in the given order, and whether the queue lock is held.
+// If ok is false, the caller tries to lock the slots instead, which also reveals any error.
 func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok bool) {
 	if p.state == probesOff {
 		return nil, false, false
@@ -97,7 +98,8 @@ func (p *prober) probe(ctx context.Context, slots []int) (free []int, queued, ok
 	return free, queueStamp != 0, true
 }
 
-// noteStamp compares the stamp of a held slot with the slot's last stamp, if the caller holds the queue lock.
+// noteStamp compares the stamp of a held slot with the slot's last stamp, if the caller holds the
+// queue lock.
 func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	if p.stamps == nil {
 		return
@@ -108,10 +110,10 @@ func (p *prober) noteStamp(slot int, stamp backend.Stamp) {
 	p.stamps[slot] = stamp
 }
 
-// canKeepProbing reports whether the holder of the queue lock, which has waited for so long, can go on probing
-// in place of queueing for slots. Other callers may take each slot between two probes. Only a queue
-// prevents that, so a waiter that has been overtaken queues from then on. Without a Waiter,
-// Options.Wait decides when to ask again.
+// canKeepProbing reports whether the holder of the queue lock can keep probing instead of queueing
+// for slots, given how long it has waited. Other callers may take each slot between two probes.
+// Only a queue prevents that, so a waiter that has been overtaken queues from then on. Without a
+// Waiter, Options.Wait decides when to ask again.
 func (p *prober) canKeepProbing(waited time.Duration) bool {
 	mayStarve := p.overtaken && waited >= rescanInterval
 	return p.state == probeAnswered && p.s.hasWaiter && !mayStarve
@@ -122,21 +124,22 @@ func (p *prober) pause(waited time.Duration) time.Duration {
 	return min(time.Millisecond+waited/8, p.longestPause())
 }
 
-// longestPause returns the longest time between two probes. It grows with the number of requests that a probe of
-// all slots takes, up to rescanInterval.
+// longestPause returns the longest time between two probes. It grows with the number of requests
+// that a probe of all slots takes, up to rescanInterval.
 func (p *prober) longestPause() time.Duration {
 	const mostPages = int(rescanInterval / maxProbePause)
 	pages := min(1+p.n/slotsPerProbe, mostPages)
 	return time.Duration(pages) * maxProbePause
 }
 
-// hasUnusedLease reports whether the session has a lease of key that no hold uses. Its next Lock takes
-// that lease over or completes its release, so the key is as good as free.
+// hasUnusedLease reports whether the session has a lease of key that no hold uses. Its next Lock
+// takes that lease over or completes its release, so the key is as good as free.
 func (s *Session) hasUnusedLease(key string) bool {
 	return s.locals.state(key).lingers || s.leases.Releasing(key)
 }
 
-// probe calls the backend's Probe. The result is only a hint, so probe does not wait long for the answer.
+// probe calls the backend's Probe. The result is only a hint, so probe does not wait long for the
+// answer.
 func (s *Session) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err

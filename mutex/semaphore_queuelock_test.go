@@ -22,7 +22,7 @@ func keepAsking(t *testing.T, do doFunc, deadline, pause time.Duration) {
 	var loop sync.WaitGroup
 	t.Cleanup(func() {
 		loop.Wait()
-		time.Sleep(time.Second) // for what the last call has left
+		time.Sleep(time.Second) // let the background work of the last call end
 	})
 	loop.Go(func() {
 		for sleep.For(t.Context(), pause) {
@@ -50,7 +50,8 @@ func TestImpatientProcessesWaitForTheQueueLock(t *testing.T) {
 	})
 }
 
-// Its calls end before the store answers, and the grant is given back before the next one comes.
+// The caller's calls time out before the store answers, and each grant is released before the next
+// call comes.
 func TestCallerThatCannotGetASlotGivesUpTheQueueLock(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		w := backendtest.Waiting{Double: newDouble()}

@@ -12,13 +12,14 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// sizeCheckInterval is the interval at which a session compares a semaphore's n with that of others.
+// sizeCheckInterval is how often a session compares a semaphore's n with the n of other processes.
 const sizeCheckInterval = time.Second
 
-// sizeCheckTimeout limits the requests of one such comparison.
+// sizeCheckTimeout limits the time for the requests of one size check.
 const sizeCheckTimeout = 5 * time.Second
 
-// sizeLabelFormat is the label with which a session announces the n of a semaphore.
+// sizeLabelFormat is the format of the label with which a session announces the n of a semaphore.
+// Other processes parse the stored label, so all clients must agree on it.
 const sizeLabelFormat = "semaphore of %d"
 
 type semaphoreID struct {
@@ -26,17 +27,18 @@ type semaphoreID struct {
 	n   int
 }
 
-// sizeWatch finds out whether another process uses a semaphore with another n. It runs on a timer
-// while the session uses the semaphore, and delays no caller.
-// Without the watch, a process with a larger n could exceed the limit of the others unnoticed.
+// sizeWatch finds out whether another process uses a semaphore with a different n. It runs on a
+// timer while the session uses the semaphore, and delays no caller. Without the watch, a process
+// with a larger n could exceed the limit of the others unnoticed.
 //
-// Two locks, key#n1 and key#n2, serve as markers. A session's n belongs on the first marker that
-// has no other n. If that marker is free, a session in sustained use takes it, and describes it with
-// its n. So while two values are in use, every session sees both, and a brief use costs one read.
+// Two locks, key#n1 and key#n2, serve as markers. A session announces its n on the first marker
+// that does not show a different n. If that marker is free and the session keeps using the
+// semaphore, the session locks the marker and puts its n into the label. So while two values are in
+// use, every session sees both, and a brief use costs one read.
 type sizeWatch struct {
 	m         *Semaphore
 	began     time.Time
-	users     atomic.Int64 // callers and holders
+	users     atomic.Int64 // the number of waiting callers and holders
 	usedAt    time.Time    // when the last caller came, if that was after the last check; guarded by sizeWatches.mu
 	scannedAt time.Time    // when a waiter last tried all slots; guarded by sizeWatches.mu
 	crowded   atomic.Bool  // the last probe found most slots held, so a try at random would waste a request
@@ -45,8 +47,8 @@ type sizeWatch struct {
 	queueLockGrace atomic.Pointer[grace[*Hold]] // keeps the queue lock for a caller that is expected back; or nil
 
 	// Only check uses these fields, and check never runs twice at once.
-	announcement *Hold // of the marker that this session holds, or nil
-	otherSize    int   // another n that the markers showed last time, or zero
+	announcement *Hold // this session's hold on a marker, or nil
+	otherSize    int   // the different n that the markers showed last time, or zero
 }
 
 // sizeWatches has the running watches of one session.
@@ -107,8 +109,9 @@ func (w *sizeWatch) check() {
 	}
 }
 
-// takeUsage reports whether the semaphore was used since the last check, and whether that has gone on for
-// long enough to announce n. It removes a watch that is not needed, in the same step, so that no caller joins it.
+// takeUsage reports whether the semaphore was used since the last check, and whether that has gone
+// on for long enough to announce n. It removes a watch that is not needed, in the same step, so
+// that no caller joins it.
 func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	s := w.m.s
 	s.sizes.mu.Lock()
@@ -125,8 +128,8 @@ func (w *sizeWatch) takeUsage() (needed, sustained bool) {
 	return true, lastUse.Sub(w.began) >= sizeCheckInterval
 }
 
-// update reads the markers, and announces or withdraws this session's n. It returns another n that is
-// in use, or zero; ok is false if it could not tell.
+// update reads the markers, and announces or withdraws this session's n. It returns another n that
+// is in use, or zero; ok is false if it could not tell.
 func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	s := w.m.s
 	if !s.work.Begin() {
@@ -146,10 +149,11 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 	return w.readMarkers(ctx, sustained)
 }
 
-// readMarkers is update for a watch that is needed. It moves this session's announcement to where it belongs.
+// readMarkers does the work of update while the semaphore is in use. It moves this session's
+// announcement to the first marker that does not show a different n.
 func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int, ok bool) {
 	s := w.m.s
-	announced := false // by an earlier marker
+	announced := false // whether an earlier marker shows our n
 	for _, marker := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
 		if w.announcement != nil && w.announcement.Key() == marker {
 			if announced {
@@ -201,7 +205,8 @@ func (w *sizeWatch) withdraw(ctx context.Context) {
 	}
 }
 
-// report tells Options.Report that another process uses another n, unless that was reported already.
+// report tells Options.Report that another process uses another n, unless that was reported
+// already.
 func (w *sizeWatch) report(other int) {
 	reportedBefore := w.reported.Swap(true)
 	if reportedBefore {

@@ -17,28 +17,33 @@ import (
 )
 
 const (
-	// maxNewcomerTries is the number of slots that a caller may try before it has to wait for the queue lock. That lock
-	// admits one caller in several round trips, so with fewer tries slots stay idle beside a queue. With
-	// more tries, newcomers leave so few slots free that the queue lock gets slower still.
+	// maxNewcomerTries is the number of slots that a caller may try before it has to wait for the
+	// queue lock. That lock takes several round trips to admit one caller, so with fewer tries
+	// slots stay idle while callers queue. With more tries, newcomers leave so few slots free that
+	// the queue lock gets slower still.
 	maxNewcomerTries = 8
 
-	// rescanInterval is the interval at which a waiter looks for free slots that it is not queued for.
+	// rescanInterval is the interval at which a waiter looks for free slots that it is not queued
+	// for.
 	rescanInterval = time.Second
 
-	// maxSlotQueues limits the slots for which a caller queues at once. It leaves room for the request of checkForLargerSize.
+	// maxSlotQueues limits the slots for which a caller queues at once. It leaves room for the
+	// request of checkForLargerSize.
 	maxSlotQueues = maxBatch - 1
 
 	// maxTryRounds limits how often a TryAcquire tries when other callers take the slots first.
 	maxTryRounds = 5
 
-	// hurryAfterRefusals is the number of refusals after which a caller in a hurry tries more slots at a time.
+	// hurryAfterRefusals is the number of refusals after which a search with slotSearch.hurry tries
+	// more slots at a time.
 	hurryAfterRefusals = 8
 )
 
 // slotCall is the collector of one call of Semaphore.Acquire or TryAcquire.
 //
-// Only the caller that holds the queue lock may wait for slots while it has other slots: two callers that did so at
-// once could wait for each other for ever. Everybody else takes all its slots at once, or none.
+// Only the caller that holds the queue lock may wait for slots while it has other slots: two
+// callers that did so at once could wait for each other for ever. Everybody else takes all its
+// slots at once, or none.
 type slotCall struct {
 	*Semaphore
 	weight int
@@ -47,12 +52,12 @@ type slotCall struct {
 
 	gathered        *gatheredLocks
 	queueHold       *Hold // nil until the caller has got the queue lock
-	nextSlot        int   // the slot to look at next
+	nextSlot        int
 	probes          prober
-	awaitsQueueLock bool // the caller waits for the queue lock, so its holder comes first
+	awaitsQueueLock bool // while this is set, the holder of the queue lock has priority
 	raced           bool // a slot that a probe had shown to be free was refused
 
-	mu        sync.Mutex // guards the rest during requests in parallel
+	mu        sync.Mutex // guards the fields below during parallel requests
 	got       map[int]*Hold
 	contended bool // a slot was seen to be held
 }
@@ -64,8 +69,8 @@ func (c *slotCall) collect(ctx context.Context, g *gatheredLocks) ([]*Hold, erro
 	c.got = make(map[int]*Hold)
 	c.probes = newProber(c.Semaphore, c.size)
 
-	// Begin at a random slot, so that callers spread out. Callers that want more than half of the slots exclude each
-	// other, so they all begin at slot 0, where one of them wins.
+	// Begin at a random slot, so that callers spread out. Callers that want more than half of the
+	// slots exclude each other, so they all begin at slot 0, where one of them wins.
 	if c.weight <= c.n/2 {
 		c.nextSlot = int(jitter.Of(acquire.NewOwner(), 0, time.Duration(c.n)))
 	}
@@ -96,7 +101,8 @@ func (c *slotCall) blockedBy(keys []string) bool {
 	return !c.try && usable < c.weight
 }
 
-// missing returns the number of slots that the caller still needs. It is negative if there is a surplus.
+// missing returns the number of slots that the caller still needs. It is negative if there is a
+// surplus.
 func (c *slotCall) missing() int { return c.weight - len(c.got) }
 
 func (c *slotCall) hasEnough() bool { return c.missing() <= 0 }
@@ -104,9 +110,10 @@ func (c *slotCall) hasEnough() bool { return c.missing() <= 0 }
 // otherSlotCount returns the number of slots that the caller does not have.
 func (c *slotCall) otherSlotCount() int { return c.n - len(c.got) }
 
-// tryAll takes the slots if enough are free. Callers that try at the same time can share out the
-// free slots, so that nobody has enough. They can also take the slots that a probe has shown, while other slots
-// become free. Neither case proves that too few are free, so the caller tries again after a random pause.
+// tryAll takes the slots if enough are free. Callers that try at the same time can each get some of
+// the free slots, so that nobody has enough. Rivals can also take the slots that a probe has shown,
+// while other slots become free. Neither case proves that too few are free, so the caller tries
+// again after a random pause.
 func (c *slotCall) tryAll(ctx context.Context) error {
 	for n := 1; ; n++ {
 		begun := time.Now()
@@ -152,11 +159,12 @@ func (c *slotCall) waitForAll(ctx context.Context) (err error) {
 	return err
 }
 
-// missID returns the ID under which the session remembers the misses of calls for one slot. It has no TTL, so it
-// differs from the ID of every lock.
+// missID returns the ID under which the session remembers the misses of calls for one slot. It has
+// no TTL, so it differs from the ID of every lock.
 func (c *slotCall) missID() missID { return missID{key: c.key} }
 
-// noteOutcome notes how the call has ended. If its caller loops, it leaves the queue lock to the session's next call.
+// noteOutcome notes how the call has ended. If its caller loops, it leaves the queue lock to the
+// session's next call.
 func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	if c.hasEnough() {
 		c.s.misses.noteSuccess(c.missID())
@@ -171,8 +179,8 @@ func (c *slotCall) noteOutcome(ctx context.Context, back comeback) {
 	}
 }
 
-// keepQueueLock leaves the queue lock to a caller that comes within d, and releases it otherwise. ctx has ended,
-// so the release is made in the background.
+// keepQueueLock leaves the queue lock to a caller that comes within d, and releases it otherwise.
+// ctx has ended, so the release is made in the background.
 //
 // A caller that loops with short deadlines then gets 93 % of its share of turns, instead of 57 %.
 func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
@@ -181,14 +189,14 @@ func (c *slotCall) keepQueueLock(ctx context.Context, d time.Duration) {
 	c.size.queueLockGrace.Store(newGrace(hold, d, func() { _ = hold.Unlock(ctx) }))
 }
 
-// mayKeepQueueLock reports whether the next caller could go on where this call stops. That needs a call
-// that has no slot to give back, and queues for every slot.
+// mayKeepQueueLock reports whether the next caller could go on where this call stops. That needs a
+// call that has no slot to give back, and queues for every slot.
 func (c *slotCall) mayKeepQueueLock() bool {
 	return c.weight == 1 && c.n <= smallSemaphoreSlots && c.s.hasWaiter
 }
 
-// waitWithQueueLock collects slots as they become free, for the holder of the queue lock. If few slots remain it
-// queues for them, and if many remain it polls.
+// waitWithQueueLock collects slots as they become free, for the holder of the queue lock. If few
+// slots remain it queues for them, and if many remain it polls.
 func (c *slotCall) waitWithQueueLock(ctx context.Context) error {
 	begun := time.Now()
 	c.probes.stamps = make(map[int]backend.Stamp)
@@ -239,13 +247,13 @@ func (c *slotCall) takeAsNewcomer(ctx context.Context) error {
 	return nil
 }
 
-// waitForQueueLock returns when the caller holds the queue lock, or has found all its slots meanwhile. Slots can
-// be free while callers queue: the holder of the queue lock may have a smaller n, and on a distant server
-// the queue lock admits callers more slowly than slots become free. So each waiter tries a few slots now
-// and then, and one waiter of the session tries all slots.
+// waitForQueueLock returns when the caller holds the queue lock, or has found all its slots
+// meanwhile. Slots can be free while callers queue: the holder of the queue lock may have a smaller
+// n, and on a distant server the queue lock admits callers more slowly than slots become free. So
+// each waiter tries a few slots now and then, and one waiter of the session tries all slots.
 //
-// With 64 processes for 32 slots on a distant store of package cas, those tries cut the calls that wait for 5 s
-// from 18 to 2 %.
+// With 64 processes for 32 slots on a distant store of package cas, those tries cut the calls that
+// wait for 5 s from 18 to 2 %.
 func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	ctx, found := context.WithCancel(ctx)
 	defer found()
@@ -270,7 +278,8 @@ func (c *slotCall) waitForQueueLock(ctx context.Context) (err error) {
 	return err
 }
 
-// takeWithoutQueueLock takes all the caller's slots or none, and reports which.
+// takeWithoutQueueLock takes all the slots that the caller needs, or none. It reports whether it
+// took them.
 func (c *slotCall) takeWithoutQueueLock(ctx context.Context) bool {
 	spare := c.n - c.weight // after more refusals, too few slots are left
 	how := slotSearch{maxRefusals: min(maxNewcomerTries/2-1, spare)}
@@ -291,9 +300,11 @@ type slotSearch struct {
 	hurry       bool // after many refusals, try more slots at a time; the caller may then get a few too many
 }
 
-// takeFree tries one slot after the other, until the caller has enough, all were tried, or too many were held.
+// takeFree tries one slot after the other, until the caller has enough, all were tried, or too many
+// were held.
 //
-// A try, and a caller in a hurry, probe from their first refusal on, or at once if the semaphore is crowded.
+// For a TryAcquire, or with how.hurry, it starts probing after the first refusal, or at once if the
+// semaphore is crowded.
 func (c *slotCall) takeFree(ctx context.Context, how slotSearch) error {
 	mayProbe := c.probes.state != probesOff
 	if mayProbe && !how.hurry {
@@ -356,8 +367,8 @@ func (c *slotCall) trySlots(ctx context.Context, slots []int) (refused int, err 
 	return len(slots) - gained, err
 }
 
-// probeNext probes the next count slots. It returns those that look free, and how many are held. If
-// the probe fails, the same slots are still the next ones.
+// probeNext probes the next count slots. It returns the slots that look free, and the number of
+// held slots. If the probe fails, c.nextSlot does not advance.
 func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held int, ok bool) {
 	first := c.nextSlot
 	free, _, ok = c.probes.probe(ctx, c.nextSlots(count))
@@ -372,8 +383,8 @@ func (c *slotCall) probeNext(ctx context.Context, count int) (free []int, held i
 	return free, count - len(free), true
 }
 
-// queueForSlots queues for the missing slots, and returns when the caller has enough. If there are more than
-// maxSlotQueues, it queues only for that many, and returns after a while.
+// queueForSlots queues for the missing slots, and returns when the caller has enough. If there are
+// more than maxSlotQueues, it queues only for that many, and returns after a while.
 func (c *slotCall) queueForSlots(ctx context.Context) error {
 	others := c.otherSlotCount()
 	waiting, cancel := context.WithCancel(ctx)
@@ -458,9 +469,10 @@ func (c *slotCall) giveBack(ctx context.Context) {
 	c.gathered.giveBack(ctx, holds...)
 }
 
-// checkForLargerSize checks, after a while, whether the slot after the last one is in use. That slot is free if all
-// clients use the same n, since only the holder of the queue lock tries it. The check finds a larger n that
-// sizeWatch can't see, because the backend stores no descriptions or the client is too old to announce its n.
+// checkForLargerSize checks, after a while, whether the slot after the last one is in use. That
+// slot is free if all clients use the same n, since only the holder of the queue lock tries it. The
+// check finds a larger n that sizeWatch can't see, because the backend stores no descriptions or
+// the client is too old to announce its n.
 func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	if !sleep.For(ctx, rescanInterval) {
 		return
@@ -474,7 +486,7 @@ func (c *slotCall) checkForLargerSize(ctx context.Context) {
 	}
 }
 
-// callerError adds to the error of a call whose context has ended that it was waiting for holders.
+// callerError adds ErrHeld to err if the call's context ended while slots were held.
 func (c *slotCall) callerError(ctx context.Context, err error) error {
 	explained := errors.Is(err, ErrHeld) || errors.Is(err, backend.ErrUnavailable)
 	if ctx.Err() == nil || !c.contended || explained {

@@ -53,7 +53,7 @@ func TestSemaphoreReturnsAllItsSlotsOrAnError(t *testing.T) {
 	}
 }
 
-// Callers do job after job. In order, each would wait for 230 ms.
+// Callers do job after job. If they were served in order, each would wait for 230 ms.
 func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
 	const slots, callers, job = 30, 100, 100 * ms
 	runInBubble(t, func(t *testing.T) {
@@ -192,7 +192,8 @@ func TestBriefSemaphoreUseCostsOneMarkerRead(t *testing.T) {
 	})
 }
 
-// The session that came second has to move to the first marker, which is all that a brief user reads.
+// The session that came second has to move to the first marker, which is all that a brief user
+// reads.
 func TestBriefSemaphoreUseNoticesASizeMismatch(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b, quiet := memory.New(nil), &mutex.Options{Report: func(string, error) {}}
@@ -300,7 +301,7 @@ func TestSemaphoreOutageIsNotErrHeld(t *testing.T) {
 	}
 }
 
-// countingObserver counts the events of an observer.
+// countingObserver is a memory backend that counts the events that it observes.
 type countingObserver struct {
 	*memory.Backend
 	calls, waiting, held, failed atomic.Int32

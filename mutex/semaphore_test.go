@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// withRandomLatency has requests and answers take up to a millisecond.
+// withRandomLatency delays each request and each answer by up to a millisecond.
 func withRandomLatency(b backend.Backend) backend.Backend {
 	n := backendtest.New(b)
 	n.OnRequest(func(context.Context, backendtest.Call) error { time.Sleep(rand.N(ms)); return nil })
@@ -27,7 +27,7 @@ func withRandomLatency(b backend.Backend) backend.Backend {
 	return backendtest.Waiting{Double: n}
 }
 
-// Processes that want one slot, some or all get them in time, and never more than there are.
+// Processes that want one, some or all slots get them in time. Never are more than n slots in use.
 func TestSemaphoreLetsInAtMostN(t *testing.T) {
 	for name, servers := range map[string]int{"one": 1, "quorum": 3} {
 		t.Run(name, func(t *testing.T) {
@@ -72,13 +72,13 @@ func TestSemaphoreLetsInAtMostN(t *testing.T) {
 				if most.Load() != n {
 					t.Errorf("at most %d were inside at once, want %d", most.Load(), n)
 				}
-				time.Sleep(time.Minute) // what was given up has ended
+				time.Sleep(time.Minute) // let the abandoned attempts end
 			})
 		})
 	}
 }
 
-// Readers that never rest take one slot each. A writer, who takes all, has its turn.
+// Readers take one slot each, without a pause. A writer that needs all slots still gets its turn.
 func TestCallerThatWantsAllSlotsDoesNotStarve(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)
@@ -107,8 +107,8 @@ func TestCallerThatWantsAllSlotsDoesNotStarve(t *testing.T) {
 	})
 }
 
-// A slot, or the queue lock, is lost while the other slot is waited for: all are given back, and
-// it starts anew.
+// A slot or the queue lock is lost while the caller waits for the other slot. The caller releases
+// all its locks, and starts again.
 func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 	for _, part := range []string{"pool#0", "pool#door"} {
 		t.Run(part, func(t *testing.T) {
@@ -136,7 +136,8 @@ func TestSemaphoreStartsAnewAfterALoss(t *testing.T) {
 	}
 }
 
-// MaxHold counts from the end of the wait, and MinHold does not keep what was got in vain.
+// MaxHold counts from the end of the wait, and MinHold does not apply to the slots of a call that
+// has failed.
 func TestSemaphoreThatGivesUpKeepsNothing(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		mem := memory.New(nil)

@@ -19,7 +19,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newKeyRenamer puts "acme/" before the keys of the three verbs, and has no other method.
+// newKeyRenamer returns a wrapper that puts "acme/" before the keys of Acquire, Renew and Release.
+// It has no optional method.
 func newKeyRenamer(b backend.Backend) *backendtest.Double {
 	return backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		key := c.Lease.Key
@@ -34,7 +35,7 @@ func skippedRenamer(b backend.Backend) backend.Backend {
 	return backendtest.Layer{Double: newKeyRenamer(b)}
 }
 
-// inheritingRenamer embeds a backend, and overrides only its three verbs.
+// inheritingRenamer embeds a backend, and overrides only Acquire, Renew and Release.
 type inheritingRenamer struct {
 	*backendtest.Double
 	embeddedStore
@@ -83,7 +84,8 @@ func storedKeys(m *memory.Backend) (keys []string) {
 	return keys
 }
 
-// waitBehind has second wait for a key that first holds for a while. It calls meanwhile before the release.
+// waitBehind makes the session second wait for a key that the session first holds. It calls the
+// function meanwhile before first unlocks.
 func waitBehind(t *testing.T, first, second *mutex.Session, meanwhile func()) {
 	t.Helper()
 	h, err := first.Mutex("k").Hold(t.Context())

@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// newThrottledStore serves 200 requests a second, in order. As on SQL, a renewal costs twice as much as a grant.
-// So it can renew 330 locks at the usual pace.
+// newThrottledStore returns a store that serves 200 requests a second, in order. As on SQL, a
+// renewal costs twice as much as a grant. So the store can renew 330 locks at the usual pace.
 func newThrottledStore() backend.Backend {
 	const perRequest = 5 * time.Millisecond
 	server := make(chan struct{}, 1)
@@ -202,7 +202,7 @@ func TestWaitersThatGiveUpCauseNoLoss(t *testing.T) {
 	})
 }
 
-// withThrottling serves 200 requests a second, in order. A Wait takes no capacity.
+// withThrottling limits b to 200 requests a second, served in order. A Wait takes no capacity.
 func withThrottling(b backend.Backend) backend.Backend {
 	connection := make(chan struct{}, 1)
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {

@@ -16,10 +16,11 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// newClosableBackend returns a backend in memory whose calls fail as those of a closed client do, once closed is set.
+// newClosableBackend returns a memory backend whose calls fail with ErrClientClosed once closed is
+// set.
 func newClosableBackend(closed *atomic.Bool) backend.Backend {
 	refuse := func(ctx context.Context, c backend.Call) (backend.Reply, error) {
-		r, err := c.Next(ctx) // so that the session can't know that nothing was sent
+		r, err := c.Next(ctx) // apply the call anyway, so that the session can't assume that nothing was sent
 		if closed.Load() {
 			return backend.Reply{}, backend.ClientClosed(errLinkDown)
 		}

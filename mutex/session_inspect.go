@@ -30,7 +30,8 @@ func (s *Session) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, fail.WithKey("inspect", key, err)
 }
 
-// inspect asks the backend when the renewals leave room for it.
+// inspect calls the backend's Inspect, within the limit on requests in flight that protects
+// renewals.
 func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !s.stack.CanInspect() || backend.ValidateKey(key) != nil {
 		return s.stack.Inspect(ctx, key) // take no slot, since the stack refuses without a request
@@ -47,8 +48,8 @@ func (s *Session) inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, err
 }
 
-// descriptionWait is the time within which a leader, or the last holder of a lease that was handed over,
-// describes itself.
+// descriptionWait is the time within which a leader, or the last holder of a lease that was handed
+// over, describes itself.
 const descriptionWait = 100 * time.Millisecond
 
 // inspectSettled is Inspect, but gives a holder that has not described itself a moment to do so.

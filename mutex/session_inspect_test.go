@@ -13,11 +13,11 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// describeSpy is a backend of which a test sees what holders say of themselves.
+// describeSpy is a memory backend that counts the calls of Describe.
 type describeSpy struct {
 	*memory.Backend
 	calls    atomic.Int32
-	describe func(ctx context.Context) error // nil: as memory does
+	describe func(ctx context.Context) error // if set, replaces the backend's Describe
 }
 
 func (r *describeSpy) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
@@ -54,7 +54,7 @@ func TestAHoldThatLastsIsDescribed(t *testing.T) {
 			t.Errorf("after a second: %+v, want token %d and no description yet", seen, h.Token())
 		}
 		time.Sleep(2 * time.Millisecond)
-		for range 10 { // over renewals and repetitions
+		for range 10 { // across renewals and repeated descriptions
 			by := inspect().Holder
 			if by == nil || by.Label != "nightly" || by.PID != os.Getpid() || by.Process == "" || !by.Since.Equal(since) {
 				t.Fatalf("described as %+v, want this process since %v", by, since)
@@ -91,7 +91,8 @@ func TestShortHoldsAreNotDescribed(t *testing.T) {
 	})
 }
 
-// Without a park, the key may end only with the process, so an operator has to find that.
+// Without a park, the key may stay locked for as long as the process runs, so an operator has to be
+// able to find that process.
 func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
 	for name, test := range map[string]struct {
 		minHold time.Duration
@@ -127,14 +128,14 @@ func TestKeyThatMinHoldKeepsIsDescribed(t *testing.T) {
 	}
 }
 
-// noParkBackend is a registry that can't park, like the file locks of dmutex.
+// noParkBackend is a describeSpy that can't park, like the file locks of dmutex.
 type noParkBackend struct{ *describeSpy }
 
 func (noParkBackend) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
 	return errors.ErrUnsupported
 }
 
-// failingRenewBackend is a parkless registry whose renewals fail while it is down.
+// failingRenewBackend is a noParkBackend whose renewals fail while down is set.
 type failingRenewBackend struct {
 	noParkBackend
 	down atomic.Bool
@@ -177,7 +178,7 @@ func TestCloseEndsADescribeDuringMinHold(t *testing.T) {
 	})
 }
 
-// Nothing but the description depends on Describe: not Unlock, not renewals, not Close.
+// Unlock, renewals and Close don't wait for Describe.
 func TestDescribeThatHangsDelaysNothing(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := newDescribeSpy(func(ctx context.Context) error { <-ctx.Done(); return ctx.Err() })

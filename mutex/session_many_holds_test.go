@@ -15,8 +15,8 @@ import (
 
 // An idle hold takes no goroutine.
 //
-// However long it takes to get ten thousand, no time passes here: a hold is described when it is
-// a second old, which takes a goroutine for a moment.
+// The test runs in a bubble, so that no time passes while it takes the locks. A hold that is a
+// second old is described, which takes a goroutine for a moment.
 func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 10_000
@@ -59,8 +59,8 @@ func TestTenThousandHoldsNeedNoGoroutines(t *testing.T) {
 	})
 }
 
-// Renewals of many holds against a dead server: a bounded number of calls, and
-// every loss in time.
+// When many holds renew against a dead server, the number of concurrent calls is bounded, and every
+// loss is signalled in time.
 func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 2000
@@ -100,6 +100,6 @@ func TestManyRenewalsAreBoundedAndDelayNoLoss(t *testing.T) {
 		for _, h := range holds {
 			wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		}
-		time.Sleep(time.Minute) // those under way end
+		time.Sleep(time.Minute) // let the calls in flight end
 	})
 }

@@ -32,8 +32,9 @@ func TestMaxInFlightSetsThePaceOfABurst(t *testing.T) {
 	}
 }
 
-// sessionWithOneSlot returns a session on which the key "silent" gets no answer, and "flaky" an unknown outcome.
-// jam occupies its slot.
+// sessionWithOneSlot returns a session with a MaxInFlight of 1, on which the key "silent" gets no
+// answer, and "flaky" gets an unknown outcome. The function jam occupies the session's only request
+// slot.
 func sessionWithOneSlot(t *testing.T, patience time.Duration) (s *mutex.Session, jam func()) {
 	faulty := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		switch key := c.Keys()[0]; {
@@ -122,7 +123,7 @@ func TestLockBehindAnUnsentLockIsUnsent(t *testing.T) {
 		m := s.Mutex("unsent")
 		go func() { _ = m.Lock(t.Context()) }()
 		synctest.Wait()
-		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} { // before and after its first failure
+		for _, deadline := range []time.Duration{time.Second, 7 * time.Second} { // before and after the first failure of the Lock ahead
 			err := doWithin(t, deadline, m.Do)
 			wantErr(t, err, mutex.ErrBacklog, context.DeadlineExceeded)
 			if !backend.Unsent(err) || errors.Is(err, mutex.ErrHeld) {

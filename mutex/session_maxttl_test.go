@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// limitedTTLDouble is a network whose backend takes terms of 30 s at most.
+// limitedTTLDouble is a double that accepts terms of at most 30 s.
 type limitedTTLDouble struct{ *backendtest.Double }
 
 func (limitedTTLDouble) MaxTTL() time.Duration { return 30 * time.Second }

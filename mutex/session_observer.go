@@ -10,28 +10,28 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// Observer is told which locks are waited for, held and lost. NewSession finds it with
-// backend.As, in the Backend or in a layer over it. So a program that passes the wrapped
-// backend has passed the observer too.
+// Observer is told which locks are waited for, held and lost. NewSession finds it with backend.As,
+// in the Backend or in a layer over it. So a program installs an observer by passing the wrapped
+// backend to NewSession.
 //
-// It may be called from many goroutines, never with a lock held. A slow observer
-// delays what it observes.
+// It may be called from many goroutines, never with a lock held. A slow observer delays the
+// operation that it observes.
 type Observer interface {
-	// Observe is called when e begins. The context it returns, made from ctx, is
-	// what the backend is called with; the function, which may be nil, is called
-	// with the outcome when e has ended, once. OpAcquired and OpEnded are
-	// moments: their context is not used, and their end follows at once.
+	// Observe is called when e begins. It returns a context derived from ctx, with which the
+	// session calls the backend. It also returns a function, which may be nil. The session calls
+	// that function once, with the outcome, when e has ended. OpAcquired and OpEnded take no time:
+	// their context is not used, and the function is called at once.
 	Observe(ctx context.Context, e Event) (context.Context, func(error))
 }
 
-// Op is what an Event is about.
+// Op is the kind of an Event.
 type Op string
 
 const (
-	// OpLock is a whole call of Lock, TryLock, Hold, TryHold, or the first part of
-	// Do, from the wait for other goroutines to the answer. The calls of the
-	// backend meanwhile have its context. A Semaphore's Acquire is one OpLock, with the
-	// semaphore's key; each slot that the caller gets then has its own OpAcquired.
+	// OpLock is a whole call of Lock, TryLock, Hold, TryHold, or the first part of Do, from the
+	// wait for other goroutines to the answer. The backend calls during that time use its context.
+	// A Semaphore's Acquire is one OpLock, with the semaphore's key; each slot that the caller gets
+	// then has its own OpAcquired.
 	OpLock Op = "lock"
 
 	// OpAcquired is the moment a hold begins, within its OpLock, and OpEnded the moment its end is
@@ -49,17 +49,22 @@ const (
 	OpRevoke Op = "revoke"
 )
 
-// Event is one thing that happens to a lock. It never shows an owner.
+// Event is one thing that happens to a lock. It never contains a lease's secret owner.
 type Event struct {
-	Op    Op
-	Key   string
-	Try   bool          // OpLock: it does not wait
-	Token backend.Token // of the hold; none in OpLock. Of OpRevoke, the hold to be ended
-	Held  time.Duration // OpEnded: how long the lock was held
-	Why   Reason        // OpEnded: Unlocked, or why it was lost
+	Op  Op
+	Key string
+	Try bool // OpLock: the call does not wait for a holder
 
-	// Left is the validity that the hold has left when an OpRenew begins, whatever its MaxHold is, and
-	// Term is the validity with which its term began. Both are zero if no hold relies on the renewal.
+	// Token is the hold's token. It is zero in OpLock. In OpRevoke it is the token of the hold to
+	// be ended.
+	Token backend.Token
+
+	Held time.Duration // OpEnded: how long the lock was held
+	Why  Reason        // OpEnded: Unlocked, or why the hold was lost
+
+	// Left is the hold's remaining validity when an OpRenew begins, ignoring MaxHold. Term is the
+	// validity with which the hold's current term began. Both are zero if no hold relies on the
+	// renewal.
 	Left, Term time.Duration
 
 	// Link is the context that Observe returned for the OpLock of this hold; nil
@@ -71,20 +76,21 @@ type Event struct {
 	// its OpLock makes no call of its own.
 	Batched bool
 
-	// Reader reports that the event is about a reader of an RWMutex, which has no Token. Each reader
-	// has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its OpRenew and
-	// OpUnlock, whose Link is the first reader's.
+	// Reader reports that the event is about a reader of an RWMutex, which has no Token. Each
+	// reader has its own OpLock, OpAcquired and OpEnded. Readers that share a lease share its
+	// OpRenew and OpUnlock, whose Link is the first reader's.
 	Reader bool
 
-	// Leader reports that an OpLock is a candidate's, by Lead or ForLeader. Its wait and its hold may
-	// last for as long as the process.
+	// Leader reports that an OpLock comes from a candidate for leader, through Lead or ForLeader.
+	// Its wait and its hold may last for as long as the process.
 	Leader bool
 
 	// Slots is the n of the Semaphore that an OpLock is for, and otherwise zero.
 	Slots int
 
-	// LeaseToken is, in OpAcquired, the token by which the store knows the hold, and which it tells
-	// those that it refuses. It can exceed Token after a hand-over, since those holds share one lease.
+	// LeaseToken is set in OpAcquired. It is the token that the store has for the hold, and reports
+	// to the callers that it refuses. It can exceed Token after a hand-over, since several holds
+	// then share one lease.
 	LeaseToken backend.Token
 }
 
@@ -100,7 +106,7 @@ func (s *Session) observe(ctx context.Context, e Event) (context.Context, func(e
 	return ctx, end
 }
 
-// observeLock calls get as one OpLock, and tells the observer of the holds that come of it. If the
+// observeLock calls get as one OpLock, and tells the observer of the resulting holds. If the
 // observer panics, the holds are unlocked, since the caller never gets them.
 func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(context.Context) (H, error)) (locks H, err error) {
 	ctx, end := s.observe(ctx, e)
@@ -117,7 +123,7 @@ func observeLock[H anyHold](ctx context.Context, s *Session, e Event, get func(c
 		end(err)
 		ended = true
 	}()
-	err = fail.ErrUnknown // if the backend panics
+	err = fail.ErrUnknown // the outcome that the observer sees if the backend panics
 	locks, err = get(ctx)
 	if err == nil {
 		got = true

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// eventRecorder is a layer that writes down what it observes, and in which event the
-// calls of the backend are made.
+// eventRecorder is a layer that records the events that it observes, and the event in which each
+// backend call is made.
 type eventRecorder struct {
 	*backendtest.Double
 

@@ -81,7 +81,7 @@ func TestMaxHoldMayBeForEver(t *testing.T) {
 	})
 }
 
-// What the backend refuses is returned as it is, and nothing is left behind.
+// An InvalidError of the backend is returned unchanged, and nothing is left to release.
 func TestRefusalOfTheBackendIsReturned(t *testing.T) {
 	n := newDouble()
 	n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {

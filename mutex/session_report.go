@@ -24,9 +24,10 @@ type Reporter struct {
 // Reporter returns a new Reporter for the key of l. Keep it for as long as the work goes on.
 func (l *Leased) Reporter() *Reporter { return &Reporter{key: l.key, report: l.s.opts.Report} }
 
-// Report takes the outcome of one try. It passes the first error on, and drops those that follow.
-// The first nil after an error is passed on as an error that is ErrRecovered. It does not repeat
-// that a hold of its key has reached MaxHold, which the session reports itself.
+// Report records the outcome of one attempt. It passes the first error on to Options.Report, and
+// drops the errors that follow. The first nil after an error is passed on as an error that matches
+// ErrRecovered. If a hold of the Reporter's key has reached MaxHold, Report drops that error, since
+// the session reports it itself.
 func (r *Reporter) Report(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -48,7 +49,7 @@ func logReport(key string, err error) {
 	slog.Error(message, "key", key, "error", cause)
 }
 
-// logEntry returns the message and the error with which slog gets a reported error.
+// logEntry returns the message and the error to log for a reported error.
 func logEntry(err error) (message string, cause error) {
 	if waiting, ok := errors.AsType[*waitingError](err); ok {
 		return "distmutex: " + waiting.summary(), waiting.cause

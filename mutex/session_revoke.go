@@ -12,10 +12,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Revoke takes a lock from a holder that hangs, or ends a park. Deleting the key by hand would admit
-// the next holder while the old one still believes that it has the lock. Revoke returns nil only when
-// the term on which the holder may have relied is over, which takes at most the holder's TTL. The
-// next waiter gets the lock then.
+// Revoke takes a lock from a holder that hangs, or ends a park. Deleting the key by hand would
+// admit the next holder while the old one still believes that it has the lock. Revoke returns nil
+// only when the term on which the holder may have relied is over, which takes at most the holder's
+// TTL. The next waiter gets the lock then.
 //
 // The token is the one that Inspect returned. If that hold has ended, the error is ErrLost and
 // nothing has changed, so a later holder is safe. The exception is a lease that goroutines of one
@@ -26,8 +26,8 @@ import (
 // learns of it when it resumes, and only a resource that checks tokens is safe from it.
 //
 // If ctx ends while Revoke waits for the end of the term, the lock stays revoked. After an error
-// that is not ErrLost, Revoke can be called again. The error is errors.ErrUnsupported if the backend
-// can't revoke (backend.Revoker).
+// that is not ErrLost, Revoke can be called again. The error is errors.ErrUnsupported if the
+// backend can't revoke (backend.Revoker).
 func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (err error) {
 	key = strings.Clone(key)
 	if s.closed() {
@@ -55,9 +55,9 @@ func (s *Session) Revoke(ctx context.Context, key string, token backend.Token) (
 	}
 }
 
-// awaitHandOver gives the last holder of a lease that was handed over the time to tell the backend its
-// own token. Until then the backend knows one token for all holds of that lease. awaitHandOver leaves most of
-// the caller's time for the revocation.
+// awaitHandOver gives the last holder of a lease that was handed over the time to tell the backend
+// its own token. Until then the backend knows one token for all holds of that lease. awaitHandOver
+// leaves most of the caller's time for the revocation.
 func (s *Session) awaitHandOver(ctx context.Context, key string) {
 	limit := time.Second
 	if deadline, ok := ctx.Deadline(); ok {

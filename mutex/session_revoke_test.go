@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// withHangingRenewals is a client whose process stands still: none of its renewals are sent.
+// withHangingRenewals returns a client of m that acts like a paused process: none of its renewals
+// are sent.
 func withHangingRenewals(m *memory.Backend) backend.Backend {
 	d := backendtest.WithWait(m, m.Wait)
 	d.OnRenew(neverAnswer)
@@ -23,8 +24,8 @@ func withHangingRenewals(m *memory.Backend) backend.Backend {
 	}{d, m}
 }
 
-// The holder that is revoked has the lock until the end of its validity, as it believes, and
-// nobody else has it before that.
+// A revoked holder may believe that it has the lock until its validity ends, so nobody else gets
+// the lock before then.
 func TestRevokeEndsAHoldBeforeTheNextBegins(t *testing.T) {
 	for name, stuck := range map[string]bool{"of a process that lives": false, "of one that stands still": true} {
 		t.Run(name, func(t *testing.T) {
@@ -112,7 +113,7 @@ func TestLockStaysRevokedIfRevokeTimesOut(t *testing.T) {
 		if err != nil || !seen.Revoked || seen.Token != h.Token() {
 			t.Errorf("got %+v, %v; want it revoked", seen, err)
 		}
-		if err := m.Session().Revoke(t.Context(), "k", h.Token()); err != nil { // waits for the rest
+		if err := m.Session().Revoke(t.Context(), "k", h.Token()); err != nil { // waits for the rest of the term
 			t.Errorf("the second Revoke: %v", err)
 		}
 		wantKeyFree(t, b)
@@ -136,8 +137,8 @@ func TestRevokeSaysWhyItFails(t *testing.T) {
 	wantErr(t, s.Revoke(t.Context(), "k", 1), mutex.ErrClosed)
 }
 
-// forgetfulRevoker is a backend that has the old holder again when the revoked term is over, once: its
-// server was replaced by a replica that did not know.
+// forgetfulRevoker forgets the first revocation, and still has the old holder when the revoked term
+// is over. That happens if a replica that has missed the revocation replaces the server.
 type forgetfulRevoker struct {
 	*memory.Backend
 	calls int
@@ -163,7 +164,7 @@ func TestRevokeChecksAgainWhenTheTermEnds(t *testing.T) {
 	})
 }
 
-// The backend knows one token for all holds of a lease that is handed over, until the last one
+// The backend knows one token for all holds of a lease that is handed over, until the last holder
 // describes itself.
 func TestRevokeSparesALaterHolderOfTheSameSession(t *testing.T) {
 	for _, pause := range []time.Duration{0, 10 * ms, 500 * ms} {

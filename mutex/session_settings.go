@@ -12,12 +12,12 @@ import (
 
 // settings are the options of a session or of one lock. They never change.
 type settings struct {
-	// These have their defaults.
+	// In these fields, the defaults are filled in.
 	lease.Policy
 	Patience time.Duration
 	Report   func(key string, err error)
 
-	given      Options       // as the user set them
+	given      Options       // the options as the user set them
 	maxTTL     time.Duration // the backend's largest term
 	err        error         // an *InvalidError if the options are not valid
 	ownMinHold bool          // MinHold was set for this lock, and not for the session
@@ -96,8 +96,8 @@ func (o *settings) forJob() *settings {
 	return &job
 }
 
-// forReader returns the settings of an RWMutex's readers. MinHold and Linger are off, since the lease ends
-// with its last reader.
+// forReader returns the settings of an RWMutex's readers. MinHold and Linger are off, since the
+// lease ends with its last reader.
 func (o *settings) forReader() *settings {
 	reader := *o
 	reader.Reader = true
@@ -106,7 +106,8 @@ func (o *settings) forReader() *settings {
 	return &reader
 }
 
-// auxiliary returns the settings for a lock that only serves another, such as a semaphore's queue lock.
+// auxiliary returns the settings for a lock that only serves another, such as a semaphore's queue
+// lock.
 func (o *settings) auxiliary(label string) *settings {
 	aux := *o
 	aux.MinHold = 0

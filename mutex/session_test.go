@@ -26,7 +26,7 @@ func TestCloseFailsWaitersAndReleasesHolds(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {
 				inner := memory.New(nil)
-				mustHold(t, newMutex(t, inner, nil)) // keeps "k"
+				mustHold(t, newMutex(t, inner, nil)) // another session holds "k"
 				s, err := mutex.NewSession(b(inner), nil)
 				if err != nil {
 					t.Fatal(err)
@@ -112,7 +112,7 @@ func TestCloseWorksWithACancelledContextAndIsBounded(t *testing.T) {
 	})
 }
 
-// What works in the background is waited for, and ended at last.
+// Close waits for background releases, and cancels them when its context ends.
 func TestCloseEndsReleasesInTheBackground(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()
@@ -163,7 +163,7 @@ func TestSessionsOfOneProcessExcludeEachOther(t *testing.T) {
 	})
 }
 
-// Each call is told what ended it.
+// The context of each backend call has the cause that ended it.
 func TestCloseEndsCallsUnderWay(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		var causes []error
@@ -189,7 +189,7 @@ func TestCloseEndsCallsUnderWay(t *testing.T) {
 	})
 }
 
-// An Unlock that was not confirmed is tried again: what it leaves is Close's to say.
+// Close retries an Unlock that was not confirmed, and returns the error if the release fails again.
 func TestCloseRetriesAnUnconfirmedRelease(t *testing.T) {
 	for _, down := range []bool{false, true} {
 		runInBubble(t, func(t *testing.T) {
@@ -217,7 +217,7 @@ func TestCloseIsBoundedWithoutADeadline(t *testing.T) {
 		s, begin := newMutex(t, n, nil).Session(), time.Now()
 		mustHold(t, s.Mutex("k"))
 		n.OnAcquire(func(context.Context, backend.Lease) (backend.Lease, error) {
-			time.Sleep(time.Minute) // whatever its context says
+			time.Sleep(time.Minute) // ignores its context
 			return backend.Lease{}, errLinkDown
 		})
 		go s.Mutex("other").Lock(t.Context())

@@ -109,7 +109,7 @@ func TestAsyncUnlockReportsWhatItCannotReturn(t *testing.T) {
 func TestAsyncUnlockWaitsIfTooManyReleasesAreUnderWay(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		s := newSession(t, withReleaseDelay(time.Second, memory.New(nil)), &mutex.Options{AsyncUnlock: true})
-		for range 2 { // the room comes back
+		for range 2 { // the second round shows that finished releases make room again
 			begin := time.Now()
 			for i := range 256 {
 				wantNoErr(t, s.Mutex(fmt.Sprint(i)).Do(t.Context(), doNothing))
@@ -175,7 +175,8 @@ func TestAsyncUnlockLetsOthersGoFirstAfterHandOver(t *testing.T) {
 	})
 }
 
-// The look shows the slot as held, although its holder has gone on and may have taken another.
+// The probe shows the slot as held, although its holder has unlocked it and may have taken another
+// slot.
 func TestAsyncUnlockDuringAProbeRefusesNoTry(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		b := memory.New(nil)

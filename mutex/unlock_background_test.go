@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// What an outage leaves to be released waits for it without a goroutine, and is
-// released when it is over.
+// During an outage, the leases that have to be released wait without a goroutine each. They are
+// released when the outage is over.
 func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		const many = 3000
@@ -22,7 +22,7 @@ func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
 			if _, err := n.Inner.Acquire(ctx, l); err != nil {
 				t.Error(err)
 			}
-			return backend.Lease{}, errLinkDown // it was granted, and nobody is told
+			return backend.Lease{}, errLinkDown // the lease was granted, but the reply is lost
 		})
 		n.OnRelease(func(context.Context, backend.Lease) error {
 			time.Sleep(time.Second)
@@ -44,7 +44,8 @@ func TestOutageDoesNotPileUpGoroutines(t *testing.T) {
 		time.Sleep(time.Minute)
 		n.OnRelease(nil)
 		time.Sleep(2 * time.Second)
-		// The runtime may count up to 32 that have ended, while it moves them between its lists.
+		// The runtime may count up to 32 goroutines that have ended, while it moves them between
+		// its lists.
 		if got := runtime.NumGoroutine() - before; got > 64 {
 			t.Errorf("%d goroutines when all is well again", got)
 		}

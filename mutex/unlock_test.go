@@ -89,7 +89,7 @@ func TestUnlockWorksWithACancelledContext(t *testing.T) {
 func TestUnlockWaitsUntilTheLaterOfContextAndASecond(t *testing.T) {
 	for _, c := range []struct {
 		name         string
-		heldFor, ctx time.Duration // how long it was held; when ctx ends
+		heldFor, ctx time.Duration // ctx is the time after which Unlock's context ends
 		want         time.Duration
 		isDeadline   bool
 	}{
@@ -237,7 +237,8 @@ func TestOnlyOneOfManyConcurrentUnlocksSucceeds(t *testing.T) {
 	})
 }
 
-// The first one's outcome stayed unknown: there is an answer even so.
+// The outcome of the first Unlock stays unknown, but a repeat after the term gets a definite
+// answer.
 func TestUnlockRepeatedAfterTheTermIsDefinite(t *testing.T) {
 	runInBubble(t, func(t *testing.T) {
 		n := newDouble()

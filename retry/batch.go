@@ -14,10 +14,11 @@ import (
 )
 
 // AcquireBatch repeats the leases whose outcome is unknown, until one lease is granted or refused.
-// Then it postpones the others: the caller can't renew or release a grant that it does not know of.
+// Then it returns, with ErrPostponed for the rest, since the caller can't renew or release a grant
+// before it knows of it.
 func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	sent := make([]backend.Lease, len(wants))
-	open := make([]int, len(wants)) // the leases without an answer, by their index
+	open := make([]int, len(wants)) // the indexes of the leases without an answer
 	for i, want := range wants {
 		sent[i], open[i] = want.Started(), i
 	}
@@ -68,7 +69,8 @@ func (r *retryLayer) AcquireBatch(ctx context.Context, wants []backend.Lease) ([
 func isAnswered(r backend.Result) bool { return r.Err == nil || errors.Is(r.Err, backend.ErrHeld) }
 
 // acquireAgain makes another attempt for some of the leases. If the backend declines the batch, it
-// makes single calls: the layer can't decline any more, since the first attempt may have had an effect.
+// makes single calls: the layer can't decline any more, since the first attempt may have had an
+// effect.
 func (r *retryLayer) acquireAgain(ctx context.Context, all []backend.Lease, some []int) []backend.Result {
 	wants := make([]backend.Lease, len(some))
 	for j, i := range some {

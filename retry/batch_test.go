@@ -15,13 +15,14 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// lossyBatcher loses all results of its first batches, and then those of the key "lost" alone.
+// lossyBatcher loses all results of its first batches. After that it can go on losing the result
+// for the key "lost".
 type lossyBatcher struct {
 	*memory.Backend
-	batchesToLose      int   // how many batches are lost
-	keepsLosingOneKey  bool  // the key "lost" gets no answer in later batches either
-	declinesAfterFirst bool  // after the first batch
-	batchSizes         []int // of its batches
+	batchesToLose      int
+	keepsLosingOneKey  bool // the key "lost" gets no answer in later batches either
+	declinesAfterFirst bool
+	batchSizes         []int
 }
 
 func (b *lossyBatcher) Batches(self backend.Backend) bool { return self == b }
@@ -45,7 +46,7 @@ func TestBatchIsRepeatedUntilALeaseHasAnAnswer(t *testing.T) {
 		b       lossyBatcher
 		timeout time.Duration
 		sizes   []int
-		want    []string // for the keys free, lost and held
+		want    []string // the outcomes for the keys free, lost and held
 	}{
 		"until it is answered":   {lossyBatcher{batchesToLose: 2}, time.Hour, []int{3, 3, 3}, []string{"token 2", "token 3", "held"}},
 		"alone after a decline":  {lossyBatcher{batchesToLose: 9, declinesAfterFirst: true}, time.Hour, []int{3}, []string{"token 2", "token 3", "held"}},

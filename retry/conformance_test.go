@@ -23,7 +23,7 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// Over a link that loses something of every attempt the contract holds as well.
+// The contract also holds over a link that loses a request or a reply of every attempt.
 func TestConformanceOverALossyLink(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	conformance.Run(t, conformance.Harness{
@@ -34,8 +34,9 @@ func TestConformanceOverALossyLink(t *testing.T) {
 	})
 }
 
-// newLossyBackend loses the reply of the first Acquire of each owner, and its first Release
-// before it arrives. A stranger's Release arrives, so that the suite sees a plain ErrLost.
+// newLossyBackend returns a backend that loses the reply to each owner's first Acquire, and the
+// request of its first Release. The Release of an owner that never called Acquire does arrive, so
+// that the suite sees a plain ErrLost.
 func newLossyBackend() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	var seen sync.Map

@@ -70,7 +70,8 @@ func (f *flakyBackend) Acquire(ctx context.Context, want backend.Lease) (backend
 	return got, err
 }
 
-// The key was ours when the first reply got lost, and the repeat finds it so.
+// The first Acquire gets the key, but its reply is lost. The retry finds that the owner already
+// holds the key.
 func ExampleMiddleware() {
 	store := &flakyBackend{Backend: memory.New(nil)}
 	b := backend.Wrap(store, retry.Middleware(retry.FullJitter(time.Millisecond, 20*time.Millisecond)))

@@ -16,22 +16,22 @@ import (
 // Middleware repeats each Acquire and Release whose outcome is unknown, with the same lease and
 // with p's pauses. It panics if p is nil.
 //
-// It stops at a definite answer (backend.IsDefinite), at a closed client (backend.ErrClientClosed), when
-// ctx or the lease's term has ended, or when p says so. It then returns the error of the last attempt,
-// which also wraps ctx.Err() if ctx has ended.
+// It stops at a definite answer (backend.IsDefinite), at a closed client (backend.ErrClientClosed),
+// when ctx or the lease's term has ended, or when p says so. It then returns the error of the last
+// attempt, which also wraps ctx.Err() if ctx has ended.
 //
-// An error may say how long an outage lasts (backend.UnavailableFor), as in a quarantine. If the outage
-// outlasts the lease's term or the deadline of ctx, the layer returns that error at once. Otherwise it sleeps
-// p's pauses, and skips the attempts that fall within the outage. If p stops first, the layer makes one last
-// attempt, so that the error is up to date.
+// An error may say how long an outage lasts (backend.UnavailableFor), as in a quarantine. If the
+// outage outlasts the lease's term or the deadline of ctx, the layer returns that error at once.
+// Otherwise it pauses as p says, and skips the attempts that fall within the outage. If p stops
+// first, the layer makes one last attempt, so that the error is up to date.
 //
 // If a repeated Release finds the key held by another owner, it returns ErrLost although the first
-// attempt may have worked. A Hold of package mutex tells the two apart. Renew and Park are not
-// repeated, since the holder knows best when to call them again.
+// attempt may have worked. A Hold of package mutex distinguishes this case from a real loss. Renew
+// and Park are not repeated, since the holder knows best when to call them again.
 //
 // The layer offers batches if the backend does. It repeats a batch only until one of its leases is
-// granted or refused. Those that it would repeat further get backend.ErrPostponed, and package mutex
-// asks for each of them by a single Acquire. It does not repeat a Probe.
+// granted or refused. The leases that still need a retry then get backend.ErrPostponed, and package
+// mutex asks for each of them with a single Acquire. The layer does not repeat a Probe.
 func Middleware(p Policy) backend.Middleware {
 	if p == nil {
 		panic("retry: Middleware of a nil Policy")
@@ -62,7 +62,7 @@ func (r *retryLayer) Release(ctx context.Context, held backend.Lease) error {
 }
 
 func (r *retryLayer) repeat(ctx context.Context, l backend.Lease, call func(backend.Lease) error) error {
-	l = l.Started() // a repetition is the same call
+	l = l.Started() // all attempts must have the same Start
 	pace := pauseSchedule{policy: r.policy}
 	var tries attemptHistory
 	for {
@@ -81,13 +81,13 @@ func (r *retryLayer) repeat(ctx context.Context, l backend.Lease, call func(back
 
 // attemptHistory sums up the attempts for one lease so far.
 type attemptHistory struct {
-	maybeSent bool      // one of them may have reached the server
+	maybeSent bool      // an attempt may have reached the server
 	cause     error     // the caller's error if no attempt follows
-	outageEnd time.Time // as the last one has told it; zero if it is unknown
+	outageEnd time.Time // the end of the outage, according to the last error; zero if unknown
 }
 
-// record takes the outcome of an attempt for l. It reports whether another may follow, and returns the
-// caller's error if none does.
+// record notes the outcome of an attempt for l. It reports whether another attempt may follow, and
+// returns the error that the caller gets if none does.
 func (a *attemptHistory) record(ctx context.Context, l backend.Lease, err error) (again bool, _ error) {
 	if a.maybeSent && errors.Is(err, backend.ErrLost) {
 		return false, backend.Repeated(err)

@@ -18,8 +18,8 @@ import (
 
 var errLinkDown = errors.New("link down")
 
-// newScriptedBackend answers the calls in order, the last answer for ever. The answer errHang
-// waits for the end of ctx.
+// newScriptedBackend returns a backend that gives the answers in order, and then repeats the last
+// answer. The answer errHang blocks until ctx ends.
 func newScriptedBackend(answers ...error) *backendtest.Double {
 	d := backendtest.New(nil)
 	answer := func(ctx context.Context, l backend.Lease) error {
@@ -48,7 +48,7 @@ func newLease() backend.Lease {
 	return backend.Lease{Key: "k", Owner: "o", TTL: time.Second, Token: 7, Start: time.Now(), Ticket: "t"}
 }
 
-// retriedCalls are the two that are repeated.
+// retriedCalls has the two calls that the layer repeats.
 var retriedCalls = map[string]func(context.Context, backend.Backend, backend.Lease) error{
 	"acquire": func(ctx context.Context, b backend.Backend, l backend.Lease) error {
 		_, err := b.Acquire(ctx, l)
@@ -57,7 +57,8 @@ var retriedCalls = map[string]func(context.Context, backend.Backend, backend.Lea
 	"release": func(ctx context.Context, b backend.Backend, l backend.Lease) error { return b.Release(ctx, l) },
 }
 
-// refusingBackend calls refusal once for each request, and fails all of the request's leases with its error.
+// refusingBackend calls refusal once for each request, and fails all of the request's leases with
+// its error.
 type refusingBackend struct {
 	*memory.Backend
 	refusal func() error
@@ -75,7 +76,7 @@ func (r *refusingBackend) AcquireBatch(_ context.Context, wants []backend.Lease)
 	return slices.Repeat([]backend.Result{{Err: r.refusal()}}, len(wants)), nil
 }
 
-// retriedCallsAndBatch adds a batch of the lease and a second one.
+// retriedCallsAndBatch is retriedCalls plus an AcquireBatch of the given lease and a second lease.
 var retriedCallsAndBatch = map[string]func(context.Context, backend.Backend, backend.Lease) error{
 	"acquire": retriedCalls["acquire"],
 	"release": retriedCalls["release"],
@@ -90,7 +91,7 @@ var retriedCallsAndBatch = map[string]func(context.Context, backend.Backend, bac
 	},
 }
 
-// forEachRetriedCall runs f for both verbs in bubbles of their own.
+// forEachRetriedCall runs f for Acquire and for Release, each in its own synctest bubble.
 func forEachRetriedCall(t *testing.T, f func(*testing.T, func(context.Context, backend.Backend, backend.Lease) error)) {
 	for name, verb := range retriedCalls {
 		t.Run(name, func(t *testing.T) {
@@ -135,7 +136,7 @@ func TestGrantIsReturnedUnchanged(t *testing.T) {
 	})
 }
 
-// A zero Start is the moment of the call, and a repetition is no other call.
+// A zero Start means the moment of the call, and a retry is part of the same call.
 func TestRetriesKeepTheStartOfTheFirstAttempt(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(errLinkDown, errLinkDown, nil)
@@ -171,7 +172,7 @@ func TestRepeatsEndWithTheTerm(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(errLinkDown)
 		l := newLease()
-		time.Sleep(250 * ms) // the attempt is that old already
+		time.Sleep(250 * ms) // part of the term passes before the call
 		err := verb(t.Context(), retry.Middleware(retry.Constant(100*ms))(s), l)
 		if err != errLinkDown {
 			t.Errorf("got %v; want the last attempt's error", err)
@@ -182,7 +183,7 @@ func TestRepeatsEndWithTheTerm(t *testing.T) {
 	})
 }
 
-// A holder learns of its loss after the term: its release is sent all the same.
+// A holder may learn of its loss only after the term has ended. Its Release is still sent.
 func TestReleaseAfterTheTermIsSentOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedBackend(errLinkDown)
@@ -276,7 +277,8 @@ func TestEndOfContextEndsThePausesOfAnOutage(t *testing.T) {
 	})
 }
 
-// UnavailableFor has no end for a quorum whose majority fails in another way, but that is no known outage.
+// If a majority of a quorum fails with errors other than ErrUnavailable, UnavailableFor returns an
+// endless duration. The layer must not treat that as a known outage.
 func TestQuorumFailureWithoutAKnownOutageIsRepeated(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		quarantined := &backend.Error{Err: backend.ErrUnavailable, For: time.Hour}
@@ -306,7 +308,8 @@ func TestBackOffIsReset(t *testing.T) {
 	}
 }
 
-// Where ctx ends makes no difference: the error tells of both.
+// Whether ctx ends during a pause or during a retry, the error wraps both ctx.Err() and the earlier
+// failure.
 func TestEndOfContextKeepsTheCause(t *testing.T) {
 	for name, answers := range map[string][]error{
 		"while pausing": {errLinkDown},
@@ -341,7 +344,8 @@ func TestEndedContextIsNotRepeated(t *testing.T) {
 	})
 }
 
-// A time-out below that is not the caller's is an unknown outcome like another.
+// A time-out within the backend is not the caller's deadline, but an unknown outcome like any
+// other.
 func TestBackendsOwnTimeoutIsRepeated(t *testing.T) {
 	forEachRetriedCall(t, func(t *testing.T, verb func(context.Context, backend.Backend, backend.Lease) error) {
 		s := newScriptedBackend(context.DeadlineExceeded, nil)

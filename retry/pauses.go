@@ -11,10 +11,10 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// pauseSchedule are the pauses between the attempts of one call.
+// pauseSchedule produces the pauses between the attempts of one call.
 type pauseSchedule struct {
 	policy  Policy
-	backOff backoff.BackOff // made by the first pause
+	backOff backoff.BackOff // nil until the first pause
 	stopped bool
 }
 
@@ -32,9 +32,10 @@ func (p *pauseSchedule) next() time.Duration {
 	return pause
 }
 
-// skipUntil sleeps further pauses until an outage ends, and so skips the attempts that would fall within it. It returns
-// early if the policy or the term of l leaves no further pause. The attempt that follows then gets a fresh error.
-// It reports false if ctx ends first.
+// skipUntil sleeps through further pauses until an outage ends, and so skips the attempts that
+// would fall within it. It returns early if the policy stops, or if the next pause would outlast
+// the term of l. The attempt that follows then gets a fresh error. skipUntil returns false if ctx
+// ends first.
 func (p *pauseSchedule) skipUntil(ctx context.Context, outageEnd time.Time, l backend.Lease) bool {
 	for time.Now().Before(outageEnd) {
 		pause := p.next()
@@ -48,8 +49,8 @@ func (p *pauseSchedule) skipUntil(ctx context.Context, outageEnd time.Time, l ba
 	return true
 }
 
-// outageEnd returns the time before which a call that has just failed with err will fail again. It returns the
-// zero time if that is unknown.
+// outageEnd returns the time before which a call that has just failed with err will fail again. It
+// returns the zero time if that is unknown.
 func outageEnd(err error) time.Time {
 	left := backend.UnavailableFor(err)
 	if left <= 0 || !errors.Is(err, backend.ErrUnavailable) {

@@ -9,9 +9,9 @@
 // Always set a limit. Without one, the layer keeps trying until the context ends or the lease's TTL
 // is over, so that even TryLock and Unlock take many seconds while the store is down.
 //
-// [Decorrelated], [Exponential] and [Constant] are other ways to choose the pauses; doc/middleware.md
-// has a plot of them. Specialists can write a [Policy] of their own, from any back-off of
-// github.com/cenkalti/backoff/v4.
+// [Decorrelated], [Exponential] and [Constant] are other ways to choose the pauses;
+// doc/middleware.md has a plot of them. Specialists can write a [Policy] of their own, from any
+// back-off of github.com/cenkalti/backoff/v4.
 package retry
 
 import (
@@ -24,10 +24,11 @@ import (
 )
 
 // Policy makes a new back-off for each series of attempts. A BackOff has state and belongs to one
-// goroutine. The Policies of this package have none, so any number of goroutines may share them.
+// goroutine. The Policies of this package have no state, so any number of goroutines may share
+// them.
 //
-// A back-off gets a call of Reset before its first pause, as in backoff.Retry. It ends the attempts by
-// returning backoff.Stop.
+// A back-off's Reset is called before its first pause, as in backoff.Retry. The back-off ends the
+// attempts by returning backoff.Stop.
 type Policy func() backoff.BackOff
 
 // Constant waits d each time. It panics if d is not positive.
@@ -48,7 +49,7 @@ func Exponential(initial, longest time.Duration) Policy {
 			backoff.WithMaxInterval(longest),
 			backoff.WithMultiplier(2),
 			backoff.WithRandomizationFactor(0), // the default would exceed longest
-			backoff.WithMaxElapsedTime(0),      // the default would stop
+			backoff.WithMaxElapsedTime(0),      // the default would give up after a while
 		)
 	}
 }

@@ -15,7 +15,7 @@ import (
 
 const ms = time.Millisecond
 
-// firstWaits makes n waits of a fresh back-off.
+// firstWaits returns the first n waits of a fresh back-off.
 func firstWaits(p retry.Policy, n int) []time.Duration {
 	b := p()
 	waits := make([]time.Duration, n)
@@ -45,8 +45,8 @@ func TestPoliciesWithoutJitterAreExact(t *testing.T) {
 	}
 }
 
-// The ranges are used to both ends, and evenly: a mean that is off by a tenth
-// is ten standard deviations away.
+// The waits cover their whole range uniformly. The check of the mean is safe: an error of a tenth
+// is ten standard deviations.
 func TestFullJitterIsUniformUpToTheExponentialWait(t *testing.T) {
 	const draws = 4000
 	p := retry.FullJitter(10*ms, 100*ms)
@@ -90,12 +90,13 @@ func TestDecorrelatedStaysBetweenBaseAndThreeTimesTheLast(t *testing.T) {
 	if atLongest == 0 || atLongest == 200*50 {
 		t.Errorf("%d of %d waits are the longest", atLongest, 200*50)
 	}
-	if len(spread) < 15 { // of 20, in 200 draws
+	if len(spread) < 15 { // 200 draws should hit nearly all of the 20 values
 		t.Errorf("the first waits fall on %d different milliseconds; want nearly 20", len(spread))
 	}
 }
 
-// v4's own exponential stops after 15 minutes and exceeds its cap by half.
+// By default, the exponential back-off of backoff/v4 stops after 15 minutes and exceeds its cap by
+// half.
 func TestPoliciesNeverStopNorExceedTheirMaximum(t *testing.T) {
 	for name, p := range map[string]retry.Policy{
 		"constant":     retry.Constant(100 * ms),
@@ -150,7 +151,7 @@ func TestResetStartsAnew(t *testing.T) {
 	}
 }
 
-// A policy value that many share neither races nor runs dry.
+// Goroutines that share a Policy cause no data race, and each gets the full number of retries.
 func TestPolicyCanBeSharedByGoroutines(t *testing.T) {
 	p := retry.Limit(retry.FullJitter(ms, 10*ms), 3)
 	for range 2 {

@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// The server refuses connections. If it got the first call before, that may have been granted.
+// The server refuses connections. If the first attempt reached it before that, the key may have
+// been granted.
 func TestCallIsUnsentOnlyIfAllItsAttemptsAre(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// layerConfigs are the configurations whose cost is compared.
+// layerConfigs returns the configurations whose cost is compared.
 func layerConfigs(t testing.TB) map[string]backend.Middleware {
 	measured := func(o *telemetry.Options) backend.Middleware {
 		tel, err := telemetry.New(o)

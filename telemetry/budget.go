@@ -9,18 +9,20 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// lateSpan is the span that an operation did not get at its start. It may still get it at its end.
+// lateSpan describes a span that was not started when its operation began. The layer may still
+// create the span when the operation ends.
 type lateSpan struct {
 	name    string
 	options []trace.SpanStartOption
 }
 
-// startOperationSpan starts the span of o if the budget and the sampling of its hold allow it. The context that it returns
-// has the budget for the calls of the backend that o makes.
+// startOperationSpan starts the span of o if the budget and the sampling of its hold allow it. The
+// context that it returns has the budget for the calls of the backend that o makes.
 func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Event, name string, options []trace.SpanStartOption) context.Context {
 	muted := l.mutingLock(e)
 	if muted != nil && spanbudget.From(ctx) == nil {
-		// Count the failures of all muted keys together, or an outage would give each of them a span.
+		// Count the failures of all muted keys together, or an outage would give each of them a
+		// span.
 		ctx = spanbudget.With(ctx, muted.budget)
 	}
 	ctx, o.budget = spanbudget.Of(ctx)
@@ -33,8 +35,9 @@ func (l *layer) startOperationSpan(ctx context.Context, o *operation, e mutex.Ev
 	return ctx
 }
 
-// mutingLock returns the Lock of a renewal if that Lock had no span left for the key, and otherwise nil. Such a key's
-// renewals are not shown either, since the session would make spans for all keys in every term.
+// mutingLock returns the Lock that began the hold which e renews, if that Lock's budget had no span
+// left for the key. Otherwise it returns nil. The renewals of such a muted key get no spans either,
+// or the session would make spans for all keys in every term.
 func (l *layer) mutingLock(e mutex.Event) *operation {
 	if e.Op != mutex.OpRenew {
 		return nil
@@ -45,11 +48,12 @@ func (l *layer) mutingLock(e mutex.Event) *operation {
 	return nil
 }
 
-// followsUnsampledLock reports whether e would begin a trace of its own, for a hold of a request that is not
-// sampled. The sampler sees no parent there, so it can't follow the request's decision by itself.
+// followsUnsampledLock reports whether e would begin a trace of its own, for a hold of a request
+// that is not sampled. The sampler sees no parent there, so it can't follow the request's decision
+// by itself.
 //
-// A Lock without a parent span belongs to no request. The sampler then decides for each trace, so that one
-// decision does not hide all renewals of a leader.
+// A Lock without a parent span belongs to no request. The sampler then decides for each trace, so
+// that one decision does not hide all renewals of a leader.
 func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	lock := l.lockOperation(e)
 	if lock == nil {
@@ -61,11 +65,11 @@ func (l *layer) followsUnsampledLock(ctx context.Context, e mutex.Event) bool {
 	return beginsTrace && request.IsValid() && !sampled
 }
 
-// earnsLateSpan reports whether an operation without a span gets one after all. Among many keys, the reader
-// of a trace looks for those that have failed or were slow.
+// earnsLateSpan reports whether an operation without a span gets one after all. Among many keys,
+// the reader of a trace looks for those that have failed or were slow.
 func (o *operation) earnsLateSpan(ctx context.Context, out outcome) bool {
 	if o.op == mutex.OpRenew && ctx.Err() == context.Canceled {
-		return false // Unlock has cut it short, which is no trouble
+		return false // Unlock has canceled the renewal, which is not a failure
 	}
 	if out.err != nil {
 		return o.budget.TakeFailure()

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	maxSpansPerCall = 400 // of one call, as the package comment says
+	maxSpansPerCall = 400 // the limit that the package comment promises
 	manyKeys        = 450
 	fewKeys         = 5
 )
@@ -34,7 +34,7 @@ func keysUpTo(n int) (keys []string) {
 	return keys
 }
 
-// countSpans returns how many spans call starts, with what it leaves to the background.
+// countSpans returns how many spans call starts, including the spans of its background work.
 func (r *testRig) countSpans(call func()) int {
 	before := len(r.spans.Started())
 	call()
@@ -50,7 +50,8 @@ func (r *testRig) wantFewSpans(name string, call func()) {
 	}
 }
 
-// wantOneBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow with the nodes.
+// wantOneBudget is a stricter wantFewSpans for a call that locks nothing. The limit does not grow
+// with the nodes.
 func (r *testRig) wantOneBudget(name string, call func()) {
 	r.t.Helper()
 	const most = spanbudget.MaxKeys + spanbudget.MaxCalls + spanbudget.MaxFailures
@@ -66,7 +67,7 @@ func (r *testRig) wantNoErr(err error) {
 	}
 }
 
-// endedSpansFor returns the ended spans of a key that have the name.
+// endedSpansFor returns the ended spans with the given name and key.
 func (r *testRig) endedSpansFor(name, key string) []sdktrace.ReadOnlySpan {
 	return slices.DeleteFunc(r.spans.Ended(), func(s sdktrace.ReadOnlySpan) bool {
 		return s.Name() != name || !slices.Contains(s.Attributes(), attribute.String("distmutex.key", key))
@@ -85,7 +86,7 @@ func newFailingBackend(down *atomic.Bool) backend.Backend {
 	})(memory.New(nil))
 }
 
-// clusterRig is a rig whose session is on one server, or on a quorum of measured nodes.
+// clusterRig is a testRig whose session uses one server, or a quorum of measured nodes.
 type clusterRig struct {
 	*testRig
 	nodes int         // zero without a quorum
@@ -240,7 +241,7 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 			onServerAndQuorum(t, o, func(t *testing.T, c *clusterRig) {
 				hs := c.mustHoldAll(fewKeys)
 				want := fewKeys * (1 + c.nodes)
-				for range spanbudget.MaxKeys { // together they are more than one budget
+				for range spanbudget.MaxKeys { // together these calls would exceed a single budget
 					if got := c.countSpans(func() { c.wantNoErr(hs.Renew(t.Context())) }); got != want {
 						t.Fatalf("Renew has made %d spans, want %d", got, want)
 					}
@@ -260,7 +261,7 @@ func TestFewKeysKeepAllSpans(t *testing.T) {
 func TestLongLockMakesFewSpansAndKeepsItsHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
-		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, it polls
+		r.startSession(r.tel.Middleware(r.server.Double), &mutex.Options{TTL: ttl}) // without Wait, the session polls
 		r.holdElsewhere(10 * time.Minute)
 		r.wantFewSpans("Lock", func() { r.wantNoErr(r.m.Lock(t.Context())) })
 		time.Sleep(ttl / 2)

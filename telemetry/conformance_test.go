@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// The layers change nothing that the contract says of the backend below.
+// A backend still meets the contract when it is wrapped in the telemetry layers.
 func TestConformance(t *testing.T) {
 	effort.Full(t, "the suite through layers")
 	paced := retry.Middleware(retry.FullJitter(ms, 10*ms))

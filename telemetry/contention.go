@@ -10,46 +10,55 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// holder identifies a hold that is in somebody's way. It never changes.
+// holder identifies a hold that may block other callers. It is immutable.
 type holder struct {
-	token      backend.Token     // zero for readers, and if the store does not tell it
-	leaseToken backend.Token     // the token that the store has for it; see mutex.Event.LeaseToken
-	lockSpan   trace.SpanContext // of its Lock; valid only if that was traced in this process
+	token      backend.Token     // zero for readers, and if the store does not report it
+	leaseToken backend.Token     // the store's token for the hold; see mutex.Event.LeaseToken
+	lockSpan   trace.SpanContext // valid only if the holder's Lock was traced in this process
 }
 
 func (h *holder) isKnown() bool { return h.token != 0 || h.lockSpan.IsValid() }
 
-// lockID tells a semaphore from the mutex with the same key.
+// lockID identifies a lock. The number of slots distinguishes a semaphore from a mutex with the
+// same key.
 type lockID struct {
 	key   string
 	slots int
 }
 
-// contentionTracker knows who is in the way of the Locks of one layer. A Lock's own calls can't show that, since
-// only one goroutine of a session asks the store for a key, and none does while the session holds it.
+// contentionTracker records which holders block the Locks of one layer. A Lock's own calls can't
+// show that, since only one goroutine of a session asks the store for a key, and none does while
+// the session holds it.
 type contentionTracker struct {
 	mu    sync.Mutex
 	locks map[lockID]*lockState
 
-	// A lost hold blocks its session until Unlock, which is no event. The next call for the lock shows it.
+	// lostHolders has the holds that were lost. Such a hold blocks its session until Unlock, for
+	// which the layer gets no event. The next backend call for the lock shows that Unlock was
+	// called.
 	lostHolders map[lockID]*holder
 }
 
 // maxLostHolders bounds the lost holds that a layer remembers.
 const maxLostHolders = 1024
 
-// lockState exists while a lock is held or asked for.
+// lockState is the contention on one lock. It exists while the lock is held or asked for.
 type lockState struct {
-	inProgress int       // Locks in progress, and their calls of the backend
-	holds      list.List // of localHold, from old to new
-	refusedBy  *holder   // the store's last answer to a waiter, if that was ErrHeld
-	unanswered bool      // the last Acquire is under way, or the last call has failed
+	inProgress int       // the number of running Locks, plus their backend calls
+	holds      list.List // the elements are localHold, oldest first
 
-	// The Locks that nobody has blocked so far share these. Each is nil if there are none.
+	// refusedBy is the holder named in the store's last answer to a waiter, if that answer was
+	// ErrHeld.
+	refusedBy *holder
+
+	unanswered bool // the last Acquire is under way, or the last call has failed
+
+	// All writers that have not been blocked so far share writersBlocker, and all such readers
+	// share readersBlocker. Each is nil if there are no such Locks.
 	writersBlocker, readersBlocker *blockerRef
 }
 
-// blockerRef is the first holder in the way of a Lock. It is nil until there is one.
+// blockerRef points to the first holder that has blocked a Lock. It holds nil until a holder does.
 type blockerRef = atomic.Pointer[holder]
 
 type localHold struct {
@@ -77,7 +86,7 @@ func (c *contentionTracker) update(id lockID, f func(*lockState)) {
 	}
 }
 
-// beginLock notes that a Lock begins. leave has to follow.
+// beginLock notes that a Lock begins. The caller must call endLock later.
 func (c *contentionTracker) beginLock(id lockID, reader bool) (b *blockerRef) {
 	c.update(id, func(s *lockState) {
 		s.inProgress++
@@ -107,7 +116,7 @@ func (c *contentionTracker) endLock(id lockID) (unanswered bool) {
 	return unanswered
 }
 
-// beginRequest notes that an Acquire or a Wait begins. answered has to follow.
+// beginRequest notes that an Acquire or a Wait begins. The caller must call endRequest later.
 func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 	c.update(id, func(s *lockState) {
 		s.inProgress++
@@ -118,7 +127,8 @@ func (c *contentionTracker) beginRequest(id lockID, v *callKind) {
 	})
 }
 
-// endRequest notes the end of a call. refusal is nil unless it has refused a caller that goes on waiting.
+// endRequest notes the end of an Acquire or a Wait. refusal is the holder that has refused the
+// caller, or nil if there was no refusal or the caller does not go on waiting.
 func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) {
 	c.update(id, func(s *lockState) {
 		s.inProgress--
@@ -130,7 +140,7 @@ func (c *contentionTracker) endRequest(id lockID, failed bool, refusal *holder) 
 	})
 }
 
-// addHold notes a grant. Its result is for removeHold.
+// addHold notes a grant, and returns the element to pass to removeHold.
 func (c *contentionTracker) addHold(id lockID, h localHold) (e *list.Element) {
 	c.update(id, func(s *lockState) {
 		e = s.holds.PushBack(h)
@@ -163,7 +173,8 @@ func (c *contentionTracker) lostHolder(id lockID) *holder {
 	return c.lostHolders[id]
 }
 
-// recordBlockers tells the Locks that were not blocked so far who is in their way now, if anybody is.
+// recordBlockers stores the current blocking holder, if there is one, for all Locks that were not
+// blocked so far.
 func (s *lockState) recordBlockers(id lockID) {
 	if h := s.blockingHolder(id, false); h != nil && s.writersBlocker != nil {
 		s.writersBlocker.Store(h)
@@ -175,8 +186,8 @@ func (s *lockState) recordBlockers(id lockID) {
 	}
 }
 
-// blockingHolder returns the holder that a Lock has to wait for now, or nil. Of several it is the oldest, which
-// is the most likely to hang.
+// blockingHolder returns the holder that a Lock has to wait for now, or nil. If there are several,
+// it returns the oldest, which is the most likely to hang.
 func (s *lockState) blockingHolder(id lockID, reader bool) *holder {
 	if s.holds.Len() < max(id.slots, 1) {
 		return s.refusedBy
@@ -189,5 +200,5 @@ func (s *lockState) blockingHolder(id lockID, reader bool) *holder {
 	case newest.reader, id.slots > 0:
 		return oldest.holder
 	}
-	return newest.holder // the end of the hold before it may not be reported yet
+	return newest.holder // an older hold has ended, but that may not be reported yet
 }

@@ -70,7 +70,8 @@ func Example() {
 	// distmutex.failures
 }
 
-// newStdoutLogger logs to the standard output, without what differs from run to run.
+// newStdoutLogger returns a logger for the standard output. It omits times and durations, which
+// differ from run to run.
 func newStdoutLogger() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stdout, &slog.HandlerOptions{
 		Level: slog.LevelDebug,

@@ -11,26 +11,30 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// trackedHold is what one Lock has got: a key, or slots of a semaphore. It has one span.
+// trackedHold is what one Lock has acquired: a key, or slots of a semaphore. It has one span.
 type trackedHold struct {
-	callerSpan trace.Span // the caller's
+	callerSpan trace.Span
 
-	mu         sync.Mutex
-	span       trace.Span          // nil if it has none
-	parts      map[string]holdPart // by key; those that have not ended
-	mutedSlots map[string]bool     // the slots that the budget had no spans for, also after their end
-	endReason  mutex.Reason
-	lossErr    error
+	mu    sync.Mutex
+	span  trace.Span          // nil if the hold has no span
+	parts map[string]holdPart // the parts that have not ended, by key
+
+	// mutedSlots has the slots for which the budget had no span left. An entry stays after its slot
+	// has ended.
+	mutedSlots map[string]bool
+
+	endReason mutex.Reason
+	lossErr   error
 }
 
 // holdPart is one key of a hold.
 type holdPart struct {
 	lease   leaseID
 	holder  *holder
-	element *list.Element // for contention.removeHold
+	element *list.Element // the argument for contentionTracker.removeHold
 }
 
-// leaseID is how a store's refusal names a hold.
+// leaseID identifies a hold by its key and the token that the store reports with ErrHeld.
 type leaseID struct {
 	key   string
 	token backend.Token
@@ -105,7 +109,8 @@ func (h *trackedHold) isMuted(key string) bool {
 	return h.mutedSlots[key]
 }
 
-// onHoldEnded returns the function that takes the error of the loss, or nil if the hold was not measured.
+// onHoldEnded records the end of a hold. It returns a function to be called with the error of the
+// loss, if any. It returns nil if the hold was not measured.
 func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	o := l.lockOperation(e)
 	if o == nil {
@@ -119,7 +124,8 @@ func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 			m.lost.Add(ctx, 1, m.optionsFor(why).add...)
 		}
 	}
-	key, why := e.Key, e.Why // or e would escape, also while nothing records
+	// Copy the fields. Capturing e would move it to the heap, even while nothing is recorded.
+	key, why := e.Key, e.Why
 	return func(loss error) {
 		if p, ok := o.lock.hold.endPart(key, why, loss); ok {
 			l.contention.removeHold(o.lock.id, p.element, loss != nil)
@@ -128,8 +134,8 @@ func (l *layer) onHoldEnded(ctx context.Context, e mutex.Event) func(error) {
 	}
 }
 
-// endPart removes the part of key, and returns it. The span ends with the last part, and shows the loss
-// that has caused any others.
+// endPart removes and returns the part for key. The hold's span ends with the last part. If one
+// loss has caused others, the span shows the original loss.
 func (h *trackedHold) endPart(key string, why mutex.Reason, loss error) (_ holdPart, found bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

@@ -21,7 +21,7 @@ import (
 // renewingOptions makes a hold renew at about 3 s, 6 s and so on.
 var renewingOptions = &mutex.Options{TTL: ttl, MaxHold: time.Minute}
 
-// withAcquireSpans is what the start of a hold leaves in spans and metrics.
+// withAcquireSpans returns spans plus the spans of an uncontended Lock.
 func withAcquireSpans(spans ...string) []string {
 	return append(spans,
 		"acquire attempt < acquire lock: 0s, ok, token 1",
@@ -129,8 +129,9 @@ func TestFailedRenewalsOfAnUnsampledRequestHaveSpans(t *testing.T) {
 	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.wantNoErr(r.m.Lock(unsampledContext(t)))
 		var want []string
-		for range spanbudget.MaxFailures + 1 { // each has a budget of its own
-			r.wantNoErr(r.m.Current().Renew(t.Context())) // so that no regular renewal is due during the failure
+		for range spanbudget.MaxFailures + 1 { // each renewal has its own budget
+			// Renew now, so that no regular renewal is due during the failure.
+			r.wantNoErr(r.m.Current().Renew(t.Context()))
 			r.server.answerRenewalsWith(errConnReset)
 			_ = r.m.Current().Renew(t.Context())
 			r.server.answerRenewalsWith(nil)
@@ -156,7 +157,8 @@ func TestUnlockThatCutsAnUnsampledRenewalShortLeavesNoSpan(t *testing.T) {
 	})
 }
 
-// lockDroppingSampler is a sampler that ignores parents, and has a decision of its own for the span of a Lock.
+// lockDroppingSampler ignores the parent's decision. If it is true, it drops the "acquire lock"
+// spans. It samples all other spans.
 type lockDroppingSampler bool
 
 func (lockDroppingSampler) Description() string { return "all, or all but Locks" }
@@ -193,7 +195,8 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 	}
 }
 
-// The store is away for most of a term. Each attempt is quick, so only the validity shows the danger.
+// The store is down for most of a term. Each attempt is quick, so only the validity metric shows
+// the danger.
 func TestValidityShowsALateRenewal(t *testing.T) {
 	for outage, want := range map[time.Duration][2]float64{0: {0.6, 0.7}, 8 * time.Second: {0, 0.2}} {
 		runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
@@ -220,7 +223,7 @@ func TestFailedRenewalsHaveFailedSpans(t *testing.T) {
 	runWithRig(t, renewingOptions, func(t *testing.T, r *testRig) {
 		r.server.answerRenewalsWith(errConnReset)
 		r.mustLock()
-		time.Sleep(3500 * ms) // the first is due between 2.9 and 3.3 s
+		time.Sleep(3500 * ms) // the first renewal is due between 2.9 and 3.3 s
 		all := r.endedSpans()["renew lock"]
 		if len(all) == 0 {
 			t.Fatal("no renewal")
@@ -259,7 +262,7 @@ func TestUnansweredRenewalHasAnUnknownOutcome(t *testing.T) {
 			t.Error("no renewal")
 		}
 		for _, s := range all {
-			failed := s.EndTime().Before(closed) // Close cancels the last one, which is no failure
+			failed := s.EndTime().Before(closed) // Close cancels the last renewal, which is not a failure
 			want := ", canceled, token 1"
 			if failed {
 				want = ", !unknown, token 1, cause unavailable"
@@ -287,7 +290,7 @@ func TestEachKindOfLossIsCountedOnce(t *testing.T) {
 	}{
 		mutex.Expired: {
 			end: func(t *testing.T, r *testRig) { time.Sleep(ttl) },
-			// Unlock releases in the background what may still be there.
+			// Unlock releases the lease in the background, in case the store still has it.
 			spans:   []string{"release attempt: 0s, !lost, token 1", "hold lock < acquire lock: 9.897s, !lost, token 1, reason expired"},
 			metrics: []string{`hold.duration{reason=expired} 1: 9.897s`},
 		},

@@ -27,7 +27,7 @@ type layer struct {
 	stalls     stallTracker
 }
 
-// observerLayer is a layer that is also an observer.
+// observerLayer is a backend layer that is also a mutex.Observer.
 type observerLayer struct {
 	_ bypass.Safe
 	*backend.Stack
@@ -37,7 +37,7 @@ type observerLayer struct {
 
 func (o *observerLayer) Unwrap() backend.Backend { return o.inner }
 
-// waitingObserverLayer is observing with the Wait of its hooks.
+// waitingObserverLayer is an observerLayer with a Wait method, which also goes through the hooks.
 type waitingObserverLayer struct {
 	_ bypass.Safe
 	*observerLayer
@@ -47,7 +47,8 @@ type waitingObserverLayer struct {
 // errPanicked is the outcome of a call of the backend that did not return.
 var errPanicked = errors.New("the backend panicked")
 
-// around measures the calls that have a verb. A batch is one attempt, under its first key.
+// around measures the calls that are listed in callKindByOp. A batch counts as one attempt, under
+// its first key.
 func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, err error) {
 	v := callKindByOp[of.Op]
 	switch {
@@ -64,11 +65,13 @@ func (l *layer) around(ctx context.Context, of backend.Call) (r backend.Reply, e
 	return of.Next(lazy.Keep(ctx, traced))
 }
 
-// callKind is a method of the backend.
+// callKind describes how one method of the backend appears in metrics and spans.
 type callKind struct {
 	name     string
 	spanName string
-	partOf   mutex.Op // within this operation, the call has no span of its own
+
+	// partOf is the operation within which the call has no span of its own.
+	partOf mutex.Op
 }
 
 var (
@@ -85,21 +88,22 @@ func (v *callKind) canGrant() bool { return v == acquireCall || v == waitCall ||
 
 var callKindByOp = map[backend.Op]*callKind{backend.OpAcquire: acquireCall, backend.OpRenew: renewCall, backend.OpPark: parkCall, backend.OpRelease: releaseCall}
 
-// backendCall is one call of the backend. Only l and verb are set unless it is measured.
+// backendCall is one call of the backend. If the call is not measured, only layer and kind are set.
 type backendCall struct {
 	layer     *layer
 	parent    *operation // the operation that makes the call, or nil
 	kind      *callKind
 	keys      []string
 	span      *trace.Span // a pointer, since spans need not be comparable
-	spanOwner *lockCall   // has adopted the span; or nil
+	spanOwner *lockCall   // the Lock that has adopted the span, or nil
 	begun     time.Time
 }
 
-// outerCall is what the layer of a session tells the layers of a quorum's nodes about a call of a Lock.
+// outerCall describes a backend call that a Lock makes. The session's layer passes it in the
+// context to the layers of a quorum's nodes.
 type outerCall struct {
 	lock   *lockCall
-	hidden bool // the call has no span, so its parts get none
+	hidden bool // the call has no span, so the nodes' calls get none
 }
 
 type outerCallKey struct{}
@@ -142,7 +146,7 @@ func (l *layer) beginBackendCall(ctx context.Context, v *callKind, of backend.Ca
 	if !tracing || a.hidden {
 		return ctx, c
 	}
-	if !c.asksForLock() { // otherwise beginCall has asked the budget
+	if !c.asksForLock() { // otherwise beginCall has already charged the budget
 		var budget *spanbudget.Budget
 		ctx, budget = spanbudget.Of(ctx)
 		if !budget.TakeCall() {
@@ -180,7 +184,8 @@ func (c backendCall) refusedBy(r backend.Reply, err error) *holder {
 	return nil
 }
 
-// startSpan starts a span with the key and the node, and marks that of a reader.
+// startSpan starts a span with the key and the node as attributes. A reader's span also gets
+// attrReader.
 func (l *layer) startSpan(ctx context.Context, name, key string, more ...trace.SpanStartOption) (context.Context, trace.Span) {
 	attrs := append(make([]attribute.KeyValue, 0, 2), attrKey.String(validText(key)))
 	if l.node != "" {
@@ -198,9 +203,10 @@ func (l *layer) startSpan(ctx context.Context, name, key string, more ...trace.S
 // end records the outcome of a call that was made with token.
 func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Reply, err error) {
 	granted := err == nil && r.Lease().TTL > 0
-	declined := (c.kind == parkCall || c.kind == batchCall) && errors.Is(err, errors.ErrUnsupported) // the caller makes other calls
+	// After ErrUnsupported the caller falls back on other calls.
+	declined := (c.kind == parkCall || c.kind == batchCall) && errors.Is(err, errors.ErrUnsupported)
 	if c.parent != nil && (c.kind == waitCall && granted || c.kind == batchCall && !declined) {
-		c.parent.attempts.Add(1) // no Acquire follows
+		c.parent.attempts.Add(1) // count the attempt here, since no Acquire follows
 	}
 	if c.begun.IsZero() && c.span == nil && !c.asksForLock() {
 		return
@@ -230,15 +236,16 @@ func (c backendCall) end(ctx context.Context, token backend.Token, r backend.Rep
 	if granted {
 		token = r.Lease().Token
 	} else if c.kind == acquireCall || c.kind == waitCall {
-		token = 0 // it was only a floor
+		token = 0 // the caller's token was only a floor
 	}
-	if token != 0 && span.IsRecording() && !isReaderContext(ctx) { // that of a reader fences nothing
+	if token != 0 && span.IsRecording() && !isReaderContext(ctx) { // a reader's token fences nothing
 		span.SetAttributes(attrToken.Int64(int64(token)))
 	}
 	o.endSpan(span)
 }
 
-// batchError returns the error that stands for a batch: its first failure, or else a refusal, or nil.
+// batchError returns the error that stands for a batch: its first failure, or else a refusal, or
+// nil.
 func batchError(results []backend.Result, err error) error {
 	for _, r := range results {
 		if r.Err != nil && !errors.Is(r.Err, backend.ErrHeld) {

@@ -15,34 +15,42 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// minReportedWait is the time from which a delay within the session counts as a wait.
+// minReportedWait is the shortest delay within the session that counts as a wait.
 const minReportedWait = time.Millisecond
 
-// lockCall is what the operation of a Lock knows beyond any other: who blocked it, and which calls of the
-// backend belong in its trace.
+// lockCall is the extra state of an operation that is a Lock: which holder blocked it, and which
+// backend calls belong in its trace.
 //
-// A call can outlive its Lock, and serve the session's next caller. So a Lock that gives up ends the spans
-// of its calls, and a Lock that waits without a call of its own gets a wait span all the same.
+// A backend call can outlive its Lock, and serve the session's next caller. So a Lock that gives up
+// ends the spans of its calls, and a Lock that waits without a call of its own still gets a wait
+// span.
 type lockCall struct {
 	layer           *layer
 	operation       *operation
-	ctx             context.Context // has the Lock's span
+	ctx             context.Context // the context with the Lock's span
 	id              lockID
 	leader          bool
 	ctxEndedAtStart bool // the caller's context had ended before the Lock began
 	hold            trackedHold
 
-	mu                sync.Mutex
-	blocker           *blockerRef   // nil once the Lock is granted
-	holder            *holder       // the first in its way; see firstHolder
-	grantedToken      backend.Token // of the grant
-	openSpans         []*trace.Span // of the Acquires and Waits under way, also those of nodes
-	hasCallSpan       bool          // a call has got a span
-	untracedWaitStart time.Time     // the beginning of a wait that no span shows; or zero
-	gaveUp            bool
+	mu           sync.Mutex
+	blocker      *blockerRef // nil once the Lock is granted
+	holder       *holder     // the first holder that blocked the Lock; see firstHolder
+	grantedToken backend.Token
+
+	// openSpans has the spans of the Acquires and Waits in progress, including the calls of nodes.
+	openSpans []*trace.Span
+
+	hasCallSpan bool // at least one backend call has got a span
+
+	// untracedWaitStart is the beginning of a wait that no span shows yet, or zero if there is no
+	// such wait.
+	untracedWaitStart time.Time
+
+	gaveUp bool
 }
 
-// newLockCall begins to follow a Lock. end has to be called.
+// newLockCall begins to track a Lock. The caller must call end later.
 func (l *layer) newLockCall(ctx context.Context, o *operation, e mutex.Event) *lockCall {
 	id := lockID{e.Key, e.Slots}
 	return &lockCall{
@@ -53,7 +61,8 @@ func (l *layer) newLockCall(ctx context.Context, o *operation, e mutex.Event) *l
 
 func (c *lockCall) isSemaphore() bool { return c.id.slots > 0 }
 
-// wantsKey reports whether key is the lock or one of its slots, and no auxiliary lock.
+// wantsKey reports whether key is the lock itself or one of its slots, rather than an auxiliary
+// lock.
 func (c *lockCall) wantsKey(key string) bool {
 	if !c.isSemaphore() {
 		return key == c.id.key
@@ -62,8 +71,8 @@ func (c *lockCall) wantsKey(key string) bool {
 	return err == nil && slot < c.id.slots
 }
 
-// beginCall notes that a call of the backend begins, and reports whether it gets a span. Of a semaphore only
-// the first does, since it makes several for each slot.
+// beginCall notes that a call of the backend begins, and reports whether the call gets a span. Only
+// the first call of a semaphore gets a span, since a semaphore makes several calls for each slot.
 func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -72,7 +81,9 @@ func (c *lockCall) beginCall(v *callKind) (shown bool) {
 	case !c.operation.recorded, c.isSemaphore() && c.hasCallSpan:
 		return false
 	case !v.canGrant():
-		return true // it may be the work of a later call, so the layer asks the budget of its context
+		// The request may belong to a later call of the program, so the layer charges the budget in
+		// the request's context instead.
+		return true
 	case c.gaveUp:
 		return false
 	case !c.operation.budget.TakeCall():
@@ -95,7 +106,8 @@ func (c *lockCall) hasGivenUp() bool {
 	return c.gaveUp
 }
 
-// adoptSpan has the span of an Acquire or a Wait end when the Lock gives up, unless disown comes first.
+// adoptSpan makes the span of an Acquire or a Wait end when the Lock gives up, unless disownSpan is
+// called first.
 func (c *lockCall) adoptSpan(span *trace.Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -105,7 +117,8 @@ func (c *lockCall) adoptSpan(span *trace.Span) {
 	}
 }
 
-// disownSpan reports whether the span is still open. The caller then has to end it.
+// disownSpan undoes adoptSpan, and reports whether the span is still open. If so, the caller has to
+// end it.
 func (c *lockCall) disownSpan(span *trace.Span) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -126,7 +139,7 @@ func (c *lockCall) noteAnswer(failed bool, by *holder) {
 		c.noteRefusal(by)
 	}
 	if c.operation.try {
-		by = nil // nobody waits behind a try
+		by = nil // nobody waits behind a TryLock
 	}
 	c.layer.contention.endRequest(c.id, failed, by)
 }
@@ -141,13 +154,14 @@ func (c *lockCall) noteRefusal(by *holder) {
 	if c.blocker == nil {
 		return
 	}
-	// The store does not name readers, but the layer knows its own.
+	// The store does not name readers, but the layer knows the readers that have locked through it.
 	if local := c.blocker.Load(); local != nil && !by.isKnown() {
 		c.holder = local
 	}
 }
 
-// noteGrant notes that the Lock has a hold, which must not count as one in its own way.
+// noteGrant notes that the Lock has been granted. The Lock's own hold must not count as its
+// blocker.
 func (c *lockCall) noteGrant(token backend.Token) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -156,7 +170,7 @@ func (c *lockCall) noteGrant(token backend.Token) {
 	c.grantedToken = token
 }
 
-// end records who was in the Lock's way, and returns out with its cause.
+// end records which holder blocked the Lock, and returns out with its cause filled in.
 func (c *lockCall) end(out outcome) outcome {
 	unanswered := c.layer.contention.endLock(c.id)
 	c.mu.Lock()
@@ -191,7 +205,8 @@ func (c *lockCall) hasWaited() bool {
 	return c.holder != nil
 }
 
-// addHolderToSpan names the first holder in the Lock's way on the Lock's span.
+// addHolderToSpan adds the token of the first blocking holder, and a link to that holder, to the
+// Lock's span.
 func (c *lockCall) addHolderToSpan(span trace.Span) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -206,7 +221,7 @@ func (c *lockCall) addHolderToSpan(span trace.Span) {
 	}
 }
 
-// The methods below expect mu locked.
+// The caller of each method below must hold c.mu.
 
 // firstHolder returns the first hold that the Lock has waited for so far, or nil.
 func (c *lockCall) firstHolder() *holder {
@@ -216,8 +231,9 @@ func (c *lockCall) firstHolder() *holder {
 	return c.holder
 }
 
-// causeOf says whether the lock or the store has made the caller give up. The error alone does not: a
-// session also returns ErrHeld to callers behind a goroutine that waits for a silent store.
+// causeOf says whether a holder or the store has made the caller give up. The error alone does not
+// show that: a session also returns ErrHeld to callers behind a goroutine that waits for an
+// unresponsive store.
 func (c *lockCall) causeOf(out outcome, unanswered bool) errorCause {
 	if out.err == nil || out.cause != "" || c.ctxEndedAtStart {
 		return out.cause
@@ -247,7 +263,8 @@ func (c *lockCall) measureStall(out outcome) {
 		return
 	}
 	var token backend.Token
-	if c.holder != nil && !c.isSemaphore() { // another token may be another slot's
+	// For a semaphore, a different token may only mean a different slot.
+	if c.holder != nil && !c.isSemaphore() {
 		token = c.holder.leaseToken
 	}
 	m := c.layer.tel.meters
@@ -261,7 +278,8 @@ func (c *lockCall) endOpenSpans() {
 	c.openSpans = nil
 }
 
-// addWaitSpan adds a span for the wait that ends now, unless a call shows it.
+// addWaitSpan adds a span for the wait that ends now, unless the span of a backend call already
+// covers that wait.
 func (c *lockCall) addWaitSpan(out outcome) {
 	if c.operation.try || c.untracedWaitStart.IsZero() || time.Since(c.untracedWaitStart) < minReportedWait {
 		return

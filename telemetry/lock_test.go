@@ -122,7 +122,7 @@ func TestLockThatGivesUpWaitingHasNoFailedSpan(t *testing.T) {
 				label := "cause=blocked,"
 				metrics := []string{`failures{cause=blocked,operation=acquire} 1`, `stall.duration{} 1: 0s`}
 				if outcome == "closed" {
-					waited = "canceled" // by the session
+					waited = "canceled" // the session cancels the wait
 					cause = ""
 					label = ""
 					metrics = nil
@@ -138,7 +138,7 @@ func TestLockThatGivesUpWaitingHasNoFailedSpan(t *testing.T) {
 	}
 }
 
-// neverAnswer never answers.
+// neverAnswer blocks until ctx ends.
 func neverAnswer(ctx context.Context, _ backend.Lease) (backend.Lease, error) {
 	<-ctx.Done()
 	return backend.Lease{}, ctx.Err()
@@ -204,7 +204,7 @@ func TestLockWithACanceledContextCountsNoAttempt(t *testing.T) {
 
 func TestLockGrantedTooLateHasTheOutcomeLate(t *testing.T) {
 	runWithRig(t, nil, func(t *testing.T, r *testRig) {
-		r.startSession(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // for one attempt
+		r.startSession(r.tel.Middleware(r.server), &mutex.Options{Patience: -1}) // allow only one attempt
 		r.server.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := r.server.Inner.Acquire(ctx, want)
 			time.Sleep(ttl)

@@ -9,14 +9,14 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Log returns a layer that logs which locks are waited for, held and lost. If l is nil,
-// each record goes to the current slog.Default. Like the layer of Middleware, it
-// is a mutex.Observer and passes events on to an observer below.
+// Log returns a layer that logs which locks are waited for, held and lost. If l is nil, each record
+// goes to the current slog.Default. Like the layer of Middleware, it is a mutex.Observer and passes
+// events on to an observer below.
 //
-// A lock that expired or was taken is logged as an error. These are warnings: a
-// hold that MaxHold or Close ended, a failed renewal, and each Session.Revoke.
-// Everything else has the debug level, since the caller gets the error. A record
-// has the key and any token, but never the owner. That of a reader has reader=true.
+// A lock that expired or was taken is logged as an error. These are warnings: a hold that MaxHold
+// or Close ended, a failed renewal, and each Session.Revoke. Everything else has the debug level,
+// since the caller gets the error. A record has the key and any token, but never the owner. A
+// reader's record has reader=true.
 func Log(l *slog.Logger) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		lg := &logObserver{l: l}
@@ -32,7 +32,7 @@ func LogNode(l *slog.Logger) func(backend.NodeState) {
 	return func(s backend.NodeState) {
 		to, node := loggerOrDefault(l), validText(s.Name)
 		switch {
-		case !s.Aside && s.Err != nil: // its quarantine is reported next
+		case !s.Aside && s.Err != nil: // log nothing: the node's quarantine is reported next
 		case !s.Aside:
 			to.Info("distmutex: node in use again", "node", node)
 		case s.Err == nil:
@@ -55,7 +55,7 @@ type logObserver struct {
 	l    *slog.Logger
 }
 
-// Observe makes a logger a mutex.Observer.
+// Observe implements mutex.Observer.
 func (lg *logObserver) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	if token, ok := ctx.Value(lg).(*backend.Token); ok && e.Op == mutex.OpAcquired {
 		*token = e.Token

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// logBuffer is a log: its lines without the time.
+// logBuffer collects log lines, without their times.
 type logBuffer struct{ bytes.Buffer }
 
 func (r *logBuffer) logger(at slog.Level) *slog.Logger {
@@ -146,8 +146,8 @@ func TestStackedObserversBothGetEvents(t *testing.T) {
 	}
 }
 
-// Two instrumentations, say of different providers, don't take each other's
-// operations for their own.
+// Two instrumentations, for example with different providers, don't mistake each other's operations
+// for their own.
 func TestStackedInstrumentationsMeasureIndependently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		outer, inner := newRig(t, nil), newRig(t, nil)
@@ -167,7 +167,7 @@ func TestStackedInstrumentationsMeasureIndependently(t *testing.T) {
 	})
 }
 
-// The layer above a retry sees a call once, the one below each repetition.
+// A layer above the retry layer sees a call once. A layer below it sees each repetition.
 func TestLayerBelowRetrySeesEachAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -185,7 +185,7 @@ func TestLayerBelowRetrySeesEachAttempt(t *testing.T) {
 	})
 }
 
-// withoutWaiter hides what a backend offers besides its verbs.
+// withoutWaiter hides the optional interfaces of a backend.
 type withoutWaiter struct{ backend.Backend }
 
 func TestLayersOfferWaitOnlyIfTheBackendDoes(t *testing.T) {

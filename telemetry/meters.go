@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The attributes.
+// These are the attribute keys of spans and metrics.
 const (
 	attrKey       = attribute.Key("distmutex.key")
 	attrKeys      = attribute.Key("distmutex.keys")
@@ -32,8 +32,8 @@ const (
 	attrError     = attribute.Key("error.type")
 )
 
-// The upper bounds of the buckets. Those of waits and holds cover long jobs, and
-// those of calls cover the usual time-outs.
+// These are the upper bounds of the histogram buckets. The buckets for waits and holds cover long
+// jobs, and the buckets for calls cover the usual time-outs.
 var (
 	waitBounds     = []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 5, 10, 30, 60, 300}
 	holdBounds     = []float64{.001, .0025, .005, .01, .025, .05, .075, .1, .15, .25, .5, .75, 1, 1.5, 2.5, 5, 7.5, 10, 15, 30, 60, 120, 300, 900, 1800, 3600}
@@ -43,12 +43,16 @@ var (
 	attemptBounds  = []float64{0, 1, 2, 3, 4, 6, 8, 12, 16, 32, 64}
 )
 
-// meters are the instruments, and the sets of attributes that they were used with.
+// meters holds the metric instruments, and a cache of their attribute sets.
 type meters struct {
-	withKey            bool
-	optionsCache       sync.Map             // labels to *set
-	startedKeys        sync.Map             // the keys whose counters have their series; only "" unless withKey
-	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK at New
+	withKey      bool
+	optionsCache sync.Map // maps metricLabels to *measurementOptions
+
+	// startedKeys has the keys for which startCounters has run. Without withKey, the only key is
+	// "".
+	startedKeys sync.Map
+
+	providerWithoutSDK metric.MeterProvider // the global provider, if it had no SDK when New ran
 
 	acquire, hold, renew, release, node, validity, stall metric.Float64Histogram
 	attempts                                             metric.Int64Histogram
@@ -107,7 +111,7 @@ func (m *meters) enabled(ctx context.Context) bool {
 // lossReasons are the values of distmutex.reason on distmutex.lost.
 var lossReasons = []mutex.Reason{mutex.Expired, mutex.Taken, mutex.MaxHold, mutex.Closed, mutex.Together}
 
-// failureKindByOp has the values of distmutex.operation on distmutex.failures.
+// counted maps each operation that distmutex.failures counts to its value of distmutex.operation.
 var failureKindByOp = map[mutex.Op]*callKind{mutex.OpLock: acquireCall, mutex.OpRenew: renewCall, mutex.OpUnlock: releaseCall}
 
 // startCounters makes the series of the counters exist with the value 0. An alert on a rising
@@ -148,14 +152,14 @@ func (m *meters) addFailures(ctx context.Context, n int64, key string, v *callKi
 // metricLabels are the attributes of a measurement; empty ones are left out.
 type metricLabels struct{ key, outcome, errorType, reason, node, operation, cause string }
 
-// measurementOptions is labels converted to the options that instruments take.
+// measurementOptions is a metricLabels value converted to the options that instruments take.
 type measurementOptions struct {
 	record []metric.RecordOption
 	add    []metric.AddOption
 }
 
-// optionsFor returns the set for l. It caches sets without a key, since only their number
-// is bounded.
+// optionsFor returns the options for l. It caches them only for labels without a key, since the
+// number of keys is unbounded.
 func (m *meters) optionsFor(l metricLabels) *measurementOptions {
 	if !m.withKey {
 		l.key = ""
@@ -188,8 +192,8 @@ func (m *meters) recordDuration(ctx context.Context, h metric.Float64Histogram, 
 	h.Record(ctx, d.Seconds(), m.optionsFor(l).record...)
 }
 
-// setAside adds up changes, so that the sum is right even if they come from several
-// quorums or out of order.
+// setAside records a change of a node's state. It adds 1 or -1, so that the sum is right even if
+// changes come from several quorums or out of order.
 func (m *meters) setAside(s backend.NodeState) {
 	by := int64(-1)
 	if s.Aside {

@@ -14,11 +14,11 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// wantMetrics compares all metrics with want; each is
+// wantMetrics compares all metrics with want. Each entry has the form
 //
 //	name{attributes} value
 //
-// the names without distmutex, the value of a histogram being its count and sum.
+// Names omit the prefix "distmutex.". The value of a histogram is its count and sum.
 func (r *testRig) wantMetrics(want ...string) {
 	r.t.Helper()
 	synctest.Wait()
@@ -29,7 +29,7 @@ func (r *testRig) wantMetrics(want ...string) {
 	}
 }
 
-// metrics returns all series but those of counters that are still 0.
+// metrics returns all series, except for counters that are still 0.
 func (r *testRig) metrics() []string {
 	r.t.Helper()
 	return slices.DeleteFunc(r.allMetrics(), func(s string) bool { return isZeroLossSeries(s) || isZeroFailureSeries(s) })
@@ -106,7 +106,7 @@ func formatPoints(m metricdata.Metrics) []string {
 	return all
 }
 
-// formatSingleSample is how wantMetrics shows one that took d once.
+// formatSingleSample returns the entry for wantMetrics of a histogram whose only sample is d.
 func formatSingleSample(name string, d time.Duration) string {
 	return fmt.Sprintf("%s 1: %gs", name, d.Seconds())
 }

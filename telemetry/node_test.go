@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// In a quorum each node is measured by its name, within the quorum's span. That includes the repair of a node
-// that has missed the grant.
+// In a quorum each node is measured by its name, within the quorum's span. That includes the repair
+// of a node that has missed the grant.
 func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -47,7 +47,7 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 			"acquire attempt < acquire attempt: 0s, !unknown, node c",
 			"acquire attempt < acquire lock: 0s, ok, token 1",
 			"acquire lock: 0s, ok, token 1, attempts 1",
-			"renew attempt < acquire attempt: 0s, !lost, token 1, node c", // the ping that finds it back
+			"renew attempt < acquire attempt: 0s, !lost, token 1, node c", // the ping that finds node c up again
 			"renew attempt < acquire attempt: 0s, ok, token 1, node a",
 			"renew attempt < acquire attempt: 0s, ok, token 1, node b",
 			"renew attempt < acquire attempt: 0s, !lost, token 1, node c",
@@ -73,7 +73,7 @@ func TestEachNodeOfAQuorumIsMeasured(t *testing.T) {
 	})
 }
 
-// A node that fails is set aside, and one that answers again is not.
+// A node that fails is set aside, and is used again once it answers.
 func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, nil)
@@ -92,7 +92,8 @@ func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// A cycle sends each node two requests. It takes no time, since a longer hold would add those of a repair.
+		// A cycle sends each node two requests. It takes no time, since a longer hold would add the
+		// requests of a repair.
 		cycle := func() {
 			t.Helper()
 			if err := m.Lock(t.Context()); err != nil {
@@ -110,7 +111,7 @@ func TestAsideMetricFollowsAFailingNode(t *testing.T) {
 		r.wantMetrics(`node.aside{node=c} 1`)
 		r.server.OnAcquire(nil)
 		r.server.OnRelease(nil)
-		time.Sleep(time.Second) // until the node may be asked again
+		time.Sleep(time.Second) // wait until the node may be asked again
 		cycle()
 		r.wantMetrics(`node.aside{node=c} 0`)
 		q.Close(t.Context())

@@ -16,19 +16,26 @@ import (
 // operation is an event that takes time. The context carries it to the calls of the
 // backend that it makes, and from a Lock to the later events of its hold.
 type operation struct {
-	op             mutex.Op
-	try            bool
-	reader         bool
-	lock           *lockCall // nil unless op is OpLock
-	metricsEnabled bool      // metrics were enabled at its start; otherwise its end is not counted either
-	begun          time.Time
-	left, term     time.Duration // of a renewal: see mutex.Event
-	span           trace.Span
-	recorded       bool // the span was recording before it ended
-	attempts       atomic.Int64
+	op     mutex.Op
+	try    bool
+	reader bool
+	lock   *lockCall // nil unless op is OpLock
 
-	budget *spanbudget.Budget // of the program's call that it belongs to; nil unless it is traced
-	late   *lateSpan          // nil unless it got no span at its start
+	// metricsEnabled is true if metrics were enabled when the operation began. Otherwise its end is
+	// not counted either.
+	metricsEnabled bool
+
+	begun      time.Time
+	left, term time.Duration // set only for a renewal; see mutex.Event
+	span       trace.Span
+	recorded   bool // the span was recording before it ended
+	attempts   atomic.Int64
+
+	// budget is the span budget of the program's call to which the operation belongs. It is nil
+	// unless the operation is traced.
+	budget *spanbudget.Budget
+
+	late *lateSpan // set only if the operation got no span at its start
 }
 
 // operationKey is the context key of a layer's operation. Each layer has its own, so
@@ -48,7 +55,7 @@ func isReaderContext(ctx context.Context) bool {
 	return reader
 }
 
-// Observe makes a layer a mutex.Observer.
+// Observe implements mutex.Observer.
 func (l *layer) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
 	var end func(error)
 	switch e.Op {
@@ -110,13 +117,15 @@ func (l *layer) beginOperation(ctx context.Context, e mutex.Event, name string, 
 		o.lock.hold.callerSpan = caller
 	}
 	if metrics && e.Op == mutex.OpLock {
-		l.tel.meters.startCounters(ctx, e.Key) // if New could not: the key or the provider is new
+		// New could not start the counters for a key or a provider that came later.
+		l.tel.meters.startCounters(ctx, e.Key)
 		if !e.Try {
 			l.tel.meters.addCount(ctx, l.tel.meters.waiting, 1, e.Key)
 		}
 	}
 	octx := context.WithValue(ctx, operationKey{l}, o)
-	key := e.Key // or e would escape, also while nothing records
+	// Copy the key. Capturing e would move it to the heap, even while nothing is recorded.
+	key := e.Key
 	return octx, func(err error) { l.endOperation(octx, o, key, outcomeOf(err)) }
 }
 
@@ -181,14 +190,16 @@ func (l *layer) endOperation(ctx context.Context, o *operation, key string, out 
 	out.endSpan(span)
 }
 
-// wasCutShort reports whether a renewal has ended with err only because nobody needs it any more, as after Unlock.
+// wasCutShort reports whether a renewal has ended with err only because nobody needs it any more,
+// as after Unlock.
 func wasCutShort(ctx context.Context, err error) bool {
 	return err != nil && !backend.IsDefinite(err) && ctx.Err() == context.Canceled
 }
 
-// timedOut reports whether the session has stopped waiting for the answer to a renewal or a release.
+// timedOut reports whether the session has stopped waiting for the answer to a renewal or a
+// release.
 func (o *operation) timedOut(ctx context.Context) bool {
-	if o.op == mutex.OpRenew { // Unlock cancels a renewal
+	if o.op == mutex.OpRenew { // only the deadline counts, since Unlock cancels a renewal
 		return ctx.Err() == context.DeadlineExceeded
 	}
 	return o.op == mutex.OpUnlock && ctx.Err() != nil

@@ -101,7 +101,7 @@ func TestProviderThatIsNilIsRefused(t *testing.T) {
 	}
 }
 
-// Only one of the two is measured where the other has a noop provider.
+// Metrics work with a noop TracerProvider, and traces work with a noop MeterProvider.
 func TestMetricsAndTracesWorkWithoutEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reader, spans := sdkmetric.NewManualReader(), tracetest.NewSpanRecorder()
@@ -132,7 +132,7 @@ func lockAndUnlockOnce(t *testing.T, b backend.Backend) {
 	lockUnlock(t, t.Context(), m)
 }
 
-// A Lock that is not sampled has no sampled parts.
+// If a Lock is not sampled, its attempts and its hold get no spans either.
 func TestUnsampledLockHasNoChildSpans(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		spans := tracetest.NewSpanRecorder()
@@ -150,8 +150,8 @@ func TestUnsampledLockHasNoChildSpans(t *testing.T) {
 	})
 }
 
-// allButLocksSampler samples all but the spans of a Lock, which it must be able to tell
-// from those of a TryLock.
+// allButLocksSampler samples every span except the span of a Lock. It relies on distmutex.try to
+// distinguish a Lock from a TryLock.
 type allButLocksSampler struct{ sdktrace.Sampler }
 
 func (allButLocksSampler) Description() string { return "no locks" }
@@ -165,8 +165,8 @@ func (allButLocksSampler) ShouldSample(p sdktrace.SamplingParameters) sdktrace.S
 	return sdktrace.SamplingResult{Decision: sdktrace.RecordAndSample}
 }
 
-// A global provider that is set later is used from then on, by the holds that
-// begin then. It can be set once in a process, so the test has one of its own.
+// If a global provider is set after New, the holds that begin from then on use it. A process can
+// set the provider only once, so the test runs in a child process.
 func TestGlobalProvidersSetLater(t *testing.T) {
 	const own = "DISTMUTEX_TEST_GLOBALS"
 	if os.Getenv(own) == "" {
@@ -188,7 +188,8 @@ func TestGlobalProvidersSetLater(t *testing.T) {
 	if err := m.Lock(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r := &testRig{t: t, metricReader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder()} // no bubble: nothing waits
+	// The test needs no synctest bubble, since nothing waits.
+	r := &testRig{t: t, metricReader: sdkmetric.NewManualReader(), spans: tracetest.NewSpanRecorder()}
 	otel.SetTracerProvider(sdktrace.NewTracerProvider(sdktrace.WithSpanProcessor(r.spans)))
 	otel.SetMeterProvider(sdkmetric.NewMeterProvider(sdkmetric.WithReader(r.metricReader)))
 	if err := m.Unlock(t.Context()); err != nil {

@@ -25,12 +25,12 @@ type errorCause string
 const (
 	causeBlocked     errorCause = "blocked"     // a Lock has given up waiting for a holder
 	causeUnavailable errorCause = "unavailable" // the store is down, or has not answered in time
-	causeOther       errorCause = "other"       // only on distmutex.failures
+	causeOther       errorCause = "other"       // used only on distmutex.failures
 )
 
 const (
 	outcomeOK       = "ok"
-	outcomeHint     = "hint" // of a wait: try now
+	outcomeHint     = "hint" // a wait has ended, and the waiter should try now
 	outcomeCanceled = "canceled"
 )
 

@@ -55,7 +55,7 @@ func TestQuorumOnServersIsMeasuredByAddress(t *testing.T) {
 			}
 		}
 
-		// Servers that have just started may have to wait before they count.
+		// Servers that have just started may be in quarantine, so retry until a Lock succeeds.
 		var owners []string
 		waitUntil(t, func() bool { return pair[0].Lock(t.Context()) == nil })
 		if err := pair[0].Unlock(t.Context()); err != nil {
@@ -135,7 +135,7 @@ func (s *nodeStates) asideNodes() string {
 	return strings.Join(all, " ")
 }
 
-// waitUntil waits for something that takes its time on a real server.
+// waitUntil polls a condition until it holds, and fails the test after a minute.
 func waitUntil(t *testing.T, is func() bool) {
 	t.Helper()
 	for begun := time.Now(); !is(); time.Sleep(20 * ms) {
@@ -145,8 +145,8 @@ func waitUntil(t *testing.T, is func() bool) {
 	}
 }
 
-// contendAndReadOwner locks and unlocks, has another one refused in between, and returns
-// the owner as the server knows it.
+// contendAndReadOwner locks pair[0], checks that pair[1] is refused, and unlocks. It returns the
+// owner that server had stored during the hold.
 func contendAndReadOwner(t *testing.T, pair [2]*mutex.Leased, server goredis.UniversalClient) []string {
 	t.Helper()
 	if err := pair[0].Lock(t.Context()); err != nil {
@@ -163,7 +163,7 @@ func contendAndReadOwner(t *testing.T, pair [2]*mutex.Leased, server goredis.Uni
 		t.Error(err)
 	}
 	if owner == "" {
-		return nil // the other two had a majority first
+		return nil // the other two servers formed a majority first
 	}
 	return []string{owner}
 }

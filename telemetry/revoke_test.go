@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// A lock that was taken from its holder by hand is a span and a warning, whoever did it.
+// Revoking a lock records a span and logs a warning, whoever revokes it.
 func TestRevokeRecordsASpanAndAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder

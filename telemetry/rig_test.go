@@ -27,7 +27,7 @@ const (
 	ttl = 10 * time.Second
 )
 
-// fakeServer is a double of a backend in memory, with a name.
+// fakeServer is a test double over a memory backend. It has a name.
 type fakeServer struct {
 	backendtest.Waiting
 	name string
@@ -47,7 +47,7 @@ func (s *fakeServer) owners() (all []string) {
 	return all
 }
 
-// stealKey frees the key under its holder and takes it.
+// stealKey releases the key without its holder's knowledge, and acquires it for another owner.
 func (s *fakeServer) stealKey(t *testing.T) {
 	t.Helper()
 	all := s.owners()
@@ -60,7 +60,7 @@ func (s *fakeServer) stealKey(t *testing.T) {
 	}
 }
 
-// testRig is a measured session and all that is exported of it.
+// testRig is an instrumented session, with recorders for the spans and metrics that it exports.
 type testRig struct {
 	t              *testing.T
 	server         *fakeServer
@@ -72,7 +72,7 @@ type testRig struct {
 	m              *mutex.Leased
 }
 
-// runWithRig runs f on a rig in a synctest bubble. Whatever f does, no owner may be
+// runWithRig runs f with a new testRig in a synctest bubble, and then checks that no owner was
 // exported. The session does not renew if o is nil.
 func runWithRig(t *testing.T, o *mutex.Options, f func(t *testing.T, r *testRig)) {
 	t.Helper()
@@ -128,11 +128,11 @@ func (r *testRig) mustLock() {
 	}
 }
 
-// wantSpans compares the spans that have ended with want; each is
+// wantSpans compares the spans that have ended with want. Each entry has the form
 //
 //	name < parent ~ linked: duration, outcome, attributes that are set
 //
-// where a failed one has "!" before the outcome.
+// A failed span has "!" before the outcome.
 func (r *testRig) wantSpans(want ...string) {
 	r.t.Helper()
 	synctest.Wait()
@@ -146,7 +146,7 @@ func (r *testRig) wantSpans(want ...string) {
 			r.t.Errorf("the span %q has not ended", s.Name())
 		}
 	}
-	slices.Sort(got) // what ends at one time, ends in any order
+	slices.Sort(got) // spans that end at the same time come in any order
 	slices.Sort(want)
 	if !slices.Equal(got, want) {
 		r.t.Errorf("spans:\n got %s\nwant %s", strings.Join(got, "\n     "), strings.Join(want, "\n     "))

@@ -8,18 +8,20 @@ import (
 )
 
 const (
-	// maxStallGap is the time without a caller that gives up after which a stall counts as over.
+	// maxStallGap ends a stall: if no caller has given up for this long, the stall counts as over.
 	maxStallGap = 10 * time.Minute
 
-	// maxTokenlessStallGap replaces maxStallGap if no token shows that the holder is still the same. It is well below
-	// the five minutes of the alert, or two unrelated time-outs would look like a stuck lock.
+	// maxTokenlessStallGap replaces maxStallGap if no token shows that the holder is still the
+	// same. It is well below the five minutes after which the alert fires. Otherwise two unrelated
+	// time-outs would look like a stuck lock.
 	maxTokenlessStallGap = 90 * time.Second
 
 	// maxStalls bounds the locks whose stalls a layer remembers.
 	maxStalls = 1024
 )
 
-// stallTracker tells a stuck lock from a busy one. Callers give up on both, but a busy lock changes hands.
+// stallTracker distinguishes a stuck lock from a busy lock. Callers give up on both, but a busy
+// lock changes hands.
 type stallTracker struct {
 	mu   sync.Mutex
 	byID map[stallID]stall
@@ -37,7 +39,8 @@ type stall struct {
 	first, last time.Time
 }
 
-// extend notes a Lock that has given up behind holder, which may be zero. It returns the age of the stall.
+// extend notes a Lock that has given up behind holder, which may be zero. It returns the age of the
+// stall.
 func (all *stallTracker) extend(id stallID, holder backend.Token) time.Duration {
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -62,7 +65,7 @@ func (all *stallTracker) extend(id stallID, holder backend.Token) time.Duration 
 	return now.Sub(s.first)
 }
 
-// end notes that a caller has got the lock.
+// end ends the stall of a lock, because a caller has acquired the lock.
 func (all *stallTracker) end(id stallID) {
 	all.mu.Lock()
 	defer all.mu.Unlock()

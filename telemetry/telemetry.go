@@ -39,11 +39,13 @@ type Instrumentation struct {
 	tracer             trace.Tracer
 	noTraces           bool                                 // the TracerProvider is a noop
 	noMetrics          bool                                 // the MeterProvider is a noop
-	usesGlobalTracer   bool                                 // the provider is the global one, which may have no SDK yet
+	usesGlobalTracer   bool                                 // the global TracerProvider may have no SDK yet
 	providerWithoutSDK atomic.Pointer[trace.TracerProvider] // a global provider that turned out to have no SDK
 
-	meters  *meters
-	holders *sync.Map // leaseID to *holder, for the traced holds of all layers
+	meters *meters
+
+	// holders maps leaseID to *holder, for the traced holds of all layers.
+	holders *sync.Map
 }
 
 // New creates the instruments. It returns the error of the MeterProvider, or a

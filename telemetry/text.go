@@ -5,9 +5,9 @@ import (
 	"unicode/utf8"
 )
 
-// validText returns s if it is valid UTF-8, and otherwise s with Go's escapes, as error messages
-// show a key. OTLP allows only UTF-8, and an exporter drops a whole batch for one other string.
-// Escapes keep different keys apart, which replacement characters would not.
+// validText returns s if it is valid UTF-8. Otherwise it returns s with Go's escapes, the way error
+// messages show a key. OTLP allows only UTF-8, and an exporter drops a whole batch because of one
+// invalid string. Escapes keep different keys apart, which replacement characters would not.
 func validText(s string) string {
 	if utf8.ValidString(s) {
 		return s
@@ -16,7 +16,7 @@ func validText(s string) string {
 	return quoted[1 : len(quoted)-1]
 }
 
-// validError returns err, or a wrapper whose text is valid UTF-8 if that of err is not.
+// validError returns err if its text is valid UTF-8, and otherwise a wrapper that escapes the text.
 func validError(err error) error {
 	if utf8.ValidString(err.Error()) {
 		return err

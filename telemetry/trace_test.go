@@ -187,7 +187,7 @@ func TestWaiterIdentifiesItsHolderAfterAHandOver(t *testing.T) {
 func TestInheritedWaitStaysOutOfTheFirstTrace(t *testing.T) {
 	withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
 		a.mustLock()
-		synctest.Wait() // for the last node
+		synctest.Wait() // let the last node answer
 		time.AfterFunc(3*time.Second, func() { a.m.Unlock(t.Context()) })
 		gaveUp := make(chan trace.TraceID, 1)
 		deadline := time.Now().Add(time.Second)
@@ -311,7 +311,7 @@ func TestStallLastsWhileOneHolderBlocks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withTwoProcesses(t, func(t *testing.T, a, b *testRig) {
 				a.mustLock()
-				synctest.Wait() // for the last node
+				synctest.Wait() // let the last node answer
 				b.runInNewTrace(time.Second, b.m.Lock)
 				time.Sleep(10 * time.Second)
 				tc.between(a)
@@ -363,7 +363,7 @@ func TestStallWithoutATokenNeedsFrequentCallers(t *testing.T) {
 				rw := a.session.RWMutex("k")
 				for range 2 {
 					a.runInNewTrace(time.Second, rw.RLock)
-					synctest.Wait() // for the last node
+					synctest.Wait() // let the last node answer
 					b.runInNewTrace(time.Second, b.m.Lock)
 					rw.RUnlock(t.Context())
 					time.Sleep(gap)

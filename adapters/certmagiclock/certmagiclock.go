@@ -36,8 +36,8 @@ func New(s *mutex.Session) *Locker {
 	return &Locker{s: s, sections: &sectionTable{byName: map[string]*section{}}}
 }
 
-// With returns a Locker for the same locks that takes them with the options o. Zero in a field
-// keeps the present value.
+// With returns a Locker that takes the same locks with the options o. A zero field of o keeps the
+// current value.
 func (l *Locker) With(o mutex.LockOptions) *Locker {
 	return &Locker{l.s, options.Merge(l.options, o), l.sections}
 }
@@ -81,7 +81,7 @@ func (l *Locker) TryLock(ctx context.Context, name string) (bool, error) {
 func (l *Locker) Unlock(ctx context.Context, name string) error {
 	var err error
 	if sec, h := l.sections.find(name); sec == nil {
-		err = l.mutex(name).Unlock(ctx) // it repeats an Unlock that failed, or another Locker took the lock
+		err = l.mutex(name).Unlock(ctx) // This repeats a failed Unlock, or releases a lock that another Locker took.
 	} else {
 		defer l.sections.end(sec)
 		if err = h.Unlock(ctx); errors.Is(err, mutex.ErrLost) {
@@ -122,7 +122,7 @@ func (l *Locker) RenewLockLease(ctx context.Context, name string, _ time.Duratio
 	return nil
 }
 
-// takeFirstHold takes the first hold of a section, which ends if that fails.
+// takeFirstHold takes the first hold of a section. If that fails, it ends the section.
 func (l *Locker) takeFirstHold(ctx context.Context, sec *section, lock func(context.Context) error) error {
 	locked := false
 	defer func() {
@@ -135,7 +135,7 @@ func (l *Locker) takeFirstHold(ctx context.Context, sec *section, lock func(cont
 	return err
 }
 
-// takeHold calls lock, and makes the new hold that of the section.
+// takeHold calls lock, and records the new hold in the section.
 func (l *Locker) takeHold(ctx context.Context, sec *section, lock func(context.Context) error) error {
 	if err := lock(ctx); err != nil {
 		return err
@@ -156,7 +156,9 @@ type section struct {
 	name     string
 	reporter *mutex.Reporter
 	ended    chan struct{}
-	hold     *mutex.Hold // the latest, which may be lost; nil until Lock has returned
+
+	// hold is the latest hold, which may have been lost. It is nil until Lock has returned.
+	hold *mutex.Hold
 }
 
 type sectionTable struct {
@@ -186,7 +188,7 @@ func (ss *sectionTable) find(name string) (*section, *mutex.Hold) {
 	return nil, nil
 }
 
-// setHold reports false if the section has ended.
+// setHold records h in the section. It returns false if the section has ended.
 func (ss *sectionTable) setHold(sec *section, h *mutex.Hold) bool {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()

@@ -8,8 +8,8 @@
 // # MinHold
 //
 // Without a MinHold, a short job runs again on each host that is late. A host that waits for the
-// store can be late by the session's Patience, so MinHold has to be longer than that: a minute by default.
-// See "Choosing MinHold" in the cookbook.
+// store can be late by the session's Patience, so MinHold has to be longer than that: a minute by
+// default. See "Choosing MinHold" in the cookbook.
 //
 // An interval such as "@every 10m" counts from the start of each host, so the hosts try at
 // unrelated times. Set MinHold to the interval less a few seconds.
@@ -29,7 +29,7 @@ import (
 // Job has the method of cron.Job.
 type Job interface{ Run() }
 
-// Logger is the part of cron.Logger that gets errors.
+// Logger is the part of cron.Logger that logs errors.
 type Logger interface {
 	Error(err error, msg string, keysAndValues ...any)
 }
@@ -39,15 +39,15 @@ type jobFunc func()
 func (f jobFunc) Run() { f() }
 
 // Wrapper returns a cron.JobWrapper that runs a job only if this host gets the lock m. The type
-// argument is cron.Job. Jobs of cron have no names, so each needs its own Wrapper: in
+// argument is cron.Job. Cron's jobs have no names, so each job needs its own Wrapper: in
 // cron.WithChain, all jobs would share one lock.
 //
 // A run waits for an unavailable backend as mutex.Leased.TryDo does, or until ctx ends. Each run
-// that fails or loses its lock is logged to log. If log is nil, mutex.Options.Report gets the first
-// of a series of failures, and its end. It is not a failure if another host has the job.
+// that fails or loses its lock is logged to log. If log is nil, mutex.Options.Report is called when
+// a series of failures begins, and when it ends. It is not a failure if another host runs the job.
 //
-// A cron.Job has no context, so it goes on if the lock is lost, for example after MaxHold. A job
-// that should stop then, or needs its token, calls TryDo itself.
+// A cron.Job has no context, so it keeps running if the lock is lost, for example after MaxHold. A
+// job that should stop then, or that needs its token, calls TryDo itself.
 func Wrapper[J Job](ctx context.Context, m *mutex.Leased, log Logger) func(J) J {
 	if _, ok := any(jobFunc(nil)).(J); !ok {
 		panic(fmt.Sprintf("cronlock: the type argument is cron.Job, not %v", reflect.TypeFor[J]()))
@@ -66,7 +66,8 @@ func Wrapper[J Job](ctx context.Context, m *mutex.Leased, log Logger) func(J) J 
 			var once sync.Once
 			reportOnce := func(err error) { once.Do(func() { report(err) }) }
 			reportOnce(m.TryDo(ctx, func(ctx context.Context) error {
-				watch.Loss(mutex.FromContext(ctx), reportOnce) // a job that hangs never returns the error
+				// Report a loss at once, since TryDo never returns if the job hangs.
+				watch.Loss(mutex.FromContext(ctx), reportOnce)
 				job.Run()
 				return nil
 			}))

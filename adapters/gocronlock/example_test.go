@@ -63,7 +63,7 @@ func ExampleLocker_With() {
 	// Output: the first host sends the invoices
 }
 
-// The first host that asks becomes the leader, and stays it.
+// The first host that asks becomes the leader, and remains the leader.
 func ExampleNewElector() {
 	ctx := context.Background()
 	b := memory.New(nil) // or redis.Open

@@ -6,17 +6,18 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// maxFailedJobs limits the failed jobs that a Locker remembers, since a one-time job never recovers. A
-// job that was forgotten reports its next failure again, and no recovery before that.
+// maxFailedJobs limits the failed jobs that a Locker remembers, since a one-time job never
+// recovers. A job that was forgotten reports its next failure again, and no recovery before that.
 const maxFailedJobs = 1024
 
-// failedJobs has the Reporters of the jobs whose last run failed, by name.
+// failedJobs maps the name of each job whose last run failed to the job's Reporter.
 type failedJobs struct {
 	mu        sync.Mutex
 	reporters map[string]*mutex.Reporter
 }
 
-// reporter returns the Reporter for an outcome of the job with the lock m, or nil if it is no news.
+// reporter returns the Reporter for an outcome of the job whose lock is m. It returns nil for a
+// success that follows no failure, since there is nothing to report.
 func (f *failedJobs) reporter(m *mutex.Leased, outcome error) *mutex.Reporter {
 	f.mu.Lock()
 	defer f.mu.Unlock()

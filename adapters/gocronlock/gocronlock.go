@@ -12,8 +12,8 @@
 // # MinHold
 //
 // A [Locker] needs a MinHold, or a short job runs again on each host that is late. A host that
-// waits out a quarantine can be late by the session's Patience, so MinHold has to be longer than that:
-// a minute by default. See "Choosing MinHold" in the cookbook.
+// waits out a quarantine can be late by the session's Patience, so MinHold has to be longer than
+// that: a minute by default. See "Choosing MinHold" in the cookbook.
 //
 // A gocron.DurationJob counts from the start of each host, so the hosts try at unrelated times.
 // Set MinHold to its interval less a few seconds. gocron.WithDistributedJobLocker gives a job a
@@ -62,15 +62,15 @@ func NewLocker[L Lock](s *mutex.Session) *Locker[L] {
 	return &Locker[L]{s: s, failedJobs: &failedJobs{reporters: make(map[string]*mutex.Reporter)}}
 }
 
-// With returns a Locker for the same locks that takes them with the options o. Zero in a field
-// keeps the present value.
+// With returns a Locker that takes the same locks with the options o. A zero field of o keeps the
+// current value.
 func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 	return &Locker[L]{l.s, options.Merge(l.options, o), l.failedJobs}
 }
 
-// Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs it. It waits out a
-// quarantine as mutex.Leased.TryDo does, and any outage that follows it. If it meets another outage first,
-// it fails. After any error gocron skips this run.
+// Lock takes the lock of a job, or returns mutex.ErrHeld if another host runs the job. Like
+// mutex.Leased.TryDo, it waits out a quarantine. It also waits out an outage that follows the
+// quarantine, but fails if an outage comes first. After any error, gocron skips this run.
 func (l *Locker[L]) Lock(ctx context.Context, job string) (L, error) {
 	m := l.s.Mutex(job).With(l.options)
 	reporter := jobReporter{l.failedJobs, m}
@@ -106,15 +106,17 @@ type Elector struct {
 	m        *mutex.Leased
 	reporter *mutex.Reporter
 
-	turn chan struct{} // has a value during IsLeader, and guards hold
-	hold *mutex.Hold   // nil if this host is not the leader
+	// turn is a semaphore that IsLeader holds while it runs. It guards hold.
+	turn chan struct{}
+
+	hold *mutex.Hold // nil if this host is not the leader
 }
 
 // NewElector returns an Elector whose leader holds m. To resign, close the session of m.
 //
 // gocron asks for the leader only before a run, so a job may still be running when another host
-// takes over. MaxHold is therefore unlimited, unless m or its session sets it. The session's MinHold
-// does not apply, so another host can lead as soon as this one has resigned.
+// takes over. MaxHold is therefore unlimited, unless m or its session sets it. The session's
+// MinHold does not apply, so another host can lead as soon as this one has resigned.
 func NewElector(m *mutex.Leased) *Elector {
 	return &Elector{m: m.ForLeader(), reporter: m.Reporter(), turn: make(chan struct{}, 1)}
 }
@@ -123,8 +125,8 @@ func NewElector(m *mutex.Leased) *Elector {
 // released in the background, and until then no host can become the leader.
 const releaseWait = time.Second
 
-// IsLeader returns nil if this host is the leader, or has just become it. If no host leads, it waits
-// out a quarantine as [Locker.Lock] does.
+// IsLeader returns nil if this host is the leader, or has just become it. If no host leads, it
+// waits out a quarantine as [Locker.Lock] does.
 func (e *Elector) IsLeader(ctx context.Context) error {
 	if err := e.awaitTurn(ctx); err != nil {
 		return err
@@ -141,7 +143,8 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 	e.hold = h
 	watch.Loss(h, func(err error) {
 		watch.Failure(e.reporter, err)
-		_ = h.Unlock(context.Background()) // the next job may be hours away, and the session expects it sooner
+		// Unlock now: the next job may be hours away, and the session expects an Unlock sooner.
+		_ = h.Unlock(context.Background())
 	})
 	return nil
 }
@@ -149,7 +152,7 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 // awaitTurn waits for the IsLeader of another job, which may be waiting out a quarantine.
 func (e *Elector) awaitTurn(ctx context.Context) error {
 	select {
-	case e.turn <- struct{}{}: // a leader stays one even if ctx has ended
+	case e.turn <- struct{}{}: // a leader remains the leader even if ctx has ended
 		return nil
 	default:
 	}

@@ -19,7 +19,7 @@ import (
 
 const quarantineTime = 32 * time.Second
 
-// withQuarantine returns a view of store that grants nothing for the length of a quarantine, from now on.
+// withQuarantine returns a view of store that grants nothing until quarantineTime has passed.
 func withQuarantine(store backend.Backend) backend.Backend {
 	end := time.Now().Add(quarantineTime)
 	return backend.Wrap(store, backendtest.RefuseUntil(func() time.Time { return end }))
@@ -39,7 +39,7 @@ type job func()
 
 func (j job) Run() { j() }
 
-// schedulers has, for each adapter, what its scheduler does when a job is due.
+// schedulers maps each adapter to a function that acts as its scheduler does when a job is due.
 var schedulers = map[string]func(context.Context, *mutex.Session, job){
 	"Locker": func(ctx context.Context, s *mutex.Session, j job) {
 		if lock, err := gocronlock.NewLocker[gocronlock.Lock](s).Lock(ctx, "job"); err == nil {
@@ -113,7 +113,8 @@ func TestLateHostDoesNotRepeatARunAfterAQuarantine(t *testing.T) {
 	})
 }
 
-// A host that waits can get to the job long after another has run it. The manual says what to set against that.
+// A host that waits can start the job long after another host has run it. The manual says which
+// settings prevent that.
 func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 	const clockError = 2 * time.Second
 	// Each fault returns the store as the late host sees it.

@@ -124,8 +124,8 @@ func (d *Driver[D]) Run(migration io.Reader) error {
 }
 
 // SetVersion stores the version, and returns mutex.ErrLost if the lock was lost. After a loss it
-// refuses to begin a migration (dirty), but still stores the end of one. Until then other
-// processes find the database dirty, and leave it alone.
+// refuses to record the start of a migration (dirty is true), but still records the end of a
+// migration. Until that end, other processes find the database dirty, and leave it alone.
 func (d *Driver[D]) SetVersion(version int, dirty bool) error {
 	if err := d.lostErr(); dirty && err != nil {
 		return err

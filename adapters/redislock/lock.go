@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Lock is one hold. Its methods may be called concurrently. TTL, Refresh and Release also accept the
-// nil of a failed Obtain and the zero value, and return an error.
+// Lock is one hold. Its methods may be called concurrently. TTL, Refresh and Release return an
+// error if they are called on the zero value, or on the nil that a failed Obtain returns.
 type Lock struct {
 	*Client
 
@@ -28,13 +28,14 @@ func (l *Lock) Key() string { return l.keys[0] }
 // Keys returns the keys that are locked.
 func (l *Lock) Keys() []string { return slices.Clone(l.keys) }
 
-// Token returns the text that identifies the holder. It is no fencing token.
+// Token returns the text that identifies the holder. It is not a fencing token.
 func (l *Lock) Token() string { return l.token }
 
 // Metadata returns Options.Metadata.
 func (l *Lock) Metadata() string { return l.metadata }
 
-// FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is zero.
+// FencingToken returns the token of one of the keys, as mutex.Holds.Token does. With [New] it is
+// zero.
 func (l *Lock) FencingToken(key string) backend.Token {
 	h := l.holdOrNil()
 	if h == nil {
@@ -43,12 +44,14 @@ func (l *Lock) FencingToken(key string) backend.Token {
 	return h.fencingToken(key)
 }
 
-// Context returns a copy of ctx that ends with the lock. With one key, it carries the token for
-// fencing.FromContext. The cause is a *mutex.LostError if the lock was lost or has expired, and
-// context.Canceled after Release. Call cancel when the context is not needed any more; the lock goes on.
+// Context returns a copy of ctx that ends when the lock ends. If the lock has only one key, the
+// context carries its token for fencing.FromContext. The context's cause is a *mutex.LostError if
+// the lock was lost or has expired, and context.Canceled after Release. Call cancel when you no
+// longer need the context; that does not release the lock.
 //
-// It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
-// cause. So has the result for a nil Lock, with ErrLockNotHeld.
+// Context needs a Client from [On] or [Renewing]. With [New], it returns a context that has already
+// ended with the cause errors.ErrUnsupported. For a nil Lock, the context has already ended with
+// the cause ErrLockNotHeld.
 func (l *Lock) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
 	h := l.holdOrNil()
 	if h == nil {
@@ -57,8 +60,8 @@ func (l *Lock) Context(ctx context.Context) (held context.Context, cancel contex
 	return h.context(ctx)
 }
 
-// TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it is
-// at most one term of the store.
+// TTL returns how much longer all keys are locked, or zero if the lock has ended. On a session it
+// is at most one term of the store.
 func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	h := l.holdOrNil()
 	if h == nil {
@@ -67,9 +70,9 @@ func (l *Lock) TTL(ctx context.Context) (time.Duration, error) {
 	return h.ttl(ctx)
 }
 
-// Refresh makes the lock end ttl from now, which may be earlier than before. It returns ErrNotObtained
-// if the lock has ended. After other errors it tries again as the RetryStrategy says, for ttl at most
-// if ctx has no deadline.
+// Refresh makes the lock end ttl from now, which may be earlier than before. It returns
+// ErrNotObtained if the lock has ended. After other errors it tries again as the RetryStrategy
+// says, for ttl at most if ctx has no deadline.
 func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error {
 	h := l.holdOrNil()
 	if h == nil {
@@ -93,8 +96,8 @@ func (l *Lock) Refresh(ctx context.Context, ttl time.Duration, o *Options) error
 	}
 }
 
-// Release frees the keys, or returns ErrLockNotHeld if the lock has ended. It gets at least a second,
-// even if ctx has ended.
+// Release frees the keys, or returns ErrLockNotHeld if the lock has ended. It allows the request at
+// least a second, even if ctx has ended.
 func (l *Lock) Release(ctx context.Context) error {
 	h := l.holdOrNil()
 	if h == nil {
@@ -103,8 +106,8 @@ func (l *Lock) Release(ctx context.Context) error {
 	return h.release(ctx)
 }
 
-// holdOrNil also serves a Lock that a program's mock has made. If that has a Client of New, its calls go
-// there without keys, as with the original.
+// holdOrNil returns the hold of l, or nil. l may come from a program's mock. If such a Lock has a
+// Client from New, its calls go to that client without keys, as in the original library.
 func (l *Lock) holdOrNil() hold {
 	if l == nil {
 		return nil

@@ -4,8 +4,9 @@ import goredis "github.com/redis/go-redis/v9"
 
 // In each script, KEYS are the locks and ARGV[1] is their value. The reply 0 is a refusal.
 var (
-	// ARGV[2] is the token, and ARGV[3] the TTL in milliseconds. All keys have to be free, or all the token's.
-	// It never shortens a term: it may be a late copy of a request, and the holder may have refreshed the lock since.
+	// ARGV[2] is the token, and ARGV[3] the TTL in milliseconds. The keys must all be free, or all
+	// belong to the token. The script never shortens a term: the request may be a late duplicate,
+	// and the holder may have refreshed the lock since.
 	obtainScript = goredis.NewScript(`
 local free, own = 0, 0
 for i = 1, #KEYS do
@@ -43,7 +44,7 @@ for i = 1, #KEYS do
 end
 return 1`)
 
-	// The reply is the shortest TTL in milliseconds, of the keys that have one.
+	// The reply is the shortest TTL in milliseconds. Keys without a TTL are ignored.
 	ttlScript = goredis.NewScript(refuseUnlessHeld + `
 local shortest
 for i = 1, #KEYS do

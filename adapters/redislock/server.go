@@ -16,7 +16,7 @@ import (
 
 var errPipeline error = &backend.InvalidError{Field: "client", Reason: "is a pipeline, which answers only after Exec"}
 
-// serverStore is the store of New.
+// serverStore is the store that New uses.
 type serverStore struct{ client RedisClient }
 
 func (s serverStore) obtain(ctx context.Context, keys []string, token string, ttl time.Duration, o Options) (hold, error) {
@@ -57,7 +57,7 @@ type serverHold struct {
 	client           RedisClient
 	keys             []string
 	value            string
-	publishesRelease bool // its release is published
+	publishesRelease bool
 }
 
 func (h *serverHold) ttl(ctx context.Context) (time.Duration, error) {
@@ -88,8 +88,9 @@ func (h *serverHold) context(ctx context.Context) (context.Context, context.Canc
 	return expiring.Ended(ctx, fmt.Errorf("redislock: Context for %q without a session: %w: use redislock.On", h.keys, errors.ErrUnsupported))
 }
 
-// run returns refusal if the script refuses. It does not wrap errors, since programs compare them with ==.
-// Mocks answer as the original's scripts do: Nil for a refusal, and anything for a success.
+// run runs a script, and returns refusal if the script refuses. It does not wrap errors, since
+// programs compare them with ==. It also accepts the replies of mocks, which imitate the original
+// library's scripts: Nil for a refusal, and anything else for a success.
 func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal error, args ...any) error {
 	cmd := script.Run(ctx, h.client, h.keys, args...)
 	reply, err := cmd.Result()
@@ -100,7 +101,8 @@ func (h *serverHold) run(ctx context.Context, script *goredis.Script, refusal er
 		return err
 	case reply == int64(0):
 		return refusal
-	case reply == nil && strings.HasPrefix(cmd.Name(), "eval"): // not sent yet; a mock's empty result names no command
+	// The command is only queued. A mock's result may be empty too, but it names no command.
+	case reply == nil && strings.HasPrefix(cmd.Name(), "eval"):
 		return errPipeline
 	}
 	return nil

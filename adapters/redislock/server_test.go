@@ -17,7 +17,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// wantTTLHours compares the TTL of a key, rounded to hours.
+// wantTTLHours checks the TTL of a key, rounded to hours.
 func wantTTLHours(t *testing.T, s *redistest.Server, key string, want time.Duration) {
 	t.Helper()
 	if got := must(s.Look().PTTL(t.Context(), key).Result()).Round(time.Hour); got != want {

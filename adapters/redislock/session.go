@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// sessionStore is the store of On and Renewing.
+// sessionStore is the store that On and Renewing use.
 type sessionStore struct{ source expiring.Source }
 
 func (s *sessionStore) obtain(ctx context.Context, keys []string, _ string, ttl time.Duration, o Options) (hold, error) {

@@ -5,12 +5,12 @@ import (
 	"time"
 )
 
-// RetryStrategy paces the tries of a call. A try after a wake-up does not count.
+// RetryStrategy sets the pauses between the tries of a call. A try after a wake-up does not count.
 //
-// The strategies of this package are safe for concurrent use. But those that count go on counting
-// in the next call, so make one for each.
+// The strategies of this package are safe for concurrent use. But a strategy that counts tries
+// keeps its count from one call to the next, so create a new strategy for each call.
 type RetryStrategy interface {
-	// NextBackoff returns the pause before the next try. Zero or less means that there is none.
+	// NextBackoff returns the pause before the next try. Zero or less means no more tries.
 	NextBackoff() time.Duration
 }
 
@@ -34,8 +34,8 @@ func LimitRetry(s RetryStrategy, n int) RetryStrategy {
 	}}
 }
 
-// ExponentialBackoff pauses for 4 ms, 8 ms, 16 ms and so on up to about 19 hours, but for at least
-// shortest, and for at most longest unless that is zero.
+// ExponentialBackoff pauses for 4 ms, 8 ms, 16 ms and so on, up to about 19 hours. A pause is at
+// least shortest. It is at most longest, unless longest is zero.
 func ExponentialBackoff(shortest, longest time.Duration) RetryStrategy {
 	const maxDoublings = 24
 	return &countingStrategy{pauseForCall: func(call int64) time.Duration {

@@ -7,7 +7,7 @@ type vote uint8
 
 const (
 	votePending   vote = iota
-	voteAgreed         // it did what was asked
+	voteAgreed         // the server did what was asked
 	voteRefused        // the key is not the caller's
 	voteFoundFree      // there was nothing to release
 	voteFailed         // the outcome is unknown
@@ -16,7 +16,7 @@ const (
 
 type answer struct {
 	vote vote
-	err  error // why it failed
+	err  error // set with voteFailed
 }
 
 func failedAnswer(err error) answer { return answer{voteFailed, err} }
@@ -35,13 +35,14 @@ func (all answers) count(v vote) (n int) {
 
 func (all answers) hasMajority(v vote) bool { return all.count(v) > len(all)/2 }
 
-// settled reports whether the pending answers can't change if a majority has agreed, or has refused.
+// settled reports whether the result is certain: the pending answers can no longer affect whether a
+// majority agrees or refuses.
 func (all answers) settled() bool {
 	leading := max(all.count(voteAgreed), all.count(voteRefused))
 	return leading > len(all)/2 || leading+all.count(votePending) <= len(all)/2
 }
 
-// err returns the error that the original has for these answers, or nil if all have agreed.
+// err returns the original library's error for these answers, or nil if all servers have agreed.
 func (all answers) err() error {
 	var refusers []int
 	var each []error

@@ -14,17 +14,30 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// claim is the tries of a Lock on the servers, and the hold that results from them.
+// claim tracks the tries of one Lock call on the servers, and the hold that results from them.
 //
-// Requests may outlive their calls, and an Option may change the settings then. So they use copies.
+// A request may outlive its call, and an Option may change the settings then. So requests use
+// copies of the settings.
 type claim struct {
-	value       string // of the latest try
-	valuePrefix string // of the values of all tries; empty if the program gave the value
-	tries       int
-	undone      bool // the latest try has failed, and may have had a grant to undo
-	queues      []requestQueue
-	customValue bool // the program chose the value, so a key with it may be another's
-	wonEarly    bool // its release is not announced: see plainlock.Waiter
+	value string // the latest try's value
+
+	// valuePrefix begins the value of every try. It is empty if the program chose the value.
+	valuePrefix string
+
+	tries int
+
+	// undone is true if the latest try failed, and some server may have granted it.
+	undone bool
+
+	queues []requestQueue
+
+	// customValue is true if the program chose the value. A key with that value may then belong to
+	// another holder.
+	customValue bool
+
+	// wonEarly is true if an early try won the lock. The release is then not announced: see
+	// plainlock.Waiter.
+	wonEarly bool
 
 	mu         sync.Mutex
 	validUntil time.Time
@@ -38,12 +51,13 @@ func newClaim(nodes []*node, value string) *claim {
 	return c
 }
 
-// valuePrefixLength leaves 96 random bits, and room for eight digits in a value of the original's length.
+// valuePrefixLength keeps 96 random bits, and leaves room for eight digits in a value as long as
+// the original library's values.
 const valuePrefixLength = 16
 
-// nextValue returns the value of a new try. It must differ from any that was undone, since that undo may
-// arrive after this try has won. The original calls the program's function once for a Lock, so we call
-// it again only after an undo.
+// nextValue returns the value of a new try. It must differ from any that was undone, since that
+// undo may arrive after this try has won. The original calls the program's function once for a
+// Lock, so we call it again only after an undo.
 func (c *claim) nextValue(s *settings) (string, error) {
 	c.tries++
 	switch {
@@ -68,7 +82,8 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	ctx, cancel := context.WithTimeout(ctx, s.shareOfExpiry(s.timeoutShare))
 	got := c.runRound(ctx, cancel, round{settled: settled, failFast: s.failFast, send: func(conn redis.Conn, l *requestQueue) answer {
 		a := setIfFree(conn, key, value, expiry)
-		// A refusal may answer the client's own repetition of a request that was granted.
+		// Even after a refusal the key may be ours: the client may have resent a request that was
+		// granted.
 		l.mayDelete = a.vote == voteAgreed || !c.customValue
 		c.disownIfExpired(l, expires)
 		return a
@@ -81,16 +96,17 @@ func (c *claim) try(ctx context.Context, s *settings, settled func(answers) bool
 	return cmp.Or(got.err(), ErrFailed)
 }
 
-// disownIfExpired gives up the key of a try that has outlasted its expiry, if the next holder may have
-// set the same value since.
+// disownIfExpired forbids deleting the key once the try's expiry has passed, if the next holder may
+// have set the same value since.
 func (c *claim) disownIfExpired(l *requestQueue, expires time.Time) {
 	if c.customValue && !time.Now().Before(expires) {
 		l.mayDelete = false
 	}
 }
 
-// settledWithoutLaggards ends an early try. Woken waiters often split the servers among themselves,
-// and would all block the lock while they wait for a dead one to decide.
+// settledWithoutLaggards reports whether an early try can stop waiting for answers. After a refusal
+// it does not wait for lagging servers: woken waiters often split the servers among themselves, and
+// would all block the lock while they wait for a dead server to break the tie.
 func (c *claim) settledWithoutLaggards(got answers) bool {
 	return got.settled() || got.count(voteRefused) > 0 && c.onlyLaggardsLeft(got)
 }
@@ -121,7 +137,7 @@ func (c *claim) unlock(ctx context.Context, s *settings) (bool, error) {
 	key := s.key
 	ctx, cancel := plainlock.ForRelease(ctx)
 	got := c.runRound(ctx, cancel, round{settled: answers.settled, failFast: s.failFast, isRelease: true, send: func(conn redis.Conn, l *requestQueue) answer {
-		if c.customValue && !l.mayDelete { // the next holder may be there already
+		if c.customValue && !l.mayDelete { // the next holder may have set the key already
 			return freeOrTaken(conn, key)
 		}
 		channel := ""
@@ -167,7 +183,8 @@ func (c *claim) valid(ctx context.Context, s *settings) (bool, error) {
 	return got.hasMajority(voteAgreed), got.err()
 }
 
-// startTerm notes an expiry that counts from start, unless it is over already.
+// startTerm records an expiry that counts from start. It returns false if that expiry has already
+// passed.
 func (c *claim) startTerm(s *settings, start time.Time) bool {
 	end := start.Add(s.expiry - s.shareOfExpiry(s.driftShare))
 	if !time.Now().Before(end) {

@@ -8,8 +8,9 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// scriptPrelude begins each script. The key is ours if it has the claim's value, which is the first of
-// ARGV, or that of an earlier try. The last of ARGV is the claim's prefix, or nothing.
+// scriptPrelude begins each script. The key is ours if it has the claim's value, which is ARGV[1],
+// or the value of an earlier try. The last element of ARGV is the claim's value prefix, which may
+// be empty.
 const scriptPrelude = `
 local holder = redis.call('GET', KEYS[1])
 local prefix = ARGV[#ARGV]
@@ -19,9 +20,11 @@ local function tryNumber(value)
 end
 local ofEarlierTry = tryNumber(holder) and tryNumber(holder) < tryNumber(ARGV[1])`
 
-// The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to release.
+// The scripts answer 1 if they have acted, 0 if they refuse, and -1 if there was nothing to
+// release.
 var (
-	// ARGV: the value, a channel or nothing, and the prefix. The user may lack the right to publish.
+	// ARGV: the value, a channel or nothing, and the prefix. The user may lack the right to
+	// publish.
 	releaseScript = newScript(scriptPrelude + `
 if holder ~= ARGV[1] and not ofEarlierTry then
   return holder and 0 or -1
@@ -32,8 +35,8 @@ if ARGV[2] ~= '' then
 end
 return 1`)
 
-	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the prefix. The value
-	// of an earlier try is replaced, since its undo may still arrive.
+	// ARGV: the value, the expiry in milliseconds, what to do with a free key, and the prefix. The
+	// value of an earlier try is replaced, since its undo may still arrive.
 	extendScript = newScript(scriptPrelude + `
 if ofEarlierTry or not holder and ARGV[3] == 'take' then
   redis.call('SET', KEYS[1], ARGV[1], 'PX', ARGV[2])
@@ -64,7 +67,7 @@ func setIfFree(conn redis.Conn, key, value string, expiry time.Duration) answer 
 }
 
 func hasValue(conn redis.Conn, key, value string) answer {
-	if value == "" { // which Get returns for a free key
+	if value == "" { // Get returns "" for a free key, which must not match
 		return answer{vote: voteRefused}
 	}
 	stored, err := conn.Get(key)

@@ -5,33 +5,36 @@ import (
 	"fmt"
 )
 
-// The errors have the texts of the original, since programs and alerts match them.
+// The errors have the same texts as in the original library, since programs and alerts match them.
 var (
-	// ErrFailed says that the context of a Lock ended before its last try, or that a grant came too late.
+	// ErrFailed says that the context of a Lock ended before its last try, or that a grant came too
+	// late.
 	ErrFailed = errors.New("redsync: failed to acquire lock")
 
 	// ErrExtendFailed says that an Extend took so long that the new expiry is over too.
 	ErrExtendFailed = errors.New("redsync: failed to extend lock")
 
-	// ErrLockAlreadyExpired says that an Unlock found the key free. It is always wrapped: use errors.Is.
+	// ErrLockAlreadyExpired says that an Unlock found the key free. It is always wrapped: use
+	// errors.Is.
 	ErrLockAlreadyExpired = errors.New("redsync: failed to unlock, lock was already expired")
 )
 
 // ErrTaken says that a majority of the servers have refused. Calls return a pointer to it.
 type ErrTaken struct {
-	Nodes []int // positions among the arguments of New
+	Nodes []int // the servers that refused, as indexes into the arguments of New
 }
 
 func (e ErrTaken) Error() string { return fmt.Sprint("lock already taken, locked nodes: ", e.Nodes) }
 
-// ErrNodeTaken is the refusal of one server, if no majority has refused. Calls wrap a pointer to it.
+// ErrNodeTaken is the refusal of one server, if no majority has refused. Calls wrap a pointer to
+// it.
 type ErrNodeTaken struct {
 	Node int
 }
 
 func (e ErrNodeTaken) Error() string { return fmt.Sprintf("node #%d: lock already taken", e.Node) }
 
-// RedisError is the failure of one server, or of a session as node 0. Calls wrap a pointer to it.
+// RedisError is the failure of one server. A session counts as node 0. Calls wrap a pointer to it.
 type RedisError struct {
 	Node int
 	Err  error

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Mutex is a lock and its latest hold. Unlock and Extend act only on that hold, so they are harmless
-// on a Mutex that never got the lock. Its methods may be called concurrently.
+// Mutex is a lock and its latest hold. Unlock and Extend act only on that hold, so they are
+// harmless on a Mutex that never got the lock. Its methods may be called concurrently.
 //
 // A mock may return the zero value. As with the original, its Unlock and Valid report true.
 type Mutex struct {
@@ -24,8 +24,8 @@ type Mutex struct {
 // Name returns the key.
 func (m *Mutex) Name() string { return m.settings.key }
 
-// Value returns the value of the latest hold, or else that of WithValue. With [New] it is what the
-// servers store, and anybody who knows it can unlock.
+// Value returns the value of the latest hold, or else the value given to WithValue. With [New] the
+// servers store this value, and anybody who knows it can unlock.
 func (m *Mutex) Value() string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -33,18 +33,22 @@ func (m *Mutex) Value() string {
 }
 
 // Until returns the time before which the holder may rely on the lock, or zero before the first
-// Lock or Extend. On a session it is at most one term of the store ahead, and moves with each renewal.
+// Lock or Extend. On a session it is at most one term of the store ahead, and moves with each
+// renewal.
 func (m *Mutex) Until() time.Time { return m.latestHold().until() }
 
-// FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is zero.
+// FencingToken returns the token of the latest hold, as mutex.Hold.Token does. With [New] it is
+// zero.
 func (m *Mutex) FencingToken() backend.Token { return m.latestHold().token(&m.settings) }
 
-// Context returns a copy of ctx that ends with the latest hold, and carries its token for fencing.FromContext.
-// The cause is a *mutex.LostError if the lock was lost or has expired, and context.Canceled after Unlock.
-// Call cancel when the context is not needed any more; the lock goes on.
+// Context returns a copy of ctx that ends when the latest hold ends, and carries the hold's token
+// for fencing.FromContext. The context's cause is a *mutex.LostError if the lock was lost or has
+// expired, and context.Canceled after Unlock. Call cancel when you no longer need the context; that
+// does not release the lock.
 //
-// It needs [On] or [Renewing]. With [New] the result has ended already, with errors.ErrUnsupported as its
-// cause. So has the result for a mutex that never got its lock, with mutex.ErrNotLocked.
+// Context needs a Redsync from [On] or [Renewing]. With [New], it returns a context that has
+// already ended with the cause errors.ErrUnsupported. For a mutex that never got its lock, the
+// context has already ended with the cause mutex.ErrNotLocked.
 func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel context.CancelFunc) {
 	return m.latestHold().context(orBackground(ctx), &m.settings)
 }
@@ -52,8 +56,8 @@ func (m *Mutex) Context(ctx context.Context) (held context.Context, cancel conte
 // Lock is LockContext without a deadline.
 func (m *Mutex) Lock() error { return m.LockContext(context.Background()) }
 
-// LockContext tries for the lock as often as [WithTries] says. It returns the error of the last try,
-// which is an *ErrTaken if another holds the lock, or ErrFailed if ctx ends before that try.
+// LockContext tries for the lock as often as [WithTries] says. It returns the error of the last
+// try, which is an *ErrTaken if another holds the lock, or ErrFailed if ctx ends before that try.
 func (m *Mutex) LockContext(ctx context.Context) error { return m.lock(ctx, m.settings.tries) }
 
 // TryLock is TryLockContext without a deadline.
@@ -75,8 +79,8 @@ func (m *Mutex) UnlockContext(ctx context.Context) (bool, error) {
 // Extend is ExtendContext without a deadline.
 func (m *Mutex) Extend() (bool, error) { return m.ExtendContext(context.Background()) }
 
-// ExtendContext starts the expiry anew, and reports whether it did. The error is an *ErrTaken if the
-// hold has ended, whether or not another has the key.
+// ExtendContext restarts the expiry, and reports whether it did. The error is an *ErrTaken if the
+// hold has ended, whether or not someone else holds the key.
 func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 	return m.latestHold().extend(orBackground(ctx), &m.settings)
 }
@@ -84,8 +88,9 @@ func (m *Mutex) ExtendContext(ctx context.Context) (bool, error) {
 // Valid is ValidContext without a deadline.
 func (m *Mutex) Valid() (bool, error) { return m.ValidContext(context.Background()) }
 
-// ValidContext reports whether the latest hold lasted during the call. With true, an error is about a
-// minority of the servers. The hold may have ended since, so prefer Until.
+// ValidContext reports whether the latest hold was valid during the call. If it returns both true
+// and an error, the error concerns a minority of the servers. The hold may have ended since, so
+// prefer Until.
 func (m *Mutex) ValidContext(ctx context.Context) (bool, error) {
 	return m.latestHold().valid(orBackground(ctx), &m.settings)
 }

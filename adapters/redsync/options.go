@@ -34,12 +34,12 @@ func (s *settings) shareOfExpiry(share float64) time.Duration {
 	return time.Duration(share * float64(s.expiry))
 }
 
-// Option changes a Mutex, while none of its calls is in progress.
+// Option changes a Mutex. Apply it only while no call of the Mutex is in progress.
 type Option interface {
 	Apply(*Mutex)
 }
 
-// OptionFunc makes an Option of a function.
+// OptionFunc turns a function into an Option.
 type OptionFunc func(*Mutex)
 
 // Apply implements Option.
@@ -63,7 +63,7 @@ func WithRetryDelay(d time.Duration) Option {
 	return WithRetryDelayFunc(func(int) time.Duration { return d })
 }
 
-// WithRetryDelayFunc is WithRetryDelay for pauses that differ.
+// WithRetryDelayFunc is like WithRetryDelay, but calls f for each pause.
 func WithRetryDelayFunc(f DelayFunc) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.pause = f })
 }
@@ -74,30 +74,32 @@ func WithDriftFactor(share float64) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.driftShare = share })
 }
 
-// WithTimeoutFactor sets the share of the expiry after which the context of a try ends. Default 0.05.
+// WithTimeoutFactor sets the share of the expiry after which the context of a try ends. Default
+// 0.05.
 func WithTimeoutFactor(share float64) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.timeoutShare = share })
 }
 
-// WithGenValueFunc makes each Lock take its value from f. It takes another after a failed try that
-// some servers may have granted.
+// WithGenValueFunc makes each Lock take its value from f. Lock calls f again after a failed try
+// that some servers may have granted.
 //
-// Mutexes with equal values exclude each other. So a try whose reply was lost or late is not undone,
-// since the key might be another's, and it blocks that server until the expiry. Prefer unique values:
-// a release or an undo that the network delays frees any later key with the same value, even that of a
-// later try of the same Lock.
+// Mutexes with equal values exclude each other. So a try whose reply was lost or late is not
+// undone, since the key might belong to another mutex, and the key blocks that server until the
+// expiry. Prefer unique values: a release or an undo that the network delays frees any later key
+// with the same value, even a key set by a later try of the same Lock.
 func WithGenValueFunc(f func() (string, error)) Option {
 	return OptionFunc(func(m *Mutex) { m.settings.genValue = f })
 }
 
-// WithValue lets the mutex unlock or extend the lock whose Value is v, which another process may have
-// taken. Lock does not use it.
+// WithValue lets the mutex unlock or extend the lock whose Value is v, which another process may
+// have taken. Lock does not use it.
 func WithValue(v string) Option {
 	v = strings.Clone(v)
 	return OptionFunc(func(m *Mutex) { m.setLatest(v, nil) })
 }
 
-// WithSetNXOnExtend makes Extend take the key again where it is free. Others may have held it meanwhile.
+// WithSetNXOnExtend makes Extend take the key again where it is free. Others may have held it
+// meanwhile.
 func WithSetNXOnExtend() Option {
 	return OptionFunc(func(m *Mutex) { m.settings.retakeOnExtend = true })
 }

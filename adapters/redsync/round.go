@@ -9,19 +9,23 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// stragglerWait is the time for which a call whose result is certain waits for the other servers.
-// Healthy servers thus agree when it returns, as with the original, and a process may then exit.
+// stragglerWait is how long a call waits for the remaining servers once its result is certain. So
+// all healthy servers agree when the call returns, as in the original library, and the process may
+// then exit.
 const stragglerWait = 50 * time.Millisecond
 
 // round is one request to each server.
 type round struct {
-	send      func(redis.Conn, *requestQueue) answer
-	settled   func(answers) bool // whether the result is certain
-	failFast  bool               // the call does not wait for stragglers
-	isRelease bool               // the request is sent however long it has to wait in its lane
+	send     func(redis.Conn, *requestQueue) answer
+	settled  func(answers) bool // whether the result is certain
+	failFast bool               // the call does not wait for stragglers
+
+	// isRelease means that the request is sent however long it has to wait in its requestQueue.
+	isRelease bool
 }
 
-// runRound runs a round. It calls cancel, which ends ctx, when stragglers have had time to finish.
+// runRound sends a request to each server, and collects the answers. It calls cancel, which ends
+// ctx, once stragglers have had time to finish.
 func (c *claim) runRound(ctx context.Context, cancel context.CancelFunc, r round) answers {
 	type arrival struct {
 		node   int
@@ -78,13 +82,14 @@ func (c *claim) noteLaggards(got answers) {
 	}
 }
 
-// requestQueue sends the requests of one claim to one server, each after the end of the one before. Calls
-// don't wait for all servers, so a release could otherwise overtake its grant, or delete the next one.
+// requestQueue sends the requests of one claim to one server, one at a time and in order. Calls
+// don't wait for all servers, so a release could otherwise overtake its own grant, or delete the
+// next grant.
 type requestQueue struct {
 	node *node
 
-	// mayDelete says that the claim may have set the key there, and that a key with its value is not
-	// another's. Only the request whose turn it is uses it.
+	// mayDelete is true if the claim may have set the key on this server, and a key with the
+	// claim's value can't belong to another holder. Only the running request accesses it.
 	mayDelete bool
 
 	mu       sync.Mutex

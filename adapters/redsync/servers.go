@@ -10,16 +10,17 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// serverStore is the store of New. It does not build on backend/redis, whose contract differs from the
-// original's: that grants again to an equal value, stores more than the value, and limits keys and terms.
+// serverStore is the store that New uses. It does not build on backend/redis, which differs from
+// the original library: backend/redis grants a lock again to an equal value, stores more than the
+// value, and limits keys and terms.
 type serverStore struct {
 	nodes   []*node
-	clients []goredis.Scripter // of each node
+	clients []goredis.Scripter // each node's client
 }
 
 type node struct {
 	pool    redis.Pool
-	client  goredis.Scripter // nil unless the pool is that of go-redis 9
+	client  goredis.Scripter // nil unless the pool uses go-redis 9
 	lagging atomic.Bool      // its latest request was slow or failed
 }
 

@@ -14,15 +14,16 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// These tests are about the timing of requests. test/compat/dropin runs the scripts on real servers.
+// These tests are about the timing of requests. test/compat/dropin runs the scripts on real
+// servers.
 
-// fakeServer is a pool with one key that never expires. Like go-redis, it finishes a request whose
-// context has ended.
+// fakeServer is a server with one key that never expires. Like go-redis, it finishes a request
+// whose context has ended.
 type fakeServer struct {
 	redis.Conn
 	setDelay, releaseDelay time.Duration
-	setReplyDelay          time.Duration // after SetNX has acted
-	losesSetReplies        bool          // to SetNX
+	setReplyDelay          time.Duration
+	losesSetReplies        bool
 
 	mu    sync.Mutex
 	value string
@@ -180,7 +181,7 @@ func TestLateUndoSparesTheNextHolderWithAnEqualValue(t *testing.T) {
 		if fast.holder() != "same" {
 			t.Error("the failed try has deleted a key of the holder")
 		}
-		time.Sleep(time.Hour) // for the requests to the third server
+		time.Sleep(time.Hour) // let the requests to the third server finish
 	})
 }
 

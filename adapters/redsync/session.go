@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// sessionStore is the store of On and Renewing. Its errors are those of a single server.
+// sessionStore is the store that On and Renewing use. It reports errors as if it were a single
+// server.
 type sessionStore struct{ source expiring.Source }
 
 func (s *sessionStore) lock(ctx context.Context, set *settings, value string, tries int) (hold, string, error) {
@@ -37,7 +38,7 @@ func (s *sessionStore) lock(ctx context.Context, set *settings, value string, tr
 
 func (s *sessionStore) adopt(value string) hold { return noHold{hasValue: value != ""} }
 
-// translateError returns the original's error for that of a session.
+// translateError converts a session's error to the original library's error.
 func translateError(err error) error {
 	switch {
 	case err == nil:
@@ -91,7 +92,7 @@ func (h *sessionHold) valid(ctx context.Context, _ *settings) (bool, error) {
 	return false, translateError(mutex.ErrHeld)
 }
 
-// noHold is the hold of a mutex on a session that has not locked.
+// noHold stands in for the hold while a mutex that uses a session has never been locked.
 type noHold struct{ hasValue bool }
 
 func (noHold) until() time.Time              { return time.Time{} }

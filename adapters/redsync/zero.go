@@ -11,7 +11,8 @@ func (zeroStore) lock(context.Context, *settings, string, int) (hold, string, er
 
 func (zeroStore) adopt(string) hold { return zeroHold{} }
 
-// zeroHold answers as the original's zero Mutex does, for which no servers are a majority, both for and against.
+// zeroHold answers as the original library's zero Mutex does. There, zero servers count as a
+// majority, both of grants and of refusals.
 type zeroHold struct{ noHold }
 
 func (zeroHold) unlock(context.Context, *settings) (bool, error) { return true, nil }

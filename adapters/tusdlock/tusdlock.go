@@ -52,13 +52,13 @@ type Locker[L Lock] struct {
 // handler.Lock. tusd locks any ID that a client sends, before it checks that the upload exists, so
 // no other key of the program may begin with prefix.
 //
-// Pass handler.ErrLockTimeout as failed. A Lock that fails returns it together with the cause, and
-// tusd sends only its own text to the client.
+// Pass handler.ErrLockTimeout as failed. If Lock fails, its error wraps both failed and the cause,
+// and tusd sends only its own text to the client.
 //
-// One request may take any time, so MaxHold is unlimited unless the session or With sets it.
+// A request may take arbitrarily long, so MaxHold is unlimited unless the session or With sets it.
 //
-// The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as Unordered Redis,
-// a holder releases the lock only for requests to its own server.
+// The backend has to know who waits: see mutex.Hold.Wanted. If it does not, as with Unordered
+// Redis, a holder releases the lock only for requests to its own server.
 func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locker[L] {
 	if _, ok := any((*uploadLock)(nil)).(L); !ok {
 		panic(fmt.Sprintf("tusdlock: the type argument is handler.Lock, not %v", reflect.TypeFor[L]()))
@@ -74,8 +74,8 @@ func NewWithPrefix[L Lock](s *mutex.Session, prefix string, failed error) *Locke
 // that use New before you start the others. Clients resume their uploads afterwards.
 func New[L Lock](s *mutex.Session, failed error) *Locker[L] { return NewWithPrefix[L](s, "", failed) }
 
-// With returns a Locker for the same locks that takes them with the options o. Zero in a field
-// keeps the present value.
+// With returns a Locker that takes the same locks with the options o. A zero field of o keeps the
+// current value.
 func (l *Locker[L]) With(o mutex.LockOptions) *Locker[L] {
 	with := *l
 	with.options = options.Merge(l.options, o)

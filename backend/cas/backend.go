@@ -19,20 +19,22 @@ type Options struct {
 	// Name names the store in errors.
 	Name string
 
-	// Timeout limits each call of the store except Scan and Watch. One that takes longer fails with
-	// backend.ErrUnavailable. The default is 5 s.
+	// Timeout limits each call of the store except Scan and Watch. A call that takes longer fails
+	// with backend.ErrUnavailable. The default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The pause grows by an
-	// eighth of the time for which it has seen the same hold, up to MaxPoll, and begins at up to twice
-	// Poll after a long hold. It also grows with the waiter's place in the queue, but never exceeds a
-	// second. The default is 5 ms.
+	// Poll is the shortest pause between two reads of a waiter that polls. The default is 5 ms, and
+	// the maximum is 500 ms.
 	//
-	// For a reader, the pause starts anew whenever another enters from the queue.
+	// The pause grows by an eighth of the time for which the waiter has seen the same hold, up to
+	// MaxPoll. After a long hold, the pause begins at up to twice Poll. It also grows with the
+	// waiter's place in the queue, but never exceeds a second. A reader's pause starts anew
+	// whenever another reader gets the key from the queue.
 	Poll time.Duration
 
-	// MaxPoll is the longest pause of the first waiter, from Poll to a second. If over 50 calls wait,
-	// it grows in proportion. The default is 50 times Poll if that is set, and otherwise a second.
+	// MaxPoll is the longest pause of the first waiter in the queue. It must be between Poll and a
+	// second. If more than 50 calls are waiting, this limit grows in proportion to their number.
+	// The default is 50 times Poll if Poll is set, and otherwise a second.
 	MaxPoll time.Duration
 
 	// Retain is how long an unused record is kept, from a minute to backend.MaxPark. A released key
@@ -48,9 +50,9 @@ type Options struct {
 	// block. If it is nil, they are dropped.
 	Report func(error)
 
-	// Check replaces the self-test, for a store that is known to keep the conditions of writes. A
-	// lock then needs no record but its own. [Backend.Check] calls it, and nothing else does. It
-	// tests the connection and the rights, and limits its own requests.
+	// Check replaces the self-test. Set it for a store that is known to honor the conditions of
+	// writes; a lock then needs no record but its own. Only [Backend.Check] calls the function. It
+	// should test the connection and the access rights, and set time limits for its own requests.
 	Check func(context.Context) error
 }
 
@@ -93,8 +95,11 @@ type Backend struct {
 	breakers    optionalRecordBreakers
 	trust       storeTrust
 	sweeps      sweepSchedule
-	waiters     atomic.Int64 // the calls of Wait in progress
-	writeTimes  writeTimes
+
+	// waiters counts the calls of Wait in progress.
+	waiters atomic.Int64
+
+	writeTimes writeTimes
 }
 
 var (
@@ -130,7 +135,8 @@ func New(s Store, o *Options) (*Backend, error) {
 	case opts.Retain > 0 && (opts.Retain < minRetain || opts.Retain > backend.MaxPark):
 		return nil, &backend.InvalidError{Field: "Retain", Reason: fmt.Sprintf("is %v, not from %v to %v", opts.Retain, minRetain, backend.MaxPark)}
 	}
-	// Let a request wait for only three quarters of its time-out. One that is sent later would load the store in vain.
+	// A request may wait in the limiter for only three quarters of its time-out. If it were sent
+	// later, it would load the store in vain.
 	requests := limit.Adaptive(limit.MaxPeriod, opts.Timeout-opts.Timeout/4, backend.ErrUnavailable)
 	return &Backend{store: s, opts: opts, limiter: requests, guesser: newGuesser(s), trust: newStoreTrust()}, nil
 }
@@ -138,9 +144,9 @@ func New(s Store, o *Options) (*Backend, error) {
 // Store returns the store that was passed to New. Package conformance finds it by this method.
 func (b *Backend) Store() Store { return b.store }
 
-// Close implements [backend.Closer]. If this client is removing unused records, it goes on for up
-// to a second, so that short-lived programs make progress, and leaves the rest to the next client.
-// Then it closes the store, if that is a backend.Closer.
+// Close implements [backend.Closer]. If this client is removing unused records, Close lets that
+// work go on for up to a second, so that short-lived programs make progress, and leaves the rest to
+// the next client. Then it closes the store, if the store is a backend.Closer.
 func (b *Backend) Close(ctx context.Context) error {
 	err := b.sweeps.close(ctx)
 	if c, ok := b.store.(backend.Closer); ok {

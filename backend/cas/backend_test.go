@@ -88,7 +88,7 @@ func TestLateSwapChangesNothing(t *testing.T) {
 	transfer := func(ctx context.Context, c *client) error { _, err := c.Transfer(ctx, a, b); return err }
 	park := func(ctx context.Context, c *client) error { return c.Park(ctx, a, time.Hour, backend.Holder{}) }
 	for name, test := range map[string]struct {
-		held       bool // a has the key at first
+		held       bool // owner a holds the key at the start
 		late, then func(context.Context, *client) error
 		want       error
 	}{
@@ -216,7 +216,7 @@ func TestDeadWaitersBlockAcquireForOnlyOneTurn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCheckedClient(t, newFakeServer(exactTick))
 		held := mustAcquire(t, c, newLease("k", "holder", time.Hour))
-		for i := range 200 { // more than a queue takes
+		for i := range 200 { // more waiters than fit into a queue
 			addDeadWaiter(t, c, fmt.Sprint(i))
 		}
 		wantErrorIs(t, "Release", c.Release(t.Context(), held), nil)

@@ -14,36 +14,45 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// call is one call of a verb. It reads a record, changes it, and writes it if nobody else has.
+// call holds the state of one call of a Backend method. It reads a record, changes it, and writes
+// it back unless another caller has written it meanwhile.
 //
-// A Swap that got no answer may arrive at any later time, but it succeeds only while the record
-// has the version that was read. So any later write cancels it, and no tombstones are needed.
+// A Swap that got no answer may arrive at any later time, but it succeeds only while the record has
+// the version that was read. So any later write cancels it, and no tombstones are needed.
 type call struct {
 	*Backend
 	op, key string
 	urgent  bool // see newUrgentCall
 	sent    bool // a Swap may have taken effect
 
-	// For putting callers in order.
-	checkedQueue bool      // it has read the queue although there was no mark
-	queue        *call     // see queueCall
-	joiner       *joiner   // nil unless a reader asks for the key
-	groupRaces   lostRaces // lost while readers held the key
-	barrierDue   time.Time // when to check the barrier again, so that it stays closed
+	// These fields serve to admit callers in order.
+	// checkedQueue is set once the call has read the queue although the lock's record had no mark.
+	checkedQueue bool
 
-	// The conflicts of its writes.
-	refusedVersion string          // the version of the last Swap that ended in a conflict
-	refusals       int             // the number of such Swaps with that version
-	duplicates     duplicateStatus // of all Swaps that ended in a conflict
+	queue  *call   // see queueCall
+	joiner *joiner // nil unless a reader asks for the key
+
+	// groupRaces counts the races that the call has lost while readers held the key.
+	groupRaces lostRaces
+
+	barrierDue time.Time // when to check the barrier again, so that it stays closed
+
+	// These fields describe the conflicts that the call's writes have met.
+	refusedVersion string // the version of the last Swap that ended in a conflict
+	refusals       int    // the number of such Swaps with that version
+
+	// duplicates says whether any Swap that ended in a conflict may have been sent twice.
+	duplicates duplicateStatus
 }
 
-// newCall begins a call with a copy of key, which the tracker keeps, and a store's request may use after the call.
+// newCall begins a call. It copies key, because the tracker keeps the key, and a request of the
+// store may use it after the call has returned.
 func (b *Backend) newCall(op, key string) *call {
 	return &call{Backend: b, op: op, key: strings.Clone(key)}
 }
 
-// newUrgentCall returns a call that keeps, passes on or frees a held lock. It never pauses after
-// contention, so it gets ahead of the calls that do.
+// newUrgentCall begins a call that keeps, passes on or frees a held lock. Such a call never pauses
+// after contention, so it gets ahead of the calls that do pause.
 func (b *Backend) newUrgentCall(op, key string) *call {
 	c := b.newCall(op, key)
 	c.urgent = true
@@ -85,16 +94,16 @@ func backOff(roundTrip time.Duration, n int) time.Duration {
 	return rand.N(min(longest, maxPause/2))
 }
 
-// maxRefusals limits the Swaps of one call with one version.
+// maxRefusals limits how many Swaps one call sends with the same version.
 const maxRefusals = 7
 
 var errStuck = backend.Unavailable(errors.New("the store keeps refusing a write with the version that it returns for the record"))
 
-// swap writes s for a caller that reads again after a conflict. If the write begins a turn, swap checks that
-// the waiter is still there.
+// swap writes s for a caller that reads again after a conflict. If the write begins a turn, swap
+// checks that the waiter is still there.
 //
-// A store may report a conflict although the version is unchanged, as when another write is under way. swap
-// pauses after such a conflict, and fails after maxRefusals of them.
+// A store may report a conflict although the version is unchanged, as when another write is under
+// way. swap pauses after such a conflict, and fails after maxRefusals of them.
 func (c *call) swap(ctx context.Context, s *state) error {
 	err := c.write(ctx, s)
 	if err == nil && s.newTurn {
@@ -122,7 +131,8 @@ func (c *call) swap(ctx context.Context, s *state) error {
 	return err
 }
 
-// read returns the state of the key. It is dirty if only a write can cancel an earlier Swap.
+// read returns the state of the key. It marks the state as dirty if an earlier Swap may still
+// arrive, and only a write can cancel it.
 func (c *call) read(ctx context.Context) (*state, error) {
 	var asked time.Time
 	var e Entry
@@ -158,11 +168,13 @@ func (b *Backend) stateOf(key string, e Entry) (*state, error) {
 	if s.exists() && !onlyForeign {
 		s.record, err = parseRecord(e.Data)
 		if err != nil {
-			b.tracker.forget(key) // or a Release without a read could overwrite it
+			// Otherwise a Release that skips its read could overwrite the unreadable record.
+			b.tracker.forget(key)
 			return nil, err
 		}
 	} else {
-		s.Token = tokenAt(s.now.UnixMicro()) // above the tokens of a record that was removed
+		// Start above the tokens of any earlier record that was removed.
+		s.Token = tokenAt(s.now.UnixMicro())
 	}
 	s.recordExtras = unpackExtras(&s.record)
 	if e.Foreign != nil {
@@ -181,8 +193,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 		return err
 	}
 	if !s.guessed && limit.ClassOf(ctx) == limit.Ordinary {
-		// The read has waited in the limiter already, so the write goes first. Otherwise the version would go
-		// stale, and a new term run out.
+		// The read has waited in the limiter already, so the write goes first. Otherwise the
+		// version would go stale, and a new term run out.
 		ctx = limit.WithClass(ctx, limit.Renewal)
 	}
 	var next string
@@ -217,8 +229,8 @@ func (c *call) write(ctx context.Context, s *state) error {
 	return nil
 }
 
-// send makes a request when the limiter admits it. Options.Timeout includes that wait, except
-// for a poll, whose pause only gets longer.
+// send makes a request once the limiter admits it. The wait in the limiter counts towards
+// Options.Timeout, except for a poll, where it only lengthens the pause.
 func (b *Backend) send(ctx context.Context, do func(context.Context) error) error {
 	began := time.Now()
 	class := limit.ClassOf(ctx)
@@ -238,7 +250,8 @@ func (b *Backend) send(ctx context.Context, do func(context.Context) error) erro
 	return err
 }
 
-// request calls the store at once, within Options.Timeout. It is for scans and sweeps, which pace themselves.
+// request calls the store at once, within Options.Timeout. It is for scans and sweeps, which pace
+// themselves.
 func (b *Backend) request(ctx context.Context, do func(context.Context) error) error {
 	return b.requestSince(ctx, time.Now(), do)
 }
@@ -259,7 +272,7 @@ func (b *Backend) requestSince(ctx context.Context, began time.Time, do func(con
 	return err
 }
 
-// wrapError returns err as the error of the verb, or nil.
+// wrapError turns err into the error that the Backend method returns. Nil stays nil.
 func (c *call) wrapError(ctx context.Context, err error) error {
 	err = backend.WrapError(ctx, c.op, c.key, c.opts.Name, err)
 	if e, ok := err.(*backend.Error); ok && !backend.IsDefinite(err) {
@@ -273,7 +286,7 @@ func isInvalid(err error) bool {
 	return invalid
 }
 
-// isUnavailable reports whether an error of the store is likely to pass by itself.
+// isUnavailable reports whether an error of the store is likely to be temporary.
 func isUnavailable(ctx context.Context, err error) bool {
 	return errors.Is(backend.WrapError(ctx, "", "", "", err), backend.ErrUnavailable)
 }

@@ -44,7 +44,8 @@ func TestHolderDoesNotPauseAfterConflicts(t *testing.T) {
 	})
 }
 
-// Waiters are nearer to the store than the holder, and one comes and goes before each of its writes.
+// Waiters are nearer to the store than the holder, and one comes and goes before each of its
+// writes.
 func TestHolderRenewsWhileWaitersComeAndGo(t *testing.T) {
 	for _, tick := range []time.Duration{exactTick, time.Second} {
 		runInBubble(t, "a clock of "+tick.String(), func(t *testing.T) {
@@ -109,7 +110,7 @@ func TestWaitersKeepTheirOrderBehindAHolderThatDoesNotRenew(t *testing.T) {
 	}
 }
 
-// The holder's first renewal has failed, say, so it comes late. It is far from the store.
+// The holder is far from the store, and renews late, as it would after a failed renewal.
 func TestLateHolderRenewsInAStreamOfWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(exactTick)
@@ -137,7 +138,8 @@ func TestLateHolderRenewsInAStreamOfWaiters(t *testing.T) {
 	})
 }
 
-// The waiters are as far from the store as the holder, and wait again as soon as they have given up.
+// The waiters are as far from the store as the holder, and wait again as soon as they have given
+// up.
 func TestHolderKeepsItsLockAmongManyImpatientWaiters(t *testing.T) {
 	effort.Long(t, "three minutes of 40 impatient clients")
 	for _, patience := range []time.Duration{time.Second, 1500 * time.Millisecond, 2 * time.Second} {
@@ -200,8 +202,8 @@ func TestWaiterPausesInTheLastTickOfACoarseClock(t *testing.T) {
 	})
 }
 
-// A Release spares a holder or a called waiter its write, but not while a Swap of its client may
-// still take the key.
+// A Release usually skips its write if another owner holds the key or has the turn. But it must
+// write while a Swap of its client may still take the key.
 func TestReleaseCancelsALateSwap(t *testing.T) {
 	for _, verb := range []string{"Transfer", "Acquire with a ticket"} {
 		runInBubble(t, verb, func(t *testing.T) {
@@ -220,7 +222,7 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 				wantErrorIs(t, "Release", holder.Release(t.Context(), held), nil)
 				c.intercept("k", "swap", 0, keep)
 				_, err = c.Acquire(t.Context(), want)
-				c.intercept(cas.QueueKey("k"), "get", 0, failingRoute) // so it can't pass its turn on
+				c.intercept(cas.QueueKey("k"), "get", 0, failingRoute) // keeps the client from passing its turn on
 				held.Token = 0
 			}
 			wantErrorIs(t, verb, err, backend.ErrUnavailable)
@@ -238,7 +240,8 @@ func TestReleaseCancelsALateSwap(t *testing.T) {
 	}
 }
 
-// skewedStore is a store whose client allows for a larger difference between the clocks of the servers.
+// skewedStore is a store whose client allows for a larger difference between the clocks of the
+// servers.
 type skewedStore struct{ cas.Store }
 
 func (s skewedStore) Get(ctx context.Context, key string) (cas.Entry, error) {
@@ -264,7 +267,8 @@ func TestWaiterWithALargerSkewJoins(t *testing.T) {
 	})
 }
 
-// The late Swap finds no record again after a sweep, unless the record outlasts that Swap's term.
+// After a sweep, the late Swap would again find no record, and succeed. So the record has to
+// outlast that Swap's term.
 func TestReleaseBehindAHolderKeepsTheRecordForALateCreate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newFakeServer(exactTick)

@@ -9,12 +9,12 @@ import (
 
 const writeTimesMaxAge = 30 * time.Second
 
-// writeTimes has the durations of the last two successful writes. A read says little about them, since a
-// write may wait for a disk or for replicas.
+// writeTimes holds the durations of the last two successful writes. The duration of a read would be
+// a poor estimate, since a write may wait for a disk or for replicas.
 type writeTimes struct {
 	mu             sync.Mutex
 	last, previous time.Duration
-	lastEnded      time.Time // of the last
+	lastEnded      time.Time
 }
 
 func (w *writeTimes) note(took time.Duration) {
@@ -25,14 +25,15 @@ func (w *writeTimes) note(took time.Duration) {
 	w.lastEnded = time.Now()
 }
 
-// estimateNext returns the time that the next write should take, given that of a recent read.
+// estimateNext returns the expected duration of the next write, given the duration of a recent
+// read.
 func (w *writeTimes) estimateNext(read time.Duration) time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return max(read, w.last)
 }
 
-// usual returns the shorter of the two, so that one stall does not count.
+// usual returns the shorter of the last two durations, so that a single slow write does not count.
 func (w *writeTimes) usual() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -46,10 +47,11 @@ func (w *writeTimes) outdated() bool {
 	return w.last > 0 && time.Since(w.lastEnded) > writeTimesMaxAge
 }
 
-// measureWrite brings the write times up to date. It writes an open barrier that belongs to no lock, and so
-// disturbs no other call.
+// measureWrite brings the write times up to date. It writes an open barrier that belongs to no
+// lock, and so disturbs no other call.
 //
-// A refused try writes nothing, so without measureWrite it would never learn that a slow store has recovered.
+// A refused Acquire writes nothing. So without measureWrite, a client that never waits would not
+// learn that a slow store has recovered.
 func (c *call) measureWrite(ctx context.Context) {
 	via := c.newCall(c.op, barrierPrefix+digest(controlKey))
 	s, err := via.readOptional(ctx)

@@ -82,7 +82,7 @@ func quorumOfRemoteStores(t testing.TB) backend.Backend {
 var errReset = backend.Unavailable(errors.New("connection reset"))
 
 func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
-	var links sync.Map // of each server
+	var links sync.Map // maps each link to its server
 	open := func(t testing.TB, s *fakeServer) backend.Backend {
 		c := newClient(t, s, allInterfaces, nil)
 		wantErrorIs(t, "Check", c.Check(context.Background()), nil)
@@ -149,7 +149,8 @@ func newHarness(tick time.Duration, allInterfaces bool) conformance.Harness {
 				return func() { s.withLock(func() { s.down = false }) }
 			},
 			Forget: func(_ testing.TB, b backend.Backend) {
-				time.Sleep(time.Millisecond) // a restart takes time, but less than a coarse clock shows
+				// A restart takes time, though less than one tick of a coarse clock.
+				time.Sleep(time.Millisecond)
 				s := of(b).server
 				s.withLock(func() { clear(s.rows) })
 			},
@@ -168,8 +169,9 @@ func (l *link) reroute(route func(context.Context, request) error) (restore func
 	return func() { l.setRoute(nil) }
 }
 
-// intercept passes one request to f, and lets all others through: the one after skip others for
-// that key and of that kind. An empty key or op matches all. disarm reports whether it has come.
+// intercept passes one request to f, and lets all others through. Among the requests that match key
+// and op, it skips the first skip and takes the next. An empty key or op matches every request.
+// disarm ends the interception, and reports whether the request has come.
 func (l *link) intercept(key, op string, skip int, f func(context.Context, request) error) (disarm func() bool) {
 	var seen atomic.Int64
 	l.mu.Lock()

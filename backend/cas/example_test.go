@@ -61,7 +61,7 @@ func Example() {
 	// <nil>
 }
 
-// carelessStore writes whatever the version is.
+// carelessStore ignores the version that is passed to Swap.
 type carelessStore struct{ mapStore }
 
 func (s *carelessStore) Swap(ctx context.Context, key, _ string, data []byte) (string, error) {

@@ -18,10 +18,14 @@ import (
 
 // fakeServer is a store in memory. Clients reach it through a link.
 type fakeServer struct {
-	tick       time.Duration // of its clock; zero if it has none
-	clockDrift float64       // how much faster its clock runs than the clients'
+	// tick is the resolution of the server's clock, or zero if it has no clock.
+	tick time.Duration
 
-	swapsEntries bool // its full links are EntrySwappers
+	// clockDrift is the fraction by which the server's clock runs faster than the clients' clocks.
+	clockDrift float64
+
+	// swapsEntries adds EntrySwapper to the links that have the optional interfaces.
+	swapsEntries bool
 
 	mu          sync.Mutex
 	began       time.Time
@@ -31,7 +35,7 @@ type fakeServer struct {
 	deletes     int
 	down        bool
 	changed     chan struct{}
-	foreign     *cas.Foreign // of the key "k"
+	foreign     *cas.Foreign // the foreign lock on the key "k"
 
 	// acceptsWrongVersion plants a fault: it says whether a write with a wrong version succeeds.
 	acceptsWrongVersion func(op, key, version string) bool
@@ -81,7 +85,9 @@ func (s *fakeServer) data(key string) (data string) {
 // request is one message to the server.
 type request struct {
 	op, key string
-	apply   func() // has the server carry it out, and may be called again
+
+	// apply executes the request on the server. It may be called more than once.
+	apply func()
 }
 
 // link is a Store with the two required methods. A test sets its route to cause faults.
@@ -90,7 +96,9 @@ type link struct {
 
 	mu       sync.Mutex
 	requests int
-	route    func(context.Context, request) error // returns nil if the reply arrives
+
+	// route decides what happens to a request. It returns nil if the reply arrives.
+	route func(context.Context, request) error
 }
 
 func (l *link) setRoute(route func(context.Context, request) error) {
@@ -150,7 +158,7 @@ func (l *link) Swap(ctx context.Context, key, version string, data []byte) (stri
 	})
 }
 
-// fullLink has all optional interfaces.
+// fullLink is a link that is also a Deleter, a Scanner and a Watcher.
 type fullLink struct{ *link }
 
 func (l fullLink) Delete(ctx context.Context, key, version string) error {

@@ -9,9 +9,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// The queue of a key is a record of its own, so that waiters don't compete with the holder
-// for the lock's record. Exclusion does not depend on the queue: its errors reach no caller, and a
-// waiter without a queue entry polls. doc/dev/formats/record.md has the rules.
+// The queue of a key is a record of its own, so that waiters don't compete with the holder for the
+// lock's record. Exclusion does not depend on the queue: its errors reach no caller, and a waiter
+// without a queue entry polls.
+//
+// queuePrefix is part of the stored format, so all clients must agree on it.
+// doc/dev/formats/record.md has the rules.
 const (
 	queuePrefix = "distmutex-line/"
 
@@ -21,8 +24,10 @@ const (
 
 // ticket identifies a waiter over all its attempts.
 type ticket struct {
-	id     string
-	number int64 // rises with each waiter that joins; zero if it has no entry
+	id string
+
+	// number rises with each waiter that joins the queue. It is zero if the waiter has no entry.
+	number int64
 }
 
 // ticketOf returns the ticket of l, or a new one without a number.
@@ -39,14 +44,20 @@ func ticketOf(l backend.Lease) ticket {
 // queueEntry is one waiter in the queue.
 type queueEntry struct {
 	ticket
-	expires    time.Time     // by reading.now: the waiter gets no turn after this time
+
+	// expires is the time after which the waiter gets no turn. It is compared with reading.now.
+	expires time.Time
+
 	neededTurn time.Duration // see turnNeeded
 }
 
 // queue is the record of a queue as one call has read it. Its Token is the last number given out.
 type queue struct {
 	*state
-	entries []queueEntry // by number, without those that have ended, were served or were passed over
+
+	// entries is sorted by number. It leaves out the entries that have expired, were served or were
+	// passed over.
+	entries []queueEntry
 }
 
 // find returns the index of a waiter's entry, or -1.
@@ -54,8 +65,9 @@ func (q *queue) find(id string) int {
 	return slices.IndexFunc(q.entries, func(e queueEntry) bool { return e.id == id })
 }
 
-// findOrAdd returns the index of a waiter's entry. A new entry comes last, with a number of at least
-// next, unless the waiter has a former number that was not called yet. It returns false if the queue is full.
+// findOrAdd returns the index of a waiter's entry, and adds the entry if it is missing. The waiter
+// gets its former number back if that number has not had its turn yet. Otherwise the new entry
+// comes last, with a number of at least next. ok is false if the queue is full.
 func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	if i := q.find(id); i >= 0 {
 		return i, true
@@ -66,7 +78,9 @@ func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	stillToCome := former >= max(next, 1) && former <= int64(q.Token)
 	if stillToCome {
 		i, stillThere := slices.BinarySearchFunc(q.entries, former, func(e queueEntry, n int64) int { return cmp.Compare(e.number, n) })
-		if !stillThere { // otherwise its release is on its way, and will find nothing
+		// If the former entry is still there, reuse it. Its release is on its way, and will find
+		// nothing.
+		if !stillThere {
 			q.entries = slices.Insert(q.entries, i, queueEntry{})
 		}
 		q.entries[i].ticket = ticket{id, former}
@@ -78,8 +92,8 @@ func (q *queue) findOrAdd(id string, next, former int64) (i int, ok bool) {
 	return len(q.entries) - 1, true
 }
 
-// splitAround returns the number of a waiter's entry, and the entries before and after it, from
-// the number next on. A waiter without a queue entry has the number zero, and comes last.
+// splitAround returns the number of a waiter's entry, and the entries before and after it. It skips
+// entries with a number below next. A waiter without an entry has the number zero, and comes last.
 func (q *queue) splitAround(id string, next int64) (ahead []queueEntry, own int64, behind []queueEntry) {
 	for _, e := range q.entries {
 		switch {
@@ -115,7 +129,8 @@ func (c *call) readQueue(ctx context.Context, lock *state) (*queue, error) {
 		return nil, err
 	}
 	entries := slices.DeleteFunc(s.note.entries(), func(e queueEntry) bool {
-		// The lock's record keeps the next number, so a waiter that was served need not leave the queue.
+		// The lock's record keeps the next number, so a waiter that was served need not leave the
+		// queue.
 		served := e.number < lock.next
 		ended := !e.expires.After(s.now)
 		return served || ended
@@ -129,11 +144,12 @@ func (c *call) writeQueue(ctx context.Context, q *queue) error {
 	return c.queueCall().writeOptional(ctx, q.state)
 }
 
-// callNext reads the queue, and gives its first waiter the turn at a key that has no owner. It returns that waiter's
-// entry. If nobody waits, it removes the mark. If the queue can't be read, the mark keeps its number, which
-// gets the turn whether a waiter has that number or not.
+// callNext reads the queue, and gives its first waiter the turn at a key that has no owner. It
+// returns that waiter's entry. If nobody waits, it removes the mark. If the queue can't be read,
+// the mark keeps its number, which gets the turn whether a waiter has that number or not.
 func (c *call) callNext(ctx context.Context, s *state) (called queueEntry, ok bool) {
-	if deadline, ok := ctx.Deadline(); ok { // the write of the lock's record must not run out of time
+	// Leave time for the write of the lock's record.
+	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
 		defer cancel()

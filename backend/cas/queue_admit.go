@@ -7,18 +7,22 @@ import (
 
 // applicant is the caller of an Acquire or a Wait.
 type applicant struct {
-	ownerDigest string // the digest of its owner
+	ownerDigest string
 	ttl         time.Duration
-	number      int64 // of its queue entry; zero if it has none
-	isWait      bool  // the call is a Wait
+
+	// number is the number of the caller's queue entry, or zero if it has none.
+	number int64
+
+	isWait bool
 }
 
-// admit reports whether the applicant may have the key now. It may advance the turn list of s, and the
-// caller has to write that even after a refusal.
+// admit reports whether the applicant may have the key now. It may advance the turn list of s, and
+// the caller has to write that even after a refusal.
 //
-// After a refusal, a late Swap of the same owner must not grant the key. If a writer is refused without a write, the
-// lock's record alone has decided that, so no Swap for this version can be a grant. A reader may also be refused
-// because of the queue, so it relies on call.read to cancel such a Swap.
+// After a refusal, a late Swap of the same owner must not grant the key. If a writer is refused
+// without a write, the lock's record alone has decided that, so no Swap for this version can be a
+// grant. A reader may also be refused because of the queue, so it relies on call.read to cancel
+// such a Swap.
 func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isRetired(a.ownerDigest):
@@ -33,16 +37,17 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	switch {
 	case s.isFirst(a.number): // it is the applicant's turn, even if that turn has run out
 	case len(s.TurnList) == 0:
-		// The queue may have waiters although the mark is missing. A caller without a queue entry checks the
-		// queue only once. With that extra read in each race, it would always lose to the other callers.
+		// The queue may have waiters although the mark is missing. A caller without a queue entry
+		// checks the queue only once. With that extra read in each race, it would always lose to
+		// the other callers.
 		checkIsDue := !c.checkedQueue && queueCheckIsDue(&s.draft, a.ttl)
 		if a.number > 0 || checkIsDue {
 			c.checkedQueue = true
 			c.callNext(ctx, s)
 		}
 	case !a.isWait && s.turnHasJustEnded():
-		// Leave the key to the waiters, who are about to begin a short turn. If this caller took the key, its release
-		// would begin a full turn, perhaps for another dead waiter.
+		// Leave the key to the waiters, who are about to begin a short turn. If this caller took
+		// the key, its release would begin a full turn, perhaps for another dead waiter.
 	case !s.reserved(): // a lease or a turn has run out
 		missed := s.Turn
 		s.advanceTurn()
@@ -64,22 +69,24 @@ func (c *call) admit(ctx context.Context, s *state, a applicant) bool {
 	return len(s.TurnList) == 0
 }
 
-// queueCheckIsDue reports whether a caller has to read the queue before it takes a free key that has no mark.
-// A distant waiter can't set the mark while the record keeps changing. So on a busy key, the first grant of each
-// second checks the queue. A key is busy if its last grant or release was less than half a second ago.
+// queueCheckIsDue reports whether a caller has to read the queue before it takes a free key that
+// has no mark. A distant waiter can't set the mark while the record keeps changing. So on a busy
+// key, the first grant of each second checks the queue. A key is busy if its last grant or release
+// was less than half a second ago.
 //
-// Beside a nearby process that locks in a loop, a waiter with a round trip of 100 ms then gets the key in 2 s instead
-// of starving.
+// With this check, a waiter with a round trip of 100 ms gets the key in 2 s instead of starving
+// while a nearby process locks in a loop.
 func queueCheckIsDue(d *draft, ttl time.Duration) bool {
 	if d.clockToken <= d.Token {
-		// Tokens don't follow the clock, so one grant in 32 checks. A hash chooses that grant, since a holder
-		// may use up tokens in steps of any size.
+		// Tokens don't follow the clock, so one grant in 32 checks. A hash chooses that grant,
+		// since a holder may use up tokens in steps of any size.
 		fiveBits := uint64(d.Token) * 0x9e3779b97f4a7c15 >> 59
 		return d.exists() && fiveBits == 0
 	}
 	const second = 1e6 // tokens and Keep are in µs
 	sinceGrant := int64(d.clockToken - d.Token)
-	// A busy process has released the key with the TTL for which it asks now.
+	// Assume that the key was last released with the TTL that is asked for now, as it is when one
+	// process keeps the key busy.
 	sinceRelease := d.latest.Add(ttl).UnixMicro() - d.Keep
 
 	busy := min(sinceGrant, sinceRelease) < second/2

@@ -5,28 +5,38 @@ import (
 	"time"
 )
 
-// barrier is the record that lets a distant waiter write the queue. A conditional write never succeeds on
-// a record that changes within each of the writer's round trips. So a waiter that keeps losing closes the barrier,
-// and callers that arrive later don't join the queue. Each earlier caller writes once, and then the queue is quiet.
-// Beside nearby processes, a waiter with a round trip of 100 ms then gets the key in 3 to 4 s instead of starving.
+// barrier is the record that lets a distant waiter write the queue. A conditional write never
+// succeeds on a record that changes within each of the writer's round trips. So a waiter that keeps
+// losing closes the barrier, and callers that arrive later don't join the queue. Each earlier
+// caller writes once, and then the queue is quiet. Beside nearby processes, a waiter with a round
+// trip of 100 ms then gets the key in 3 to 4 s instead of starving.
 //
-// The barrier does the same for a distant client that has to write the lock's record beside a busy group of readers.
+// The barrier does the same for a distant client that has to write the lock's record beside a busy
+// group of readers.
 type barrier struct {
-	since time.Time // it is closed to callers that arrived after this time
-	until time.Time // and opens by itself at this one
+	// The barrier is closed to callers that arrived after since.
+	since time.Time
+
+	// until is when the barrier opens by itself.
+	until time.Time
 }
 
 const (
 	barrierPrefix = "distmutex-gate/"
 
 	minBarrierLength = 100 * time.Millisecond
-	maxBarrierLength = 10 * time.Second       // a barrier that is closed for longer was written by a wrong clock
-	stuckAfter       = 250 * time.Millisecond // a caller that loses its races for so long closes the barrier
+
+	// A barrier that is closed for longer than maxBarrierLength was written by a client with a
+	// wrong clock.
+	maxBarrierLength = 10 * time.Second
+
+	// stuckAfter is how long a caller keeps losing races before it closes the barrier.
+	stuckAfter = 250 * time.Millisecond
 )
 
-// passBarrier returns how long the barrier stays closed to a caller that arrived at the given time, or zero if
-// the caller may pass. A caller that may pass and is stuck closes the barrier to others, or keeps it closed.
-// A barrier that can't be read counts as open.
+// passBarrier returns how long the barrier stays closed to a caller that arrived at the given time,
+// or zero if the caller may pass. A caller that may pass and is stuck closes the barrier to others,
+// or keeps it closed. A barrier that can't be read counts as open.
 func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (closed time.Duration) {
 	via := c.newCall(c.op, barrierPrefix+digest(c.key))
 	s, err := via.readOptional(ctx)
@@ -43,7 +53,8 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 		return left
 	}
 
-	// Nobody opens the barrier early, so close it only for as long as a few more races take, by any client's clock.
+	// Nobody opens the barrier early, so close it only for as long as a few more races take, by any
+	// client's clock.
 	race := s.roundTrip + c.writeTimes.estimateNext(s.roundTrip)
 	length := min(minBarrierLength+8*race+s.skew(), maxBarrierLength/2)
 	if stuck && left < length/2 {
@@ -59,8 +70,9 @@ func (c *call) passBarrier(ctx context.Context, arrived time.Time, stuck bool) (
 	return 0
 }
 
-// closeBarrier closes the barrier for a stuck caller that never waits at it, such as a renewal. It sends nothing
-// while the barrier is known to stay closed, since a renewal needs its time for its own writes.
+// closeBarrier closes the barrier for a stuck caller that never waits at it, such as a renewal. It
+// sends nothing while the barrier is known to stay closed, since a renewal needs its time for its
+// own writes.
 func (c *call) closeBarrier(ctx context.Context) {
 	if time.Now().After(c.barrierDue) {
 		c.passBarrier(ctx, time.Time{}, true)

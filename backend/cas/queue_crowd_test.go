@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// crowd is processes that want the key "k" of a healthy store, with default options.
+// crowd is a set of simulated processes that compete for the key "k" of a healthy store, with
+// default options.
 type crowd struct {
 	t          *testing.T
 	server     *fakeServer
@@ -77,7 +78,7 @@ func (c *crowd) holdFor(ctx context.Context, s *mutex.Session, work time.Duratio
 	return h.Unlock(c.ctx)
 }
 
-// lockContextFunc makes the context of one Lock.
+// lockContextFunc derives the context of one Lock, and so decides when the caller gives up.
 type lockContextFunc func(context.Context) (context.Context, context.CancelFunc)
 
 func deadlineAfter(d time.Duration) lockContextFunc {
@@ -107,14 +108,15 @@ func (c *crowd) startBusyProcesses(n int, roundTrip, work time.Duration, limit l
 	}
 }
 
-// countDuring returns the holds and the requests of the next d.
+// countDuring sleeps for d, and returns the numbers of holds and of requests in that time.
 func (c *crowd) countDuring(d time.Duration) (holds, requests int64) {
 	holds, requests = c.holds.Load(), c.requests.Load()
 	time.Sleep(d)
 	return c.holds.Load() - holds, c.requests.Load() - requests
 }
 
-// wantNewcomerServed fails unless one more process gets the key within limit.
+// wantNewcomerServed starts one more process, and fails the test unless it gets the key within
+// limit.
 func (c *crowd) wantNewcomerServed(roundTrip, limit time.Duration) {
 	c.t.Helper()
 	s, began := c.newSession(c.newClient(roundTrip)), time.Now()
@@ -126,8 +128,9 @@ func (c *crowd) wantNewcomerServed(roundTrip, limit time.Duration) {
 	c.t.Logf("served after %v", time.Since(began))
 }
 
-// The distant waiter can't set the mark. Beside one busy process, it needs the check of the queue. Beside several,
-// which write the queue for each hold, it needs the barrier.
+// The distant waiter can't set the mark. Against one busy process, it relies on that process
+// checking the queue. Several busy processes write the queue for each hold, so against them it
+// relies on the barrier.
 func TestFarWaiterIsServed(t *testing.T) {
 	for _, near := range []int{1, 3} {
 		for _, far := range []time.Duration{50 * ms, 200 * ms} {
@@ -140,7 +143,8 @@ func TestFarWaiterIsServed(t *testing.T) {
 	}
 }
 
-// The grants are far apart, but the record never rests for one of the waiter's round trips.
+// The grants are far apart, but the record never stays unchanged for a whole round trip of the
+// waiter.
 func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
 	for _, test := range []struct{ work, idle, far time.Duration }{{300 * ms, 250 * ms, 400 * ms}, {520 * ms, 0, 700 * ms}} {
 		runWithAndWithoutWatch(t, fmt.Sprint(test), func(t *testing.T, c *crowd) {
@@ -165,7 +169,7 @@ func TestFarWaiterIsServedIfTokensDoNotFollowTheClock(t *testing.T) {
 	})
 }
 
-// Its reads find the key free, and its writes come too late.
+// The waiter's reads find the key free, and its writes come too late.
 func TestFarWaiterJoinsWithoutSeeingAHolder(t *testing.T) {
 	runWithAndWithoutWatch(t, "short holds", func(t *testing.T, c *crowd) {
 		near, far := c.newClient(0), c.newClient(0)
@@ -302,7 +306,7 @@ func TestManyWaitersOfOneProcessSendFewRequests(t *testing.T) {
 	}
 }
 
-// Clients whose clocks are wrong see time pass only at the ticks of the store's.
+// Clients whose clocks are wrong see time pass only when the store's clock ticks.
 func TestFarWaiterIsServedOnACoarseClock(t *testing.T) {
 	runWithAndWithoutWatch(t, "clients are 5 s behind", func(t *testing.T, c *crowd) {
 		c.server.tick = time.Second

@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// loseRaces makes each write of the lock by c fail for the given time, since another reader renews first.
+// loseRaces makes each write of the lock by c fail for the given time, since another reader renews
+// first.
 func loseRaces(t *testing.T, s *fakeServer, c *client, d time.Duration) {
 	busy := newCheckedClient(t, s)
 	other := mustAcquireShared(t, busy, "busy", time.Hour)
@@ -26,7 +27,8 @@ func loseRaces(t *testing.T, s *fakeServer, c *client, d time.Duration) {
 	})
 }
 
-// keepBarrierClosed has a reader's renewal lose its races, until about d after it returns.
+// keepBarrierClosed makes a reader's renewal lose its races, so that it closes the barrier. That
+// lasts until about d after keepBarrierClosed returns.
 func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) {
 	stuck := newCheckedClient(t, s)
 	held := mustAcquireShared(t, stuck, "stuck", time.Hour)
@@ -40,7 +42,7 @@ func keepBarrierClosed(t *testing.T, s *fakeServer, _ *client, d time.Duration) 
 	}
 }
 
-// readerObstacles are the ways in which other readers hold up the client of a new one, for a time.
+// readerObstacles lists the ways in which other readers can delay a new reader for a given time.
 var readerObstacles = map[string]func(*testing.T, *fakeServer, *client, time.Duration){"races": loseRaces, "barrier": keepBarrierClosed}
 
 func TestAcquireCompetesWithOtherReadersForALimitedTime(t *testing.T) {
@@ -166,7 +168,7 @@ func TestReaderThatLostItsFirstRacePollsOften(t *testing.T) {
 		}
 		c.setRoute(routeWithLatency(2 * ms))
 		w := startWaitFor(t.Context(), c, newReaderLease("loser", time.Hour))
-		time.Sleep(2 * ms) // it has read the lock
+		time.Sleep(2 * ms) // by now the waiter has read the lock
 		winner := mustAcquireShared(t, others, "winner", time.Hour)
 		time.Sleep(100 * ms)
 		wantErrorIs(t, "Release", others.Release(t.Context(), winner), nil)

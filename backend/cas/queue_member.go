@@ -16,26 +16,34 @@ const queueEntryLife = 30 * time.Second
 type queueMember struct {
 	*call
 	ticket
-	formerNumber int64     // the number of a queue entry that its caller has given up; or zero
-	arrived      time.Time // when it began to wait, by reading.now; zero once it has passed the barrier
-	nextAttempt  time.Time // when it next tries to take or renew the entry
+
+	// formerNumber is the number of a queue entry that the caller has given up, or zero.
+	formerNumber int64
+
+	// arrived is when the member began to wait, in terms of reading.now. It is zero once the member
+	// has passed the barrier.
+	arrived time.Time
+
+	nextAttempt time.Time // when to try again to take or renew the entry
 
 	// The queue as this member last wrote it.
-	ahead       int   // the number of entries before its own
-	firstNumber int64 // the number of the first entry
+	ahead       int // the number of entries before its own
+	firstNumber int64
 
-	queueFull    bool  // the queue was full
-	nextWhenFull int64 // the lock's next number at that time
+	queueFull bool
 
-	hasLeft bool // it has removed its entry
+	// nextWhenFull is the lock's next number at the time when the queue was found full.
+	nextWhenFull int64
+
+	hasLeft bool // the member has removed its entry
 
 	failures  int // requests for the queue that have failed in a row
-	lostRaces     // lost to others who wrote the queue first
+	lostRaces     // the races lost to others who wrote the queue first
 }
 
-// keepEntry takes or renews a queue entry if that is due, and reports whether it has.
+// keepEntry takes or renews a queue entry if that is due, and reports whether it did so.
 func (m *queueMember) keepEntry(ctx context.Context, lock *state) bool {
-	if m.number > 0 && m.number < lock.next { // it was passed over
+	if m.number > 0 && m.number < lock.next { // the entry was passed over
 		m.number = 0
 		m.nextAttempt = time.Time{}
 	}
@@ -75,7 +83,8 @@ func (m *queueMember) keepEntry(ctx context.Context, lock *state) bool {
 	return true
 }
 
-// getPastBarrier reports whether the member may write the queue. If not, it sets the next attempt.
+// getPastBarrier reports whether the member may write the queue. If not, it schedules the next
+// attempt.
 func (m *queueMember) getPastBarrier(ctx context.Context) bool {
 	if m.joiner != nil && m.joiner.passedBarrier { // a reader passes only once, since it may have closed the barrier itself
 		m.arrived = time.Time{}
@@ -100,7 +109,7 @@ func (m *queueMember) noteEntry(q *queue, i int) {
 	m.firstNumber = q.entries[0].number
 
 	if m.joiner != nil {
-		m.joiner.hasReadQueue = false // its copy of the queue lacks this entry
+		m.joiner.hasReadQueue = false // the joiner's copy of the queue lacks this entry
 		m.joiner.passedBarrier = true
 	}
 }
@@ -122,8 +131,8 @@ func (m *queueMember) isCalled(lock *state) bool {
 	return m.number > 0 && lock.Owner == "" && lock.isFirst(m.number)
 }
 
-// leaveQueue gives up a queue entry that has not ended by itself, and passes its turn on. It reports whether the
-// caller has to read the lock, and then call leave again.
+// leaveQueue gives up a queue entry that has not expired, and passes its turn on. It reports
+// whether the caller has to read the lock, and then call leaveQueue again.
 func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) {
 	if m.hasLeft && !m.isCalled(lock) {
 		return false
@@ -136,7 +145,9 @@ func (m *queueMember) leaveQueue(ctx context.Context, lock *state) (again bool) 
 		return false
 	}
 	i := q.find(m.id)
-	if i >= 0 { // a Wait that was cancelled has returned no ticket with the number
+	// Take the number from the entry, since a cancelled Wait has returned no ticket that contains
+	// it.
+	if i >= 0 {
 		m.number = q.entries[i].number
 	}
 	q.remove(m.id)

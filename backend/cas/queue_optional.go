@@ -9,8 +9,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// optionalRecordBreakers has a breaker for each kind of request for queues and barriers. A store may refuse these
-// records for good, by rights or a quota, and then must not be asked for them in every call.
+// optionalRecordBreakers has a circuit breaker for each kind of request for queues and barriers. A
+// store may refuse these records permanently, because of access rights or a quota, and then must
+// not be asked for them in every call.
 type optionalRecordBreakers struct{ reads, creates, updates breaker }
 
 var errSuspended = errors.New("requests of this kind have failed of late")
@@ -24,8 +25,8 @@ func (c *call) readOptional(ctx context.Context) (s *state, err error) {
 	return s, err
 }
 
-// writeOptional writes a queue or a barrier, unless such writes keep failing. A quota refuses only new
-// records, so those count apart.
+// writeOptional writes a queue or a barrier, unless such writes keep failing. A quota refuses only
+// new records, so creates and updates have separate breakers.
 func (c *call) writeOptional(ctx context.Context, s *state) error {
 	kind := &c.breakers.updates
 	if s.version == "" {
@@ -36,12 +37,13 @@ func (c *call) writeOptional(ctx context.Context, s *state) error {
 
 const maxSuspension = time.Minute
 
-// breaker suspends requests that fail. A single failure costs nothing, since a suspension ends the
-// client's queue entries for all keys. After that, errors of an outage double the suspension from a
-// second to maxSuspension, and any other costs maxSuspension at once.
+// breaker is a circuit breaker: it suspends requests that keep failing. The first failure suspends
+// nothing, since a suspension ends the client's queue entries for all keys. After that, each
+// ErrUnavailable doubles the suspension, from a second up to maxSuspension. Any other error
+// suspends requests for maxSuspension at once.
 type breaker struct {
 	mu             sync.Mutex
-	nextSuspension time.Duration // after the next failure
+	nextSuspension time.Duration
 	suspendedUntil time.Time
 }
 
@@ -69,9 +71,9 @@ func (b *breaker) note(ctx context.Context, err error) {
 	switch {
 	case err == nil:
 		b.nextSuspension = 0
-	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these concern one record
+	case errors.Is(err, ErrConflict), errors.Is(err, ErrBadRecord): // these errors concern only one record
 	case ctx.Err() != nil: // the caller gave up
-	case now.Before(b.suspendedUntil): // a concurrent request has counted
+	case now.Before(b.suspendedUntil): // a concurrent failure has already begun this suspension
 	case b.nextSuspension == 0, errors.Is(err, backend.ErrUnavailable):
 		b.suspendedUntil = now.Add(b.nextSuspension)
 		b.nextSuspension = min(max(2*b.nextSuspension, time.Second), maxSuspension)

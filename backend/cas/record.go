@@ -20,17 +20,18 @@ const MaxRecord = 16 << 10
 const (
 	recordFormat = 1
 
-	// These keep a record below MaxRecord.
+	// These limits keep a record below MaxRecord. Like recordFormat, the limits of the two lists
+	// are part of the stored format: a client refuses a record that exceeds them.
 	maxTurnList    = 128
 	maxRetired     = 16
-	maxHolderBytes = 8 << 10 // bytes of JSON
+	maxHolderBytes = 8 << 10 // the size as JSON
 )
 
 // record is what is stored for a key. It is a released format: see doc/dev/formats/record.md.
 type record struct {
 	Format int           `json:"format"`
-	Nonce  string        `json:"nonce"` // new in each write
-	Token  backend.Token `json:"token"` // the largest so far
+	Nonce  string        `json:"nonce"` // a random text that changes with each write
+	Token  backend.Token `json:"token"` // the largest token so far
 
 	Owner  string        `json:"owner,omitempty"` // a digest, as in TurnList and Retired
 	First  backend.Token `json:"first,omitempty"`
@@ -38,21 +39,34 @@ type record struct {
 	Park   period        `json:"park,omitzero"`
 	Holder *description  `json:"holder,omitempty"`
 
-	// TurnList says who gets the next turns. It usually has at most the mark: the waiters are in a record
-	// of their own (queue.go).
+	// TurnList says who gets the next turns. It usually has at most the mark: the waiters are in a
+	// record of their own (queue.go).
 	TurnList []string `json:"queue,omitempty"`
-	Turn     period   `json:"turn,omitzero"`     // the free key is reserved for TurnList[0]
-	Retired  []string `json:"retired,omitempty"` // the last owners that were revoked or have transferred
 
-	Keep  int64  `json:"keep_us,omitempty"` // by the store's clock: the record counts as used until then
-	Sweep period `json:"sweep,omitzero"`    // of controlKey only: until the next sweep
+	// Turn is the period for which the free key is reserved for TurnList[0].
+	Turn period `json:"turn,omitzero"`
+
+	// Retired lists the last owners that were revoked or have transferred their lease.
+	Retired []string `json:"retired,omitempty"`
+
+	// Keep is the time, by the store's clock, until which the record counts as used.
+	Keep int64 `json:"keep_us,omitempty"`
+
+	// Sweep is the period until the next sweep. Only the record of controlKey has it.
+	Sweep period `json:"sweep,omitzero"`
 }
 
-// period is a time that has begun, and that every client can see end without a synchronized clock.
+// period is a stretch of time that has begun. Every client can tell when it ends, without a
+// synchronized clock.
 type period struct {
-	Stamp  string `json:"stamp"`             // new whenever the period begins anew, and only then
-	Length int64  `json:"length_ms"`         // counted from when a client first sees Stamp
-	Ends   int64  `json:"ends_us,omitempty"` // by the store's clock; zero if it has none
+	// Stamp changes whenever the period begins anew, and only then.
+	Stamp string `json:"stamp"`
+
+	// Length counts from when a client first sees Stamp.
+	Length int64 `json:"length_ms"`
+
+	// Ends is the end by the store's clock, or zero if the store has no clock.
+	Ends int64 `json:"ends_us,omitempty"`
 }
 
 func (p period) isSet() bool           { return p != period{} }
@@ -67,16 +81,19 @@ func (p period) valid() bool {
 
 // description is what Describe or Park has stored.
 type description struct {
-	Token backend.Token  `json:"token"` // of the hold: a lease may have several
+	// Token is the token of the hold. One lease may have several tokens.
+	Token backend.Token `json:"token"`
+
 	By    backend.Holder `json:"by"`
 	Shown period         `json:"shown"`
 }
 
-// Turn returns the waiter for which a record reserves its free key, or "" if there is none. While
-// readers hold the key, it returns the waiter that may be the next to join them. A waiter is a short
-// text that is unique among all keys. A [Watcher] uses Turn to wake only that waiter.
+// Turn returns the name of the waiter for which a record reserves its free key, or "" if there is
+// none. While readers hold the key, it names the waiter that may be the next to join them. A
+// waiter's name is a short text that is unique across all keys. A [Watcher] uses Turn to wake only
+// that waiter.
 func Turn(data []byte) string {
-	if !bytes.Contains(data, []byte(`"queue"`)) { // the usual case, without parsing
+	if !bytes.Contains(data, []byte(`"queue"`)) { // skip parsing in the usual case
 		return ""
 	}
 	r, err := parseRecord(data)
@@ -90,7 +107,7 @@ func Turn(data []byte) string {
 	return r.TurnList[0]
 }
 
-// parseRecord decodes a record. Its errors quote nothing of data, which anybody may have written.
+// parseRecord decodes a record. Its errors never quote data, since anybody may have written it.
 func parseRecord(data []byte) (r record, err error) {
 	if len(data) > MaxRecord {
 		return record{}, damagedRecordError(fmt.Sprintf("it is larger than %d bytes", MaxRecord))
@@ -108,7 +125,7 @@ func parseRecord(data []byte) (r record, err error) {
 	return r, nil
 }
 
-// wrongFormatError returns the error for data that are no record of this format.
+// wrongFormatError returns the error for data that is not a record of this format.
 func wrongFormatError(data []byte) error {
 	var head struct{ Format int }
 	if json.Unmarshal(data, &head) == nil && head.Format > recordFormat {
@@ -121,7 +138,8 @@ func damagedRecordError(reason string) error {
 	return fmt.Errorf("%w: %s; delete it from the store when nobody uses the lock", ErrBadRecord, reason)
 }
 
-// wrapWithKey names the key in an error of a call that reads other records than its own.
+// wrapWithKey adds the key of a record to err. It is for calls that read records other than their
+// own.
 func wrapWithKey(key string, err error) error { return fmt.Errorf("%q: %w", key, err) }
 
 // flaw says which rule of the format r breaks, or returns "".
@@ -150,8 +168,9 @@ func (r *record) flaw() string {
 	return ""
 }
 
-// lastUse returns the latest time, in µs by the store's clock, that the record depends on. It returns
-// false if a period has no end by that clock. The counter is the time of the last grant, or later.
+// lastUse returns the latest time that the record depends on, in µs by the store's clock. It
+// returns false if a period has no end by that clock. Token counts as a time too: it is the time of
+// the last grant, or later.
 func (r *record) lastUse() (int64, bool) {
 	last := max(int64(r.Token), r.Keep)
 	for _, p := range []period{r.Term, r.Park, r.Turn, r.Sweep} {
@@ -168,7 +187,8 @@ func (r record) encode() ([]byte, error) {
 	r.Format = recordFormat
 	r.Nonce = newStamp()
 	data, err := json.Marshal(r)
-	if err != nil || len(data) > MaxRecord { // only after another program has written the record
+	// This happens only if another program has written the record.
+	if err != nil || len(data) > MaxRecord {
 		return nil, damagedRecordError("it can't be written again")
 	}
 	return data, nil
@@ -186,12 +206,13 @@ func validateHolder(by backend.Holder) error {
 	return nil
 }
 
-// lastN returns the last n entries of a list, or all.
+// lastN returns the last n items of list, or the whole list if it is shorter.
 func lastN(list []string, n int) []string { return list[max(0, len(list)-n):] }
 
 func newStamp() string { return rand.Text()[:16] }
 
-// digest names an owner in a record. Others can read the record, and an owner is a secret.
+// digest returns the hash that stands for an owner in a record. The owner itself is a secret, and
+// others can read the record.
 func digest(owner string) string {
 	sum := sha256.Sum256([]byte(owner))
 	return base64.RawURLEncoding.EncodeToString(sum[:16])

@@ -5,20 +5,20 @@ import "time"
 // draft is a record between a read and the conditional write that may follow. It knows nothing of
 // the rules of a lock.
 type draft struct {
-	record                   // with the changes so far
-	clockReading             // of the read
-	left         periodsLeft // at the read
+	record                   // the record with the changes made so far
+	clockReading             // the clocks at the time of the read
+	left         periodsLeft // what was left of each period at the time of the read
 
 	// The condition of the write.
 	version string // empty if there was no record
-	data    []byte // as stored with that version
+	data    []byte // the bytes that are stored with that version
 	guessed bool   // there was no read, so the store has to check data, earliest and latest too
 
 	dirty  bool // the record has to be written
 	claims bool // the write takes the key or a queue entry, so it has to be cancelled if it gets no answer
 }
 
-// periodsLeft has an upper bound for the rest of each period of a record.
+// periodsLeft has an upper bound for the remaining time of each period of a record.
 type periodsLeft struct{ term, park, shown, turn, sweep time.Duration }
 
 func (d *draft) exists() bool { return d.version != "" }
@@ -30,22 +30,24 @@ func (d *draft) beginPeriod(length time.Duration) period {
 	return period{Stamp: newStamp(), Length: roundedUp, Ends: d.endOf(length)}
 }
 
-// extendPeriod is like begin, but the result does not end before old, by either clock. left is the rest
-// of old.
+// extendPeriod is like beginPeriod, but the result does not end before old, by the local clock or
+// the store's. left is the remaining time of old.
 func (d *draft) extendPeriod(old period, left, length time.Duration) period {
 	if left <= 0 {
 		return d.beginPeriod(length)
 	}
 	p := d.beginPeriod(max(length, left))
 	if d.hasClock() {
-		// left is only an upper bound. Counting it from this read would move the end with each call.
+		// left is only an upper bound. Counting it from this read would move the end with each
+		// call.
 		p.Ends = max(d.endOf(length), old.Ends)
 	}
 	return p
 }
 
-// markUsedFor marks the record as used for ttl from now, in case it is written. An unanswered Swap that
-// creates the record would succeed after a sweep, so the record has to outlast that Swap's term.
+// markUsedFor marks the record as used for ttl from now, in case it is written. An unanswered Swap
+// that creates the record would succeed after a sweep, so the record has to outlast that Swap's
+// term.
 func (d *draft) markUsedFor(ttl time.Duration) {
 	if d.hasClock() {
 		d.Keep = max(d.Keep, d.latest.Add(ttl).UnixMicro())

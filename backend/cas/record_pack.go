@@ -8,27 +8,28 @@ import (
 	"time"
 )
 
-// Released clients refuse a record with an unknown field. So what the queue needs travels in
-// two lists of format 1, in items with a tilde, which no digest has:
+// Released clients refuse a record with an unknown field. So the data that the queue needs is
+// stored in two existing lists of format 1. These items contain a tilde, which no digest does:
 //
 //	queue    the mark, whose text is the name under which its waiter is woken
 //	retired  one note: the next number of a lock, the entries of a queue, or the state of a barrier
 //
-// The readers of a group travel in the label of its description, which lasts exactly as long as the
-// lease does, and is never shown.
+// The readers of a group are stored in the label of the group's description, which lasts exactly as
+// long as the lease does, and is never shown.
 //
-// Only this file knows these texts. Anything in them that can't be read counts as absent. In stored
-// names, a queue is "line", a barrier is "gate", and the turn list is "queue".
+// Only this file knows these texts, and all clients must agree on them. Anything in them that can't
+// be read counts as absent. In stored names, a queue is "line", a barrier is "gate", and the turn
+// list is "queue".
 
 // recordExtras is the content of a record for which format 1 has no fields.
 type recordExtras struct {
-	readers readerGroup // nil unless Owner stands for them
+	readers readerGroup // nil unless Owner is the placeholder of a group
 	next    int64       // the entries of the queue below this number were served or passed over
 	note    packedNote
 }
 
-// unpackExtras returns the extras of a record that was just parsed. It takes the note out of Retired, and
-// gives the mark its short name.
+// unpackExtras returns the extras of a record that was just parsed. It takes the note out of
+// Retired, and replaces the stored text of the mark by queueMark.
 func unpackExtras(r *record) (x recordExtras) {
 	if i := slices.IndexFunc(r.Retired, hasTilde); i >= 0 {
 		x.note = packedNote(r.Retired[i])
@@ -46,7 +47,8 @@ func unpackExtras(r *record) (x recordExtras) {
 	return x
 }
 
-// packExtras returns the record of key as it is stored. state.setReaders has packed the readers already.
+// packExtras returns the record of key as it is stored. state.setReaders has packed the readers
+// already.
 func packExtras(key string, r record, x recordExtras) record {
 	if x.next > 0 {
 		x.note = nextNote(x.next)
@@ -89,7 +91,8 @@ func waiterName(key string, number int64) string {
 	return fmt.Sprintf("%s~%x", digest(key)[:8], number)
 }
 
-// packedNote is a tilde, its kind, and fields. A note of another kind reads as the zero value.
+// packedNote is the text of a note: a tilde, the note's kind, and its fields. The methods that
+// decode one kind return the zero value for a note of another kind.
 type packedNote string
 
 func (n packedNote) fields(kind string) []string {
@@ -108,8 +111,9 @@ func (n packedNote) next() int64 {
 	return 0
 }
 
-// queueNote appends the turn that a waiter needs to its id, unless that is a full one. Clients that
-// know no short turns state none, and keep the ids of others as they are.
+// queueNote encodes the entries of a queue. If a waiter needs less than a full turn, the length
+// that it needs is appended to its id. Clients that don't know short turns append nothing, and keep
+// the ids of other waiters as they are.
 func queueNote(all []queueEntry) packedNote {
 	text := []byte("~line")
 	for _, e := range all {
@@ -148,12 +152,13 @@ func (n packedNote) barrier() (b barrier) {
 
 func (t ticket) String() string { return fmt.Sprintf("%s %x", t.id, t.number) }
 
-// readerIDPrefix begins the id of a reader's ticket. No digest has it.
+// readerIDPrefix begins the id of a reader's ticket. No digest contains it. It is part of the
+// stored format, so all clients must agree on it.
 const readerIDPrefix = "+"
 
 func (t ticket) isReader() bool { return strings.HasPrefix(t.id, readerIDPrefix) }
 
-// parseTicket returns the zero ticket for a text that String has not made.
+// parseTicket is the inverse of ticket.String. It returns the zero ticket for any other text.
 func parseTicket(text string) (t ticket) {
 	if f := strings.Fields(text); len(f) == 2 && len(f[0]) == ticketIDLength {
 		t = ticket{f[0], fromHex(f[1])}
@@ -163,7 +168,8 @@ func parseTicket(text string) (t ticket) {
 
 func hasTilde(item string) bool { return strings.Contains(item, "~") }
 
-// fromHex returns zero for anything but a number in the range of tokens.
+// fromHex parses a hexadecimal number. It returns zero unless text is a number in the range of
+// tokens.
 func fromHex(text string) int64 {
 	n, err := strconv.ParseUint(text, 16, 53)
 	if err != nil {

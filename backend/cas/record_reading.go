@@ -9,17 +9,18 @@ import (
 
 // clockReading has the clocks of the client and of the store at one read.
 type clockReading struct {
-	askedAt   time.Time     // the local time before the read
-	roundTrip time.Duration // its round trip
+	askedAt   time.Time // the local time before the read
+	roundTrip time.Duration
 
-	earliest, latest time.Time     // bound the store's clock, as in Entry
-	now              time.Time     // the local clock, moved into those bounds
+	earliest, latest time.Time     // the bounds of the store's clock, as in Entry
+	now              time.Time     // the local time, clamped to those bounds
 	clockToken       backend.Token // now as a token; zero if the store has no clock
 }
 
 var errClock = errors.New("the store returned a clock whose Earliest is missing or after its Latest")
 
-// readingOf interprets the clock of an entry that has just arrived. The caller sets asked and took.
+// readingOf interprets the clock of an entry that has just arrived. The caller sets askedAt and
+// roundTrip.
 func readingOf(e Entry) (clockReading, error) {
 	if e.Earliest.IsZero() != e.Latest.IsZero() || e.Earliest.After(e.Latest) {
 		return clockReading{}, errClock
@@ -27,8 +28,8 @@ func readingOf(e Entry) (clockReading, error) {
 	r := clockReading{earliest: e.Earliest, latest: e.Latest}
 	now := time.Now().UnixMicro()
 	if r.hasClock() {
-		// The local clock only refines a coarse one, so that tokens rise if a record is lost within
-		// one of its ticks.
+		// The local clock only adds precision to a coarse store clock, so that tokens still rise if
+		// a record is lost within one tick of the store's clock.
 		now = min(max(now, e.Earliest.UnixMicro()), e.Latest.UnixMicro())
 		r.clockToken = tokenAt(now)
 	}
@@ -38,10 +39,11 @@ func readingOf(e Entry) (clockReading, error) {
 
 func (r *clockReading) hasClock() bool { return !r.latest.IsZero() }
 
-// clockUncertainty returns the uncertainty of the store's clock.
+// clockUncertainty returns the distance between the bounds of the store's clock.
 func (r *clockReading) clockUncertainty() time.Duration { return r.latest.Sub(r.earliest) }
 
-// skew returns the difference in now to allow for between two clients. The store's clock bounds it.
+// skew returns how far the field now is assumed to differ between two clients. The bounds of the
+// store's clock limit that difference.
 func (r *clockReading) skew() time.Duration {
 	const most = time.Second
 	if !r.hasClock() {
@@ -50,8 +52,8 @@ func (r *clockReading) skew() time.Duration {
 	return min(r.clockUncertainty(), most)
 }
 
-// endOf returns period.Ends for a period that begins at the read. It counts from the upper bound, so
-// the period may end late, but never early.
+// endOf returns period.Ends for a period that begins at the read. It counts from the upper bound,
+// so the period may end late, but never early.
 func (r *clockReading) endOf(length time.Duration) int64 {
 	if !r.hasClock() {
 		return 0
@@ -59,7 +61,8 @@ func (r *clockReading) endOf(length time.Duration) int64 {
 	return max(r.latest.Add(length).UnixMicro()+1, 1)
 }
 
-// tokenAt turns µs since 1970 into a token. A clock that is centuries off must not use all up.
+// tokenAt turns µs since 1970 into a token. It caps the result, so that a clock that is centuries
+// off can't use up all tokens.
 func tokenAt(micros int64) backend.Token {
 	return min(max(backend.Token(micros), 1), backend.MaxToken-backend.MaxToken/8)
 }

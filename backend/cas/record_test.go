@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// Records of format 1, which every later version has to read. A bubble begins at 946684800 s, and
-// ypeBEsobvcr6wjGzmiPcTQ is the digest of the owner "a".
+// These are records of format 1, which every later version has to read. The clock of a synctest
+// bubble begins at Unix time 946684800, and ypeBEsobvcr6wjGzmiPcTQ is the digest of the owner "a".
 const (
 	freeRecord = `{"format":1,"nonce":"N","token":4000000000000000}`
 	heldRecord = `{"format":1,"nonce":"N","token":9,"owner":"ypeBEsobvcr6wjGzmiPcTQ","first":7,` +
@@ -61,7 +61,8 @@ func TestRecordDoesNotRevealTheOwner(t *testing.T) {
 	}
 }
 
-var badRecords = map[string]string{ // with a part of the message
+// badRecords maps each unreadable record to a part of the error message that it causes.
+var badRecords = map[string]string{
 	``:                                      "not the JSON",
 	`null`:                                  "not the JSON",
 	heldRecord[:len(heldRecord)-1]:          "not the JSON",

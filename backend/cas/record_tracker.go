@@ -15,9 +15,9 @@ const (
 	trackedFor = time.Minute
 )
 
-// tracker remembers when this client first saw each period, and the lease that it wrote last. To
-// forget a key is safe: its periods then look longer, its Release needs one more request, and a Swap
-// that is over a minute late can block it as a dead holder does.
+// tracker remembers when this client first saw each period, and the lease that it wrote last.
+// Forgetting a key is safe, and only costs time: the key's periods look longer, its Release needs
+// one more request, and a Swap that is over a minute late can block the key as a dead holder does.
 type tracker struct {
 	mu      sync.Mutex
 	keys    map[string]*trackedKey
@@ -28,15 +28,16 @@ type tracker struct {
 type trackedKey struct {
 	lastUsed                       time.Time
 	term, park, shown, turn, sweep periodSighting
-	readers                        map[string]periodSighting // by stamp
+	readers                        map[string]periodSighting // keyed by the stamp of the reader's term
 	written                        *state                    // nil unless the last write left a lease
 	claims                         []unansweredClaim
 }
 
-// unansweredClaim is a Swap without an answer, which takes the key or a queue entry if it still arrives.
+// unansweredClaim is a Swap without an answer, which takes the key or a queue entry if it still
+// arrives.
 type unansweredClaim struct {
-	version  string        // its condition
-	term     time.Duration // of the lease that it writes
+	version  string        // the version that the Swap expects
+	term     time.Duration // the term of the lease that the Swap writes
 	failedAt time.Time
 }
 
@@ -44,11 +45,14 @@ type unansweredClaim struct {
 type periodSighting struct {
 	stamp     string
 	firstSeen time.Time
-	ended     bool // it stays ended if the store's clock goes back
+
+	// ended stays true even if the store's clock goes back.
+	ended bool
 }
 
-// left returns an upper bound for the rest of p. earliest is a lower bound of the store's clock,
-// or zero. elapsed turns a time by the local clock into the part of p that has surely passed.
+// left returns an upper bound for the remaining time of p. earliest is a lower bound of the store's
+// clock, or zero. elapsed converts a duration measured by the local clock into the part of p that
+// has surely passed.
 func (g *periodSighting) left(p period, elapsed func(time.Duration) time.Duration, now, earliest time.Time) time.Duration {
 	if g.stamp != p.Stamp {
 		*g = periodSighting{stamp: p.Stamp, firstSeen: now}
@@ -68,7 +72,8 @@ func (g *periodSighting) left(p period, elapsed func(time.Duration) time.Duratio
 
 func ignoreDrift(d time.Duration) time.Duration { return d }
 
-// subtractDrift allows for a local clock that runs fast. For a term, the holder does that.
+// subtractDrift shortens d to allow for a local clock that runs fast. A term does not need this,
+// since its holder allows for the drift.
 func subtractDrift(d time.Duration) time.Duration { return max(0, d-backend.Drift(d)) }
 
 // observe sets what is left of the periods of s, which the store has just returned.
@@ -100,15 +105,16 @@ func (t *tracker) observeLocked(key string, s *state) {
 	k.observeReaders(s, now)
 }
 
-// observeReaders sets the rest of each reader's term, and forgets the terms that are gone. The
-// group's term and the longest of its readers' are both upper bounds, so the shorter counts.
+// observeReaders sets the remaining time of each reader's term, and forgets the terms that are
+// gone. The group's term and the longest term of a reader are both upper bounds for the hold, so
+// the shorter of the two counts.
 func (k *trackedKey) observeReaders(s *state, now time.Time) {
 	if len(s.readers) == 0 {
 		k.readers = nil
 		return
 	}
 	sightings := make(map[string]periodSighting, len(s.readers))
-	s.readers = slices.Clone(s.readers) // a copy of s may share them
+	s.readers = slices.Clone(s.readers) // a copy of s may share the slice
 	for i, r := range s.readers {
 		g := k.readers[r.term.Stamp]
 		s.readers[i].left = min(g.left(r.term, ignoreDrift, now, s.earliest), s.left.term)
@@ -118,7 +124,8 @@ func (k *trackedKey) observeReaders(s *state, now time.Time) {
 	s.left.term, _ = s.readers.coveringTerm()
 }
 
-// touch returns the entry of a key, which may be new. t.mu is held.
+// touch returns the entry of a key, creating it if needed, and marks it as used. The caller holds
+// t.mu.
 func (t *tracker) touch(key string, now time.Time) *trackedKey {
 	k := t.keys[key]
 	if k == nil {
@@ -142,7 +149,8 @@ func (t *tracker) forget(key string) {
 	delete(t.keys, key)
 }
 
-// prune runs when the number of keys has doubled, so it takes constant time for each new key.
+// prune forgets unused keys. It does so only when the number of keys has doubled, so its amortized
+// cost for each new key is constant.
 func (t *tracker) prune(now time.Time) {
 	if len(t.keys) < t.pruneAt {
 		return
@@ -185,8 +193,8 @@ func (t *tracker) noteUnanswered(key string, s *state) {
 }
 
 // unanswered reports whether a Swap of this client can still succeed after s was read, and returns
-// the longest term of such Swaps. One that creates the record can succeed again after a sweep, which
-// matters if its term outlasts Retain.
+// the longest term of such Swaps. A Swap that creates the record can succeed again after a sweep,
+// which matters if its term outlasts Retain.
 func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -202,7 +210,7 @@ func (t *tracker) unanswered(key string, s *state) (term time.Duration, found bo
 			found = true
 			term = max(term, c.term)
 			open = append(open, c)
-		case c.failedAt.After(s.askedAt): // s may be the older of the two
+		case c.failedAt.After(s.askedAt): // s may be older than the version that the Swap expects
 			open = append(open, c)
 		}
 	}

@@ -87,17 +87,17 @@ func (t *eventCounts) add(o eventCounts) {
 		t.swept + o.swept, t.deleted + o.deleted, t.transfers + o.transfers, t.kills + o.kills, t.gaveUp + o.gaveUp, t.shared + o.shared}
 }
 
-// simulation is one run.
+// simulation holds the state of one run, for one seed.
 type simulation struct {
 	t             *testing.T
 	server        *fakeServer
 	allInterfaces bool
-	faultPercent  int // percent of requests, for each kind of fault
+	faultPercent  int // the share of requests that each kind of fault hits
 	inFlight      sync.WaitGroup
 
 	mu         sync.Mutex
 	rng        *rand.Rand
-	faultsOver bool // the faults are over
+	faultsOver bool
 	holds      []*observedHold
 	violations []string
 	eventCounts
@@ -107,7 +107,7 @@ type simulation struct {
 type observedHold struct {
 	key                   string
 	token                 backend.Token // zero for a reader
-	asked, granted, ended time.Time     // over is when the program stopped relying on it
+	asked, granted, ended time.Time     // ended is when the program stopped relying on the hold
 }
 
 func (w *simulation) withLock(f func()) {
@@ -176,9 +176,10 @@ func (w *simulation) runRound(round int, deletes bool) {
 	wg.Wait()
 }
 
-// deleteFreeRecords is an operator who deletes records without a lease, once the store's clock has
-// passed their counters. It spares a record for its first term and the margins of a coarse clock:
-// a client that has read its absence could still create it again, with a token from that read.
+// deleteFreeRecords acts as an operator who deletes the records that have no lease, once the
+// store's clock has passed their tokens. It leaves a new record alone for one term plus the margins
+// of a coarse clock. During that time, a client that found no record could still create it again,
+// with a token from that read.
 func (w *simulation) deleteFreeRecords(firstSeen map[string]time.Time) {
 	s, n := w.server, 0
 	s.withLock(func() {
@@ -226,11 +227,11 @@ func (w *simulation) route(ctx context.Context, r request) error {
 		w.withLock(func() { w.lost++ })
 		r.apply()
 		return errReset
-	case 2: // it arrives after the call has failed, perhaps after a sweep
+	case 2: // the request arrives after the call has failed, perhaps after a sweep
 		w.withLock(func() { w.late++ })
 		later(w.randomDuration([]time.Duration{simTTL / 10, 2 * simTTL, 4 * simRetain}[w.randomInt(3)]))
 		return errReset
-	case 3: // it arrives twice, and the caller gets the second reply
+	case 3: // the request arrives twice, and the caller gets the second reply
 		w.withLock(func() { w.repeated++ })
 		r.apply()
 		time.Sleep(w.randomDuration(20 * time.Millisecond))
@@ -273,7 +274,7 @@ func (w *simulation) stopProcess(c *client, s *mutex.Session) {
 	_ = c.Close(ctx)
 }
 
-// runProcess is one process from its start until it ends or is killed.
+// runProcess simulates one process from its start until it ends or is killed.
 func (w *simulation) runProcess(ctx context.Context, round int) {
 	var o mutex.Options
 	if w.randomInt(5) == 0 {

@@ -7,19 +7,20 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// queueMark is the item of the turn list that stands for the whole queue (queue.go). Any other item is a
-// waiter of a client that predates the queue record.
+// queueMark is the item of the turn list that stands for the whole queue (queue.go). Any other item
+// is a waiter of a client that predates the queue record.
 const queueMark = "~"
 
-// state is the state machine of one lock, on a draft of its record. A key is in one of three states:
+// state is the state machine of one lock, on a draft of its record. A key is in one of three
+// states:
 //
 //	held      Owner is set, and its term or its park lasts; it is revoked if Owner is in Retired,
 //	          and shared if Owner stands for readers
 //	reserved  Owner is empty, and the turn of TurnList[0] lasts
 //	free      otherwise; the record may still name an owner or a turn that has run out
 //
-// grant leads to held. free leads to reserved if somebody waits, and otherwise to free. Time leads to
-// free, without a write. queue_admit.go decides which caller may be granted the key.
+// grant leads to held. free leads to reserved if somebody waits, and otherwise to free. Time leads
+// to free, without a write. queue_admit.go decides which caller may be granted the key.
 //
 // The methods do no I/O, and replace slices instead of changing them, so a state can be copied.
 // In all of them, me is the digest of the caller's owner.
@@ -32,7 +33,7 @@ type state struct {
 	outdated  bool // others may have had larger tokens than this lease: see lateCreates
 }
 
-// The lease.
+// The following methods deal with the lease.
 
 func (s *state) held() bool               { return s.Owner != "" && max(s.left.term, s.left.park) > 0 }
 func (s *state) heldBy(me string) bool    { return s.held() && s.Owner == me && !s.isRetired(me) }
@@ -78,7 +79,7 @@ func (s *state) take(owner string) error {
 	return nil
 }
 
-// replaceOwner leaves nothing of the last lease or turn.
+// replaceOwner sets a new owner, and clears the previous lease and turn.
 func (s *state) replaceOwner(owner string) {
 	s.free()
 	s.Owner = owner
@@ -102,21 +103,24 @@ func (s *state) free() {
 	}
 }
 
-// retire refuses all further calls of the owner, and of the last readers that it stands for.
+// retire adds the owner to Retired, so that its further calls are refused. For a group, it also
+// adds as many of the last readers as fit.
 func (s *state) retire() {
 	all := slices.Clip(s.Retired)
 	for _, r := range s.readers {
 		all = append(all, r.owner)
 	}
-	all = append(all, s.Owner) // last, so that it is never cut off
+	// The owner comes last, so that it is never cut off.
+	all = append(all, s.Owner)
 	s.Retired = lastN(all, maxRetired)
 	s.dirty = true
 }
 
-// confirmLost returns ErrLost for an owner that does not hold the key, and makes that answer definite. An
-// earlier Swap of that owner may still be on its way. If another holds the key, the version has
-// changed since, and that Swap will fail. Otherwise only a write makes sure of that. A reader whose
-// term has ended beside others is removed, for the same reason.
+// confirmLost returns ErrLost for an owner that does not hold the key, and makes that answer
+// definite. An earlier Swap of that owner may still be on its way. If another owner holds the key,
+// the version has changed since, and that Swap will fail. Otherwise only a write makes sure that it
+// fails. For the same reason, confirmLost removes a reader whose term has ended while other readers
+// remain.
 func (s *state) confirmLost(me string, ttl time.Duration) error {
 	s.dropReader(me)
 	s.markUsedFor(ttl)
@@ -126,11 +130,13 @@ func (s *state) confirmLost(me string, ttl time.Duration) error {
 	return backend.ErrLost
 }
 
-// adoptForeign brings the record up to date with a foreign lock. Any verb that writes then stores when
-// the foreign term ends, so a process that tries only once gets a dead holder's key at its next run.
+// adoptForeign brings the record up to date with a foreign lock. The next write then stores when
+// the foreign term ends, so a process that tries only once gets a dead holder's key at its next
+// run.
 func (s *state) adoptForeign(f Foreign) {
 	if f.Holder == "" {
-		// One of our holders stays, even if the other protocol has lost it: it may still be working.
+		// Keep a distmutex holder even if the other protocol no longer shows it, since it may still
+		// be working.
 		if s.Owner == foreignOwner {
 			s.free()
 		}
@@ -142,7 +148,8 @@ func (s *state) adoptForeign(f Foreign) {
 	}
 	s.replaceOwner(foreignOwner)
 	s.Term = s.beginPeriod(f.term())
-	s.Term.Stamp = stamp // the same for all clients that see this renewal
+	// All clients that see this renewal compute the same stamp.
+	s.Term.Stamp = stamp
 	s.Holder = &description{By: f.holder(), Shown: s.Term}
 }
 
@@ -150,7 +157,7 @@ func (s *state) describe(token backend.Token, by backend.Holder) {
 	s.Holder = &description{Token: token, By: by.Clone(), Shown: s.beginPeriod(backend.DescribedFor)}
 }
 
-// inspection counts the whole queue as one waiter.
+// inspection describes the lock from its record alone, so it counts the whole queue as one waiter.
 func (s *state) inspection() backend.Inspection {
 	if !s.held() {
 		return backend.Inspection{Waiting: len(s.TurnList)}
@@ -171,7 +178,7 @@ func (s *state) inspection() backend.Inspection {
 	return seen
 }
 
-// The readers.
+// The following methods deal with readers.
 
 // shared reports whether readers hold the key, and are not revoked.
 func (s *state) shared() bool { return len(s.readers) > 0 && s.heldBy(s.Owner) }
@@ -179,7 +186,7 @@ func (s *state) shared() bool { return len(s.readers) > 0 && s.heldBy(s.Owner) }
 // hasReader reports whether me holds the key as a reader.
 func (s *state) hasReader(me string) bool { return s.shared() && s.readers.find(me).left > 0 }
 
-// grantShared adds me to the group, or starts its term anew. On a free key it founds the group.
+// grantShared adds me to the group, or starts its term anew. On a free key it creates the group.
 func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error) {
 	if !s.shared() {
 		if err := s.take(groupPrefix + newStamp()); err != nil {
@@ -196,8 +203,9 @@ func (s *state) grantShared(me string, want backend.Lease) (backend.Lease, error
 	return want, nil
 }
 
-// dropReader removes me from a group that others keep, even if its term has ended. It reports whether
-// me is the last reader instead, whose caller has to free the key or write the record otherwise.
+// dropReader removes me from the group, even if its term has ended, provided that other readers
+// remain. If me is the last reader, dropReader only returns true. The caller then has to free the
+// key or write the record in some other way.
 func (s *state) dropReader(me string) (last bool) {
 	if !s.readers.contains(me) || s.isRetired(s.Owner) { // a revoked group never changes
 		return false
@@ -210,7 +218,7 @@ func (s *state) dropReader(me string) (last bool) {
 	return false
 }
 
-// setReaders stores the group, with a term that covers theirs.
+// setReaders stores the group, with a term that covers the terms of all its readers.
 func (s *state) setReaders(g readerGroup) {
 	left, ends := g.coveringTerm()
 	s.readers = g
@@ -219,15 +227,16 @@ func (s *state) setReaders(g readerGroup) {
 	s.Holder = &description{Token: s.First, By: backend.Holder{Label: packReaders(g)}}
 }
 
-// The turn list.
+// The following methods deal with the turn list.
 
 func (s *state) marked() bool   { return slices.Contains(s.TurnList, queueMark) }
 func (s *state) reserved() bool { return s.Owner == "" && s.left.turn > 0 }
 
-// queueHasTurn reports whether the record has a turn, and that turn belongs to a waiter of the queue.
+// queueHasTurn reports whether the record has a turn, and that turn belongs to a waiter of the
+// queue.
 func (s *state) queueHasTurn() bool { return s.Turn.isSet() && s.isFirst(s.next) }
 
-// isFirst reports whether the waiter with this number in the queue is the first of all.
+// isFirst reports whether the waiter with this queue number is at the head of the turn list.
 func (s *state) isFirst(number int64) bool {
 	return len(s.TurnList) > 0 && s.TurnList[0] == queueMark && s.next == number
 }
@@ -252,8 +261,8 @@ func (s *state) unmark() {
 	}
 }
 
-// popFirstWaiter removes the first waiter. The mark goes to the end with the next number, so the queue takes
-// turns with the other items.
+// popFirstWaiter removes the first waiter. The mark goes to the end with the next number, so the
+// queue takes turns with the other items.
 func (s *state) popFirstWaiter() {
 	first := s.TurnList[0]
 	s.TurnList = s.TurnList[1:]
@@ -276,6 +285,7 @@ func (s *state) advanceTurn() {
 	}
 	s.free()
 	if queueMissed {
-		s.unmark() // or a client that can't read the queue would give turns to unused numbers for ever
+		// Otherwise a client that can't read the queue would give turns to unused numbers for ever.
+		s.unmark()
 	}
 }

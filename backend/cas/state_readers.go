@@ -6,24 +6,28 @@ import (
 )
 
 const (
-	groupPrefix = "readers1." // of a group's placeholder, with the version of the list
-	maxReaders  = 48
+	// groupPrefix begins the placeholder owner of a group, and includes the version of the list of
+	// readers. It is part of the stored format, so all clients must agree on it.
+	groupPrefix = "readers1."
+
+	maxReaders = 48
 )
 
-// readerGroup is the readers of a key. It is stored as one ordinary lease, whose owner is a placeholder,
-// and whose term covers those of all readers. doc/dev/formats/record.md has the proof of exclusion.
+// readerGroup is the readers of a key. It is stored as one ordinary lease, whose owner is a
+// placeholder, and whose term covers those of all readers. doc/dev/formats/record.md has the proof
+// of exclusion.
 //
 // Its methods never change it.
 type readerGroup []reader
 
 // reader is one shared lease.
 type reader struct {
-	owner string // a digest
+	owner string // the digest of the reader's owner
 	term  period
-	left  time.Duration // as in remaining
+	left  time.Duration // an upper bound for the remaining time of term
 }
 
-// find returns the zero reader if the owner is not listed.
+// find returns the owner's reader, or the zero reader if the owner is not listed.
 func (g readerGroup) find(owner string) reader {
 	for _, r := range g {
 		if r.owner == owner {
@@ -41,24 +45,26 @@ func (g readerGroup) unexpired() readerGroup {
 	return slices.DeleteFunc(slices.Clone(g), func(r reader) bool { return r.left <= 0 })
 }
 
-// without returns the lasting readers other than the owner.
+// without returns the unexpired readers other than the owner.
 func (g readerGroup) without(owner string) readerGroup {
 	return slices.DeleteFunc(g.unexpired(), func(r reader) bool { return r.owner == owner })
 }
 
-// with returns the lasting readers, and the owner with a term that has just begun.
+// with returns the unexpired readers, and the owner with a term that has just begun.
 func (g readerGroup) with(owner string, term period) readerGroup {
 	return append(g.without(owner), reader{owner, term, term.length()})
 }
 
-// coveringTerm returns the length and the end of a period that no reader's term outlasts, by either clock.
+// coveringTerm returns the length and the end of a period that no reader's term outlasts, by either
+// clock.
 func (g readerGroup) coveringTerm() (length time.Duration, ends int64) {
 	for _, r := range g {
 		length = max(length, r.left)
 		ends = max(ends, r.term.Ends)
 	}
 	if slices.ContainsFunc(g, func(r reader) bool { return r.term.Ends == 0 }) {
-		return length, 0 // the store's clock can't end that term, so it must not end the cover
+		// One term has no end by the store's clock, so the covering term must have none either.
+		return length, 0
 	}
 	return length, ends
 }

@@ -62,7 +62,8 @@ func TestEachReaderHasItsOwnTerm(t *testing.T) {
 		wantReaders(t, c, 1)
 		wantErrorIs(t, "Renew of the dead reader", c.Renew(t.Context(), dead), backend.ErrLost)
 
-		// A short term does not cut a long one, and a long one that has left keeps nobody waiting.
+		// A short term does not shorten a long term, and a reader with a long term keeps nobody
+		// waiting once it has left.
 		long := mustAcquireShared(t, c, "long", time.Hour)
 		wantErrorIs(t, "Renew", c.Renew(t.Context(), live), nil)
 		if term, err := cas.TermOf([]byte(s.data("k"))); err != nil || term.Length < time.Hour {
@@ -186,7 +187,8 @@ func TestGroupAdmitsReadersUpToItsCapacity(t *testing.T) {
 	})
 }
 
-// A renewal that loses its races has few tries left, and a visit to the barrier costs half of one.
+// A renewal that loses its races has time for only a few more tries, and reading the barrier costs
+// half a try.
 func TestStuckRenewalSeldomReadsTheBarrier(t *testing.T) {
 	runInBubble(t, "", func(t *testing.T) {
 		const races = 20
@@ -247,7 +249,8 @@ func TestSlowStoreAdmitsFewerReaders(t *testing.T) {
 			clients := make([]*client, 48)
 			for i := range clients {
 				clients[i] = c.newClient(store.roundTrip)
-				wantErrorIs(t, "Check", clients[i].Check(c.ctx), nil) // the rig's own self-test took no time
+				// Check again, since the self-test in crowd.newClient ran without delays.
+				wantErrorIs(t, "Check", clients[i].Check(c.ctx), nil)
 			}
 			for _, cl := range clients {
 				m := c.newSession(cl).RWMutex("k")
@@ -365,7 +368,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 // Near readers change the record many times within each round trip of a far process.
 func TestFarProcessIsServedBesideBusyReaders(t *testing.T) {
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {
-		var rw sync.RWMutex // is never contended if the lock works
+		var rw sync.RWMutex // rw is never contended if the lock works
 		for range 3 {
 			m := c.newSession(c.newClient(10 * ms)).RWMutex("k")
 			c.running.Go(func() {
@@ -405,7 +408,8 @@ func TestFarProcessIsServedBesideBusyReaders(t *testing.T) {
 	})
 }
 
-// The record takes about 200 writes a second, so each of these readers waits for a third of a second.
+// The record takes about 200 writes a second, so each of these readers waits for a third of a
+// second.
 func TestReadersThatSaturateTheRecordMakeProgress(t *testing.T) {
 	effort.Long(t, "32 busy readers")
 	runWithAndWithoutWatch(t, "", func(t *testing.T, c *crowd) {

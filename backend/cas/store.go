@@ -42,16 +42,16 @@ import (
 	"time"
 )
 
-// Store keeps one record for each key. A key is any backend.MaxKey or fewer bytes except NUL,
-// and need not be valid UTF-8. A record is UTF-8 text of at most [MaxRecord] bytes.
+// Store keeps one record for each key. A key has at most backend.MaxKey bytes, contains no NUL, and
+// need not be valid UTF-8. A record is UTF-8 text of at most [MaxRecord] bytes.
 //
-// The methods are called concurrently, and return when ctx ends. They mark errors that pass by
-// themselves with [backend.Unavailable], and those of a full disk with backend.ErrFull. Errors of
-// package net need no mark.
+// The methods are called concurrently, and return when ctx ends. They mark temporary errors with
+// [backend.Unavailable], and errors caused by a full disk with backend.ErrFull. Errors of package
+// net need no mark.
 //
-// A request may be lost, arrive twice, or take effect long after its call has returned. The
-// backend is safe in all these cases. But a confirmed write must survive a failover, and no record
-// may expire within backend.MaxPark of its last write.
+// A request may be lost, arrive twice, or take effect long after its call has returned. The backend
+// is safe in all these cases. But a confirmed write must survive a failover, and no record may
+// expire within backend.MaxPark of its last write.
 //
 // If the store is a [backend.Closer], [Backend.Close] closes it.
 type Store interface {
@@ -63,20 +63,20 @@ type Store interface {
 	// returns the new version. The empty version means that there must be no record. If the
 	// condition does not hold, Swap returns ErrConflict.
 	//
-	// If version is not empty and there is no record, Swap returns ErrConflict too. A store that is neither
-	// a Deleter nor a BatchDeleter may create the record instead, as some servers of S3 do.
+	// If version is not empty and there is no record, Swap returns ErrConflict too. A store that is
+	// neither a Deleter nor a BatchDeleter may create the record instead, as some servers of S3 do.
 	//
 	// A key must never have the same version twice, even after its record was deleted. A random
 	// text will do, and so will a hash of data, which is different in each call.
 	//
-	// The store may keep data, since the backend never changes it. The store must not change it either,
-	// nor the Data of an Entry that it has returned.
+	// The store may keep data, since the backend never changes it. The store must not change it
+	// either, nor the Data of an Entry that it has returned.
 	Swap(ctx context.Context, key, version string, data []byte) (next string, err error)
 }
 
 // Entry is the result of reading a key.
 type Entry struct {
-	Data    []byte // the backend does not change it
+	Data    []byte // the record, which the backend never modifies
 	Version string // empty if there is no record
 
 	// Earliest and Latest bound the store's clock, at some moment during the call. Set them even
@@ -99,17 +99,25 @@ type Entry struct {
 // EntrySwapper is an optional interface of a Store that has a clock, and can use it in a write. The
 // backend then guesses what the read before a grant would return, and the store fills in the token.
 type EntrySwapper interface {
-	// SwapEntry is Swap with old.Version. Its data are the parts, joined by the store's time at one
-	// moment during the call, as a decimal number of µs since 1970. That time is within the bounds
-	// that Get would return then, and as near to the client's clock as they allow if they are more
-	// than a few µs apart. It returns the new Data and Version.
+	// SwapEntry is like Swap with old.Version, but the store puts its own time into the data. It
+	// returns the new Data and Version.
 	//
-	// It writes only if the record has old.Data or is missing too, there is no foreign holder, that
-	// time is not before old.Earliest, and Get's Latest would not be after old.Latest. Otherwise it
-	// returns ErrConflict, which it may also do in any case of doubt, since the backend then calls
-	// Get and Swap.
+	// To build the data, join the parts with the store's time as the separator, written as a
+	// decimal number of µs since 1970. Take that time at one moment during the call, within the
+	// bounds that Get would return at that moment. If those bounds are more than a few µs apart,
+	// choose the time within them that is nearest to the client's clock.
 	//
-	// No Get comes before it, so it has to make any other check that the store makes there.
+	// SwapEntry writes only if all of these conditions hold:
+	//   - The record has old.Data, or the record is missing and old describes a missing record.
+	//   - There is no foreign holder.
+	//   - The chosen time is not before old.Earliest.
+	//   - The Latest that Get would return is not after old.Latest.
+	//
+	// Otherwise it returns ErrConflict. It may also do so whenever it is in doubt, since the
+	// backend then calls Get and Swap.
+	//
+	// No Get precedes SwapEntry, so SwapEntry has to make any other check that the store makes in
+	// Get.
 	SwapEntry(ctx context.Context, key string, old Entry, parts [][]byte) (Entry, error)
 }
 
@@ -132,35 +140,41 @@ type Scanner interface {
 	Scan(ctx context.Context, prefix string, visit func(key string, e Entry) error) error
 }
 
-// Pager is an optional interface of a Store, which the backend prefers to [Scanner]. Where a scan
-// takes longer than processes live, it lets each of them continue the sweep of the last.
+// Pager is an optional interface of a Store, which the backend prefers to [Scanner]. If a full scan
+// takes longer than a process lives, a Pager lets each process continue removing unused records
+// where the previous process stopped.
 type Pager interface {
-	// Page returns some of the records that q selects. The pages from the empty cursor to the last
-	// have all of them, except those that are created or deleted meanwhile.
+	// Page returns some of the records that q selects. Together, the pages from the empty cursor to
+	// the last page contain all selected records, except those that are created or deleted
+	// meanwhile.
 	Page(ctx context.Context, q PageQuery) (Page, error)
 }
 
 // PageQuery selects records.
 type PageQuery struct {
-	Prefix string // of their keys
+	// Prefix selects the records whose keys begin with it.
+	Prefix string
 
 	// Cursor is empty, or the Next of a page with the same Prefix and Owned. Another client may
 	// have read that page, and its records may be deleted. If Page fails for a cursor, with an
 	// error that is not marked as unavailable, the next sweep begins without one.
 	Cursor string
 
-	// Owned lets the store leave out the records of free keys, if it can filter cheaply. Those
-	// begin with {"format":1, and don't contain "owner" (with the quotes), and have no foreign holder.
+	// Owned lets the store leave out the records of free keys, if it can filter cheaply. The record
+	// of a free key begins with {"format":1, does not contain "owner" (with the quotes), and has no
+	// foreign holder.
 	Owned bool
 }
 
-// Page is a part of the records that a PageQuery selects. It may be empty before the last.
+// Page is a part of the records that a PageQuery selects. A page may be empty even if more pages
+// follow.
 type Page struct {
-	Entries map[string]Entry // by key
+	Entries map[string]Entry // the entry of each key
 	Next    string           // the next page's cursor, of at most MaxCursor bytes; empty on the last page
 
-	// Unreadable is the error of a record that the page lacks, and wraps ErrBadRecord. The backend
-	// goes on with the other records, and then fails with it.
+	// Unreadable is the error for a record that is missing from the page because it could not be
+	// read. It wraps ErrBadRecord. The backend processes the other records, and then fails with
+	// this error.
 	Unreadable error
 }
 
@@ -178,9 +192,9 @@ type Deleter interface {
 
 // BatchDeleter is an optional interface of a Store, which the backend prefers to [Deleter].
 type BatchDeleter interface {
-	// DeleteBatch gets 1 to 1024 keys, each with a version that it has had. It removes each record
-	// that still has that version, in an atomic step for each, and returns how many it has removed.
-	// The other keys are no error.
+	// DeleteBatch gets 1 to 1024 keys, each with a version that its record has had. It removes each
+	// record that still has that version, atomically for each record, and returns how many it has
+	// removed. It skips the other keys without an error.
 	DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, err error)
 }
 
@@ -193,8 +207,8 @@ var (
 	ErrUnsafe = errors.New("the store ignores the conditions of writes")
 
 	// ErrBadRecord reports a record that is damaged, too large, or of a later format. The backend
-	// does not overwrite or delete it, so its key can't be locked until somebody acts. Only if the
-	// record was edited without a new version can the holder's Release, which does not read,
-	// replace it.
+	// does not overwrite or delete such a record, so its key can't be locked until somebody
+	// intervenes. There is one exception: if the record was edited without getting a new version,
+	// the holder's Release can replace it, since Release does not read first.
 	ErrBadRecord = errors.New("unreadable lock record")
 )

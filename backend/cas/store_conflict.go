@@ -2,12 +2,12 @@ package cas
 
 import "errors"
 
-// Conflict returns an [ErrConflict] that says whether the store or its client library has sent the
-// write more than once, so that it may have met its own first copy.
+// Conflict returns an [ErrConflict] that also says whether the store or its client library has sent
+// the write more than once. If so, the write may have conflicted with its own first copy.
 //
-// A Swap should return it if it knows. Unlock can then tell whether another owner got the key
-// before the release or after it. After a bare ErrConflict, Unlock reports a loss if that owner
-// still has the key, and none if it has left.
+// Swap should use Conflict if it knows whether the write was sent again. Unlock can then tell
+// whether another owner got the key before the release or after it. After a bare ErrConflict,
+// Unlock reports a loss if that owner still has the key, and no loss if that owner has left.
 func Conflict(sentAgain bool) error {
 	if sentAgain {
 		return conflictError{knownDuplicate}
@@ -15,8 +15,8 @@ func Conflict(sentAgain bool) error {
 	return conflictError{noDuplicate}
 }
 
-// duplicateStatus says whether a write that ended in a conflict had a copy that may have taken effect. Of two
-// writes, the larger value counts.
+// duplicateStatus says whether a write that ended in a conflict had a copy that may have taken
+// effect. To combine the statuses of two writes, take the larger value.
 type duplicateStatus uint8
 
 const (

@@ -19,7 +19,8 @@ func ExampleConflict() {
 	// Output: true
 }
 
-// The write of a Release is refused, after the record was deleted or after a copy has freed the key.
+// The write of a Release is refused, after the record was deleted or after a copy has freed the
+// key.
 func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 	for _, c := range []struct {
 		cause, rival string

@@ -15,12 +15,19 @@ import (
 // While a foreign holder's term lasts, the key is held, and waiters queue as usual. The version
 // must change when the foreign lock does.
 type Foreign struct {
-	Holder string        // empty if no foreign client holds the lock; Inspect reports it as the Label
-	Stamp  string        // differs after each of the holder's renewals
-	Length time.Duration // of its term, counted from when a client first sees Stamp
+	// Holder names the foreign client that holds the lock, or is empty if none does. Inspect
+	// reports it as the Label.
+	Holder string
+
+	// Stamp changes with each of the holder's renewals.
+	Stamp string
+
+	// Length is the length of the holder's term, counted from when a client first sees Stamp.
+	Length time.Duration
 }
 
-// foreignOwner is the owner of a record while a foreign client holds the key. No digest is so short.
+// foreignOwner is the owner of a record while a foreign client holds the key. It is too short to be
+// mistaken for a digest. It is part of the stored format, so all clients must agree on it.
 const foreignOwner = "foreign"
 
 var errForeign = fmt.Errorf("%w: the holder is not a client of distmutex, so stop it by its own means", errors.ErrUnsupported)
@@ -35,9 +42,14 @@ func (f Foreign) holder() backend.Holder {
 
 // Term is what a record says about its holder. The zero Term means that it has none.
 type Term struct {
-	Owner   string // a short text that names the lease, and is no secret
-	Foreign bool   // the holder is the one that the store has reported in Entry.Foreign
-	Stamp   string // changes when the term or the park does, and only then
+	// Owner is a short text that names the lease. It is not a secret.
+	Owner string
+
+	// Foreign is true if the holder is the one that the store has reported in Entry.Foreign.
+	Foreign bool
+
+	// Stamp changes when the term or the park changes, and only then.
+	Stamp string
 
 	// Length is how long the holder relies on its term, and Park how long the key stays parked.
 	// Both count from before the write that changed Stamp. Park can be too short by the distance

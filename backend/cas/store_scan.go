@@ -15,8 +15,8 @@ func (b *Backend) canScan() bool {
 
 var errSameCursor = errors.New("the store returned a page whose Next is its own cursor")
 
-// scan calls visit for the records that q selects, and between for the cursor between two pages. A
-// Scanner has one page, and knows only q.Prefix.
+// scan calls visit for each record that q selects. Between two pages, it passes the next page's
+// cursor to the function between. A Scanner counts as having one page, and uses only q.Prefix.
 func (b *Backend) scan(ctx context.Context, q PageQuery, visit func(string, Entry) error, between func(cursor string) error) error {
 	pager, ok := b.store.(Pager)
 	if !ok {

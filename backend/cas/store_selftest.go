@@ -9,14 +9,17 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// controlKey has the record on which clients test the store and take turns at sweeping. It is an
-// ordinary record, so a program that happens to lock this key works too.
+// controlKey is the key of the record on which clients test the store and take turns at sweeping,
+// so all clients must agree on it. The record is an ordinary one, so a program that happens to lock
+// this key works too.
 const controlKey = "distmutex-control"
 
 // storeTrust is the result of the self-test.
 type storeTrust struct {
-	passed    atomic.Bool
-	semaphore chan struct{} // a semaphore: the first calls of a backend share one self-test
+	passed atomic.Bool
+
+	// semaphore makes the first calls of a backend share one self-test.
+	semaphore chan struct{}
 }
 
 func newStoreTrust() storeTrust { return storeTrust{semaphore: make(chan struct{}, 1)} }
@@ -51,7 +54,9 @@ func (b *Backend) ensureTrusted(ctx context.Context) error {
 		return nil
 	}
 	err := b.selfTest(ctx)
-	if errors.Is(err, ErrBadRecord) { // the caller's error names its own key, which is healthy
+	// Name the control record. The caller's error names only the caller's key, whose record is
+	// healthy.
+	if errors.Is(err, ErrBadRecord) {
 		return wrapWithKey(controlKey, err)
 	}
 	return err
@@ -74,7 +79,8 @@ func (b *Backend) selfTestOnce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	b.sweeps.delay(controlRecord{&s.draft}.untilShift()) // spares the first write a read of this record
+	// This saves the read of the control record that would follow the first write.
+	b.sweeps.delay(controlRecord{&s.draft}.untilShift())
 
 	// Whether this write succeeds or loses against another client's, stale is out of date after it.
 	stale := s.version
@@ -123,7 +129,7 @@ func (c *call) tryWrongVersions(ctx context.Context, s *state, stale string) err
 		switch err := c.write(ctx, s); {
 		case err == nil:
 			return fmt.Errorf("%w: %s", ErrUnsafe, wrong.what)
-		case errors.Is(err, ErrConflict): // as it should
+		case errors.Is(err, ErrConflict): // the store refused, as it should
 		case ctx.Err() != nil, isUnavailable(ctx, err), errors.Is(err, backend.ErrFull):
 			return err
 		default:

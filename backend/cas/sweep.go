@@ -28,13 +28,13 @@ func (b *Backend) canDelete() bool {
 	return singly || inBatches
 }
 
-// runSweep works one shift, unless no pass is due or another client is at work.
+// runSweep runs one shift, unless no pass is due or another client is sweeping.
 func (b *Backend) runSweep(r *runningSweep) {
 	defer close(r.done)
 	defer r.cancel()
 	sh, err := b.claimShift(r.ctx)
 	if repeated := b.sweeps.noteClaim(err, b.opts.Retain); repeated {
-		return // it was reported the first time
+		return // the error was reported the first time
 	}
 	if sh != nil {
 		err = sh.run(r.ctx, r.closing)
@@ -63,11 +63,14 @@ func (r *runningSweep) ended() bool {
 
 // sweepSchedule lets a client run one sweep at a time, and none before it is due.
 type sweepSchedule struct {
-	mu           sync.Mutex
-	closed       bool
-	due          time.Time
-	failedClaims int           // sweeps in a row that could not read or write the control record
-	last         *runningSweep // nil before the first
+	mu     sync.Mutex
+	closed bool
+	due    time.Time
+
+	// failedClaims counts the sweeps in a row that could not read or write the control record.
+	failedClaims int
+
+	last *runningSweep // nil before the first sweep
 }
 
 // begin returns a sweep that the caller has to run, or nil if none is due.
@@ -91,8 +94,9 @@ func (s *sweepSchedule) delay(d time.Duration) {
 	s.due = time.Now().Add(d)
 }
 
-// noteClaim doubles the interval after each failure to claim a shift, since the control record may
-// be forbidden for good. It reports whether err only repeats the last failure.
+// noteClaim records the result of claiming a shift. It doubles the interval after each failure,
+// since access to the control record may be denied permanently. It reports whether err only repeats
+// the last failure.
 func (s *sweepSchedule) noteClaim(err error, interval time.Duration) (repeated bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -126,7 +130,7 @@ func (s *sweepSchedule) close(ctx context.Context) error {
 	case <-r.done:
 	case <-ctx.Done():
 	}
-	if r.ended() { // even if ctx has ended too
+	if r.ended() { // report success even if ctx has ended too
 		return nil
 	}
 	return ctx.Err()

@@ -6,12 +6,13 @@ import (
 	"time"
 )
 
-// lateCreates remembers the terms that this client may have written long after it had read that
-// their key had no record. Absence has no version. So in between, others can have held the key with
-// larger tokens, and a sweep can have removed their record.
+// lateCreates remembers the terms that this client may have written long after it had found their
+// key without a record. A missing record has no version, so such a write can't detect what happened
+// in between: other owners may have held the key with larger tokens, and a sweep may have removed
+// their record.
 type lateCreates struct {
 	mu            sync.Mutex
-	expiryByStamp map[string]time.Time // by the term's stamp
+	expiryByStamp map[string]time.Time
 	pruneAt       int
 }
 
@@ -23,7 +24,7 @@ func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 		return false
 	}
 	now := time.Now()
-	// Only the wall clock counts a suspension of the machine.
+	// Only the wall clock advances while the machine is suspended.
 	underWay := max(now.Sub(d.askedAt), now.Round(0).Sub(d.askedAt))
 	late = underWay > minRetain/2
 	if answered && !late {
@@ -42,8 +43,9 @@ func (l *lateCreates) note(d *draft, answered bool) (late bool) {
 	return late
 }
 
-// outdated reports whether d is such a lease, and so old that a sweep may have come before it. No
-// caller knows its token, since a grant that is answered begins a term with another stamp.
+// outdated reports whether d has a remembered term, and is so old that a sweep may have run before
+// it was written. No caller knows the token of such a lease, since a grant that is answered begins
+// a term with another stamp.
 func (l *lateCreates) outdated(d *draft) bool {
 	age := int64(d.clockToken - d.First) // tokens follow the clock, in µs
 	if d.Owner == "" || age < minRetain.Microseconds() {

@@ -6,14 +6,20 @@ import (
 	"time"
 )
 
-// sweepPass is the progress of one scan of all records, on which clients work in shifts. It is stored in
-// the stamp of the control record's period Sweep, since format 1 allows no new field.
+// sweepPass is the progress of one scan of all records, on which clients work in shifts. It is
+// stored in the stamp of the control record's period Sweep, since format 1 allows no new field.
 type sweepPass struct {
-	shiftID       string    // a random text that names the last shift
-	began         time.Time // by the store's clock
-	reservedUntil time.Time // by the store's clock: no other shift begins before; zero if the pass is complete
-	width         int       // the number of Deletes that are sent at once
-	cursor        string    // of a Pager: the records before it are done
+	shiftID string    // a random text that names the last shift
+	began   time.Time // the start of the pass, by the store's clock
+
+	// reservedUntil is the time, by the store's clock, before which no other shift begins. It is
+	// zero if the pass is complete.
+	reservedUntil time.Time
+
+	width int // the number of Deletes that are sent at once
+
+	// cursor is the Pager's cursor. The records before it are done.
+	cursor string
 }
 
 const passFormat = "%s %d %d %d %s"
@@ -25,16 +31,17 @@ func (p sweepPass) stamp() string {
 	if !p.complete() {
 		until = p.reservedUntil.UnixMicro()
 	}
-	cursor := "/" + base64.RawURLEncoding.EncodeToString([]byte(p.cursor)) // a word even if it is empty
+	// The slash keeps the field from being empty.
+	cursor := "/" + base64.RawURLEncoding.EncodeToString([]byte(p.cursor))
 	return fmt.Sprintf(passFormat, p.shiftID, p.began.UnixMicro(), until, p.width, cursor)
 }
 
 // controlRecord is the record of controlKey, as the sweep sees it.
 type controlRecord struct{ *draft }
 
-// pass returns false if the control record has no pass, as after an earlier version has swept. One
-// that began in the future does not count either: it would stop the sweeps of short-lived processes
-// until the store's clock is there again.
+// pass returns the stored pass, or false if there is none, as after a sweep by an earlier version.
+// It also ignores a pass that began in the future, which would stop the sweeps of short-lived
+// processes until the store's clock reaches that time again.
 func (c controlRecord) pass() (p sweepPass, ok bool) {
 	var began, until int64
 	var encoded string
@@ -52,8 +59,9 @@ func (c controlRecord) pass() (p sweepPass, ok bool) {
 	return p, err == nil && !inFuture
 }
 
-// setPass stores p. The next pass is due one Retain after a complete one began. The period of an
-// incomplete one only keeps earlier versions from claiming a sweep, which would drop its cursor.
+// setPass stores p. If p is complete, the next pass is due one Retain after p began. If it is
+// incomplete, the stored period only keeps earlier versions from claiming a sweep, which would drop
+// p's cursor.
 func (c controlRecord) setPass(p sweepPass, retain time.Duration) {
 	if p.complete() {
 		retain = max(retain-c.age(p), time.Millisecond)
@@ -69,8 +77,8 @@ func (c controlRecord) skipPass(retain time.Duration) {
 
 func (c controlRecord) age(p sweepPass) time.Duration { return max(c.earliest.Sub(p.began), 0) }
 
-// untilShift returns the time before any client may begin a shift. The period of an earlier version
-// does not count, since that version may have done little in it.
+// untilShift returns how long it is until any client may begin a shift. It ignores a period that an
+// earlier version has written, since that version may have swept little in it.
 func (c controlRecord) untilShift() time.Duration {
 	switch p, ok := c.pass(); {
 	case !ok:

@@ -10,20 +10,25 @@ import (
 )
 
 const (
-	// A shift saves its progress after pauses that double, so that a process which exits without
-	// Close loses at most half of it. Others take over if a save is late by saveSlack.
+	// A shift saves its progress at intervals that double, so that a process which exits without
+	// Close loses at most half of its progress. Other clients take over if a save is late by
+	// saveSlack.
 	firstSaveInterval, maxSaveInterval = 100 * time.Millisecond, 3200 * time.Millisecond
 	saveSlack                          = 2 * time.Second
 	maxSaveTries                       = 32
 
-	// finalSaveTime is the part of sweepCloseTimeout that is kept for saving. A read says little about that
-	// time, since a write may wait for a disk.
+	// finalSaveTime is the part of sweepCloseTimeout that is reserved for saving. The duration of a
+	// read would be a poor estimate for it, since a write may wait for a disk.
 	finalSaveTime = sweepCloseTimeout / 4
 
 	minRoundWidth, maxRoundWidth = 8, 1024
 
-	maxGatherTime   = 100 * time.Millisecond // the limit for filling a round of Deletes
-	slowRoundMargin = 250 * time.Millisecond // beyond two round trips: the round delays the requests of locks
+	// maxGatherTime limits the time for collecting the records of one round of Deletes.
+	maxGatherTime = 100 * time.Millisecond
+
+	// A round that takes slowRoundMargin longer than two round trips is delaying the requests of
+	// locks.
+	slowRoundMargin = 250 * time.Millisecond
 )
 
 var errTakenOver = errors.New("another client has taken over the sweep")
@@ -38,15 +43,19 @@ type sweepShift struct {
 	deleteTested chan struct{} // closed when a Delete of that version has returned
 	testErr      error
 
-	passMu sync.Mutex // guards pass, which one goroutine advances and another saves
-	pass   sweepPass
+	// passMu guards pass, which one goroutine advances and another saves.
+	passMu sync.Mutex
+
+	pass sweepPass
 
 	unused         map[string]string // the versions of the records for the next round
-	gatheringSince time.Time         // when the first of them was found
-	startCursor    string            // the cursor with which the shift began
-	scannedCursor  string            // the cursor after the last whole page
+	gatheringSince time.Time         // when the first record in unused was found
+	startCursor    string
+	scannedCursor  string // the cursor after the last whole page
 	widenAt        time.Time
-	firstSkipErr   error // of the first record that could not be read or deleted
+
+	// firstSkipErr is the error of the first record that could not be read or deleted.
+	firstSkipErr error
 }
 
 // claimShift begins a pass, or takes over an incomplete one. It returns nil if neither is due.
@@ -67,7 +76,8 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 	}
 	p, ok := ctl.pass()
 	if ok && !p.complete() {
-		p.width = min(2*p.width, maxRoundWidth) // the last shift was too short for its width
+		// The last shift did not finish the pass at its width.
+		p.width = min(2*p.width, maxRoundWidth)
 	} else {
 		p = sweepPass{began: s.earliest, width: minRoundWidth}
 	}
@@ -77,7 +87,7 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 		Backend:       b,
 		roundTrip:     time.Since(s.askedAt),
 		overdue:       ctl.age(p) > b.opts.Retain,
-		staleVersion:  s.version, // after the write below
+		staleVersion:  s.version, // the write below makes this version stale
 		pass:          p,
 		unused:        map[string]string{},
 		startCursor:   p.cursor,
@@ -85,7 +95,8 @@ func (b *Backend) claimShift(ctx context.Context) (*sweepShift, error) {
 	}
 	ctl.setPass(p, b.opts.Retain)
 	err = c.write(ctx, s)
-	if errors.Is(err, ErrConflict) { // perhaps only with a self-test
+	// The other writer may only have been a self-test, so try again soon.
+	if errors.Is(err, ErrConflict) {
 		b.sweeps.delay(saveSlack)
 	}
 	if err != nil {
@@ -121,7 +132,7 @@ func (sh *sweepShift) run(ctx context.Context, closing <-chan time.Time) error {
 
 // end saves how the shift has ended, and returns the error to report.
 func (sh *sweepShift) end(ctx context.Context, err error, stopped bool) error {
-	// An error that won't pass completes the pass, so it is met only once in each Retain.
+	// A permanent error completes the pass, so that it occurs only once in each Retain.
 	until := func(controlRecord) time.Time { return time.Time{} }
 	switch {
 	case err != nil && stopped && !errors.Is(err, ErrUnsafe):
@@ -175,10 +186,10 @@ func (sh *sweepShift) save(ctx context.Context, until func(controlRecord) time.T
 	return ErrConflict
 }
 
-// sweep removes the records from the cursor on that were unused for Options.Retain.
+// sweep scans from the cursor on, and removes the records that were unused for Options.Retain.
 func (sh *sweepShift) sweep(ctx context.Context) error {
-	// The test runs beside the first read, since a short-lived process has time for only a few round
-	// trips.
+	// Run testDelete concurrently with the first read, since a short-lived process has time for
+	// only a few round trips.
 	sh.deleteTested = make(chan struct{})
 	go func() {
 		defer close(sh.deleteTested)
@@ -197,10 +208,11 @@ func (sh *sweepShift) sweep(ctx context.Context) error {
 		return sh.advance(ctx)
 	}
 	err := sh.scan(ctx, PageQuery{Cursor: sh.scannedCursor}, visit, betweenPages)
-	return cmp.Or(sh.deleteRound(ctx), err) // a Scan may end with the error of one record
+	// Delete the gathered records even after an error, which may concern only one record.
+	return cmp.Or(sh.deleteRound(ctx), err)
 }
 
-// testDelete checks that the store refuses a Delete with a stale version. One that ignores its
+// testDelete checks that the store refuses a Delete with a stale version. A Delete that ignores its
 // condition could free a lock that was just taken.
 func (sh *sweepShift) testDelete(ctx context.Context) error {
 	deleted, err := sh.deleteRecords(ctx, map[string]string{controlKey: sh.staleVersion})
@@ -251,8 +263,9 @@ func (sh *sweepShift) advance(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// deleteRound deletes the gathered records. Rounds widen for as long as the pass lasts, so its length
-// grows only with the logarithm of the number of records, and narrow when the store is slow.
+// deleteRound deletes the gathered records. Rounds get wider for as long as the pass lasts, so the
+// duration of a pass grows only with the logarithm of the number of records. They get narrower when
+// the store is slow.
 func (sh *sweepShift) deleteRound(ctx context.Context) error {
 	<-sh.deleteTested
 	if sh.testErr != nil || len(sh.unused) == 0 {

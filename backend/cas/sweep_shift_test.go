@@ -56,7 +56,7 @@ func newPagedClient(t *testing.T, s *fakeServer, o *cas.Options) *client {
 	return &client{b, l}
 }
 
-// addRecords adds n records that were last used at a time.
+// addRecords adds n records that were last used at the given time.
 func (s *fakeServer) addRecords(prefix string, n int, used time.Time) {
 	s.withLock(func() {
 		for i := range n {
@@ -77,7 +77,7 @@ func (s *fakeServer) countWithPrefix(prefix string) (n int) {
 	return n
 }
 
-// routeWithLatency is a route with a round trip.
+// routeWithLatency returns a route on which each request takes roundTrip.
 func routeWithLatency(roundTrip time.Duration) func(context.Context, request) error {
 	return func(ctx context.Context, r request) error {
 		if sleep.For(ctx, roundTrip/2) {
@@ -88,7 +88,8 @@ func routeWithLatency(roundTrip time.Duration) func(context.Context, request) er
 	}
 }
 
-// serverWithSweepDue returns a server on which a sweep is due, with n unused records whose keys begin with "old".
+// serverWithSweepDue returns a server on which a sweep is due, with n unused records whose keys
+// begin with "old".
 func serverWithSweepDue(t *testing.T, n int) *fakeServer {
 	s := newCheckedClient(t, newFakeServer(exactTick)).server
 	s.addRecords("old", n, time.Now())
@@ -181,7 +182,7 @@ func TestShortJobsShareAPass(t *testing.T) {
 func TestShortJobsWidenTheirRounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serverWithSweepDue(t, 1000)
-		for range 8 { // each has time for one round
+		for range 8 { // each job has time for one round
 			c := newClient(t, s, true, nil)
 			c.setRoute(routeWithLatency(200 * time.Millisecond))
 			lockAndRelease(t, c, "k")
@@ -255,7 +256,7 @@ func TestSweepResumesEarlyOnlyAfterATemporaryError(t *testing.T) {
 	forbidden := errors.New("forbidden")
 	for name, test := range map[string]struct {
 		err     error
-		reports int // in the first five minutes
+		reports int // the most reports allowed in the first five minutes
 		resumes bool
 	}{
 		"unavailable": {errDown, 12, true},

@@ -191,7 +191,7 @@ func TestSweepNeedsNoNewKey(t *testing.T) {
 }
 
 func TestTokenRisesWhenASweepOvertakesACreate(t *testing.T) {
-	// Each fault lets the sweep pass between the read and the Swap.
+	// Each fault lets a sweep run between the read and the Swap.
 	for name, fault := range map[string]func(pass func(), r request) error{
 		"frozen":                func(pass func(), r request) error { pass(); r.apply(); return nil },
 		"frozen and sent twice": func(pass func(), r request) error { pass(); r.apply(); r.apply(); return nil },

@@ -8,10 +8,14 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Acquire implements [backend.Backend]. While a free key is reserved for the first waiter, for two
-// seconds at most, other owners get ErrHeld. So does a call during which others have taken the key
-// three times. A key admits 48 readers, or fewer if the store is too slow for their renewals.
-// A reader also gets ErrHeld if their writes keep it out for half its TTL, or five seconds.
+// Acquire implements [backend.Backend]. It also returns ErrHeld in these cases:
+//   - The key is free, but reserved for the first waiter, which is another owner. That lasts two
+//     seconds at most.
+//   - Other owners have taken the key three times during the call.
+//   - The caller is a reader, and there is no room for it. A key admits 48 readers, or fewer if the
+//     store is too slow for their renewals.
+//   - The caller is a reader, and the writes of other readers keep it out for half its TTL, or five
+//     seconds.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.Lease, err error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -30,7 +34,8 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	err = c.update(ctx, func(s *state) (err error) {
 		b.guesser.noteRead(want.Key, s)
 		overtaken.note(s, me)
-		// The callers that overtake a reader may be readers too, so it goes on for a while.
+		// The callers that overtake a reader may be readers too, so a reader keeps trying for a
+		// while.
 		persists := want.Reader && time.Since(began) < maxPause && !c.joiner.outOfTime(0)
 		goesOn := overtaken.count < maxOvertaken || persists
 		if goesOn && c.admit(ctx, s, a) {
@@ -47,11 +52,13 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (got backend.
 	return got, err
 }
 
-// maxOvertaken limits the races that one Acquire loses. A distant caller may find a busy key free in
-// each read and lose each write. It has to be refused, so that it goes on to Wait and joins the queue.
+// maxOvertaken limits the races that one Acquire loses. A distant caller may find a busy key free
+// in each read and lose each write. It has to be refused, so that it goes on to Wait and joins the
+// queue.
 const maxOvertaken = 3
 
-// overtakeCounter counts the reads of one Acquire before which another owner has taken the key.
+// overtakeCounter counts how often another owner has taken the key between two reads of one
+// Acquire.
 type overtakeCounter struct {
 	count     int
 	lastToken backend.Token // MaxToken before the first read

@@ -12,25 +12,34 @@ import (
 )
 
 const (
-	maxReadingAge       = 30 * time.Second       // how long a reading of the store's clock is used for guesses
-	guessSlack          = 50 * time.Millisecond  // allows for the request's way to the store
+	maxReadingAge = 30 * time.Second // how long a reading of the store's clock is used for guesses
+
+	// guessSlack allows for the time that a request needs to reach the store.
+	guessSlack = 50 * time.Millisecond
+
 	maxReadTimeForGuess = 200 * time.Millisecond // a slower read says too little about the store's clock
 	maxFreedRecords     = 1024
 )
 
 // guesser predicts the read before a grant, for a store that is an EntrySwapper: the record is the
 // one that this client's Release has left, or there is none. The store checks the guess, so a wrong
-// one costs a request and nothing else. A right guess saves the read, so that a free key is granted in
-// one round trip. A nil guesser never guesses.
+// one costs a request and nothing else. A right guess saves the read, so that a free key is granted
+// in one round trip. A nil guesser never guesses.
 type guesser struct {
 	store EntrySwapper
 
-	mu           sync.Mutex
-	freed        map[string]Entry // by key, without a clock
-	lastWasRight bool             // the last guess was right, or would have been
+	mu sync.Mutex
 
-	earliest, latest time.Time // the bounds of the store's clock at the local time at
-	readAt           time.Time
+	// freed has the record that this client's Release left for each key, without the bounds of the
+	// clock.
+	freed map[string]Entry
+
+	lastWasRight bool // the last guess was right, or would have been
+
+	// earliest and latest are the bounds of the store's clock at the local time readAt.
+	earliest, latest time.Time
+
+	readAt time.Time
 }
 
 func newGuesser(s Store) *guesser {
@@ -40,14 +49,14 @@ func newGuesser(s Store) *guesser {
 	return nil
 }
 
-// guess returns what a read of key would. It returns false if the last guess was wrong, or the
+// guess predicts the result of reading key. It returns false if the last guess was wrong, or the
 // reading of the store's clock is too old.
 func (g *guesser) guess(key string) (Entry, bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	e := g.freed[key]
 	age := time.Since(g.readAt)
-	drift := age / 1000 // of the local clock against the store's
+	drift := age / 1000 // how far the local clock may have drifted from the store's
 	e.Earliest = g.earliest.Add(age - drift)
 	e.Latest = g.latest.Add(age + drift + guessSlack)
 	return e, g.lastWasRight && age < maxReadingAge
@@ -92,7 +101,8 @@ func (g *guesser) noteRelease(key string, s *state) {
 	g.freed[key] = Entry{Data: s.data, Version: s.version}
 }
 
-// grantWithoutRead tries to grant a free key with a single request. If it is not done, the caller reads.
+// grantWithoutRead tries to grant a free key with a single request. If done is false, the caller
+// has to read the record as usual.
 func (c *call) grantWithoutRead(ctx context.Context, me string, want backend.Lease) (got backend.Lease, done bool, err error) {
 	s := c.guessState(me, want)
 	if s == nil {
@@ -116,8 +126,8 @@ func (c *call) grantWithoutRead(ctx context.Context, me string, want backend.Lea
 	return got, true, nil
 }
 
-// guessState returns the likely state of a free key, or nil if the caller has to read. Its bounds of
-// the store's clock include only times at which a read would lead straight to a grant.
+// guessState returns the likely state of a free key, or nil if the caller has to read. Its bounds
+// of the store's clock include only times at which a read would lead straight to a grant.
 func (c *call) guessState(me string, want backend.Lease) *state {
 	// The tracker knows a key that was last seen taken, or for which a write may be under way.
 	if c.guesser == nil || c.tracker.knows(c.key) || !c.isTrusted() {
@@ -136,7 +146,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	s.guessed = true
 	s.askedAt = time.Now()
 
-	// The store fills in its time as the token. That is right only once its time has reached the counter and the floor.
+	// The store fills in its time as the token. That is right only once its time has reached the
+	// counter and the floor.
 	s.clockToken = max(s.clockToken, s.Token+1, want.Token)
 	s.earliest = time.UnixMicro(int64(s.clockToken))
 	s.latest = e.Latest
@@ -144,8 +155,8 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 		return nil
 	}
 
-	// The first grant of each second may have to read the queue. This write skips that read, so it must fail if
-	// it arrives in the second after the last grant's.
+	// The first grant of each second may have to read the queue. This write skips that read, so it
+	// must fail if it arrives after the second of the last grant has ended.
 	nextSecond := time.UnixMicro(int64(s.Token)).Truncate(time.Second).Add(time.Second)
 	if s.exists() && nextSecond.After(s.earliest) && nextSecond.Before(s.latest) {
 		likelyArrival := e.Earliest.Add((e.Latest.Sub(e.Earliest) - guessSlack) / 2)
@@ -164,8 +175,9 @@ func (c *call) guessState(me string, want backend.Lease) *state {
 	return s
 }
 
-// pendingToken stands for the token until the store has filled it in. An estimate of the store's clock would break the
-// order of tokens when a record is lost: a low estimate is below the last token, and a high one is above the next.
+// pendingToken stands for the token until the store has filled it in. An estimate of the store's
+// clock would break the order of tokens when a record is lost: a low estimate is below the last
+// token, and a high one is above the next.
 const pendingToken = backend.MaxToken
 
 var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)
@@ -173,7 +185,8 @@ var pendingTokenText = strconv.AppendInt(nil, int64(pendingToken), 10)
 // swapGuessed writes data, which encode s, and gives s the token that the store has filled in. It
 // returns the new version and data.
 func (c *call) swapGuessed(ctx context.Context, s *state, data []byte) (string, []byte, error) {
-	parts := bytes.Split(data, pendingTokenText) // a new lease has no text of a user's
+	// A new lease contains no text from the user, so only tokens can match.
+	parts := bytes.Split(data, pendingTokenText)
 	guess := Entry{Data: s.data, Version: s.version, Earliest: s.earliest, Latest: s.latest}
 	e, err := c.guesser.store.SwapEntry(ctx, c.key, guess, parts)
 	if err != nil {

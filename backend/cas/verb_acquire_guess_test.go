@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// newGuessingClient returns a client of an EntrySwapper, which has just locked and unlocked the key "k".
+// newGuessingClient returns a client of an EntrySwapper, which has just locked and unlocked the key
+// "k".
 func newGuessingClient(t *testing.T, s *fakeServer) *client {
 	s.swapsEntries = true
 	c := newCheckedClient(t, s)

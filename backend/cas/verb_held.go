@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// This file has the verbs that change a lease which exists already.
+// This file has the methods that change an existing lease.
 
 // Renew implements [backend.Backend].
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
@@ -32,9 +32,9 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// Transfer implements [backend.Transferrer]. A key remembers the last 15 or 16 owners that have
-// transferred or were revoked, until its record is removed. An earlier one can acquire the free
-// key again, as a new lease with a new token.
+// Transfer implements [backend.Transferrer]. Until its record is removed, a key remembers the last
+// 15 or 16 owners that have transferred it or were revoked. An owner that it has forgotten can
+// acquire the free key again, as a new lease with a new token.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got backend.Lease, err error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err
@@ -60,7 +60,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (got bac
 	return got, nil
 }
 
-// coarseClockThreshold is the width of a clock's bounds from which a park ends noticeably late by itself.
+// coarseClockThreshold is the uncertainty of the store's clock above which a park expires
+// noticeably late.
 const coarseClockThreshold = 100 * time.Millisecond
 
 // Park implements [backend.Parker].
@@ -110,7 +111,8 @@ func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.H
 	})
 }
 
-// Revoke implements [backend.Revoker]. The owner is refused for as long as [Backend.Transfer] says.
+// Revoke implements [backend.Revoker]. The revoked owner is refused for as long as the key
+// remembers it: see [Backend.Transfer].
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err

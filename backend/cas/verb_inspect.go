@@ -10,8 +10,8 @@ import (
 )
 
 // Inspect implements [backend.Inspector]. It writes no record. It counts at most 128 waiters, and
-// one that has died for up to 30 s. Where the store refuses the queue, it counts one waiter if any
-// has come during the present hold.
+// may count a dead waiter for up to 30 s. If the store refuses the queue's record, Inspect reports
+// one waiter if any has come during the present hold.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
@@ -29,8 +29,7 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 }
 
 // List implements [backend.Lister]. It writes no record, and includes holds that were never
-// described. If the store is no [Scanner] or [Pager], the error is
-// errors.ErrUnsupported.
+// described. If the store is neither a [Scanner] nor a [Pager], the error is errors.ErrUnsupported.
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
@@ -64,8 +63,8 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return slices.CompactFunc(all, func(a, b backend.Listing) bool { return a.Key == b.Key }), nil
 }
 
-// inspect returns what s says, with the waiters of its queue. A mark whose queue is missing or can't
-// be read counts as one waiter.
+// inspect describes the lock s, and counts the waiters in its queue. A mark whose queue is missing
+// or can't be read counts as one waiter.
 func (c *call) inspect(ctx context.Context, s *state) (backend.Inspection, error) {
 	seen := s.inspection()
 	if !s.marked() {

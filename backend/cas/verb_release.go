@@ -44,12 +44,12 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 type releaseCall struct {
 	queueMember
 	held        backend.Lease
-	ownerDigest string // the digest of its owner
+	ownerDigest string
 	receipt     backend.Receipt
 }
 
-// freeWithoutRead frees the key if its record is still as this client wrote it, which saves a read. If it
-// is not done, the caller reads.
+// freeWithoutRead frees the key if its record is still as this client wrote it, which saves a read.
+// If done is false, the caller has to read the record as usual.
 func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error) {
 	s, known := r.tracker.lastWritten(r.key)
 	onlyHolder := s.heldBy(r.ownerDigest) || len(s.readers) == 1 && s.hasReader(r.ownerDigest)
@@ -76,8 +76,9 @@ func (r *releaseCall) freeWithoutRead(ctx context.Context) (done bool, err error
 
 // decide takes the owner out of s, and returns the answer of Release.
 func (r *releaseCall) decide(ctx context.Context, s *state) error {
-	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But a write would disturb
-	// a holder, or a waiter whose turn it is. So beside those, write only if call.read knows of such a Swap.
+	// Write even if nothing changes, to cancel any Swap of this owner that is still on its way. But
+	// a write would disturb a holder, or a waiter whose turn it is. So if the key is held or
+	// reserved, write only if call.read knows of such a Swap.
 	if !s.held() && !s.reserved() {
 		s.dirty = true
 	}
@@ -86,10 +87,11 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	wasHeld := s.heldBy(r.ownerDigest) || s.hasReader(r.ownerDigest)
 	amongReaders := r.held.Reader && s.shared()
 	taken := s.held() && !amongReaders
-	// A copy of this call's write would have left a record, and one without this owner.
+	// If a copy of this call's write had freed the key, the record would exist and would not name
+	// this owner.
 	notFreedHere := r.duplicates == noDuplicate || !s.exists() || s.Owner == r.ownerDigest
 
-	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // even if its term has ended
+	owns := s.Owner == r.ownerDigest && !s.isRetired(r.ownerDigest) // true even if the term has ended
 	lastReader := s.dropReader(r.ownerDigest)
 	if owns || lastReader {
 		r.passOn(ctx, s)
@@ -108,11 +110,12 @@ func (r *releaseCall) decide(ctx context.Context, s *state) error {
 	return answer
 }
 
-// passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead waiter
-// would then block the key for a whole term.
+// passOn frees the key, and reserves it for the next waiter. It does not grant it, since a dead
+// waiter would then block the key for a whole term.
 //
-// The mark has the next waiter's number already, so passOn can usually skip the read of the queue, and confirmTurn
-// reads it afterwards. That costs a second write if the waiter has left. So where writes are slow, passOn reads first.
+// The mark has the next waiter's number already, so passOn can usually skip the read of the queue,
+// and confirmTurn reads it afterwards. That costs a second write if the waiter has left. So where
+// writes are slow, passOn reads first.
 func (r *releaseCall) passOn(ctx context.Context, s *state) {
 	s.free()
 	readIsCheap := r.writeTimes.estimateNext(s.roundTrip) > 4*s.roundTrip

@@ -18,22 +18,26 @@ const maxPause = turnLength / 2
 type waiter struct {
 	queueMember
 	want        backend.Lease
-	ownerDigest string // the digest of its owner
+	ownerDigest string
 
-	contended bool          // another owner was seen
-	last      *state        // the result of the last step
-	movedAt   time.Time     // when it last saw a new hold or turn: see hasMoved
-	lastHold  time.Duration // how long the previous hold was seen to last
-	woken     bool          // the last Watch returned nil
-	keyRaces  lostRaces     // the races for the key that it has lost in a row
+	contended bool   // another owner was seen
+	last      *state // the result of the last step
+
+	// movedAt is when the waiter last saw a new hold or turn: see hasMoved.
+	movedAt time.Time
+
+	lastHold time.Duration // how long the previous hold was seen to last
+	woken    bool          // the last Watch returned nil
+	keyRaces lostRaces     // the races for the key that it has lost in a row
 }
 
 // Wait implements [backend.Waiter]. It joins the key's queue, and returns with a grant. The first
-// 128 waiters are served in the order in which they joined. One that has died in the last 30 s delays
-// the others by two seconds, and each further one right behind it by much less.
-// If the store refuses the queue's record, Wait polls.
+// 128 waiters are served in the order in which they joined. A waiter that has died in the last 30 s
+// delays the others by two seconds, and each further dead waiter right behind it adds much less. If
+// the store refuses the queue's record, Wait polls.
 //
-// If a request fails while the caller has a queue entry, Wait returns a hint whose Ticket keeps it.
+// If a request fails while the caller has a queue entry, Wait returns a hint whose Ticket keeps
+// that entry.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -56,7 +60,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// After an error the caller would go to the end of the queue, and leave a dead entry behind.
+	// Return a hint if possible. After an error the caller would go to the end of the queue, and
+	// leave a dead entry behind.
 	hasEntry := w.last != nil && w.number > 0
 	if hasEntry && !isInvalid(err) && ctx.Err() == nil {
 		return backend.Lease{Key: want.Key, Ticket: w.ticket.String()}, nil
@@ -67,7 +72,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	return backend.Lease{}, w.wrapError(ctx, err)
 }
 
-// step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or nil.
+// step reads the lock once, and takes it or waits for the next read. It returns Wait's result, or
+// nil.
 func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 	s, err := w.readAtBarrier(limit.WithClass(ctx, w.classOfRead()))
 	if err != nil {
@@ -85,10 +91,11 @@ func (w *waiter) step(ctx context.Context) (*backend.Lease, error) {
 		return w.take(ctx, s)
 	}
 	w.contended = true
-	// A lost race counts as a move too, since that step has returned before this comparison.
+	// A lost race also means that the lock has moved. The step that lost it returned before it
+	// reached this comparison.
 	if last == nil || w.keyRaces.losses > 0 || w.hasMoved(last, s) {
 		if last != nil && last.held() {
-			w.lastHold = max(last.askedAt.Sub(w.movedAt), 0) // zero if one read saw it
+			w.lastHold = max(last.askedAt.Sub(w.movedAt), 0) // zero if only one read saw the hold
 		}
 		w.movedAt = time.Now()
 	}
@@ -112,7 +119,8 @@ func (w *waiter) applicant() applicant {
 	return applicant{ownerDigest: w.ownerDigest, ttl: w.want.TTL, number: w.number, isWait: true}
 }
 
-// classOfRead keeps the many reads that are unlikely to find anything new from delaying the others.
+// classOfRead returns the limiter's class for the next read. The many reads that are unlikely to
+// find anything new count as polls, so that they don't delay other requests.
 func (w *waiter) classOfRead() limit.Class {
 	holdIsOld := w.contended && time.Since(w.movedAt) > maxPause
 	if holdIsOld && !w.woken {
@@ -121,8 +129,8 @@ func (w *waiter) classOfRead() limit.Class {
 	return limit.Ordinary
 }
 
-// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, another reader that
-// joins the group counts too, since it may be next.
+// hasMoved reports whether a hold or a turn has begun between two reads. For a reader, another
+// reader that joins the group counts too, since it may be next.
 func (w *waiter) hasMoved(before, after *state) bool {
 	readerEntered := w.want.Reader && after.shared() && before.next != after.next
 	return before.First != after.First || before.Turn != after.Turn || readerEntered
@@ -151,7 +159,8 @@ func (w *waiter) take(ctx context.Context, s *state) (*backend.Lease, error) {
 	return nil, nil
 }
 
-// needsEntry reports whether lost races alone are a reason to join the queue. A distant waiter may never see the key held.
+// needsEntry reports whether lost races alone are a reason to join the queue. A distant waiter may
+// never see the key held.
 func (w *waiter) needsEntry() bool {
 	if w.want.Reader { // a reader's entry sends all later readers through the queue, so try the barrier first
 		return time.Since(w.keyRaces.firstLoss) > maxPause
@@ -159,9 +168,10 @@ func (w *waiter) needsEntry() bool {
 	return w.keyRaces.losses > 1 // the first conflict may be with a copy of its own Swap
 }
 
-// announce writes what admit has changed, and the mark if it is missing. Waiters write nothing else to the record of
-// a held key, and one mark serves them all. A waiter that can't write the queue sets the mark too, so that
-// Inspect sees it. If that waiter is a writer, its mark also stops new readers.
+// announce writes what admit has changed, and the mark if it is missing. Waiters write nothing else
+// to the record of a held key, and one mark serves them all. A waiter that can't write the queue
+// sets the mark too, so that Inspect sees it. If that waiter is a writer, its mark also stops new
+// readers.
 func (w *waiter) announce(ctx context.Context, s *state) error {
 	changed := *s // s stays as it is stored, unless the write succeeds
 	queued := w.firstNumber > 0 && w.number >= max(s.next, 1)
@@ -182,8 +192,8 @@ func (w *waiter) announce(ctx context.Context, s *state) error {
 	return err
 }
 
-// pause returns when the waiter should read the lock again. joined says that it has just written the
-// queue, and unchanged that the last read found nothing new.
+// pause returns when the waiter should read the lock again. joined says that the waiter has just
+// written the queue. unchanged says that the last read found nothing new.
 func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 	began := time.Now()
 	limit := w.longestPause(s, joined)
@@ -197,7 +207,8 @@ func (w *waiter) pause(ctx context.Context, s *state, joined, unchanged bool) {
 func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	// Nobody announces that a lease or a turn has run out.
 	rest := max(s.left.term, s.left.park, s.left.turn)
-	// A coarse clock shows the same time left until its next tick, so a short rest must not cause a busy loop.
+	// A coarse clock shows the same remaining time until its next tick. Keep a short remaining time
+	// from causing a busy loop.
 	rest = max(rest, min(w.opts.Poll, s.clockUncertainty()))
 
 	limit := min(rest+time.Millisecond, maxPause)
@@ -213,8 +224,8 @@ func (w *waiter) longestPause(s *state, joined bool) time.Duration {
 	return limit
 }
 
-// watch waits for the store to announce the waiter's turn, for at most limit. It returns false if the
-// waiter has to poll instead.
+// watch waits for the store to announce the waiter's turn, for at most limit. It returns false if
+// the waiter has to poll instead.
 func (w *waiter) watch(ctx context.Context, s *state, limit time.Duration, unchanged bool) bool {
 	watcher, ok := w.store.(Watcher)
 	canBeCalled := w.number > 0 && s.marked()
@@ -248,7 +259,8 @@ func (w *waiter) pollInterval(s *state, now time.Time) time.Duration {
 	case s.next > 0 && len(s.TurnList) > 0: // others have entries, and all of them go first
 		ahead = maxQueueEntries
 	}
-	const crowd = 50 // all waiters of a client together read no more often than this many would
+	// All waiters of a client together read no more often than this number of waiters would.
+	const crowd = 50
 	longest := w.opts.MaxPoll * time.Duration(max(w.waiters.Load(), crowd)) / crowd
 	ofFirst := min(w.opts.Poll+age/8, longest)
 	interval := min(ofFirst*time.Duration(ahead+1), maxPause)

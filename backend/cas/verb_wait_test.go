@@ -36,7 +36,7 @@ func startWaitFor(ctx context.Context, c *client, want backend.Lease) <-chan wai
 	return done
 }
 
-// wantServed returns the grant that a waiter gets within limit.
+// wantServed returns the waiter's grant. It fails the test unless the grant comes within limit.
 func wantServed(t *testing.T, w <-chan waitResult, limit time.Duration) backend.Lease {
 	t.Helper()
 	select {
@@ -51,7 +51,7 @@ func wantServed(t *testing.T, w <-chan waitResult, limit time.Duration) backend.
 	}
 }
 
-// addDeadWaiter leaves a queue entry, as a process does that is killed.
+// addDeadWaiter leaves a queue entry behind, as a killed process would.
 func addDeadWaiter(t *testing.T, c *client, owner string) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -62,7 +62,8 @@ func addDeadWaiter(t *testing.T, c *client, owner string) {
 
 func failingRoute(context.Context, request) error { return errReset }
 
-// ticketAfterAFailure joins the queue, and lets a read fail.
+// ticketAfterAFailure joins the queue, makes a read fail, and returns the ticket of the hint that
+// Wait then returns.
 func ticketAfterAFailure(t *testing.T, c *client, owner string) string {
 	t.Helper()
 	w := startWait(t.Context(), c, owner)
@@ -92,7 +93,7 @@ func runWithHeldKey(t *testing.T, name string, f func(heldKeyFixture)) {
 
 func (s heldKeyFixture) newClient() *client { return newCheckedClient(s.T, s.fakeServer) }
 
-// startWaiter returns the outcome of a Wait by a new client.
+// startWaiter starts a Wait on a new client, and returns the channel for its result.
 func (s heldKeyFixture) startWaiter(owner string) <-chan waitResult {
 	return startWait(s.Context(), s.newClient(), owner)
 }
@@ -111,7 +112,7 @@ func (s heldKeyFixture) wantWaiting(want int) {
 	}
 }
 
-// countMatchingRequests counts the requests of c that match.
+// countMatchingRequests returns a counter of c's requests with the given op and key.
 func countMatchingRequests(c *client, op, key string) *atomic.Int64 {
 	var n atomic.Int64
 	c.setRoute(func(_ context.Context, r request) error {
@@ -165,9 +166,11 @@ func TestQueueEntryEndsByItself(t *testing.T) {
 	})
 }
 
-// reacquireFromQueue makes the hold of the scene one that has come from the queue, and so has the mark.
+// reacquireFromQueue replaces the fixture's hold by a hold that was granted from the queue, so that
+// the record has the mark.
 func (s *heldKeyFixture) reacquireFromQueue() {
-	// One client might note its release after its grant, and would then have to read before the next.
+	// Use a second client. A single client might record its release after its new grant, and would
+	// then have to read before its next release.
 	next := s.newClient()
 	w := startWait(s.Context(), next, "waited")
 	s.releaseHolder()
@@ -253,7 +256,7 @@ func TestDeadWaiterCostsOneTurn(t *testing.T) {
 	})
 }
 
-// addDeadWaiters leaves n entries in the queue.
+// addDeadWaiters leaves the entries of n dead waiters in the queue.
 func (s heldKeyFixture) addDeadWaiters(name string, n int) {
 	c := s.newClient()
 	for i := range n {
@@ -288,7 +291,7 @@ func TestDeadWaitersInARow(t *testing.T) {
 		s.releaseHolder()
 		got := wantServed(s.T, near, 3*time.Second)
 
-		time.Sleep(3 * time.Second) // the far one joins again
+		time.Sleep(3 * time.Second) // the far waiter joins again
 		s.startWaiter("next")
 		s.mustRelease(got)
 		wantServed(s.T, far, 5*time.Second)
@@ -302,7 +305,8 @@ func TestDeadWaitersInARow(t *testing.T) {
 			first := startWait(t.Context(), newClient(t, s.fakeServer, false, &cas.Options{Poll: 500 * ms}), "first")
 			time.Sleep(100 * ms)
 			s.releaseHolder()
-			s.startWaiter("second") // sees the turn long before the first does
+			// The second waiter sees the turn long before the first does.
+			s.startWaiter("second")
 			wantServed(t, first, 4*time.Second)
 		})
 	}
@@ -651,12 +655,14 @@ func TestConflictWithAnUnchangedVersionEnds(t *testing.T) {
 				t.Errorf("after %d refusals: %v", refusals, err)
 			}
 		}
-		refuse(5) // as while another write is under way
+		// A few conflicts are tolerated, since they also occur while another write is under way.
+		refuse(5)
 		mustAcquire(t, c, newLease("k", "a", time.Minute))
 	})
 }
 
-// What clients that predate the queue record do to a record is written out here, as they would store it.
+// The test edits the record directly, to store what clients that predate the queue record would
+// store.
 func TestQueueTakesTurnsWithOtherEntries(t *testing.T) {
 	runWithHeldKey(t, "of the turn list", func(s heldKeyFixture) {
 		edit := func(old, new string) {

@@ -13,41 +13,53 @@ import (
 //
 // A request without an answer may take effect at any later time. There are two kinds:
 //
-//   - One that changes or deletes the owner's entry is conditional on the entry's revision. The
-//     next verb writes the entry before it answers, which makes the late request fail.
-//   - One that gives the owner an entry (Acquire, Wait, Transfer) names an etcd lease. That lease
-//     is revoked before the attempt ends, which undoes the request or makes it fail.
+//   - A request that changes or deletes the owner's entry is conditional on the entry's revision.
+//     The next call writes the entry before it returns, which makes the late request fail.
+//   - A request that gives the owner an entry (Acquire, Wait, Transfer) names an etcd lease. That
+//     lease is revoked before the attempt ends, which undoes the request or makes it fail.
 //
 // That revocation can be late too, and would then delete an entry that the late request has made.
 // So it is repeated until it is answered, before the owner asks for an entry again.
 type attempt struct {
 	lock
-	lease           lease        // for the owner's term
-	entry           *entry       // as last seen; nil if there was none
-	grantedRevision int64        // the revision of creation of the entry whose token the caller was told
-	readerGrant     *readerGrant // that grant, if it is a reader's
+	lease lease  // the etcd lease for the owner's term
+	entry *entry // the owner's entry as last seen; nil if there was none
 
-	// clockFloor is a floor for the next new token: the time before the entry was made, or zero. Revisions
-	// pass more slowly than microseconds, so the offset that it leads to keeps tokens behind the clock.
+	// grantedRevision is the create revision of the entry whose token was returned to the caller.
+	grantedRevision int64
+
+	// readerGrant describes that grant if the owner is a reader.
+	readerGrant *readerGrant
+
+	// clockFloor is a lower bound for the next new token: the time just before the entry was made,
+	// or zero. Revisions advance more slowly than microseconds, so the resulting offset keeps later
+	// tokens behind the clock.
 	clockFloor backend.Token
 
-	mustWrite  bool      // a request of the first kind may be in flight
-	mustRevoke []leaseID // the leases of requests of the second kind that may be in flight
-	revoking   leaseID   // one of those, whose revocation may be in flight; zero if there is none
+	// mustWrite is set while a request that changes or deletes the entry may be in flight.
+	mustWrite bool
 
-	parkLeases []leaseID // the leases for parks that were made or replaced, and may have no entry
+	// mustRevoke lists the etcd leases of requests that may be in flight and would give the owner
+	// an entry.
+	mustRevoke []leaseID
+
+	// revoking is the lease from mustRevoke whose revocation may be in flight, or zero.
+	revoking leaseID
+
+	// parkLeases lists the etcd leases of parks that were made or replaced. They may have no entry.
+	parkLeases []leaseID
 
 	forgetAt time.Time
 }
 
-// attemptTable has the attempts that are between two calls.
+// attemptTable keeps each attempt between two calls of its owner.
 type attemptTable struct {
 	mu      sync.Mutex
 	byOwner map[ownerDigest]*attempt
 	sweepAt int // the size at which abandoned attempts are removed
 }
 
-// beginCall returns the attempt of l's owner, for one call.
+// beginCall takes the attempt of l's owner out of the table for one call, or creates the attempt.
 func (b *Backend) beginCall(l backend.Lease) *attempt {
 	owner := digestOf(l)
 	s := &b.attempts
@@ -62,7 +74,8 @@ func (b *Backend) beginCall(l backend.Lease) *attempt {
 	return a
 }
 
-// endCall ends a call. An attempt that is never released is forgotten after its leases have expired.
+// endCall puts the attempt back into the table, if it has anything to remember. An attempt that is
+// never released is forgotten after its leases have expired.
 func (a *attempt) endCall(l backend.Lease) {
 	if a.lease.id == 0 && a.entry == nil && len(a.mustRevoke) == 0 {
 		return
@@ -89,7 +102,7 @@ func (a *attempt) endCall(l backend.Lease) {
 	s.byOwner[a.owner] = a
 }
 
-// stopReading keeps later readers from asking for the owner's token.
+// stopReading withdraws the owner's readerGrant, so that later readers don't ask for its token.
 func (a *attempt) stopReading() {
 	a.b.readers.remove(a.keys, a.readerGrant)
 	a.readerGrant = nil
@@ -122,7 +135,8 @@ func (a *attempt) finish(ctx context.Context, holder *entry) error {
 	if !left.reuseLease {
 		a.lease = lease{}
 	}
-	if err := a.settleRevocation(ctx); err != nil { // before the loop replaces it
+	// Settle a pending revocation before the loop overwrites a.revoking.
+	if err := a.settleRevocation(ctx); err != nil {
 		return err
 	}
 	for _, id := range left.revoke {
@@ -156,7 +170,8 @@ func (a *attempt) settleRevocation(ctx context.Context) error {
 	return err
 }
 
-// discardParks revokes a.parks, except the stored one. No write of the owner's entry may be pending.
+// discardParks revokes the leases in a.parkLeases, except stored. No write of the owner's entry may
+// be pending.
 func (a *attempt) discardParks(ctx context.Context, stored leaseID) {
 	for _, id := range a.parkLeases {
 		if id != stored {
@@ -166,7 +181,8 @@ func (a *attempt) discardParks(ctx context.Context, stored leaseID) {
 	a.parkLeases = nil
 }
 
-// discardLease revokes an etcd lease that has no entry, if id is not zero. If that fails, it expires.
+// discardLease revokes an etcd lease that has no entry, unless id is zero. If the revocation fails,
+// the lease expires by itself.
 func (b *Backend) discardLease(ctx context.Context, id leaseID) {
 	if id != 0 {
 		_ = b.cluster.revokeLease(ctx, id)

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Release gives up only after an error that would come again.
+// Release gives up only after an error that a retry would meet again.
 func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -20,8 +20,8 @@ func TestIsPermanentErrorExcludesOutagesAndEndedContexts(t *testing.T) {
 	wantEqual(t, "an ended context", isPermanentError(ended, ended.Err()), false)
 }
 
-// A holder that was forgotten would not know of its unanswered Release, which could then delete the
-// entry after a renewal.
+// If a holder's attempt were forgotten, the holder would not know of its unanswered Release, which
+// could then delete the entry after a renewal.
 func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b, owners := new(Backend), 0
@@ -36,7 +36,8 @@ func TestAttemptIsRememberedWhileItsLeaseMayLast(t *testing.T) {
 		isRememberedAfter := func(d time.Duration) bool {
 			l := call()
 			time.Sleep(d)
-			for range 2*owners + 100 { // enough for a sweep
+			// Add enough attempts to trigger the removal of old ones.
+			for range 2*owners + 100 {
 				call()
 			}
 			return b.beginCall(l).mustWrite

@@ -29,10 +29,16 @@ type cluster struct {
 	links   *linkSelector
 	logins  *loginCoordinator
 	watcher *watcher
-	running inflight.Counter // the requests, with those whose callers have given up
-	overdue chan struct{}    // It has an element for each request that counts towards maxOverdueRequests.
 
-	proxySeen atomic.Pointer[time.Time] // when a keep-alive last ended as it does behind the gRPC proxy
+	// running counts the requests in flight, including those whose callers have given up.
+	running inflight.Counter
+
+	// overdue has an element for each request that counts towards maxOverdueRequests.
+	overdue chan struct{}
+
+	// proxySeen is when a keep-alive last failed in the way that is typical of etcd's gRPC proxy.
+	proxySeen atomic.Pointer[time.Time]
+
 	stall     leaderStall
 	roundTrip atomic.Int64 // the time.Duration of the last try that was answered
 }
@@ -53,20 +59,21 @@ func newCluster(client *clientv3.Client, timeout time.Duration) *cluster {
 // requestFunc sends one request on conn.
 type requestFunc func(ctx context.Context, conn grpc.ClientConnInterface) error
 
-// answeredBy says which member has the answer to a request.
+// answeredBy says which members of the cluster can answer a request.
 type answeredBy int
 
 const (
 	anyMember  answeredBy = iota
-	onlyLeader            // the others pass the request on
+	onlyLeader            // other members forward the request to the leader
 )
 
-// ask sends a request.
+// ask sends a request that any member can answer.
 func (c *cluster) ask(ctx context.Context, send requestFunc) error {
 	return withLimiterSlot(ctx, func() error { return c.askMembers(ctx, anyMember, send) })
 }
 
-// askLeader is ask for a keep-alive. It returns errNoKeepAlive if the leader is stalled.
+// askLeader is like ask, but for a keep-alive, which only the leader answers. It returns
+// errNoKeepAlive if the leader is stalled.
 func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
 	return withLimiterSlot(ctx, func() error {
 		if !c.stall.admit() {
@@ -88,7 +95,8 @@ func (c *cluster) askLeader(ctx context.Context, send requestFunc) error {
 	})
 }
 
-// withLimiterSlot calls ask. The requests of Wait wait in their session's limiter, behind its renewals.
+// withLimiterSlot calls ask. A request of Wait first waits for a slot in its session's limiter,
+// behind the session's renewals.
 func withLimiterSlot(ctx context.Context, ask func() error) error {
 	slot, err := limit.EnterPoll(ctx)
 	if err != nil {
@@ -102,8 +110,9 @@ func withLimiterSlot(ctx context.Context, ask func() error) error {
 	return err
 }
 
-// askMembers sends a request until a member answers. The client sends each request to its next endpoint,
-// also to one that is frozen or cut off, so a verb of several requests would otherwise always fail.
+// askMembers repeats a request until a member answers. The client sends each request to its next
+// endpoint, even if that member is frozen or cut off. Without the repeats, a call that needs
+// several requests would then always fail.
 func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFunc) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -118,7 +127,7 @@ func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFun
 		tries = 2 * n
 		limit = c.timeout / 10
 	}
-	var refusal error // it counts only if no other member serves the request
+	var refusal error // returned only if no other member serves the request
 	for deadline := time.Now().Add(c.timeout); ; tries-- {
 		silent, err := c.try(ctx, min(limit, time.Until(deadline)), by, send)
 		switch {
@@ -140,8 +149,8 @@ func (c *cluster) askMembers(ctx context.Context, by answeredBy, send requestFun
 	}
 }
 
-// try sends a request once, and leaves a link that has failed it. silent reports that the limit or
-// ctx ended first.
+// try sends a request once, and switches away from the link if the link failed. silent reports that
+// the limit or ctx ended before an answer came.
 func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, send requestFunc) (silent bool, err error) {
 	l := c.links.take()
 	defer c.links.giveBack(l)
@@ -159,7 +168,9 @@ func (c *cluster) try(ctx context.Context, limit time.Duration, by answeredBy, s
 		c.roundTrip.Store(int64(time.Since(began)))
 	case !silent:
 		c.links.abandon(l)
-	case by == onlyLeader: // its silence says nothing about the link, and the next member may be that leader
+	// A silent leader says nothing about the link, and the next member to dial may be that very
+	// leader.
+	case by == onlyLeader:
 	case time.Since(began) >= c.timeout/10 && l.answers.Load() == answers:
 		c.links.redial(l)
 	}
@@ -181,7 +192,8 @@ func (c *cluster) connOf(l *link, by answeredBy, deadline time.Time) grpc.Client
 // txn sends a transaction, perhaps more than once. inFlight reports whether a copy got no answer,
 // so that it may have taken effect, or may do so later.
 func (c *cluster) txn(ctx context.Context, req *pb.TxnRequest) (resp *pb.TxnResponse, inFlight bool, err error) {
-	// Even on the bare connection, the client repeats a request that a member or a proxy has cancelled.
+	// Even on the bare connection, the client repeats a request that a member or a proxy has
+	// cancelled.
 	var cancelled atomic.Bool
 	watchCopies := grpc.OnFinish(func(err error) {
 		if code := status.Code(err); code == codes.Canceled || code == codes.DeadlineExceeded {
@@ -222,11 +234,12 @@ func (c *cluster) revokeLease(ctx context.Context, id leaseID) error {
 }
 
 // The leader answers the next two requests from its memory, without consensus. A leader that was
-// frozen or cut off does so even after another was elected. So an answer counts only if its Raft
-// term is at least raftTerm: that of a transaction which was sent during the same verb. A leader
-// that is elected after that starts the lease anew by itself.
+// frozen or cut off does so even after another leader was elected. So an answer counts only if its
+// Raft term is at least raftTerm, which comes from a transaction that was sent during the same
+// call. A leader that is elected after that starts the lease anew by itself.
 
-// timeToLive returns the rest of an etcd lease, rounded down. It is negative if the lease is gone.
+// timeToLive returns the remaining time of an etcd lease, rounded down. It is negative if the lease
+// is gone.
 func (c *cluster) timeToLive(ctx context.Context, id leaseID, raftTerm uint64) (left seconds, err error) {
 	err = c.ask(ctx, func(ctx context.Context, conn grpc.ClientConnInterface) error {
 		resp, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: int64(id)})
@@ -240,14 +253,15 @@ func (c *cluster) timeToLive(ctx context.Context, id leaseID, raftTerm uint64) (
 }
 
 // keepAlive starts an etcd lease anew, and returns the Raft term of the answer. The error is
-// rpctypes.ErrLeaseNotFound if the lease has run out, and errNoKeepAlive behind etcd's gRPC proxy or
-// while the leader is stalled.
+// rpctypes.ErrLeaseNotFound if the lease has run out, and errNoKeepAlive behind etcd's gRPC proxy
+// or while the leader is stalled.
 //
-// The method is a stream, but is called like any other: one message, and the end of the stream. On
-// the wire that is the same, and the client does not log in for it as it does for each stream.
+// The gRPC method is a stream, but keepAlive calls it like a unary method: it sends one message,
+// and ends the stream. That looks the same on the wire, and avoids the login that the client makes
+// for each stream.
 //
-// The proxy ends such a stream at once, without an answer. An open one would be no better: the proxy
-// would keep the lease alive by itself, and answer up to a third of the term later.
+// The proxy ends such a stream at once, without an answer. An open stream would be no better: the
+// proxy would keep the lease alive by itself, and answer up to a third of the term later.
 func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (answered uint64, err error) {
 	if !c.canKeepAlive() {
 		return 0, errNoKeepAlive
@@ -273,11 +287,11 @@ func (c *cluster) keepAlive(ctx context.Context, id leaseID, raftTerm uint64) (a
 	return answered, err
 }
 
-// keepAliveConn is a channel for keep-alives.
+// keepAliveConn wraps a gRPC channel for sending keep-alives.
 type keepAliveConn struct{ grpc.ClientConnInterface }
 
-// Invoke returns errNoKeepAlive if the request ends as it does behind the gRPC proxy. The client
-// would repeat it.
+// Invoke returns errNoKeepAlive if the request fails in the way that is typical of the gRPC proxy.
+// It keeps the client from repeating such a request.
 func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	call, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -293,8 +307,9 @@ func (c keepAliveConn) Invoke(ctx context.Context, method string, req, reply any
 	return err
 }
 
-// canKeepAlive reports whether a keep-alive is worth a try. The client logs each one that fails. But a
-// member that shuts down can answer like the proxy, so the finding does not last.
+// canKeepAlive reports whether a keep-alive is worth trying, since the client logs each keep-alive
+// that fails. A sign of the proxy counts for only a minute, because a member that shuts down can
+// answer like the proxy.
 func (c *cluster) canKeepAlive() bool {
 	seen := c.proxySeen.Load()
 	behindProxy := seen != nil && time.Since(*seen) <= time.Minute

@@ -45,7 +45,7 @@ type fakeMembers struct {
 	dialled []string
 }
 
-// answersInOrder returns these errors, and then nil.
+// answersInOrder returns an answer function that gives these errors one by one, and then nil.
 func answersInOrder(errs ...error) func(context.Context, int) error {
 	return func(ctx context.Context, n int) error {
 		if n >= len(errs) {
@@ -58,7 +58,7 @@ func answersInOrder(errs ...error) func(context.Context, int) error {
 	}
 }
 
-// errSilence stands for no answer.
+// errSilence makes answersInOrder leave a request unanswered.
 var errSilence = status.Error(codes.DeadlineExceeded, "no answer")
 
 func (m *fakeMembers) next(ctx context.Context) error { return m.answer(ctx, int(m.requests.Add(1)-1)) }
@@ -131,7 +131,8 @@ func wantErrorIs(t *testing.T, what string, got, want error) {
 	}
 }
 
-// A holder that trusted a deposed leader, or a lease that is gone, would overlap the next one.
+// A holder that trusted a deposed leader, or a lease that is gone, would overlap with the next
+// holder.
 func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 	for name, c := range map[string]struct {
 		raftTerm           uint64
@@ -180,7 +181,8 @@ func TestKeepAliveIsTriedOnceAMinuteBehindAProxy(t *testing.T) {
 	})
 }
 
-// A copy that arrives late makes an entry which nobody removes, unless the caller knows of it.
+// A copy of a request that arrives late creates an entry. Nobody removes that entry unless the
+// caller knows that the copy may arrive.
 func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
 	for name, c := range map[string]struct {
 		answers  []error
@@ -230,7 +232,7 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 	}
 }
 
-// The client logs each request that is cancelled.
+// The request is not cancelled with its caller, since etcd's client logs each cancelled request.
 func TestRequestOutlastsItsCaller(t *testing.T) {
 	const patience = 10 * time.Millisecond
 	for name, c := range map[string]struct{ answerAfter, endsAfter time.Duration }{

@@ -12,7 +12,8 @@ import (
 // This file has the decisions on which exclusion and the order of tokens rest. They send nothing
 // and read no clock.
 
-// maxClockToken is a time in the year 2112. A clock beyond it is wrong, and would use up the tokens.
+// maxClockToken is a time in the year 2112. A clock beyond it is wrong, and would use up the
+// tokens.
 const maxClockToken = 1 << 52
 
 // clockToken returns the token that a store which follows the clock would grant at now, or zero.
@@ -23,18 +24,19 @@ func clockToken(now time.Time) backend.Token {
 	return backend.Token(now.UnixMicro())
 }
 
-// nextToken returns the least token for the grant of the holder's entry.
+// nextToken returns the smallest token with which the holder's entry may be granted.
 func (v *view) nextToken() backend.Token {
 	return max(v.first.token(), backend.Token(v.first.createRevision+v.offset))
 }
 
-// ownerMayKnowToken reports whether the owner may know e's token. If so, only the owner's own floor changes it.
-// granted is the revision of creation of the entry that the owner was last granted.
+// ownerMayKnowToken reports whether the owner may know e's token. If so, only the owner's own floor
+// changes the token. granted is the create revision of the entry that the owner was last granted.
 func (e *entry) ownerMayKnowToken(granted int64) bool {
 	return e.Token != 0 || e.createRevision == granted
 }
 
-// firstToken returns Lease.First for a grant that has changed the entry before to have token.
+// firstToken returns Lease.First for a grant with the given token. before is the entry as it was
+// before the grant, and told says whether the owner may know that entry's token.
 func firstToken(before *entry, told bool, token backend.Token) backend.Token {
 	if told {
 		return min(before.token()+1, token)
@@ -47,7 +49,8 @@ func (v *view) transferToken(from, to backend.Lease) backend.Token {
 	return max(v.nextToken()+1, from.Token+1, to.Token)
 }
 
-// offsetFor returns the offset that keeps later tokens above e's, or zero if that of v does.
+// offsetFor returns the offset that keeps later tokens above e's token, or zero if v's offset is
+// large enough.
 func (v *view) offsetFor(e *entry) int64 {
 	if offset := int64(e.token()) - e.createRevision; offset > v.offset {
 		return offset
@@ -55,7 +58,8 @@ func (v *view) offsetFor(e *entry) int64 {
 	return 0
 }
 
-// termAt returns how much of the term want the entry's lease covers, age after it last began.
+// termAt returns how much of the wanted term the entry's etcd lease still covers, if that lease was
+// last renewed age ago.
 func (e *entry) termAt(age, want time.Duration) time.Duration {
 	return min(want, (e.TTL.duration() - age).Truncate(time.Millisecond))
 }
@@ -63,9 +67,9 @@ func (e *entry) termAt(age, want time.Duration) time.Duration {
 // isOnPark reports whether e is bound to its park, and not to its term.
 func (e *entry) isOnPark() bool { return e.lease != e.Term }
 
-// renewedFor returns e after a renewal for ttl. term is an etcd lease that lasts that long: e's own,
-// or a new one. parkLeft is the rest of the park that e is bound to, if it is. The entry stays on
-// that park only if the park outlasts the renewal.
+// renewedFor returns e as it is after a renewal for ttl. term is an etcd lease that lasts that
+// long: e's own, or a new one. If e is bound to a park, parkLeft is the remaining time of that
+// park. The entry stays on the park only if the park outlasts the renewal.
 func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
 	if !e.isOnPark() || parkLeft < ttl {
 		e.lease = term
@@ -77,8 +81,9 @@ func (e entry) renewedFor(ttl seconds, term leaseID, parkLeft seconds) entry {
 	return e
 }
 
-// parkedFor returns e with park, a new etcd lease for d. left is the rest of the lease that e is
-// bound to. The entry stays on its term if that outlasts the park.
+// parkedFor returns e as it is after a Park. park is a new etcd lease of length d, and left is the
+// remaining time of the lease that e is bound to. The entry stays on its term if the term outlasts
+// the park.
 func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
 	e.Park = park
 	if left < d {
@@ -87,7 +92,8 @@ func (e entry) parkedFor(d seconds, park leaseID, left seconds) entry {
 	return e
 }
 
-// revoked returns e after a Revoke: without its park, and bound to the term that its owner relies on.
+// revoked returns e after a Revoke: without its park, and bound to the term that its owner relies
+// on.
 func (e entry) revoked() entry {
 	e.Revoked = true
 	e.Holder = nil
@@ -96,27 +102,31 @@ func (e entry) revoked() entry {
 	return e
 }
 
-// noteWrite takes the result of a request that changes the owner's entry. After an answer, the entry
-// has another revision than earlier requests expect.
+// noteWrite records the result of a request that changes the owner's entry. Once such a request is
+// answered, the entry no longer has the revision that earlier requests expect.
 func (a *attempt) noteWrite(err error, inFlight bool) {
 	a.mustWrite = err != nil && (a.mustWrite || inFlight)
 }
 
-// needsWrite reports whether the owner's entry in v has to be written as next before a verb answers.
+// needsWrite reports whether next has to be written over the owner's entry in v before the call
+// returns.
 func (a *attempt) needsWrite(v *view, next *entry) bool {
 	return *next != *v.own || v.offsetFor(next) != 0 || a.mustWrite
 }
 
-// cleanupPlan says what becomes of the things of an owner that has no entry any more.
+// cleanupPlan says what to do with the etcd leases and the slot of an owner that no longer has an
+// entry.
 type cleanupPlan struct {
-	revoke     []leaseID // a late request could give these an entry
+	revoke     []leaseID // leases to which a late request could still bind an entry
 	reuseLease bool      // the lease of the term may serve another owner
-	reuseSlot  bool      // so may the slot
+	reuseSlot  bool      // the slot may serve another owner
 }
 
-// planCleanup decides that. holder is the lock's first entry, or nil. After a Revoke or a Transfer it
-// is the owner's former entry: it still has the slot, and after a Revoke also the lease, which must
-// neither end early nor be kept alive. The owner is marked as spent then, which stops late requests.
+// planCleanup returns the cleanupPlan of the attempt. holder is the lock's first entry, or nil.
+//
+// After a Revoke or a Transfer, holder is the owner's former entry. It still has the slot. After a
+// Revoke it also has the lease, which must neither end early nor be kept alive. In both cases the
+// owner is marked as spent, which stops its late requests.
 func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 	inUse := func(id leaseID) bool { return holder != nil && holder.lease == id }
 	return cleanupPlan{
@@ -129,7 +139,8 @@ func (a *attempt) planCleanup(holder *entry) cleanupPlan {
 // queue is the entries of one lock, the oldest first.
 type queue []*entry
 
-// holders returns the first entry, or all readers before the first entry that is no reader's.
+// holders returns the entries that hold the lock: the first entry if it is a writer's, and
+// otherwise all readers before the first writer.
 func (q queue) holders() queue {
 	n := slices.IndexFunc(q, func(e *entry) bool { return !e.isReader() })
 	if n < 0 {
@@ -138,14 +149,15 @@ func (q queue) holders() queue {
 	return q[:max(n, 1)]
 }
 
-// unrevoked leaves out the entries of revoked owners, and so the barriers.
+// unrevoked returns q without the entries of revoked owners. Barriers count as such entries.
 func (q queue) unrevoked() queue {
 	return slices.DeleteFunc(slices.Clone(q), func(e *entry) bool { return e.Revoked })
 }
 
-// readersToRevoke returns the readers that hold the lock if Revoke with token is meant for them, and
-// otherwise nil. begun says that this call may have revoked some. The reader with the token may then
-// have left, but a revoked one shows that no other hold has come in between.
+// readersToRevoke returns the readers that hold the lock if a Revoke with token is meant for them,
+// and otherwise nil. begun says that this Revoke may have revoked some readers already. The reader
+// with the token may then have left, but a revoked reader shows that no other hold has come in
+// between.
 func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	holders := q.holders()
 	isMeant := func(e *entry) bool {
@@ -161,8 +173,9 @@ func (q queue) readersToRevoke(token backend.Token, begun bool) queue {
 	return nil
 }
 
-// keysAhead returns queueView.ahead from the answer to listAheadOp. That begins with e itself, unless e is a
-// reader's. The result is nil if it begins with a later entry, and so may be incomplete.
+// keysAhead computes queueView.ahead from the keys that listAheadOp has listed. The list begins
+// with e itself, unless e is a reader's entry. If the list begins with a later entry, it may be
+// incomplete, and the result is nil.
 func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	switch {
 	case len(listed) > 0 && listed[0].CreateRevision == e.createRevision:
@@ -177,7 +190,8 @@ func (e *entry) keysAhead(listed []*mvccpb.KeyValue) []string {
 	return keys
 }
 
-// apply follows the deletions that a watch has reported. It returns false if the queue has to be read again.
+// apply updates qv with the deletions that a watch has reported. It returns false if the queue has
+// to be read again.
 func (qv *queueView) apply(events []*mvccpb.Event) bool {
 	for _, event := range events {
 		key := string(event.Kv.Key)
@@ -196,7 +210,8 @@ func (qv *queueView) apply(events []*mvccpb.Event) bool {
 			qv.ahead = slices.Delete(qv.ahead, i, i+1)
 		}
 	}
-	if qv.offsetIsStale && len(qv.ahead) <= 1 { // not earlier, or the whole front would read after each raise
+	// Read the new offset only now, or all waiters at the front would read each time it is raised.
+	if qv.offsetIsStale && len(qv.ahead) <= 1 {
 		return false
 	}
 	if len(qv.ahead) == 0 {

@@ -22,7 +22,8 @@ func wantEqual[T any](t *testing.T, what string, got, want T) {
 
 const termLease, parkLease, newerLease leaseID = 1, 2, 3
 
-// entryBoundTo returns an entry with these leases, which is bound to the first.
+// entryBoundTo returns an entry with the given term and park. Its first argument is the lease that
+// the entry is bound to.
 func entryBoundTo(to, term leaseID, ttl seconds, park leaseID) entry {
 	return entry{lease: to, record: record{Term: term, TTL: ttl, Park: park}}
 }
@@ -166,9 +167,11 @@ func TestWaiterReachesTheFrontBeforeItsTurn(t *testing.T) {
 		w.position.ahead = append(w.position.ahead, string(rune('a'+i)))
 	}
 	watched, _ := w.watchTarget()
-	w.position.ahead = w.position.ahead[:slices.Index(w.position.ahead, watched)] // it was released, as were all before it
+	// The watched entry is released, as were all entries before it.
+	w.position.ahead = w.position.ahead[:slices.Index(w.position.ahead, watched)]
 
-	// It needs three round trips to watch the queue, and each turn takes at least one.
+	// The waiter needs three round trips to start watching the queue, and each turn takes at least
+	// one.
 	if !w.position.atFront() || len(w.position.ahead) < 3 {
 		t.Errorf("the waiter is woken with %d entries ahead, want 3 to %d", len(w.position.ahead), frontSize)
 	}

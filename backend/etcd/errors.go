@@ -18,12 +18,15 @@ var (
 	errNoToken     = errors.New("no token is left")
 	errUnsettled   = backend.Unavailable(errors.New("the lock's entry changed or expired during each of several tries"))
 	errStaleMember = backend.Unavailable(errors.New("a member answered that has missed an election"))
-	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive") // the entry gets a new lease instead
-	errClosed      = backend.ClientClosed(errors.New("the etcd client is closed"))
+
+	// After errNoKeepAlive, the entry moves to a new etcd lease instead.
+	errNoKeepAlive = errors.New("the endpoint answers no single keep-alive")
+
+	errClosed = backend.ClientClosed(errors.New("the etcd client is closed"))
 )
 
-// classifyError marks the error of a request. etcd's own errors become those of package rpctypes, which
-// is also where they are defined.
+// classifyError marks the error of a request as ErrUnavailable or ErrFull where that applies. It
+// converts etcd's own errors to the values that package rpctypes defines.
 func classifyError(err error) error {
 	if err == nil {
 		return nil
@@ -64,7 +67,7 @@ func classifyError(err error) error {
 	return known
 }
 
-// temporaryErrorTexts are the texts of errors that have no code which says that they pass by themselves.
+// temporaryErrorTexts has the texts of errors that are temporary, although no gRPC code says so.
 var temporaryErrorTexts = map[string]bool{
 	rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner): true,
 
@@ -80,8 +83,9 @@ func isTLSFailure(message string) bool {
 	return strings.Contains(message, "x509: ") || strings.Contains(message, "tls: ")
 }
 
-// addHandshakeAdvice adds a likely reason to the error of a connection that has ended in its handshake, unless a member
-// has ever answered. A proxy without a member ends connections in the same way, so the error stays an outage.
+// addHandshakeAdvice adds a likely reason to the error of a connection that has ended in its
+// handshake, unless a member has answered before. The error still counts as an outage, since a
+// proxy that reaches no member ends connections in the same way.
 func (c *cluster) addHandshakeAdvice(err error) error {
 	switch text := err.Error(); {
 	case c.roundTrip.Load() > 0:
@@ -96,8 +100,8 @@ func (c *cluster) addHandshakeAdvice(err error) error {
 	return err
 }
 
-// isBrokenStream recognizes a request that was cut short, as by a proxy that has lost its member. gRPC
-// gives it the code of a message that can't be decoded.
+// isBrokenStream recognizes a request that was cut short, for example by a proxy that has lost its
+// member. gRPC uses the same code for that as for a message that can't be decoded.
 func isBrokenStream(message string) bool {
 	return strings.Contains(message, "RST_STREAM") || strings.Contains(message, "without sending trailers") ||
 		strings.Contains(message, io.ErrUnexpectedEOF.Error())
@@ -113,7 +117,7 @@ func mayStillArrive(err error) bool {
 	return err != nil
 }
 
-// isPermanentError reports whether a request has failed for a reason that does not pass by itself.
+// isPermanentError reports whether a request has failed for a reason that won't go away by itself.
 func isPermanentError(ctx context.Context, err error) bool {
 	return err != nil && ctx.Err() == nil && !errors.Is(err, backend.ErrUnavailable)
 }

@@ -36,22 +36,24 @@ type Options struct {
 	// a final "/" if it has none. Only processes with the same prefix exclude each other. The
 	// default is DefaultPrefix.
 	//
-	// It must not begin with the name of a concurrency.Mutex or Election and a "/". Those wait for
-	// all older keys below their name, and one key of the backend stays for ever.
+	// Prefix must not begin with the name of a concurrency.Mutex or Election followed by "/". Those
+	// types wait until all older keys below their name are gone, and the backend keeps one key for
+	// ever.
 	Prefix string
 
 	// Name names the cluster in errors and metrics. The default is "etcd".
 	Name string
 
-	// Timeout limits each request. If the client has several endpoints, a request without an
-	// answer is sent to the next one after a tenth of that time, and no endpoint gets more than
-	// about a third of it. The default is 5 s.
+	// Timeout limits each request. If the client has several endpoints, a request without an answer
+	// is sent to the next endpoint after a tenth of Timeout, and no endpoint gets more than about a
+	// third of Timeout. The default is 5 s.
 	Timeout time.Duration
 
-	// NoClockTokens leaves this process's clock out of the tokens. By default the first grant of a
-	// backend raises the tokens of the whole prefix to at least the time in microseconds since 1970,
-	// for good, so that they go on rising after a move from another store. Set it in all processes
-	// if tokens have to stay small. Their order within the cluster never depends on a clock.
+	// NoClockTokens keeps this process's clock from affecting tokens. By default, the first grant
+	// of a backend permanently raises the tokens of the whole prefix to at least the time in
+	// microseconds since 1970, so that tokens keep rising after a move from another store. Set
+	// NoClockTokens in all processes if tokens have to stay small. The order of tokens within the
+	// cluster never depends on a clock.
 	NoClockTokens bool
 }
 
@@ -115,11 +117,11 @@ func New(client *clientv3.Client, o *Options) (*Backend, error) {
 // Name returns Options.Name or its default.
 func (b *Backend) Name() string { return b.name }
 
-// Check returns nil if the cluster has a leader and free space, the user may read and write below the
-// prefix, and no later format is in use there. It changes nothing.
+// Check returns nil if the cluster has a leader and free space, the user may read and write below
+// the prefix, and no later format is in use there. It changes nothing.
 func (b *Backend) Check(ctx context.Context) error {
-	// etcd checks rights and free space for both branches, and a request without conditions takes the
-	// first.
+	// etcd checks rights and free space for both branches, and a request without conditions takes
+	// the first.
 	resp, _, err := b.cluster.txn(ctx, &pb.TxnRequest{
 		Success: ops(getOp(b.layout.offset())),
 		Failure: ops(getRange(b.layout.locks("")), putOp(b.layout.offset(), nil, 0), deleteRange(b.layout.locks(""))),
@@ -131,9 +133,9 @@ func (b *Backend) Check(ctx context.Context) error {
 }
 
 // Close revokes the etcd leases that the backend kept for later locks, and ends its stream and its
-// own connection. It waits for the requests of callers that have given up, which end within a second.
-// It releases no lock, and does not close the client. It returns an error only if ctx ends, since a
-// lease that can't be revoked expires by itself.
+// own connection. It waits for the requests of callers that have given up, which end within a
+// second. It releases no lock, and does not close the client. It returns an error only if ctx ends,
+// since a lease that can't be revoked expires by itself.
 func (b *Backend) Close(ctx context.Context) error {
 	b.cluster.watcher.close()
 	defer b.cluster.links.close()

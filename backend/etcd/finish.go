@@ -8,20 +8,21 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// finishWithin is the time, counted from its start, for which a request may go on without its caller.
-// etcd's client logs a warning for each request that is cancelled.
+// finishWithin is how long a request may run, counted from its start, if its caller has given up.
+// Requests are allowed to finish because etcd's client logs a warning for each cancelled request.
 const finishWithin = time.Second
 
-// maxOverdueRequests limits the requests that go on after their callers' deadlines. A healthy program has a
-// few. When etcd is behind, every call would leave one, and renewals would queue behind them all.
+// maxOverdueRequests limits the requests that keep running after their callers' deadlines. A
+// healthy program has only a few. When etcd is overloaded, every call would leave such a request,
+// and renewals would queue behind them all.
 const maxOverdueRequests = 8
 
-// finishingConn is a channel whose requests outlast a caller that gives up. To that caller they are
-// requests without an answer, which an attempt undoes as usual.
+// finishingConn wraps a gRPC channel, so that a request keeps running when its caller gives up. The
+// caller sees a request without an answer, which its attempt undoes as usual.
 type finishingConn struct {
 	grpc.ClientConnInterface
 	cluster  *cluster
-	deadline time.Time // ends the requests in any case
+	deadline time.Time // no request runs past this time
 }
 
 // Invoke returns when ctx ends. After an error, reply may still be written to.
@@ -32,7 +33,8 @@ func (c finishingConn) Invoke(ctx context.Context, method string, req, reply any
 	began := time.Now()
 	own, cancel := context.WithDeadline(context.WithoutCancel(ctx), c.deadline)
 	done := make(chan error, 1)
-	c.cluster.running.Begin() // it is never closed
+	// Begin can't fail, since this counter is never closed.
+	c.cluster.running.Begin()
 	go func() {
 		defer c.cluster.running.End()
 		defer cancel()
@@ -65,8 +67,8 @@ func (c *cluster) admitOverdue(request context.Context) bool {
 	}
 }
 
-// awaitRequests gives the requests of callers that have given up their time. Closing the client would
-// cancel them. It does not wait longer for other callers' requests.
+// awaitRequests lets the requests of callers that have given up finish, since closing the client
+// would cancel them. It waits for at most finishWithin, even if other requests are still running.
 func (c *cluster) awaitRequests(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, finishWithin)
 	defer cancel()

@@ -18,7 +18,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file is the stored format, which doc/dev/formats/etcd.md describes. Released clients rely on it.
+// This file is the stored format, which doc/dev/formats/etcd.md describes. Released clients rely on
+// it.
 
 const formatVersion = 1
 
@@ -32,12 +33,13 @@ type keyLayout string
 // offset is the key of the number that is added to revisions to make tokens.
 func (l keyLayout) offset() string { return string(l) + "offset" }
 
-// locks begins the keys of all locks whose names begin with prefix.
+// locks returns the common beginning of the keys of all locks whose names begin with prefix.
 func (l keyLayout) locks(prefix string) string { return string(l) + "locks/" + url.PathEscape(prefix) }
 
 func (l keyLayout) lock(key string) lockKeys { return lockKeys(l.locks(key) + "/") }
 
-// lockOf returns the name of the lock if key is that of an entry.
+// lockOf returns the name of the lock to which an etcd key belongs, and reports whether the key is
+// an entry's.
 func (l keyLayout) lockOf(key string) (string, bool) {
 	escaped, rest, _ := strings.Cut(strings.TrimPrefix(key, l.locks("")), "/")
 	name, err := url.PathUnescape(escaped)
@@ -50,12 +52,14 @@ type lockKeys string
 func (k lockKeys) queue() string       { return string(k) + "queue/" }
 func (k lockKeys) entry(s slot) string { return k.queue() + string(s) }
 
-// readerSlotPrefix begins the slots of readers, and has the version of their rules. It sorts after all
-// other slots, so one range has the entries that a reader has to wait for. Unlike a field of the
-// value, it survives a write by a client that knows no readers.
+// readerSlotPrefix begins the slots of readers, and includes the version of their rules. It is part
+// of the stored format, so all clients must agree on it.
+//
+// It sorts after all other slots, so a single range covers the entries that a reader has to wait
+// for. Unlike a field of the value, it survives a write by a client that does not support readers.
 const readerSlotPrefix = "~read1/"
 
-// keyRange is the keys from the first up to, and without, the second.
+// keyRange is the half-open range of keys [from, to).
 type keyRange struct{ from, to string }
 
 func prefixRange(prefix string) keyRange { return keyRange{prefix, clientv3.GetPrefixRangeEnd(prefix)} }
@@ -63,19 +67,22 @@ func prefixRange(prefix string) keyRange { return keyRange{prefix, clientv3.GetP
 // exclusive is the part of the queue without the readers.
 func (k lockKeys) exclusive() keyRange { return keyRange{k.queue(), k.queue() + readerSlotPrefix} }
 
-// barrier is the entry that keeps new readers out for the rest of a revoked reader's term.
+// barrier returns the key of the entry that keeps new readers out for the rest of a revoked
+// reader's term.
 func (k lockKeys) barrier(owner ownerDigest) string { return k.entry("revoked-" + slot(owner)) }
 
-// spent is the mark of an owner that was revoked or has transferred its lease.
+// spent returns the key that marks an owner as spent: it was revoked or has transferred its lease.
 func (k lockKeys) spent(owner ownerDigest) string { return string(k) + "spent/" + string(owner) }
 
-// offset is the lock's own offset, which exists only above maxSharedOffset.
+// offset returns the key of the lock's own offset. That key exists only for offsets above
+// maxSharedOffset.
 func (k lockKeys) offset() string { return string(k) + "offset" }
 
-// maxSharedOffset keeps a floor near MaxToken from using up the tokens of all other locks.
+// maxSharedOffset is the largest offset that all locks share. It keeps one lock's floor near
+// MaxToken from using up the tokens of all other locks.
 const maxSharedOffset = 3 << 51
 
-// ownerDigest stands for an owner, which is a secret.
+// ownerDigest is a hash that is stored in place of an owner, which is a secret.
 type ownerDigest string
 
 func digestOf(l backend.Lease) ownerDigest {
@@ -105,19 +112,19 @@ func (s seconds) duration() time.Duration { return time.Duration(s) * time.Secon
 type record struct {
 	Format int         `json:"v"`
 	Owner  ownerDigest `json:"owner"`
-	TTL    seconds     `json:"ttl"`           // what Term was granted for
-	Term   leaseID     `json:"term"`          // runs out with the owner's term
-	Park   leaseID     `json:"park,omitzero"` // runs out with the park
+	TTL    seconds     `json:"ttl"`           // the length of the etcd lease Term
+	Term   leaseID     `json:"term"`          // the etcd lease that expires with the owner's term
+	Park   leaseID     `json:"park,omitzero"` // the etcd lease that expires with the park
 
-	// The token is Token if that is set, and otherwise the entry's revision of creation plus
-	// Offset. So the usual grant needs no second write.
+	// The token is Token if that is set, and otherwise the entry's create revision plus Offset. So
+	// the usual grant needs no second write.
 	Offset int64         `json:"offset,omitzero"`
 	Token  backend.Token `json:"token,omitzero"`
 
 	Revoked bool `json:"revoked,omitzero"`
 
-	// Shown is the token that the holder described itself with. Holds that share a lease have
-	// different ones.
+	// Shown is the token that the holder passed with its description. Holds that share a lease have
+	// different tokens.
 	Shown  backend.Token   `json:"shown,omitzero"`
 	Holder *backend.Holder `json:"holder,omitzero"`
 }
@@ -128,7 +135,7 @@ func (r record) encode() []byte {
 	return value
 }
 
-// maxHolderBytes bounds a description, which every waiter reads.
+// maxHolderBytes limits the size of a holder's description, since every waiter reads it.
 const maxHolderBytes = 8 << 10
 
 func validateHolder(by backend.Holder) error {
@@ -144,13 +151,19 @@ func validateHolder(by backend.Holder) error {
 // entry is a holder or a waiter, as it was read.
 type entry struct {
 	record
-	key            string
-	lease          leaseID // what the entry is bound to: Term or Park, whichever lasts longer
-	createRevision int64   // the revision, which orders the queue
-	modRevision    int64   // the revision, on which every write is conditional
+	key string
+
+	// lease is the etcd lease that the entry is bound to: Term or Park, whichever lasts longer.
+	lease leaseID
+
+	// createRevision orders the queue.
+	createRevision int64
+
+	// Every write of the entry is conditional on modRevision.
+	modRevision int64
 }
 
-// decodeEntry returns nil for nil.
+// decodeEntry decodes a stored entry. It returns nil if kv is nil.
 func decodeEntry(kv *mvccpb.KeyValue) (*entry, error) {
 	if kv == nil {
 		return nil, nil
@@ -166,7 +179,7 @@ func (e *entry) token() backend.Token {
 	return cmp.Or(e.Token, backend.Token(e.createRevision+e.Offset))
 }
 
-// isReader reports whether e exists and is that of a reader.
+// isReader reports whether e exists and is a reader's entry.
 func (e *entry) isReader() bool {
 	return e != nil && strings.HasSuffix(e.key[:strings.LastIndexByte(e.key, '/')+1], "/"+readerSlotPrefix)
 }
@@ -180,7 +193,7 @@ func (e *entry) belongsTo(owner ownerDigest) bool { return e != nil && e.Owner =
 // encodeOffset pads the number, so that etcd's comparison of bytes orders offsets.
 func encodeOffset(offset int64) []byte { return fmt.Appendf(nil, "%d:%016d", formatVersion, offset) }
 
-// decodeOffset returns zero for nil.
+// decodeOffset decodes a stored offset. It returns zero if kv is nil.
 func decodeOffset(kv *mvccpb.KeyValue) (int64, error) {
 	if kv == nil {
 		return 0, nil

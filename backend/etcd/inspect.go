@@ -13,7 +13,8 @@ import (
 )
 
 // Inspect returns who holds a key, and how many wait for it. Left is rounded up to whole seconds.
-// Of readers it has the oldest one's token and description. It needs only the right to read.
+// If readers hold the key, the token and the description come from the oldest reader. Inspect needs
+// only the right to read.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return backend.Inspection{}, err
@@ -37,7 +38,7 @@ func (l lock) inspect(ctx context.Context) (backend.Inspection, error) {
 	return l.b.inspectQueue(ctx, q, raftTerm)
 }
 
-// inspectQueue takes a queue that is not empty.
+// inspectQueue describes the lock whose entries are q. q must not be empty.
 func (b *Backend) inspectQueue(ctx context.Context, q queue, raftTerm uint64) (backend.Inspection, error) {
 	if !q[0].isReader() {
 		return b.inspectExclusive(ctx, q[0], len(q)-1, raftTerm)
@@ -54,8 +55,9 @@ func (b *Backend) inspectQueue(ctx context.Context, q queue, raftTerm uint64) (b
 	}, nil
 }
 
-// longestTerm returns an upper bound for the rest of the readers' terms. It skips those that can't
-// be longer, which are all but a few while readers come or renew.
+// longestTerm returns an upper bound for the remaining time of the readers' terms. It skips each
+// reader whose TTL is no longer than the result so far. While readers arrive or renew, that leaves
+// only a few to ask about.
 func (b *Backend) longestTerm(ctx context.Context, readers queue, raftTerm uint64) (longest time.Duration, _ error) {
 	for _, e := range slices.Backward(readers) {
 		if e.TTL.duration() > longest {
@@ -87,7 +89,8 @@ func (b *Backend) inspectExclusive(ctx context.Context, e *entry, waiting int, r
 }
 
 // Describe stores who holds a lease, until the lease ends. A description of more than 8 KiB is a
-// *backend.InvalidError. Of several readers only the oldest is stored, which is the one that Inspect shows.
+// *backend.InvalidError. If several readers hold the key, only the oldest reader's description is
+// stored, and Inspect shows that reader.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	if err := cmp.Or(held.Validate(), validateHolder(by)); err != nil {
 		return err
@@ -124,8 +127,8 @@ func (l lock) describe(ctx context.Context, held backend.Lease, by backend.Holde
 	return errUnsettled
 }
 
-// List returns every held key that begins with prefix, described or not. It takes one request for
-// each, and needs only the right to read.
+// List returns every held key that begins with prefix, whether or not its holder was described. It
+// sends one request for each key, and needs only the right to read.
 func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
@@ -150,9 +153,9 @@ const pageSize = 256
 
 // scanResult is the result of scan.
 type scanResult struct {
-	queues   map[string]queue // by the name of the lock
-	revision int64            // of the first page
-	raftTerm uint64           // likewise
+	queues   map[string]queue // keyed by the name of the lock
+	revision int64            // the revision at which the first page was read
+	raftTerm uint64           // the Raft term in which the first page was read
 }
 
 // scan reads the entries whose keys begin with prefix. Each page is read at its own revision, so a

@@ -14,16 +14,17 @@ import (
 type link struct {
 	conn    *grpc.ClientConn
 	answers atomic.Int64 // counts the requests that were answered
-	close   func()       // nil for the client's
-	users   int          // guarded by links.mu
+	close   func()       // nil for the client's own channel
+	users   int          // guarded by linkSelector.mu
 }
 
-// linkSelector chooses the link for the next request. That is the client's until it falls silent, as when
-// a firewall has dropped its connections. gRPC would use them until TCP gives up, and the client
-// belongs to the program. So the backend then dials one member with the client's settings.
+// linkSelector chooses the link for the next request. It uses the client's link until that link
+// stops answering, as when a firewall has dropped its connections. gRPC would keep using those
+// connections until TCP gives up, and the client belongs to the program. So the backend then dials
+// one member itself, with the client's settings.
 type linkSelector struct {
 	client *clientv3.Client
-	shared *link // the client's
+	shared *link // the client's own link
 
 	mu      sync.Mutex
 	current *link
@@ -60,7 +61,7 @@ func (s *linkSelector) redial(silent *link) {
 		return
 	}
 	next := s.shared
-	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil { // it does not block
+	if conn, err := dial(s.client, endpoints[s.dials%len(endpoints)]); err == nil { // dial does not block
 		stop := context.AfterFunc(s.client.Ctx(), func() { conn.Close() })
 		next = &link{conn: conn, close: func() {
 			stop()
@@ -73,8 +74,9 @@ func (s *linkSelector) redial(silent *link) {
 
 // dial returns a channel to one member, with the settings and the auth token of client.
 //
-// A channel logs in through the field Auth of the client that has dialled it, and the program's Auth
-// uses the channel that has fallen silent. So a copy dials, whose Auth uses the new channel.
+// A channel logs in through the Auth field of the client that has dialled it, and in the program's
+// client that field uses the channel that has stopped answering. So dial uses a copy of the client,
+// whose Auth uses the new channel.
 func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	twin := shallowCopy(client)
 	conn, err := twin.Dial(endpoint)
@@ -84,8 +86,9 @@ func dial(client *clientv3.Client, endpoint string) (*grpc.ClientConn, error) {
 	return conn, err
 }
 
-// shallowCopy suits a clientv3.Client, whose mutex and token are behind pointers. Only the pointer to
-// its logger is atomic, and the copy may keep the present one.
+// shallowCopy returns a copy of *p. That is safe for a clientv3.Client, whose mutex and token are
+// behind pointers. Its only atomic field points to its logger, and the copy may keep the current
+// logger.
 func shallowCopy[T any](p *T) *T { return new(*p) }
 
 // abandon goes back to the client's link, which knows all members and paces its reconnections.

@@ -17,7 +17,7 @@ func TestOnlyASilentLinkIsReplaced(t *testing.T) {
 	send := func(t *testing.T, c *cluster, within time.Duration) {
 		ctx, cancel := context.WithTimeout(t.Context(), within)
 		defer cancel()
-		_, _, _ = c.txn(ctx, &pb.TxnRequest{}) // the link tells what has happened
+		_, _, _ = c.txn(ctx, &pb.TxnRequest{}) // the tests check the link, not the result
 	}
 	runInBubble(t, "silent, and then failing", func(t *testing.T) {
 		c := (&fakeMembers{answer: answersInOrder(errSilence, nil, rpctypes.ErrGRPCNoLeader)}).connect(t, "a")
@@ -59,7 +59,8 @@ func TestLinksGoThroughTheMembersAndCloseOnceUnused(t *testing.T) {
 
 		redial(s.shared)
 		first := s.take()
-		redial(s.shared) // by a second request that was silent on it
+		// A second request that got no answer on the shared link asks for a redial too.
+		redial(s.shared)
 		redial(first)
 		s.abandon(first)
 		wantEqual(t, "whether a link in use is closed", isClosed(first), false)

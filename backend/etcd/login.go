@@ -11,15 +11,18 @@ import (
 	"google.golang.org/grpc"
 )
 
-// loginCoordinator lets one request replace an auth token that has expired. Left alone, etcd's client logs in
-// for each request that was refused, and hundreds of bcrypt hashes take longer than a term.
+// loginCoordinator lets only one request replace an auth token that has expired. Left alone, etcd's
+// client logs in for each request that was refused, and hundreds of bcrypt hashes take longer than
+// a term.
 type loginCoordinator struct{ next atomic.Pointer[login] }
 
 // login is the replacement of one token.
 type login struct {
 	begun atomic.Bool
 	done  chan struct{}
-	err   error // of the request that has logged in; set before done is closed
+
+	// err is the error of the request that has logged in. It is set before done is closed.
+	err error
 }
 
 func newLoginCoordinator() *loginCoordinator {
@@ -28,17 +31,18 @@ func newLoginCoordinator() *loginCoordinator {
 	return s
 }
 
-// maxLogins limits how many logins of others one request waits for.
+// maxLogins limits how often a request waits for another request to log in.
 const maxLogins = 3
 
-// loginConn is a channel of a client that has a password.
+// loginConn wraps the gRPC channel of a client that has a password.
 type loginConn struct {
 	grpc.ClientConnInterface
 	logins *loginCoordinator
 }
 
-// Invoke lets the client log in for the first request that a token fails. It cancels the others
-// before the client does that for them too, and sends them again afterwards.
+// Invoke lets the client log in for the first request whose auth token is refused. It cancels the
+// other refused requests before the client logs in for them too, and sends them again after the
+// login.
 func (c loginConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	for range maxLogins {
 		l := c.logins.next.Load()
@@ -84,8 +88,8 @@ func needsLogin(err error) bool {
 	return false
 }
 
-// fixedTokenError returns a lasting error if err refuses the client's fixed token, which no login
-// replaces. Otherwise it returns nil.
+// fixedTokenError returns a permanent error if err says that the client's configured auth token was
+// refused, since no login replaces that token. Otherwise it returns nil.
 func fixedTokenError(token string, err error) error {
 	const advice = "%w; set a valid clientv3.Config.Token, or Username and Password instead"
 	isJWT := strings.Count(token, ".") == 2

@@ -19,7 +19,7 @@ func TestRefusedFixedTokenIsNoOutage(t *testing.T) {
 	invalid, old, down := rpctypes.ErrGRPCInvalidAuthToken, rpctypes.ErrGRPCAuthOldRevision, rpctypes.ErrGRPCNoLeader
 	for name, c := range map[string]struct {
 		token   string
-		answers []error // repeated
+		answers []error // the server cycles through these answers
 		want    error
 	}{
 		"it is wrong":                     {"secret.1", []error{invalid}, rpctypes.ErrInvalidAuthToken},

@@ -14,7 +14,7 @@ func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	if err := cmp.Or(backend.ValidatePark(held, d), validateHolder(by)); err != nil {
 		return err
 	}
-	backend.ReleaseAfterPark(ctx) // an election may prolong it
+	backend.ReleaseAfterPark(ctx) // an election may prolong the park
 	a := b.beginCall(held)
 	defer a.endCall(held)
 	return b.wrapError(ctx, "park", held.Key, a.park(ctx, held, roundUpToSeconds(d), by))
@@ -25,7 +25,7 @@ func (a *attempt) park(ctx context.Context, held backend.Lease, d seconds, by ba
 	if err != nil {
 		return err
 	}
-	var made leaseID // by this call
+	var made leaseID // the park lease that this call has created
 	parked, err := a.update(ctx, v, func(e *entry, raftTerm uint64) error {
 		if made != 0 && e.Park == made { // a copy of the write has taken effect without an answer
 			return nil

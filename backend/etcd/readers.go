@@ -7,23 +7,25 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// readerGrant identifies a reader that holds a lock. Later readers of the same backend get its
-// token meanwhile, so a session can put all its readers under one lease.
+// readerGrant identifies a reader that holds a lock. While it does, later readers of the same
+// backend get its token, so that a session can put all its readers under one lease.
 type readerGrant struct {
-	key     string // of its entry
-	created int64  // the entry's revision of creation
+	key     string // the key of the reader's entry
+	created int64  // the entry's create revision
 	since   int64  // the revision at which it was seen to hold the lock
 	token   backend.Token
 }
 
-// readerGrants has the readers that one backend has granted and not seen leave, the oldest of a lock first.
-// They are only candidates: the transaction that writes a new entry decides.
+// readerGrants lists, for each lock and oldest first, the readers that one backend has granted and
+// not seen leave. They are only candidates for sharing a token: the transaction that writes a new
+// entry decides.
 type readerGrants struct {
 	mu  sync.Mutex
 	all map[lockKeys][]*readerGrant
 }
 
-// oldest returns nil if the lock has none. A newer one is often about to be released.
+// oldest returns the lock's oldest grant, or nil if it has none. A newer grant is often about to be
+// released.
 func (s *readerGrants) oldest(lock lockKeys) *readerGrant {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -42,7 +44,7 @@ func (s *readerGrants) add(lock lockKeys, g *readerGrant) {
 	s.all[lock] = append(s.all[lock], g)
 }
 
-// remove does nothing if g is nil, or was removed before.
+// remove removes g from the lock's grants. It does nothing if g is nil, or was removed before.
 func (s *readerGrants) remove(lock lockKeys, g *readerGrant) {
 	if g == nil {
 		return

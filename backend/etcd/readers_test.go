@@ -13,8 +13,8 @@ import (
 
 const testLockKeys lockKeys = "p/locks/k/"
 
-// queueOf makes entries from letters: w is a writer, r a reader, x a revoked reader and b a barrier.
-// Their tokens count from 1.
+// queueOf makes entries from letters: w is a writer, r a reader, x a revoked reader and b a
+// barrier. Their tokens count from 1.
 func queueOf(letters string) (q queue) {
 	for i, letter := range letters {
 		e := &entry{key: testLockKeys.entry("s"), createRevision: int64(i + 1), record: record{Revoked: letter == 'x' || letter == 'b'}}
@@ -86,7 +86,7 @@ func TestOwnerHoldsIfItsEntryIsTheOldestThatItSees(t *testing.T) {
 	for name, c := range map[string]struct {
 		reader         bool
 		oldest, inSlot *mvccpb.KeyValue
-		first, own     int64 // revisions of creation, or zero
+		first, own     int64 // create revisions, or zero for no entry
 	}{
 		"free":                          {false, nil, nil, 0, 0},
 		"the holder":                    {false, kv(firstSlot, 5, mine), nil, 5, 5},
@@ -158,13 +158,13 @@ func TestRevokeEndsOnlyTheReadersThatItIsMeantFor(t *testing.T) {
 	}{
 		{"rrwr", 1, false, 2},
 		{"rrwr", 2, false, 2},
-		{"rrwr", 3, false, 0}, // a waiter's
+		{"rrwr", 3, false, 0}, // the token of a waiter
 		{"rrwr", 4, false, 0},
 		{"wr", 1, false, 0},
 		{"xrb", 1, false, 2}, // an interrupted call is repeated
 		{"xrb", 9, false, 0},
 		{"xrb", 9, true, 2},
-		{"rr", 9, true, 0}, // later readers
+		{"rr", 9, true, 0}, // readers of a later hold
 		{"", 1, true, 0},
 	} {
 		if got := len(queueOf(c.letters).readersToRevoke(c.token, c.begun)); got != c.want {

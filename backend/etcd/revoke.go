@@ -15,7 +15,8 @@ import (
 // lock stays taken for as long as the holder can rely on it, even if a renewal is under way. left
 // is rounded up to whole seconds.
 //
-// Readers may have different tokens. That of any reader which still holds the lock ends them all.
+// Readers may have different tokens. The token of any reader that still holds the lock revokes all
+// of them.
 func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	if err := backend.ValidateKey(key); err != nil {
 		return 0, err
@@ -68,11 +69,12 @@ func (l lock) revoke(ctx context.Context, token backend.Token) (time.Duration, e
 	return 0, errUnsettled
 }
 
-// revokeBatchSize is the number of readers in one transaction. etcd allows 128 operations by default.
+// revokeBatchSize is the number of readers in one transaction. etcd allows 128 operations by
+// default.
 const revokeBatchSize = 64
 
-// revokeReaders marks the readers that hold the lock. The first transaction keeps new ones out, so
-// the rounds end.
+// revokeReaders marks the readers that hold the lock as revoked. The first transaction keeps new
+// readers out, so the loop comes to an end.
 func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Duration, error) {
 	begun := false
 	for range maxRounds {
@@ -97,7 +99,8 @@ func (l lock) revokeReaders(ctx context.Context, token backend.Token) (time.Dura
 	return 0, errUnsettled
 }
 
-// markReaders revokes those of the readers that are unchanged, and reports whether there may have been any.
+// markReaders revokes each reader whose entry is unchanged, and reports whether it may have revoked
+// any.
 func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ error) {
 	longest := slices.MaxFunc(readers, func(a, b *entry) int { return cmp.Compare(a.TTL, b.TTL) })
 	spent, err := l.b.cluster.grantLease(ctx, longest.TTL+spentMarkMargin)
@@ -120,23 +123,25 @@ func (l lock) markReaders(ctx context.Context, readers queue) (marked bool, _ er
 	return marked, nil
 }
 
-// unrevokedSince is true if no owner was marked as spent after the revision. Every release writes
-// that mark together with a holder's entry. So while a reader holds the lock, a new one means that a
-// reader beside it was revoked.
+// unrevokedSince returns the condition that no owner was marked as spent after the revision. Every
+// version of this package writes that mark together with a holder's entry. So while a reader holds
+// the lock, a new mark means that a reader of the same hold was revoked.
 func (l lock) unrevokedSince(revision int64) *pb.Compare {
 	return unwrittenSince(prefixRange(l.keys.spent("")), revision)
 }
 
-// read is lock.read, but a reader first revokes itself if one beside it was revoked. That completes
-// a Revoke that has failed halfway, or whose client knows no readers and has marked only the oldest.
+// read is like lock.read, but a reader first revokes itself if another reader of the same hold was
+// revoked. That completes a Revoke that has failed halfway, or whose client does not support
+// readers and has marked only the oldest.
 func (a *attempt) read(ctx context.Context) (*view, error) {
 	if a.readerGrant == nil {
 		return a.lock.read(ctx)
 	}
-	// etcd stops at the first false condition, so a revoked reader does not load the marks of all others.
+	// etcd stops at the first false condition, so a revoked reader does not load the marks of all
+	// others.
 	unrevoked := []*pb.Compare{keyAbsent(a.keys.spent(a.owner)), a.unrevokedSince(a.readerGrant.since)}
-	// No entry can come before a granted one. So the reader leaves out its rivals, which after a
-	// Revoke include a barrier for each other reader.
+	// No entry can come before an entry that was granted. So the reader skips reading its rivals,
+	// which after a Revoke include a barrier for each other reader.
 	look := a.viewOpsWith(getOp(a.keys.queue()))
 	for range maxRounds {
 		resp, _, err := a.b.cluster.txn(ctx, &pb.TxnRequest{Compare: unrevoked, Success: look, Failure: look})
@@ -159,8 +164,9 @@ func (a *attempt) read(ctx context.Context) (*view, error) {
 	return nil, errUnsettled
 }
 
-// readersRevocation marks each reader that is unchanged, and its owner as spent on the given lease.
-// A reader does not see the marks of others, so each also gets a barrier that ends with its entry.
+// readersRevocation returns a transaction that revokes each reader whose entry is unchanged, and
+// marks its owner as spent on the given lease. A reader does not see the marks of other readers, so
+// each revoked reader also gets a barrier that expires with its entry.
 func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
 	all := new(pb.TxnRequest)
 	for _, e := range readers {
@@ -175,8 +181,8 @@ func (l lock) readersRevocation(readers queue, spent leaseID) *pb.TxnRequest {
 	return all
 }
 
-// spentMarkMargin is how long the mark of a spent owner outlasts its term. The owner may ask again until
-// it learns that it has lost the lock, and that request may arrive late.
+// spentMarkMargin is how long the mark of a spent owner outlasts its term. The owner may ask again
+// until it learns that it has lost the lock, and that request may arrive late.
 const spentMarkMargin seconds = 60
 
 // markSpent returns the change that keeps e's owner from creating another entry.
@@ -185,5 +191,5 @@ func (l lock) markSpent(ctx context.Context, e *entry) (*pb.RequestOp, error) {
 	return putOp(l.keys.spent(e.Owner), nil, id), err
 }
 
-// ttlUpperBound returns an upper bound for the result of cluster.left.
+// ttlUpperBound turns the rounded-down result of cluster.timeToLive into an upper bound.
 func ttlUpperBound(left seconds) time.Duration { return (max(left, 0) + 1).duration() }

@@ -6,14 +6,15 @@ import (
 	"sync"
 )
 
-// slot is the last part of an entry's key. Slots are used again and again: until a compaction, etcd
+// slot is the last part of an entry's key. Slots are reused because, until a compaction, etcd
 // visits every deleted key of a queue whenever it reads that queue.
 type slot string
 
 // firstSlot is for an entry that is made only if the queue is empty.
 const firstSlot slot = "first"
 
-// slotPool hands out the slots of one backend's waiters and readers. No other backend has the same ones.
+// slotPool hands out the slots of one backend's waiters and readers. No other backend has the same
+// ones.
 type slotPool struct {
 	mu     sync.Mutex
 	prefix string
@@ -36,7 +37,8 @@ func (s *slotPool) take() slot {
 	return slot(s.prefix + strconv.Itoa(s.made))
 }
 
-// giveBack takes a slot that has no entry, and can't get one from a late request.
+// giveBack returns a slot to the pool. The slot must have no entry, and no late request may be able
+// to create one.
 func (s *slotPool) giveBack(free slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

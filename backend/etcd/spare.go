@@ -10,11 +10,12 @@ import (
 type lease struct {
 	id      leaseID // zero if there is none
 	ttl     seconds
-	renewed time.Time // before it was made or last kept alive
+	renewed time.Time // a time just before the lease was made or last kept alive
 }
 
-// age returns the time since l.renewed by the clock that shows more: the monotonic one stops while
-// the machine is suspended, and the wall clock can be set back.
+// age returns the time since l.renewed by the monotonic clock or the wall clock, whichever is
+// longer. The monotonic clock stops while the machine is suspended, and the wall clock can be set
+// back.
 func (l lease) age(now time.Time) time.Duration {
 	return max(now.Sub(l.renewed), now.Round(0).Sub(l.renewed.Round(0)))
 }
@@ -29,10 +30,11 @@ type spareLeases struct {
 
 const maxSpareLeases = 256
 
-// isStale reports whether l may be about to expire, when the leader would delay a keep-alive.
+// isStale reports whether l may be about to expire. The leader would then delay a keep-alive.
 func (l lease) isStale() bool { return l.age(time.Now()) > l.ttl.duration()*9/10 }
 
-// take returns the lease for ttl that was added last, or none.
+// take removes and returns the usable lease for ttl that was added last. It returns the zero lease
+// if there is none.
 func (s *spareLeases) take(ttl seconds) lease {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -45,7 +47,7 @@ func (s *spareLeases) take(ttl seconds) lease {
 	return lease{}
 }
 
-// add reports whether there was room for l.
+// add keeps l for reuse if there is room, and reports whether it did.
 func (s *spareLeases) add(l lease) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// leaderStall is a circuit breaker for keep-alives. Only the leader answers those, and it answers none
-// while it defragments its database. It still leads, so the other members take writes, and an entry
-// can move to a new lease instead.
+// leaderStall is a circuit breaker for keep-alives. Only the leader answers those, and it answers
+// none while it defragments its database. It still leads, so the other members take writes, and an
+// entry can move to a new lease instead.
 type leaderStall struct {
 	timeout time.Duration // Options.Timeout
 
@@ -16,10 +16,12 @@ type leaderStall struct {
 	nextProbe time.Time // zero while keep-alives are answered
 }
 
-// silenceLimit returns the silence that counts as a stall. It leaves the caller time for the writes, unless
-// all answers are slow: writes would only add to the load then.
+// silenceLimit returns how long a keep-alive may go unanswered before the leader counts as stalled.
+// The limit leaves the caller time to write instead, unless all answers are slow: writes would then
+// only add to the load.
 func (s *leaderStall) silenceLimit(ctx context.Context, roundTrip time.Duration) time.Duration {
-	patience := s.timeout / 4 // two tries of askMembers, since one frozen member is no stall
+	// Allow two tries of askMembers, since one frozen member is not a stall.
+	patience := s.timeout / 4
 	if deadline, ok := ctx.Deadline(); ok {
 		patience = min(patience, time.Until(deadline)/2)
 	}
@@ -34,8 +36,8 @@ func (s *leaderStall) blocks() bool {
 	return time.Now().Before(s.nextProbe)
 }
 
-// admit reports whether a keep-alive is to be sent. During a stall, one is sent in each Timeout as a
-// probe. More would take the little time that a repeated renewal has left.
+// admit reports whether a keep-alive may be sent. During a stall, it admits one keep-alive in each
+// Timeout as a probe. More probes would use up the little time that a repeated renewal has left.
 func (s *leaderStall) admit() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Transfer writes the new owner into the holder's entry, which so stays the first.
+// Transfer writes the new owner into the holder's entry, so the entry stays first in the queue.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
 		return backend.Lease{}, err

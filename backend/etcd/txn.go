@@ -21,7 +21,7 @@ func getRange(prefix string) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{Key: []byte(prefix), RangeEnd: rangeEnd(prefix)})
 }
 
-// getOldest also counts the keys.
+// getOldest reads the oldest key of a range, and counts the keys in the range.
 func getOldest(keys keyRange) *pb.RequestOp {
 	return rangeOp(&pb.RangeRequest{
 		Key: []byte(keys.from), RangeEnd: []byte(keys.to), Limit: 1,
@@ -79,7 +79,8 @@ func entryUnchanged(e *entry) []*pb.Compare {
 	return []*pb.Compare{{Key: []byte(e.key), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: e.modRevision}}}
 }
 
-// unwrittenSince is true if no key that exists was written after the revision.
+// unwrittenSince returns the condition that no existing key of the range was written after the
+// revision.
 func unwrittenSince(keys keyRange, revision int64) *pb.Compare {
 	return &pb.Compare{
 		Key: []byte(keys.from), RangeEnd: []byte(keys.to),

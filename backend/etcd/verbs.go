@@ -11,8 +11,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Acquire makes one attempt. It creates an entry only if the lock has none, so it never overtakes
-// a waiter; a reader's only if all others are readers. The term of a new grant may be up to a fiftieth shorter than want.TTL.
+// Acquire makes one attempt. It creates an entry only if the lock has none, so it never overtakes a
+// waiter. For a reader, it creates an entry only if all other entries belong to readers. The term
+// of a new grant may be up to a fiftieth shorter than want.TTL.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := want.Validate(); err != nil {
 		return backend.Lease{}, err
@@ -42,9 +43,9 @@ func (a *attempt) acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return backend.Lease{}, errUnsettled
 }
 
-// ensureEntry gives the owner an entry, unless it has one or is spent. Without join it does so only if
-// the lock is free. renewed is a time before the entry's lease last began, or zero if that is not
-// known.
+// ensureEntry creates an entry for the owner, unless the owner has one or is spent. If join is
+// false, it does so only if the lock is free. renewed is a time before the entry's lease was made
+// or last kept alive, or zero if that is not known.
 func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool) (qv queueView, renewed time.Time, err error) {
 	if err := a.settleRevocation(ctx); err != nil {
 		return qv, time.Time{}, err
@@ -84,7 +85,8 @@ func (a *attempt) ensureEntry(ctx context.Context, want backend.Lease, join bool
 	return qv, renewed, nil
 }
 
-// createWithOldLease keeps the lease alive while the entry is written, unless it has just begun.
+// createWithOldLease creates the entry on an existing etcd lease. It sends a keep-alive
+// concurrently, unless the lease has only just been renewed.
 func (a *attempt) createWithOldLease(ctx context.Context, ttl time.Duration, join bool) (qv queueView, renewed time.Time, err error) {
 	began := time.Now()
 	if age := a.lease.age(began); age < min(ttl/50, time.Second) {
@@ -150,7 +152,8 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	}
 	qv, err := a.decodeQueueView(resp, join)
 	if err != nil {
-		if resp.Succeeded { // a Release could not read the lock either
+		// Undo the write here, since a Release could not read the lock either.
+		if resp.Succeeded {
 			a.markLeaseForRevocation()
 			_ = a.finish(ctx, nil)
 		}
@@ -159,14 +162,17 @@ func (a *attempt) create(ctx context.Context, join bool) (queueView, error) {
 	if resp.Succeeded && qv.own != nil && qv.own.key != key { // the holder has joined its own queue
 		a.markLeaseForRevocation()
 	}
-	if resp.Succeeded && qv.holds() && qv.own.Token == 0 { // no writer is the reason, so that reader is gone or revoked
+	// The token was not shared although no writer is in the way, so the older reader is gone or
+	// revoked.
+	if resp.Succeeded && qv.holds() && qv.own.Token == 0 {
 		a.b.readers.remove(a.keys, older)
 	}
 	a.entry = qv.own
 	return qv, nil
 }
 
-// entryKeyAndConditions returns the key for a new entry of the owner, and the conditions for writing it.
+// entryKeyAndConditions returns the key for a new entry of the owner, and the conditions for
+// writing it.
 func (l lock) entryKeyAndConditions(join bool) (key string, conditions []*pb.Compare) {
 	unspent := keyAbsent(l.keys.spent(l.owner))
 	key = l.slotKey()
@@ -179,8 +185,9 @@ func (l lock) entryKeyAndConditions(join bool) (key string, conditions []*pb.Com
 	return l.keys.entry(firstSlot), []*pb.Compare{rangeEmpty(l.rivalRange()), unspent}
 }
 
-// sharedTokenConditions returns the conditions on which a new reader gets the token of older: it holds the lock
-// at once, and older still does. So no writer comes between two grants with the same token.
+// sharedTokenConditions returns the conditions on which a new reader gets the token of older: the
+// new reader holds the lock at once, and older still holds it. So no writer comes between two
+// grants with the same token.
 func (l lock) sharedTokenConditions(older *readerGrant) []*pb.Compare {
 	return []*pb.Compare{rangeEmpty(l.rivalRange()), createdAt(older.key, older.created), l.unrevokedSince(older.since)}
 }
@@ -190,14 +197,15 @@ func (a *attempt) refuse(ctx context.Context, qv queueView, want backend.Lease) 
 	if _, err := a.leave(ctx, qv.own, qv.first); err != nil {
 		return backend.Lease{}, err
 	}
-	if qv.first == nil || a.reader { // the owner is spent, or may have seen a waiter
+	// The owner is spent, or it is a reader, whose first rival may be only a waiter.
+	if qv.first == nil || a.reader {
 		return backend.Lease{}, backend.ErrHeld
 	}
 	return backend.Lease{Key: want.Key, Token: qv.first.token(), Shared: qv.first.isReader() && !qv.first.Revoked}, backend.ErrHeld
 }
 
-// grant returns the lease of the holder in v, with the term that is left of it at start. renewed is
-// as in enter; if it is zero, grant starts the term anew.
+// grant returns the lease of the holder in v, with the part of its term that is left at start.
+// renewed is as in ensureEntry; if it is zero, grant starts the term anew.
 func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start, renewed time.Time) (backend.Lease, error) {
 	e := v.own
 	told := e.ownerMayKnowToken(a.grantedRevision)
@@ -226,8 +234,9 @@ func (a *attempt) grant(ctx context.Context, v *view, want backend.Lease, start,
 	return want, nil
 }
 
-// Renew takes a read and a keep-alive, and writes nothing unless the term or the token changes.
-// Behind etcd's gRPC proxy, and while the leader answers no keep-alive, it moves the entry to a new etcd lease.
+// Renew sends a read and a keep-alive, and writes nothing unless the term or the token changes.
+// Behind etcd's gRPC proxy, or while the leader answers no keep-alive, it moves the entry to a new
+// etcd lease instead.
 func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -241,7 +250,8 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	return b.wrapError(ctx, "renew", held.Key, err)
 }
 
-// extend raises the holder's token to l.Token, and starts its term anew unless it is renewed.
+// extend raises the holder's token to l.Token. Unless renewed is true, it also starts the term
+// anew.
 func (a *attempt) extend(ctx context.Context, v *view, l backend.Lease, renewed bool) (*entry, error) {
 	return a.update(ctx, v, func(e *entry, raftTerm uint64) error {
 		if l.Token > e.token() {
@@ -281,8 +291,8 @@ func (a *attempt) restartTerm(ctx context.Context, e *entry, ttl seconds, raftTe
 	return nil
 }
 
-// prolong reports whether the etcd lease of e's term lasts ttl from now. It keeps that lease alive
-// only if it has this length.
+// prolong sends a keep-alive for the etcd lease of e's term, if the length of that lease is ttl. In
+// either case it reports whether the lease lasts for ttl from now.
 func (a *attempt) prolong(ctx context.Context, e *entry, ttl seconds, raftTerm uint64) (lasts bool, _ error) {
 	if e.TTL != ttl {
 		left, err := a.b.cluster.timeToLive(ctx, e.Term, raftTerm)
@@ -332,9 +342,9 @@ func (a *attempt) update(ctx context.Context, v *view, edit func(e *entry, raftT
 	return nil, errUnsettled
 }
 
-// Release deletes the owner's entry, which wakes the next waiter. It works when the cluster is
-// full. If a request that it sent again finds the entry gone, an ErrLost is a
-// [backend.RepeatedError]: the first copy may have let the next owner in.
+// Release deletes the owner's entry, which wakes the next waiter. It works even when the cluster is
+// full. If Release had to repeat its request and then finds the entry gone, it wraps any ErrLost in
+// a [backend.RepeatedError], since the first request may have let the next owner in.
 func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	if err := held.Validate(); err != nil {
 		return err
@@ -351,7 +361,9 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if own == nil {
 		v, err := a.read(ctx)
 		if isPermanentError(ctx, err) && held.Token == 0 && len(a.mustRevoke) == 0 {
-			return a.finish(ctx, nil) // as with a wrong password: nothing was written, so don't make the caller try again
+			// Nothing was written, for example because of a wrong password. So don't make the
+			// caller try again.
+			return a.finish(ctx, nil)
 		}
 		if err != nil {
 			return err
@@ -363,7 +375,8 @@ func (a *attempt) release(ctx context.Context, held backend.Lease) error {
 	if err != nil || d.deleted {
 		return err
 	}
-	if a.reader && d.taken && held.Token != 0 { // perhaps it has seen a writer that waits for other readers
+	// The entry that the reader saw may be a writer that only waits for other readers.
+	if a.reader && d.taken && held.Token != 0 {
 		v, err := a.b.lock(held.Key, "").read(ctx)
 		if err != nil {
 			return err
@@ -390,7 +403,8 @@ type leaveResult struct {
 // leave deletes the owner's entry, if own is not nil, and ends the attempt.
 func (a *attempt) leave(ctx context.Context, own, first *entry) (d leaveResult, _ error) {
 	var park leaseID
-	var unanswered int64 // the revision of creation of an entry whose deletion got no answer
+	// unanswered is the create revision of an entry whose deletion got no answer.
+	var unanswered int64
 	for round := 0; own != nil; round++ {
 		if round == maxRounds {
 			return d, errUnsettled

@@ -18,10 +18,14 @@ import (
 // A reader does not see the other readers. So the rules are the same for every owner: it holds the
 // lock if its entry is the oldest that it sees.
 type lock struct {
-	b      *Backend
-	keys   lockKeys
-	owner  ownerDigest // empty for an operator
-	slot   slot        // for the owner's entry as a waiter or a reader; empty if it has not asked for one
+	b     *Backend
+	keys  lockKeys
+	owner ownerDigest // empty for Inspect and Revoke
+
+	// slot is where the owner's entry goes if it is a waiter or a reader. It is empty until the
+	// owner needs one.
+	slot slot
+
 	reader bool
 }
 
@@ -55,7 +59,7 @@ type view struct {
 	raftTerm   uint64
 	offset     int64
 	first      *entry // the oldest entry that the owner sees; nil if there is none
-	own        *entry // the owner's, as the holder or as a waiter; nil if it has none
+	own        *entry // the owner's entry, as holder or waiter; nil if it has none
 	entryCount int
 }
 
@@ -65,14 +69,14 @@ func (v *view) holds() bool { return v.own != nil && v.own == v.first }
 // viewOps returns the operations whose answers make a view.
 func (l lock) viewOps() []*pb.RequestOp { return l.viewOpsWith(getOldest(l.rivalRange())) }
 
-// viewOpsWith is look with another way to read the holder's entry.
+// viewOpsWith is like viewOps, but reads the holder's entry with the given operation.
 func (l lock) viewOpsWith(holder *pb.RequestOp) []*pb.RequestOp {
 	return ops(getOp(l.b.layout.offset()), getOp(l.keys.offset()), holder, getOp(l.slotKey()))
 }
 
 const viewOpCount = 4
 
-// decodeView decodes a response that ends with the answers to look.
+// decodeView decodes a response that ends with the answers to viewOps.
 func (l lock) decodeView(resp *pb.TxnResponse) (*view, error) {
 	at := len(resp.Responses) - viewOpCount
 	shared, err1 := decodeOffset(firstKV(resp, at))
@@ -86,7 +90,7 @@ func (l lock) decodeView(resp *pb.TxnResponse) (*view, error) {
 		revision: resp.Header.Revision, raftTerm: resp.Header.RaftTerm, offset: max(shared, own),
 		first: first, entryCount: int(resp.Responses[at+2].GetResponseRange().GetCount()),
 	}
-	if !l.reader && first.belongsTo(l.owner) { // in whatever slot
+	if !l.reader && first.belongsTo(l.owner) { // a holder's entry may be in any slot
 		v.own = first
 		return v, nil
 	}
@@ -100,7 +104,7 @@ func (l lock) decodeView(resp *pb.TxnResponse) (*view, error) {
 	return v, err
 }
 
-// read is linearizable.
+// read returns a view of the lock. The read is linearizable.
 func (l lock) read(ctx context.Context) (*view, error) {
 	resp, _, err := l.b.cluster.txn(ctx, &pb.TxnRequest{Success: l.viewOps()})
 	if err != nil {
@@ -112,7 +116,7 @@ func (l lock) read(ctx context.Context) (*view, error) {
 // writeResult is the result of a conditional write.
 type writeResult struct {
 	*view         // the state afterwards
-	done     bool // the copy that was answered has made the change
+	done     bool // the answered copy of the request has made the change
 	inFlight bool // as in cluster.txn; set even after an error
 }
 
@@ -128,7 +132,7 @@ func (l lock) write(ctx context.Context, e *entry, changes ...*pb.RequestOp) (wr
 	return writeResult{v, resp.Succeeded, inFlight}, err
 }
 
-// storeOps returns the changes that write e, and that keep later tokens above its own.
+// storeOps returns the operations that write e, and that keep later tokens above e's token.
 func (l lock) storeOps(e *entry, v *view) []*pb.RequestOp {
 	changes := ops(putOp(e.key, e.encode(), e.lease))
 	switch offset := v.offsetFor(e); {

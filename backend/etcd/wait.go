@@ -11,29 +11,35 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// frontSize is how many waiters watch the whole queue. They learn of their turn from its events, so a
-// hand-over needs no request. Each of the others watches a single entry, and reads the queue when
-// that is deleted. That bounds the events that a release causes.
+// frontSize is how many waiters at the front of a queue watch the whole queue. They learn of their
+// turn from its events, so a hand-over needs no request. Each other waiter watches a single entry,
+// and reads the queue when that entry is deleted. That bounds the events that a release causes.
 //
-// A reader is never at the front, since any number of them may wait for the same entry.
+// A reader never counts as being at the front, since any number of readers may wait for the same
+// entry.
 const frontSize = 8
 
-// queueView is a view with the entries before the owner's that it has to wait for.
+// queueView is a view that also lists the entries for which the owner has to wait.
 type queueView struct {
 	*view
-	ahead []string // their keys, the nearest first, and at most front+2; nil if they were not read
+
+	// ahead has the keys of at most frontSize+2 of those entries, the nearest first. It is nil if
+	// they were not read.
+	ahead []string
 
 	offsetIsStale bool // an entry that was ahead has raised the offset since the view was read
 }
 
 func (qv queueView) atFront() bool { return len(qv.ahead) <= frontSize && !qv.own.isReader() }
 
-// listAheadOp lists the entries up to one with that revision of creation, or up to the newest.
+// listAheadOp returns the operation that lists the entries created up to the given revision. Zero
+// means up to the newest entry.
 func (a *attempt) listAheadOp(created int64) *pb.RequestOp {
 	return getNewest(a.rivalRange(), frontSize+2, created)
 }
 
-// decodeQueueView decodes a response that ends with the answers to look, perhaps after that to listAheadOp.
+// decodeQueueView decodes a response that ends with the answers to viewOps. If lookedAhead is true,
+// the answer to listAheadOp precedes them.
 func (a *attempt) decodeQueueView(resp *pb.TxnResponse, lookedAhead bool) (queueView, error) {
 	v, err := a.decodeView(resp)
 	if err != nil || !lookedAhead || v.own == nil {
@@ -44,8 +50,8 @@ func (a *attempt) decodeQueueView(resp *pb.TxnResponse, lookedAhead bool) (queue
 }
 
 // Wait joins the queue, and returns the grant when the entries before its own are gone; a reader
-// waits for no other reader. The term of that grant may be up to an eighth shorter than want.TTL. If
-// the waiter's own entry expires, as when its process is paused, Wait returns a hint.
+// waits for no other reader. The term of that grant may be up to an eighth shorter than want.TTL.
+// If the waiter's own entry expires, as when its process is paused, Wait returns a hint.
 //
 // A waiter keeps its place through an election, and through an outage of up to twice
 // Options.Timeout. If it can't watch the queue, it finds its turn when it renews its entry.
@@ -76,8 +82,8 @@ func (a *attempt) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		}
 	}
 
-	// The term has begun at the last renewal. But the limits of a hold count from Start, so that
-	// is now, and the term is shorter.
+	// The term began at the last renewal. But the limits of a hold count from Start, so set Start
+	// to now, and grant a shorter term.
 	want.Start = time.Now()
 	v := w.position.view
 	if want.Start.Sub(w.renewed) >= want.TTL/8 || v.own.TTL != roundUpToSeconds(want.TTL) {
@@ -102,7 +108,7 @@ type waiter struct {
 	*attempt
 	position queueView
 	ttl      time.Duration
-	renewed  time.Time // before the entry's lease was last kept alive
+	renewed  time.Time // a time just before the entry's lease was last kept alive
 	watch    *watch    // nil if there is none
 }
 
@@ -167,7 +173,7 @@ func (w *waiter) step(ctx context.Context) error {
 		switch {
 		case !ok:
 			w.stopWatch()
-		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision: // it may have missed something
+		case resp.Created && resp.GetHeader().GetRevision() > w.position.revision: // the new watch may have missed an event
 			return w.refresh(ctx)
 		case !w.position.apply(resp.Events):
 			return w.refresh(ctx)
@@ -176,8 +182,9 @@ func (w *waiter) step(ctx context.Context) error {
 	}
 }
 
-// renewEvery is short at the front, so that little of the term is used up when the turn comes,
-// unless a renewal takes writes. It also bounds the delay that a silent watch causes.
+// renewEvery returns the interval between renewals of the waiter's entry. It is short at the front
+// of the queue, so that little of the term is used up when the turn comes, unless a renewal needs
+// writes. It also bounds the delay that a silent watch causes.
 func (w *waiter) renewEvery() time.Duration {
 	every := min(w.ttl/3, 5*time.Second)
 	if w.position.atFront() && w.b.cluster.canKeepAlive() {
@@ -186,14 +193,16 @@ func (w *waiter) renewEvery() time.Duration {
 	return max(every, 500*time.Millisecond) // no lease is shorter than a second
 }
 
-// watchTarget returns the key or the prefix to watch. Any entry ahead will do, since all of them have to go.
+// watchTarget returns the key or the prefix to watch. Any entry ahead will do, since all of them
+// have to go.
 func (w *waiter) watchTarget() (key string, isPrefix bool) {
 	switch {
 	case w.position.atFront():
 		return w.keys.queue(), true
 	case w.position.own.isReader():
 		return w.position.ahead[0], false
-	default: // when this one is released, the waiter moves to the front while others have their turns
+	// When this entry is released, the waiter moves to the front while others have their turns.
+	default:
 		return w.position.ahead[frontSize-1], false
 	}
 }
@@ -214,8 +223,10 @@ func (w *waiter) refresh(ctx context.Context) error {
 	return w.updatePosition(resp)
 }
 
-// refreshOps leaves out the holder's entry, for which etcd would load the whole queue. So the view
-// has a first entry only if that is the owner's. But a reader that saw none would hold the lock.
+// refreshOps returns the operations that read the waiter's position. For a writer they leave out
+// the holder's entry, for which etcd would load the whole queue, so the view has a first entry only
+// if it is the owner's. A reader can't leave it out, since a reader that sees no rival counts as a
+// holder.
 func (w *waiter) refreshOps() []*pb.RequestOp {
 	look := w.viewOps()
 	if !w.reader {
@@ -231,7 +242,8 @@ func (w *waiter) updatePosition(resp *pb.TxnResponse) error {
 	switch {
 	case err != nil:
 		return err
-	case qv.own != nil && qv.own.createRevision != w.position.own.createRevision: // a late request has made it, after the first had expired
+	// A late request has made this entry, after the original entry had expired.
+	case qv.own != nil && qv.own.createRevision != w.position.own.createRevision:
 		qv.own = nil
 	case qv.ahead != nil && len(qv.ahead) == 0:
 		qv.first = qv.own
@@ -247,9 +259,13 @@ func (w *waiter) renew(ctx context.Context) error {
 		return err
 	}
 	if !slices.Equal(before, w.position.ahead) {
-		w.stopWatch() // it has not reported that yet, and a new one shows whether the stream is silent
+		// The watch has not reported this change yet. A new watch shows whether the stream has gone
+		// silent.
+		w.stopWatch()
 	}
-	err := errNoKeepAlive // a late rebind would undo a keep-alive
+	// Send no keep-alive while an earlier rebind may still arrive, since that would undo the
+	// keep-alive.
+	err := errNoKeepAlive
 	if !w.mustWrite {
 		_, err = w.b.cluster.keepAlive(ctx, w.position.own.lease, w.position.raftTerm)
 	}
@@ -269,7 +285,7 @@ func (w *waiter) renew(ctx context.Context) error {
 	return nil
 }
 
-// rebind moves the waiter's entry to a new etcd lease. It keeps its place.
+// rebind moves the waiter's entry to a new etcd lease. The entry keeps its place in the queue.
 func (w *waiter) rebind(ctx context.Context) error {
 	own := w.position.own
 	if err := w.newLease(ctx, own.TTL); err != nil {

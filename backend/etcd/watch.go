@@ -16,11 +16,12 @@ type watch struct {
 	key      string
 	isPrefix bool
 
-	// The first response says from which revision on the watch reports. The channel is closed when
-	// the watch has ended by itself, so it never has a gap. While there is no stream, it is silent.
+	// responses receives the server's responses. The first says from which revision on the watch
+	// reports. The channel is closed when the watch has ended by itself, so the events never have a
+	// gap. Nothing arrives while there is no stream.
 	responses chan *pb.WatchResponse
 
-	id int64 // on its stream; only watchStream uses it
+	id int64 // the watch's ID on its stream; only watchStream uses it
 }
 
 // watcher carries all watches of a backend on one gRPC stream, which stays open when it is idle,
@@ -37,8 +38,8 @@ type watcher struct {
 	wg      sync.WaitGroup
 
 	mu      sync.Mutex
-	added   []*watch           // not yet sent
-	removed []*watch           // sent, and not yet cancelled
+	added   []*watch           // watches that were not sent yet
+	removed []*watch           // watches that were sent, and have yet to be cancelled
 	cancel  context.CancelFunc // ends run; nil if that is not running
 	closed  bool
 }
@@ -112,7 +113,8 @@ func (w *watcher) run(ctx context.Context) {
 	}
 }
 
-// keepRunning reports whether run has to open another stream, and otherwise notes its end.
+// keepRunning reports whether run has to open another stream. If not, it records that run has
+// ended.
 func (w *watcher) keepRunning(may bool) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -144,7 +146,8 @@ func (w *watcher) serve(ctx context.Context) {
 	defer receiver.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	silence := time.AfterFunc(w.timeout/2, cancel) // runs while an answer is due
+	// This timer runs while the server owes an answer.
+	silence := time.AfterFunc(w.timeout/2, cancel)
 	defer silence.Stop()
 	stream, done, err := w.open(ctx)
 	defer done()
@@ -194,8 +197,8 @@ func (w *watcher) serve(ctx context.Context) {
 type watchStream struct {
 	stream   pb.Watch_WatchClient
 	watches  map[int64]*watch
-	creating *watch // sent, and not yet confirmed
-	unwanted bool   // creating was removed meanwhile
+	creating *watch // the watch that was sent, and is not confirmed yet
+	unwanted bool   // that watch was removed meanwhile
 }
 
 // create watches from the current revision. A watch from an earlier one would get its events up to

@@ -14,9 +14,10 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// check is Backend.Check. It runs the self-test of package cas, which locks do without, since the
-// API server is known to keep conditions. A Role that names its Leases forbids that test, so then
-// it asks the server whether the user may lock any of them.
+// check implements Backend.Check. It runs the self-test of package cas, which ordinary locking
+// skips, since the API server is known to honor the conditions of writes. A Role that lists its
+// Leases by name forbids that test. In that case check asks the server whether the user may lock
+// any of those Leases.
 func (s *store) check(ctx context.Context) error {
 	tested, err := cas.New(s, &cas.Options{Timeout: s.opts.Timeout, Retain: -1})
 	if err != nil {
@@ -27,7 +28,7 @@ func (s *store) check(ctx context.Context) error {
 		return nil
 	}
 	if e, ok := err.(*backend.Error); ok {
-		return e.Err // the caller names the verb and the node
+		return e.Err // the caller adds the operation and the node
 	}
 	return err
 }
@@ -42,8 +43,8 @@ func (s *store) mayLockNamedLease(ctx context.Context) bool {
 	return err == nil && allowNamedLease(review.Status.ResourceRules)
 }
 
-// allowNamedLease reports whether rules name a Lease that the user may get and change. It need not
-// be allowed to create it: a chart may have done that.
+// allowNamedLease reports whether rules name a Lease that the user may get and change. The user
+// need not be allowed to create the Lease, since a chart may have done that.
 func allowNamedLease(rules []authorizationv1.ResourceRule) bool {
 	has := func(list []string, item string) bool {
 		return slices.Contains(list, item) || slices.Contains(list, "*")

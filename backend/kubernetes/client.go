@@ -21,15 +21,17 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// client sends requests for the Leases of a namespace. It uses client-go's REST client with a scheme
-// of its own, since the clientset would link every API group into the program.
+// client sends requests for the Leases of a namespace. It uses client-go's REST client with a
+// scheme of its own, since the clientset would link every API group into the program.
 type client struct {
 	rest      *rest.RESTClient
 	namespace string
 	throttle  throttle
 	inFlight  *limit.Limiter
 	conns     *connrotation.ConnectionTracker
-	deadAfter time.Duration // of silence, the connections are replaced
+
+	// deadAfter is the time without any reply after which the connections are replaced.
+	deadAfter time.Duration
 
 	lifetime    context.Context // ends with Close
 	endLifetime context.CancelFunc
@@ -37,18 +39,21 @@ type client struct {
 
 	mu          sync.Mutex
 	silentSince time.Time // when the first request after the last reply was sent; zero if there is none
-	lastReply   time.Time // or when the connections were replaced
+
+	// lastReply is when the last reply arrived, or when the connections were last replaced.
+	lastReply time.Time
 }
 
 // maxInFlight keeps the requests and the watches within the 100 streams of one HTTP/2 connection.
 // net/http dials for each request that finds no free stream, so a burst would open hundreds.
 const maxInFlight = 64
 
-// finishWithin is the time, counted from its start, for which a request may go on after its caller
-// has cancelled the call. To end it costs a connection of HTTP/1, and the API server logs an error.
+// finishWithin is how long a request may run, counted from its start, if its caller has cancelled
+// the call. Cancelling the request itself would cost an HTTP/1 connection, and the API server would
+// log an error.
 //
-// A deadline ends the request at once. Deadlines pass when the server is behind, and the requests
-// that nobody awaits would then make the next callers miss their deadlines too.
+// A deadline ends the request at once. Deadlines pass when the server is overloaded, and the
+// requests that nobody awaits would then make the next callers miss their deadlines too.
 const finishWithin = time.Second
 
 var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
@@ -60,7 +65,8 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	}
 	c := &client{namespace: namespace, inFlight: limit.Fixed(maxInFlight), conns: connrotation.NewConnectionTracker(), deadAfter: timeout / 2}
 
-	own := *config // rest.CopyConfig writes to the original's ExecProvider
+	// Copy by hand, since rest.CopyConfig writes to the original's ExecProvider.
+	own := *config
 	own.APIPath = "/apis"
 	own.ContentConfig = rest.ContentConfig{
 		GroupVersion: &coordinationv1.SchemeGroupVersion, ContentType: runtime.ContentTypeJSON, AcceptContentTypes: runtime.ContentTypeJSON,
@@ -95,14 +101,14 @@ func newClient(config *rest.Config, namespace string, timeout time.Duration) (*c
 	return c, nil
 }
 
-// leaseRequest begins a request. client-go's retries are off: they would pause a renewal for a second
-// after a broken connection, and keep a 429 from the other requests.
+// leaseRequest begins a request for Leases. It turns off client-go's retries, which would pause a
+// renewal for a second after a broken connection, and hide a 429 from the other requests.
 func (c *client) leaseRequest(method string) *rest.Request {
 	return c.rest.Verb(method).Namespace(c.namespace).Resource("leases").MaxRetries(0)
 }
 
-// headerKeeper stores the header of a reply where the request's context says, since the REST client
-// does not return it.
+// headerKeeper is a transport that stores the header of each reply in the variable that was passed
+// to keepHeader. The REST client does not return that header.
 type headerKeeper struct{ next http.RoundTripper }
 
 type headerKey struct{}
@@ -121,8 +127,8 @@ func keepHeader(ctx context.Context, header *http.Header) context.Context {
 	return context.WithValue(klog.NewContext(ctx, klog.Logger{}), headerKey{}, header)
 }
 
-// sendRequest returns the reply to a request for key, and its Date even with an error. It repeats the
-// request after a 429. The key may be empty.
+// sendRequest sends a request for key, which may be empty, and repeats it after a 429. It returns
+// the reply and the time in its Date header. That time is set even with an error.
 func sendRequest[T any, P interface {
 	*T
 	runtime.Object
@@ -140,8 +146,8 @@ func sendRequest[T any, P interface {
 	}
 }
 
-// sendOnce sends a request once. It uses a goroutine, since the request may outlast its caller, and a
-// credential plugin ignores ctx. That goroutine keeps the slot, so requests don't pile up.
+// sendOnce sends a request once. It uses a goroutine, since the request may outlast its caller, and
+// a credential plugin ignores ctx. That goroutine keeps the slot, so requests don't pile up.
 func (c *client) sendOnce(ctx context.Context, r *rest.Request, reply runtime.Object) (http.Header, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -211,7 +217,7 @@ func (c *client) noteSilence(sent time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	since := c.silentSince
-	if !sent.After(c.lastReply) { // this request has waited ever since
+	if !sent.After(c.lastReply) { // this request has been waiting since the last reply
 		since = c.lastReply
 	}
 	if !since.IsZero() && time.Since(since) >= c.deadAfter {

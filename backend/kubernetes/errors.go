@@ -27,9 +27,9 @@ func statusOf(err error) metav1.Status {
 	return metav1.Status{}
 }
 
-// isAboutLease reports whether the API server itself gave the reply, and means the Lease. The same
-// codes also come from proxies, and for a namespace or a quota. A delete's failed precondition
-// names the kind, and other replies the resource.
+// isAboutLease reports whether the reply comes from the API server itself, and is about the Lease.
+// Proxies use the same status codes, and so do errors about a namespace or a quota. A delete's
+// failed precondition names the kind (Lease), and other replies name the resource (leases).
 func isAboutLease(err error) bool {
 	details := statusOf(err).Details
 	if details == nil || apierrors.IsUnexpectedServerError(err) {
@@ -49,7 +49,8 @@ func isConflict(err error) bool {
 	return status.Code == http.StatusConflict && isAboutLease(err)
 }
 
-// lacksRight tells a refusal for want of a Role from one by a quota or an admission policy.
+// lacksRight reports whether a request was refused because no Role allows it, rather than by a
+// quota or an admission policy.
 func lacksRight(err error) bool {
 	status := statusOf(err)
 	return status.Code == http.StatusForbidden && strings.Contains(status.Message, ` resource "leases" in API group`)
@@ -64,13 +65,14 @@ func wantsTLS(status metav1.Status) bool {
 
 const notAPIServerFormat = "the reply does not come from a Kubernetes API server: check the server's address: %w"
 
-// markError adds to err what callers of the backend look for, or what to do about it.
+// markError marks err as ErrFull or ErrUnavailable where that applies, or adds advice on how to fix
+// its cause.
 func markError(err error) error {
 	if err == nil {
 		return nil
 	}
 	status := statusOf(err)
-	// These two have no reason of their own.
+	// These two errors have no Reason of their own, so only their messages identify them.
 	overQuota := status.Code == http.StatusForbidden && strings.Contains(status.Message, "exceeded quota")
 	outOfSpace := status.Code == http.StatusInternalServerError && strings.Contains(status.Message, "database space exceeded")
 	if overQuota || outOfSpace {
@@ -99,7 +101,7 @@ func markError(err error) error {
 			return fmt.Errorf("%w; bind the Role of doc/stores/kubernetes.md to this user", err)
 		}
 	case http.StatusRequestTimeout, http.StatusTooManyRequests,
-		http.StatusConflict, // with another write to a quota
+		http.StatusConflict, // a conflict with another write to a quota
 		http.StatusGone,     // a list or a watch has fallen behind
 		http.StatusInternalServerError, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
 		return backend.Unavailable(err)
@@ -107,21 +109,21 @@ func markError(err error) error {
 	return err
 }
 
-// denialGrace is how long reads have to be denied before that counts as lasting. It is less than
-// the default of mutex.Options.Patience.
+// denialGrace is how long reads have to be denied before the denial counts as permanent. It is less
+// than the default of mutex.Options.Patience.
 const denialGrace = 30 * time.Second
 
-// denialTracker tells a denial that may pass from one that lasts. A client that is denied from its first
-// read on is most likely set up wrongly, so none of its denials passes.
+// denialTracker distinguishes temporary denials from permanent ones. A client that is denied from
+// its first read on is most likely misconfigured, so all its denials count as permanent.
 type denialTracker struct {
 	mu                sync.Mutex
-	everAccepted      bool      // the server has accepted the credentials once
-	graceEnds         time.Time // the end of the grace
-	lastReadNotDenied bool      // the last read was not denied, so a denial begins a grace
+	everAccepted      bool // the server has accepted the credentials once
+	graceEnds         time.Time
+	lastReadNotDenied bool // if set, the next denial begins a grace period
 }
 
-// markError is the function mark, and also marks credentials that have stopped working as an outage. The
-// reply to an expired token does not differ from that to a wrong one.
+// markError is like the function markError, but also reports an outage if credentials that worked
+// before are refused. The server's reply is the same for an expired token as for a wrong token.
 func (d *denialTracker) markError(err error) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -133,12 +135,13 @@ func (d *denialTracker) markError(err error) error {
 	return markError(err)
 }
 
-// mayBeTemporary notes the result of a read of key, and reports whether it is a denial by an API server
-// that may just have started. That answers 403 until it has read the Roles.
+// mayBeTemporary records the result of a read of key, and reports whether it is a denial by an API
+// server that may just have started. Such a server answers 403 until it has read the Roles.
 func (d *denialTracker) mayBeTemporary(key string, err error) bool {
 	denied := apierrors.IsUnauthorized(err) || apierrors.IsForbidden(err)
 	if denied && strings.HasPrefix(key, "distmutex-") {
-		return false // a Role that names its Leases forbids the backend's own records for good
+		// A Role that lists its Leases by name always forbids the backend's own records.
+		return false
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

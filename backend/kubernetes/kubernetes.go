@@ -6,9 +6,9 @@
 // program can move from one to the other pod by pod. Other people's labels, annotations and owner
 // references on a Lease are kept.
 //
-// A lock needs the verbs get, create, and patch or update on its Lease. The Role in the folder deploy
-// also has those for waking waiters and for removing unused Leases. Package cas has the rules of the
-// locks.
+// A lock needs the verbs get, create, and patch or update on its Lease. The Role in the folder
+// deploy also grants the verbs for waking waiters and for removing unused Leases. Package cas
+// describes how the locks behave.
 //
 // No lock can keep a paused process from acting late. See package fencing.
 package kubernetes
@@ -32,8 +32,8 @@ import (
 // Options configure the backend. Nil and zero values mean the defaults.
 type Options struct {
 	// Identity names this process in the holderIdentity of the Leases that it holds, in at most 253
-	// bytes of printable text. It need not be unique. The default is the host's name, which in a pod
-	// is the pod's.
+	// bytes of printable text. It need not be unique. The default is the host name, which in a pod
+	// is the pod's name.
 	Identity string
 
 	// Skew is the largest difference between the clocks of the cluster's API servers, and of any
@@ -44,7 +44,8 @@ type Options struct {
 	// only after it has seen it for a whole term, and deletes no Leases.
 	Skew time.Duration
 
-	// Name names the cluster in errors. The default is "Kubernetes namespace" and the namespace.
+	// Name names the cluster in errors. The default is "Kubernetes namespace" followed by the
+	// namespace.
 	Name string
 
 	// Timeout limits each request, including a pause that the server has asked for. The default is
@@ -52,12 +53,13 @@ type Options struct {
 	Timeout time.Duration
 
 	// Retain is how long the Lease of an unused key is kept, as in [cas.Options]. The default is 10
-	// minutes. If it is negative, Leases are never deleted. A Lease that another program has created,
-	// or has added metadata to, is always kept.
+	// minutes. If it is negative, Leases are never deleted. A Lease that another program has
+	// created, or has added metadata to, is always kept.
 	Retain time.Duration
 
-	// Report receives the errors that no caller sees: those of watches, and of deleting unused
-	// Leases. Locks work in spite of them. It must not block. If it is nil, they are dropped.
+	// Report receives the errors that no caller sees, which come from watches and from deleting
+	// unused Leases. Locks work in spite of these errors. Report must not block. If it is nil, the
+	// errors are dropped.
 	Report func(error)
 }
 
@@ -65,8 +67,8 @@ const (
 	maxIdentityBytes = 253
 	maxSkew          = time.Hour
 
-	// minPollPause is the shortest pause of a waiter whose watch has failed. An API server is shared, and
-	// slower than a database.
+	// minPollPause is the shortest pause of a waiter whose watch has failed. An API server is
+	// shared, and slower than a database.
 	minPollPause = 50 * time.Millisecond
 )
 
@@ -98,7 +100,7 @@ func New(config *rest.Config, namespace string, o *Options) (*cas.Backend, error
 	namespace = strings.Clone(namespace)
 	opts.Identity = strings.Clone(opts.Identity)
 	if opts.Identity == "" {
-		host, _ := os.Hostname() // only people read it
+		host, _ := os.Hostname() // an error does no harm: the identity is only for display
 		opts.Identity = cmp.Or(host, "distmutex")
 	}
 	opts.Skew = cmp.Or(opts.Skew, time.Second)

@@ -30,8 +30,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// fakeAPIServer is enough of an API server to lock, in memory. It is for timing and for rare replies;
-// test/stores/kubernetes checks the rest on a real server.
+// fakeAPIServer implements, in memory, the part of an API server that locks need. It serves tests
+// of timing and of rare replies; test/stores/kubernetes checks the rest on a real server.
 type fakeAPIServer struct {
 	mu        sync.Mutex
 	leases    map[string]coordinationv1.Lease
@@ -82,7 +82,7 @@ func (f *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 			return response, err
 		}
 	}
-	if r.URL.Query().Has("watch") { // it reports no change
+	if r.URL.Query().Has("watch") { // the fake watch never reports a change
 		response := newResponse(http.StatusOK, "application/json", nil)
 		body, w := io.Pipe()
 		context.AfterFunc(r.Context(), func() { w.Close() })
@@ -111,7 +111,7 @@ func (f *fakeAPIServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	case sent.ResourceVersion != l.ResourceVersion:
 		return errorResponse(apierrors.NewConflict(leasesResource, sent.Name, errors.New("modified"))), nil
 	default:
-		_ = json.Unmarshal(body, &l) // merges
+		_ = json.Unmarshal(body, &l) // decoding into l merges the patch
 		f.writes++
 		l.APIVersion, l.Kind, l.ResourceVersion = "coordination.k8s.io/v1", "Lease", strconv.Itoa(f.writes)
 		f.leases[l.Name] = l
@@ -289,7 +289,7 @@ func TestErrorsAreClassed(t *testing.T) {
 		name     string
 		response *http.Response
 		err      error
-		want     error // nil: unmarked
+		want     error // nil if the error must have no mark
 	}{
 		{"400", errorResponse(apierrors.NewBadRequest("bad")), nil, nil},
 		{"404 of a proxy is no missing Lease", proxy(404), nil, nil},
@@ -318,8 +318,7 @@ func TestErrorsAreClassed(t *testing.T) {
 	}
 }
 
-// An API server that starts answers 403 until it has read the Roles, and client-go replaces a
-// plugin's credentials only after a 401.
+// The error says so if the address leads to something other than an API server, or lacks https://.
 func TestWrongKindOfServerIsNamed(t *testing.T) {
 	for want, answer := range map[string]func() *http.Response{
 		"check the server's address: the server could not find": func() *http.Response { return newResponse(404, "text/plain", []byte("404 page not found")) },
@@ -347,7 +346,9 @@ func TestLockWaitsOutOnlyDenialsThatMayBeTemporary(t *testing.T) {
 			return apierrors.NewForbidden(leasesResource, "k", errors.New("no Role"))
 		},
 	} {
-		// deny lets the server be unreachable for a time, and then deny a method for another.
+		// deny makes the server unreachable for the duration down, and then makes it deny one HTTP
+		// method for the duration denied. An API server that starts answers 403 until it has read
+		// the Roles, and client-go replaces a plugin's credentials only after a 401.
 		deny := func(f *fakeAPIServer, method string, down, denied time.Duration) {
 			began := time.Now()
 			f.setIntercept(func(r *http.Request) (*http.Response, error) {
@@ -360,7 +361,8 @@ func TestLockWaitsOutOnlyDenialsThatMayBeTemporary(t *testing.T) {
 				return nil, nil
 			})
 		}
-		// lock checks that a Lock ends after about the given time, with the denial or without an error.
+		// lock checks that a Lock ends after about the given time, with the denial or without an
+		// error.
 		lock := func(t *testing.T, b *cas.Backend, after time.Duration, denied bool) {
 			t.Helper()
 			s, err := mutex.NewSession(b, nil)
@@ -466,7 +468,7 @@ func TestDateHeaderIsTheStoresClock(t *testing.T) {
 	for _, skew := range []time.Duration{0, 5 * time.Second, -1} {
 		runInBubble(t, fmt.Sprint("Skew ", skew), func(t *testing.T) {
 			f := newFakeAPIServer()
-			try := func() error { // as a new process
+			try := func() error { // each try acts as a new process
 				_, err := mustOpen(t, f.config(), &Options{Skew: skew}).Acquire(t.Context(), newLease("k", "next"))
 				return err
 			}
@@ -573,7 +575,8 @@ func TestCallEndsWhileTheTransportIgnoresItsContext(t *testing.T) {
 	})
 }
 
-// contextEndingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+// contextEndingWith returns a context that ends after d, with context.Canceled or
+// context.DeadlineExceeded.
 func contextEndingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
 	if err == context.DeadlineExceeded {
 		return context.WithTimeout(ctx, d)
@@ -668,7 +671,8 @@ func TestSilentConnectionIsReplaced(t *testing.T) {
 	wantErrorIs(t, get(time.Minute), nil)
 	gone.Store(true)
 	wantErrorIs(t, get(100*time.Millisecond), context.DeadlineExceeded)
-	// After a stall, that request may not have been sent. client-go by itself would need 45 s.
+	// If the machine has stalled, that request may not have been sent, so keep trying. client-go by
+	// itself would need 45 s to replace the connection.
 	for began := time.Now(); get(time.Second) != nil; time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > 30*time.Second {
 			t.Fatal("the connection was not replaced")

@@ -18,7 +18,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// This file has what is stored in a Lease. It is a released format: see doc/dev/formats/objects.md.
+// This file defines what is stored in a Lease. It is a released format, so all clients must agree
+// on the constants below: see doc/dev/formats/objects.md.
 const (
 	formatVersion = "1"
 
@@ -37,7 +38,8 @@ var nonNameChars = regexp.MustCompile(`[^a-z0-9]+`)
 
 // LeaseName returns the name of the Lease that holds the lock of key. That is the key itself, if it
 // is a valid name (at most 253 lower-case letters, digits, dashes and dots, as in DNS) and does not
-// begin with "distmutex.". Any other key gets that prefix, its readable part, and a digest.
+// begin with "distmutex.". For any other key, the name consists of that prefix, a readable part of
+// the key, and a digest.
 func LeaseName(key string) string {
 	if !strings.HasPrefix(key, digestPrefix) && len(validation.IsDNS1123Subdomain(key)) == 0 {
 		return key
@@ -61,24 +63,26 @@ func keyOf(l *coordinationv1.Lease) (string, bool) {
 	return key, err == nil && l.Annotations[recordAnnotation] != "" && LeaseName(key) == l.Name
 }
 
-// leaseVersion identifies one state of a Lease, and has what a write needs to know about that state.
-// Package cas passes it from the read to the write as text, so the store needs no cache.
+// leaseVersion identifies one state of a Lease, and has what a write needs to know about that
+// state. Package cas passes it from the read to the write as text, so the store needs no cache.
 type leaseVersion struct {
-	UID             types.UID // a restored cluster can repeat a ResourceVersion
+	// UID is needed because a restored cluster can repeat a ResourceVersion.
+	UID types.UID
+
 	ResourceVersion string
 
-	Stamp       string // of the record's term
+	Stamp       string // the stamp of the record's term
 	Shown       string // the record's owner, if the spec shows it as the holder
 	Transitions int32
-	Shared      bool // another program has an interest in the Lease
+	Shared      bool // another program has created, holds or has added metadata to the Lease
 }
 
 func (v leaseVersion) String() string {
-	text, _ := json.Marshal(v) // its fields can't fail
+	text, _ := json.Marshal(v) // encoding these fields can't fail
 	return string(text)
 }
 
-// parseVersion returns the zero version for the empty text.
+// parseVersion is the inverse of leaseVersion.String. It returns the zero value for the empty text.
 func parseVersion(text string) (v leaseVersion, err error) {
 	if text != "" {
 		err = json.Unmarshal([]byte(text), &v)
@@ -108,7 +112,7 @@ func entryOf(l *coordinationv1.Lease) (cas.Entry, error) {
 			Holder: holder, Stamp: string(l.UID) + string(spec), Length: time.Duration(valueOf(l.Spec.LeaseDurationSeconds)) * time.Second,
 		}
 	}
-	const ours = 2 // labels, and annotations
+	const ours = 2 // this package sets two labels and two annotations
 	v.Shared = e.Foreign.Holder != "" || l.Labels[creatorLabel] != creatorName ||
 		len(l.Labels) > ours || len(l.Annotations) > ours || len(l.OwnerReferences) > 0 || len(l.Finalizers) > 0
 	e.Version = v.String()
@@ -122,8 +126,8 @@ func valueOf[T any](p *T) (v T) {
 	return v
 }
 
-// fieldsToWrite returns the fields that a write sets: the whole Lease if old is zero, and otherwise a JSON
-// merge patch that applies only to old.
+// fieldsToWrite returns the fields that a write sets: the whole Lease if old is zero, and otherwise
+// a JSON merge patch that applies only to old.
 func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o *Options) *coordinationv1.Lease {
 	l := &coordinationv1.Lease{ObjectMeta: metav1.ObjectMeta{
 		Name: LeaseName(key), UID: old.UID, ResourceVersion: old.ResourceVersion,
@@ -138,7 +142,8 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 	case term.Owner == "":
 		l.Spec.HolderIdentity = new("")
 	case term.Foreign, term.Stamp == old.Stamp:
-		// The write is a waiter's or a description. To leader election, a new spec would be a renewal.
+		// The write comes from a waiter or from Describe. Leave the spec alone, since leader
+		// election would take a new spec for a renewal.
 	default:
 		now := metav1.NowMicro()
 		l.Spec.RenewTime = &now
@@ -146,7 +151,7 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 		if old.Shown != term.Owner {
 			l.Spec.HolderIdentity = new(o.Identity + "_" + term.Owner)
 			l.Spec.AcquireTime = &now
-			l.Spec.LeaseTransitions = new(max(old.Transitions+1, 0)) // it may overflow
+			l.Spec.LeaseTransitions = new(max(old.Transitions+1, 0)) // the count may overflow
 			if created {
 				l.Spec.LeaseTransitions = new(int32(0))
 			}
@@ -155,8 +160,9 @@ func fieldsToWrite(key string, old leaseVersion, record []byte, term cas.Term, o
 	return l
 }
 
-// leaseSeconds returns how long leader election has to wait after it has seen a term begin. It
-// compares renewTime in whole seconds, and so can miss a renewal that came a second later.
+// leaseSeconds returns how long leader election has to wait after it has seen a term begin. It adds
+// a second, because leader election compares renewTime in whole seconds, and so can miss a renewal
+// that came up to a second later.
 func leaseSeconds(term cas.Term, skew time.Duration) int32 {
 	d := term.Length
 	if term.Park > 0 {

@@ -71,7 +71,7 @@ func TestLeaseOfFormat1IsRead(t *testing.T) {
 		wantErrorIs(t, err, backend.ErrHeld)
 		wantErrorIs(t, b.Renew(t.Context(), newLease("k", "a")), nil)
 
-		synctest.Wait() // for the sweep, which writes too
+		synctest.Wait() // wait for the sweep, which writes too
 		f.leases["k"].Labels[formatLabel] = "2"
 		_, err = b.Acquire(t.Context(), newLease("k", "b"))
 		wantErrorIs(t, err, cas.ErrBadRecord)
@@ -86,7 +86,7 @@ func TestSpecCoversTheTermAndThePark(t *testing.T) {
 		step := func(what string, err error, holder string, seconds, transitions int32, renewed time.Duration) {
 			t.Helper()
 			wantErrorIs(t, err, nil)
-			synctest.Wait() // for the sweep, which writes too
+			synctest.Wait() // wait for the sweep, which writes too
 			spec := f.leases["k"].Spec
 			got, _, _ := strings.Cut(*spec.HolderIdentity, "_")
 			if got != holder || *spec.LeaseDurationSeconds != seconds || *spec.LeaseTransitions != transitions || time.Since(spec.RenewTime.Time) != renewed {

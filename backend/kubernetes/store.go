@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// store is the Leases of a namespace as a cas.Store.
+// store implements cas.Store on the Leases of a namespace.
 type store struct {
 	*client
 	opts      Options
@@ -28,7 +28,7 @@ type store struct {
 	useUpdate atomic.Bool // the user may update Leases, but not patch them
 
 	mu      sync.Mutex
-	watches map[string]*leaseWatch // by the name of the Lease, or allLeases
+	watches map[string]*leaseWatch // keyed by the name of the Lease, or by allLeases
 }
 
 var (
@@ -97,7 +97,7 @@ func (s *store) Swap(ctx context.Context, key, version string, data []byte) (str
 	return e.Version, err
 }
 
-// Delete refuses a Lease that is not ours alone, as if it had changed.
+// Delete treats a Lease that is shared with another program as a conflict, and keeps it.
 func (s *store) Delete(ctx context.Context, key, version string) error {
 	old, err := parseVersion(version)
 	if err != nil {
@@ -117,13 +117,15 @@ func (s *store) Delete(ctx context.Context, key, version string) error {
 	}
 }
 
-// Page reads only the Leases that have our label. All pages of a list show the moment of the first,
-// so a cursor has that moment's Date before the server's token.
+// Page reads only the Leases that have our label. All pages of a list come from the snapshot of the
+// first page. So a cursor consists of that snapshot's Date, followed by the server's continue
+// token.
 func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	firstDate, token, _ := strings.Cut(q.Cursor, "|")
 	list, date, err := s.list(ctx, token)
 	if apierrors.IsResourceExpired(err) && statusOf(err).Continue != "" {
-		// The server keeps a moment for some minutes. Then it offers to go on in the present.
+		// The server keeps a snapshot for some minutes. After that, it offers a token that
+		// continues with the current data.
 		list, date, err = s.list(ctx, statusOf(err).Continue)
 	} else if token != "" {
 		date, _ = http.ParseTime(firstDate)
@@ -149,7 +151,7 @@ func (s *store) Page(ctx context.Context, q cas.PageQuery) (cas.Page, error) {
 	return page, nil
 }
 
-// list reads one page. The token is empty for the first.
+// list reads one page. The continue token is empty for the first page.
 func (s *store) list(ctx context.Context, token string) (*coordinationv1.LeaseList, time.Time, error) {
 	r := s.leaseRequest("GET").Param("labelSelector", formatLabel).Param("limit", pageSize)
 	if token != "" {

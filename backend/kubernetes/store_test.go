@@ -21,8 +21,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// listAndDelete answers lists, with 10 Leases in 200 ms, and deletes. A token is the time of its list
-// and the next name, and expires after five minutes.
+// listAndDelete answers list and delete requests. A page has 10 Leases and takes 200 ms. A continue
+// token consists of the time of its list and the next name, and expires after five minutes.
 func (f *fakeAPIServer) listAndDelete(r *http.Request) (*http.Response, error) {
 	query := r.URL.Query()
 	if query.Has("limit") && !sleep.For(r.Context(), 200*time.Millisecond) {
@@ -67,7 +67,8 @@ func (f *fakeAPIServer) listAndDelete(r *http.Request) (*http.Response, error) {
 	return newResponse(http.StatusOK, "application/json", body), nil
 }
 
-// serverWithLeases returns a server with 100 Leases that are held for a day, before 20 that are unused.
+// serverWithLeases returns a server with 100 Leases that are held for a day, and 20 unused Leases
+// whose names sort after them.
 func serverWithLeases(t *testing.T) *fakeAPIServer {
 	f := newFakeAPIServer()
 	b := mustOpen(t, f.config(), nil)
@@ -103,7 +104,8 @@ func TestShortJobsShareASweep(t *testing.T) {
 	}
 }
 
-// With a later clock, a term that was renewed since the first page would seem to have ended.
+// If a page had a later clock than its snapshot, a term that was renewed since the first page would
+// seem to have ended.
 func TestPagesHaveTheClockOfTheirSnapshot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pager := mustOpen(t, serverWithLeases(t).config(), nil).Store().(cas.Pager)

@@ -52,7 +52,9 @@ func (t *throttle) noteTerm(key string, term time.Duration) {
 		return
 	}
 	now := time.Now()
-	if len(t.held) >= t.pruneAt { // when the keys have doubled, so it takes constant time for each
+	// Prune when the number of keys has doubled, so that the amortized cost for each key is
+	// constant.
+	if len(t.held) >= t.pruneAt {
 		held := make(map[string]*heldKey)
 		maps.DeleteFunc(t.held, func(_ string, k *heldKey) bool { return !now.Before(k.ends) })
 		maps.Copy(held, t.held)
@@ -62,14 +64,16 @@ func (t *throttle) noteTerm(key string, term time.Duration) {
 	t.held[key] = &heldKey{ends: now.Add(term)}
 }
 
-// pauseIfThrottled reports whether the reply to a request for key is a 429, and then begins a pause.
+// pauseIfThrottled reports whether the reply to a request for key is a 429, and then begins a
+// pause.
 func (t *throttle) pauseIfThrottled(key string, header http.Header, err error) bool {
 	if !apierrors.IsTooManyRequests(err) {
 		return false
 	}
 	seconds, _ := strconv.ParseInt(header.Get("Retry-After"), 10, 32)
 	d := min(max(time.Duration(seconds)*time.Second, minPause), maxPause)
-	d += rand.N(d / 8) // clients that were refused together don't return together
+	// Add jitter, so that clients that were refused together don't retry together.
+	d += rand.N(d / 8)
 
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -9,8 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 )
 
-// write stores the result of change. It patches a Lease that exists, or updates it if the user may do
-// only that, which is all that the leader election of client-go needs.
+// write stores the result of fieldsToWrite. It patches a Lease that exists. If the user may not
+// patch, it updates the Lease instead, since update is all that the leader election of client-go
+// needs.
 func (s *store) write(ctx context.Context, key string, exists bool, body []byte) (*coordinationv1.Lease, error) {
 	if !exists {
 		return s.submit(ctx, key, "POST", runtime.ContentTypeJSON, body)
@@ -32,8 +33,8 @@ func (s *store) write(ctx context.Context, key string, exists bool, body []byte)
 }
 
 // update applies a merge patch to the Lease's JSON, which keeps the fields that this version of
-// client-go does not know. The resourceVersion and the UID in the patch make the update conditional,
-// and the UID also keeps it from creating a deleted Lease anew.
+// client-go does not know. The resourceVersion and the UID in the patch make the update
+// conditional, and the UID also keeps it from creating a deleted Lease anew.
 func (s *store) update(ctx context.Context, key string, patch []byte) (*coordinationv1.Lease, error) {
 	present, _, err := sendRequest[runtime.Unknown](ctx, s.client, key, s.leaseRequest("GET").Name(LeaseName(key)))
 	if err != nil {
@@ -60,6 +61,6 @@ func applyMergePatch(target, patch json.RawMessage) json.RawMessage {
 	for name, value := range changes {
 		fields[name] = applyMergePatch(fields[name], value)
 	}
-	merged, _ := json.Marshal(fields) // all values were decoded
+	merged, _ := json.Marshal(fields) // encoding can't fail, since all values were just decoded
 	return merged
 }

@@ -16,12 +16,13 @@ import (
 )
 
 const (
-	// watchLinger is how long a watch outlasts its last waiter, since a waiter leaves it for each read.
-	// It is also how long waiters poll after a watch has failed.
+	// watchLinger is how long a watch outlasts its last waiter, since a waiter leaves it for each
+	// read. It is also how long waiters poll after a watch has failed.
 	watchLinger = 5 * time.Second
 
-	// maxWatches limits the watches of single Leases. Waiters for further keys share one of all Leases,
-	// which needs more rights and brings the changes of locks that nobody here wants.
+	// maxWatches limits the watches of single Leases. Waiters for further keys share one watch of
+	// all Leases, which needs more rights and also delivers the changes of locks that this client
+	// is not waiting for.
 	maxWatches = 8
 	allLeases  = ""
 )
@@ -53,7 +54,9 @@ func (w *leaseWatch) stateOf(name string) *leaseState {
 type leaseEvent struct {
 	version string
 	turn    string // the waiter for which the key is reserved
-	vacated bool   // the key has become free by another program, which gives nobody a turn
+
+	// vacated is set if another program has freed the key, which gives no waiter a turn.
+	vacated bool
 }
 
 func eventOf(kind watch.EventType, l *coordinationv1.Lease) leaseEvent {
@@ -133,11 +136,12 @@ func (s *store) publish(w *leaseWatch, kind watch.EventType, l *coordinationv1.L
 	state.last = last
 	state.changed = make(chan struct{})
 	if kind == watch.Deleted {
-		delete(w.leases, l.Name) // its waiters return, and look again
+		delete(w.leases, l.Name) // the Lease's waiters return, and read it again
 	}
 }
 
-// runWatch is one watch, from its start until another may take its place. It was started for key.
+// runWatch runs one watch, and returns when another watch may take its place. key is the key for
+// which it was started.
 func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch) {
 	began := time.Now()
 	err := s.followWatch(ctx, watched, w)
@@ -148,7 +152,8 @@ func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch
 	if ctx.Err() == nil && err != io.EOF && s.opts.Report != nil {
 		s.opts.Report(backend.WrapError(ctx, "watch", key, s.opts.Name, markError(err)))
 	}
-	// The server ends each watch after a while. One that has lasted can be replaced at once.
+	// The server ends each watch after a while. A watch that has run for watchLinger can be
+	// replaced at once.
 	select {
 	case <-time.After(watchLinger - time.Since(began)):
 	case <-ctx.Done():
@@ -159,8 +164,8 @@ func (s *store) runWatch(ctx context.Context, key, watched string, w *leaseWatch
 	delete(s.watches, watched)
 }
 
-// followWatch publishes the states of the watched Leases until the watch ends, and returns why it did. The
-// ordinary end is io.EOF.
+// followWatch publishes the states of the watched Leases until the watch ends, and returns why it
+// did. The ordinary end is io.EOF.
 func (s *store) followWatch(ctx context.Context, watched string, w *leaseWatch) error {
 	if err := s.throttle.wait(ctx, ""); err != nil {
 		return err

@@ -23,7 +23,7 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	return results, nil
 }
 
-// Probe returns the token of each key that is locked as its stamp.
+// Probe returns a stamp for each key. The stamp of a locked key is its token.
 func (b *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err

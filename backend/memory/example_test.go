@@ -10,13 +10,13 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// reportLease asks for the key "report" for half a minute.
+// reportLease returns a request for the key "report" with a TTL of half a minute.
 func reportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 30 * time.Second, Start: time.Now()}
 }
 
 func ExampleNew() {
-	b := memory.New(&memory.Options{After: 1000}) // nil will do
+	b := memory.New(&memory.Options{After: 1000}) // the options may also be nil
 	held, err := b.Acquire(context.Background(), reportLease("anna"))
 	fmt.Println(held.Token, err)
 	// Output: 1001 <nil>
@@ -30,7 +30,7 @@ func ExampleBackend_Acquire() {
 	_, err = b.Acquire(ctx, reportLease("bert"))
 	fmt.Println(err, errors.Is(err, backend.ErrHeld))
 
-	held, err = b.Acquire(ctx, reportLease("anna")) // the reply was lost, say
+	held, err = b.Acquire(ctx, reportLease("anna")) // a retry, as after a lost reply
 	fmt.Println(held.Token, err)
 	// Output:
 	// 1 30s <nil>

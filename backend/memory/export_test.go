@@ -1,6 +1,6 @@
 package memory
 
-// Keys counts the keys that b has anything of, but for what is left of a shard's last.
+// Keys counts the keys for which b keeps state. It does not count the spare hold of each shard.
 func (b *Backend) Keys() int {
 	n := 0
 	for i := range b.shards {

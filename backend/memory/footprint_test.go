@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// A million names, with tokens, leave nothing behind, though some
-// are never released.
+// A million keys and their tokens leave nothing in memory, even though some keys are never
+// released.
 func TestAMillionKeysLeaveNoMemoryBehind(t *testing.T) {
 	b := memory.New(nil)
 	heap := func() uint64 {

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// Owners are compared whole, whatever bytes they are of.
+// Two owners are the same only if all their bytes are equal, whatever those bytes are.
 func FuzzOwners(f *testing.F) {
 	for _, s := range [][2]string{
 		{"worker-1", "worker-10"}, {"worker-10", "worker-1"}, {"", "a"}, {"a", ""}, {"a", "a\x00"}, {"\x00", "\x00\x00"},
@@ -23,7 +23,7 @@ func FuzzOwners(f *testing.F) {
 		theirs := mine
 		theirs.Owner = other
 		if mine.Validate() != nil || theirs.Validate() != nil {
-			return // FuzzValidate says when
+			return // FuzzValidate covers invalid leases
 		}
 		held, err := b.Acquire(ctx, mine)
 		if err != nil || held.Owner != owner {
@@ -58,7 +58,7 @@ func FuzzKeys(f *testing.F) {
 		first := backend.Lease{Key: key, Owner: "o1", TTL: time.Hour, Start: time.Now()}
 		second := backend.Lease{Key: other, Owner: "o2", TTL: time.Hour, Start: time.Now()}
 		if first.Validate() != nil || second.Validate() != nil {
-			return // FuzzValidate says when
+			return // FuzzValidate covers invalid leases
 		}
 		held, err := b.Acquire(ctx, first)
 		if err != nil || held.Key != key {
@@ -71,7 +71,7 @@ func FuzzKeys(f *testing.F) {
 		if err := b.Release(ctx, held); err != nil {
 			t.Errorf("Release of %q: %v", key, err)
 		}
-		if err == nil { // else it lasts an hour, and millions of them are too many
+		if err == nil { // release it, or millions of hour-long leases pile up
 			err = b.Release(ctx, beside)
 		}
 		if err != nil && !errors.Is(err, backend.ErrHeld) {
@@ -80,7 +80,8 @@ func FuzzKeys(f *testing.F) {
 	})
 }
 
-// Token floors of any size are reached exactly or refused, and what follows is above.
+// Acquire either reaches a token floor exactly or refuses it, whatever its size. The next grant has
+// a larger token.
 func FuzzTokens(f *testing.F) {
 	const most = int64(backend.MaxToken)
 	for _, s := range [][2]int64{{0, 0}, {1, 2}, {2, 1}, {-1, 5}, {most, 0}, {most - 1, most}, {most + 1, 0}, {99999999999999, 99999999999998}} {
@@ -116,7 +117,7 @@ func FuzzTokens(f *testing.F) {
 		if full := held.Token == backend.MaxToken; full == (err == nil) || err == nil && next.Token <= held.Token {
 			t.Errorf("after %d: got %d, %v", held.Token, next.Token, err)
 		}
-		if err == nil { // as above
+		if err == nil { // release it, or hour-long leases pile up
 			_ = b.Release(ctx, next)
 		}
 	})

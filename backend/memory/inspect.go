@@ -15,8 +15,8 @@ var (
 	_ backend.Lister    = (*Backend)(nil)
 )
 
-// description is a holder's account of itself. It includes the token, since the holds that share
-// a lease have different ones.
+// description is what a holder has stored about itself. It includes the token, since the holds that
+// share a lease have different tokens.
 type description struct {
 	token backend.Token
 	backend.Holder

@@ -62,7 +62,8 @@ func TestInspectSeesHolderAndQueue(t *testing.T) {
 			t.Fatal(err)
 		}
 		next := <-granted
-		inspect(backend.Inspection{Held: true, Token: 2, Left: testTTL}) // not described by the one before
+		// The previous holder's description is gone.
+		inspect(backend.Inspection{Held: true, Token: 2, Left: testTTL})
 		if err := b.Describe(t.Context(), a, who); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("Describe by the one before: %v, want ErrLost", err)
 		}

@@ -68,8 +68,8 @@ func TestARenewedLeaseEndsOnTimeToo(t *testing.T) {
 	})
 }
 
-// A hold's timer is used again for the next key. Neither a longer nor a shorter
-// term before may show.
+// The backend reuses a hold's timer for the next key. The previous term, whether longer or shorter,
+// must not change when the new hold ends.
 func TestHoldEndsOnTimeWithAReusedTimer(t *testing.T) {
 	for _, before := range []time.Duration{backend.MinTTL, backend.MaxTTL} {
 		synctest.Test(t, func(t *testing.T) {

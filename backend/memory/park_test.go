@@ -36,7 +36,8 @@ func ExampleBackend_List() {
 	// jobs/mail 1
 }
 
-// The timer follows the end of the lock both ways, so a waiter gets the key on time.
+// The timer is adjusted whether the lock's end moves earlier or later, so a waiter gets the key on
+// time.
 func TestAWaiterGetsAParkedKeyOnTime(t *testing.T) {
 	for name, c := range map[string]struct {
 		after func(*memory.Backend, backend.Lease)

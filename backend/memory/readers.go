@@ -9,17 +9,18 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// sharedOwner is the owner of a hold that readers share, so that all other calls find the key held by
-// another. They have the hold's token, and it lasts as long as the last of their terms.
+// sharedOwner is the placeholder owner of a hold that readers share, so that all other calls find
+// the key held by another owner. All readers have the hold's token, and the hold lasts until the
+// last of their terms ends.
 var sharedOwner = crand.Text()
 
 // reader is one shared lease.
 type reader struct {
-	termEnd       time.Duration // as in hold
+	termEnd       time.Duration // measured by Backend.now
 	maybeRepeated bool
 }
 
-// hasReader reports whether owner is a reader whose term lasts.
+// hasReader reports whether owner holds a shared lease that is neither expired nor revoked.
 func (h *hold) hasReader(owner string, now time.Duration) bool {
 	r, ok := h.readers[owner]
 	return ok && now < r.termEnd && !h.revoked
@@ -31,7 +32,8 @@ func (h *hold) grantShared(want backend.Lease, r reader) backend.Lease {
 		h.readers = make(map[string]reader)
 	}
 	old := h.readers[want.Owner]
-	owner := strings.Clone(want.Owner) // also for a known reader, since an assignment replaces the map's key
+	// Clone the owner even for a known reader, since an assignment replaces the map's key.
+	owner := strings.Clone(want.Owner)
 	h.readers[owner] = reader{max(old.termEnd, r.termEnd), old.maybeRepeated || r.maybeRepeated}
 	h.setOwner(sharedOwner)
 	h.termEnd = max(h.termEnd, r.termEnd)
@@ -41,7 +43,7 @@ func (h *hold) grantShared(want backend.Lease, r reader) backend.Lease {
 	return want
 }
 
-// admitReaders grants h to the readers at the head of its queue, if readers have it.
+// admitReaders grants h to the readers at the head of its queue, if readers currently hold h.
 func (b *Backend) admitReaders(h *hold) {
 	for head := h.queue.Front(); h.ownedBy(sharedOwner) && head != nil && head.Value.(*waiter).want.Reader; head = h.queue.Front() {
 		w := h.queue.Remove(head).(*waiter)
@@ -50,7 +52,7 @@ func (b *Backend) admitReaders(h *hold) {
 	}
 }
 
-// releaseReader ends the lease of a reader, and with the last one the hold.
+// releaseReader ends the lease of a reader. If that was the last reader, it also ends the hold.
 func (b *Backend) releaseReader(s *shard, h *hold, held backend.Lease, now time.Duration) {
 	r := h.readers[held.Owner]
 	if r.maybeRepeated || isAbandonedAttempt(held) {

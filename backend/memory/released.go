@@ -14,20 +14,22 @@ import (
 // attemptID identifies an owner's attempt to get a key.
 type attemptID struct{ key, owner string }
 
-// releaseRecord is when an attempt was released, and until when that is remembered, by Backend.now.
+// releaseRecord says when an attempt was released, and how long to remember that. Both times are
+// measured by Backend.now.
 type releaseRecord struct{ releasedAt, keepUntil time.Duration }
 
-// firstRequestMaxAge is less than the time after which any caller gives a request up. So a request that arrives
-// sooner after its Start is the owner's first, and callers without a network leave nothing behind.
+// firstRequestMaxAge is shorter than the time after which any caller gives up on a request. So a
+// request that arrives within this time of its Start is the owner's first request. Thus the backend
+// need not remember the releases of callers that use no network.
 const firstRequestMaxAge = time.Millisecond
 
-// mayBeRepeat reports whether a request may not be the first of its owner.
+// mayBeRepeat reports whether the owner may have sent another request before this one.
 func mayBeRepeat(want backend.Lease) bool {
 	return !want.Start.IsZero() && time.Since(want.Start) >= firstRequestMaxAge
 }
 
-// isAbandonedAttempt reports whether a Release ends an attempt whose last request may still be on its way: the
-// caller knows of no grant.
+// isAbandonedAttempt reports whether a Release ends an attempt whose last request may still be on
+// its way: the caller knows of no grant.
 func isAbandonedAttempt(held backend.Lease) bool { return held.Token == 0 && mayBeRepeat(held) }
 
 // rememberRelease refuses from now on every Acquire that began before the Release of l.
@@ -42,8 +44,8 @@ func (b *Backend) rememberRelease(s *shard, l backend.Lease, now time.Duration) 
 	b.refuseAttempt(s, attemptID{l.Key, l.Owner}, releaseRecord{now, until}, now)
 }
 
-// refuseAttempt adds r to what is remembered of an attempt. So the Release of an owner does not lift the refusal
-// that a Revoke or a Transfer has left.
+// refuseAttempt merges r into the release record of an attempt. Merging keeps the Release of an
+// owner from lifting a refusal that a Revoke or a Transfer has recorded.
 func (b *Backend) refuseAttempt(s *shard, a attemptID, r releaseRecord, now time.Duration) {
 	if s.released == nil {
 		s.released = make(map[attemptID]releaseRecord)

@@ -11,14 +11,14 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// Whatever of an attempt arrives after its Release said nil: its first request or a
-// repeat, with a floor or without.
+// Once Release has returned nil, the backend refuses every late request of that attempt: the first
+// request or a repeat, with or without a floor.
 func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	for name, granted := range map[string]bool{"and nothing was granted": false, "and a repeat was granted": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b, w := memory.New(nil), newLease("k", "late")
-				time.Sleep(100 * time.Millisecond) // in which the first request had no answer
+				time.Sleep(100 * time.Millisecond) // the first request gets no answer in this time
 				held := w
 				if granted {
 					held = mustAcquire(t, b, w)
@@ -41,7 +41,8 @@ func TestAnAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	}
 }
 
-// The first request is granted at once. The caller gives up during a second one, such as a quorum's raise.
+// The first request is granted at once. The caller gives up during a second one, such as a quorum's
+// raise.
 func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 	for name, reader := range map[string]bool{"writer": false, "reader": true} {
 		t.Run(name, func(t *testing.T) {
@@ -50,7 +51,7 @@ func TestASecondAcquireThatArrivesAfterItsReleaseIsRefused(t *testing.T) {
 				w := newLease("k", "late")
 				w.Reader = reader
 				mustAcquire(t, b, w)
-				time.Sleep(100 * time.Millisecond) // in which the second request had no answer
+				time.Sleep(100 * time.Millisecond) // the second request gets no answer in this time
 				if err := b.Release(t.Context(), w); err != nil {
 					t.Fatalf("Release: %v", err)
 				}
@@ -106,7 +107,7 @@ func TestReleaseDoesNotLiftTheRefusalOfATransferredOwner(t *testing.T) {
 	})
 }
 
-// What is remembered of those who were released ends with their terms.
+// The backend forgets a released owner once its term has ended.
 func TestReleasedOwnersAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)

@@ -17,15 +17,15 @@ func ExampleBackend_Revoke() {
 	held, _ := b.Acquire(ctx, reportLease("anna"))
 	left, err := b.Revoke(ctx, "report", held.Token)
 	fmt.Println(left.Round(time.Second), err)
-	_, err = b.Acquire(ctx, reportLease("bert")) // not before half a minute has passed
+	_, err = b.Acquire(ctx, reportLease("bert")) // the key stays locked for half a minute
 	fmt.Println(err)
 	// Output:
 	// 30s <nil>
 	// acquire "report": held by another
 }
 
-// The key passes to the waiter when the revoked term is over, and never back to the
-// holder, whenever that asks.
+// The key passes to the waiter when the revoked term is over. The old holder does not get it back,
+// whenever it asks.
 func TestRevokedKeyStaysLockedUntilItsTermEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)

@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// startWaiters starts n waiters for k, one after the other, and tells of their grants.
+// startWaiters starts n waiters for the key "k", one after the other, and returns a channel of
+// their grants.
 func startWaiters(t *testing.T, b *memory.Backend, n int) <-chan backend.Lease {
 	grants := make(chan backend.Lease, n)
 	for i := range n {
@@ -57,7 +58,7 @@ func TestExpiryHandsTheKeyOnAtOnce(t *testing.T) {
 		b := memory.New(nil)
 		mustAcquire(t, b, newLease("k", "dead"))
 		start := time.Now()
-		grants := startWaiters(t, b, 2) // the first of which is not heard of again either
+		grants := startWaiters(t, b, 2) // the first waiter never releases either
 		for i := range 2 {
 			got := <-grants
 			if passed, wanted := time.Since(start), testTTL*time.Duration(i+1); passed != wanted || got.Start != time.Now() {
@@ -113,8 +114,8 @@ func TestACancelledWaiterLeavesTheQueueAtOnce(t *testing.T) {
 	})
 }
 
-// The grant may win the race against the cancel unseen. The Release that the
-// caller owes undoes it.
+// The key may be granted just as the Wait is cancelled, without the caller seeing the grant. The
+// caller's mandatory Release undoes it.
 func TestReleaseUndoesAGrantThatRacedWithTheCancel(t *testing.T) {
 	b := memory.New(nil)
 	granted := 0

@@ -15,7 +15,8 @@ type attemptNotes[T any] struct {
 
 type attemptID struct{ key, owner string }
 
-// add keeps the note for a term. A repeated call keeps its Start, so a later grant has no validity.
+// add keeps the note for one TTL. That is long enough: a repeated call keeps its Start, so any
+// later grant would already have expired.
 func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -27,7 +28,7 @@ func (s *attemptNotes[T]) add(l backend.Lease, note T) {
 	time.AfterFunc(l.TTL, func() {
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		if s.notes[a] == &note { // or else it was added again
+		if s.notes[a] == &note { // keep a newer note for the same attempt
 			delete(s.notes, a)
 		}
 	})

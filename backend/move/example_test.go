@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A process that uses both stores excludes one that has not begun the move, and one that is through.
+// A process that uses both stores excludes a process that has not begun the move, and a process
+// that has finished it.
 func ExampleNew() {
 	ctx := context.Background()
 	old, next := memory.New(nil), memory.New(nil) // such as Redis and etcd

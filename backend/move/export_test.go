@@ -1,6 +1,6 @@
 package move
 
-// SpentOwners counts the owners that are remembered.
+// SpentOwners counts the attempts in pendingUndos.
 func (b *Backend) SpentOwners() int {
 	b.pendingUndos.mu.Lock()
 	defer b.pendingUndos.mu.Unlock()

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Inspect implements [backend.Inspector]. If the stores have different holders, it names the one that
-// has described itself, or else the old store's.
+// Inspect implements [backend.Inspector]. If the stores have different holders, it reports the
+// holder that has described itself, or else the holder in the old store.
 func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, errs := b.inspectBoth(ctx, key)
 	if err := decisiveError(errs); err != nil {
@@ -49,7 +49,7 @@ func mergeInspections(a, b backend.Inspection) backend.Inspection {
 	return a
 }
 
-// detailScore is larger for a state that says more about the holder.
+// detailScore returns a larger number for an inspection that says more about the holder.
 func detailScore(s backend.Inspection) (n int) {
 	for _, has := range []bool{s.Held, !s.Revoked, s.Holder != nil, !s.Parked, s.Leftovers > 0} {
 		n *= 2
@@ -105,8 +105,9 @@ func (b *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	return max(left[0], left[1]), nil
 }
 
-// revokeReaders follows a Revoke that only the other store has accepted, since the two don't agree on
-// the tokens of readers. It returns ErrLost if it sees none.
+// revokeReaders revokes the key's readers in this store, after a Revoke that only the other store
+// has accepted. It is needed because the stores give readers different tokens. It returns ErrLost
+// if it finds no readers.
 func (s memberStore) revokeReaders(ctx context.Context, key string) (time.Duration, error) {
 	seen, err := s.Inspect(ctx, key)
 	if err != nil || seen.Readers == 0 {

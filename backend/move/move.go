@@ -1,13 +1,13 @@
 // Package move takes each lock in two stores, so that a fleet can change its store without
 // downtime:
 //
-//  1. Give every process the backend of [New] in place of the old one.
-//  2. When all have it, wait for the longest MinHold or Export that began before.
+//  1. Give every process the backend from [New] in place of the old backend.
+//  2. When all processes have it, wait until every MinHold or Export that began earlier has ended.
 //  3. Give every process the new backend alone.
 //
-// A process that uses both stores excludes those that use either, and tokens rise throughout,
-// whatever the clocks show. Meanwhile a lock needs both stores, and takes four round trips
-// where it took one.
+// A process that uses both stores excludes the processes that use either store, and tokens rise
+// throughout, whatever the clocks show. During the move, a lock needs both stores, and takes four
+// round trips instead of one.
 package move
 
 import (
@@ -22,23 +22,26 @@ import (
 	"github.com/distmutex/distmutex/internal/nilcheck"
 )
 
-// Backend holds a key only while it has it in both stores. A key that is held, parked or revoked in
-// either is held. It is safe for concurrent use.
+// Backend holds a key only while it has the key in both stores. A key counts as held if it is held,
+// parked or revoked in either store. Backend is safe for concurrent use.
 //
-// An optional call is supported if both stores support it, and there are tokens if both have them.
-// There are no batches.
+// An optional call is supported if both stores support it, and leases have tokens if both stores
+// issue them. Batches are not supported.
 type Backend struct {
 	stores  [2]memberStore
-	wasDown [2]atomic.Bool // in the last survey
+	wasDown [2]atomic.Bool // whether each store was down in the last survey
 
-	pendingUndos       *attemptNotes[partialFailure] // the attempts that had an undo without an answer
-	transferAcquiredIn *attemptNotes[int]            // the store in which a Transfer may have acquired the key
+	// pendingUndos has the attempts for which the Release in undo got no answer.
+	pendingUndos *attemptNotes[partialFailure]
+
+	// transferAcquiredIn has the store in which a Transfer may have acquired the key.
+	transferAcquiredIn *attemptNotes[int]
 }
 
-// memberStore is one of the stores.
+// memberStore is one of the two stores.
 type memberStore struct {
 	*backend.Stack
-	ticketPrefix byte // begins a ticket of this store
+	ticketPrefix byte // the first byte of this store's tickets
 }
 
 var (
@@ -68,13 +71,14 @@ func New(from, to backend.Backend) (*Backend, error) {
 	return &Backend{stores: sides, pendingUndos: new(attemptNotes[partialFailure]), transferAcquiredIn: new(attemptNotes[int])}, nil
 }
 
-// Acquire implements [backend.Backend]. It inspects both stores, and first asks the one that is down or
-// busy. So a call that fails rarely takes the key from the processes that use only the other.
+// Acquire implements [backend.Backend]. It inspects both stores, and first asks the store that is
+// down or busy. That way a failing call rarely blocks the processes that use only the other store.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
 	}
-	want = want.Clone() // an undo without an answer keeps it
+	// pendingUndos may keep the lease's strings after this call has returned.
+	want = want.Clone()
 	want = want.Started()
 	if f := b.pendingUndos.find(want); f != nil {
 		return b.undo(ctx, want, *f)
@@ -92,14 +96,16 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 		if i == first && !backend.IsDefinite(err) {
 			return got[i], err // this call has not touched the other store
 		}
-		// The other store may also have granted the key to a Wait, or to a call that this one repeats.
+		// The other store may also have granted the key to a Wait, or to a call that this one
+		// repeats.
 		otherGranted := i != first || b.lastGranter(want.Ticket) == 1-i
 		return b.undo(ctx, want, partialFailure{seen: got[i], err: err, other: other, otherGranted: otherGranted})
 	}
 	return b.agreeOnToken(ctx, want, got)
 }
 
-// validate refuses what one store would refuse after the other has acted on it.
+// validate checks l against the limits of both stores, so that neither store refuses a lease on
+// which the other has already acted.
 func (b *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -110,11 +116,13 @@ func (b *Backend) validate(l backend.Lease) error {
 	return nil
 }
 
-// maxTokenRaises bounds the raises of a grant. One is enough unless a store grants more than it is asked for.
+// maxTokenRaises limits how often agreeOnToken raises the token of a grant. One raise is enough
+// unless a store grants a larger token than it was asked for.
 const maxTokenRaises = 4
 
-// agreeOnToken raises the smaller token of two grants to the larger, so that each store knows it when it is
-// used alone. The token of a shared lease stays as it is. It returns the lease that both have granted.
+// agreeOnToken raises the smaller token of two grants to the larger, so that each store knows it
+// when it is used alone. The token of a shared lease stays as it is. It returns the lease that both
+// have granted.
 func (b *Backend) agreeOnToken(ctx context.Context, want backend.Lease, got [2]backend.Lease) (backend.Lease, error) {
 	want.Shared = got[0].Shared && got[1].Shared
 	fences := !got[0].Shared && !got[1].Shared
@@ -169,8 +177,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return decisiveError(errs)
 }
 
-// Park implements [backend.Parker]. If only one store finds during the call that it cannot park, the
-// key stays parked in the other until it is released.
+// Park implements [backend.Parker]. If only one store finds during the call that it cannot park,
+// the key stays parked in the other until it is released.
 func (b *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	if !b.stores[0].CanPark() || !b.stores[1].CanPark() {
 		return &backend.Error{Op: "park", Key: held.Key, Err: errors.ErrUnsupported}
@@ -198,8 +206,8 @@ func (b *Backend) callBoth(f func(i int, s memberStore) error) (errs [2]error) {
 	return errs
 }
 
-// decisiveError returns the error of a call that needs both stores: an answer if there is one, or else an
-// error that waiting won't cure, or else any.
+// decisiveError picks the error to return from a call that needs both stores. It prefers a definite
+// answer, then an error that waiting won't cure, then any other error.
 func decisiveError(errs [2]error) error {
 	for _, err := range errs {
 		if backend.IsDefinite(err) {

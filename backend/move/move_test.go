@@ -57,14 +57,16 @@ func TestNewRefusesAMissingStore(t *testing.T) {
 	}
 }
 
-// testFleet is two stores that are a millisecond away. One of them is also used alone.
+// testFleet has two stores, each with a latency of a millisecond. Some processes use both stores,
+// and others use only soloStore.
 type testFleet struct {
 	t                     *testing.T
 	stores                [2]backend.Backend
 	soloStore, otherStore backend.Backend
 }
 
-// beforeEachCall returns b with a layer that calls f before each verb, and fails the verb if f does.
+// beforeEachCall wraps b in a layer that runs f before each call, and fails the call if f returns
+// an error.
 func beforeEachCall(b backend.Backend, f func(backend.Op) error) backend.Backend {
 	return backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		if err := f(c.Op); err != nil {
@@ -74,7 +76,7 @@ func beforeEachCall(b backend.Backend, f func(backend.Op) error) backend.Backend
 	}})(b)
 }
 
-// inBothPhases runs a test beside processes that use only the old store, and only the new one.
+// inBothPhases runs test twice: first with the old store as soloStore, then with the new store.
 func inBothPhases(t *testing.T, test func(*testing.T, testFleet)) {
 	for i, name := range []string{"beside the old store", "beside the new store"} {
 		t.Run(name, func(t *testing.T) {
@@ -110,7 +112,7 @@ func (f testFleet) wantKeyFree(b backend.Backend) {
 
 func TestEveryProcessGetsTheLockAndTokensRise(t *testing.T) {
 	inBothPhases(t, func(t *testing.T, f testFleet) {
-		// The store that is not used alone has counted much further.
+		// Make the tokens of otherStore much larger than the tokens of soloStore.
 		ahead, err := f.otherStore.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "earlier", TTL: time.Second, Token: backend.MaxToken / 2})
 		wantErr(t, err, nil)
 		wantErr(t, f.otherStore.Release(t.Context(), ahead), nil)
@@ -183,7 +185,7 @@ func TestRevokeInspectsOnlyForReaders(t *testing.T) {
 		b := mustNewMove(t, beforeEachCall(stores[0], count), beforeEachCall(stores[1], count))
 		got, err := b.Acquire(t.Context(), backend.Lease{Key: "k", Owner: "o", TTL: time.Hour, Reader: reader})
 		wantErr(t, err, nil)
-		inspections.Store(0) // those of Acquire
+		inspections.Store(0) // ignore the inspections that Acquire made
 		_, err = b.Revoke(t.Context(), "k", got.Token)
 		wantErr(t, err, nil)
 		for i, store := range stores {
@@ -271,7 +273,7 @@ func TestLockIsLostAndUnavailableWhileOneStoreIsDown(t *testing.T) {
 		h, err := m.Hold(t.Context())
 		wantErr(t, err, nil)
 		down.Store(true)
-		<-h.Lost() // although one store renews it
+		<-h.Lost() // the lock is lost although one store still renews it
 		wantErr(t, h.Unlock(t.Context()), mutex.ErrLost)
 		time.Sleep(time.Minute)
 
@@ -320,7 +322,8 @@ func TestRefusalUndoesTheGrantOfAnEarlierCall(t *testing.T) {
 	})
 }
 
-// A quorum refuses an owner whose Transfer has failed, so it must not be asked for one in vain.
+// A quorum refuses an owner whose Transfer has failed, so Import must not send it a Transfer that
+// is bound to fail.
 func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 	inBothPhases(t, func(t *testing.T, f testFleet) {
 		q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
@@ -338,7 +341,8 @@ func TestImportIntoAQuorumThatLacksTheLease(t *testing.T) {
 	})
 }
 
-// A process that uses both stores may have the key in the old one until the new one has refused it.
+// A process that uses both stores may hold the key in the old store until the new store has refused
+// it.
 func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 	for name, old := range map[string]func() (backend.Backend, error){
 		"one server": func() (backend.Backend, error) { return memory.New(nil), nil },
@@ -358,7 +362,7 @@ func TestImportWhileAnotherProcessTriesTheLock(t *testing.T) {
 				wantErr(t, err, nil)
 
 				distant := beforeEachCall(f.stores[1], func(op backend.Op) error {
-					if op == backend.OpInspect { // or the rival would ask this store first
+					if op == backend.OpInspect { // otherwise the rival would ask this store first
 						return errors.ErrUnsupported
 					}
 					time.Sleep(200 * time.Millisecond)

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// The indexes of Backend.sides.
+// oldStore and newStore are the indexes of Backend.stores.
 const (
 	noStore = iota - 1
 	oldStore
@@ -18,8 +18,8 @@ const (
 // surveyTimeout is the time after which a silent store counts as down.
 const surveyTimeout = time.Second
 
-// keySurvey is a look at one key in both stores. It decides only which store is asked first, so
-// exclusion does not depend on it. A store that can't inspect looks free.
+// keySurvey is the state of one key in both stores. It decides only which store is asked first, so
+// exclusion does not depend on it. In a store that can't inspect, the key looks free.
 type keySurvey [2]storeView
 
 type storeView struct {
@@ -30,8 +30,8 @@ type storeView struct {
 
 func (v storeView) busy() bool { return v.taken || v.waiting > 0 }
 
-// surveyKey leaves the other store alone for as long as one is down, since nothing there would change
-// the result.
+// surveyKey inspects key in both stores. While one store stays down, it does not ask the other,
+// whose answer would not change the result.
 func (b *Backend) surveyKey(ctx context.Context, key string) (s keySurvey) {
 	for i := range b.stores {
 		if b.wasDown[i].Load() && b.viewStore(ctx, i, key).down {
@@ -52,14 +52,15 @@ func (b *Backend) viewStore(ctx context.Context, store int, key string) storeVie
 	seen, err := b.stores[store].Inspect(ctx, key)
 	down := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded)
 	b.wasDown[store].Store(down)
-	waiting := max(seen.Waiting, 0) // not every store can count them
+	waiting := max(seen.Waiting, 0) // not every store can count its waiters
 	return storeView{down: down, taken: seen.Held, waiting: waiting}
 }
 
-// storeToAskFirst returns the store that is more likely to keep the caller out. A caller that asked the other
-// one first would hold the key there in vain, and keep out a process that could have worked.
+// storeToAskFirst returns the store that is more likely to refuse the caller. A caller that asked
+// the other store first would hold the key there in vain, and block a process that could have
+// worked.
 //
-// For a free key it is the old store, so that two callers can't get one store each.
+// For a free key it returns the old store, so that two callers can't get one store each.
 func (s keySurvey) storeToAskFirst() int {
 	from := s[oldStore]
 	to := s[newStore]
@@ -75,9 +76,10 @@ func (s keySurvey) storeToAskFirst() int {
 	}
 }
 
-// storeToWaitIn returns the store in which to wait. A caller that waits again after a grant was refused by
-// the other store, and queues there. Otherwise waiters could pass the key round in one store for
-// ever, each drawn by the queue of the others.
+// storeToWaitIn returns the store in which the caller should queue. If the caller's last Wait was
+// granted and it has to wait again, then the other store has refused it, so it queues there.
+// Otherwise the waiters could pass the key around in one store for ever, since each would choose
+// the store in which the others queue.
 func (s keySurvey) storeToWaitIn(lastGranter int) int {
 	if lastGranter != noStore && s[1-lastGranter].busy() && !s[lastGranter].down {
 		return 1 - lastGranter

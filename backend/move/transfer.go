@@ -9,12 +9,12 @@ import (
 
 var errHeldInOtherStore = backend.Unavailable(errors.New("one store has the exported lock, and another owner has the key in the other"))
 
-// Transfer implements [backend.Transferrer]. It also takes over a lease from a process that uses only
-// one of the stores, after it has acquired the key in the other. While another owner has the key there,
-// the error is ErrUnavailable, and the lease stays as it is.
+// Transfer implements [backend.Transferrer]. It can also take over a lease from a process that uses
+// only one of the stores. To do so, it first acquires the key in the other store. While another
+// owner has the key there, the error is ErrUnavailable, and the lease stays as it is.
 //
-// The reverse leaves something behind: if such a process takes over a lease of both stores, the key
-// stays parked in the store that it does not use, until the Export ends or the key is revoked.
+// In the reverse case, a process that uses only one store takes over a lease that is held in both.
+// The key then stays parked in the unused store, until the Export ends or the key is revoked.
 func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if !b.stores[0].CanTransfer() || !b.stores[1].CanTransfer() {
 		return backend.Lease{}, &backend.Error{Op: "transfer", Key: to.Key, Err: errors.ErrUnsupported}
@@ -25,7 +25,8 @@ func (b *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	if err := b.validate(to); err != nil {
 		return backend.Lease{}, err
 	}
-	from, to = from.Clone(), to.Clone() // the notes of the attempt keep their strings
+	// The attempt notes keep these strings after the call has returned.
+	from, to = from.Clone(), to.Clone()
 	to = to.Started()
 	from.Ticket = ""
 	to.Ticket = ""
@@ -71,11 +72,13 @@ func (b *Backend) transfer(ctx context.Context, from, to backend.Lease) (backend
 	return b.agreeOnToken(ctx, to, got)
 }
 
-// storeWithoutLease returns the store that does not have the exported lease, or noStore if both may have it. A
-// Transfer can't find that out, since its failure spends the new owner.
+// storeWithoutLease returns the store that does not have the exported lease, or noStore if both may
+// have it. It can't find out by trying a Transfer, since a failed Transfer makes the new owner
+// unusable.
 func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease) (int, error) {
-	// A store takes a Transfer to its holder for a repeated one, and agrees. So a repeated call must not send
-	// one to the store in which it has acquired the key, or a lease that has ended could be imported.
+	// A store treats a Transfer to the current holder as a repeat, and accepts it. So a repeated
+	// call must not send a Transfer to the store in which it has acquired the key. Otherwise a
+	// lease that has ended could be imported.
 	if store := b.transferAcquiredIn.find(to); store != nil {
 		return *store, nil
 	}
@@ -97,8 +100,9 @@ func (b *Backend) storeWithoutLease(ctx context.Context, from, to backend.Lease)
 	return noStore, nil
 }
 
-// matchScore rates how much a store's holder looks like the exported lease. A lease of both stores looks
-// the same in both. The token says most, but stores that count their tokens can give it to a rival too.
+// matchScore rates how well a store's holder matches the exported lease. A lease that is held in
+// both stores has the same score in both. The token weighs most, but is no proof: a store that
+// takes its tokens from a counter can give the same token to a rival.
 func matchScore(seen backend.Inspection, exported backend.Lease) int {
 	if !seen.Held {
 		return 0
@@ -114,8 +118,8 @@ func matchScore(seen backend.Inspection, exported backend.Lease) int {
 	return points
 }
 
-// acquireForTransfer acquires the key in the store that lacks the exported lease. After an error the
-// caller of Transfer repeats the call or releases.
+// acquireForTransfer acquires the key in the store that lacks the exported lease. After an error
+// the caller of Transfer repeats the call or releases.
 func (b *Backend) acquireForTransfer(ctx context.Context, store int, to backend.Lease) (backend.Lease, error) {
 	b.transferAcquiredIn.add(to, store)
 	got, err := b.stores[store].Acquire(ctx, to)

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// failOnce makes the next call of op fail in the store that is also used alone.
+// failOnce makes the next call of op fail in soloStore.
 func (f *testFleet) failOnce(op backend.Op, err error) {
 	f.stores[slices.Index(f.stores[:], f.soloStore)] = beforeEachCall(f.soloStore, func(called backend.Op) (result error) {
 		if called == op {
@@ -53,7 +53,8 @@ func TestImportBesideARivalKeepsTheExport(t *testing.T) {
 	}
 }
 
-// The first call acquires the key in one store. The repeated call must not take that for the exported lease.
+// The first call acquires the key in one store. The repeated call must not mistake that grant for
+// the exported lease.
 func TestRepeatedTransferDoesNotImportALeaseThatHasEnded(t *testing.T) {
 	inBothPhases(t, func(t *testing.T, f testFleet) {
 		from, err := f.soloStore.Acquire(t.Context(), newLease("exporter"))

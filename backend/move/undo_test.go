@@ -12,10 +12,11 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// lateReleaseStore is a store whose first Release gets no answer, and arrives only with deliver.
+// lateReleaseStore is a store whose first Release gets no answer, and takes effect only when the
+// test calls deliver.
 type lateReleaseStore struct {
 	*memory.Backend
-	firstReleaseErr func() error // gives the error of that call
+	firstReleaseErr func() error
 	deliver         func()
 }
 
@@ -27,15 +28,17 @@ func (s *lateReleaseStore) Release(ctx context.Context, l backend.Lease) error {
 	return s.firstReleaseErr()
 }
 
-// lateUndoMove is a move whose new store refuses one call, and whose undo in the old store is late.
+// lateUndoMove is a move.Backend whose new store refuses one call, and whose undo reaches the old
+// store late.
 type lateUndoMove struct {
 	*move.Backend
 	oldStore *lateReleaseStore
 	newStore *memory.Backend
 }
 
-// newLateUndoMove has the new store answer the nth call of op with refusal. The old store's tokens are larger,
-// so a grant of the new one is followed by an Acquire that raises it.
+// newLateUndoMove makes the new store answer the nth call of op with refusal. The old store's
+// tokens are larger, so each grant of the new store is followed by an Acquire that raises its
+// token.
 func newLateUndoMove(t *testing.T, op backend.Op, nth int, refusal error) lateUndoMove {
 	old := &lateReleaseStore{Backend: memory.New(&memory.Options{After: 1000})}
 	old.firstReleaseErr = func() error { return backend.ErrUnavailable }
@@ -68,7 +71,8 @@ func newLease(owner string) backend.Lease {
 	return backend.Lease{Key: "k", Owner: owner, TTL: time.Minute, Start: time.Now()}
 }
 
-// The late undo would free a grant to the same owner, and let in a process that uses only the old store.
+// The late undo would free a grant to the same owner, and let in a process that uses only the old
+// store.
 func TestAcquireIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 	for name, nth := range map[string]int{"the request is refused": 1, "the raise is refused": 2} {
 		t.Run(name, func(t *testing.T) {
@@ -95,7 +99,8 @@ func TestTransferIsRefusedAgainAfterAnUnansweredUndo(t *testing.T) {
 				r := newLateUndoMove(t, op, 1, refusal)
 				from, err := mustNewMove(t, r.oldStore, r.newStore).Acquire(t.Context(), newLease("exporter"))
 				wantErr(t, err, nil)
-				// Another key takes a token, so the stores differ again, and the transfer needs a raise.
+				// Another key takes a token, so the stores differ again, and the transfer needs a
+				// raise.
 				_, err = r.oldStore.Acquire(t.Context(), backend.Lease{Key: "other", Owner: "o", TTL: time.Minute})
 				wantErr(t, err, nil)
 
@@ -126,7 +131,8 @@ func TestUnansweredUndoNeitherBlocksNorFreesTheLock(t *testing.T) {
 func TestRefusalStandsIfAStoreThatGrantedNothingFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newLateUndoMove(t, backend.OpAcquire, 1, backend.ErrHeld)
-		_, err := r.newStore.Acquire(t.Context(), newLease("rival")) // so the new store is asked first
+		// The rival's lease makes Acquire ask the new store first.
+		_, err := r.newStore.Acquire(t.Context(), newLease("rival"))
 		wantErr(t, err, nil)
 		_, err = r.Acquire(t.Context(), newLease("caller"))
 		wantErr(t, err, backend.ErrHeld)

@@ -8,11 +8,12 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// pollInterval is the pause of a waiter for a store that has no Waiter.
+// pollInterval is how long Wait sleeps if the store has no Waiter.
 const pollInterval = 50 * time.Millisecond
 
-// Wait implements [backend.Waiter]. The caller queues in the store in which the others do. It always
-// returns a hint: the Acquire that follows finds what that store has granted.
+// Wait implements [backend.Waiter]. The caller queues in the same store as the other waiters. Wait
+// always returns a hint, never a grant: the Acquire that follows picks up what that store has
+// granted.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	if err := b.validate(want); err != nil {
 		return backend.Lease{}, err
@@ -24,7 +25,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		sleep.For(ctx, pollInterval)
 		return backend.Lease{Shared: true}, backend.WrapError(ctx, "wait", want.Key, "", ctx.Err())
 	}
-	// A rank means something only to its own store, so its lowest bit says which that is.
+	// A rank has a meaning only in the store that issued it, so its lowest bit identifies that
+	// store.
 	rank := backend.RankOf(want.Ticket)
 	want = s.withOwnTicket(want)
 	if rank > 0 && rank&1 == int64(store) {
@@ -35,12 +37,14 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 		if err != nil {
 			return backend.Lease{Key: got.Key, Ticket: backend.RankTicket(rank<<1 | int64(store))}, err
 		}
-		got.Ticket = "" // a grant repeats its request, and a rank is only for Wait
+		// A grant echoes the ticket of its request, but a rank ticket may be passed only to Wait.
+		got.Ticket = ""
 	}
 	return backend.Lease{Key: got.Key, Ticket: s.encodeTicket(got), Shared: got.Shared && got.TTL == 0}, err
 }
 
-// A ticket is the mark of a store, one of these letters for the result of its Wait, and its own ticket.
+// A ticket has three parts: the store's ticketPrefix, one of these letters for the result of the
+// store's Wait, and the store's own ticket.
 const (
 	ticketGranted = 'g'
 	ticketHinted  = 'h'
@@ -67,7 +71,8 @@ func (s memberStore) hasIssued(ticket string) bool {
 	return len(ticket) >= 2 && ticket[0] == s.ticketPrefix
 }
 
-// withOwnTicket returns l with its ticket as the store has issued it, or without one that the other has.
+// withOwnTicket returns l with its ticket in the form in which this store issued it. It drops a
+// ticket that this store did not issue.
 func (s memberStore) withOwnTicket(l backend.Lease) backend.Lease {
 	if s.hasIssued(l.Ticket) {
 		l.Ticket = l.Ticket[2:]

@@ -11,17 +11,17 @@ import (
 
 // The steps of an Acquire, in the order in which they run:
 //
-//	start              asks all nodes at once
-//	  askNode          skips a node that is set aside (health.go), and keeps requests in order (order.go)
-//	finish             (ballot.go)
-//	  advance          runs after each vote, until a majority has the same token or can't (verdict.go)
-//	    raise          asks the nodes that granted less than the largest token again, with that as the floor
-//	                   (not for a shared lease, which needs only a majority)
-//	  end              returns the grant, or releases what was granted and says why (leftover.go)
-//	repair             a moment after a grant, gives the lease to the nodes that lack it (repair.go)
+//	startBallot      asks all nodes at once
+//	  askNode        skips a node that is set aside (health.go), and orders requests (order.go)
+//	finish           collects the votes (ballot.go)
+//	  advance        runs after each vote, until a majority has one token or can't (verdict.go)
+//	    raiseTokens  asks again where a node granted less than the largest token, with that token
+//	                 as the floor (not for a shared lease, which needs only a majority)
+//	  end            returns the grant, or releases what was granted and says why (leftover.go)
+//	repair           soon after a grant, gives the lease to the nodes that lack it (repair.go)
 //
 // A node that may have lost data answers with an UncountedError, which is neither a grant nor a
-// refusal (quarantine.go). A Redis node finds that out in backend/redis/quorum_guard.go.
+// refusal (quarantine.go). A Redis node detects such a loss in backend/redis/quorum_guard.go.
 //
 // AcquireBatch takes the same steps for each of its leases (batch.go).
 
@@ -29,17 +29,19 @@ import (
 // Acquire releases those grants and returns ErrHeld. If too few answered, it returns a
 // *backend.QuorumError that is not ErrHeld. A node that refuses because of a leftover (see Inspect)
 // counts as unavailable, provided that its refusal says how long the key stays locked. A node whose
-// refusal is a [backend.RepeatedError] is released too, since it may still grant a copy of the request.
+// refusal is a [backend.RepeatedError] is released too, since it may still grant a copy of the
+// request.
 //
-// When Acquire succeeds, a majority of the configured nodes has stored the token. Any later majority includes one
-// of those nodes, which then grants a larger token.
+// When Acquire succeeds, a majority of the configured nodes has stored the token. Any later
+// majority includes one of those nodes, which then grants a larger token.
 //
-// If a node has refused or missed a lease that a majority granted, the quorum renews the lease early: after 100 ms,
-// or when the node answers again. Like any renewal, the early renewal gives the node the lease, but it does not
-// prolong the term. There are up to three tries, until the lease is released, parked or transferred.
+// If a node has refused or missed a lease that a majority granted, the quorum renews the lease
+// early: after 100 ms, or when the node answers again. Like any renewal, the early renewal gives
+// the node the lease, but it does not prolong the term. There are up to three tries, until the
+// lease is released, parked or transferred.
 //
-// A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree on a token:
-// each node of the majority has stored the lease's token or a larger token.
+// A reader's lease is shared if a node of its majority has shared it. The nodes then need not agree
+// on a token: each node of the majority has stored the lease's token or a larger token.
 func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	want = want.Clone()
 	if err := q.begin(ctx, "acquire", want.Key, q.validate(want)); err != nil {
@@ -53,8 +55,9 @@ func (q *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 	return q.startBallot(ctx, want, nil).finish()
 }
 
-// startBallot asks all nodes for the lease, and returns the ballot that counts their votes. The caller must call the
-// ballot's finish or end. shared is the batch that the attempt belongs to, or nil.
+// startBallot asks all nodes for the lease, and returns the ballot that counts their votes. The
+// caller must call the ballot's finish or end method. inBatch is the batch that the attempt belongs
+// to, or nil.
 func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *batch) *ballot {
 	ticket := want.Ticket
 	waited := ticket != ""
@@ -64,11 +67,12 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 
 	c := q.order.begin(want.Key, want.Owner)
 	if waited {
-		// Forget the ticket that Wait recorded. The caller has it now, and may keep it after a refusal.
+		// Forget the ticket that Wait recorded. The caller has it now, and may keep it after a
+		// refusal.
 		c.takeTicket()
 	}
-	// Decide whether this can be the owner's first call. A term that has ended, a ticket and a floor are all signs
-	// of an earlier call.
+	// Decide whether this can be the owner's first call. A term that has ended, a ticket and a
+	// floor are all signs of an earlier call.
 	isNew := !want.Ended(time.Now()) && !waited && want.Token == 0
 	before, again := c.noteAcquire(want, isNew)
 
@@ -81,8 +85,8 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		b.votes.quietVotesLeft = 0
 	}
 
-	// If the caller was granted the lease before, aim at the same token again, unless the caller now asks for a
-	// larger token. A repeated call must have the same answer.
+	// If the caller was granted the lease before, aim at the same token again, unless the caller
+	// now asks for a larger token. A repeated call must have the same answer.
 	b.grantedBefore = again && before.granted
 	oldTokenSuffices := before.shared || before.token >= want.Token
 	switch {
@@ -91,14 +95,14 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 		b.token = before.token
 		b.shared = before.shared
 	case want.Start.Before(before.parkEnds):
-		// Prefer the token of the parked lease, but allow another token if no majority can still reach it. The
-		// nodes may have lost the lease, and nobody relies on it while it is parked.
+		// Prefer the token of the parked lease, but allow another token if no majority can still
+		// reach it. The nodes may have lost the lease, and nobody relies on it while it is parked.
 		b.choice = tokenChosen
 		b.token = max(before.token, want.Token)
 	}
 	if want.Reader {
-		// Keep a reader's floor from the nodes. A node would take a reader with a floor for a repair, and let
-		// it pass the waiters.
+		// Don't send a reader's floor to the nodes. A node would mistake such a request for a
+		// repair, and let the reader pass the waiters.
 		b.floor = want.Token
 		b.want.Token = 0
 	}
@@ -111,9 +115,10 @@ func (q *Backend) startBallot(ctx context.Context, want backend.Lease, inBatch *
 	return b
 }
 
-// askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if the owner was
-// released meanwhile. If holds is set, the owner already has the lock, and its request does not wait for those of
-// other owners. If shared is not nil, the request joins that batch, unless it has to wait for earlier requests.
+// askNode asks one node and always casts its vote: an error if the node is set aside, a refusal if
+// the owner was released meanwhile. If isHolder is set, the owner already has the lock, and its
+// request does not wait for other owners' requests. If inBatch is not nil, the request joins that
+// batch, unless it has to wait for earlier requests.
 func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) {
 	nr, err := b.q.nodes[i].admit("acquire", l.Key, &b.votes.round)
 	if err != nil {
@@ -126,9 +131,9 @@ func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) 
 		inBatch.parts[i] = append(inBatch.parts[i], batchPart{b, nr, request})
 		return
 	}
-	// If no request is ahead of this one, commit to sending it now. Only a request that has to wait may be dropped
-	// by a later release. Otherwise the scheduler would decide which nodes see a short hold, and their token
-	// counters would drift apart.
+	// If no request is ahead of this one, commit to sending it now. Only a request that has to wait
+	// may be dropped by a later release. Otherwise the scheduler would decide which nodes see a
+	// short hold, and their token counters would drift apart.
 	sent := request.isFirst() && b.call.trySend(i)
 	b.q.sendInOrder(request, func() {
 		if sent || b.trySend(nr) {
@@ -137,8 +142,8 @@ func (b *ballot) askNode(i int, l backend.Lease, isHolder bool, inBatch *batch) 
 	})
 }
 
-// trySend reports whether the node is still to be asked. If the attempt has failed or the owner was released,
-// trySend casts a refusal as the node's vote instead.
+// trySend reports whether the node is still to be asked. If the attempt has failed or the owner was
+// released, trySend casts a refusal as the node's vote instead.
 func (b *ballot) trySend(nr nodeRequest) bool {
 	if b.votes.failed() || !b.call.trySend(nr.index) {
 		nr.done()
@@ -186,8 +191,8 @@ func (nr nodeRequest) acquire(ctx context.Context, want backend.Lease, c *call) 
 	return got, nr.judgeGrant(c, want, got, err)
 }
 
-// judgeGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why not. For a grant that
-// counts, judge records the node's promise.
+// judgeGrant returns nil if the node's reply to an Acquire counts as a grant, and otherwise why
+// not. For a grant that counts, judge records the node's promise.
 func (nr nodeRequest) judgeGrant(c *call, want, got backend.Lease, err error) error {
 	if !isAnswer(err) {
 		return err

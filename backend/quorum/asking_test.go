@@ -107,8 +107,8 @@ func TestRefusedRepeatReleasesEarlierGrants(t *testing.T) {
 	})
 }
 
-// A call may be repeated until after the end of the term. Then too all nodes are told of
-// the release, as any of them may still get the first call.
+// An Acquire may be repeated after its term has ended. The release must still go to all nodes,
+// since the first Acquire may yet arrive at any of them.
 func TestRepeatAfterTheTermIsReleasedEverywhere(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var far atomic.Bool

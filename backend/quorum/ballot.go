@@ -9,14 +9,17 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// ballot is one attempt to acquire a lease. It sends the requests, and acts on what its acquireTally decides. Only the
-// goroutine that collects the votes changes a ballot.
+// ballot is one attempt to acquire a lease. It sends the requests, and acts on what its
+// acquireTally decides. Only the goroutine that collects the votes changes a ballot.
 type ballot struct {
-	q             *Backend
-	ctx           context.Context
-	call          *call
-	want          backend.Lease // with the ticket that the nodes get
-	ticket        string        // the caller's ticket, which the grant returns unchanged
+	q    *Backend
+	ctx  context.Context
+	call *call
+
+	// want is the requested lease, with the ticket that is sent to the nodes.
+	want backend.Lease
+
+	ticket        string // the caller's ticket, which the grant returns unchanged
 	votes         *votes[backend.Lease]
 	held          backend.Lease // the grant; set before the round is won
 	anyNodeMissed atomic.Bool   // a node has failed or refused; any goroutine may set it
@@ -39,8 +42,8 @@ func (b *ballot) advance() bool {
 			b.raiseTokens()
 		}
 	}
-	// Look for duplicate servers and for nodes that are set aside only after a node has failed or refused. Until
-	// then, only the tokens matter.
+	// Look for duplicate servers and for nodes that are set aside only after a node has failed or
+	// refused. Until then, only the tokens matter.
 	if b.count(isFailed) > 0 {
 		b.dropDuplicates()
 		now := time.Now()
@@ -51,7 +54,8 @@ func (b *ballot) advance() bool {
 	return b.verdict() != undecided
 }
 
-// raiseTokens repeats the Acquire on each node that granted less than the chosen token, with that token as the floor.
+// raiseTokens repeats the Acquire on each node that granted less than the chosen token, with that
+// token as the floor.
 func (b *ballot) raiseTokens() {
 	raised := b.want
 	raised.Token = b.token
@@ -63,7 +67,8 @@ func (b *ballot) raiseTokens() {
 	}
 }
 
-// end acts on the verdict, unless collecting has failed with err, and returns the result of Acquire.
+// end acts on the verdict, unless collecting has failed with err, and returns the result of
+// Acquire.
 func (b *ballot) end(err error) (backend.Lease, error) {
 	defer b.call.end()
 	if v := b.verdict(); err == nil && v != agreed {
@@ -71,7 +76,8 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	}
 	if err != nil {
 		b.votes.close(false)
-		// Report with the error whether readers hold the key, since a writer may have to stop new readers.
+		// Report with the error whether readers hold the key, since a writer may have to stop new
+		// readers.
 		return backend.Lease{Token: b.holderToken(), Shared: b.countFunc(isRefusalByReaders) > 0}, err
 	}
 
@@ -86,7 +92,8 @@ func (b *ballot) end(err error) (backend.Lease, error) {
 	return got, nil
 }
 
-// holderToken returns the token with which a majority has refused the attempt, or zero.
+// holderToken returns the token that a majority of the nodes reported in their refusals, or zero if
+// there is no such token.
 func (b *ballot) holderToken() backend.Token {
 	for _, candidate := range b.replies {
 		token := candidate.value.Token
@@ -98,8 +105,9 @@ func (b *ballot) holderToken() backend.Token {
 	return 0
 }
 
-// fail returns the error of an attempt that has not succeeded. If that error is ErrHeld, fail also releases the
-// attempt on each node that may have granted it, since ErrHeld promises that nothing is left behind.
+// fail returns the error of an attempt that has not succeeded. If that error is ErrHeld, fail also
+// releases the attempt on each node that may have granted it, since ErrHeld promises that nothing
+// is left behind.
 func (b *ballot) fail(v verdict) error {
 	failure := b.votes.failure()
 	failure.Verdict = nil // an Acquire never fails with ErrLost
@@ -120,8 +128,8 @@ func (b *ballot) fail(v verdict) error {
 	return failure
 }
 
-// needsNoRelease reports whether a node's answer to an Acquire needs no release. That is true of a refusal, unless
-// the request was sent twice: the node may then still grant the other copy.
+// needsNoRelease reports whether a node's answer to an Acquire needs no release. That is true of a
+// refusal, unless the request was sent twice: the node may then still grant the other copy.
 func needsNoRelease(err error) bool {
 	return errors.Is(err, backend.ErrHeld) && !backend.SentAgain(err)
 }

@@ -15,9 +15,9 @@ func (q *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(q) && !slices.ContainsFunc(q.nodes, lacksBatches)
 }
 
-// AcquireBatch acquires each lease as Acquire does, but sends each node one request for all of them. Each lease
-// needs a majority of its own. Raising a lease's token, and releasing its grants after a refusal, take single
-// calls. A node that declines the batch gets single calls too.
+// AcquireBatch acquires each lease as Acquire does, but sends each node one request for all of
+// them. Each lease needs a majority of its own. Raising a lease's token, and releasing its grants
+// after a refusal, take single calls. A node that declines the batch gets single calls too.
 func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
@@ -61,15 +61,20 @@ func (q *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 	return results, nil
 }
 
-// batch is one call of AcquireBatch. For 100 free keys on three nodes, it sends 3 requests instead of 300 or more.
+// batch is one call of AcquireBatch. For 100 free keys on three nodes, it sends 3 requests instead
+// of 300 or more.
 type batch struct {
-	ballots []*ballot     // by lease; nil once the lease has its result
-	parts   [][]batchPart // the first requests of the ballots, by node
-	round                 // is woken by the votes of all ballots
+	// ballots has one entry for each lease. An entry is nil once its lease has a result.
+	ballots []*ballot
+
+	parts [][]batchPart // the first requests of the ballots, by node
+
+	// The votes of all ballots wake this one round.
+	round
 }
 
-// collect counts the votes until each lease has its result. One goroutine does that for all ballots,
-// in their order, so that a simulation can be repeated exactly.
+// collect counts the votes until each lease has its result. One goroutine does that for all
+// ballots, in their order, so that a simulation can be repeated exactly.
 func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	ended := s.await(ctx, func() bool {
 		for i, b := range s.ballots {
@@ -84,7 +89,8 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 		return !slices.ContainsFunc(s.ballots, func(b *ballot) bool { return b != nil })
 	})
 
-	// End the remaining ballots with the context's error. A ballot remains only if the context has ended.
+	// End the remaining ballots with the context's error. A ballot remains only if the context has
+	// ended.
 	for i, b := range s.ballots {
 		if b != nil {
 			_, results[i].Err = b.end(b.q.wrap("acquire", b.want.Key, ended))
@@ -92,8 +98,8 @@ func (s *batch) collect(ctx context.Context, results []backend.Result) {
 	}
 }
 
-// batchPart is the request for one key to one node. It can be sent at once, since it is first in the order of that
-// key's requests.
+// batchPart is the request for one key to one node. It can be sent at once, since it is first in
+// the order of that key's requests.
 type batchPart struct {
 	ballot  *ballot
 	to      nodeRequest
@@ -140,15 +146,15 @@ func (s *batch) send(ctx context.Context, all []batchPart) {
 		x.ballot.votes.castQuietly(nr.index, r.Lease, r.Err)
 		x.request.done()
 	}
-	s.wake() // once for all these votes
+	s.wake() // one wake-up covers all these votes
 }
 
 // errBatchDeclined says that a node has not accepted a batch, and has changed nothing.
 var errBatchDeclined error = &backend.Error{Op: "acquire", Err: errors.ErrUnsupported}
 
-// acquireBatch verifies which server the node reaches, and then asks it for several leases. It returns an error
-// only if nothing was sent, and the results are then empty. For the node's health the batch is one request, which
-// has failed if no lease got an answer.
+// acquireBatch verifies which server the node reaches, and then asks it for several leases. It
+// returns an error only if nothing was sent, and the results are then empty. For the node's health
+// the batch is one request, which has failed if no lease got an answer.
 func (nr nodeRequest) acquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	results := make([]backend.Result, len(wants))
 	sent := false

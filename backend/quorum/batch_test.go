@@ -16,13 +16,13 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// batchNode is a remote that offers batches, and counts its requests.
+// batchNode is a remoteNode that offers batches, and counts its requests.
 type batchNode struct {
 	*remoteNode
 	batches, singles atomic.Int32
 
 	declines   bool
-	clockAhead time.Duration           // of its clock
+	clockAhead time.Duration
 	editResult func(r *backend.Result) // changes the results of a batch; may be nil
 }
 
@@ -304,8 +304,8 @@ func TestBatchErrorsNameTheirOwnKeyAndCause(t *testing.T) {
 	})
 }
 
-// A batch that fails is one failure of its node, which is set aside after three. A batch that the
-// node declines is no sign of life.
+// A failed batch counts as one failure of its node, and three failures set the node aside. A batch
+// that the node declines does not count as an answer.
 func TestFailedBatchCountsAsOneNodeFailure(t *testing.T) {
 	for _, declines := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {

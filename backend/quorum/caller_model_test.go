@@ -9,15 +9,18 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// modelOwner is what one owner does, and knows.
+// modelOwner makes the random calls of one owner, and tracks what that owner knows about its lease.
 type modelOwner struct {
 	*sequenceRun
-	q              *quorum.Backend
-	lastAcquire    backend.Lease // the last Acquire
-	outcomeUnknown bool          // whose outcome is unknown: it is repeated, or released
-	lease          backend.Lease
-	validUntil     time.Time     // the end of validity
-	hold           *observedHold // nil: none
+	q           *quorum.Backend
+	lastAcquire backend.Lease
+
+	// outcomeUnknown is set if lastAcquire has failed. The owner must then repeat it or release.
+	outcomeUnknown bool
+
+	lease      backend.Lease
+	validUntil time.Time
+	hold       *observedHold // nil if the owner holds nothing
 }
 
 func (s *sequenceRun) runOwner(q *quorum.Backend, owner string) {
@@ -39,7 +42,7 @@ func (s *sequenceRun) runOwner(q *quorum.Backend, owner string) {
 			time.Sleep(s.ttl)
 		case n == 15 && s.randInt(4) == 0:
 			l.endHold()
-			s.abandoned.Store(owner, true) // it dies
+			s.abandoned.Store(owner, true) // the owner dies without releasing
 			return
 		default:
 			time.Sleep(s.randDuration(20 * ms))
@@ -52,7 +55,7 @@ func (s *sequenceRun) runOwner(q *quorum.Backend, owner string) {
 	}
 }
 
-// callWithDeadline calls f with a context that may end meanwhile: f returns then.
+// callWithDeadline calls f with a random deadline, and fails the test if f does not return by then.
 func (l *modelOwner) callWithDeadline(verb string, f func(ctx context.Context) error) error {
 	longest := []time.Duration{3 * ms, 30 * ms, 300 * ms, 3 * time.Second}[l.randInt(4)]
 	ctx, cancel := context.WithTimeout(context.Background(), l.randDuration(longest))
@@ -75,7 +78,8 @@ func (l *modelOwner) wait() {
 	l.lease = l.lastAcquire
 }
 
-// acquire makes the last call again, or one for the lease as it is now, or raises it.
+// acquire repeats the last Acquire, or asks for the current lease again, possibly with a larger
+// token.
 func (l *modelOwner) acquire() {
 	if l.hold != nil && !l.outcomeUnknown && l.randInt(3) > 0 {
 		l.lastAcquire = l.lease
@@ -124,7 +128,7 @@ func (l *modelOwner) renew() {
 	}
 }
 
-// endHold notes the hold, which ended now if not before.
+// endHold records the current hold. The hold ends now, unless its validity has ended earlier.
 func (l *modelOwner) endHold() {
 	if l.hold == nil {
 		return

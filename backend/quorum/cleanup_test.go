@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// What was sent and not answered is released when the node is back, though a later call
-// for the owner was never sent there.
+// A node that never answered an Acquire gets a release when it is back, even though the owner's
+// later Acquire was never sent to it.
 func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -54,7 +54,10 @@ func TestUnansweredGrantIsReleasedInTheEnd(t *testing.T) {
 
 // silenceableNode is a node that can be made to answer nothing but Wait.
 type silenceableNode struct {
-	*backendtest.Double // in front, so the node's tickets are only those that it heard
+	// The Double comes first in the chain, so the node records only the tickets of requests that
+	// got through.
+	*backendtest.Double
+
 	*queueNode
 	silent atomic.Bool
 }
@@ -106,8 +109,9 @@ func TestWaiterLeavesQueueOfSilentNodeWhenItAnswers(t *testing.T) {
 	})
 }
 
-// The same holds if the release of a failed attempt is just being sent to the node. That release
-// keeps the place, and must not replace the one that gives it up.
+// A waiter that gives up leaves a silent node's queue even while the release of a failed attempt is
+// being sent there. That earlier release keeps the waiter's place, and must not replace the release
+// that gives the place up.
 func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sick := newSilenceableNode(&queueNode{hintAfter: ms})
@@ -133,7 +137,8 @@ func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 		if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatal(err)
 		}
-		time.Sleep(2500 * ms) // what was given back is owed, and the node is told again
+		// Wait until the release of the failed attempt is pending, and is being resent.
+		time.Sleep(2500 * ms)
 		probe := leaseFor("b")
 		probe.Key = "other"
 		_, _ = q.Acquire(t.Context(), probe)
@@ -147,10 +152,9 @@ func TestWaiterLeavesQueueDespitePendingRelease(t *testing.T) {
 	})
 }
 
-// TestContentionLeavesNoKeyLocked has some goroutines of two processes contend, repeat calls,
-// give up, renew and raise, while a minority of the nodes is out of reach, mute or slow
-// every now and then. When all nodes answer again nobody holds the key on any of them,
-// though its term is long.
+// Goroutines of two processes contend, repeat calls, give up, renew and raise their tokens. Now and
+// then a minority of the nodes is unreachable, loses replies or is slow. Once all nodes answer
+// again, the key must be free on all of them, although its term is long.
 func TestContentionLeavesNoKeyLocked(t *testing.T) {
 	for seed := *firstSeed; seed < *firstSeed+effort.Rounds(*scheduleCount) && !t.Failed(); seed++ {
 		synctest.Test(t, func(t *testing.T) { runContention(t, seed) })
@@ -191,7 +195,7 @@ func runContention(t *testing.T, seed int64) {
 	}
 }
 
-// useLockOnce asks for the lock, and does something with it.
+// useLockOnce tries to acquire the lock, renews it or raises its token at random, and releases it.
 func (r *seededRun) useLockOnce(q *quorum.Backend, owner string) {
 	defer func() { time.Sleep(r.randDuration(10 * ms)) }()
 	l := backend.Lease{Key: "k", Owner: owner, TTL: time.Minute, Start: time.Now()}
@@ -239,8 +243,8 @@ func (r *seededRun) withShortDeadline(f func(ctx context.Context)) {
 	f(ctx)
 }
 
-// A node with readers takes a writer's release for the end of its wait, and wakes the other waiters.
-// If each refused attempt sent one, waiting writers would wake each other without end.
+// A node with readers takes a writer's release for the end of its wait, and wakes the other
+// waiters. If each refused attempt sent one, waiting writers would wake each other without end.
 func TestLateRefusalIsNotReleased(t *testing.T) {
 	for _, lastIsHeld := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -258,7 +262,7 @@ func TestLateRefusalIsNotReleased(t *testing.T) {
 				return messageFate{requestDelay: time.Millisecond, replyDelay: time.Duration(node) * 10 * time.Millisecond}
 			})
 			want := leaseFor("waiter")
-			want.Ticket = "1" // it has waited
+			want.Ticket = "1" // the caller has waited once
 			if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
 			}

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// endsWhenWatched is a context that ends when it is watched.
+// endsWhenWatched is a context that is cancelled when its Done method is called.
 type endsWhenWatched struct {
 	context.Context
 	end context.CancelFunc
@@ -27,7 +27,7 @@ func (c endsWhenWatched) Done() <-chan struct{} {
 	return c.Context.Done()
 }
 
-// slowIdentityNode is a node that takes a while to say who it is.
+// slowIdentityNode is a node whose Identity takes a millisecond.
 type slowIdentityNode struct {
 	backend.Backend
 	asked atomic.Int32
@@ -90,7 +90,8 @@ func TestCloseWaitsForCallWithNoRequestInFlight(t *testing.T) {
 	})
 }
 
-// Close does not wait for waiters. Only closing the nodes can end those, which comes next.
+// Close does not wait for calls of Wait. They end only when the nodes are closed, which happens
+// after Close.
 func TestCloseDoesNotWaitForAWait(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueueQuorum(t, &queueNode{})
@@ -178,7 +179,8 @@ func TestClosingQuorumTakesReleasesOnly(t *testing.T) {
 	})
 }
 
-// A program that was told to end closes with a context that has ended.
+// Close succeeds on an idle quorum even if its context has ended, as it has in a program that was
+// told to shut down.
 func TestCloseOfAnIdleQuorumNeedsNoTime(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

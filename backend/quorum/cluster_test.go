@@ -14,16 +14,16 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
-// modelServer is a node with the model of one Redis lock, whatever the key, and a clock of its own.
+// modelServer is a node that models a single Redis lock, and ignores the key. It has its own clock.
 type modelServer struct {
 	mu                 sync.Mutex
 	lock               redismodel.Lock[string]
-	timeBasedTokens    bool          // the lease's Start is proposed as the token
-	reportsHolderToken bool          // beside ErrHeld it tells the holder's token
-	clockAhead         time.Duration // of this server's clock
+	timeBasedTokens    bool // the lease's Start is proposed as the token
+	reportsHolderToken bool // Acquire returns the holder's token with ErrHeld
+	clockAhead         time.Duration
 }
 
-// farFuture is longer than any test lasts. As a reading of the clock, it is after the end of any test.
+// farFuture is longer than any test lasts. As a clock reading, it is after the end of any test.
 const farFuture = 100 * 365 * 24 * time.Hour
 
 // newServer returns a server whose last token is counter.
@@ -76,7 +76,7 @@ func (s *modelServer) Release(_ context.Context, held backend.Lease) error {
 	return nil
 }
 
-// wipe is a restart without the data.
+// wipe simulates a restart that loses the data.
 func (s *modelServer) wipe() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,15 +98,15 @@ func (s *modelServer) holder() string {
 
 type messageFate struct {
 	requestDelay, replyDelay time.Duration
-	requestLost              bool // the request never arrives
-	replyLost                bool // the reply never does
+	requestLost              bool
+	replyLost                bool
 }
 
 var errCut = errors.New("connection cut")
 
-// newLink is one client's way to one server. It delivers each message late or not at all,
-// and a request goes on when ctx has ended, as it does on a real network. It ends with the
-// test, when all that it carries has arrived: what Close sends may be late too.
+// newLink returns one client's connection to one server. It delays or drops each message as fateOf
+// says. As on a real network, a request travels on after ctx has ended. The test's cleanup waits
+// for all messages to arrive, since those that Close sends may be late too.
 func newLink(t testing.TB, to backend.Backend, fateOf func(op string, l backend.Lease) messageFate) backend.Backend {
 	var underway sync.WaitGroup // messages whose callers may have gone
 	t.Cleanup(underway.Wait)
@@ -137,7 +137,7 @@ func newLink(t testing.TB, to backend.Backend, fateOf func(op string, l backend.
 	})
 }
 
-// cluster is some servers with a quorum for each client that wants one.
+// cluster is a set of servers. Each client reaches them through a quorum of its own.
 type cluster []*modelServer
 
 func newCluster(counters ...backend.Token) cluster {
@@ -148,7 +148,8 @@ func newCluster(counters ...backend.Token) cluster {
 	return c
 }
 
-// newClient is a process of its own; route says what befalls its messages.
+// newClient returns a quorum that stands for a separate process. route decides the fate of each of
+// its messages.
 func (c cluster) newClient(t testing.TB, o *quorum.Options, route func(node int, op string, l backend.Lease) messageFate) *quorum.Backend {
 	t.Helper()
 	var nodes []backend.Backend
@@ -182,7 +183,7 @@ func (c cluster) lockedNodes() int {
 	return n
 }
 
-// reachOnly is a route on which all nodes but these are unreachable.
+// reachOnly returns a route on which only the given nodes are reachable.
 func reachOnly(nodes ...int) func(int, string, backend.Lease) messageFate {
 	return func(node int, _ string, _ backend.Lease) messageFate {
 		for _, n := range nodes {

@@ -81,7 +81,7 @@ func combineFuncs(all []func()) func() {
 	}
 }
 
-// anyReturnsTrue calls all, and reports whether one returned true.
+// anyReturnsTrue calls all the functions, and reports whether any of them returned true.
 func anyReturnsTrue(all []func() bool) (yes bool) {
 	for _, one := range all {
 		yes = one() || yes
@@ -93,13 +93,14 @@ func anyReturnsTrue(all []func() bool) (yes bool) {
 // own.
 type linkedQuorum struct {
 	*quorum.Backend
-	nodes []faultlink.Waiting // sick for all
-	links []faultlink.Waiting // for this client alone
+	nodes []faultlink.Waiting // a fault here affects all clients
+	links []faultlink.Waiting // a fault here affects only this client
 }
 
 func (s *linkedQuorum) Batches(self backend.Backend) bool { return self == s }
 
-// batchLink offers batches over a link. Each lease travels alone, so a fault hits a part of a batch.
+// batchLink offers batches over a link. Each lease travels alone, so a fault hits a part of a
+// batch.
 type batchLink struct {
 	faultlink.Waiting
 	node faultlink.Waiting // the next link, which leads to a memory backend

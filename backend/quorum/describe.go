@@ -6,14 +6,16 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// description has the arguments of a Describe, for the nodes that get it later.
+// description holds the arguments of a Describe call, so that they can be sent later to nodes that
+// lack them.
 type description struct {
 	held backend.Lease
 	by   backend.Holder
 }
 
-// Describe succeeds when a majority of the nodes has stored who has the lease. The other nodes get the description
-// with the next renewal, and so does a node that loses the lease and is given it again.
+// Describe succeeds when a majority of the nodes has stored who has the lease. The other nodes get
+// the description with the next renewal, and so does a node that loses the lease and is given it
+// again.
 func (q *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	held, by = held.Clone(), by.Clone()
 	if err := q.begin(ctx, "describe", held.Key, held.Validate()); err != nil {
@@ -46,9 +48,9 @@ func (n *node) describe(ctx context.Context, c *call, d *description) error {
 	return err
 }
 
-// resendDescription sends the holder's description, in the background, to a node that has the lease without it. The node
-// may have granted another token, so without the description Inspect might find neither the holder nor its
-// token on a majority.
+// resendDescription sends the holder's description, in the background, to a node that has the lease
+// without it. The node may have granted another token, so without the description Inspect might
+// find neither the holder nor its token on a majority.
 func (n *node) resendDescription(ctx context.Context, c *call) {
 	if d := c.missingDescription(n.index); d != nil {
 		n.q.spawn(func() {

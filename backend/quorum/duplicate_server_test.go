@@ -14,11 +14,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// redirectableNode is a node that leads to one server now and to another later.
+// redirectableNode is a node whose address can be pointed at another server.
 type redirectableNode struct {
 	*backendtest.Double
 	mu     sync.Mutex
-	server *modelServer // nil: nobody answers
+	server *modelServer // nil if connections are refused
 	name   string
 	delay  time.Duration
 }
@@ -56,8 +56,8 @@ func (a *redirectableNode) Identity(context.Context) (string, error) {
 	return name, err
 }
 
-// newRedirectableQuorum is a quorum of the servers x, y and z. The first address takes longer than the
-// second, if late is set, or the other way round.
+// newRedirectableQuorum returns a quorum of the servers x, y and z. The first node is slower than
+// the second if firstIsSlower is set, and faster otherwise.
 func newRedirectableQuorum(t *testing.T, firstIsSlower bool) (*quorum.Backend, [3]*redirectableNode) {
 	t.Helper()
 	nodes := [3]*redirectableNode{newRedirectableNode("x"), newRedirectableNode("y"), newRedirectableNode("z")}
@@ -77,8 +77,8 @@ func newRedirectableQuorum(t *testing.T, firstIsSlower bool) (*quorum.Backend, [
 	return q, nodes
 }
 
-// wantNoMajorityReachable checks that nobody is granted a key by one server of three. That is no refusal:
-// the key is free, and the others can't be reached.
+// wantNoMajorityReachable checks that Acquire fails while only one server of three answers. The
+// error must not be ErrHeld: the key is free, and the other servers can't be reached.
 func wantNoMajorityReachable(t *testing.T, q *quorum.Backend) {
 	t.Helper()
 	for range 5 {
@@ -133,7 +133,7 @@ func TestOneServerHasOneVote(t *testing.T) {
 	}
 }
 
-// A lease that two servers granted is not renewed by one of them, though it has both addresses.
+// One server can't renew a lease that two servers granted, even if both addresses now lead to it.
 func TestOneServerRenewsOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newRedirectableQuorum(t, false)
@@ -147,7 +147,7 @@ func TestOneServerRenewsOnce(t *testing.T) {
 	})
 }
 
-// An address whose server has moved counts again, under whichever address it is found.
+// A server that has moved to another node's address counts again at that address.
 func TestServerThatMovedToAnotherAddressCounts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, nodes := newRedirectableQuorum(t, false)

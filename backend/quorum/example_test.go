@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// Three nodes, of which any two are enough. Real ones are servers that fail
-// independently, as redis.NewQuorum makes them.
+// This quorum has three nodes, of which any two are enough. In production the nodes are servers
+// that fail independently, as with redis.NewQuorum.
 func Example() {
 	ctx := context.Background()
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)

@@ -22,7 +22,7 @@ func ExampleNew() {
 	// invalid nodes: it has one node twice, at 0 and 2
 }
 
-// newThreeNodeQuorum is a quorum of three nodes.
+// newThreeNodeQuorum returns a quorum of three memory backends.
 func newThreeNodeQuorum() *quorum.Backend {
 	q, err := quorum.New([]backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}, nil)
 	if err != nil {
@@ -31,7 +31,7 @@ func newThreeNodeQuorum() *quorum.Backend {
 	return q
 }
 
-// reportLease asks for the key "report" for ten seconds.
+// reportLease returns a ten-second lease for the key "report".
 func reportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
@@ -52,7 +52,7 @@ func ExampleBackend_Renew() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	defer q.Close(ctx)
 	held, _ := q.Acquire(ctx, reportLease("a"))
-	held.Start = time.Now() // of this renewal
+	held.Start = time.Now() // the new term counts from now
 	fmt.Println(q.Renew(ctx, held))
 	fmt.Println(errors.Is(q.Renew(ctx, reportLease("b")), backend.ErrLost))
 	// Output:
@@ -65,7 +65,7 @@ func ExampleBackend_Release() {
 	defer q.Close(ctx)
 	held, _ := q.Acquire(ctx, reportLease("a"))
 	fmt.Println(q.Release(ctx, held))
-	fmt.Println(q.Release(ctx, held)) // the reply was lost, say
+	fmt.Println(q.Release(ctx, held)) // a repeated call, as after a lost reply
 	// Output:
 	// <nil>
 	// <nil>
@@ -98,7 +98,7 @@ func ExampleBackend_Wait() {
 	// Output: <nil> true
 }
 
-// Close waits for the requests to nodes that no call waited for.
+// Close waits for the requests that are still running after their calls have returned.
 func ExampleBackend_Close() {
 	ctx, q := context.Background(), newThreeNodeQuorum()
 	held, _ := q.Acquire(ctx, reportLease("a"))

@@ -18,11 +18,11 @@ type freezer struct {
 	mu          sync.Mutex
 	nodes       map[int]bool
 	queued      []func()     // messages to frozen nodes, in order
-	queuedTotal atomic.Int64 // how many there were
+	queuedTotal atomic.Int64 // the number of messages ever queued
 }
 
-// wrap puts the freezer before a node. A call blocks while the node is frozen. The message
-// stays on its way when ctx ends, and in order: the socket keeps it.
+// wrap puts the freezer in front of a node. A call blocks while the node is frozen. If ctx ends,
+// the message stays queued in its order, as it would in a socket.
 func (f *freezer) wrap(node int, b backend.Backend) backend.Backend {
 	return backendtest.Through(b, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		time.Sleep(ms)

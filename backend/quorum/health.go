@@ -12,8 +12,8 @@ import (
 // maxFailures is the number of failures in a row after which a node is set aside.
 const maxFailures = 3
 
-// maxPingInterval is the time between the pings of a node that has been failing for long. Each ping may cost a dial,
-// and a line in the log of a client library.
+// maxPingInterval is the time between the pings of a node that has been failing for long. Each ping
+// may cost a dial, and a line in the log of a client library.
 const maxPingInterval = time.Second
 
 // health tracks whether a node answers, and whether it is quarantined.
@@ -22,22 +22,32 @@ const maxPingInterval = time.Second
 // other requests fail without being sent. So a frozen node costs no time, goroutines or
 // connections.
 type health struct {
-	name       string
-	minSilence time.Duration // the least silence after which the node is set aside, and the least time between pings
-	maxSilence time.Duration // the longest silence that even a far node is allowed
-	onNode     func(backend.NodeState)
-	isGuard    bool // the node is a Guard
+	name string
+
+	// minSilence is the shortest silence after which the node is set aside. It is also the shortest
+	// time between two pings.
+	minSilence time.Duration
+
+	// maxSilence is the silence after which even a distant node is set aside.
+	maxSilence time.Duration
+
+	onNode  func(backend.NodeState)
+	isGuard bool
 
 	mu           sync.Mutex
 	inFlight     int
-	failures     int           // the number of failures since the last answer
-	failingSince time.Time     // when the first of those failures came
-	silentSince  time.Time     // the start of the current wait for any answer; zero if no request waits
-	answeredAt   time.Time     // when the last answer came
-	latency      time.Duration // what that answer took, or half of the previous value if that is more
-	pinging      bool          // a ping is running
-	pingedAt     time.Time     // when the last ping was sent
-	lastErr      error         // the last failure
+	failures     int       // the number of failures since the last answer
+	failingSince time.Time // when the first of those failures came
+	silentSince  time.Time // the start of the current wait for any answer; zero if no request waits
+	answeredAt   time.Time // when the last answer came
+
+	// latency is the duration of the last answered request, or half of the previous latency if that
+	// is more.
+	latency time.Duration
+
+	pinging  bool      // a ping is running
+	pingedAt time.Time // when the last ping was sent
+	lastErr  error     // the last failure
 
 	reportedAside      bool // OnNode was last told that the node is not used
 	reportedQuarantine bool // OnNode was told of a quarantine since the node was last in use
@@ -55,9 +65,9 @@ func (h *health) asideLocked(now time.Time) bool {
 	return h.failures >= maxFailures || h.silenceLeftLocked(now) < 0
 }
 
-// silenceLeftLocked returns how much longer the node may stay silent before it is set aside. The result is negative
-// once that time is over. A far node gets the time of four of its answers, since a request may first have to open a
-// connection and load a script.
+// silenceLeftLocked returns how much longer the node may stay silent before it is set aside. The
+// result is negative once that time is over. A distant node is allowed four times its latency,
+// since a request may first have to open a connection and load a script.
 func (h *health) silenceLeftLocked(now time.Time) time.Duration {
 	limit := min(max(h.minSilence, 4*h.latency), h.maxSilence)
 	if h.silentSince.IsZero() {
@@ -80,7 +90,7 @@ type healthState struct {
 	usable      bool          // the node is not set aside, and its answers count
 	answering   bool          // the node is not set aside, and its last request did not fail
 	answeredAt  time.Time     // when the last answer came
-	lastErr     error         // the last failure since then
+	lastErr     error         // the last failure since answeredAt
 }
 
 func (h *health) at(now time.Time) healthState {
@@ -97,9 +107,10 @@ func (h *health) at(now time.Time) healthState {
 	}
 }
 
-// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to be quarantined,
-// or has come back. out says whether the node is out of use now. A node is not reported as back while it may be
-// quarantined, since an operator would then restart the next node too early.
+// unlockAndReport unlocks mu, and calls OnNode if the node has gone out of use, has turned out to
+// be quarantined, or has come back. out says whether the node is out of use now. A node is not
+// reported as back while it may be quarantined, since an operator would then restart the next node
+// too early.
 func (h *health) unlockAndReport(out bool) {
 	if h.reportedAside && h.needsRecheck {
 		out = true
@@ -119,7 +130,8 @@ func (h *health) unlockAndReport(out bool) {
 	if h.onNode == nil {
 		return
 	}
-	// To report a new reason, first report Aside as false. Observers add up the changes, so Aside has to alternate.
+	// To report a new reason, first report Aside as false. Observers add up the changes, so Aside
+	// has to alternate.
 	if newReason {
 		h.onNode(backend.NodeState{Name: h.name, Err: state.Err})
 	}
@@ -128,7 +140,8 @@ func (h *health) unlockAndReport(out bool) {
 	}
 }
 
-// mayAsk reports whether the node is in use. If it is set aside, OnNode is told.
+// mayAsk reports whether the node is in use. If the node is set aside, mayAsk reports that to
+// OnNode.
 func (h *health) mayAsk(now time.Time) bool {
 	h.mu.Lock()
 	aside := h.asideLocked(now)
@@ -136,8 +149,8 @@ func (h *health) mayAsk(now time.Time) bool {
 	return !aside
 }
 
-// startPing reports whether a request may be the ping of a node that is set aside. If so, the caller
-// must call endPing.
+// startPing reports whether a request may be the ping of a node that is set aside. If so, the
+// caller must call endPing.
 func (h *health) startPing(now time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -149,8 +162,9 @@ func (h *health) startPing(now time.Time) bool {
 	return true
 }
 
-// untilPingLocked returns how long it is until the next ping is due. The pause is a quarter of the time for which
-// the node had been failing at the last ping. So a restart is noticed quickly, and a long outage costs little.
+// untilPingLocked returns how long it is until the next ping is due. The pause is a quarter of the
+// time for which the node had been failing at the last ping. So a restart is noticed quickly, and a
+// long outage costs little.
 func (h *health) untilPingLocked(now time.Time) time.Duration {
 	pause := h.minSilence
 	if h.failures > 0 {
@@ -160,8 +174,8 @@ func (h *health) untilPingLocked(now time.Time) time.Duration {
 	return h.pingedAt.Add(pause).Sub(now)
 }
 
-// paceResend returns how long requests that are sent again have to wait. If that is zero, they go now, and take the
-// place of the next ping of a node that is set aside.
+// paceResend returns how long the caller has to wait before it resends requests to the node. Zero
+// means that it sends them now. If the node is set aside, they then count as its next ping.
 func (h *health) paceResend(now time.Time) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -191,7 +205,8 @@ func (h *health) begin(now time.Time) {
 	}
 }
 
-// cancel takes back a request that says nothing about the node, since it may not have been sent.
+// cancel undoes begin for a request that may not have been sent, and so says nothing about the
+// node's health.
 func (h *health) cancel(begun time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()

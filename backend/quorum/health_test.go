@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// One frozen node, and then two of five, cost no time, and neither goroutines
-// nor messages that grow with the number of cycles.
+// One or two frozen nodes of five do not slow down locking. Neither goroutines nor messages pile up
+// as the cycles go on.
 func TestFrozenMinorityCostsNothing(t *testing.T) {
 	for frozen := 1; frozen <= 2; frozen++ {
 		t.Run(fmt.Sprint(frozen), func(t *testing.T) {
@@ -35,7 +35,7 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				// But for the first cycle, which waits for a moment.
+				// Allow for the first cycle, which waits for a moment.
 				if took := time.Since(begun) - 2*time.Duration(cycles)*ms; took > 4*ms {
 					t.Errorf("%d cycles took %v longer than with healthy nodes", cycles, took)
 				}
@@ -58,8 +58,8 @@ func TestFrozenMinorityCostsNothing(t *testing.T) {
 	}
 }
 
-// A hold that a node took before it froze is released there when it thaws, not
-// a whole term later.
+// A lease that a node granted before it froze is released there when it thaws, not a whole term
+// later.
 func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -67,7 +67,7 @@ func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 		got := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
 		f.freeze(2)
-		for i := range 3 { // long enough to be set aside
+		for i := range 3 { // long enough for the node to be set aside
 			time.Sleep(200 * ms)
 			if err := q.Renew(t.Context(), got); err != nil {
 				t.Fatal(i, err)
@@ -90,7 +90,8 @@ func TestFrozenNodeGetsReleaseWhenItThaws(t *testing.T) {
 	})
 }
 
-// The same holds if others tried meanwhile, and released attempts that the node never got.
+// A frozen node gets its pending release even if other owners have tried meanwhile, and have
+// released attempts that the node never got.
 func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -98,7 +99,7 @@ func TestPendingReleaseSurvivesOtherOwnersAttempts(t *testing.T) {
 		got := mustAcquire(t, q, "a")
 		time.Sleep(10 * ms)
 		f.freeze(2)
-		for i := range 5 { // until it is set aside, and longer
+		for i := range 5 { // go on after the node is set aside
 			other := leaseFor(fmt.Sprint(i))
 			if _, err := q.Acquire(t.Context(), other); !errors.Is(err, backend.ErrHeld) {
 				t.Fatalf("got %v, want ErrHeld", err)
@@ -160,7 +161,7 @@ func TestOnNodeReportsEachChangeOnce(t *testing.T) {
 	})
 }
 
-// After a split vote on the other nodes, an attempt does not wait for the probe of a frozen one.
+// After a split vote on the other nodes, an attempt does not wait for the ping of a frozen node.
 func TestSplitVoteDoesNotWaitForAPing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -171,7 +172,7 @@ func TestSplitVoteDoesNotWaitForAPing(t *testing.T) {
 		if _, err := q.Acquire(t.Context(), first); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(200 * ms) // until it is set aside
+		time.Sleep(200 * ms) // wait until the node is set aside
 		c[0].wipe()
 		c[1].wipe()
 		if _, err := c[0].Acquire(t.Context(), leaseFor("other")); err != nil {
@@ -193,8 +194,8 @@ func TestSplitVoteDoesNotWaitForAPing(t *testing.T) {
 	})
 }
 
-// When a majority is frozen, everything fails, within a bound and as unknown;
-// after the thaw all goes on.
+// While a majority is frozen, each Acquire fails in bounded time with an unknown outcome. After the
+// thaw, Acquire works again.
 func TestFrozenMajorityFailsCallsUntilItThaws(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -222,7 +223,7 @@ func TestFrozenMajorityFailsCallsUntilItThaws(t *testing.T) {
 	})
 }
 
-// Contenders that split the nodes all get through.
+// Contenders that split the vote all get the lock in the end.
 func TestSplitVotesEnd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const contenders = 20

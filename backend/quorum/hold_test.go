@@ -36,7 +36,7 @@ func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 				t.Fatalf("%d nodes hold the key, want 3", n)
 			}
 			back.Store(true)
-			for range 2 { // the first may be the probe of a node that was set aside
+			for range 2 { // the first renewal may be only the ping of a node that was set aside
 				held.Start = time.Now()
 				if err := q.Renew(t.Context(), held); err != nil {
 					t.Fatal(err)
@@ -55,7 +55,7 @@ func TestRenewalsSpreadHoldToAllNodes(t *testing.T) {
 	}
 }
 
-// A renewal that fails takes nothing back.
+// A failed renewal releases the lease on no node.
 func TestFailedRenewalReleasesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -85,8 +85,8 @@ func TestFailedRenewalReleasesNothing(t *testing.T) {
 	})
 }
 
-// Each node is asked exactly once, however many ask at the same time and
-// whatever the caller does with its slice of nodes.
+// Each attempt asks each node exactly once, even if many attempts run at the same time and the
+// caller changes the slice that it passed to New.
 func TestEachNodeIsAskedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
@@ -96,7 +96,7 @@ func TestEachNodeIsAskedOnce(t *testing.T) {
 			nodes = append(nodes, newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				mu.Lock()
 				defer mu.Unlock()
-				if op == "acquire" && l.Token == 0 { // else a raise
+				if op == "acquire" && l.Token == 0 { // an Acquire with a token only raises the token
 					asked[fmt.Sprint(l.Owner, " of node ", i)]++
 				}
 				return messageFate{requestDelay: time.Duration(rand.N(5)) * ms}
@@ -157,7 +157,7 @@ func TestQuorumForgetsKeysThatNobodyHolds(t *testing.T) {
 			most = max(most, q.Remembered())
 		}
 		t.Logf("at most %d", most)
-		if most > 2000 { // 500 are held at a time
+		if most > 2000 { // 500 keys are held at a time
 			t.Errorf("as much as %d is remembered", most)
 		}
 		if err := q.Close(t.Context()); err != nil {
@@ -198,7 +198,7 @@ func TestMissedReleaseIsResent(t *testing.T) {
 func TestTwoRenewalsDoNotWaitForEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
-		for i, owner := range []string{"y", "x"} { // the third is dead
+		for i, owner := range []string{"y", "x"} { // the third node is dead
 			c[i].giveTo(owner, time.Hour)
 		}
 		var q *quorum.Backend

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// holdOnFirstThree is a lease of "a" on the nodes 0 to 2 of five, of a client whose messages
-// go by route from then on.
+// holdOnFirstThree acquires a lease for the owner "a" on nodes 0 to 2 of five, and returns the
+// client and the lease. route decides the fate of the client's later messages.
 func holdOnFirstThree(t *testing.T, c cluster, route func(node int) messageFate) (q backend.Backend, got backend.Lease) {
 	t.Helper()
 	var told atomic.Bool
@@ -26,20 +26,20 @@ func holdOnFirstThree(t *testing.T, c cluster, route func(node int) messageFate)
 		return reachOnly(0, 1, 2)(node, op, l)
 	})
 	got = mustAcquire(t, q, "a")
-	time.Sleep(time.Second) // what was lost is given up
+	time.Sleep(time.Second) // let the lost requests time out
 	told.Store(true)
 	return q, got
 }
 
-// lockForRival makes the key another's on these nodes.
+// lockForRival gives the key to another owner on these servers.
 func lockForRival(c cluster) {
 	for _, s := range c {
 		s.giveTo("other", time.Minute)
 	}
 }
 
-// A minority that another owner has, and a lost reply, are no majority against the holder. Its
-// second call has an unknown outcome, and releases nothing.
+// A rival has the key on a minority, and one more node loses its reply. That is not a majority
+// against the holder, so the holder's second Acquire has an unknown outcome, and releases nothing.
 func TestHolderIsRefusedByAMajorityOnly(t *testing.T) {
 	for name, floor := range map[string]backend.Token{"repeat": 0, "raise": 1000} {
 		t.Run(name, func(t *testing.T) {
@@ -77,8 +77,8 @@ func TestHolderIsRefusedByAMajority(t *testing.T) {
 	})
 }
 
-// Nodes that grant late are above the holder's token. Even if no majority is possible without them,
-// the holder's token does not change.
+// Nodes that grant late have larger tokens than the holder. The holder's token does not change,
+// even if no majority is possible without those nodes.
 func TestGrantedTokenNeverChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
@@ -94,7 +94,8 @@ func TestGrantedTokenNeverChanges(t *testing.T) {
 	})
 }
 
-// An owner that was refused is refused again while what a node granted it is given back.
+// An owner that was refused is refused again while the quorum is still releasing its grant on a
+// node.
 func TestRefusedOwnerStaysRefusedDuringRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -117,7 +118,8 @@ func TestRefusedOwnerStaysRefusedDuringRelease(t *testing.T) {
 	})
 }
 
-// newEchoNode answers with the lease that it was asked for, but for its term and token.
+// newEchoNode returns a node whose Acquire returns the requested lease, with only the term and the
+// token changed.
 func newEchoNode() backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -152,8 +154,8 @@ func TestRaiseClaimsNoTokenThatAnotherHad(t *testing.T) {
 	})
 }
 
-// What was granted for a shorter term than it was asked for can be granted anew after that,
-// with another token.
+// If the nodes grant a shorter term than requested, an Acquire that is repeated after that term is
+// a new grant, with another token.
 func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q, err := quorum.New([]backend.Backend{withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second), withTermLimit(&modelServer{}, time.Second)}, nil)
@@ -172,7 +174,8 @@ func TestRepeatAfterAShorterTermIsANewGrant(t *testing.T) {
 	})
 }
 
-// A renewal in time for the servers keeps the hold, though the quorum had forgotten its owner.
+// A renewal that reaches the servers in time keeps the hold, even if the quorum had already
+// forgotten the owner.
 func TestHolderWhoRenewedLateIsRefusedByAMajorityOnly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -31,8 +31,8 @@ func (i *serverIdentity) set(server string, verified bool) {
 	i.verified = verified
 }
 
-// invalidate makes the quorum ask the node for its identity again. After a failure, the node's address may lead
-// to another server.
+// invalidate makes the quorum ask the node for its identity again. After a failure, the node's
+// address may lead to another server.
 func (i *serverIdentity) invalidate() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -112,8 +112,8 @@ func (b *ballot) dropDuplicates() {
 	}
 }
 
-// checkServers refuses a quorum in which two nodes reach one server, before anything else is sent. The first call
-// waits for all nodes. A node that does not answer then is verified later.
+// checkServers refuses a quorum in which two nodes reach one server, before anything else is sent.
+// The first call waits for all nodes. A node that does not answer then is verified later.
 func (q *Backend) checkServers(ctx context.Context) error {
 	if q.serversChecked.Load() {
 		return nil

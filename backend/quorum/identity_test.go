@@ -59,8 +59,8 @@ func TestTwoAddressesOfOneServerAreRefused(t *testing.T) {
 	})
 }
 
-// A node that was down at first and turns out to be another's server later does
-// not count, and the others go on.
+// A node is down at first, and later turns out to reach the same server as another node. It does
+// not count, and the other nodes keep working.
 func TestDuplicateServerDetectedLateDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, b := newIdentityDouble("x", memory.New(nil)), newIdentityDouble("y", memory.New(nil))
@@ -113,7 +113,7 @@ func TestOnNodeReportsIdentityFailure(t *testing.T) {
 				}
 				time.Sleep(time.Second)
 			}
-			synctest.Wait() // for what the quorum did not wait for
+			synctest.Wait() // let the background requests finish
 		}
 		cycles()
 		if len(told) != 1 || !told[0].Aside || !errors.Is(told[0].Err, c.err) {

@@ -15,8 +15,8 @@ import (
 // its holder is a client that takes no tokens. If a majority has readers, Readers is the largest
 // number on one node, and Token is the largest of the nodes' tokens.
 //
-// A quarantined node counts only if it has the key, since it may have lost it. If the answer depends on such a
-// node, Inspect fails as it does for an unavailable node.
+// A quarantined node counts only if it has the key, since it may have lost it. If the answer
+// depends on such a node, Inspect fails as it does for an unavailable node.
 //
 // If the key is free, Inspect waits briefly for the remaining nodes, and reports those that still
 // have it parked as Leftovers. Token, Holder and Left then describe the latest of these parks.
@@ -30,8 +30,8 @@ func (q *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 		return seen, nil
 	}
 
-	// Report each park as a LeftoverError, which says how to remove it. A leftover may be the reason why
-	// the state is unknown.
+	// Report each park as a LeftoverError, which says how to remove it. A leftover may be the
+	// reason why the state is unknown.
 	failure := s.failure()
 	for i, r := range s.replies {
 		if r.has(isOK) && r.value.Parked {
@@ -61,7 +61,8 @@ func (q *Backend) inspect(ctx context.Context, key string) (*votes[backend.Inspe
 	return s, err
 }
 
-// inspect returns the state of a key on the node. It fails if the key is free and the node is quarantined.
+// inspect returns the state of a key on the node. It fails if the key is free and the node is
+// quarantined.
 func (n *node) inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	seen, err := n.stack.Inspect(ctx, key)
 	if err == nil && !seen.Held {
@@ -88,8 +89,8 @@ func viewOf(s *votes[backend.Inspection]) keyView {
 	return v
 }
 
-// isSameHold reports whether two nodes have the key for the same holder, or both for readers. Readers
-// need not have the same token on all nodes.
+// isSameHold reports whether two nodes have the key for the same holder, or both for readers.
+// Readers need not have the same token on all nodes.
 func isSameHold(a, b backend.Inspection) bool {
 	switch {
 	case !a.Held || !b.Held:
@@ -100,7 +101,8 @@ func isSameHold(a, b backend.Inspection) bool {
 	return a.Token == b.Token
 }
 
-// isUnanimous reports whether a majority has the key locked for one hold and in one state.
+// isUnanimous reports whether a majority of the nodes have the key locked for the same hold, and
+// agree on whether it is parked or revoked.
 func (v keyView) isUnanimous() bool {
 	return slices.ContainsFunc(v.nodes, func(a backend.Inspection) bool {
 		agrees := func(b backend.Inspection) bool {
@@ -118,7 +120,9 @@ func (v keyView) where(is func(backend.Inspection) bool) []backend.Inspection {
 func (v keyView) decide() (seen backend.Inspection, known bool) {
 	var held, leftovers []backend.Inspection
 	unanswered := v.open + v.failed
-	undecided := 0 // parks that the nodes without an answer could make a majority
+	// undecided counts the parks that may be on a majority, depending on the nodes that have not
+	// answered.
+	undecided := 0
 	for _, n := range v.nodes {
 		same := v.where(func(other backend.Inspection) bool { return isSameHold(n, other) })
 		switch {
@@ -164,7 +168,8 @@ func (v keyView) describeFree(leftovers []backend.Inspection) backend.Inspection
 	return seen
 }
 
-// describeHold describes a hold that these nodes have. The hold lasts until fewer than a majority of the nodes have it.
+// describeHold merges the given nodes' inspections of one hold. The hold lasts until fewer than a
+// majority of the nodes have it.
 func (v keyView) describeHold(token backend.Token, nodes []backend.Inspection) backend.Inspection {
 	const endless = time.Duration(math.MaxInt64) // sorts after every term
 	seen := backend.Inspection{Held: true, Token: token, Waiting: v.longestQueue()}

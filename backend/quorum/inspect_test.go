@@ -18,7 +18,7 @@ type inspectStub struct {
 	seen        backend.Inspection
 	err         error
 	silent      bool
-	describeErr error // in place of what memory does
+	describeErr error // if set, Describe returns it
 }
 
 func (w *inspectStub) Inspect(ctx context.Context, _ string) (backend.Inspection, error) {
@@ -102,7 +102,7 @@ func TestFailedDescribeDoesNotSetNodesAside(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		if err := q.Renew(t.Context(), held); err != nil { // so that all nodes have it
+		if err := q.Renew(t.Context(), held); err != nil { // give the lease to all nodes
 			t.Fatal(err)
 		}
 		synctest.Wait()

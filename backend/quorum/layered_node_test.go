@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// keyPrefixNode changes the keys of the required verbs. The Park that it inherits gets the wrong key.
+// keyPrefixNode changes the keys of the required verbs. The Park that it inherits gets the wrong
+// key.
 type keyPrefixNode struct{ *memory.Backend }
 
 func withKeyPrefix(l backend.Lease) backend.Lease {

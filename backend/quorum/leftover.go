@@ -8,11 +8,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// LeftoverError says that a node has a key parked, and that no majority was seen to have that park. The node may
-// have missed the end of the park. errors.As finds a LeftoverError in the error of Acquire or Inspect.
+// LeftoverError says that a node has a key parked, and that no majority was seen to have that park.
+// The node may have missed the end of the park. errors.As finds a LeftoverError in the error of
+// Acquire or Inspect.
 type LeftoverError struct {
 	Token backend.Token // the park's token, with which Revoke removes the leftover
-	Left  time.Duration // the rest of the park
+	Left  time.Duration // the time until the park ends
 }
 
 func newLeftoverError(seen backend.Inspection) error { return &LeftoverError{seen.Token, seen.Left} }
@@ -25,12 +26,13 @@ func (e *LeftoverError) Error() string {
 // Is reports that the error is backend.ErrUnavailable, since a park ends by itself.
 func (e *LeftoverError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// explainSplit sets the verdict of a split vote. If the attempt would be undecided without the refusals of nodes
-// that have leftovers, it reports those nodes as unavailable and sets no verdict. A split vote passes by itself,
-// but a leftover can last for days, and a job would be skipped without an error.
+// explainSplit sets the verdict of a split vote. If fewer than a majority have answered, not
+// counting the nodes that refused because of a leftover, it reports those nodes as unavailable and
+// sets no verdict. A split vote resolves itself, but a leftover can last for days, and a job would
+// be skipped without an error.
 //
-// It sends requests only if a node refused for longer than the caller's term, which is rare in
-// ordinary contention.
+// It sends requests only if a node's refusal says that the key stays locked for longer than the
+// caller's term, which is rare in ordinary contention.
 func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	failure.Verdict = backend.ErrSplit
 	answers := b.count(isOK|isHeld) - b.countFunc(b.isLongRefusal) // the answers of nodes that have no leftover
@@ -55,15 +57,16 @@ func (b *ballot) explainSplit(failure *backend.QuorumError) error {
 	return nil
 }
 
-// isLongRefusal reports whether the node has refused for so long that a park may be the reason.
+// isLongRefusal reports whether the node has refused and keeps the key locked for longer than the
+// caller's term, which suggests a park.
 func (b *ballot) isLongRefusal(r *acquireReply) bool {
 	return r.has(isHeld) && r.value.TTL > b.want.TTL
 }
 
-// mayHaveLeftover reports whether the node's vote leaves open if it has a leftover.
+// mayHaveLeftover reports whether the node may have a leftover, as far as its vote shows.
 func (b *ballot) mayHaveLeftover(r *acquireReply) bool { return b.isLongRefusal(r) || mayYetGrant(r) }
 
-// inspectForLeftovers asks the doubtful nodes for the state of the key.
+// inspectForLeftovers inspects the key on each node that may have a leftover.
 func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 	s := newSurvey[backend.Inspection](b.q, "acquire", b.want.Key)
 	for i, n := range b.q.nodes {
@@ -85,7 +88,8 @@ func (b *ballot) inspectForLeftovers() *votes[backend.Inspection] {
 	return s
 }
 
-// reportLeftovers puts the leftovers and the failures that inspectForLeftovers has found into the error.
+// reportLeftovers puts the leftovers and the failures that inspectForLeftovers has found into the
+// error.
 func (b *ballot) reportLeftovers(failure *backend.QuorumError, inspections []reply[backend.Inspection]) {
 	for i, r := range inspections {
 		why := r.err

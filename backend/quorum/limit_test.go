@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// maxTTLNode takes terms up to a limit of its own.
+// maxTTLNode is a node that reports limit as its MaxTTL.
 type maxTTLNode struct {
 	*memory.Backend
 	limit time.Duration

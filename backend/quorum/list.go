@@ -14,13 +14,17 @@ import (
 )
 
 const (
-	listTimeoutFactor = 60 // a node may have to scan all of its keys, so it gets this many NodeTimeouts
-	maxInspections    = 32 // the most keys that one List inspects at the same time
+	// listTimeoutFactor times NodeTimeout limits a List on one node, which may have to scan all of
+	// its keys.
+	listTimeoutFactor = 60
+
+	maxInspections = 32 // the most keys that one List inspects at the same time
 )
 
-// List merges the lists of the nodes, of which a majority has to answer without being quarantined. It includes free
-// keys that have leftovers (see Inspect). If some nodes have a key, and its state depends on nodes that don't
-// answer, List reports the key as the node with the most time left describes it.
+// List merges the lists of the nodes, of which a majority has to answer without being quarantined.
+// It includes free keys that have leftovers (see Inspect). If some nodes have a key, and its state
+// depends on nodes that don't answer, List reports the key as the node with the most time left
+// describes it.
 func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, error) {
 	prefix = strings.Clone(prefix)
 	views, err := q.listNodes(ctx, prefix)
@@ -37,8 +41,8 @@ func (q *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 			all[i].Inspection, _ = v.decide()
 			continue
 		}
-		// Inspect a key on which no majority agrees. A node may have left a hold out of its list because the hold
-		// was not described there.
+		// Inspect a key on which no majority agrees. A node may have left a hold out of its list
+		// because the hold was not described there.
 		group.Go(func() (err error) {
 			all[i].Inspection, err = q.inspectListed(ctx, key)
 			return err
@@ -87,8 +91,8 @@ func (q *Backend) listNodes(ctx context.Context, prefix string) (map[string]keyV
 	return views, nil
 }
 
-// inspectListed inspects a key that a node has listed. Unlike Inspect, it returns a result whenever a majority
-// answers, so that one undecided key does not fail a List.
+// inspectListed inspects a key that a node has listed. Unlike Inspect, it returns a result whenever
+// a majority answers, so that one undecided key does not fail a List.
 func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspection, error) {
 	s, err := q.inspect(ctx, key)
 	if err != nil {
@@ -101,8 +105,8 @@ func (q *Backend) inspectListed(ctx context.Context, key string) (backend.Inspec
 	if len(v.nodes) < q.majority {
 		return backend.Inspection{}, s.failure()
 	}
-	// A majority answered, and the key is not known to be free, so at least one node has the key. Report the hold
-	// with the most time left.
+	// A majority answered, and the key is not known to be free, so at least one node has the key.
+	// Report the hold with the most time left.
 	held := v.where(func(n backend.Inspection) bool { return n.Held })
 	return slices.MaxFunc(held, func(a, b backend.Inspection) int { return cmp.Compare(a.Left, b.Left) }), nil
 }

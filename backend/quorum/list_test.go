@@ -32,7 +32,8 @@ func formatListings(all []backend.Listing) (texts []string) {
 	return texts
 }
 
-// emptyListNode is a node that lists nothing, as one may that has missed the descriptions.
+// emptyListNode is a node whose List returns nothing, as can happen if a node has missed the
+// descriptions.
 type emptyListNode struct{ *remoteNode }
 
 func (emptyListNode) List(context.Context, string) ([]backend.Listing, error) { return nil, nil }

@@ -30,7 +30,9 @@ type node struct {
 	server  serverIdentity
 	pending pendingReleases
 
-	straggles atomic.Bool // collectRest timed out on the node, and no survey got a prompt reply since
+	// straggles is set when collectRest times out on the node, and cleared when the node answers a
+	// survey promptly.
+	straggles atomic.Bool
 }
 
 func newNode(q *Backend, index int, b backend.Backend) *node {
@@ -63,9 +65,9 @@ func newNode(q *Backend, index int, b backend.Backend) *node {
 	return n
 }
 
-// withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two nodes lead to one
-// server, only one of them gets the key, so the server never has two votes. Readers share a key, so for a reader
-// the node itself has to refuse the second owner: see Twins.
+// withOwnerSuffix appends the node's index to the owner, if the node is an Identifier. If two nodes
+// lead to one server, only one of them gets the key, so the server never has two votes. Readers
+// share a key, so for a reader the node itself has to refuse the second owner: see Twins.
 func (n *node) withOwnerSuffix(l backend.Lease) backend.Lease { return n.withOwnerSuffixAt(l, n.index) }
 
 // withOwnerSuffixAt is like withOwnerSuffix, but appends the given index, at which another quorum
@@ -81,7 +83,8 @@ func (n *node) withOwnerSuffixAt(l backend.Lease, index int) backend.Lease {
 	return l
 }
 
-// nodeRequest is one call's request to one node, which may take several messages. Its user must call done.
+// nodeRequest is one call's request to one node, which may take several messages. Its user must
+// call done.
 type nodeRequest struct {
 	*node
 	op, key string
@@ -113,16 +116,16 @@ func (n *node) forceAdmit(op, key string) nodeRequest {
 	return nodeRequest{node: n, op: op, key: key, forced: true}
 }
 
-// done ends the request. If the request was a ping, the node may then get the next ping. Call done before the vote
-// is cast, since the caller may react to the vote by asking the node again.
+// done ends the request. If the request was a ping, the node may then get the next ping. Call done
+// before the vote is cast, since the caller may react to the vote by asking the node again.
 func (nr nodeRequest) done() {
 	if nr.ping {
 		nr.health.endPing()
 	}
 }
 
-// run runs one verb on the node, and records the outcome in the node's health. Only NodeTimeout cancels the verb,
-// not the caller's context, so that a later release knows what it has to undo.
+// run runs one verb on the node, and records the outcome in the node's health. Only NodeTimeout
+// cancels the verb, not the caller's context, so that a later release knows what it has to undo.
 func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) error) error {
 	if !nr.takeSlot() {
 		return nr.wrap(errBusy)
@@ -146,8 +149,8 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	}
 	if isAnswer(err) {
 		nr.health.noteAnswer(begun)
-		// Send the node any releases that it missed while it was away. It may also have restarted, so ask whether
-		// it is quarantined, if that check is due.
+		// Send the node any releases that it missed while it was away. It may also have restarted,
+		// so ask whether it is quarantined, if that check is due.
 		nr.pending.sendSoon()
 		if nr.guard != nil && nr.health.startRecheck() {
 			nr.q.spawn(nr.recheckQuarantine)
@@ -165,9 +168,9 @@ func (nr nodeRequest) run(ctx context.Context, verb func(ctx context.Context) er
 	return err
 }
 
-// takeSlot waits until fewer than MaxInFlight requests are in flight. It gives up after NodeTimeout,
-// unless a caller needs the answer and the node keeps answering. So a burst of calls succeeds, and
-// the requests that pile up behind a slow node, and that nobody waits for, do not stay for long.
+// takeSlot waits until fewer than MaxInFlight requests are in flight. It gives up after
+// NodeTimeout, unless a caller needs the answer and the node keeps answering. So a burst of calls
+// succeeds, while requests that nobody waits for do not pile up behind a slow node for long.
 func (nr nodeRequest) takeSlot() bool {
 	select {
 	case nr.slots <- struct{}{}:
@@ -190,8 +193,8 @@ func (nr nodeRequest) takeSlot() bool {
 	}
 }
 
-// runCounted calls run for a verb that can give the owner the key or extend its term. The caller has counted the
-// request in the owner's state, and runCounted records the outcome there.
+// runCounted calls run for a verb that can give the owner the key or extend its term. The caller
+// has counted the request in the owner's state, and runCounted records the outcome there.
 func (nr nodeRequest) runCounted(ctx context.Context, c *call, verb func(ctx context.Context) error) error {
 	sent := false
 	err := nr.run(ctx, func(ctx context.Context) error {
@@ -223,8 +226,8 @@ func (nr nodeRequest) setAsideError() error {
 
 func (nr nodeRequest) wrap(err error) error { return nr.node.wrap(nr.op, nr.key, err) }
 
-// wrap adds the node's name to an error that lacks it. To the error of a quarantine it also adds the
-// time that is left.
+// wrap adds the node's name to an error that lacks it. To the error of a quarantine it also adds
+// the time that is left.
 func (n *node) wrap(op, key string, err error) error {
 	if err == nil {
 		return nil
@@ -267,8 +270,8 @@ func (e *asideError) Unwrap() error { return e.last }
 // Is reports a silent node as ErrUnavailable. For a node that failed, its last error decides.
 func (e *asideError) Is(target error) bool { return e.last == nil && target == backend.ErrUnavailable }
 
-// timeoutError is the error of a request that got no answer in time. It is not context.DeadlineExceeded, which
-// callers would mistake for their own deadline.
+// timeoutError is the error of a request that got no answer in time. It is not
+// context.DeadlineExceeded, which callers would mistake for their own deadline.
 type timeoutError struct{ after time.Duration }
 
 func (e *timeoutError) Error() string { return fmt.Sprintf("no answer within %v", e.after) }
@@ -276,5 +279,6 @@ func (e *timeoutError) Timeout() bool { return true }
 
 func (e *timeoutError) Is(target error) bool { return target == backend.ErrUnavailable }
 
-// isAnswer reports whether err is an answer from the node, so that the outcome of the request is known.
+// isAnswer reports whether err is an answer from the node, so that the outcome of the request is
+// known.
 func isAnswer(err error) bool { return err == nil || backend.IsDefinite(err) || isQuarantined(err) }

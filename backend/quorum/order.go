@@ -2,8 +2,8 @@ package quorum
 
 import "sync"
 
-// requestOrder makes the requests for one key reach each node in the order in which they were made. A
-// release must not overtake its acquire, and the next acquire of this process must not be refused
+// requestOrder makes the requests for one key reach each node in the order in which they were made.
+// A release must not overtake its acquire, and the next acquire of this process must not be refused
 // because of its own last lease.
 //
 // All nodes see attempts and releases in nearly the same order, so contending clients seldom split
@@ -21,7 +21,7 @@ type requestOrder struct {
 type keyOrder struct {
 	key       string
 	attemptMu sync.Mutex // held while an attempt queues its requests, so that all nodes see one order
-	refs      int        // calls, their requests and pending releases that are not done
+	refs      int        // the number of unfinished calls, requests and pending releases
 	last      []lastRequests
 }
 
@@ -79,8 +79,9 @@ type queuedRequest struct {
 	finished chan struct{}    // closed when this request is done
 }
 
-// queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock and keeps it,
-// and the request waits only for that owner's earlier requests. The caller must call done on the result.
+// queue puts a request behind all earlier ones to the node. If holds is set, the owner has the lock
+// and keeps it, and the request waits only for that owner's earlier requests. The caller must call
+// done on the result.
 func (c *call) queue(node int, isHolder bool) *queuedRequest {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -118,7 +119,8 @@ func (r *queuedRequest) done() {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
 
-	// Clear each record that names this request as the last, so that the next request has nothing to wait for.
+	// Clear each record that names this request as the last, so that the next request has nothing
+	// to wait for.
 	all := &c.key.last[r.node]
 	for _, last := range []*chan struct{}{&c.owner.nodes[r.node].lastRequestDone, &all.other, &all.holder} {
 		if *last == r.finished {

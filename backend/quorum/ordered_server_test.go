@@ -13,15 +13,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// orderedServer is a server that keeps the contract however late messages are: of two for the
-// same owner, the one that was sent first takes effect first, or never. What it forgets,
-// it forgets for long enough.
+// orderedServer is a server that keeps the backend contract however late messages are. Of two
+// messages for the same owner, the earlier takes effect first, or never. After the server has lost
+// its data, it is quarantined until the lost leases have ended.
 type orderedServer struct {
 	*backendtest.Double
 	server         *modelServer
 	mu             sync.Mutex
 	last           map[string]backend.Token // the number of the last message for each owner
-	quarantineEnds time.Time                // when it counts again
+	quarantineEnds time.Time
 }
 
 func newOrderedServer(s *modelServer) *orderedServer {
@@ -30,8 +30,8 @@ func newOrderedServer(s *modelServer) *orderedServer {
 	return o
 }
 
-// numberMessages is a way to an orderly server: First, which says nothing in a call, is the
-// number of the message. Hints says how long it takes Wait to return.
+// numberMessages wraps a link to an orderedServer. It puts each message's sequence number in
+// Lease.First, which calls don't otherwise use. hintDelay says how long Wait takes to return.
 func numberMessages(link backend.Backend, sent *atomic.Int64, hintDelay func() time.Duration) backend.Backend {
 	d := backendtest.Through(link, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		c.Lease.First = backend.Token(sent.Add(1))
@@ -44,7 +44,8 @@ func numberMessages(link backend.Backend, sent *atomic.Int64, hintDelay func() t
 	return backendtest.Waiting{Double: d}
 }
 
-var errOvertaken = errors.New("a later message was here first") // nobody waits for it any more
+// errOvertaken is the answer to an outdated message, for which nobody waits any more.
+var errOvertaken = errors.New("a later message was here first")
 
 func (o *orderedServer) checkOvertaken(l backend.Lease) bool {
 	o.mu.Lock()
@@ -70,7 +71,8 @@ func (o *orderedServer) isQuarantined() bool {
 	return time.Now().Before(o.quarantineEnds)
 }
 
-// restartEmpty is a restart without the data; no term is longer than ttl.
+// restartEmpty simulates a restart that loses the data. The quarantine outlasts ttl, which is the
+// longest term in use.
 func (o *orderedServer) restartEmpty(ttl time.Duration) {
 	o.mu.Lock()
 	o.quarantineEnds = time.Now().Add(ttl + 10*ms)

@@ -14,15 +14,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// What can befall an attempt on one node.
+// The possible outcomes of an attempt on one node, and the time limits for the attempt.
 const (
-	nodeGrants       = iota
-	nodeRefuses                           // another holds the key
-	nodeLosesRequest                      // the request never arrives
-	nodeLosesReply                        // it is carried out, and the reply never arrives
-	numNodeOutcomes                       // how many there are
-	oneRoundTrip     = ms                 // one round trip
-	attemptTimeLimit = time.Second + 4*ms // a node's time-out, and the ways
+	nodeGrants  = iota
+	nodeRefuses // another owner holds the key
+	nodeLosesRequest
+	nodeLosesReply // the request still takes effect
+	numNodeOutcomes
+	oneRoundTrip     = ms
+	attemptTimeLimit = time.Second + 4*ms // NodeTimeout plus the travel time
 )
 
 // This tries each combination of outcomes on three and on five nodes. The attempt returns what the
@@ -120,7 +120,7 @@ func TestSilentNodesTimeOutAndAreNamedInError(t *testing.T) {
 				return messageFate{requestDelay: ms, requestLost: node >= 3-int(hush.Load())}
 			})
 			held := mustAcquire(t, q, "a")
-			time.Sleep(5 * ms) // then it is on all nodes
+			time.Sleep(5 * ms) // let the lease reach all nodes
 			hush.Store(int32(silent))
 			for _, verb := range []string{"renew", "acquire", "release"} {
 				begun := time.Now()

@@ -8,16 +8,16 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// maxRequestDelay is the longest time that an unanswered request is expected to travel. A frozen server runs
-// the request when it wakes, and a term counts from then, so the end of the caller's term proves
-// nothing about that server.
+// maxRequestDelay is the longest time that an unanswered request is expected to travel. A frozen
+// server runs the request when it wakes, and a term counts from then, so the end of the caller's
+// term proves nothing about that server.
 const maxRequestDelay = 24 * time.Hour
 
 // ownerState is everything that is known about one owner. It exists while a call for the owner is
 // running, and while a node may store anything for it. The order's mutex guards it.
 type ownerState struct {
 	owner    string
-	refs     int    // calls, their requests and pending releases that are not done
+	refs     int    // the number of unfinished calls, requests and pending releases
 	released bool   // Release was called, so nothing else is sent
 	ticket   string // the ticket of the queue entry that Wait made
 
@@ -37,18 +37,26 @@ type ownerState struct {
 	repair           *repair // nil if none is planned or running
 	repairsCancelled bool    // only the caller's renewals repair nodes from now on
 
-	forgetAt       time.Time // when the state can be dropped; if zero, as soon as refs is 0
-	hasFullHistory bool      // the state began with the owner's first call, so nodes covers all requests
-	nodes          []ownerOnNode
+	forgetAt time.Time // when the state can be dropped; if zero, as soon as refs is 0
+
+	// hasFullHistory is set if this state was created by the owner's first call, so that the nodes
+	// field accounts for all of its requests.
+	hasFullHistory bool
+
+	nodes []ownerOnNode
 }
 
-// ownerOnNode is the state of an owner on one node. Unless ownerState.complete is set, the node may have granted
-// the lease in an earlier call that these fields don't cover.
+// ownerOnNode is the state of an owner on one node. Unless ownerState.hasFullHistory is set, the
+// node may have granted the lease in an earlier call that these fields don't cover.
 type ownerOnNode struct {
-	requests        int           // how many requests, other than releases, may have reached the node
-	unanswered      int           // how many of those were sent since the node's last answer
-	holds           bool          // the node's last answer was that the owner has the lease
-	refusedIn       *call         // the call whose Acquire was the last request, if the node has refused it
+	requests   int  // how many requests, other than releases, may have reached the node
+	unanswered int  // how many of those were sent since the node's last answer
+	holds      bool // the node's last answer was that the owner has the lease
+
+	// refusedIn is set if the last request was an Acquire that the node refused. It is the call
+	// that sent the request.
+	refusedIn *call
+
 	released        bool          // the owner was released on this node, while the hold goes on elsewhere
 	promise         promise       // the node's promise that ends last
 	described       *description  // the last description that the node stored; nil after it lost the lease
@@ -76,7 +84,8 @@ func (o *requestOrder) dropExpired(now time.Time) {
 	for owner, s := range o.owners {
 		forgetAt := s.forgetAt
 		unanswered := slices.ContainsFunc(s.nodes, func(n ownerOnNode) bool { return n.unanswered > 0 })
-		// Keep the owner longer if an Acquire may be unanswered, since a node may grant it much later.
+		// Keep the owner longer if an Acquire may be unanswered, since a node may grant it much
+		// later.
 		if unanswered && !s.askedAt.IsZero() {
 			forgetAt = forgetAt.Add(maxRequestDelay)
 		}
@@ -86,8 +95,8 @@ func (o *requestOrder) dropExpired(now time.Time) {
 	}
 }
 
-// unref drops one reference to an owner. It forgets the owner if no reference is left, and no node can have a lease
-// or a queue entry for it.
+// unref drops one reference to an owner. It forgets the owner if no reference is left, and no node
+// can have a lease or a queue entry for it.
 func (o *requestOrder) unref(s *ownerState) {
 	s.refs--
 	mayHaveLease := !s.released && !s.forgetAt.IsZero()
@@ -167,8 +176,8 @@ func (c *call) noteRenewal(held backend.Lease) {
 	c.owner.askedUntil = latest(c.owner.askedUntil, time.Now().Add(held.TTL))
 }
 
-// noteGrant records that the caller is told of its lease. It keeps the largest token so far, since a renewal may
-// carry a smaller token than the caller was granted, or no token.
+// noteGrant records that the caller is told of its lease. It keeps the largest token so far, since
+// a renewal may carry a smaller token than the caller was granted, or no token.
 func (c *call) noteGrant(l backend.Lease) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -182,7 +191,7 @@ func (c *call) noteGrant(l backend.Lease) {
 	s.extend(l.Start.Add(l.TTL))
 }
 
-// notePromise records that a grant or a renewal by the node counts.
+// notePromise records the promise of a grant or renewal that counts toward a majority.
 func (c *call) notePromise(node int, p promise) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -263,8 +272,8 @@ func (c *call) noteLostPark() {
 	c.owner.lostPark = true
 }
 
-// giveUpLostPark marks the owner as released, so that it is granted nothing until the release is done. It does
-// nothing and reports false if the owner has asked for the lease since the loss.
+// giveUpLostPark marks the owner as released, so that it is granted nothing until the release is
+// done. It does nothing and reports false if the owner has asked for the lease since the loss.
 func (c *call) giveUpLostPark() bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -309,8 +318,9 @@ func (c *call) isParked() bool {
 	return time.Now().Before(c.ownerOn(0).parkEnds) // parkEnds is the same for all nodes
 }
 
-// mayHoldUntil returns the latest time at which the node frees the key, given the end of the last term that it can
-// have granted so far. If a request is unanswered, the node may still run it up to maxRequestDelay later.
+// mayHoldUntil returns the latest time at which the node frees the key, given the end of the last
+// term that it can have granted so far. If a request is unanswered, the node may still run it up to
+// maxRequestDelay later.
 func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	if v.unanswered > 0 {
 		return latest(v.parkEnds, termEnds).Add(maxRequestDelay)
@@ -318,8 +328,8 @@ func (v ownerView) mayHoldUntil(termEnds time.Time) time.Time {
 	return latest(v.parkEnds, termEnds)
 }
 
-// trySend reports whether the node may be asked to grant or extend the lease, which is true until the owner is
-// released. If so, trySend counts the request.
+// trySend reports whether the node may be asked to grant or extend the lease, which is true until
+// the owner is released. If so, trySend counts the request.
 func (c *call) trySend(node int) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -337,8 +347,8 @@ func (c *call) noteRefusal(node int) {
 	c.owner.nodes[node].refusedIn = c
 }
 
-// adoptRepair makes r the owner's repair. It reports false if the owner has a repair already, or if its
-// repairs were cancelled.
+// adoptRepair makes r the owner's repair. It reports false if the owner has a repair already, or if
+// its repairs were cancelled.
 func (c *call) adoptRepair(r *repair) bool {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -359,7 +369,8 @@ func (c *call) setRepairTimer(r *repair, d time.Duration, f func()) {
 	}
 }
 
-// noteRepairTry counts an early renewal for each of the nodes. It returns the smallest of their counts.
+// noteRepairTry counts an early renewal for each of the nodes. It returns the smallest of their
+// counts.
 func (c *call) noteRepairTry(nodes []int) (least int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -381,7 +392,8 @@ func (c *call) endRepair(r *repair) {
 	}
 }
 
-// cancelRepairs stops the owner's repair, and prevents further ones. The caller's renewals still repair.
+// cancelRepairs stops the owner's repair, and prevents further ones. The caller's renewals still
+// repair.
 func (o *requestOrder) cancelRepairs(owner string) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -412,8 +424,8 @@ func (c *call) undoSend(node int) {
 	n.unanswered = max(n.unanswered-1, 0) // noteAnswer may have reset the count
 }
 
-// noteSend counts the request of a Wait or a Transfer, which is sent even if the owner is released. The node may
-// give the owner an entry in its queue, or the lease, which a Release has to undo.
+// noteSend counts the request of a Wait or a Transfer, which is sent even if the owner is released.
+// The node may give the owner an entry in its queue, or the lease, which a Release has to undo.
 func (c *call) noteSend(node int) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()
@@ -459,8 +471,8 @@ func (c *call) noteRelease(l backend.Lease) (untouched []int) {
 	return untouched
 }
 
-// noteTicket records the owner's ticket, if it has one, so that Release gives up the owner's place in the queue
-// even if the caller does not pass the ticket.
+// noteTicket records the owner's ticket, if it has one, so that Release gives up the owner's place
+// in the queue even if the caller does not pass the ticket.
 func (c *call) noteTicket(ticket string) {
 	c.order.mu.Lock()
 	defer c.order.mu.Unlock()

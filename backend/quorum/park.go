@@ -14,7 +14,8 @@ import (
 // are set aside (see Options.NodeTimeout).
 //
 // The key stays locked only while a majority keeps its data. After ErrLost, the quorum releases the
-// nodes that still have the lease, unless its owner acquires it again. If a node can't park, the error is errors.ErrUnsupported.
+// nodes that still have the lease, unless its owner acquires it again. If a node can't park, the
+// error is errors.ErrUnsupported.
 func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration, by backend.Holder) error {
 	held, by = held.Clone(), by.Clone()
 	if err := backend.ValidatePark(held, d); err != nil {
@@ -33,8 +34,8 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	held.Ticket = ""
 	c := q.order.begin(held.Key, held.Owner)
 	defer c.end()
-	// Have the session repeat the Park, which repairs nodes that have lost it. If a majority needs every node, one
-	// such node ends the park, and no repair is possible.
+	// Have the session repeat the Park, which repairs nodes that have lost it. If a majority needs
+	// every node, one such node ends the park, and no repair is possible.
 	if len(q.nodes) > q.majority {
 		backend.RepeatPark(ctx, q.parkRepeatInterval())
 	}
@@ -59,8 +60,9 @@ func (q *Backend) Park(ctx context.Context, held backend.Lease, d time.Duration,
 	return err
 }
 
-// releaseLater releases a lost park after a delay, since another process may be halfway through a Transfer and
-// need the remaining nodes. If the owner asks for the lease again meanwhile, those nodes belong to its new attempt.
+// releaseLater releases a lost park after a delay, since another process may be halfway through a
+// Transfer and need the remaining nodes. If the owner asks for the lease again meanwhile, those
+// nodes belong to its new attempt.
 func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	c := q.order.begin(held.Key, held.Owner)
 	c.noteLostPark()
@@ -72,8 +74,9 @@ func (q *Backend) releaseLater(ctx context.Context, held backend.Lease) {
 	})
 }
 
-// parkRepeatInterval is the time after which a session should repeat a Park. A node that has restarted is
-// quarantined for longer than the largest term, so it gets a few chances before it counts again.
+// parkRepeatInterval is the time after which a session should repeat a Park. A node that has
+// restarted is quarantined for longer than the largest term, so it gets a few chances before it
+// counts again.
 func (q *Backend) parkRepeatInterval() time.Duration {
 	longest := q.MaxTTL()
 	return (longest - backend.Drift(longest)) / 3
@@ -102,8 +105,8 @@ func (nr nodeRequest) park(ctx context.Context, c *call, held backend.Lease, d t
 	return err
 }
 
-// awaitRequests waits until each node has answered all requests of the owner, or is set aside. A node
-// that misses a Park or its Release would otherwise be wrong for as long as the park.
+// awaitRequests waits until each node has answered all requests of the owner, or is set aside. A
+// node that misses a Park or its Release would otherwise be wrong for as long as the park.
 func (q *Backend) awaitRequests(ctx context.Context, c *call) {
 	for i, n := range q.nodes {
 		for last := c.ownerOn(i).lastRequestDone; last != nil; {

@@ -57,7 +57,8 @@ func leaveLeftover(t *testing.T, nodes []*remoteNode, missed int, want backend.L
 	return held
 }
 
-// forceSetAside has the quorum set a node aside, which then comes back unnoticed.
+// forceSetAside takes a node down until the quorum sets it aside. It then brings the node back,
+// without the quorum noticing.
 func forceSetAside(t *testing.T, q *quorum.Backend, node *remoteNode, held backend.Lease) {
 	t.Helper()
 	node.setDown(true)
@@ -174,7 +175,8 @@ func TestLostParkLeavesNoLeftover(t *testing.T) {
 	}
 }
 
-// The quorum releases a lost park after a delay. That must not free a lease that its owner has got meanwhile.
+// The quorum releases a lost park after a delay. That must not free a lease that its owner has got
+// meanwhile.
 func TestOwnerOfALostParkKeepsItsNextGrant(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
@@ -240,7 +242,7 @@ func TestReleaseOfAParkIsRememberedUntilItsEnd(t *testing.T) {
 		q := quorumOf(t, nodes...)
 		held := mustPark(t, q, leaseFor("a"))
 		time.Sleep(time.Hour)
-		q.Remembered() // drops what has expired
+		q.Remembered() // called to drop expired state
 		nodes[2].setDown(true)
 		if err := q.Release(t.Context(), held); err != nil {
 			t.Fatal(err)
@@ -325,7 +327,7 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 				nodes[2].setDown(false)
 				nodes[2].thaw()
 				time.Sleep(2 * time.Second)
-				holdOnAll(t, q, leaseOnKey("other")) // its probe shows that the node is back
+				holdOnAll(t, q, leaseOnKey("other")) // this call pings the node, and shows that it is back
 				if _, err := q.Acquire(t.Context(), want); err != nil {
 					t.Errorf("the same call when the node is back: %v", err)
 				}
@@ -334,8 +336,9 @@ func TestLeftoverAndAnUnavailableNodeAreAnOutage(t *testing.T) {
 	}
 }
 
-// The error of that outage says to revoke the token. Revoke frees the node, but must not report success: the
-// hold may still be on the unavailable node, and on its way to the node that lacks it.
+// If a leftover and an unavailable node block a key, the error says to revoke the token. Revoke
+// frees the leftover's node, but must not report success: the hold may still be on the unavailable
+// node, and on its way to the node that lacks it.
 func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
@@ -350,7 +353,8 @@ func TestLeftoverIsRevokedWhileANodeIsUnavailable(t *testing.T) {
 	})
 }
 
-// A long term on a minority is no leftover: its holder may have the node that is down.
+// A lease with a long term on a minority is not a leftover, since its holder may also have the key
+// on the node that is down.
 func TestLongTermOnMinorityIsNotALeftover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
@@ -396,7 +400,7 @@ func TestLeftoversOfTwoParksBlockTheKey(t *testing.T) {
 	})
 }
 
-// parkUnsupportedNode is a node that finds out only when it is asked that it can't park.
+// parkUnsupportedNode is a node that has a Park method, which returns errors.ErrUnsupported.
 type parkUnsupportedNode struct{ *remoteNode }
 
 func (parkUnsupportedNode) Park(context.Context, backend.Lease, time.Duration, backend.Holder) error {
@@ -429,7 +433,8 @@ func TestParkNeedsNodeSupport(t *testing.T) {
 	})
 }
 
-// quarantinedNode is a quarantined node that, like a Redis server, grants a key although that does not count.
+// quarantinedNode is a quarantined node that, like a Redis server, grants a key although that does
+// not count.
 type quarantinedNode struct{ *memory.Backend }
 
 func (r *quarantinedNode) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -459,7 +464,8 @@ func TestParkReachesAQuarantinedNode(t *testing.T) {
 	})
 }
 
-// Node 0 has granted a larger token too late to count. It is the first to answer the second Acquire.
+// Node 0 has granted a larger token too late to count. It is the first to answer the second
+// Acquire.
 func TestParkedLeaseKeepsItsToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)

@@ -14,16 +14,20 @@ import (
 )
 
 const (
-	maxPending     = 100_000 // releases that are remembered for one node
-	maxResendBatch = 64      // the most that are sent at the same time
+	// maxPending limits the releases that are remembered for one node.
+	maxPending = 100_000
+
+	// maxResendBatch limits the pending releases that are sent at the same time.
+	maxResendBatch = 64
 )
 
 // resendDelay is the time from a node's answer until its pending releases are sent.
 const resendDelay = time.Millisecond
 
-// pendingReleases are the releases that did not reach a node. They are sent when it answers
-// again, and forgotten when the node can no longer have the lease. Without those releases, the node would
-// refuse the key until the lease ends, and one more fault could leave a free lock without a majority.
+// pendingReleases are the releases that did not reach a node. They are sent when it answers again,
+// and forgotten when the node can no longer have the lease. Without those releases, the node would
+// refuse the key until the lease ends, and one more fault could leave a free lock without a
+// majority.
 type pendingReleases struct {
 	node *node
 
@@ -35,20 +39,25 @@ type pendingReleases struct {
 	closed  bool
 }
 
-// pendingRelease is a release that has yet to reach a node. It keeps its call open, so that the owner is known to
-// be released until the release is sent or forgotten.
+// pendingRelease is a release that has yet to reach a node. It keeps its call open, so that the
+// owner is known to be released until the release is sent or forgotten.
 type pendingRelease struct {
 	lease backend.Lease
 	call  *call
-	ends  time.Time // when a term that the node had granted before the release is over
+
+	// ends is the latest end of a term that the node granted before the release.
+	ends time.Time
+
 	since time.Time // when the lease was first requested, or this release was last sent in vain
 	index int       // the position in the releaseQueue
 
-	budget *spanbudget.Budget // of the call that has asked for the release
+	// budget is the span budget of the call that asked for the release.
+	budget *spanbudget.Budget
 }
 
-// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a release that waits
-// behind an unanswered request may be added to the queue after releases that were made later.
+// releaseQueue is a heap with the oldest release first. The order of arrival would not do: a
+// release that waits behind an unanswered request may be added to the queue after releases that
+// were made later.
 type releaseQueue []*pendingRelease
 
 func (q releaseQueue) Len() int { return len(q) }
@@ -79,12 +88,13 @@ func (q *releaseQueue) Pop() any {
 
 // add remembers a release that did not reach the node.
 //
-// It skips the release if the node can't have the lease. The node can have the lease only if a request of this
-// owner is unanswered, or if the node has answered anything since the lease was first requested. So the list does
-// not grow with the number of holds that come and go while the node is set aside.
+// It skips the release if the node can't have the lease. The node can have the lease only if a
+// request of this owner is unanswered, or if the node has answered anything since the lease was
+// first requested. So the list does not grow with the number of holds that come and go while the
+// node is set aside.
 func (p *pendingReleases) add(ctx context.Context, l backend.Lease, c *call) {
-	// Read the owner's state before the node's health, so that an answer that arrives between the two
-	// reads is not missed.
+	// Read the owner's state before the node's health, so that an answer that arrives between the
+	// two reads is not missed.
 	owner := c.ownerOn(p.node.index)
 	answeredAt := p.node.health.at(time.Now()).answeredAt
 	if owner.unanswered == 0 && owner.askedAt.After(answeredAt) {
@@ -139,8 +149,8 @@ func (p *pendingReleases) armLocked(after time.Duration) {
 	}
 }
 
-// sendSoon brings the next attempt forward, after the node has answered. The short delay lets the requests that
-// follow from that answer go first.
+// sendSoon brings the next attempt forward, after the node has answered. The short delay lets the
+// requests that follow from that answer go first.
 func (p *pendingReleases) sendSoon() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -170,8 +180,8 @@ func (p *pendingReleases) startLocked() {
 	}
 }
 
-// send sends the releases until one fails. It sends the first release alone, since the node may still be
-// unavailable, and then doubles the size of each batch.
+// send sends the releases until one fails. It sends the first release alone, since the node may
+// still be unavailable, and then doubles the size of each batch.
 func (p *pendingReleases) send() {
 	defer p.node.q.inFlight.End()
 	for size := 1; ; size = min(2*size, maxResendBatch) {
@@ -199,8 +209,8 @@ func (p *pendingReleases) send() {
 	}
 }
 
-// take removes and returns up to n releases, and drops those whose lease the node can no longer have. If it returns
-// none, it marks sending as ended.
+// take removes and returns up to n releases, and drops those whose lease the node can no longer
+// have. If it returns none, it marks sending as ended.
 func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -223,7 +233,8 @@ func (p *pendingReleases) take(n int) (batch []*pendingRelease) {
 func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	ctx := spanbudget.With(context.Background(), r.budget)
 	l := p.node.withOwnerSuffix(r.lease)
-	// Count the term from now. The node may have granted the lease just now, however old the request was.
+	// Count the term from now. The node may have granted the lease just now, however old the
+	// request was.
 	l.Start = time.Now()
 	err := p.node.forceAdmit("release", l.Key).run(ctx, func(ctx context.Context) error {
 		return p.node.backend.Release(ctx, l)
@@ -231,8 +242,8 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 	alive := p.node.health.at(time.Now()).answeredAt.After(l.Start)
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	// Don't put this release back if a later release of the same owner is pending, since the later release may
-	// also carry a ticket.
+	// Don't put this release back if a later release of the same owner is pending, since the later
+	// release may also carry a ticket.
 	replaced := p.byOwner[r.lease.Owner] != nil
 	if isAnswer(err) || p.closed || replaced {
 		r.call.end()
@@ -240,8 +251,8 @@ func (p *pendingReleases) deliver(r *pendingRelease) bool {
 		r.since = time.Now() // move to the back, so that the other releases get their turn
 		p.pushLocked(r)
 	}
-	// After close there is no further attempt, so go on despite a lost request if the node has answered another
-	// request meanwhile.
+	// After close there is no further attempt, so go on despite a lost request if the node has
+	// answered another request meanwhile.
 	return isAnswer(err) || p.closed && alive
 }
 
@@ -258,7 +269,8 @@ func (p *pendingReleases) pause(batch []*pendingRelease) {
 	p.armLocked(after)
 }
 
-// close makes a last attempt to send the releases if the node is answering, and plans no further attempt.
+// close makes a last attempt to send the releases if the node is answering, and plans no further
+// attempt.
 func (p *pendingReleases) close() {
 	answers := p.node.health.at(time.Now()).answering
 	p.mu.Lock()

@@ -26,8 +26,8 @@ func TestGrantOfANodeThatWakesAfterTheTermIsReleased(t *testing.T) {
 				held := holdOnAll(t, q, leaseFor("a"))
 				nodes[2].setDown(true) // no release gets into its backlog
 				time.Sleep(releaseAfter)
-				q.Remembered()                   // drops what has expired
-				_ = q.Release(t.Context(), held) // ErrLost after the term
+				q.Remembered()                   // called to drop expired state
+				_ = q.Release(t.Context(), held) // returns ErrLost if the term is over
 				time.Sleep(10 * time.Minute)
 
 				nodes[2].thaw()
@@ -164,8 +164,8 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 	}
 }
 
-// The first release waits behind a request that the node does not answer. The second is made when
-// the node is set aside, so it is missed sooner.
+// The first release waits behind a request that the node does not answer. The second release is
+// made after the node is set aside, so it becomes pending before the first.
 func TestPendingReleasesAreSentOldestFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)

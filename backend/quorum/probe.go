@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Probe asks the nodes, of which a majority has to answer. A key is free if it is free on a majority that is not
-// quarantined, and otherwise has the stamp that most nodes report. If the first answers leave a key undecided,
-// Probe waits briefly for the remaining nodes. If a node declines the call with errors.ErrUnsupported, Probe
-// returns that error.
+// Probe asks the nodes, of which a majority has to answer. A key is free if it is free on a
+// majority that is not quarantined, and otherwise has the stamp that most nodes report. If the
+// first answers leave a key undecided, Probe waits briefly for the remaining nodes. If a node
+// declines the call with errors.ErrUnsupported, Probe returns that error.
 func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := backend.ValidateProbe(keys); err != nil {
 		return nil, err
@@ -67,8 +67,8 @@ func (q *Backend) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	return stamps, nil
 }
 
-// probe returns the node's stamps. If the node reports a key as free but may have lost a lease, probe also returns
-// an error. The stamps of the locked keys still count then.
+// probe returns the node's stamps. If the node reports a key as free but may have lost a lease,
+// probe also returns an error. The stamps of the locked keys still count then.
 func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	stamps, err := n.stack.Probe(ctx, keys)
 	switch {
@@ -82,9 +82,9 @@ func (n *node) probe(ctx context.Context, keys []string) ([]backend.Stamp, error
 	return stamps, nil
 }
 
-// stampOf returns the stamp of a key by the replies so far, and whether a majority agrees on it. Without a
-// majority the result could change with the order of the replies, since a node that an Acquire reached late may
-// have granted another token.
+// stampOf returns the stamp of a key by the replies so far, and whether a majority agrees on it.
+// Without a majority the result could change with the order of the replies, since a node that an
+// Acquire reached late may have granted another token.
 func stampOf(s *tally[[]backend.Stamp], key int) (stamp backend.Stamp, decided bool) {
 	nodesWith := func(stamp backend.Stamp) int {
 		return s.countFunc(func(r *reply[[]backend.Stamp]) bool {

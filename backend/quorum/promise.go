@@ -8,11 +8,12 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// promise is the time for which a node can't help a rival to a majority. It is the term of a grant or renewal that
-// the quorum has counted. During that term the node either has the lease, or has lost it and is quarantined.
+// promise is the period during which a node can't give a rival a vote that counts. It is the term
+// of a grant or renewal that the quorum has counted. During that term the node either has the
+// lease, or has lost it and is quarantined.
 //
-// A node that merely has the lease has made no promise. A repair may have put the lease in the place of a grant
-// that the node has forgotten, and that a rival still counts.
+// A node that merely has the lease has made no promise. The node may have forgotten a grant on
+// which a rival still relies, and then received this lease through a repair.
 type promise struct {
 	start, until time.Time
 }
@@ -25,14 +26,14 @@ func promiseOf(want, got backend.Lease) promise {
 	return promise{got.Start, got.Until()}
 }
 
-// isValidAt reports whether the promise still holds. It includes the time for which this machine was suspended, since
-// the node's clock runs on meanwhile.
+// isValidAt reports whether the promise still holds. It includes the time for which this machine
+// was suspended, since the node's clock runs on meanwhile.
 func (p promise) isValidAt(now time.Time) bool {
 	return now.Before(p.until) && clock.SuspendedBetween(p.start, now) < p.until.Sub(now)
 }
 
-// judgeRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise why
-// not. It counts if it continues a promise, or if the node is not quarantined.
+// judgeRenewal returns nil if the renewal that the node has just confirmed counts, and otherwise
+// why not. It counts if it continues a promise, or if the node is not quarantined.
 func (nr nodeRequest) judgeRenewal(ctx context.Context, c *call, held backend.Lease) error {
 	if !c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
 		if err := nr.checkQuarantine(ctx); err != nil {
@@ -43,15 +44,15 @@ func (nr nodeRequest) judgeRenewal(ctx context.Context, c *call, held backend.Le
 	return nil
 }
 
-// checkQuarantine returns nil if the node is not quarantined. It does not ask during a quarantine whose
-// end is known, since all locks of the process would ask with each renewal.
+// checkQuarantine returns nil if the node is not quarantined. It does not ask during a quarantine
+// whose end is known, since all locks of the process would ask with each renewal.
 func (nr nodeRequest) checkQuarantine(ctx context.Context) error {
 	ends, why := nr.health.lastQuarantine()
 	if why != nil && (nr.guard == nil || time.Now().Before(ends)) {
 		return nr.wrap(why)
 	}
 	if nr.guard == nil {
-		return nr.wrap(nr.checkNoLeaseLost(ctx)) // without a Guard, vouch only compares clocks
+		return nr.wrap(nr.checkNoLeaseLost(ctx)) // without a Guard, checkNoLeaseLost only compares clocks
 	}
 	err := nr.run(ctx, nr.checkNoLeaseLost)
 	if isQuarantined(err) {

@@ -16,7 +16,7 @@ import (
 // nodeConn is one client's connection to a node. It hides that the node is a Guard.
 type nodeConn struct {
 	to           *guardedNode
-	acquireDelay time.Duration // of an Acquire
+	acquireDelay time.Duration
 	cut          atomic.Bool
 	slowRenew    atomic.Bool // a Renew takes a millisecond
 }
@@ -43,7 +43,7 @@ func (w *nodeConn) Release(ctx context.Context, held backend.Lease) error {
 	return w.to.Release(ctx, held)
 }
 
-// connectQuorum returns a quorum with its own ways to the nodes.
+// connectQuorum returns a quorum with its own connections to the nodes.
 func connectQuorum(t *testing.T, nodes []*guardedNode, guards bool) (*quorum.Backend, []*nodeConn) {
 	type guardedWay struct {
 		*nodeConn
@@ -71,7 +71,7 @@ func withAndWithoutGuards(t *testing.T, test func(t *testing.T, guards bool)) {
 	}
 }
 
-// renewAfter waits, and then renews the lease. It moves its Start if that succeeds.
+// renewAfter sleeps for d, and then renews the lease. If that succeeds, it updates held.Start.
 func renewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *backend.Lease) error {
 	time.Sleep(d)
 	next := *held
@@ -91,7 +91,8 @@ func mustRenewAfter(t *testing.T, d time.Duration, q *quorum.Backend, held *back
 	}
 }
 
-// Node 1 grants B and forgets that. A repairs it, and loses node 0, where B's slow request then arrives.
+// Node 1 grants the key to B, and then restarts and forgets the grant. A repairs node 1, and is cut
+// off from node 0, where B's slow request then arrives. A and B must not both hold the lock.
 func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	for name, tc := range map[string]struct{ reader, hadNode bool }{
 		"a writer":                          {},
@@ -139,7 +140,8 @@ func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	}
 }
 
-// Each node misses a renewal, and is back for the last one within its term. Nobody waits for a quarantine.
+// Each node in turn misses a renewal, and is back for the last renewal within its term. The
+// restarts don't wait for the previous node's quarantine to end.
 func TestHoldOutlivesQuickRestartsOfAllNodes(t *testing.T) {
 	withAndWithoutGuards(t, func(t *testing.T, guards bool) {
 		nodes := newGuardedNodes(3)
@@ -218,7 +220,7 @@ func TestGrantOfAClockThatTurnsOutToBeAheadIsNoPromise(t *testing.T) {
 	})
 }
 
-// The missed renewals set the node aside, and only one of the next can be its ping.
+// The missed renewals set the node aside, and only one of the following renewals can be its ping.
 func TestManyHoldsOutliveQuickRestartsOfAllNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newGuardedNodes(3)

@@ -14,14 +14,15 @@ import (
 
 // The reasons for which a node is quarantined.
 const (
-	Recovering = "recovering" // it may have forgotten leases that are still valid
-	ClockAhead = "clock"      // its clock ran ahead, so it may have ended leases early
+	Recovering = "recovering" // the node may have forgotten leases that are still valid
+	ClockAhead = "clock"      // the node's clock ran ahead, so it may have ended leases early
 )
 
-// UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may have lost leases or
-// ended them early. Its grants and refusals do not count until those leases would have ended. Its releases count,
-// and its renewal counts if it comes within the term of the node's last grant or renewal that counted. errors.As
-// finds this error in the errors of the quorum's Acquire and Renew.
+// UncountedError is returned by the Acquire of a quarantined node. Such a node answers, but may
+// have lost leases or ended them early. Its grants and refusals do not count until those leases
+// would have ended. Its releases count, and its renewal counts if it comes within the term of the
+// node's last grant or renewal that counted. errors.As finds this error in the errors of the
+// quorum's Acquire and Renew.
 type UncountedError struct {
 	Reason string        // Recovering or ClockAhead
 	Left   time.Duration // the rest of the quarantine; zero if it is unknown
@@ -50,8 +51,9 @@ func isQuarantined(err error) bool {
 }
 
 // Guard is an optional interface of a node whose Acquire may return an UncountedError. With it, the
-// quorum learns of a quarantine without asking for a lease. Every such node should offer it: otherwise
-// the quorum goes by the last Acquire that was answered, and may count a renewal that it should not.
+// quorum learns of a quarantine without asking for a lease. Every such node should offer it:
+// otherwise the quorum goes by the last Acquire that was answered, and may count a renewal that it
+// should not.
 type Guard interface {
 	// Quarantined returns an *UncountedError if the node may have lost a lease that is still valid.
 	// It writes nothing.
@@ -61,13 +63,14 @@ type Guard interface {
 // repairKey marks the context of a repair.
 type repairKey struct{}
 
-// IsRepair reports whether ctx is that of an Acquire by which a quorum gives a node a lease that a majority has
-// just confirmed. A quarantined node should grant no other Acquire. The node's tokens may still be below those that
-// it has lost, and a call that is repeated after the quarantine would win with such a token.
+// IsRepair reports whether ctx belongs to a repair: an Acquire by which a quorum gives a node a
+// lease that a majority has just confirmed. A quarantined node should grant no other Acquire. Its
+// new tokens may still be smaller than the tokens that it has lost, and a call that is repeated
+// after the quarantine would win with such a token.
 func IsRepair(ctx context.Context) bool { return ctx.Value(repairKey{}) != nil }
 
-// checkNoLeaseLost returns nil if the node can't have lost a lease that is still valid. Call it after an answer that such a
-// loss would make wrong, such as that a key is free.
+// checkNoLeaseLost returns nil if the node can't have lost a lease that is still valid. Call it
+// after an answer that such a loss would make wrong, such as that a key is free.
 func (n *node) checkNoLeaseLost(ctx context.Context) error {
 	if n.guard != nil {
 		if err := n.guard.Quarantined(ctx); err != nil {
@@ -80,8 +83,8 @@ func (n *node) checkNoLeaseLost(ctx context.Context) error {
 	return nil
 }
 
-// recheckQuarantine finds out whether a node that was out of use counts again. Without recheck only an Acquire would show
-// that, and a process that only renews sends no Acquire.
+// recheckQuarantine finds out whether the votes of a node that was out of use count again.
+// Otherwise only an Acquire would show that, and a process that only renews sends no Acquire.
 func (n *node) recheckQuarantine() {
 	if n.q.beforeRequest != nil {
 		n.q.beforeRequest("")
@@ -106,9 +109,10 @@ type Clock interface {
 	Clock() (ahead, within time.Duration, ok bool)
 }
 
-// checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more than the
-// possible errors of both. If the number of clocks is even, the client's own clock is added. Otherwise one clock
-// that is behind, which is harmless, could make a correct one look ahead.
+// checkSkew returns an error if the node's clock is ahead of the median of all known clocks by more
+// than the possible errors of both. If the number of clocks is even, the client's own clock is
+// added. Otherwise one clock that is behind, which is harmless, could make a correct one look
+// ahead.
 func (q *Backend) checkSkew(n *node) error {
 	type reading struct{ ahead, within time.Duration }
 	var own reading
@@ -144,8 +148,8 @@ func (q *Backend) checkSkew(n *node) error {
 	return &UncountedError{Reason: ClockAhead}
 }
 
-// updateQuarantine decides from the node's answer to an Acquire whether it is quarantined, records that,
-// and returns the reason.
+// updateQuarantine decides from the node's answer to an Acquire whether it is quarantined, records
+// that, and returns the reason.
 func (n *node) updateQuarantine(answer error) error {
 	var why error
 	switch {
@@ -167,8 +171,9 @@ func (n *node) setQuarantine(why error) {
 	}
 }
 
-// dropSkewed discards the grants of nodes whose clocks are ahead. It runs once a majority has granted, since a
-// clock may turn out to be ahead only when the other nodes' clocks have become known.
+// dropSkewed discards the grants of nodes whose clocks are ahead. It runs once a majority has
+// granted, since a clock may turn out to be ahead only when the other nodes' clocks have become
+// known.
 func (b *ballot) dropSkewed() {
 	for i, n := range b.q.nodes {
 		if n.clock == nil {
@@ -178,7 +183,8 @@ func (b *ballot) dropSkewed() {
 		if err == nil {
 			continue
 		}
-		// Drop the node's promise even if its vote is unread, or the promise is from an earlier call.
+		// Drop the node's promise even if its vote is unread, or the promise is from an earlier
+		// call.
 		b.call.dropPromise(i)
 		if b.replies[i].has(isOK) {
 			n.setQuarantine(err)

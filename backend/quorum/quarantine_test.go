@@ -16,15 +16,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// quarantineDouble is a node that may say that it does not count, and what its clock is.
+// quarantineDouble is a node whose quarantine error and clock the test can set.
 type quarantineDouble struct {
 	*backendtest.Double
-	unreachable   atomic.Bool // out of reach
+	unreachable   atomic.Bool
 	mu            sync.Mutex
 	err           error
 	clockAhead    time.Duration
 	clockKnown    bool
-	identityCalls int // who it is
+	identityCalls int
 	last          backend.Lease
 }
 
@@ -67,7 +67,7 @@ func (d *quarantineDouble) Identity(context.Context) (string, error) {
 	return "", nil
 }
 
-// lastGrant is the last lease that the node granted, as it knows it.
+// lastGrant returns the last lease that the node granted, as the node saw it.
 func (d *quarantineDouble) lastGrant() backend.Lease {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -80,7 +80,8 @@ func (d *quarantineDouble) setErrAndClock(err error, clock time.Duration) {
 	d.err, d.clockAhead = err, clock
 }
 
-// newQuarantineQuorum is a quorum of n such nodes, and what OnNode was told.
+// newQuarantineQuorum returns a quorum of n quarantineDouble nodes, those nodes, and a function
+// that returns the OnNode reports since its last call.
 func newQuarantineQuorum(t *testing.T, n int) (*quorum.Backend, []*quarantineDouble, func() string) {
 	t.Helper()
 	var nodes []*quarantineDouble
@@ -165,7 +166,7 @@ func TestQuarantinedMajorityIsUnavailable(t *testing.T) {
 			t.Error(err)
 		}
 		synctest.Wait()
-		// The third is held by another: still not definite.
+		// The outcome stays unknown if another owner holds the key on the third node.
 		if _, err := nodes[2].Inner.Acquire(t.Context(), leaseFor("other")); err != nil {
 			t.Fatal(err)
 		}
@@ -203,8 +204,8 @@ func TestHoldOutlivesNodesThatForget(t *testing.T) {
 	})
 }
 
-// A node whose clock is ahead of the others' does not count, one that is behind
-// does, and two that differ are judged by our own.
+// A node whose clock is ahead of the others does not count, but a node whose clock is behind does.
+// If only two clocks are known and they differ, the client's own clock decides.
 func TestOnlyNodesWithClockAheadAreQuarantined(t *testing.T) {
 	const hour = time.Hour
 	for name, tc := range map[string]struct {

@@ -2,16 +2,16 @@
 // (Redis documentation, "Distributed locks with Redis"), and adds fencing tokens that strictly
 // increase.
 //
-// A lease is held while more than half of the configured nodes hold it. All nodes are asked at once,
-// and a call returns as soon as a majority has agreed, or no longer can. The remaining requests finish
-// in the background, and reach each node in order.
+// A lease is held while more than half of the configured nodes hold it. All nodes are asked at
+// once, and a call returns as soon as a majority has agreed, or no longer can. The remaining
+// requests finish in the background, and reach each node in order.
 //
 // Only calls that begin, end or look for a park wait briefly for the remaining nodes: see
 // [Backend.Park] and [Backend.Inspect].
 package quorum
 
-// To read the code, begin with the outline in acquire.go. All verbs copy their arguments, since requests outlast
-// the call, and collect replies with votes.go. The comments use these words:
+// To read the code, begin with the outline in acquire.go. All verbs copy their arguments, since
+// requests outlast the call, and collect replies with votes.go. The comments use these words:
 //
 //	set aside    a node is silent or keeps failing, so most requests skip it (health.go)
 //	ping         the occasional request that finds out whether such a node is back (health.go)
@@ -41,10 +41,13 @@ import (
 
 // Options configures a quorum. A nil pointer and zero fields select the defaults.
 type Options struct {
-	// NodeTimeout limits one request to one node. It does not delay the caller while a majority answers. A node is
-	// set aside, which means that most requests skip it, when it has been silent for an eighth of NodeTimeout and
-	// for four times as long as its answers take. It is then tried again after each eighth of NodeTimeout at first,
-	// and about once a second when it has been failing for four seconds. The default is 1 s.
+	// NodeTimeout limits one request to one node. It does not delay the caller while a majority
+	// answers. The default is 1 s.
+	//
+	// A node is set aside once its silence exceeds both an eighth of NodeTimeout and four times the
+	// time that its answers take. Most requests then skip the node. At first the quorum tries it
+	// again after each eighth of NodeTimeout, and after four seconds of failures about once a
+	// second.
 	NodeTimeout time.Duration
 
 	// MaxInFlight limits the requests in flight to one node. A further request waits for
@@ -52,12 +55,13 @@ type Options struct {
 	// unless the node keeps answering and the call is still undecided. The default is 1024.
 	MaxInFlight int
 
-	// OnNode is called when a node is set aside or quarantined, and when it is in use again. Aside alternates
-	// between true and false from one call to the next. So if a node that is set aside turns out to be
-	// quarantined, there are two calls, both with the quarantine as Err. The node is in use again only if Aside
-	// is false and Err is nil.
+	// OnNode is called when a node is set aside or quarantined, and when it is in use again. Aside
+	// alternates between true and false from one call to the next. So if a node that is set aside
+	// turns out to be quarantined, there are two calls, both with the quarantine as Err. The node
+	// is in use again only if Aside is false and Err is nil.
 	//
-	// OnNode runs on many goroutines, and delays the request that caused the call. It must not call the quorum.
+	// OnNode runs on many goroutines, and delays the request that caused the call. It must not call
+	// the quorum.
 	OnNode func(backend.NodeState)
 }
 
@@ -73,7 +77,7 @@ type Identifier interface {
 // optional interfaces as far as its nodes do. It is safe for concurrent use.
 type Backend struct {
 	nodes     []*node
-	majority  int // majority of the configured nodes
+	majority  int // how many of the configured nodes make a majority
 	maxTTL    time.Duration
 	createdAt time.Time
 	opts      Options
@@ -83,9 +87,9 @@ type Backend struct {
 	inFlight inflight.Counter          // calls other than Wait, and requests to nodes
 	closedAt atomic.Pointer[time.Time] // when Close was first called; nil before that
 
-	// beforeRequest is a hook that runs in sendInOrder before a request, with the request's key, and
-	// before a recheck, with an empty key. Only test/faults/sim sets it, to fix the order of requests that begin
-	// in the same instant.
+	// beforeRequest is a hook that runs in sendInOrder before a request, with the request's key,
+	// and before a recheck, with an empty key. Only test/faults/sim sets it, to fix the order of
+	// requests that begin in the same instant.
 	beforeRequest func(key string)
 
 	identityMu     sync.Mutex  // held while the nodes' servers are compared
@@ -154,8 +158,9 @@ func checkNodes(nodes []backend.Backend) error {
 // Close waits until all calls and requests of the quorum have finished, or until ctx ends. It does
 // not wait for calls of Wait, and does not close the nodes.
 //
-// Later calls fail with ErrClosed. Only Release still works while Close is waiting, for at most NodeTimeout, since
-// a running call may still be granted a lease that its caller then has to release.
+// Later calls fail with ErrClosed. Only Release still works while Close is waiting, for at most
+// NodeTimeout, since a running call may still be granted a lease that its caller then has to
+// release.
 func (q *Backend) Close(ctx context.Context) error {
 	for _, n := range q.nodes {
 		n.pending.close()
@@ -171,8 +176,8 @@ func (q *Backend) Close(ctx context.Context) error {
 // ErrClosed is returned by calls that begin after Close. It is a backend.ErrClientClosed.
 var ErrClosed = backend.ClientClosed(errors.New("the quorum is closed"))
 
-// begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended. If begin returns nil,
-// the caller must call inFlight.End.
+// begin admits a call, unless its input is invalid, the quorum is closed or ctx has ended. If begin
+// returns nil, the caller must call inFlight.End.
 func (q *Backend) begin(ctx context.Context, op, key string, invalid error) error {
 	if invalid != nil {
 		return invalid
@@ -207,8 +212,8 @@ func (q *Backend) largestTermOfMajority() time.Duration {
 	return reachedByMajority(all, q.majority)
 }
 
-// validate refuses a lease that no majority would grant. If the nodes refused the lease instead, their errors would
-// look like an outage, and the caller would try again.
+// validate refuses a lease that no majority would grant. If the nodes refused the lease instead,
+// their errors would look like an outage, and the caller would try again.
 func (q *Backend) validate(l backend.Lease) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -232,8 +237,9 @@ func (q *Backend) tooFewUsable() bool {
 	return used < q.majority
 }
 
-// silenceLimit returns how long a node that usually answers quickly may be silent before it is set aside. A call
-// that should reach all nodes also waits this long for the nodes that its decision did not need.
+// silenceLimit returns how long a node that usually answers quickly may be silent before it is set
+// aside. A call that should reach all nodes also waits this long for the nodes that its decision
+// did not need.
 func (q *Backend) silenceLimit() time.Duration { return q.opts.NodeTimeout / 8 }
 
 // nodesWhere returns the indexes of the nodes for which is reports true.

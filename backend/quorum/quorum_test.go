@@ -38,7 +38,7 @@ func TestBadInputIsRefusedAtOnce(t *testing.T) {
 	}
 }
 
-// A majority is one of the configured nodes, for every number of them.
+// A majority means more than half of all configured nodes, whatever their number.
 func TestMajorityIsOfAllConfiguredNodes(t *testing.T) {
 	for n := 1; n <= 9; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -65,7 +65,7 @@ func TestMajorityIsOfAllConfiguredNodes(t *testing.T) {
 func TestErrHeldNeedsAnswersFromAMajority(t *testing.T) {
 	reachable := func(nodes ...int) func(int, string, backend.Lease) messageFate { return reachOnly(nodes...) }
 	for name, tc := range map[string]struct {
-		held []int // by another
+		held []int // nodes on which another owner has the key
 		up   []int
 		want error
 	}{
@@ -101,7 +101,7 @@ func TestErrHeldNeedsAnswersFromAMajority(t *testing.T) {
 	}
 }
 
-// Cancel is prompt, and its release leaves nothing.
+// Acquire returns as soon as its context ends, and the following Release leaves no key behind.
 func TestCancelIsPromptAndLeavesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
@@ -125,7 +125,7 @@ func TestCancelIsPromptAndLeavesNothing(t *testing.T) {
 	})
 }
 
-// One dead node does not make a release or a renewal fail.
+// A dead minority does not make a release or a renewal fail.
 func TestDeadMinorityFailsNoCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
@@ -166,8 +166,8 @@ func TestRenewReturnsErrLostWhenNoMajorityIsLeft(t *testing.T) {
 	})
 }
 
-// A refill that comes after the release is not sent, and one that was sent
-// before is released behind it.
+// A repair that is due after the release is not sent. If the repair was sent earlier, the release
+// follows it.
 func TestRepairDoesNotOutliveTheRelease(t *testing.T) {
 	for _, late := range []time.Duration{0, 50 * ms} {
 		synctest.Test(t, func(t *testing.T) {
@@ -209,7 +209,7 @@ func TestTermIsThatOfTheMajority(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := mustAcquire(t, q, "a")
-		// Three of them answer first, whichever: the shortest of any three.
+		// Any three nodes may answer first, and the lease gets the shortest of their terms.
 		if got.TTL > 3*time.Second || got.TTL < time.Second {
 			t.Errorf("got a term of %v, want that of the third longest of those that counted", got.TTL)
 		}
@@ -229,7 +229,7 @@ func TestTermIsThatOfTheMajority(t *testing.T) {
 	})
 }
 
-// withTermLimit grants less than is asked for.
+// withTermLimit wraps b so that it grants terms of at most ttl.
 func withTermLimit(b backend.Backend, ttl time.Duration) backend.Backend {
 	d := backendtest.New(b)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -256,7 +256,7 @@ func TestReleasedOwnerAcquiresNothing(t *testing.T) {
 	})
 }
 
-// newTokenlessNode gives no tokens.
+// newTokenlessNode returns a node whose grants have no tokens.
 func newTokenlessNode() backend.Backend { return backendtest.Tokenless(memory.New(nil)) }
 
 func TestNodeWithoutTokensDoesNotCountAmongOthers(t *testing.T) {
@@ -265,8 +265,8 @@ func TestNodeWithoutTokensDoesNotCountAmongOthers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		// Whichever two answer first: two without tokens agree on none, and one
-		// of each never agree.
+		// Any two nodes may answer first. Two nodes without tokens agree on token zero, and a node
+		// with tokens never agrees with a node without them.
 		got, err := q.Acquire(t.Context(), leaseFor("a"))
 		if err == nil && got.Token != 0 {
 			t.Errorf("token %d stands on one node only", got.Token)

@@ -57,7 +57,7 @@ func (r *seededRun) randInt(n int) int {
 	return r.rng.IntN(n)
 }
 
-// randDuration draws a time below d.
+// randDuration returns a random duration below d.
 func (r *seededRun) randDuration(d time.Duration) time.Duration {
 	return time.Duration(r.randInt(int(d)))
 }
@@ -74,7 +74,7 @@ func runSchedule(t *testing.T, seed int64) int {
 		s.clockAhead = r.randDuration(2 * ms)
 	}
 	sick := r.randInt(size/2 + 1)
-	far := []time.Duration{8 * ms, ms}[r.randInt(2)] // or so near that a majority is enough
+	far := []time.Duration{8 * ms, ms}[r.randInt(2)] // the longest one-way delay, for distant or for near nodes
 	var clients sync.WaitGroup
 	for c := range 3 {
 		loss := r.randInt(6)
@@ -90,12 +90,12 @@ func runSchedule(t *testing.T, seed int64) int {
 		clients.Go(func() { r.runClient(q, c) })
 	}
 	clients.Wait()
-	time.Sleep(3 * scheduleTTL) // for what is still on its way
+	time.Sleep(3 * scheduleTTL) // wait for the messages that are still in flight
 	r.checkHolds()
 	return len(r.holds)
 }
 
-// runClient takes the lock some times, renews some holds, and lets some lapse.
+// runClient takes the lock several times. It renews some holds, and lets others expire.
 func (r *seededRun) runClient(q *quorum.Backend, id int) {
 	for i := range 12 {
 		want := backend.Lease{Key: "k", Owner: fmt.Sprint(id, "-", i), TTL: scheduleTTL, Start: time.Now()}
@@ -122,7 +122,7 @@ func (r *seededRun) runClient(q *quorum.Backend, id int) {
 	}
 }
 
-// holdAndRenew holds the lease for a while, renewing it, and returns what it became.
+// holdAndRenew holds the lease for a while and renews it. It returns the lease as last renewed.
 func (r *seededRun) holdAndRenew(q *quorum.Backend, got backend.Lease) backend.Lease {
 	for range r.randInt(4) {
 		time.Sleep(r.randDuration(scheduleTTL / 2))
@@ -142,7 +142,7 @@ func (r *seededRun) holdAndRenew(q *quorum.Backend, got backend.Lease) backend.L
 	return got
 }
 
-// checkHolds is the law: holds do not overlap, and tokens follow real time.
+// checkHolds checks that no holds overlap, and that a later hold has a larger token.
 func (r *seededRun) checkHolds() {
 	for i, a := range r.holds {
 		for _, b := range r.holds[:i] {

@@ -18,7 +18,8 @@ func readerLease(owner string) backend.Lease {
 	return l
 }
 
-// readOnAll lets a reader in on three nodes that give it the tokens 30, 20 and 10 above base.
+// readOnAll acquires a reader's lease on three nodes, which grant the tokens base+30, base+20 and
+// base+10.
 func readOnAll(t *testing.T) (nodes []*remoteNode, q *quorum.Backend, held backend.Lease, base backend.Token) {
 	nodes, base = newRemotes(3), 1<<52
 	for i, n := range nodes {
@@ -89,7 +90,8 @@ func TestRevokeEndsReadersWhoseNodesDisagree(t *testing.T) {
 	})
 }
 
-// nodesAfterMissedWriter returns nodes of which the first has missed a hold, so its next token is that hold's.
+// nodesAfterMissedWriter returns three nodes, and the token of a hold that the first node has
+// missed. That node grants the same token next.
 func nodesAfterMissedWriter(t *testing.T) (nodes []*remoteNode, last backend.Token) {
 	nodes = newRemotes(3)
 	nodes[0].setDown(true)
@@ -178,7 +180,7 @@ func TestFailedReaderReleasesOnlyItsOwnShare(t *testing.T) {
 	})
 }
 
-// exclusiveOnlyNode is a node that knows no readers, and notes the floors that it gets.
+// exclusiveOnlyNode is a node that ignores Lease.Reader, and records the floors that it gets.
 type exclusiveOnlyNode struct {
 	*remoteNode
 	floors []backend.Token

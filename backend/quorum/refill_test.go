@@ -15,12 +15,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// A refill that comes too late is released, and nothing acquires with its owner on
-// that node again: the release may still be on its way.
+// A repair that arrives too late is released. The quorum then sends that node no further Acquire
+// for the owner, since the release may still be on its way.
 func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
-		var sent []string // to node 2
+		var sent []string // the operations sent to node 2
 		c := newCluster(0, 0, 0)
 		q := c.newClient(t, &quorum.Options{NodeTimeout: 20 * time.Second}, func(node int, op string, _ backend.Lease) messageFate {
 			mu.Lock()
@@ -30,7 +30,8 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 			}
 			sent = append(sent, op)
 			if op == "acquire" && len(sent) > 1 {
-				return messageFate{requestDelay: 9 * time.Second} // beyond the term of the renewal that it belongs to
+				// The repair arrives after the term of the renewal that caused it.
+				return messageFate{requestDelay: 9 * time.Second}
 			}
 			return messageFate{requestDelay: ms}
 		})
@@ -57,7 +58,8 @@ func TestNodeIsNotRepairedAfterItsRelease(t *testing.T) {
 	})
 }
 
-// A renewal on that node does not count either, since the release frees the key when it arrives.
+// Once a late repair is being released on a node, a renewal on that node does not count, since the
+// release frees the key when it arrives.
 func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const slow, often = 240 * ms, 120 * ms // so the calls to node 2 come ever later
@@ -107,7 +109,7 @@ func TestNodeDoesNotCountWhileItsReleaseMayComeLate(t *testing.T) {
 	})
 }
 
-// If one node is quarantined, a node that was set aside is asked before its probe is due. Otherwise
+// If one node is quarantined, a node that was set aside is asked before its ping is due. Otherwise
 // fewer than a majority would be asked.
 func TestNodeSetAsideIsAskedIfAnotherIsQuarantined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -131,14 +133,15 @@ func TestNodeSetAsideIsAskedIfAnotherIsQuarantined(t *testing.T) {
 	})
 }
 
-// A release that comes at the same moment as a refill either prevents it or comes behind
-// it. This is about instants that a bubble does not have, so it takes many tries.
+// A release that races with a repair either prevents the repair or follows it. A synctest bubble
+// does not produce this race, so the test makes many tries in real time.
 func TestRepairRacingWithReleaseLeavesNoKey(t *testing.T) {
 	var nodes []backend.Backend
 	for range 9 {
 		nodes = append(nodes, memory.New(nil))
 	}
-	q, err := quorum.New(nodes, &quorum.Options{NodeTimeout: time.Minute}) // so a busy machine sets none aside
+	// The long time-out keeps a busy machine from setting nodes aside.
+	q, err := quorum.New(nodes, &quorum.Options{NodeTimeout: time.Minute})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +152,7 @@ func TestRepairRacingWithReleaseLeavesNoKey(t *testing.T) {
 	for i := range cycles {
 		held, err := q.Acquire(t.Context(), name(i, fmt.Sprint("a", i)))
 		if err == nil {
-			_ = q.Renew(t.Context(), held) // soon, so four nodes have to be filled up
+			_ = q.Renew(t.Context(), held) // renew at once, so that four nodes need a repair
 			err = q.Release(t.Context(), held)
 		}
 		if err != nil {

@@ -44,8 +44,9 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 		q.awaitRequests(ctx, c)
 	}
 	if errors.Is(err, backend.ErrLost) {
-		// Mark the error as the answer to a repeated request, unless enough nodes have surely lost the lease. A
-		// node that got the request twice may report ErrLost because the first copy freed the key.
+		// Mark the error as the answer to a repeated request, unless enough nodes have surely lost
+		// the lease. A node that got the request twice may report ErrLost because the first copy
+		// freed the key.
 		surelyLost := v.count(isLost) - v.countFunc(wasRepeated)
 		if surelyLost <= len(q.nodes)-q.majority {
 			return backend.Repeated(err)
@@ -54,13 +55,13 @@ func (q *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return err
 }
 
-// releaseResult is what a node has found at a release.
+// releaseResult is the result of a release on one node.
 type releaseResult struct {
 	gone bool // the node had confirmed the lease, but no longer had it
 }
 
-// wasGone reports whether so many nodes had lost the lease that the rest is no majority. It waits
-// only while the missing votes can make that true, so a sick minority never delays it.
+// wasGone reports whether so many nodes had lost the lease that the others are not a majority. It
+// waits only while the missing votes can make that true, so a failing minority never delays it.
 func wasGone(ctx context.Context, v *votes[releaseResult]) bool {
 	spare := len(v.replies) - v.need
 	gone := func() int { return v.countFunc(func(r *reply[releaseResult]) bool { return r.value.gone }) }
@@ -75,7 +76,8 @@ func wasGone(ctx context.Context, v *votes[releaseResult]) bool {
 // wasRepeated reports whether a node's ErrLost is the answer to a request that was sent again.
 func wasRepeated(r *reply[releaseResult]) bool { return r.has(isLost) && backend.SentAgain(r.err) }
 
-// releaseInBackground undoes a call that has failed, on those of the nodes that were asked for the lease.
+// releaseInBackground undoes a failed call on the given nodes. It skips nodes that were never asked
+// for the lease.
 func (q *Backend) releaseInBackground(ctx context.Context, c *call, l backend.Lease, nodes []int) {
 	untouched := c.noteRelease(l)
 	asked := slices.DeleteFunc(nodes, func(i int) bool { return slices.Contains(untouched, i) })
@@ -91,8 +93,8 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 		switch {
 		case err == nil:
 		case c.isParked():
-			// Release a park even on a node that is set aside. The node may be back, and would keep the park if
-			// this process exited before a later attempt.
+			// Release a park even on a node that is set aside. The node may be back, and would keep
+			// the park if this process exited before a later attempt.
 			nr.forced = true
 		default:
 			v.cast(i, releaseResult{}, nr.missedRelease(ctx, l, c, err))
@@ -103,12 +105,12 @@ func (q *Backend) sendRelease(ctx context.Context, c *call, l backend.Lease, nod
 			var found releaseResult
 			switch before := c.ownerOn(i); {
 			case before.refusedIn == c:
-				// Send nothing to a node that has refused this attempt, even if the refusal came after the verdict.
-				// The attempt left nothing there, and the node would take a release for the end of the caller's
-				// wait, and wake the other waiters.
+				// Send nothing to a node that has refused this attempt, even if the refusal came
+				// after the verdict. The attempt left nothing there, and the node would take a
+				// release for the end of the caller's wait, and wake the other waiters.
 			case before.isUntouched && v.isClosed():
-				// This node never had the lease, and the vote is over, so send nothing. A far node would otherwise
-				// fall further behind with each short hold.
+				// This node never had the lease, and the vote is over, so send nothing. A far node
+				// would otherwise fall further behind with each short hold.
 			case before.isUntouched && !before.granted && l.Token == 0 && l.Ticket == "":
 				// No request of this failed attempt has reached the node, so there is nothing to
 				// release. Close would otherwise wait for a node that may be silent.

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A node that was never asked for the lease may still have another owner's key, so it does not count
-// as free before it answers. Its answer decides the release if another node is silent.
+// A node that was never asked for the lease may still have another owner's key, so it does not
+// count as free before it answers. Its answer decides the release if another node is silent.
 func TestReleaseCountsUnaskedNodeOnlyAfterItAnswers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

@@ -12,19 +12,19 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// remoteNode is a memory backend behind a connection that carries every verb. A test can make it slow,
-// freeze it, take it down and restart it.
+// remoteNode is a memory backend behind a connection that carries every verb. A test can make it
+// slow, freeze it, take it down and restart it.
 type remoteNode struct {
 	id string
 
 	mu           sync.Mutex
 	store        *memory.Backend
-	delay        time.Duration // of each request
+	delay        time.Duration // added to each request
 	down         bool          // it refuses connections
 	frozen       bool          // it keeps requests in backlog
 	backlog      []func()
 	inFlight     int
-	peakInFlight int // of inFlight
+	peakInFlight int
 }
 
 func newRemotes(n int) []*remoteNode {
@@ -46,7 +46,8 @@ func (r *remoteNode) setDown(down bool)        { r.withLock(func() { r.down = do
 func (r *remoteNode) freeze()                  { r.withLock(func() { r.frozen = true }) }
 func (r *remoteNode) restartEmpty()            { r.withLock(func() { r.store = memory.New(nil) }) }
 
-// thaw runs the requests that came while the node was frozen, whether or not their callers still wait.
+// thaw runs the requests that came while the node was frozen, whether or not their callers still
+// wait.
 func (r *remoteNode) thaw() {
 	r.withLock(func() {
 		for _, run := range r.backlog {

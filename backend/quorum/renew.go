@@ -9,8 +9,8 @@ import (
 )
 
 // Renew succeeds when a majority has renewed the lease. A node that lost the key or never had it is
-// then given the key and its description, while the hold is valid. A quarantined node counts only if
-// it has backed the lease without a gap: see [UncountedError].
+// then given the key and its description, while the hold is valid. A quarantined node counts only
+// if it has backed the lease without a gap: see [UncountedError].
 func (q *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	held = held.Clone()
 	if err := q.begin(ctx, "renew", held.Key, q.validate(held)); err != nil {
@@ -53,8 +53,9 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	if !nr.reacquire(ctx, held, held.Until(), c, nr.round) {
 		return
 	}
-	// If the node is quarantined but its promise still lasts, renew the lease there at once. A quarantined node's
-	// grant does not extend the promise, and the caller's next renewal may come after the promise has ended.
+	// If the node is quarantined but its promise still lasts, renew the lease there at once. A
+	// quarantined node's grant does not extend the promise, and the caller's next renewal may come
+	// after the promise has ended.
 	_, quarantine := nr.health.lastQuarantine()
 	if quarantine != nil && c.ownerOn(nr.index).promise.isValidAt(time.Now()) {
 		_ = nr.renew(ctx, c, held) // the next renewal tries again
@@ -63,8 +64,8 @@ func (nr nodeRequest) restore(ctx context.Context, c *call, held backend.Lease) 
 	nr.resendDescription(ctx, c)
 }
 
-// extend runs the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore for each node that
-// has lost the lease.
+// extend runs the vote of a Renew or a Park. It calls ask for all nodes in use, and then restore
+// for each node that has lost the lease.
 func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeRequest) error, restore func(nodeRequest)) error {
 	v := newVotes[struct{}](q, op, c.key.key)
 	for i, n := range q.nodes {
@@ -77,8 +78,8 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 			err := ask(nr)
 			nr.done()
 			v.cast(i, struct{}{}, err)
-			// Also restore a quarantined node that is no Guard, since only an Acquire shows that its
-			// quarantine is over.
+			// Also restore a quarantined node that does not implement Guard, since only an Acquire
+			// shows that its quarantine is over.
 			needsAcquire := nr.guard == nil && isQuarantined(err)
 			if errors.Is(err, backend.ErrLost) || needsAcquire {
 				restore(nr)
@@ -88,9 +89,10 @@ func (q *Backend) extend(ctx context.Context, op string, c *call, ask func(nodeR
 	return v.settle(ctx)
 }
 
-// admitHolder is like admit, for a call that extends a lease. A node that may be restarting is asked for as long as
-// its promise lasts, even if it is set aside: once the promise has ended, the node would not count for the whole
-// quarantine. A silent node is left alone, since requests would pile up.
+// admitHolder is like admit, for a call that extends a lease. A node that may be restarting is
+// asked for as long as its promise lasts, even if it is set aside: once the promise has ended, the
+// node would not count for the whole quarantine. A silent node is left alone, since requests would
+// pile up.
 func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	nr, err := n.admit(op, c.key.key, r)
 	if err == nil || n.guard == nil {
@@ -105,9 +107,10 @@ func (n *node) admitHolder(op string, c *call, r *round) (nodeRequest, error) {
 	return nr, nil
 }
 
-// reacquire sends an Acquire to a node that lacks the key, and reports whether the node may have the key now. It sends
-// the Acquire only after a majority has confirmed the lease, before until, and if the owner is not released. It
-// runs as a part of a queued request, so that a release queues behind it.
+// reacquire sends an Acquire to a node that lacks the key, and reports whether the node may have
+// the key now. It sends the Acquire only after a majority has confirmed the lease, before until,
+// and if the owner is not released. It runs as a part of a queued request, so that a release queues
+// behind it.
 func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Time, c *call, r *round) bool {
 	select {
 	case <-r.closed:
@@ -123,7 +126,8 @@ func (n *node) reacquire(ctx context.Context, held backend.Lease, until time.Tim
 	if r.failed() || !time.Now().Before(until) || !c.trySend(n.index) {
 		return false
 	}
-	held.Ticket = "" // a token without a ticket passes the node's waiters
+	// A request with a token and no ticket goes ahead of the node's waiters.
+	held.Ticket = ""
 	held.Shared = false
 	_, err = nr.acquire(context.WithValue(ctx, repairKey{}, true), held, c)
 	if errors.Is(err, backend.ErrHeld) || time.Now().Before(until) {

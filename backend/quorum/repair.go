@@ -10,44 +10,48 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// This file gives a lease to the nodes that lack it. A node lacks a lease if a rival that lost the race had the key
-// there, or if the node was away. The lease may then be on a bare majority, and the death of one more node would
-// end it. Each renewal repairs such nodes (renew.go), but the caller's next renewal is seconds away. So the quorum
-// makes an early renewal, for the rest of the term only.
+// This file gives a lease to the nodes that lack it. A node lacks a lease if a rival that lost the
+// race had the key there, or if the node was away. The lease may then be on a bare majority, and
+// the death of one more node would end it. Each renewal repairs such nodes (renew.go), but the
+// caller's next renewal is seconds away. So the quorum makes an early renewal, for the rest of the
+// term only.
 //
 // A repair goes through these steps:
 //
-//	plan    sets a timer, after a grant or a renewal that a node has missed
-//	place   drops the repair, or makes it ready, or lets it wait for a node that does not answer
-//	check   pings the nodes for which repairs wait, and places those repairs again
-//	work    renews the leases that are ready, a few at a time, and plans the next try
+//	plan          sets a timer, after a grant or a renewal that a node has missed
+//	dispatch      drops the repair, makes it ready, or lets it wait for a silent node
+//	checkWaiting  pings the nodes for which repairs wait, and dispatches those repairs again
+//	work          renews the leases that are ready, a few at a time, and plans the next try
 const (
-	// repairDelay is the pause before an early renewal, and doubles with each try. It gives rivals that lost the
-	// race time to release, and lets short holds end without a repair.
+	// repairDelay is the pause before an early renewal, and doubles with each try. It gives rivals
+	// that lost the race time to release, and lets short holds end without a repair.
 	repairDelay = 100 * time.Millisecond
 
-	// maxRepairTries limits the early renewals of one lease for one node. Several tries allow for a rival that
-	// releases slowly, or has tried again. After the last try, only the caller's renewals repair, so a node that
-	// keeps failing does not multiply the load on the others.
+	// maxRepairTries limits the early renewals of one lease for one node. Several tries allow for a
+	// rival that releases slowly, or has tried again. After the last try, only the caller's
+	// renewals repair, so a node that keeps failing does not multiply the load on the others.
 	maxRepairTries = 3
 
-	// maxRepairWorkers limits the early renewals in flight, so that other calls don't queue behind them.
+	// maxRepairWorkers limits the early renewals in flight, so that other calls don't queue behind
+	// them.
 	maxRepairWorkers = 32
 )
 
 // repair is the task of giving one lease to the nodes that lack it. An owner has at most one.
 type repair struct {
-	// call is the call that planned the repair. It has ended, but still points to the owner's state, so the repair
-	// sees a release even after the order has forgotten the owner.
+	// call is the call that planned the repair. It has ended, but still points to the owner's
+	// state, so the repair sees a release even after the order has forgotten the owner.
 	call *call
 	held backend.Lease
 
-	ctx    context.Context // has the values of that call
+	// ctx carries the context values of the call that planned the repair.
+	ctx context.Context
+
 	cancel context.CancelFunc
 	timer  *time.Timer // guarded by the order's mutex
 }
 
-// repairScheduler has the repairs of a quorum whose delay is over.
+// repairScheduler queues and runs a quorum's repairs once their delay is over.
 type repairScheduler struct {
 	q *Backend
 
@@ -59,7 +63,8 @@ type repairScheduler struct {
 	checks  int         // the number of checks so far
 }
 
-// noteMiss records that a node has not granted the lease. If the ballot was won already, it plans a repair.
+// noteMiss records that a node has not granted the lease. If the ballot was won already, it plans a
+// repair.
 func (b *ballot) noteMiss(node int, err error) {
 	if needsNoRelease(err) {
 		b.call.noteRefusal(node)
@@ -70,7 +75,8 @@ func (b *ballot) noteMiss(node int, err error) {
 	}
 }
 
-// plan starts a repair if a node lacks the lease. Call it only after a majority has confirmed the lease.
+// plan starts a repair if a node lacks the lease. Call it only after a majority has confirmed the
+// lease.
 func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease) {
 	if !slices.ContainsFunc(rs.q.nodes, func(n *node) bool { return n.needsRepair(c, held) }) {
 		return
@@ -82,17 +88,18 @@ func (rs *repairScheduler) plan(ctx context.Context, c *call, held backend.Lease
 	}
 }
 
-// needsRepair reports whether the node lacks the lease, and an early renewal can change that. A node that has
-// missed one renewal keeps the lease until the next renewal, so a node lacks the lease only if its promise ends
-// more than half a term before the lease does. A quarantined node gets no repair, since its grant would not count.
+// needsRepair reports whether the node lacks the lease, and an early renewal can change that. A
+// node that has missed one renewal keeps the lease until the next renewal, so a node lacks the
+// lease only if its promise ends more than half a term before the lease does. A quarantined node
+// gets no repair, since its grant would not count.
 func (n *node) needsRepair(c *call, held backend.Lease) bool {
 	owner := c.ownerOn(n.index)
 	halfway := owner.ends.Add(-held.TTL / 2)
 	if !owner.promise.until.Before(halfway) || owner.isReleased || owner.repairTries >= maxRepairTries {
 		return false
 	}
-	// Don't repair in the second half of the term. If the node's grant came after the end of the term, refill would
-	// have to give up the node for the rest of the hold.
+	// Don't repair in the second half of the term. If the node's grant came after the end of the
+	// term, reacquire would have to give up the node for the rest of the hold.
 	isLate := time.Now().After(halfway)
 	_, quarantine := n.health.lastQuarantine()
 	return !isLate && quarantine == nil
@@ -103,7 +110,8 @@ func (n *node) isReadyFor(r *repair) bool {
 	return n.awaitsRepair(r) && n.health.at(time.Now()).answering
 }
 
-// awaitsRepair reports whether the node needs the repair, and has no request of that owner in progress.
+// awaitsRepair reports whether the node needs the repair, and has no request of that owner in
+// progress.
 func (n *node) awaitsRepair(r *repair) bool {
 	return n.q.wantsRepair(r) && n.needsRepair(r.call, r.held) && r.call.ownerOn(n.index).lastRequestDone == nil
 }
@@ -115,8 +123,8 @@ func (rs *repairScheduler) dispatchAfter(r *repair, d time.Duration) {
 	r.call.setRepairTimer(r, d, func() { rs.dispatch(r) })
 }
 
-// dispatch ends a repair that is no longer needed. Otherwise it passes the repair to the workers if a node is ready
-// for it, or puts it on the waiting list.
+// dispatch ends a repair that is no longer needed. Otherwise it passes the repair to the workers if
+// a node is ready for it, or puts it on the waiting list.
 func (rs *repairScheduler) dispatch(r *repair) {
 	q := rs.q
 	isNeeded := func(n *node) bool { return n.needsRepair(r.call, r.held) }
@@ -142,8 +150,9 @@ func (rs *repairScheduler) dispatch(r *repair) {
 	}
 }
 
-// checkWaiting pings each node that does not answer and that a repair waits for, and then places the waiting repairs
-// again. A process that only holds its locks may send nothing else that would show that the node is back.
+// checkWaiting pings each node that does not answer and that a repair waits for, and then
+// dispatches the waiting repairs again. A process that only holds its locks may send nothing else
+// that would show that the node is back.
 func (rs *repairScheduler) checkWaiting() {
 	rs.mu.Lock()
 	waiting := rs.waiting
@@ -169,8 +178,8 @@ func (rs *repairScheduler) checkWaiting() {
 	}
 }
 
-// pingFor pings the node by renewing r's lease on that node alone, if a ping is allowed now. A renewal creates no
-// key, and costs the other nodes nothing.
+// pingFor pings the node by renewing r's lease on that node alone, if a ping is allowed now. A
+// renewal creates no key, and costs the other nodes nothing.
 func (n *node) pingFor(r *repair) {
 	q := n.q
 	if !q.inFlight.Begin() {
@@ -193,8 +202,9 @@ func (n *node) pingFor(r *repair) {
 	})
 }
 
-// checkSoon brings the next check forward, after a node has answered a ping. The short delay lets the ping's
-// request end first, and the node's pending releases go ahead, which may free the key for the repair.
+// checkSoon brings the next check forward, after a node has answered a ping. The short delay lets
+// the ping's request end first, and the node's pending releases go ahead, which may free the key
+// for the repair.
 func (rs *repairScheduler) checkSoon() {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -203,7 +213,7 @@ func (rs *repairScheduler) checkSoon() {
 	}
 }
 
-// work makes early renewals until none is ready.
+// work runs the early renewals of ready repairs until no repair is ready.
 func (rs *repairScheduler) work() {
 	defer rs.q.inFlight.End()
 	for r := rs.takeReady(); r != nil; r = rs.takeReady() {
@@ -219,8 +229,8 @@ func (rs *repairScheduler) work() {
 	}
 }
 
-// takeReady returns the next repair. If there is none, it returns nil and stops counting the worker,
-// which then has to end.
+// takeReady returns the next repair. If there is none, it returns nil and stops counting the
+// worker, which then has to end.
 func (rs *repairScheduler) takeReady() *repair {
 	rs.mu.Lock()
 	defer rs.mu.Unlock()
@@ -234,11 +244,12 @@ func (rs *repairScheduler) takeReady() *repair {
 	return r
 }
 
-// renewEarly has a majority confirm the lease, and then gives it to the nodes that lack it. It returns when
-// the given nodes have answered.
+// renewEarly has a majority confirm the lease, and then gives it to the nodes that lack it. It
+// returns when the given nodes have answered.
 //
-// The original grant is not enough to justify a repair. The lease may have lost a node since, and a rival may have
-// come and gone. A repair would then restore the majority, and the holder would never learn of its loss.
+// The original grant is not enough to justify a repair. The lease may have lost a node since, and a
+// rival may have come and gone. A repair would then restore the majority, and the holder would
+// never learn of its loss.
 func (q *Backend) renewEarly(r *repair, nodes []int) {
 	c := q.order.begin(r.held.Key, r.held.Owner)
 	defer c.end()
@@ -255,8 +266,9 @@ func (q *Backend) renewEarly(r *repair, nodes []int) {
 	}
 }
 
-// renewEarly sends one node the renewal of a repair. It works out the term only when it is the request's turn. The
-// caller may have renewed meanwhile, and some nodes would let an older term cut the renewed term short.
+// renewEarly sends one node the renewal of a repair. It works out the term only when it is the
+// request's turn. The caller may have renewed meanwhile, and some nodes would let an older term cut
+// the renewed term short.
 func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 	if err := r.ctx.Err(); err != nil {
 		return err
@@ -264,8 +276,8 @@ func (nr nodeRequest) renewEarly(r *repair, c *call) error {
 	return nr.renew(r.ctx, c, nr.q.restOfTerm(r))
 }
 
-// restOfTerm returns the lease with a term from now to the latest end that its caller has asked for. So a
-// repair keeps no key locked for longer, whatever limits the caller has set to its hold.
+// restOfTerm returns the lease with a term from now to the latest end that its caller has asked
+// for. So a repair keeps no key locked for longer, whatever limits the caller has set to its hold.
 func (q *Backend) restOfTerm(r *repair) backend.Lease {
 	owner := r.call.ownerOn(0) // these fields are the same for all nodes
 	rest := r.held

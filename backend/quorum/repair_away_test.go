@@ -15,17 +15,18 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// nodeFault is the way in which a node is away.
+// nodeFault says how a faultyNode fails.
 type nodeFault int32
 
 const (
 	noFault nodeFault = iota
 	refusesConnections
 	dropsRequests // requests are lost, so only their time-out ends them
-	outOfSpace    // it renews, and grants nothing
+	outOfSpace    // Renew works, but Acquire fails
 )
 
-// faultyNode is a memory backend that is a millisecond away, and counts its requests.
+// faultyNode is a memory backend that the test can make fail. Each request takes a millisecond, and
+// is counted.
 type faultyNode struct {
 	store    *memory.Backend
 	fault    atomic.Int32
@@ -106,7 +107,8 @@ func acquireMany(t *testing.T, q *quorum.Backend, n int) (all []backend.Lease) {
 func TestHoldsOutliveOneSickNodeAfterAnother(t *testing.T) {
 	for name, c := range map[string]struct {
 		absence nodeFault
-		gap     time.Duration // between the return of one node and the death of the next
+		// gap is the time between one node's return and the next node's failure.
+		gap time.Duration
 	}{
 		"connections are refused": {refusesConnections, 300 * ms},
 		"requests are lost":       {dropsRequests, 1200 * ms},
@@ -207,12 +209,12 @@ func TestEarlyRenewalDoesNotProlongTheTerm(t *testing.T) {
 	})
 }
 
-// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 2 misses the caller's
-// renewal, and answers a ping while the slow node 0 has not yet confirmed that renewal.
+// Some nodes set the term to what a renewal asks for, even if that shortens it. Node 2 misses the
+// caller's renewal, and answers a ping while the slow node 0 has not yet confirmed that renewal.
 func TestEarlyRenewalDoesNotCutTheCallersRenewalShort(t *testing.T) {
-	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms { // of the pings
+	for phase := time.Duration(0); phase < 125*ms; phase += 25 * ms { // vary the timing relative to the pings
 		synctest.Test(t, func(t *testing.T) {
-			var ends []time.Time // that the renewals on node 0 ask for
+			var ends []time.Time // the term ends that the renewals on node 0 ask for
 			slow := newLink(t, memory.New(nil), func(op string, l backend.Lease) messageFate {
 				if op != "renew" {
 					return messageFate{}

@@ -17,15 +17,16 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// racedQuorum has three nodes. The loser of a race has the last one for a while.
+// racedQuorum is a quorum of three nodes. The loser of a race holds the key on the last node for a
+// while.
 type racedQuorum struct {
 	*quorum.Backend
 	firstIsDead atomic.Bool
 	repairs     atomic.Int64
 }
 
-// newRacedQuorum takes the time for which the loser has the last node, and that node's latency.
-// The other nodes answer after 2 ms.
+// newRacedQuorum returns a quorum whose last node is held by the loser for loserStays, and has the
+// given latency. The other nodes answer after 2 ms.
 func newRacedQuorum(t *testing.T, loserStays, latency time.Duration) *racedQuorum {
 	r := new(racedQuorum)
 	var nodes []backend.Backend
@@ -123,7 +124,7 @@ func TestRepairsOfARacedGrantAreFewAndEarly(t *testing.T) {
 func TestEndOfAHoldCancelsItsRepair(t *testing.T) {
 	for name, c := range map[string]struct {
 		end     func(*testing.T, *racedQuorum, backend.Lease) error
-		repairs int64 // that the call makes for itself
+		repairs int64 // the repairs that end itself causes
 	}{
 		"Release": {end: func(t *testing.T, q *racedQuorum, held backend.Lease) error { return q.Release(t.Context(), held) }},
 		"Close":   {end: func(t *testing.T, q *racedQuorum, _ backend.Lease) error { return q.Close(t.Context()) }},

@@ -96,12 +96,14 @@ func TestRepeatedAcquireDoesNotShortenRenewedHold(t *testing.T) {
 	})
 }
 
-// A raise with an unknown outcome returned no token, so its repetition may return a larger one.
+// An Acquire that was to raise the token has an unknown outcome. It returned no token, so the
+// repeated call may return a larger token.
 func TestRaiseCanBeRepeated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 7, 7)
 		q, got := holdOnFirstThree(t, c, func(node int) messageFate { return messageFate{requestDelay: time.Duration(5-node) * ms} })
-		if _, err := q.Acquire(t.Context(), got); err != nil { // the others have it too, and stand above
+		// This gives the lease to the other two nodes, which grant larger tokens.
+		if _, err := q.Acquire(t.Context(), got); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// guardedNode is a remote that is quarantined for ten seconds after a restart.
+// guardedNode is a remoteNode that is quarantined for ten seconds after a restart.
 type guardedNode struct {
 	*remoteNode
 	quarantineEnds time.Time
@@ -150,7 +150,8 @@ func TestParkWaitsForAFarNode(t *testing.T) {
 		nodes[2].setDelay(160 * ms)
 		q := quorumOf(t, nodes...)
 		holdOnAll(t, q, backend.Lease{Key: "other", Owner: "other", TTL: time.Minute})
-		time.Sleep(time.Second) // it has answered, as a Redis node has before its first lock
+		// Let the far node answer once, as a Redis node does before its first lock.
+		time.Sleep(time.Second)
 		wantParked(t, nodes, mustPark(t, q, leaseFor("a")))
 
 		nodes[2].freeze()

@@ -15,17 +15,19 @@ type revocation struct {
 	parked bool          // the key was parked there
 }
 
-// Revoke takes a key from its holder on all nodes that answer, even those that are set aside. It succeeds when a
-// majority has done so, since no renewal can succeed after that. After an error other than ErrLost, only a minority
-// may have revoked the key: the hold can go on, and repeating the call finishes the work.
+// Revoke takes a key from its holder on all nodes that answer, even those that are set aside. It
+// succeeds when a majority has done so, since no renewal can succeed after that. After an error
+// other than ErrLost, only a minority may have revoked the key: the hold can go on, and repeating
+// the call finishes the work.
 //
-// Revoke returns the longest of the terms that it took from the nodes. That covers the holder's validity, which
-// rests on a majority too, and so on at least one of those nodes.
+// Revoke returns the longest of the terms that it took from the nodes. That covers the holder's
+// validity, which rests on a majority too, and so on at least one of those nodes.
 //
 // Revoke also succeeds if the hold is over and it has removed leftovers of its park (see Inspect).
 //
-// Readers may have another token on each node. Any of these tokens names all the readers, unless it looks like the
-// token of the hold before them: a node that has missed a hold can be one token behind the others.
+// Readers may have another token on each node. Any of these tokens names all the readers, unless it
+// looks like the token of the hold before them: a node that has missed a hold can be one token
+// behind the others.
 func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (left time.Duration, err error) {
 	key = strings.Clone(key)
 	if err := q.begin(ctx, "revoke", key, backend.ValidateKey(key)); err != nil {
@@ -34,8 +36,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	defer q.inFlight.End()
 	s := newSurvey[revocation](q, "revoke", key)
 
-	// Inspect the key on each node first. One node's answer can't show whether the token names its readers, so the
-	// request to a node with readers waits until the inspections have been compared.
+	// Inspect the key on each node first. One node's answer can't show whether the token names its
+	// readers, so the request to a node with readers waits until the inspections have been
+	// compared.
 	inspections := newSurvey[backend.Inspection](q, "revoke", key)
 	compared := make(chan struct{}) // closed when mismatch is set
 	var mismatch error
@@ -57,8 +60,9 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 				}
 				own = before.Token
 			case !before.Held, 0 < before.Token && before.Token < token:
-				// Send a token that nobody has, since a node that lags may be about to give the caller's token to
-				// later readers. The node is still asked, since it may answer that it can't revoke at all.
+				// Send a token that nobody has, since a node that lags may be about to give the
+				// caller's token to later readers. The node is still asked, since it may answer
+				// that it can't revoke at all.
 				own = backend.MaxToken
 			}
 			left, err := n.stack.Revoke(ctx, key, own)
@@ -84,16 +88,17 @@ func (q *Backend) Revoke(ctx context.Context, key string, token backend.Token) (
 	return 0, s.failure()
 }
 
-// errOtherReaders is a node's vote if its readers may or may not be those that the token names.
+// errOtherReaders is a node's vote if it is unknown whether the token belongs to the node's current
+// readers.
 var errOtherReaders = errors.New("too few nodes answer to tell whether the token is that of its readers: inspect the key again")
 
-// checkReadersToken returns nil if the token names the present readers: at least one node has readers with
-// this token, and a majority has readers whose token is not token+1. It returns ErrLost if the missing nodes
-// can't make that true.
+// checkReadersToken returns nil if the token names the present readers: at least one node has
+// readers with this token, and a majority has readers whose token is not token+1. It returns
+// ErrLost if the missing nodes can't make that true.
 //
-// One node with the token is not enough. A node that has missed a writer may give that writer's token to later
-// readers, while the writer's own majority gives those readers token+1. Other differences between the nodes' tokens
-// are normal, for example because their clocks differ.
+// One node with the token is not enough. A node that has missed a writer may give that writer's
+// token to later readers, while the writer's own majority gives those readers token+1. Other
+// differences between the nodes' tokens are normal, for example because their clocks differ.
 func checkReadersToken(ctx context.Context, inspections *votes[backend.Inspection], token backend.Token) error {
 	isAt := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token == token }
 	isNotNext := func(r *reply[backend.Inspection]) bool { return r.value.Readers > 0 && r.value.Token != token+1 }

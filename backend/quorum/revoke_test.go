@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// revokeFailingNode is a node that operators can't reach.
+// revokeFailingNode is a node whose Revoke can be made to fail, as if operators could not reach it.
 type revokeFailingNode struct {
 	*memory.Backend
 	failing bool
@@ -50,7 +50,8 @@ func TestRevokeNeedsAMajority(t *testing.T) {
 				for _, n := range nodes {
 					n.failing = false
 				}
-				if left, err = q.Revoke(t.Context(), held.Key, held.Token); err != nil { // makes up for it
+				// A second Revoke finishes the work.
+				if left, err = q.Revoke(t.Context(), held.Key, held.Token); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -73,8 +74,8 @@ func TestRevokeNeedsAMajority(t *testing.T) {
 	}
 }
 
-// A node that did not have the key gets it from the holder while that is revoked on the
-// others. That makes no majority, then or later.
+// The holder repairs a node that lacked the key, while the hold is revoked on the other nodes. The
+// repair gives the holder no majority, then or later.
 func TestRepairDoesNotUndoARevoke(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
@@ -100,7 +101,7 @@ func TestRepairDoesNotUndoARevoke(t *testing.T) {
 		if err := holder.Renew(t.Context(), held); err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait() // the refill is on its way
+		synctest.Wait() // the repair is on its way
 		left, err := operator.Revoke(t.Context(), held.Key, held.Token)
 		if err != nil {
 			t.Fatal(err)
@@ -122,7 +123,7 @@ func TestRepairDoesNotUndoARevoke(t *testing.T) {
 	})
 }
 
-// Whichever node has the longest term, and whenever it answers.
+// Revoke returns the longest term, whichever node has it and whenever that node answers.
 func TestRevokeReturnsTheLongestTerm(t *testing.T) {
 	for longest := range 3 {
 		for _, delay := range []time.Duration{0, 2 * ms} {

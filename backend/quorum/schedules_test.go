@@ -11,7 +11,8 @@ import (
 
 const ms = time.Millisecond
 
-// Most of these schedules broke simpler rules: doc/dev/background/cases.md has each beside its rule.
+// Most of the schedules in this file broke a simpler rule. doc/dev/background/cases.md lists each
+// schedule with its rule.
 
 func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	t.Helper()
@@ -22,7 +23,8 @@ func mustAcquire(t *testing.T, q backend.Backend, owner string) backend.Lease {
 	return got
 }
 
-// Without a raise, nodes that were below the token would issue it again.
+// If the quorum did not raise the nodes that granted a smaller token, they would issue the holder's
+// token again.
 func TestTokenIsRaisedOnAMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 0, 0)
@@ -38,7 +40,8 @@ func TestTokenIsRaisedOnAMajority(t *testing.T) {
 	})
 }
 
-// A raise on a node that did not grant would allow a second holder of the token.
+// Raising the token on a node that did not grant the lease would let a second holder get the same
+// token.
 func TestRaiseGoesOnlyToNodesThatGranted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 0)
@@ -70,16 +73,16 @@ func TestRaiseGoesOnlyToNodesThatGranted(t *testing.T) {
 	})
 }
 
-// A late grant above the token does not count for it.
+// A late grant with a larger token does not count toward the majority for the chosen token.
 func TestLateGrantAboveTheTokenDoesNotCount(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(1, 1, 0)
 		a := c.newClient(t, nil, func(node int, op string, l backend.Lease) messageFate {
 			switch {
 			case node == 1:
-				return messageFate{requestDelay: 50 * ms} // after b's key there has died
+				return messageFate{requestDelay: 50 * ms} // arrives after b's key there is deleted
 			case l.Token != 0 && op == "acquire" && node == 2:
-				return messageFate{requestDelay: 100 * ms} // the raise of node 2
+				return messageFate{requestDelay: 100 * ms} // delay the request that raises node 2's token
 			}
 			return messageFate{}
 		})
@@ -131,7 +134,7 @@ func TestTokensIncreaseOverANodeThatForgot(t *testing.T) {
 	})
 }
 
-// Where a clock jump lets two in, the second has the larger token.
+// If a clock jump lets two clients hold the lock, the second has the larger token.
 func TestTokensIncreaseOverAClockJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(5, 5, 5, 0, 0)
@@ -168,7 +171,8 @@ func TestSlowReleaseDoesNotFreeTheNextAttempt(t *testing.T) {
 	})
 }
 
-// Agreement among those that granted is not a majority of all.
+// The token must be on a majority of all nodes. Agreement among most of the nodes that granted is
+// not enough.
 func TestTokenNeedsAMajorityOfTheConfiguredNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(9, 9, 6, 0, 0)
@@ -205,11 +209,11 @@ func TestReleaseComesBehindItsAcquire(t *testing.T) {
 	})
 }
 
-// What the caller may rely on counts from before the first message: a raise, however
-// late, moves nothing.
+// The term counts from before the first message. Raising the token does not move the term, however
+// late that happens.
 func TestTermCountsFromTheFirstMessageThoughItIsRaised(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(5, 0, 7) // no two of them grant the same
+		c := newCluster(5, 0, 7) // each node grants a different token
 		q := c.newClient(t, nil, func(int, string, backend.Lease) messageFate {
 			return messageFate{requestDelay: 300 * ms, replyDelay: 300 * ms}
 		})

@@ -46,7 +46,7 @@ type sequenceRun struct {
 	ttl            time.Duration
 	servers        []*orderedServer
 	sent           atomic.Int64
-	serverLostData bool     // one of the servers did
+	serverLostData bool
 	abandoned      sync.Map // owners that were never released
 }
 
@@ -55,13 +55,14 @@ const (
 	faultLosesRequests = iota
 	faultLosesReplies
 	faultSlow
-	faultFrozen // and carries out all requests when it thaws
+	faultFrozen // the node runs all requests when it thaws
 	faultLosesReleases
 	faultLosesData
 	numFaults
 )
 
-// randomFaults is what befalls messages until it is healed.
+// randomFaults picks faults at random, and returns a function that applies them to each message
+// until healed is set.
 func (s *sequenceRun) randomFaults(healed *atomic.Bool) func(node int, op string) messageFate {
 	begun, far, loss := time.Now(), []time.Duration{ms / 2, 3 * ms, 8 * ms}[s.randInt(3)], []int{0, 5, 30}[s.randInt(3)]
 	sick, ill, only := s.randInt((len(s.servers)+1)/2), s.randInt(numFaults), []string{"", "acquire", "renew", "release"}[s.randInt(4)]
@@ -123,7 +124,7 @@ func (s *sequenceRun) runRound(name string) {
 	all.Wait()
 	healed.Store(true)
 	if s.randInt(3) == 0 {
-		return // what is owed ends by its term
+		return // leases with pending releases are left to expire
 	}
 	time.Sleep(2 * time.Second)
 	for i, o := range s.servers {

@@ -43,7 +43,7 @@ func TestSlowMinorityCostsNothing(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				// But for the first cycles, which wait for a moment.
+				// Allow for the first cycles, which wait for a moment.
 				if took := time.Since(begun) - 2*cycles*ms; took > 4*ms {
 					t.Errorf("%d cycles took %v longer than with healthy nodes", cycles, took)
 				}
@@ -125,14 +125,14 @@ func TestSlowNodeDoesNotDecideWhoIsNext(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if n := holds.Load(); n < 400 { // each takes 8 ms or so
+		if n := holds.Load(); n < 400 { // each hold takes about 8 ms
 			t.Errorf("the lock was had %d times in 5 s", n)
 		}
 	})
 }
 
-// An owner that a node was never asked for may get it there by a refill, and is
-// released there then.
+// A node that was never asked for a lease may get it through a repair. It then gets the release
+// too.
 func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -173,8 +173,8 @@ func TestRepairOfUnaskedNodeIsReleased(t *testing.T) {
 	})
 }
 
-// A slow node that has much to do is asked for more tokens of a lease that it granted, and
-// told of its release.
+// A slow, busy node is asked to raise the token of a lease that it granted, and still gets the
+// release.
 func TestSlowNodeGetsReleaseAfterTokenRaise(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -208,7 +208,7 @@ func TestSlowNodeGetsReleaseAfterTokenRaise(t *testing.T) {
 	})
 }
 
-// What a slow node grants to an owner that asks twice is released there too.
+// If an owner repeats its Acquire, the lease that a slow node grants is released there too.
 func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, sent := newCluster(0, 0, 0), make(chan struct{}, 1)
@@ -244,8 +244,9 @@ func TestSlowNodeIsReleasedAfterARepeat(t *testing.T) {
 	})
 }
 
-// A node that was not asked does not replace one that still has to release the key. Otherwise the
-// next client would be refused there, and would wait for the slow node.
+// In a release's majority, a node that was never asked for the lease does not stand in for a node
+// that still has the key. Otherwise the next client would be refused there, and would wait for the
+// slow node.
 func TestReleaseIsNotShortenedByANodeThatWasNotAsked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)

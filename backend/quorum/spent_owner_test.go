@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// An owner that was refused is spent for as long as its release is pending on a node: else that
-// would end a later hold of the same owner.
+// An owner that was refused stays refused while its release is pending on a node. Otherwise that
+// release would end a later hold of the same owner.
 func TestRefusedOwnerStaysRefusedWhileReleaseIsPending(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
@@ -27,7 +27,7 @@ func TestRefusedOwnerStaysRefusedWhileReleaseIsPending(t *testing.T) {
 		if _, err := q.Acquire(t.Context(), want); !errors.Is(err, backend.ErrHeld) {
 			t.Fatalf("got %v, want ErrHeld", err)
 		}
-		time.Sleep(1010 * ms) // the releases have failed, and are owed
+		time.Sleep(1010 * ms) // the releases have failed, and are now pending
 		healed.Store(true)
 		_, err := q.Acquire(t.Context(), want)
 		time.Sleep(2 * time.Second)

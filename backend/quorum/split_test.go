@@ -32,9 +32,9 @@ func TestBareMajorityIsAHolder(t *testing.T) {
 	}
 }
 
-// Two nodes of five may not have heard yet of a release that has succeeded. A client that has
-// set a third aside finds no majority free then, and is told so: asking again, as TryLock does,
-// gets the lock.
+// A release can succeed before it has reached two nodes of five. A client that has set a third node
+// aside then finds no free majority, and gets ErrSplit. Asking again, as TryLock does, gets the
+// lock.
 func TestJustReleasedLockIsASplitVote(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0, 0, 0)
@@ -117,8 +117,8 @@ func TestRivalsWithEqualTokensGetErrSplit(t *testing.T) {
 	}
 }
 
-// Attempts of the same microsecond have equal tokens. Each may hear of its own grant only after the
-// refusals, which then look like those for one holder.
+// Attempts that start in the same microsecond have equal tokens. An attempt may learn of its own
+// grant only after the refusals, which then look as if a single holder had caused them.
 func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(0, 0, 0)
@@ -146,7 +146,7 @@ func TestSplitVoteIsSeenBeforeTheOwnGrantArrives(t *testing.T) {
 	})
 }
 
-// Of many that try at the same moment one gets the lock.
+// If many clients call TryLock at the same moment, exactly one gets the lock.
 func TestOneOfManyConcurrentTryLocksSucceeds(t *testing.T) {
 	for round := range 30 {
 		synctest.Test(t, func(t *testing.T) {

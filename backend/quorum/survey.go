@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// newSurvey returns votes that wake the collecting goroutine for every reply. It is for calls that are too rare to
-// need fewer wake-ups: Inspect, Describe, Revoke, Transfer, List and Probe.
+// newSurvey returns votes that wake the collecting goroutine for every reply. It is for calls that
+// are too rare to need fewer wake-ups: Inspect, Describe, Revoke, Transfer, List and Probe.
 func newSurvey[T any](q *Backend, op, key string) *votes[T] {
 	v := newVotes[T](q, op, key)
 	v.quietVotesLeft = 0 // any reply may decide
 	return v
 }
 
-// ask runs f in a goroutine, until ctx ends or the time-out is over, and casts the result as the node's vote. The
-// outcome does not affect the node's health: a user may lack the right to inspect, and still lock.
+// ask runs f in a goroutine, until ctx ends or the time-out is over, and casts the result as the
+// node's vote. The outcome does not affect the node's health: a user may lack the right to inspect,
+// and still lock.
 func (v *votes[T]) ask(ctx context.Context, n *node, timeout time.Duration, f func(context.Context, *node) (T, error)) {
 	v.q.spawn(func() {
 		begun := time.Now()
@@ -50,7 +51,8 @@ func (v *votes[T]) askInUse(ctx context.Context, timeout time.Duration, f func(c
 	}
 }
 
-// collectFor is like collect, but waits for at most d. It reports whether it ended for lack of time.
+// collectFor is like collect, but waits for at most d. It reports whether it ended for lack of
+// time.
 func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func() bool) (timedOut bool) {
 	limited, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
@@ -58,8 +60,8 @@ func (v *votes[T]) collectFor(ctx context.Context, d time.Duration, enough func(
 	return err != nil && ctx.Err() == nil
 }
 
-// collectRest waits for at most d for the votes that a decision did not need. It does not wait for a node that is
-// set aside, or that was too slow the last time, so a silent node costs d only once.
+// collectRest waits for at most d for the votes that a decision did not need. It does not wait for
+// a node that is set aside, or that was too slow the last time, so a silent node costs d only once.
 func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func() bool) {
 	isExpected := func(n *node) bool {
 		return v.replies[n.index].has(isOpen) && !n.straggles.Load() && !n.health.at(time.Now()).aside
@@ -78,5 +80,5 @@ func (v *votes[T]) collectRest(ctx context.Context, d time.Duration, enough func
 	}
 }
 
-// neverEnough is the condition for collecting all votes.
+// neverEnough is the stop condition for a caller that wants to collect all votes.
 func neverEnough() bool { return false }

@@ -22,9 +22,13 @@ type queueNode struct {
 	backendtest.Waiting
 	clockAhead   time.Duration
 	clockUnknown bool
-	hintAfter    time.Duration // zero: never; negative: Wait fails
-	wakesAll     bool          // all, and does not queue
-	keyWasFree   bool          // its hint says that the caller did not have to wait
+
+	// hintAfter is how long Wait takes. If it is zero, Wait never gives a hint. If it is negative,
+	// Wait fails.
+	hintAfter time.Duration
+
+	wakesAll   bool // the node has no queue, and wakes all waiters
+	keyWasFree bool // its hint says that the caller did not have to wait
 }
 
 // start gives the node a server of its own.
@@ -39,7 +43,7 @@ func (n *queueNode) Clock() (ahead, within time.Duration, ok bool) {
 
 func (n *queueNode) Queues() bool { return !n.wakesAll }
 
-// tickets are those that a verb was shown.
+// tickets returns the tickets that the node has received in calls of verb.
 func (n *queueNode) tickets(verb string) (all []string) {
 	for _, c := range n.Calls(verb) {
 		all = append(all, c.Lease.Ticket)
@@ -66,7 +70,7 @@ func (n *queueNode) hint(ctx context.Context, want backend.Lease) (backend.Lease
 	}
 }
 
-// newQueueQuorum is a quorum of these nodes.
+// newQueueQuorum starts the nodes, and returns a quorum of them.
 func newQueueQuorum(t *testing.T, nodes ...*queueNode) *quorum.Backend {
 	t.Helper()
 	var all []backend.Backend
@@ -82,7 +86,7 @@ func newQueueQuorum(t *testing.T, nodes ...*queueNode) *quorum.Backend {
 
 func hours(n int) time.Duration { return time.Duration(n) * time.Hour }
 
-// A ticket is by the median of the clocks of the nodes.
+// A ticket begins with the median of the nodes' clocks.
 func TestTicketUsesMedianOfNodeClocks(t *testing.T) {
 	for _, c := range []struct {
 		name  string
@@ -126,7 +130,7 @@ func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*queueNode{{hintAfter: ms}, {hintAfter: ms}, {hintAfter: ms}}
 		q := newQueueQuorum(t, nodes...)
-		for _, n := range nodes[:2] { // another's, so an attempt is refused
+		for _, n := range nodes[:2] { // a rival holds these nodes, so an attempt is refused
 			if _, err := n.Inner.Acquire(t.Context(), leaseFor("another")); err != nil {
 				t.Fatal(err)
 			}
@@ -145,14 +149,14 @@ func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 		if hint, err = q.Wait(t.Context(), second); err != nil {
 			t.Fatal(err)
 		}
-		if err := q.Release(t.Context(), second); err != nil { // with a ticket that is older
+		if err := q.Release(t.Context(), second); err != nil { // passes the first hint's ticket
 			t.Fatal(err)
 		}
 		third := leaseFor("third")
 		if _, err := q.Wait(t.Context(), third); err != nil {
 			t.Fatal(err)
 		}
-		if err := q.Release(t.Context(), third); err != nil { // without
+		if err := q.Release(t.Context(), third); err != nil { // passes no ticket
 			t.Fatal(err)
 		}
 		synctest.Wait()
@@ -161,7 +165,8 @@ func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 		if len(waits) != 3 || waits[0] == "" || waits[0] != waits[1] || waits[2] == waits[0] || waits[2] == "" {
 			t.Fatalf("Wait showed %q", waits)
 		}
-		for i, n := range nodes[:2] { // whose refusals decide it; the third may not be asked
+		// The refusals of these two nodes decide the attempt, so the third node may not be asked.
+		for i, n := range nodes[:2] {
 			if asked := n.tickets("acquire"); !slices.Equal(asked, waits[:1]) {
 				t.Errorf("Acquire showed node %d %q, Wait %q", i, asked, waits)
 			}
@@ -175,7 +180,7 @@ func TestTicketIsKeptAcrossAttempts(t *testing.T) {
 	})
 }
 
-// A place that is never released is forgotten some time.
+// The quorum eventually forgets a place in the queue that is never released.
 func TestAbandonedQueuePlaceIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueueQuorum(t, &queueNode{hintAfter: ms})

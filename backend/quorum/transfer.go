@@ -14,9 +14,10 @@ import (
 // so that a majority has the same token. It asks the other nodes too, even those that are set
 // aside, and does not wait for them.
 //
-// Two calls for the same from.Owner could share out the nodes so that neither has a majority. So each call first
-// asks one node, which all calls choose in the same way. The call that this node refuses lets the other call go
-// ahead. A call that fails with ErrLost releases the nodes that it took.
+// Two calls for the same from.Owner could share out the nodes so that neither has a majority. So
+// each call first asks one node, which all calls choose in the same way. The call that this node
+// refuses lets the other call go ahead. A call that fails with ErrLost releases the nodes that it
+// took.
 func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	from, to = from.Clone(), to.Clone()
 	for _, n := range q.nodes {
@@ -51,8 +52,9 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 		return backend.Lease{}, s.failure()
 	}
 
-	// Each node has chosen a token of its own, so run an Acquire to bring a majority to the largest token that
-	// counts. Use the smallest of the tokens as the floor, since any other may come from a clock that is ahead.
+	// Each node has chosen a token of its own, so run an Acquire to bring a majority to the largest
+	// token that counts. Use the smallest of the tokens as the floor, since any other may come from
+	// a clock that is ahead.
 	var tokens []backend.Token
 	for _, r := range s.replies {
 		if r.has(isOK) {
@@ -73,14 +75,14 @@ func (q *Backend) Transfer(ctx context.Context, from, to backend.Lease) (backend
 	return got, err
 }
 
-// transferOnNodes asks the arbiter (see chooseArbiter) and then the other nodes, until a majority has agreed or
-// can't. The replies have the nodes' tokens.
+// transferOnNodes asks the arbiter (see chooseArbiter) and then the other nodes, until a majority
+// has agreed or can't. The replies have the nodes' tokens.
 func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend.Lease) (*votes[backend.Token], error) {
 	begun := time.Now()
 	s := newSurvey[backend.Token](q, "transfer", to.Key)
 	ask := func(n *node) {
-		// Queue the request as the new owner's, so that a Release by that owner runs after the transfer
-		// and frees the node.
+		// Queue the request as the new owner's, so that a Release by that owner runs after the
+		// transfer and frees the node.
 		q.sendInOrder(c.queue(n.index, true), func() {
 			token, err := n.forceAdmit("transfer", to.Key).transfer(ctx, c, from, to)
 			s.cast(n.index, token, err)
@@ -93,8 +95,9 @@ func (q *Backend) transferOnNodes(ctx context.Context, c *call, from, to backend
 		hasAnswered := func() bool { return !s.replies[arbiter.index].has(isOpen) }
 		s.collectFor(ctx, patience+time.Since(begun), hasAnswered)
 		if s.replies[arbiter.index].has(isLost) {
-			// The arbiter has refused, so pause to let a rival Transfer take the other nodes, which takes about as
-			// long as this call has taken so far. If there is no rival, the other nodes are still a majority.
+			// The arbiter has refused, so pause to let a rival Transfer take the other nodes, which
+			// takes about as long as this call has taken so far. If there is no rival, the other
+			// nodes are still a majority.
 			sleep.For(ctx, patience+time.Since(begun))
 		}
 	}
@@ -132,7 +135,8 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 	if err := s.collect(ctx, decided); err != nil {
 		return nil
 	}
-	// Wait a moment for the nodes that are a little slower, so that all callers choose among the same nodes.
+	// Wait a moment for the nodes that are a little slower, so that all callers choose among the
+	// same nodes.
 	const leastWait = 2 * time.Millisecond
 	s.collectFor(ctx, min(leastWait+time.Since(begun), q.silenceLimit()), neverEnough)
 
@@ -152,7 +156,8 @@ func (q *Backend) chooseArbiter(ctx context.Context, from backend.Lease) *node {
 }
 
 // transfer makes the new owner the holder on one node, and returns the node's token. The old owner
-// may come from a quorum that lists the nodes in another order, so each index is tried as its suffix.
+// may come from a quorum that lists the nodes in another order, so each index is tried as its
+// suffix.
 func (nr nodeRequest) transfer(ctx context.Context, c *call, from, to backend.Lease) (token backend.Token, err error) {
 	for i := range nr.q.nodes {
 		old := nr.withOwnerSuffixAt(from, (nr.index+i)%len(nr.q.nodes))

@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// identifiedMemory is a node that can say who it is, so it sees an owner of its own.
+// identifiedMemory is a memory backend that implements Identifier, so the quorum adds the node's
+// index to each owner.
 type identifiedMemory struct {
 	*memory.Backend
 	id string
@@ -72,8 +73,8 @@ func TestTransferWorksWithNodesInAnotherOrder(t *testing.T) {
 	})
 }
 
-// The giver's quorum has a request under way that gives the key to a node which did not have
-// it, and releases it there again, as its answer comes late. That must not hit the new holder.
+// The old holder's quorum is repairing a node that lacked the key. The answer comes late, so that
+// quorum releases the key there again. That release must not affect the new holder.
 func TestLateRepairDoesNotFreeATransferredKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []*memory.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}
@@ -127,8 +128,8 @@ func TestLateRepairDoesNotFreeATransferredKey(t *testing.T) {
 	})
 }
 
-// A credential that is delivered twice at the same moment: at most one gets the key, and if
-// neither does, it is free again.
+// Two importers use the same credential at the same moment. At most one gets the key, and if
+// neither does, the key is free again.
 func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 	won := 0
 	for seed := range uint64(200) {
@@ -177,7 +178,7 @@ func TestOneOfTwoTransfersGetsTheKey(t *testing.T) {
 	}
 }
 
-// slowTransferNode is a node that is further away.
+// slowTransferNode is a node whose Transfer is delayed.
 type slowTransferNode struct {
 	*memory.Backend
 	delay time.Duration
@@ -196,7 +197,9 @@ func TestTransferNeedsAMajorityThatHadTheOldOwner(t *testing.T) {
 			nodes := newRemotes(n)
 			held := holdOnAll(t, quorumOf(t, nodes...), leaseFor("giver"))
 			for _, node := range nodes[n/2:] {
-				node.restartEmpty() // the others are one less than a majority, and these would grant an Acquire
+				// The restarted nodes would grant an Acquire, and the others are one short of a
+				// majority.
+				node.restartEmpty()
 			}
 			q := quorumOf(t, nodes...)
 			nodes[n-1].setDown(true)
@@ -256,7 +259,7 @@ func TestTransferDoesNotWaitForASickNode(t *testing.T) {
 	}
 }
 
-// distantNode is a node as one process reaches it.
+// distantNode adds one process's network delay to a node's Inspect and Transfer.
 type distantNode struct {
 	identifiedRemote
 	oneWayDelay time.Duration
@@ -276,8 +279,8 @@ func (f distantNode) Transfer(ctx context.Context, from, to backend.Lease) (back
 	return f.identifiedRemote.Transfer(ctx, from, to)
 }
 
-// A bare majority is left, and two importers list the nodes in different orders and are at different
-// distances from them. Exactly one gets the key, and the other leaves nothing behind.
+// A bare majority is left, and two importers list the nodes in different orders and are at
+// different distances from them. Exactly one gets the key, and the other leaves nothing behind.
 func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 	for seed := range uint64(60) {
 		synctest.Test(t, func(t *testing.T) {
@@ -317,7 +320,7 @@ func TestOneOfTwoTransfersGetsTheKeyFromABareMajority(t *testing.T) {
 	}
 }
 
-// A node that comes late has a larger token than the one that the caller was told.
+// A repeated Transfer returns the first call's token, although a late node has a larger token.
 func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := newRemotes(3)
@@ -338,7 +341,8 @@ func TestRepeatedTransferHasTheFirstToken(t *testing.T) {
 	})
 }
 
-// A token from a clock that is ahead would be above all later ones, once the counters have ended.
+// A token from a clock that is ahead would be larger than later tokens, once the nodes' counters
+// have expired.
 func TestTransferTakesNoTokenFromAClockThatIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const early = 1000

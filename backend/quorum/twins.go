@@ -5,8 +5,8 @@ import (
 	"strings"
 )
 
-// readerSuffix is a part of a reader's owner on a node. It separates the caller's owner from the node's index and
-// the number of nodes.
+// readerSuffix is a part of a reader's owner on a node. It separates the caller's owner from the
+// node's index and the number of nodes. The nodes store that owner, and Twins parses it.
 const readerSuffix = "/reader/"
 
 // readerOwner returns the owner that a reader has on the node with this index.
@@ -14,10 +14,10 @@ func readerOwner(owner string, index, nodes int) string {
 	return owner + readerSuffix + strconv.Itoa(index) + "/" + strconv.Itoa(nodes)
 }
 
-// Twins takes the owner of a reader on one node, and returns the owners that the same reader has on the other
-// nodes, or nil if no quorum made that owner. It is for a node that is an Identifier and shares leases. The node
-// must refuse a new reader while one of those other owners holds the key. Otherwise a server that is behind two
-// nodes would have two votes.
+// Twins takes the owner of a reader on one node, and returns the owners that the same reader has on
+// the other nodes, or nil if no quorum made that owner. It is for a node that is an Identifier and
+// shares leases. The node must refuse a new reader while one of those other owners holds the key.
+// Otherwise a server that is behind two nodes would have two votes.
 func Twins(owner string) (twins []string) {
 	at := strings.LastIndex(owner, readerSuffix)
 	if at < 0 {

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// newFailingNode is a node that answers each call with one error, or never if that is errCut.
+// newFailingNode returns a node that answers each call with err. If err is errCut, the node never
+// answers.
 func newFailingNode(err error) backend.Backend {
 	d := backendtest.New(memory.New(nil))
 	d.OnRequest(func(ctx context.Context, _ backendtest.Call) error {
@@ -52,7 +53,7 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				for i := range 5 { // some nodes are set aside after the first
+				for i := range 5 { // some nodes are set aside after the first attempt
 					begun := time.Now()
 					_, err := q.Acquire(t.Context(), leaseFor(fmt.Sprint(i)))
 					if took := time.Since(begun); errors.Is(err, backend.ErrUnavailable) != c.transient || err == nil || took > c.within {
@@ -69,7 +70,8 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 	}
 }
 
-// A program that shuts down beside dead servers does not wait for a release that none of them needs.
+// A program that shuts down while servers are dead does not wait for a release that none of them
+// needs.
 func TestReleaseNeedsNoNodeThatNeverGotTheAttempt(t *testing.T) {
 	for _, unsent := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {

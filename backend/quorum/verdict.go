@@ -19,7 +19,8 @@ type reply[T any] struct {
 	err   error
 }
 
-// replyKind is a set of flags that classifies a reply, so that counting does not unwrap errors again.
+// replyKind is a set of flags that classifies a reply, so that counting does not unwrap errors
+// again.
 type replyKind uint8
 
 const (
@@ -46,8 +47,8 @@ func kindOf(err error) replyKind {
 	return isFailed
 }
 
-// discard turns a reply into a failure. If the node was asked for a larger token, its next reply still
-// replaces this one.
+// discard turns a reply into a failure. If the node was asked for a larger token, its next reply
+// still replaces this one.
 func (r *reply[T]) discard(why error) {
 	r.replyKind &= isRaising
 	r.replyKind |= isFailed
@@ -68,7 +69,7 @@ const (
 // tally has the replies that were counted so far.
 type tally[T any] struct {
 	need    int        // a majority of the configured nodes
-	replies []reply[T] // by node
+	replies []reply[T] // indexed by node
 
 	// untouched lists the nodes that were never asked for a lease that is being released. They must
 	// answer before they count as free, since another owner's key may still be there. Their ErrLost
@@ -94,8 +95,8 @@ func (t *tally[T]) countFunc(is func(*reply[T]) bool) (n int) {
 	return n
 }
 
-// verdict decides a call about a lease that the nodes should have. The call is refused if so many nodes have lost
-// the lease that no majority can agree.
+// verdict decides a call about a lease that the nodes should have. The call is refused if so many
+// nodes have lost the lease that no majority can agree.
 func (t *tally[T]) verdict() verdict {
 	yes := t.count(isOK)
 	no := t.countFunc(func(r *reply[T]) bool { return r.has(isLost) && !slices.Contains(t.untouched, r.node) })
@@ -115,8 +116,8 @@ func (t *tally[T]) verdict() verdict {
 func (t *tally[T]) agreed() bool   { return t.verdict() == agreed }
 func (t *tally[T]) definite() bool { return t.agreed() || t.verdict() == refused }
 
-// acquireReply is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL the time
-// for which the key stays locked.
+// acquireReply is a node's reply to an Acquire. A refusal has the key's last token, and as its TTL
+// the time for which the key stays locked.
 type acquireReply = reply[backend.Lease]
 
 // mayYetGrant reports whether the node has not granted the lease, but a reply is still to come.
@@ -125,18 +126,21 @@ func mayYetGrant(r *acquireReply) bool { return r.has(isOpen) && !r.has(isOK) }
 func isSharedGrant(r *acquireReply) bool      { return r.has(isOK) && r.value.Shared }
 func isRefusalByReaders(r *acquireReply) bool { return r.has(isHeld) && r.value.Shared }
 
-// acquireTally is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at the
-// same token. A node is at the token that it last granted or confirmed to this owner. For a shared
-// lease, any majority will do.
+// acquireTally is the tally of an Acquire. The attempt succeeds when a majority of all nodes is at
+// the same token. A node is at the token that it last granted or confirmed to this owner. For a
+// shared lease, any majority will do.
 type acquireTally struct {
 	*tally[backend.Lease]
 	aside         []int // the nodes that are set aside
 	grantedBefore bool  // the call is repeated, and its caller was told of a grant
 	choice        tokenChoice
 	token         backend.Token // the token that a majority must reach
-	proposed      backend.Token // the token that nodes which follow the time draw from the attempt's Start
-	floor         backend.Token // a reader's floor, which the nodes get only from ballot.raise
-	shared        bool          // the lease is a shared one
+
+	// proposed is the token that a node with time-based tokens derives from the attempt's Start.
+	proposed backend.Token
+
+	floor  backend.Token // a reader's floor, which the nodes get only from ballot.raiseTokens
+	shared bool          // the lease is a shared one
 }
 
 // tokenChoice says how far the token of an attempt is settled.
@@ -148,11 +152,11 @@ const (
 	tokenFixed // the caller was told the token before, so it can't change
 )
 
-// verdict decides an Acquire. It reports a failure only when it is clear whether a majority answers, since that
-// tells a held key from an outage.
+// verdict decides an Acquire. It reports a failure only when it is clear whether a majority
+// answers, since that tells a held key from an outage.
 //
-// A caller that was granted the lease before is refused only by a majority, since the nodes that did
-// not answer may still hold the key for it.
+// A caller that was granted the lease before is refused only by a majority, since the nodes that
+// did not answer may still hold the key for it.
 func (s *acquireTally) verdict() verdict {
 	if s.hasMajority() {
 		return agreed
@@ -207,8 +211,8 @@ func (s *acquireTally) possibleVotes() (n int) {
 	return n
 }
 
-// seesHolder reports whether another client was seen to have a majority. A holder has the same token
-// on a majority, so a majority that refuses with one token indicates a holder. There are two
+// seesHolder reports whether another client was seen to have a majority. A holder has the same
+// token on a majority, so a majority that refuses with one token indicates a holder. There are two
 // exceptions. If another node grants that same token to this attempt, or may be about to, several
 // attempts merely have equal tokens. And refusals without a token prove nothing if another node
 // granted the key.
@@ -231,9 +235,9 @@ func (s *acquireTally) seesHolder() bool {
 	})
 }
 
-// chooseToken decides, once a majority has granted, whether the lease is shared, and what its token is. A shared lease
-// gets the largest token that a majority of the nodes has reached. Any later writer asks one of those nodes, and so
-// gets a larger token.
+// chooseToken decides, once a majority has granted, whether the lease is shared, and what its token
+// is. A shared lease gets the largest token that a majority of the nodes has reached. Any later
+// writer asks one of those nodes, and so gets a larger token.
 func (s *acquireTally) chooseToken() {
 	if s.choice == tokenFixed {
 		return
@@ -253,9 +257,9 @@ func (s *acquireTally) chooseToken() {
 	s.choice = tokenChosen
 }
 
-// nextToken returns the token that an exclusive lease aims at. It keeps the previous choice while a majority can
-// still reach that token. Otherwise, and the first time, it chooses the largest token granted so far, or the floor
-// if that is larger.
+// nextToken returns the token that an exclusive lease aims at. It keeps the previous choice while a
+// majority can still reach that token. Otherwise, and the first time, it chooses the largest token
+// granted so far, or the floor if that is larger.
 //
 // A node above the token never counts. It may have granted this very token to another holder, and
 // ended that lease early because its clock jumped. Two holds would then share a token.
@@ -275,11 +279,12 @@ func (s *acquireTally) nextToken() (top backend.Token) {
 	return max(top, s.floor)
 }
 
-// lease returns the grant of want. The grant ends when fewer than a majority of the nodes that are at the token
-// still hold the key. Its First is the largest First of those nodes. Any earlier hold had its token on a majority,
-// and so on one of those nodes, where that token is smaller than the node's First.
+// lease returns the grant of want. The grant ends when fewer than a majority of the nodes that are
+// at the token still hold the key. Its First is the largest First of those nodes. Any earlier hold
+// had its token on a majority, and so on one of those nodes, where that token is smaller than the
+// node's First.
 func (s *acquireTally) lease(want backend.Lease) backend.Lease {
-	terms := make([]time.Duration, 0, 8) // counted from want.Start
+	terms := make([]time.Duration, 0, 8) // each term is counted from want.Start
 	for _, r := range s.replies {
 		counts := s.isAtToken(&r) || s.shared && r.has(isOK)
 		if !counts {
@@ -301,7 +306,8 @@ func (s *acquireTally) lease(want backend.Lease) backend.Lease {
 	return want
 }
 
-// reachedByMajority returns the largest value that at least need of the values reach. It sorts values in place.
+// reachedByMajority returns the largest value that at least need of the values reach. It sorts
+// values in place.
 func reachedByMajority[T cmp.Ordered](values []T, need int) T {
 	slices.Sort(values)
 	return values[len(values)-need]

@@ -128,7 +128,7 @@ func TestLeaseLastsWhileAMajorityAtTheTokenHasIt(t *testing.T) {
 		{TTL: 9 * time.Second, First: 4, Start: start.Add(-6 * time.Second)}, // it ends after 3 s
 		{TTL: 5 * time.Second, First: 3, Start: start.Add(time.Hour)},        // a later Start gains nothing
 		{TTL: 7 * time.Second, First: 1},
-		{TTL: time.Hour, First: 6}, // above the token
+		{TTL: time.Hour, First: 6}, // has a larger token, so it does not count
 	} {
 		l.Token = s.replies[i].value.Token
 		s.replies[i].value = l

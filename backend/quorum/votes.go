@@ -19,9 +19,9 @@ type votes[T any] struct {
 	unread  []reply[T] // guarded by round.mu
 }
 
-// round coordinates one call with its requests: it wakes the goroutine that collects the votes, and tells the
-// requests whether the call has ended. It wakes that goroutine only for a vote that can decide something. While all
-// nodes agree, that is the vote which completes a majority.
+// round coordinates one call with its requests: it wakes the goroutine that collects the votes, and
+// tells the requests whether the call has ended. It wakes that goroutine only for a vote that can
+// decide something. While all nodes agree, that is the vote which completes a majority.
 type round struct {
 	mu             sync.Mutex
 	quietVotesLeft int // how many more successful votes may arrive without a wake-up
@@ -55,8 +55,8 @@ func (v *votes[T]) cast(node int, value T, err error) {
 	}
 }
 
-// castQuietly delivers a node's reply without waking the collecting goroutine. It reports whether that goroutine
-// needs to be woken.
+// castQuietly delivers a node's reply without waking the collecting goroutine. It reports whether
+// that goroutine needs to be woken.
 func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
@@ -68,14 +68,15 @@ func (v *votes[T]) castQuietly(node int, value T, err error) bool {
 	return v.quietVotesLeft < 0
 }
 
-// collect counts votes until enough reports true or no node is left to answer. It fails if ctx ends.
+// collect counts votes until enough reports true or no node is left to answer. It fails if ctx
+// ends.
 func (v *votes[T]) collect(ctx context.Context, enough func() bool) error {
 	err := v.await(ctx, func() bool { return v.drain(enough) })
 	return v.q.wrap(v.op, v.key, err)
 }
 
-// drain counts the votes that have arrived, one at a time, and never waits. It reports whether collecting is over,
-// because enough has reported true or no node is left to answer.
+// drain counts the votes that have arrived, one at a time, and never waits. It reports whether
+// collecting is over, because enough has reported true or no node is left to answer.
 func (v *votes[T]) drain(enough func() bool) bool {
 	for !enough() && v.count(isOpen) > 0 {
 		if !v.hasUnread() {
@@ -96,8 +97,8 @@ func (v *votes[T]) hasUnread() bool {
 	return len(v.unread) > 0
 }
 
-// settle collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if a
-// majority agreed.
+// settle collects the votes on a Renew, a Park or a Release, and ends the round. It returns nil if
+// a majority agreed.
 func (v *votes[T]) settle(ctx context.Context) (err error) {
 	defer func() { v.close(err == nil) }()
 	if err := ctx.Err(); err != nil {
@@ -111,8 +112,8 @@ func (v *votes[T]) settle(ctx context.Context) (err error) {
 	return v.failure()
 }
 
-// failure returns the error of a call that did not succeed. The error is ErrLost if so many nodes have lost the
-// lease that no majority can agree.
+// failure returns the error of a call that did not succeed. The error is ErrLost if so many nodes
+// have lost the lease that no majority can agree.
 func (v *votes[T]) failure() *backend.QuorumError {
 	err := &backend.QuorumError{Op: v.op, Key: v.key, Need: v.need, Nodes: make([]error, len(v.replies))}
 	for i, r := range v.replies {

@@ -77,7 +77,7 @@ func waitAgain(t *testing.T, q *quorum.Backend, want *backend.Lease) time.Durati
 func TestWaiterForALongHoldSeldomTries(t *testing.T) {
 	for name, c := range map[string]struct {
 		hints       [3]time.Duration
-		least, most time.Duration // between two attempts
+		least, most time.Duration // bounds on the time between two attempts
 	}{
 		"all nodes watch":           {[3]time.Duration{}, 30 * time.Second, 61 * time.Second},
 		"Wait fails on one":         {[3]time.Duration{-1}, 30 * time.Second, 61 * time.Second},
@@ -122,7 +122,8 @@ func TestOldWaiterIsAtTimesAsFastAsANewOne(t *testing.T) {
 	})
 }
 
-// Each of three waiters may be granted one node. None gets a second before another gives its node up.
+// Each of three waiters may be granted one node. None gets a second before another gives its node
+// up.
 func TestWaiterThatWasGrantedAMinorityTriesSoon(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := []backend.Backend{memory.New(nil), memory.New(nil), memory.New(nil)}

@@ -19,7 +19,8 @@ import (
 type wakeAllNode struct{ *remoteNode }
 
 func (n wakeAllNode) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	const look = 70 * time.Microsecond // between the requests, so that the scheduler breaks no tie
+	// This interval puts the polls between the requests, so that the scheduler has no tie to break.
+	const look = 70 * time.Microsecond
 	for sleep.For(ctx, look) {
 		if !n.stateOf(want.Key).Held {
 			break
@@ -38,7 +39,8 @@ func (brokenQueue) Wait(context.Context, backend.Lease) (backend.Lease, error) {
 	return backend.Lease{}, errors.New("no permission")
 }
 
-// Each of three waiters is nearest to another node, so they split every vote that they begin together.
+// Each of three waiters is nearest to another node, so they split every vote that they begin
+// together.
 func TestWaitersInThreeZonesFallOutOfStep(t *testing.T) {
 	for name, kind := range map[string]func(*remoteNode) backend.Backend{
 		"nodes wake all":    func(r *remoteNode) backend.Backend { return wakeAllNode{r} },

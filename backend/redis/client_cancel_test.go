@@ -29,7 +29,7 @@ func callsByVerb(b *redis.Backend, l backend.Lease) map[string]func(context.Cont
 	}
 }
 
-// openWithLongTimeout returns a backend of Open that waits for an answer for longer than any test.
+// openWithLongTimeout returns a backend from Open whose read time-out is longer than any test.
 func openWithLongTimeout(t *testing.T, addr string) *redis.Backend {
 	t.Helper()
 	b, err := openPatiently(t, nil, "redis://"+addr+"?read_timeout=5m")
@@ -39,8 +39,8 @@ func openWithLongTimeout(t *testing.T, addr string) *redis.Backend {
 	return b.(*redis.Backend)
 }
 
-// withNewAndOpen runs a test with a client that has go-redis's defaults, and with a client of
-// Open. Neither gives up a read while a test runs.
+// withNewAndOpen runs a test twice: with New and a client that has go-redis's defaults, and with
+// Open. Neither client times out a read while the test runs.
 func withNewAndOpen(t *testing.T, test func(t *testing.T, s *redistest.Server, b *redis.Backend)) {
 	t.Parallel()
 	t.Run("New", func(t *testing.T) {
@@ -118,8 +118,8 @@ func TestContextThatHasEndedSendsNothingButAReleaseIsCarriedOut(t *testing.T) {
 	})
 }
 
-// After the server is back, nothing is left of what was
-// cancelled, long before its term ends.
+// Once the server answers again, the lock of a cancelled acquire is removed long before its term
+// ends.
 func TestCancelledAcquireLeavesNothing(t *testing.T) {
 	withNewAndOpen(t, func(t *testing.T, s *redistest.Server, b *redis.Backend) {
 		c := s.Client()
@@ -148,7 +148,8 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*goredis.Options){
 		"patient": func(*goredis.Options) {},
-		// Gives up on a connection, and with it on the order of requests.
+		// This client abandons a connection after a time-out, so its requests may arrive out of
+		// order.
 		"impatient": func(o *goredis.Options) { o.ReadTimeout, o.MaxRetries = 5*time.Millisecond, 2 },
 	}
 	for name, edit := range clients {
@@ -160,7 +161,8 @@ func TestReleaseIsNotOvertakenByItsAcquire(t *testing.T) {
 				for range 30 {
 					abandonAcquireAndRelease(t, s, b, timeouts)
 				}
-				// What the server read last may be carried out last: let it come.
+				// Keep checking for a while, since the server may still carry out the request that
+				// it read last.
 				for range 20 {
 					if got := lockKeys(t, c); len(got) != 0 {
 						t.Fatalf("a released owner acquired %q", got)
@@ -180,7 +182,7 @@ func abandonAcquireAndRelease(t *testing.T, s *redistest.Server, b *redis.Backen
 	l := newLease("k", 30*time.Second)
 	for _, verb := range []string{"acquire", "release"} {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-		_ = callsByVerb(b, l)[verb](ctx) // the server says nothing
+		_ = callsByVerb(b, l)[verb](ctx) // the frozen server does not answer
 		cancel()
 	}
 	timeouts.on.Store(false)
@@ -193,8 +195,10 @@ func abandonAcquireAndRelease(t *testing.T, s *redistest.Server, b *redis.Backen
 func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*goredis.Options){
-		"patient":   func(o *goredis.Options) { o.MaxRetries = -1 },                                     // the release waits for the answer
-		"impatient": func(o *goredis.Options) { o.MaxRetries, o.ReadTimeout = -1, 30*time.Millisecond }, // it overtakes, and leaves a tombstone
+		// With this client, the release waits for the answer to the acquire.
+		"patient": func(o *goredis.Options) { o.MaxRetries = -1 },
+		// With this client, the release overtakes the acquire and leaves a tombstone.
+		"impatient": func(o *goredis.Options) { o.MaxRetries, o.ReadTimeout = -1, 30*time.Millisecond },
 	}
 	for name, edit := range clients {
 		t.Run(name, func(t *testing.T) {
@@ -213,7 +217,7 @@ func TestDelayedAcquireIsUndoneByItsRelease(t *testing.T) {
 				timeouts.on.Store(false)
 				p.Delay(0, 0)
 				eventually(t, "the release is carried out", func() bool { return b.Release(t.Context(), l) == nil })
-				time.Sleep(600 * time.Millisecond) // the acquire has arrived
+				time.Sleep(600 * time.Millisecond) // let the delayed acquire arrive
 				if got := lockKeys(t, direct); len(got) != 0 {
 					t.Errorf("a released owner acquired %q", got)
 				}
@@ -262,11 +266,11 @@ func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 		twice := p.LoseReply(1, "eval")
 		held := mustAcquire(t, b, newLease("k", 20*time.Second))
 		<-twice
-		_ = b.Renew(t.Context(), held) // there is a connection again
+		_ = b.Renew(t.Context(), held) // opens a new connection
 		p.Delay(300*time.Millisecond, 0)
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
-		_ = b.Renew(ctx, held) // it is left behind
+		_ = b.Renew(ctx, held) // this request is abandoned
 		_ = b.Release(ctx, held)
 		if err := b.Close(t.Context()); err != nil {
 			t.Error(err)
@@ -277,8 +281,8 @@ func TestReleaseDuringCloseLeavesItsTombstone(t *testing.T) {
 	})
 }
 
-// A wait on a quorum ends while its poll of one node is on its way. The poll arrives only after the caller has had
-// the lock and released it.
+// A wait on a quorum ends while its poll of one node is on its way. The poll arrives only after the
+// caller has had the lock and released it.
 func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := redistest.NewProxy(t, s[0].Addr)
@@ -316,7 +320,8 @@ func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 			if n := direct.Exists(t.Context(), "k", redis.TicketQueueKey("k"), redis.TurnKey("k")).Val(); n != 0 {
 				t.Fatalf("the late node has %d of the lock, the queue and the turn, want none", n)
 			}
-			// Don't judge a round in which the machine has stalled. A poll is not left to finish for ever.
+			// Skip a round in which the machine has stalled, since the client gives a late poll
+			// only a limited time to finish.
 			if time.Since(begun) < 400*time.Millisecond {
 				latePolls++
 				if got := late.ClosedConns() - closed; got != 0 {
@@ -328,11 +333,11 @@ func TestLatePollCostsNoConnectionAndLeavesNothing(t *testing.T) {
 	})
 }
 
-// timeoutSwitch makes a client's read time-out count only while a test keeps answers back. A short
-// time-out that always counted would let no call through on a busy machine.
+// timeoutSwitch enables a client's read time-out only while a test holds replies back. A short
+// time-out that was always enabled would fail every call on a busy machine.
 type timeoutSwitch struct{ on atomic.Bool }
 
-// install is an edit for defaultClient, which puts the client's connections under s.
+// install puts a client's connections under the control of s. Pass it to defaultClient.
 func (s *timeoutSwitch) install(o *goredis.Options) {
 	o.WriteTimeout = redistest.Patience
 	dial := goredis.NewDialer(o)
@@ -387,7 +392,8 @@ func TestCancellationDoesNotFailOtherCallers(t *testing.T) {
 	})
 }
 
-// Whoever cancels may have left: a lock that it got after that would be nobody's.
+// A caller that has cancelled may be gone, so a lock granted after the cancellation would have no
+// holder.
 func TestAnswerAfterTheEndOfTheContextIsNoGrant(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)

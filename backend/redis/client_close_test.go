@@ -20,7 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// retiredNodeHook is a hook that fails each command as go-redis does if it has just retired the command's node.
+// retiredNodeHook fails each command, while it is set, as go-redis does if it has just retired the
+// command's node.
 type retiredNodeHook struct{ atomic.Bool }
 
 func (r *retiredNodeHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -47,8 +48,8 @@ func (r *retiredNodeHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 	}
 }
 
-// wantPromptClose closes the client while one caller holds a lock and another waits. The terms are so long
-// that a Close which waits for them ends only with its context.
+// wantPromptClose closes the client while one caller holds a lock and another waits. The terms are
+// so long that a Close which waits for them ends only with its context.
 func wantPromptClose(t *testing.T, b backend.Backend, closeClient func()) {
 	t.Helper()
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: time.Hour, Report: func(string, error) {}})
@@ -157,7 +158,7 @@ func TestRetiredNodeIsAnOutageAndAClosedClientIsNot(t *testing.T) {
 	}
 }
 
-// blockingHook keeps each command until it is closed.
+// blockingHook blocks each command until the channel is closed.
 type blockingHook chan struct{}
 
 func (blockingHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -170,7 +171,7 @@ func (s blockingHook) ProcessPipelineHook(goredis.ProcessPipelineHook) goredis.P
 	return func(context.Context, []goredis.Cmder) error { <-s; return errors.New("silent") }
 }
 
-// Each Close is bound by its own context, also while another one waits for longer.
+// Each Close returns when its own context ends, even while another Close is still waiting.
 func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client, server := goredis.NewClient(new(goredis.Options)), make(blockingHook)
@@ -199,17 +200,17 @@ func TestCloseIsBoundByItsOwnContext(t *testing.T) {
 	})
 }
 
-// killOtherConns has the server close all connections but that of c.
+// killOtherConns makes the server close all connections except the one that c uses.
 func killOtherConns(t *testing.T, c goredis.UniversalClient) {
 	t.Helper()
 	if err := c.Do(t.Context(), "client", "kill", "type", "normal").Err(); err != nil {
 		t.Fatal(err)
 	}
-	time.Sleep(20 * time.Millisecond) // so that the end of them has arrived
+	time.Sleep(20 * time.Millisecond) // let the clients see that they are closed
 }
 
-// A server, a sentinel that ends a failover, or a proxy that reloads closes connections
-// between two calls of a busy client.
+// Connections may be closed between two calls of a busy client: by the server, by a sentinel that
+// ends a failover, or by a proxy that reloads.
 func TestConnectionClosedBetweenTwoCallsCostsNoCall(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := openWithLongTimeout(t, s.Addr)

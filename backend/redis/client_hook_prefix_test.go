@@ -13,7 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A request that got a hook's prefix twice, or not at all, would find a free key, while another owner holds the lock.
+// These replies make a client repeat its request. If the repeated request got a hook's prefix
+// twice, or not at all, it would find a free key while another owner holds the lock.
 
 const (
 	readOnlyReply = "READONLY You can't write against a read only replica."
@@ -37,7 +38,8 @@ func holdForAMinute(t *testing.T, b *redis.Backend, key string) backend.Lease {
 	return held
 }
 
-// wantHeldAfterRetry checks an attempt at a held key, whose first request gets reply.
+// wantHeldAfterRetry tries to acquire a held key, and makes the first request fail with reply. It
+// checks that the repeated request gets ErrHeld.
 func wantHeldAfterRetry(t *testing.T, b *redis.Backend, key string, refuser *refusingHook, command, reply string) {
 	t.Helper()
 	refuser.refuseNext(command, reply)
@@ -97,7 +99,8 @@ func TestHookPrefixIsAddedOnceAfterARingRetries(t *testing.T) {
 				for _, hook := range c.whole {
 					ring.AddHook(hook)
 				}
-				locks := newQuietBackend(t, wrappedClient{ring}, redis.Options{MaxTTL: time.Minute}) // its requests go alone, so the Ring retries them
+				// A wrapper's requests are not pipelined, so the Ring retries them.
+				locks := newQuietBackend(t, wrappedClient{ring}, redis.Options{MaxTTL: time.Minute})
 				holdForAMinute(t, locks, name)
 				wantHeldAfterRetry(t, locks, name, refuser, "evalsha", loadingReply)
 				if s.Look().Exists(t.Context(), c.prefix+name).Val() != 1 {
@@ -126,8 +129,9 @@ func TestTokensGetOnePrefixAfterARetryOfARing(t *testing.T) {
 	})
 }
 
-// checkPrefixOnceOnCluster has a hook on the whole client, which sees our repetitions, and one on each node,
-// which sees the redirections of go-redis too.
+// checkPrefixOnceOnCluster checks that a repeated request gets a hook's prefix exactly once. It
+// tries a hook on the whole client, which sees the backend's retries, and a hook on each node,
+// which also sees the redirections of go-redis.
 func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	const key = "{prefixed}job"
 	whole := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
@@ -138,7 +142,8 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 
 	var stale []*redis.Backend
 	for i, hook := range []goredis.Hook{prefixHook("app:"), restoringHook{"app:"}} {
-		for j, wrap := range []bool{false, true} { // a wrapper's requests go alone, and the others in pipelines
+		// A wrapper sends its requests singly, and a bare client sends them in pipelines.
+		for j, wrap := range []bool{false, true} {
 			byNode := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr))
 			byNode.OnNewNode(func(node *goredis.Client) { node.AddHook(hook) })
 			var client goredis.UniversalClient = byNode
@@ -161,8 +166,8 @@ func checkPrefixOnceOnCluster(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// The prefix moves a lock's key to another slot, but not its side keys, which have the key as their hash tag.
-// The test follows both remedies of the error.
+// The prefix moves a lock's key to another slot, but not its side keys, which have the key as their
+// hash tag. The test tries both remedies that the error suggests.
 func TestPrefixHookOnAClusterGetsAdvice(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

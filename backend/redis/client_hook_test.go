@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// prefixHook is a hook that puts itself before the keys of commands and scripts. Like the hooks of programs,
-// it changes the arguments in place.
+// prefixHook is a hook that prefixes the keys of commands and scripts with its own text. Like the
+// hooks of real programs, it changes the arguments in place.
 type prefixHook string
 
 func (p prefixHook) rename(cmds ...goredis.Cmder) {
@@ -68,7 +68,8 @@ func (h restoringHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 	}
 }
 
-// copyingHook is a prefixHook that sends a copy of each single script.
+// copyingHook is a prefixHook that changes and sends a copy of each script that is not in a
+// pipeline.
 type copyingHook struct{ prefixHook }
 
 func (h copyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
@@ -84,8 +85,8 @@ func (h copyingHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
 	}
 }
 
-// refusingHook is a hook that gives a server's error to a request instead of sending it. Add it after other hooks,
-// so that they see the request first.
+// refusingHook is a hook that gives a server's error to a request instead of sending it. Add it
+// after other hooks, so that they see the request first.
 type refusingHook struct{ next atomic.Pointer[plannedError] }
 
 type plannedError struct{ command, reply string }
@@ -96,7 +97,7 @@ func (*plannedError) RedisError()     {}
 // refuseNext makes the next request with a command of that name fail, with all of its pipeline.
 func (r *refusingHook) refuseNext(command, reply string) { r.next.Store(&plannedError{command, reply}) }
 
-// done reports whether that request has come.
+// done reports whether the refusal that refuseNext planned has happened.
 func (r *refusingHook) done() bool { return r.next.Load() == nil }
 
 func (r *refusingHook) refuse(cmds ...goredis.Cmder) error {
@@ -132,7 +133,8 @@ func (r *refusingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gor
 	}
 }
 
-// hookedRing returns a Ring of one server, whose shard has hooks. The Ring runs them again for each retry.
+// hookedRing returns a Ring of one server, whose shard has hooks. The Ring runs them again for each
+// retry.
 func hookedRing(t *testing.T, s *redistest.Server, hooks ...goredis.Hook) *goredis.Ring {
 	ring := goredis.NewRing(&goredis.RingOptions{
 		Addrs: map[string]string{"one": s.Addr}, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience,
@@ -148,7 +150,7 @@ func hookedRing(t *testing.T, s *redistest.Server, hooks ...goredis.Hook) *gored
 	return ring
 }
 
-// timeoutHook is a hook that gives each command a time of its own.
+// timeoutHook gives each command a derived context with a time-out.
 type timeoutHook struct{}
 
 func (timeoutHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -163,7 +165,7 @@ func (timeoutHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis
 	return next
 }
 
-// abandoningHook is one that leaves a command when the context ends.
+// abandoningHook runs each command in a goroutine, and returns early if the context ends.
 type abandoningHook struct{ timeoutHook }
 
 func (abandoningHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook {
@@ -179,8 +181,8 @@ func (abandoningHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook 
 	}
 }
 
-// A call that has no connection when its time to finish is over is not sent when it gets one,
-// whatever hooks a client of New has.
+// If an abandoned request still has no connection when its grace period ends, it is not sent once
+// it gets a connection. That holds whatever hooks the client of New has.
 func TestHookMayDeriveItsContext(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var hold atomic.Bool
@@ -217,7 +219,7 @@ func TestHookMayDeriveItsContext(t *testing.T) {
 	})
 }
 
-// Hooks may ask the context from several goroutines. Under -race.
+// Hooks may use the context from several goroutines. The race detector checks that.
 func TestHookMayWatchTheContext(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := defaultClient(t, s.Addr)

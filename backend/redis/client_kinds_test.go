@@ -21,7 +21,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// wrappedClient is a program's own type of client.
+// wrappedClient stands for a program's own client type, which embeds a go-redis client.
 type wrappedClient struct{ goredis.UniversalClient }
 
 // newOneNodeQuorum returns a quorum of one node, and its log.
@@ -148,7 +148,8 @@ func TestInspectAndListNeedNoRightToWrite(t *testing.T) {
 	})
 }
 
-// A client with one address releases a lock whose waiters are subscribed at another node.
+// sendsNoUncountedGrant releases a lock through a client with one address, while the waiters are
+// subscribed at another node. They must not get a grant.
 func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0], t.Context()
 	b := newBackend(t, defaultClient(t, primary.Addr))
@@ -158,7 +159,7 @@ func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	if _, err := elsewhere.Receive(ctx); err != nil {
 		t.Fatal(err)
 	}
-	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // without the mark
+	primary.Look().Set(ctx, held.Key, held.Owner, held.TTL) // remove the mark
 	for i := range 3 {
 		primary.Look().ZAdd(ctx, redis.HandoffKey(held.Key), goredis.Z{Member: fmt.Sprintf("%d inbox 30000 0 waiter%[1]d", i)})
 	}
@@ -174,7 +175,8 @@ func sendsNoUncountedGrant(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// An earlier version sends grants that it takes back.
+// checksAGrantOnACluster checks that a waiter does not trust a grant message, since an earlier
+// version sends grants that it then takes back.
 func checksAGrantOnACluster(t *testing.T, c *redistest.Cluster) {
 	primary, ctx := c.Masters[0].Look(), t.Context()
 	b := openWithLongTimeout(t, c.Masters[0].Addr)
@@ -229,7 +231,8 @@ func (h *sharedPipelineHook) ProcessPipelineHook(next goredis.ProcessPipelineHoo
 	}
 }
 
-// Goroutines share pipelines, which pass the program's hooks, and don't wait for another shard.
+// sharesPipelinesByShard checks that goroutines share pipelines, that these pass through the
+// program's hooks, and that they don't wait for another shard.
 func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
 	client, hook := goredis.NewClusterClient(patientClusterOptions(c.Masters[0].Addr)), new(sharedPipelineHook)
 	client.AddHook(hook)
@@ -256,7 +259,8 @@ func sharesPipelinesByShard(t *testing.T, c *redistest.Cluster) {
 	})
 }
 
-// Locks have moved, and their other keys have not.
+// holdsSurviveAHalfMovedSlot renews and releases locks that have moved to another node, while their
+// side keys have not.
 func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	o, ctx := patientClusterOptions(c.Masters[0].Addr), t.Context()
 	o.MinRetryBackoff, o.MaxRetryBackoff = -1, -1
@@ -269,7 +273,8 @@ func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	}
 	released := mustAcquire(t, b, newLease("{open}released", time.Minute))
 	m := c.Migrate("{open}")
-	m.From.Look().Set(ctx, released.Key, released.Owner, released.TTL) // without the mark, it takes a script
+	// Remove the mark, so that the release needs a script.
+	m.From.Look().Set(ctx, released.Key, released.Owner, released.TTL)
 	m.Keys(func(key string) bool { return strings.HasPrefix(key, "{open}") })
 
 	if _, err := b.Acquire(ctx, newLease("{open}new", time.Minute)); !errors.Is(err, backend.ErrUnavailable) {
@@ -288,7 +293,8 @@ func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	if b.Renew(ctx, revoked) == nil {
 		t.Error("a revoked reader has renewed")
 	}
-	released.Token += backend.Token(time.Hour.Microseconds()) // as when another node of a quorum has granted a higher one
+	// Raise the token, as if another node of a quorum had granted a higher one.
+	released.Token += backend.Token(time.Hour.Microseconds())
 	if err := b.Renew(ctx, released); err != nil {
 		t.Errorf("Renew: %v", err)
 	}
@@ -296,7 +302,8 @@ func holdsSurviveAHalfMovedSlot(t *testing.T, c *redistest.Cluster) {
 	m.Keys(nil)
 	m.End()
 
-	mustRelease(t, b, mustAcquire(t, b, newReaderLease(reader.Key, time.Minute))) // which sets the expiry from the set
+	// This cycle sets the lock's expiry from the set of readers.
+	mustRelease(t, b, mustAcquire(t, b, newReaderLease(reader.Key, time.Minute)))
 	for _, key := range []string{writer.Key, reader.Key} {
 		if left := m.To.Look().PTTL(ctx, key).Val(); left <= time.Minute {
 			t.Errorf("%s lasts for %v, want about an hour", key, left)
@@ -312,7 +319,7 @@ func TestClientReconnectsDespiteASilentSentinel(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartSentinels(t, f, 0, 2)
-		s.Sentinels[1].Freeze() // so the client chooses the other
+		s.Sentinels[1].Freeze() // so that the client chooses the other sentinel
 		b, err := openPatiently(t, &redis.Options{MaxTTL: time.Hour}, s.URL()+"?dial_timeout=2s&read_timeout=2s")
 		if err != nil {
 			t.Fatal(err)
@@ -322,7 +329,8 @@ func TestClientReconnectsDespiteASilentSentinel(t *testing.T) {
 		s.Sentinels[0].Freeze()
 		defer s.Sentinels[0].Thaw()
 		s.Primary.Look().ClientKillByFilter(t.Context(), "type", "normal")
-		if b.Renew(t.Context(), held) == nil { // else it may have met the closed connection
+		// The first renewal may fail, since it may use the closed connection.
+		if b.Renew(t.Context(), held) == nil {
 			return
 		}
 		if err := b.Renew(t.Context(), held); err != nil {

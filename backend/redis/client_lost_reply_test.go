@@ -16,17 +16,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// behindProxy is a server, a client of it that is not disturbed, and a proxy.
+// behindProxy runs a test with a server, a client that is connected to it directly, and a proxy in
+// front of it.
 func behindProxy(t *testing.T, test func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy)) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		test(t, s, s.Client(), redistest.NewProxy(t, s.Addr))
 	})
 }
 
-// warmUp loads the scripts, so that the next command of each verb is the one that
-// runs. It repeats what a client did not: go-redis does not greet a server again
-// that took longer than a time-out. Where the machine stalls the lease may be over by
-// the time that a call is answered.
+// warmUp loads the scripts, so that the next request of each verb runs at the first try. It retries
+// failed calls, since go-redis does not repeat a handshake that has timed out. It accepts ErrLost,
+// since the lease may expire if the machine stalls.
 func warmUp(t *testing.T, b backend.Backend) {
 	t.Helper()
 	held := mustAcquireRetrying(t, b, newLease("warm", 20*time.Second))
@@ -73,8 +73,8 @@ func TestClientThatSendsAgainChangesNoAnswer(t *testing.T) {
 	})
 }
 
-// The client gives up on an answer: the first request is carried out, its reply is still on
-// its way when the client asks again.
+// The server carries out the first request, but the client times out and sends it again before the
+// reply arrives.
 func TestClientThatSendsAgainAfterATimeoutChangesNoAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr, func(o *goredis.Options) { o.ReadTimeout = 150 * time.Millisecond }))
@@ -168,8 +168,8 @@ func TestLateReleaseLeavesTheNextHoldAlone(t *testing.T) {
 	})
 }
 
-// A refusal that was sent twice: the first request may still be on its way, and
-// nobody releases an attempt that was refused.
+// A refused attempt was sent twice. Its first request may still be in flight, and callers don't
+// release a refused attempt, so the backend has to.
 func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b := newBackend(t, defaultClient(t, p.Addr))
@@ -192,8 +192,9 @@ func TestBackendReleasesARefusedAttemptThatWasSentTwice(t *testing.T) {
 	})
 }
 
-// A refusal whose clean-up got lost as well: it takes the key whenever it arrives,
-// so what an earlier request of the owner may bring in between is not to be had.
+// An attempt is refused, and the release that cleans up after it is lost too. That release frees
+// the key whenever it arrives, so the owner must not use a grant that its earlier request wins in
+// the meantime.
 func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		var down atomic.Pointer[<-chan struct{}] // once it is closed, the backend can't repeat the clean-up
@@ -237,7 +238,7 @@ func TestOwnerIsRefusedWhileItsCleanUpMayArrive(t *testing.T) {
 	})
 }
 
-// Who never releases leaves nothing in memory for longer than a term may last.
+// If a caller never releases, its owner's state stays in memory no longer than a term may last.
 func TestOwnerStateIsDroppedInTime(t *testing.T) {
 	t.Parallel()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
@@ -273,7 +274,8 @@ func TestRepeatedReleaseReportsThatItWasSentAgain(t *testing.T) {
 		lost := p.LoseReply(1, held.Owner)
 		err := b.Release(ctx, held)
 		<-lost
-		if err != nil && !backend.SentAgain(err) { // nil: a stall has outlasted the waiter's first term
+		// The error is nil if a stall has outlasted the waiter's first term.
+		if err != nil && !backend.SentAgain(err) {
 			t.Errorf("got %v, which does not say that it was sent again", err)
 		}
 		if err := <-granted; err != nil {

@@ -32,7 +32,7 @@ const longTimeoutQuery = "?read_timeout=1h&dial_timeout=1h"
 type clientKind struct {
 	name   string
 	start  func(*testing.T, redistest.Flavour) ruleServers
-	url    string // a format for the address
+	url    string // a format string that takes the address
 	client func(addr string) goredis.UniversalClient
 }
 
@@ -322,7 +322,7 @@ func TestUnsentTransferLeavesTheHolder(t *testing.T) {
 }
 
 // wantWithdrawn cancels a call while its connection waits for the server's greeting. It then lets
-// the greeting pass, waits for the end of the request, and checks that the connection serves on.
+// the greeting pass, waits for the end of the request, and checks that the connection stays in use.
 func (r *ruleTrial) wantWithdrawn(call func(context.Context) error) {
 	b := r.store.(*redis.Backend)
 	r.link.BlackHole(true)
@@ -423,7 +423,8 @@ func TestLateRenewalChangesOnlyItsOwnLease(t *testing.T) {
 	})
 }
 
-// resetConnections returns when the client can see that its connections are gone.
+// resetConnections cuts the client's connections, and returns when the client can see that they are
+// gone.
 func (r *ruleTrial) resetConnections() {
 	open := r.link.Traffic().Opened
 	r.link.Cut()
@@ -431,7 +432,7 @@ func (r *ruleTrial) resetConnections() {
 	time.Sleep(5 * time.Millisecond) // a client of Open trusts a connection that it has just read
 }
 
-// contextUntil returns a lazy context, as a session makes them, that ends with an event.
+// contextUntil returns a lazy context, like those of a session, that ends when event fires.
 func (r *ruleTrial) contextUntil(event <-chan struct{}) context.Context {
 	ctx := lazy.WithCancel(r.Context())
 	go func() {

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// wrappedClients returns clients of other types that lead to one server.
+// wrappedClients returns each kind of wrapped client for the server at addr, by name.
 func wrappedClients(t *testing.T, addr string) map[string]goredis.UniversalClient {
 	t.Helper()
 	blocking, err := defaultClient(t, addr).AutoPipeline()
@@ -29,14 +29,15 @@ func wrappedClients(t *testing.T, addr string) map[string]goredis.UniversalClien
 	}
 }
 
-// withWrappedClients is q for clients in a program's own type.
+// withWrappedClients returns a copy of q that puts each client in a wrappedClient.
 func (q hintedRig) withWrappedClients() hintedRig {
 	bare := q.client
 	q.client = func(user, password string) goredis.UniversalClient { return wrappedClient{bare(user, password)} }
 	return q
 }
 
-// The wrapped clients of earlier releases are Unordered. So today's need a queue that lets such clients pass.
+// The wrapped clients of earlier releases are Unordered. So wrapped clients need a queue that lets
+// Unordered clients pass.
 func TestWrappedClientsQueueBesideUnorderedOnes(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		q := hintedRig{[]*redistest.Server{s}, func() *redistest.Server { return s }, func(user, password string) goredis.UniversalClient {
@@ -56,7 +57,8 @@ func TestEachKindOfWrappedClientQueues(t *testing.T) {
 	})
 }
 
-// A quorum's queue would keep out the wrapped clients of earlier releases, which respect a turn and never get one.
+// A quorum's queue would keep out the wrapped clients of earlier releases, which respect a turn and
+// never get one.
 func TestQuorumOfWrappedClientsHasNoQueue(t *testing.T) {
 	for name, c := range wrappedClients(t, redistest.Unused(t)) {
 		queues := true
@@ -103,7 +105,7 @@ func TestWrappedClientNeedsNoRightsForTheQueue(t *testing.T) {
 	})
 }
 
-// prefixingClient is a wrapper that puts a prefix before keys in Process alone.
+// prefixingClient is a wrapper that prefixes keys, but only in its Process method.
 type prefixingClient struct{ *goredis.Client }
 
 func (r prefixingClient) Process(ctx context.Context, cmd goredis.Cmder) error {

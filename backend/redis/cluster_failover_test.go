@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A primary dies with one lock that its replica has, and one that it has not.
+// A primary dies with one lock that has reached its replica, and one lock that has not.
 func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 	onCluster(t, 3, 1, func(t *testing.T, c *redistest.Cluster) {
 		primary, replica := c.Masters[0], c.Replicas[0]
@@ -31,10 +31,9 @@ func TestClusterFailoverKeepsOnlyReplicatedLocks(t *testing.T) {
 	})
 }
 
-// checkLocksAfterFailover checks what becomes of two locks when their primary dies: one that the
-// replica was told of, and one that it was not. The latter is lost, its holder
-// hears of it, and its tokens go on all the same: the clock is their floor. The same goes
-// for two readers of a third lock.
+// checkLocksAfterFailover kills the primary of two locks, of which only kept has reached the
+// replica. The other lock is lost and its holder gets ErrLost, but its tokens keep rising, since
+// the clock is their floor. It checks the same for two readers of a third lock.
 func checkLocksAfterFailover(t *testing.T, b *redis.Backend, kept, lost string, primary, replica *redistest.Server, failover func()) {
 	ctx := t.Context()
 	keeps := mustAcquire(t, b, newLease(kept, 30*time.Second))
@@ -86,7 +85,8 @@ func checkLocksAfterFailover(t *testing.T, b *redis.Backend, kept, lost string, 
 	checkReaderWriterTurns(t, b, b, reads)
 }
 
-// joinReaders adds a reader. Where waiters have no order, an old group refuses readers now and then.
+// joinReaders adds a reader to a key. It retries, because without a queue a long-lived group of
+// readers refuses new readers now and then.
 func joinReaders(t *testing.T, b *redis.Backend, key string) (got backend.Lease) {
 	t.Helper()
 	want := newReaderLease(key, 30*time.Second)
@@ -98,8 +98,9 @@ func joinReaders(t *testing.T, b *redis.Backend, key string) (got backend.Lease)
 	return got
 }
 
-// checkReaderWriterTurns begins with the only reader of a key. A second one joins it, a writer waits
-// for both, and two more readers wait for the writer. The waiters use other.
+// checkReaderWriterTurns checks that readers and a writer take turns. first must be the only reader
+// of its key. A second reader joins it, a writer waits for both, and two more readers wait for the
+// writer. The waiters use the backend other.
 func checkReaderWriterTurns(t *testing.T, b, other *redis.Backend, first backend.Lease) {
 	t.Helper()
 	ctx, key := t.Context(), first.Key

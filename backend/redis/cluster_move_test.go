@@ -18,10 +18,10 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// checkStepwiseSlotMove moves the slot of locks to another master, a step at a time, while
-// they are renewed, asked for, acquired and released. A hold is never lost, nor
-// granted twice. While the slot is between two masters, calls with a key that
-// is at neither are refused (TRYAGAIN) and have to be repeated.
+// checkStepwiseSlotMove moves a slot to another master, a step at a time, while its locks are
+// renewed, tried, acquired and released. A hold must never be lost or granted twice. While the slot
+// is split between two masters, a call that names a key which is on neither is refused (TRYAGAIN),
+// and has to be repeated.
 func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	b := newClusterBackend(t, c)
 	held := mustAcquire(t, b, newLease("{s}held", 20*time.Second))
@@ -30,7 +30,7 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	m := c.Migrate("{s}")
 	load := startLoad(t, b, held, reads)
 	load.awaitRound(t)
-	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key }) // and not their other keys
+	m.Keys(func(key string) bool { return key == held.Key || key == reads.Key }) // but not their side keys
 	load.awaitRound(t)
 	m.Keys(func(key string) bool { return key == given.Key })
 	released := make(chan error, 1)
@@ -49,7 +49,8 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	load.stop()
 	mustRelease(t, b, held)
 	checkReaderWriterTurns(t, b, b, reads)
-	for _, l := range []backend.Lease{held, given} { // an attempt that was canceled may have a key for a moment
+	// Compare the owners, since a cancelled attempt may hold a key for a moment.
+	for _, l := range []backend.Lease{held, given} {
 		if v := m.To.Client().Get(t.Context(), l.Key).Val(); strings.HasSuffix(v, l.Owner) {
 			t.Errorf("%s is still held", l.Key)
 		}
@@ -57,9 +58,8 @@ func checkStepwiseSlotMove(t *testing.T, c *redistest.Cluster) {
 	t.Logf("%d renewals, %d refusals, %d holds; %d calls were to be repeated", load.renewed.Load(), load.refused.Load(), load.granted.Load(), load.retried.Load())
 }
 
-// checkAtomicSlotMove has the servers themselves move the slot of locks round all
-// masters, while they are renewed, asked for, waited for, acquired and released.
-// Nothing is refused then.
+// checkAtomicSlotMove has the servers themselves move a slot to each master in turn, while its
+// locks are renewed, tried, waited for, acquired and released. No call may have to be repeated.
 func checkAtomicSlotMove(t *testing.T, c *redistest.Cluster) {
 	if f := c.Masters[0].Flavour; f == redistest.Redis7 {
 		t.Skipf("nothing to check: %s moves slots key by key", f)
@@ -95,7 +95,7 @@ func checkAtomicSlotMove(t *testing.T, c *redistest.Cluster) {
 	t.Logf("%d renewals, %d refusals, %d holds", load.renewed.Load(), load.refused.Load(), load.granted.Load())
 }
 
-// mustWaitForLock waits for a lock until it has it.
+// mustWaitForLock waits for a lock and acquires it.
 func mustWaitForLock(t *testing.T, b *redis.Backend, key string) backend.Lease {
 	got, err := waitAndAcquire(t.Context(), b, newLease(key, 20*time.Second))
 	if err != nil {
@@ -104,7 +104,7 @@ func mustWaitForLock(t *testing.T, b *redis.Backend, key string) backend.Lease {
 	return got
 }
 
-// slotLoad is what goes on with the locks of one slot.
+// slotLoad is a set of goroutines that keep using the locks of one slot.
 type slotLoad struct {
 	cancel                             context.CancelFunc
 	wg                                 sync.WaitGroup
@@ -131,7 +131,7 @@ func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *slotL
 			_, err := b.Acquire(ctx, want)
 			l.expect(t, "acquire what is held", err, backend.ErrHeld, &l.refused)
 			if err != nil && !errors.Is(err, backend.ErrHeld) {
-				_ = b.Release(ctx, want) // as a caller owes it
+				_ = b.Release(ctx, want) // the contract requires this after an error
 			}
 		},
 		func() { last, hold = l.stepCycle(ctx, t, b, last, hold) },
@@ -146,8 +146,8 @@ func startLoad(t *testing.T, b *redis.Backend, held, reads backend.Lease) *slotL
 	return l
 }
 
-// stepCycle makes a step of holding and releasing a lock, which is repeated until it
-// is answered.
+// stepCycle makes the next call in a cycle of acquiring and releasing a lock. If the call fails,
+// the next step repeats it.
 func (l *slotLoad) stepCycle(ctx context.Context, t *testing.T, b *redis.Backend, last backend.Token, hold *backend.Lease) (backend.Token, *backend.Lease) {
 	if hold == nil {
 		hold = new(newLease("{s}free", 20*time.Second))
@@ -169,8 +169,8 @@ func (l *slotLoad) stepCycle(ctx context.Context, t *testing.T, b *redis.Backend
 	return last, hold
 }
 
-// expect says whether a call was answered as it should be. What the cluster
-// refuses for the moment does not count.
+// expect reports whether a call returned want. Any other result fails the test, except a
+// cancellation or a temporary refusal by the cluster.
 func (l *slotLoad) expect(t *testing.T, what string, got, want error, count *atomic.Int64) bool {
 	switch {
 	case errors.Is(got, want):
@@ -185,7 +185,8 @@ func (l *slotLoad) expect(t *testing.T, what string, got, want error, count *ato
 	return false
 }
 
-// isTemporaryClusterError says whether a cluster refuses a call for the moment.
+// isTemporaryClusterError reports whether err is a cluster's temporary refusal, and is marked as
+// ErrUnavailable.
 func isTemporaryClusterError(err error) bool {
 	for _, p := range []string{"TRYAGAIN", "ASK", "MOVED", "CLUSTERDOWN"} {
 		if goredis.HasErrorPrefix(err, p) {
@@ -195,7 +196,7 @@ func isTemporaryClusterError(err error) bool {
 	return false
 }
 
-// awaitRound waits until everything has happened twice more.
+// awaitRound waits until each goroutine of the load has made two more steps.
 func (l *slotLoad) awaitRound(t *testing.T) {
 	t.Helper()
 	for i := range l.rounds {

@@ -24,12 +24,13 @@ func onCluster(t *testing.T, masters, replicas int, test func(t *testing.T, c *r
 	})
 }
 
-// newClusterBackend is a backend of a client with go-redis's own defaults.
+// newClusterBackend returns a backend whose cluster client has go-redis's defaults, apart from the
+// time-outs.
 func newClusterBackend(t testing.TB, c *redistest.Cluster) *redis.Backend {
 	return backendOwning(t, goredis.NewClusterClient(patientClusterOptions(redistest.Addrs(c.Masters)...)))
 }
 
-// backendOwning is a backend that ends with the test, and its client with it.
+// backendOwning returns a backend that uses client. Both are closed when the test ends.
 func backendOwning(t testing.TB, client goredis.UniversalClient) *redis.Backend {
 	t.Helper()
 	return backendOwningWith(t, client, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
@@ -48,7 +49,7 @@ func backendOwningWith(t testing.TB, client goredis.UniversalClient, o *redis.Op
 	return b
 }
 
-// runSuiteInTurn runs the suite in make long, if it is this flavour's turn.
+// runSuiteInTurn runs the conformance suite in make long, if it is the turn of the flavour f.
 func runSuiteInTurn(t *testing.T, turn int, f redistest.Flavour, client func(testing.TB) *redis.Backend) {
 	if !isFlavoursTurn(f, turn) {
 		return
@@ -92,7 +93,7 @@ func TestClusterAsOneNode(t *testing.T) {
 	})
 }
 
-// All that is kept of a lock is in one slot, whatever its key.
+// checkHashTags checks that a lock and its side keys are in one slot, whatever braces its key has.
 func checkHashTags(t *testing.T, b *redis.Backend) {
 	for _, key := range []string{"plain", "{tag}", "{tag}k", "k{tag}", "a{b}{c}", "{open", "{{x}}", "a{b}c}", "a}b", "{}k", "}{"} {
 		held := mustAcquire(t, b, newLease(key, 20*time.Second))
@@ -109,7 +110,7 @@ func checkHashTags(t *testing.T, b *redis.Backend) {
 	}
 }
 
-// Releases wake waiters wherever the key is.
+// wakesOnAllNodes checks that a release wakes waiters, whichever master has the key.
 func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	b, other := newClusterBackend(t, c), newClusterBackend(t, c)
 	for _, master := range c.Masters {
@@ -119,7 +120,7 @@ func wakesOnAllNodes(t *testing.T, c *redistest.Cluster) {
 	}
 }
 
-// startDecliningWaiter is like waiting, and gives up the turn that it gets.
+// startDecliningWaiter runs Wait in the background, and gives up the turn that it gets.
 func startDecliningWaiter(t *testing.T, b *redis.Backend, key string) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -134,8 +135,8 @@ func startDecliningWaiter(t *testing.T, b *redis.Backend, key string) <-chan err
 	return done
 }
 
-// wantReleaseWakes checks that a release ends a Wait: of some tries, one at least, however busy
-// the machine is.
+// wantReleaseWakes checks that a release ends a Wait before its next poll. One success in several
+// tries is enough, since the machine may be busy.
 func wantReleaseWakes(t *testing.T, b, other *redis.Backend, key string) {
 	t.Helper()
 	var took time.Duration
@@ -156,7 +157,7 @@ func wantReleaseWakes(t *testing.T, b, other *redis.Backend, key string) {
 	t.Errorf("%q: nobody was woken, the last after %v", key, took)
 }
 
-// keyOn is a key that a master has.
+// keyOn returns a key whose slot belongs to master.
 func keyOn(t *testing.T, c *redistest.Cluster, master *redistest.Server) string {
 	t.Helper()
 	for i := range 1000 {

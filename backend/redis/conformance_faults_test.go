@@ -13,20 +13,25 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// clientRoutes is a client's test, with its ways to the first servers.
+// clientRoutes carries a client's test through the chain of harnesses, and collects the client's
+// route to each server.
 type clientRoutes struct {
 	testing.TB
 	addrs   []string
 	proxies []*redistest.Proxy
 }
 
-// faultyNetworks returns a faulty network for each server, so that a fault can hit all nodes of a quorum
-// at once. New of the first makes a client that all of them know.
+// faultyNetworks returns a faulty network for each server, so that a fault can hit all nodes of a
+// quorum at once. The first network's New makes a client that is registered with all of the
+// networks.
 //
-// A client reaches a server through a link of faultnet and then a proxy. A link hits the next
-// request, which may be a handshake or another lease's. A proxy finds the requests of one owner.
+// A client reaches a server through a faultnet link and then a proxy. A link's fault hits the next
+// request, which may be a handshake or belong to another lease. A proxy can pick out the requests
+// of one owner.
 func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) (all []conformance.Harness, proxiesOf func(backend.Backend) []*redistest.Proxy) {
-	var proxies sync.Map // by client: a layer around it would hide its batches
+	// proxies maps each client to its proxies. Keeping them in a layer around the client would hide
+	// its batches.
+	var proxies sync.Map
 	all = make([]conformance.Harness, len(servers))
 	for i, s := range servers {
 		all[i] = faultnet.Harness(func(t testing.TB, link *faultnet.Link) backend.Backend {
@@ -48,7 +53,7 @@ func faultyNetworks(servers []*redistest.Server, connect func(t testing.TB, addr
 	}
 }
 
-// canControl says that the servers of a flavour may be killed and frozen.
+// canControl reports whether a test may kill and freeze the servers of a flavour.
 func canControl(f redistest.Flavour) bool {
 	return f != redistest.Miniredis && os.Getenv("DISTMUTEX_REDIS_SERVERS") == ""
 }
@@ -68,8 +73,8 @@ func serverDescription(t testing.TB, servers []*redistest.Server) string {
 	return name
 }
 
-// clockHarness is the harness of clients, and of clocks that are moved: the one
-// server's, or those of as many as a quorum bears.
+// clockHarness returns a harness whose only fault is MoveClock. It moves the clock of a single
+// server, or the clocks of as many servers as a quorum tolerates.
 func clockHarness(t testing.TB, servers []*redistest.Server, open func(testing.TB) backend.Backend) conformance.Harness {
 	h := conformance.Harness{
 		New:  open,
@@ -93,9 +98,9 @@ func clockHarness(t testing.TB, servers []*redistest.Server, open func(testing.T
 	return h
 }
 
-// faultHarness is the harness of clients, each with its own networks, and of what befalls
-// the servers: one that has its data on disk, or a quorum, of which one forgets
-// and two stand still at most.
+// faultHarness returns a harness with server faults, in which each client has faulty networks of
+// its own. servers is either one server with its data on disk, or a quorum. In a quorum, at most
+// one server loses its data and at most two are frozen.
 func faultHarness(t testing.TB, servers []*redistest.Server, connect func(t testing.TB, addrs []string) backend.Backend) conformance.Harness {
 	nets, proxiesOf := faultyNetworks(servers, connect)
 	h := clockHarness(t, servers, func(t testing.TB) backend.Backend { return nets[0].New(clientRoutes{TB: t}) })
@@ -157,8 +162,8 @@ func faultHarness(t testing.TB, servers []*redistest.Server, connect func(t test
 	return h
 }
 
-// injectOnAll sets a fault on the way to each server. The result ends them, and reports whether one
-// has hit.
+// injectOnAll sets a fault on the route to each server. The returned function ends the faults, and
+// reports whether any of them has hit.
 func injectOnAll[W any](ways []W, fault func(W) func() bool) func() bool {
 	var all []func() bool
 	for _, way := range ways {
@@ -172,7 +177,7 @@ func injectOnAll[W any](ways []W, fault func(W) func() bool) func() bool {
 	}
 }
 
-// impairAll is injectOnAll for a fault that lasts until it is ended.
+// impairAll is like injectOnAll, for a fault that lasts until it is ended.
 func impairAll(nets []conformance.Harness, fault func(conformance.Harness) func()) (end func()) {
 	ended := injectOnAll(nets, func(n conformance.Harness) func() bool {
 		end := fault(n)

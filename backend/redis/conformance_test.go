@@ -26,8 +26,8 @@ func TestConformance(t *testing.T) {
 	})
 }
 
-// Most faults befall one flavour alone: proxies between make a run take three
-// times as long.
+// Most faults are tested on one flavour only, since the proxies make a run take three times as
+// long.
 func TestConformanceUnderFaults(t *testing.T) {
 	effort.Full(t, "the suite on Redis behind a faulty network")
 	t.Parallel()
@@ -38,8 +38,8 @@ func TestConformanceUnderFaults(t *testing.T) {
 	conformance.Run(t, h)
 }
 
-// A client whose calls end with their contexts, and that is short of
-// connections. What it does is the same on every server, so one will do.
+// This client ends its calls with their contexts, and has few connections. It behaves the same on
+// every server, so one flavour is enough.
 func TestConformanceOfAStrictClient(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
@@ -48,7 +48,8 @@ func TestConformanceOfAStrictClient(t *testing.T) {
 	})
 }
 
-// The same with the client that Open makes.
+// This test runs the suite with the client that Open makes, also with few connections and on one
+// flavour.
 func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
@@ -63,7 +64,8 @@ func TestConformanceOfAnOpenedBackend(t *testing.T) {
 	conformance.Run(t, h)
 }
 
-// The faults hit the way to the primary. TestClusterAsOneNode runs the suite on several.
+// The faults hit the route to the only primary. TestClusterAsOneNode runs the suite on several
+// primaries.
 func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
@@ -81,7 +83,7 @@ func TestConformanceOfSentinelsAndClustersUnderFaults(t *testing.T) {
 			return backendOwning(t, goredis.NewUniversalClient(&o))
 		})
 		h.Faults.Crash = nil     // the primary keeps nothing on disk
-		h.Faults.MoveClock = nil // nor was it started with a clock of its own
+		h.Faults.MoveClock = nil // the primary has no movable clock
 		conformance.Run(t, h)
 	}
 	t.Run("sentinels", func(t *testing.T) {
@@ -114,8 +116,8 @@ func runSuite(t *testing.T, f redistest.Flavour, edit func(*goredis.Options)) {
 	}), f))
 }
 
-// Five servers of each flavour, of which one forgets and two stand still or have
-// wrong clocks at most.
+// The quorum has five servers of one flavour. At most one loses its data, and at most two are
+// frozen or have wrong clocks.
 func TestQuorumConformance(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// fencedSetScript keeps the token in one hash with the value. Tokens are compared as
-// decimal strings: first by length, as Lua's numbers are exact to 2^53 only and
-// its conversion to text is not.
+// fencedSetScript stores the token in the same hash as the value. It compares tokens as decimal
+// strings, first by length, since Lua's numbers are exact only up to 2^53, and their conversion to
+// text is not exact.
 var fencedSetScript = goredis.NewScript(`
 local seen, token = redis.call('HGET', KEYS[1], 'token') or '0', ARGV[1]
 if #token < #seen or #token == #seen and token < seen then
@@ -46,7 +46,7 @@ func Example_fencedWrite() {
 	client, stop := newExampleClient()
 	defer stop()
 
-	first := fencing.NewContext(context.Background(), 33) // as Mutex.Do makes them
+	first := fencing.NewContext(context.Background(), 33) // Do passes such a context to its function
 	second := fencing.NewContext(context.Background(), 34)
 	fmt.Println(setFenced(first, client, "report", "draft"))
 	fmt.Println(setFenced(second, client, "report", "report"))
@@ -59,7 +59,7 @@ func Example_fencedWrite() {
 	// report
 }
 
-// Locks are kept in a backend that has no tokens, or none that outlive it.
+// Tokens adds fencing tokens to a backend that has none, or that loses them at a restart.
 func ExampleNewTokens() {
 	client, stop := newExampleClient()
 	defer stop()

@@ -65,7 +65,8 @@ func ExampleQuorum_AcquireBatch() {
 	// invoice <nil>
 }
 
-// Brand-new servers are declared new, once and before the first lock, and count at once.
+// Call DeclareNew once for brand-new servers, before the first lock, so that they can be used at
+// once.
 func ExampleOpenQuorum() {
 	var urls []string
 	for range 3 {
@@ -90,7 +91,8 @@ func ExampleOpenQuorum() {
 	// <nil>
 }
 
-// A program that sets up brand-new servers spares them their first quarantine. It needs a real server.
+// A program that sets up brand-new servers spares them their first quarantine. It needs a real
+// server.
 func ExampleBackend_DeclareNew() {
 	ctx := context.Background()
 	b, err := redis.Open(ctx, nil, "redis://localhost:6379?quarantine=true&max_ttl=10s")

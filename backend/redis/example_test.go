@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// startExampleServer is a simulation, so that the examples run anywhere.
+// server starts a simulated Redis server, so that the examples run anywhere.
 func startExampleServer() *miniredis.Miniredis {
 	s := miniredis.NewMiniRedis()
 	if err := s.Start(); err != nil {
@@ -26,7 +26,7 @@ func startExampleServer() *miniredis.Miniredis {
 	return s
 }
 
-// newExampleClient returns a client of a server of its own.
+// newExampleClient starts a simulated server, and returns a client for it.
 func newExampleClient() (client *goredis.Client, stop func()) {
 	s := startExampleServer()
 	client = goredis.NewClient(&goredis.Options{Addr: s.Addr()})
@@ -66,8 +66,8 @@ func Example() {
 	// Output: one process at a time
 }
 
-// Any go-redis client will do. Programs pass the Backend to package mutex; the
-// verbs below it are for those who build something else.
+// Any go-redis client will do. Most programs pass the Backend to package mutex. Call its methods
+// directly, as here, only to build something else on it.
 func ExampleNew() {
 	client, stop := newExampleClient()
 	defer stop()
@@ -97,8 +97,9 @@ func ExampleNew() {
 	// <nil>
 }
 
-// Where scripts are forbidden: the lock alone, as on the Redis page, and tokens
-// from elsewhere, here from a server on which transactions do.
+// Use Plain if the server forbids scripts. It stores only the lock, as the Redis documentation
+// describes. Tokens have to come from elsewhere: here from NewTokens, which can use transactions
+// instead of scripts.
 func ExampleNew_plain() {
 	client, stop := newExampleClient()
 	defer stop()
@@ -168,7 +169,7 @@ func ExampleNewQuorum() {
 	// Output: <nil> <nil>
 }
 
-// Wait is a hint: whoever is woken still has to acquire.
+// Wait may return only a hint, so the caller still has to call Acquire.
 func ExampleBackend_Wait() {
 	client, stop := newExampleClient()
 	defer stop()

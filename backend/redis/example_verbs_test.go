@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// newExampleBackend is a backend on a simulated server, and what ends both.
+// newExampleBackend returns a backend on a simulated server, and a function that closes both.
 func newExampleBackend() (b *redis.Backend, end func()) {
 	s := startExampleServer()
 	client := goredis.NewClient(&goredis.Options{Addr: s.Addr()})
@@ -28,12 +28,12 @@ func newExampleBackend() (b *redis.Backend, end func()) {
 	}
 }
 
-// reportLease asks for the key "report" for ten seconds.
+// reportLease returns a request to hold the key "report" for ten seconds.
 func reportLease(owner string) backend.Lease {
 	return backend.Lease{Key: "report", Owner: owner, TTL: 10 * time.Second, Start: time.Now()}
 }
 
-// With ErrHeld come what is left of the holder's term and the key's last token.
+// With ErrHeld, Acquire returns the rest of the holder's term and the key's last token.
 func ExampleBackend_Acquire() {
 	b, end := newExampleBackend()
 	defer end()
@@ -76,7 +76,7 @@ func ExampleBackend_Renew() {
 	defer end()
 	ctx := context.Background()
 	held, _ := b.Acquire(ctx, reportLease("a"))
-	held.Start = time.Now() // of this renewal
+	held.Start = time.Now() // when this renewal began
 	fmt.Println(b.Renew(ctx, held))
 	fmt.Println(errors.Is(b.Renew(ctx, reportLease("b")), backend.ErrLost))
 	// Output:
@@ -90,7 +90,7 @@ func ExampleBackend_Release() {
 	ctx := context.Background()
 	held, _ := b.Acquire(ctx, reportLease("a"))
 	fmt.Println(b.Release(ctx, held))
-	fmt.Println(b.Release(ctx, held)) // the reply was lost, say
+	fmt.Println(b.Release(ctx, held)) // a retry, as after a lost reply
 	// Output:
 	// <nil>
 	// <nil>
@@ -108,7 +108,7 @@ func ExampleBackend_Close() {
 	// true
 }
 
-// newExampleQuorum is a quorum on simulated servers, and what ends them.
+// newExampleQuorum returns a quorum of three simulated servers, and a function that stops them.
 func newExampleQuorum() (q *redis.Quorum, end func()) {
 	var clients []goredis.UniversalClient
 	var ends []func()
@@ -129,7 +129,7 @@ func newExampleQuorum() (q *redis.Quorum, end func()) {
 	}
 }
 
-// Close waits for what is still on its way; the clients are their maker's.
+// Close waits for the requests in flight. It leaves the clients open, for the caller to close.
 func ExampleQuorum_Close() {
 	q, end := newExampleQuorum()
 	defer end()
@@ -140,8 +140,8 @@ func ExampleQuorum_Close() {
 	// Output: <nil>
 }
 
-// New servers may be used at once if they are declared so, which takes all of
-// them, and that they are empty. (Simulations are not guarded.)
+// DeclareNew makes new servers usable at once. All of the servers must answer, and be empty. (The
+// simulated servers of this example are never quarantined.)
 func ExampleQuorum_DeclareNew() {
 	q, end := newExampleQuorum()
 	defer end()

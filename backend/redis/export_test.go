@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// OwnerStates is the number of owners of whom a request may still reach the server.
+// OwnerStates returns the number of owners that have a request which may still reach the server.
 func (b *Backend) OwnerStates() int {
 	b.server.owners.mu.Lock()
 	defer b.server.owners.mu.Unlock()
@@ -30,7 +30,7 @@ func (b *Backend) Listening(key string) bool {
 	return live
 }
 
-// What tests look for on a server.
+// These functions give the keys, channels and slots that tests look for on a server.
 var (
 	CounterKey     = counterKey
 	TombsKey       = tombstonesKey
@@ -45,60 +45,61 @@ var (
 	HolderKey      = holderKey
 	ReadersKey     = readersKey
 	GapKey         = gapKey
-	SourceKey      = sourceKey // where Tokens counts
+	SourceKey      = sourceKey // the counter of Tokens
 	Slot           = hashSlot
 	KeySlot        = keySlot
 )
 
-// Unawaited is before the owner of a lock for which nobody waits.
+// Unawaited is the mark that precedes the owner of a lock for which nobody waits.
 const Unawaited = unawaitedMark
 
-// SetHeartbeat has the subscription checked more often. Before the first Wait only.
+// SetHeartbeat sets how often the subscription is checked. Call it before the first Wait.
 func (b *Backend) SetHeartbeat(d time.Duration) { b.server.subscribers.main.Heartbeat = d }
 
-// CopyOf makes b hear what a is told, as a copy of its process does. Before the first
-// Wait only.
+// CopyOf gives b the inbox of a, as if b ran in a copy of a's process. Call it before the first
+// Wait.
 func (b *Backend) CopyOf(a *Backend) {
 	b.server.subscribers.main.Inbox = a.server.subscribers.main.Inbox
 }
 
-// Passed reads a message that passes a lock on, and says what it is worth.
+// Passed parses a hand-off message. It returns the granted lease, and whether that lease is valid.
 func Passed(message string, want backend.Lease, sent, read time.Time) (backend.Lease, bool) {
 	return parseGrant([]wake.Message{{Text: message}}).lease(want, sent, read)
 }
 
-// UseTicketQueue makes b a node of a quorum as far as queues go. Before its first
-// call only.
+// UseTicketQueue makes b queue its waiters as a node of a quorum does. Call it before b is used.
 func (b *Backend) UseTicketQueue() { b.protocol = ticketQueue{scripted{server: b.server}} }
 
 // TurnLife is how long a turn lasts by default.
 const TurnLife = turnLife
 
-// SetTurnLife sets for how long b reserves a lock for a waiter. Before its first call only.
+// SetTurnLife sets for how long b reserves a lock for a waiter. Call it before b is used.
 func (b *Backend) SetTurnLife(d time.Duration) { b.server.turnLife = d }
 
-// SetTurnLife sets for how long q reserves a lock for a waiter. Before its first call only.
+// SetTurnLife sets for how long q reserves a lock for a waiter. Call it before q is used.
 func (q *Quorum) SetTurnLife(d time.Duration) {
 	for _, b := range q.nodes {
 		b.server.turnLife = d
 	}
 }
 
-// SetContendedFor sets for how long a key counts as contended. Before the first call only.
+// SetContendedFor sets for how long a key counts as contended. Call it before b is used.
 func (b *Backend) SetContendedFor(d time.Duration) { b.server.contended.life = d }
 
-// Entry is the entry of a ticket of q in the queues.
+// Entry returns the queue entry that q stores for a ticket.
 func (q *Quorum) Entry(ticket string) string {
 	return ticket + " " + q.nodes[0].server.subscribers.main.Inbox
 }
 
-// LogNodes logs what becomes of the servers of a quorum, until the end.
+// LogNodes makes a nodeLog. It returns the functions that log a server's change of state, and close
+// the log.
 func LogNodes(log *slog.Logger, next func(backend.NodeState)) (note func(backend.NodeState), end func()) {
 	l := newNodeLog(log, next, func() bool { return false })
 	return l.note, l.close
 }
 
-// The files in the folder lua: with what they include, as they are written, and the step between.
+// Lua returns files of the folder lua with their includes expanded, LuaFile returns a file as it is
+// written, and WithIncludes expands the includes of a text.
 var (
 	Lua          = loadLua
 	LuaFile      = luaFile
@@ -128,14 +129,14 @@ func ScriptsForMany() []string {
 // ForgetOwners drops what b knows of requests that may still arrive.
 func (b *Backend) ForgetOwners() { b.server.owners.dropAll() }
 
-// AlwaysShare sends acquires, renewals and releases to the scripts for many locks, however few they are.
-// Before the first call only.
+// AlwaysShare makes all acquires, renewals and releases use the scripts for many locks, even if
+// there are few calls. Call it before b is used.
 func (b *Backend) AlwaysShare() {
 	b.server.AlwaysBusy = true
 	b.server.unsharded = true
 }
 
-// AlwaysBusy makes b act as if many goroutines were calling. Before the first call only.
+// AlwaysBusy makes b act as if many goroutines were calling. Call it before b is used.
 func (b *Backend) AlwaysBusy() { b.server.AlwaysBusy = true }
 
 // Requests is the number of requests in pipelines.

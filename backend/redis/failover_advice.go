@@ -7,10 +7,10 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// QuarantineError is the error of Acquire while servers that are new, or may have lost
-// locks, are quarantined.
+// QuarantineError is returned by Acquire while the servers are quarantined, because they are new or
+// may have lost locks.
 type QuarantineError struct {
-	Err error // what the nodes have answered
+	Err error // the error that the nodes returned
 }
 
 func (e *QuarantineError) Error() string {
@@ -20,14 +20,14 @@ func (e *QuarantineError) Error() string {
 
 func (e *QuarantineError) Unwrap() error { return e.Err }
 
-// usedServersError marks the answer of servers that are known not to be new.
+// usedServersError wraps the quarantine error of servers that are known to have been in use.
 type usedServersError struct{ error }
 
 func (e usedServersError) Unwrap() error { return e.error }
 
-// quarantineAdvice tells the user what to do about a quarantine. Servers that were used need their quarantine, so
-// their advice does not mention DeclareNew. Other servers may have restarted empty too, so their advice names
-// DeclareNew only for the next time.
+// quarantineAdvice tells the user what to do about a quarantine. Servers that were in use need
+// their quarantine, so the advice for them does not mention DeclareNew. Servers that look new may
+// only have restarted empty, so the advice for them suggests DeclareNew only for the next set-up.
 func quarantineAdvice(used bool) string {
 	if used {
 		return "wait for that"
@@ -35,7 +35,8 @@ func quarantineAdvice(used bool) string {
 	return "wait for that; next time you set up new servers, call DeclareNew before their first use"
 }
 
-// explainQuarantine adds the advice to the error of a quarantine whose end is known.
+// explainQuarantine wraps err in a QuarantineError, which adds advice, if err reports a quarantine
+// with a known end.
 func (b *Backend) explainQuarantine(err error) error {
 	if !isRecovering(err) || backend.UnavailableFor(err) <= 0 {
 		return err
@@ -46,7 +47,8 @@ func (b *Backend) explainQuarantine(err error) error {
 	return &QuarantineError{Err: err}
 }
 
-// isRecovering reports whether err is the quarantine of a server that may have lost locks. New servers begin in it too.
+// isRecovering reports whether err says that a server is quarantined because it may have lost
+// locks. New servers begin in the same quarantine.
 func isRecovering(err error) bool {
 	u, quarantined := errors.AsType[*quorum.UncountedError](err)
 	return quarantined && u.Reason == quorum.Recovering

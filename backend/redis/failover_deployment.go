@@ -17,13 +17,14 @@ import (
 // Deployment describes the servers of a Backend, and its safeguards against their failovers.
 type Deployment struct {
 	Cluster bool // the servers form a cluster
-	Online  int  // the number of replicas that are online, of all primaries together
+	Online  int  // the number of online replicas, summed over all primaries
 
 	Quarantine time.Duration // the length of a quarantine; zero without Options.Quarantine
-	Replicas   int           // as in Options
+	Replicas   int           // the value of Options.Replicas
 }
 
-// Deployment is plumbing for dmutex doctor. It sends INFO to each primary.
+// Deployment describes the backend's servers, by sending INFO to each primary. It is plumbing for
+// dmutex doctor.
 func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 	infos, err := b.server.primaryInfos(ctx)
 	if err != nil {
@@ -43,9 +44,9 @@ func (b *Backend) Deployment(ctx context.Context) (Deployment, error) {
 // DeclareNew is the operator's promise that the servers have never held a lock, which spares them
 // the first quarantine. Without Options.Quarantine it does nothing.
 //
-// Call it once, after the replicas have connected and before the first attempt to lock, since even a
-// refused attempt writes a key. If a primary has any key, DeclareNew writes nothing and returns ErrNotNew.
-// Never call it at each start of a program: a server that has restarted empty looks new.
+// Call it once, after the replicas have connected and before the first attempt to lock, since even
+// a refused attempt writes a key. If a primary has any key, DeclareNew writes nothing and returns
+// ErrNotNew. Never call it at each start of a program: a server that has restarted empty looks new.
 func (b *Backend) DeclareNew(ctx context.Context) error {
 	if b.server.quarantine == nil {
 		return nil
@@ -56,14 +57,15 @@ func (b *Backend) DeclareNew(ctx context.Context) error {
 	return nil
 }
 
-// declareNew records the tenure of each primary as first seen at time zero, so that its quarantine is long over.
+// declareNew records the tenure of each primary as first seen at time zero, so that its quarantine
+// is long over.
 func (s *server) declareNew(ctx context.Context) error {
 	if err := s.Begin(); err != nil {
 		return err
 	}
 	defer s.Done()
-	// Read the tenures before checking that the servers are empty, so that a server that restarts after this point
-	// is not declared new.
+	// Read the tenures before checking that the servers are empty, so that a server that restarts
+	// after this point is not declared new.
 	infos, err := s.primaryInfos(ctx, "all")
 	if err != nil {
 		return err
@@ -90,9 +92,11 @@ func (s *server) declareNew(ctx context.Context) error {
 	if err := set.Err(); err != nil {
 		return err
 	}
-	s.quarantine.wasUsed.Store(true) // any quarantine from now on follows a restart or a failover
+	// Any quarantine from now on is due to a restart or a failover.
+	s.quarantine.wasUsed.Store(true)
 	for _, own := range s.ShardKeys(ctx, tenuresKey, len(infos)) {
-		// The declaration stands. A shard that misses this copy gets it with its first lock.
+		// Ignore a failure, since the declaration is stored already. A shard that misses this copy
+		// gets it with its first lock.
 		_ = s.Do(ctx, goredis.NewCmd(ctx, "set", own, lines.String(), "NX"))
 	}
 	return nil

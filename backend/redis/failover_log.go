@@ -10,18 +10,22 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// quarantineLog reports the quarantines of Options.Quarantine in the same way as a quorum reports a quarantined
-// node. A cluster is one node, which is set aside until the last quarantine of its primaries is over.
+// quarantineLog logs the quarantines of Options.Quarantine in the same way as a quorum logs a
+// quarantined node. A cluster counts as one node, which is set aside until none of its primaries is
+// quarantined.
 type quarantineLog struct {
 	server   string
 	changes  *nodeLog
 	setAside atomic.Bool // written under mu
 	wasUsed  atomic.Bool // the servers are known not to be new
 
-	mu             sync.Mutex
-	tenureByRecord map[string]string // the last quarantined tenure of each record of tenures
-	latestTenure   string            // the tenure whose quarantine ends last
-	latestEnd      time.Time         // when that quarantine ends
+	mu sync.Mutex
+
+	// tenureByRecord maps the key of each tenure record to the tenure last found quarantined there.
+	tenureByRecord map[string]string
+
+	latestTenure string    // the tenure whose quarantine ends last
+	latestEnd    time.Time // when that quarantine ends
 }
 
 func newQuarantineLog(server string, log *slog.Logger, onNode func(backend.NodeState)) *quarantineLog {
@@ -30,8 +34,9 @@ func newQuarantineLog(server string, log *slog.Logger, onNode func(backend.NodeS
 	return l
 }
 
-// noteTenure notes that the primary of a record is quarantined in the tenure id. It reports whether that is the
-// first quarantine that this client finds there. A further one shows that the primary was in use.
+// noteTenure notes that the primary that owns record is quarantined in the tenure id. It reports
+// whether this is the first quarantine that this client has seen for that record. A quarantine in a
+// second tenure shows that the primary was in use.
 func (l *quarantineLog) noteTenure(record, id string) (first bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -56,7 +61,7 @@ func (l *quarantineLog) noteQuarantined(id string, why *quorum.UncountedError) {
 	}
 }
 
-// noteInUse notes that a script has run in a tenure.
+// noteInUse notes that a script has run in the tenure id, whose quarantine is therefore over.
 func (l *quarantineLog) noteInUse(id string) {
 	if !l.wasUsed.Load() { // read first, since a write costs more
 		l.wasUsed.Store(true)

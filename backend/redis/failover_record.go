@@ -1,10 +1,11 @@
 package redis
 
-// This file keeps the records of when each tenure was first met: see lua/tenure_age.lua.
+// This file keeps the records of when a client first saw each tenure: see lua/tenure_age.lua.
 //
-// A shard of a cluster has its own record, so that it depends on no other shard. But that record changes its name
-// when slots move, and earlier releases don't write it. So the common record has a spare copy, which can only
-// shorten a quarantine. That is safe, since neither record can show a tenure as older than it is.
+// Each shard of a cluster has its own record, so that it depends on no other shard. But that
+// record's key changes when slots move, and earlier releases don't write it. So a common record for
+// the whole cluster keeps a spare copy, which can only shorten a quarantine. That is safe, since
+// neither record can show a tenure as older than it is.
 
 import (
 	"context"
@@ -16,14 +17,16 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// tenuresKey is the record of tenures. In a cluster it is the common record, and also the prefix of each
-// shard's own record.
+// tenuresKey is the key of the tenure record. In a cluster it names the common record, and is also
+// the prefix of each shard's own record. It is part of the stored format, so all clients must agree
+// on it.
 var tenuresKey = sidePrefix("tenures")
 
-// commonRecordTimeout limits a request for the common record, whose shard may be silent.
+// commonRecordTimeout limits a request for the common record, since its shard may not answer.
 const commonRecordTimeout = time.Second
 
-// tenureAge returns the least age of t, the tenure of key's primary, by its uptime and by the records.
+// tenureAge returns a lower bound on the age of t, the tenure of key's primary. The bound comes
+// from the server's uptime and from the records.
 func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Duration, error) {
 	own, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {
@@ -36,7 +39,8 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	}
 	left := guard.Quarantine(s.maxTTL) - age
 	if left <= 0 {
-		// Only now is an age copied this way. Copies to and fro would add up their rounding errors.
+		// Copy the age to the common record only now that the quarantine is over. Copying in both
+		// directions would accumulate rounding errors.
 		s.Continue(func() { _, _ = s.recordCommonTenure(context.WithoutCancel(ctx), t, age, commonRecordTimeout) })
 		return age, nil
 	}
@@ -44,11 +48,13 @@ func (s *server) tenureAge(ctx context.Context, t tenure, key string) (time.Dura
 	if s.isPermanentRefusal(err) {
 		return 0, err
 	}
-	return s.recordTenure(ctx, own, t, common) // also if there is nothing to copy, since time has passed
+	// Ask the shard's record again even if there is nothing to copy, since time has passed.
+	return s.recordTenure(ctx, own, t, common)
 }
 
-// lookForEarlierTenure finds out whether key's primary had another tenure before the quarantined t, and so is not
-// new. Only the wording of the advice depends on that, so it reads the record once, and ignores a failure.
+// lookForEarlierTenure finds out whether key's primary had another tenure before the quarantined t,
+// and so is not new. Only the wording of the advice depends on that, so it reads the record once,
+// and ignores a failure.
 func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string) {
 	record, sharded := s.ShardKey(ctx, tenuresKey, key)
 	if !sharded {
@@ -68,13 +74,15 @@ func (s *server) lookForEarlierTenure(ctx context.Context, t tenure, key string)
 	}
 }
 
-// recordTenure notes in a record that t is at least minAge old, and returns its age by that record.
+// recordTenure stores in a record that t is at least minAge old, and returns t's age according to
+// that record.
 func (s *server) recordTenure(ctx context.Context, record string, t tenure, minAge time.Duration) (time.Duration, error) {
 	r, err := s.runScript(ctx, tenureAgeScript, []string{record}, &secretArg{}, s.tenureAgeArgs(t, minAge)...)
 	return r.left, err
 }
 
-// recordCommonTenure is recordTenure for the common record of a cluster. It gives up after timeout.
+// recordCommonTenure is like recordTenure, for the common record of a cluster. It gives up after
+// timeout.
 func (s *server) recordCommonTenure(ctx context.Context, t tenure, minAge, timeout time.Duration) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -1,7 +1,8 @@
 package redis
 
-// This file has the conditions of Options.Replicas. A confirmation does not save a lock, since another replica may
-// be promoted. The confirmation only shows that a majority still follows this primary.
+// This file checks the conditions of Options.Replicas. A replica's confirmation does not ensure
+// that a lock survives a failover, since another replica may be promoted. The confirmation only
+// shows that a majority still follows this primary.
 
 import (
 	"context"
@@ -13,21 +14,24 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// maxLagSeconds is the longest silence, in seconds, of a replica that counts. A replica reports once a second, but a
-// primary lists a dead connection as online until repl-timeout, which is a minute by default.
+// maxLagSeconds is how long a replica may be silent and still count as online. A replica reports
+// once a second, but a primary lists a dead connection as online until repl-timeout, which is a
+// minute by default.
 const maxLagSeconds = 3
 
-// onlineReplicaPattern matches a replica in the text of INFO. Its groups are the address and the lag.
+// onlineReplicaPattern matches a replica in the text of INFO. Its groups are the address and the
+// lag.
 var onlineReplicaPattern = regexp.MustCompile(`(ip=[^,\s]*,port=\d+),state=online(?:\S*,lag=(\d+))?`)
 
-// replicaCount bounds the number of replicas that follow a primary. Connections with one address may be
-// replicas behind one gateway, or a single replica that has just connected again.
+// replicaCount holds a lower and an upper bound on the number of replicas that follow a primary.
+// The exact number is unknown: connections from the same address may be several replicas behind one
+// gateway, or a single replica that has just reconnected.
 type replicaCount struct {
 	addresses   int // the number of different addresses: a lower bound
 	connections int // the number of connections: an upper bound
 }
 
-// countReplicas reads the entries for replicas in a text of INFO, or in a part of it.
+// countReplicas counts the online replicas in a reply to INFO, or in a part of such a reply.
 func countReplicas(info string) (n replicaCount) {
 	addresses := map[string]bool{}
 	for _, entry := range onlineReplicaPattern.FindAllStringSubmatch(info, -1) {
@@ -52,8 +56,9 @@ func validateReplicas(confirming int, inCluster bool) error {
 	return nil
 }
 
-// tooManyReplicasError says that the confirming replicas and their primary are no majority. That is temporary while
-// a replica is being replaced, so it has the form of a server's temporary refusal.
+// tooManyReplicasError says that the confirming replicas and their primary are not a majority of
+// the servers. That happens for a while when a replica is being replaced, so the error looks like a
+// server's temporary refusal.
 type tooManyReplicasError struct{ confirming, online int }
 
 func (e tooManyReplicasError) Error() string {
@@ -64,7 +69,8 @@ func (e tooManyReplicasError) Error() string {
 // RedisError implements goredis.Error.
 func (tooManyReplicasError) RedisError() {}
 
-// checkMajority returns an error if Options.Replicas is too small for the number of replicas that are online.
+// checkMajority returns an error if Options.Replicas is too small for the number of replicas that
+// are online.
 func (s *server) checkMajority(online int) error {
 	if s.replicas > 0 && online > 2*s.replicas {
 		return tooManyReplicasError{confirming: s.replicas, online: online}
@@ -72,7 +78,8 @@ func (s *server) checkMajority(online int) error {
 	return nil
 }
 
-// checkReplicas returns an error if the number of replicas that are online does not fit Options.Replicas.
+// checkReplicas returns an error if the number of replicas that are online does not fit
+// Options.Replicas.
 func (s *server) checkReplicas(online int, inCluster bool) error {
 	if err := validateReplicas(s.replicas, inCluster); err != nil {
 		return err
@@ -83,8 +90,9 @@ func (s *server) checkReplicas(online int, inCluster bool) error {
 	return s.checkMajority(online)
 }
 
-// confirmReplicas returns nil if the quarantine of t may begin. The quarantine begins only when enough replicas
-// follow t's primary, since until then they may follow the former primary, which could still grant locks.
+// confirmReplicas returns nil if the quarantine of t may begin. The quarantine begins only when
+// enough replicas follow t's primary, since until then they may follow the former primary, which
+// could still grant locks.
 func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if err := s.checkReplicas(t.replicas.connections, t.inCluster); err != nil {
 		return err
@@ -92,8 +100,8 @@ func (s *server) confirmReplicas(ctx context.Context, t tenure) error {
 	if t.replicas.addresses >= s.replicas {
 		return nil
 	}
-	// Some connections share an address, and may be dead. Have the replicas confirm a write, which a dead
-	// connection can't do.
+	// Some connections share an address, and may be dead. Have the replicas confirm a write, which
+	// a dead connection can't do.
 	_, err := s.runScript(ctx, tenureTouchScript, []string{tenuresKey}, &secretArg{})
 	return explainTenuresKey(err)
 }

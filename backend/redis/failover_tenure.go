@@ -1,14 +1,14 @@
 package redis
 
-// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. A tenure is
-// identified by the server's replication ID, which each restart and promotion changes, together with the server's
-// count of elections. The ID alone is not enough: a primary that was replaced while it was frozen, and is then
-// elected again, keeps its ID although it has missed another server's tenure. But its count includes the REPLICAOF
-// NO ONE that elects it.
+// This file implements Options.Quarantine. A tenure is one server's unbroken time as a primary. A
+// tenure is identified by the server's replication ID, which each restart and promotion changes,
+// together with the server's count of elections. The ID alone is not enough: a primary that was
+// replaced while it was frozen, and is then elected again, keeps its ID although it has missed
+// another server's tenure. But its count includes the REPLICAOF NO ONE that elects it.
 //
 // A script that can begin a hold runs only in a tenure that the client knows to be older than the
-// quarantine. The script itself compares the tenure, so no retry or redirection can come between the
-// check and the grant.
+// quarantine. The script itself compares the tenure, so no retry or redirection can come between
+// the check and the grant.
 
 import (
 	"context"
@@ -24,11 +24,11 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// tenure is what lua/lib/tenure.lua says of a primary.
+// tenure describes a primary's current tenure, as lua/lib/tenure.lua reports it.
 type tenure struct {
 	id        string
 	elections int
-	minAge    time.Duration // the least age of the tenure, judged by the server's uptime
+	minAge    time.Duration // a lower bound on the age, from the server's uptime
 	replicas  replicaCount
 	inCluster bool
 }
@@ -43,13 +43,14 @@ func parseTenure(refusal error) (t tenure, err error) {
 	if _, err := fmt.Sscanf(refusal.Error(), "TENURE %s %d %d %t", &t.id, &t.elections, &uptime, &t.inCluster); err != nil {
 		return t, fmt.Errorf("%w: a malformed description of the primary", errUnexpectedReply)
 	}
-	t.minAge = (time.Duration(uptime) - 1) * time.Second // the uptime is a difference of whole seconds
+	// Subtract a second, since the server computes its uptime from times in whole seconds.
+	t.minAge = (time.Duration(uptime) - 1) * time.Second
 	t.replicas = countReplicas(refusal.Error())
 	return t, nil
 }
 
-// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas gives another name, since
-// the quarantine begins only when the primary has that many replicas.
+// tenureName returns the name of a tenure in tenuresKey. Each value of Options.Replicas gives
+// another name, since the quarantine begins only when the primary has that many replicas.
 func (s *server) tenureName(id string) string { return fmt.Sprintf("%s/%d", id, s.replicas) }
 
 // runInTenure runs a script that begins with lua/lib/tenure.lua. During a quarantine it returns a
@@ -80,8 +81,8 @@ func (s *server) runInTenure(ctx context.Context, script script, keys []string, 
 	return reply{}, guard.ErrUnsettled
 }
 
-// trustedTenure returns the tenure that a key's primary is likely to be in, among those whose quarantine
-// is over, or "". A wrong guess only costs requests.
+// trustedTenure returns the tenure that a key's primary is probably in, or "". It returns only a
+// tenure whose quarantine is over. A wrong guess only costs extra requests.
 func (s *server) trustedTenure(key string) string {
 	if node := s.Route(key); node != nil {
 		if trusted := node.Tenure.Load(); trusted != nil {
@@ -91,8 +92,9 @@ func (s *server) trustedTenure(key string) string {
 	return ""
 }
 
-// checkTenureAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads the record
-// even if the uptime is enough, so that a missing right shows at the first lock and not at the first failover.
+// checkTenureAge returns nil if the quarantine of t, the tenure of key's primary, is over. It reads
+// the record even if the uptime is enough, so that a missing right shows at the first lock and not
+// at the first failover.
 func (s *server) checkTenureAge(ctx context.Context, t tenure, key string) error {
 	if err := s.confirmReplicas(ctx, t); err != nil {
 		return err
@@ -124,8 +126,9 @@ func explainTenuresKey(err error) error {
 	return err
 }
 
-// probeQuarantine returns an error if the server, or the user's rights, rule a quarantine out, or the
-// primary has too many replicas. It writes nothing, and ignores a server that is unavailable.
+// probeQuarantine returns an error if a quarantine can't work with this server or with the user's
+// rights, or if the primary has too many replicas. It writes nothing, and ignores a server that is
+// unavailable.
 func (s *server) probeQuarantine(ctx context.Context) error {
 	err := s.probeTenure(ctx)
 	if isTenureMismatch(err) {
@@ -147,8 +150,8 @@ func (s *server) probeQuarantine(ctx context.Context) error {
 	return nil
 }
 
-// probeTenure returns the error with which a primary answers tenureProbeScript. Any shard of a cluster will do,
-// so it asks two, and does not wait for a silent one.
+// probeTenure returns the error with which a primary answers tenureProbeScript. Any shard of a
+// cluster will do, so it asks two, and does not wait for a silent one.
 func (s *server) probeTenure(ctx context.Context) (err error) {
 	if s.Topology != client.Cluster {
 		_, err = s.runScript(ctx, tenureProbeScript, []string{tenuresKey}, &secretArg{})

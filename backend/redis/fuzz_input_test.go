@@ -24,7 +24,7 @@ type fuzzServer struct {
 	backends map[string]*redis.Backend
 }
 
-// fuzzServers are miniredis, whose Lua is written in Go, and all real servers here.
+// fuzzServers starts miniredis, whose Lua is written in Go, and each real server that is available.
 func fuzzServers(f *testing.F) map[redistest.Flavour]fuzzServer {
 	all := map[redistest.Flavour]fuzzServer{}
 	for _, flavour := range append(redistest.Flavours(), redistest.Miniredis) {
@@ -45,8 +45,7 @@ func fuzzServers(f *testing.F) map[redistest.Flavour]fuzzServer {
 	return all
 }
 
-// What is kept beside a lock is in the lock's slot, is never a lock, and
-// is no other lock's.
+// A side key is in its lock's slot, is never a valid lock key, and belongs to only one lock.
 func FuzzKeys(f *testing.F) {
 	for _, s := range [][2]string{
 		{"a", "{a}"}, {"{a}b", "b{a}"}, {"a}", "{a}"}, {"{}", "{}{}"}, {"}{", "{"}, {"{a}{b}", "{a}"}, {"a}b", "b}a"}, {"1", "{1}"},
@@ -83,7 +82,7 @@ func FuzzKeys(f *testing.F) {
 	})
 }
 
-// Owners are compared whole on every server, in Lua and without.
+// Every server compares owners in full, with and without scripts.
 func FuzzOwners(f *testing.F) {
 	for _, s := range [][2]string{
 		{"worker-1", "worker-10"}, {"worker-10", "worker-1"}, {"a", "a\x00"}, {"\x00", "\x00\x00"}, {"a\x00b", "a\x00c"}, {"A", "a"},
@@ -110,7 +109,8 @@ func FuzzOwners(f *testing.F) {
 	})
 }
 
-// checkOwnersDiffer says in which verb the other is taken for the holder.
+// checkOwnersDiffer returns an error that names the verb which mistakes the other owner for the
+// holder, or nil.
 func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Lease) error {
 	ctx := t.Context()
 	held, err := b.Acquire(ctx, mine)
@@ -120,7 +120,7 @@ func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Leas
 	if _, err := b.Acquire(ctx, theirs); !errors.Is(err, backend.ErrHeld) {
 		return fmt.Errorf("Acquire by the other: %w", err)
 	}
-	theirs.Token = max(held.Token, 1) // a loss is told only to one who had something
+	theirs.Token = max(held.Token, 1) // Release reports a loss only with a token
 	if err := b.Renew(ctx, theirs); !errors.Is(err, backend.ErrLost) {
 		return fmt.Errorf("Renew by the other: %w", err)
 	}
@@ -133,9 +133,8 @@ func checkOwnersDiffer(t *testing.T, b *redis.Backend, mine, theirs backend.Leas
 	return b.Release(ctx, held)
 }
 
-// Whatever text is in a counter and whatever floor is asked for, a token is
-// exact, above all that was, and not above what a double holds. Lua counts in
-// doubles, and some of them are odd.
+// For any text in the counter and any floor, a token is exact, is larger than all earlier tokens,
+// and fits in a double. Lua computes with doubles, which have some odd values.
 func FuzzTokens(f *testing.F) {
 	const most = int64(backend.MaxToken)
 	for _, s := range []string{"", "0", "7", "007", "-1", "+1", "1.0", "1e3", " 1", "1 ", "1\n", "0x10", "nan", "inf", "9007199254740991",
@@ -163,7 +162,8 @@ func FuzzTokens(f *testing.F) {
 	})
 }
 
-// checkTokens checks a grant, a raise and the next grant over a counter.
+// checkTokens checks the tokens of a grant, a raise and the next grant, starting from the given
+// text of the counter.
 func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter string, want backend.Lease, raise backend.Token) error {
 	ctx := t.Context()
 	last, err := strconv.ParseUint("0"+counter, 10, 64)
@@ -178,7 +178,7 @@ func checkTokens(t *testing.T, c *goredis.Client, b *redis.Backend, counter stri
 		return err
 	case held.Token <= backend.Token(last) || held.Token < want.Token || held.Token > backend.MaxToken:
 		return fmt.Errorf("granted %d", held.Token)
-	case want.Token > 1<<52 && held.Token != max(want.Token, backend.Token(last)+1): // the clock is not there yet
+	case want.Token > 1<<52 && held.Token != max(want.Token, backend.Token(last)+1): // such a floor is ahead of the clock
 		return fmt.Errorf("granted %d, not exactly what was asked for", held.Token)
 	}
 	want.Token = raise

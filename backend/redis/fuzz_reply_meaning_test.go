@@ -4,15 +4,16 @@ import (
 	"strconv"
 )
 
-// fuzzedReply is an answer, and what it can mean.
+// fuzzedReply is a server's reply, with the circumstances that decide what it can mean.
 type fuzzedReply struct {
 	value   any
 	plain   bool
-	native  bool // it may have taken the server to have native commands
+	native  bool // the client may believe in a native command
 	deleted bool // a native command says that it has deleted the lock
 }
 
-// allowedOutcomes lists what a verb may take the answer for, by doc/dev/formats/wire.md.
+// allowedOutcomes lists the outcomes that a verb may derive from the reply, according to
+// doc/dev/formats/wire.md.
 func (s fuzzedReply) allowedOutcomes(verb string) []string {
 	all := []string{s.scriptOutcome(verb)}
 	if s.plain {
@@ -27,8 +28,8 @@ func (s fuzzedReply) allowedOutcomes(verb string) []string {
 	return all
 }
 
-// scriptOutcome is what the answer of a script means. A bare number is a grant only if it is the present time, which
-// no input is.
+// scriptOutcome returns what the reply means as a script's answer. A bare number is a grant only if
+// it is the current time, which no fuzz input is.
 func (s fuzzedReply) scriptOutcome(verb string) string {
 	a, _ := s.value.([]any)
 	if len(a) == 0 {
@@ -65,16 +66,15 @@ func elementAt(a []any, i int) any {
 	return nil
 }
 
-// isNumberText says whether v is the text of a number from least on; up to 2^53 if it
-// is a token's.
+// isNumberText reports whether v is the text of a number from least to 2^53, the limit of a token.
 func isNumberText(v any, least uint64) bool {
 	text, _ := v.(string)
 	n, err := strconv.ParseUint(text, 10, 64)
 	return err == nil && n >= least && n <= 1<<53
 }
 
-// commandOutcomes is what the answer of a command means, where all of a verb's commands
-// are answered alike.
+// commandOutcomes lists what the reply can mean if each of a verb's plain or native commands gets
+// it.
 func (s fuzzedReply) commandOutcomes(verb string) []string {
 	_, failed := s.value.(error)
 	array, isArray := s.value.([]any)
@@ -87,15 +87,16 @@ func (s fuzzedReply) commandOutcomes(verb string) []string {
 		return []string{"held"}
 	case verb == "renew" && s.value == nil:
 		return []string{"lost"}
-	case verb == "release" && (s.value == nil || s.value == int64(1)): // nobody has the key, or 1 was deleted, or has it
+	// The key is free, or one key was deleted, or the owner "1" holds it.
+	case verb == "release" && (s.value == nil || s.value == int64(1)):
 		return []string{"done", "lost"}
 	case s.plain && verb != "acquire" && (!isArray || len(array) > 0):
-		return []string{"lost"} // by GET, whose answer is not the owner
+		return []string{"lost"} // GET has returned another owner
 	}
 	return []string{"unknown"}
 }
 
-// isLargerNumber compares the texts of two numbers.
+// isLargerNumber reports whether a is larger than b. Both are numbers as text.
 func isLargerNumber(a, b any) bool {
 	var n [2]uint64
 	for i, v := range []any{a, b} {

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// cannedServer is a server that gives one answer to whatever is asked of a lock, and
-// another to what it is asked about native commands.
+// cannedServer is a fake server with two fixed replies: native for the native delete commands, and
+// answer for all other commands on a lock.
 type cannedServer struct{ answer, native []byte }
 
 func (l cannedServer) dial(context.Context, string, string) (net.Conn, error) {
@@ -51,7 +51,8 @@ func (l cannedServer) reply(args []string) []byte {
 	case "delex", "delifeq":
 		return l.native
 	}
-	if slices.Contains(args, "first") { // the key of a call that only finds out about those
+	// The call with this key serves only to detect the native commands.
+	if slices.Contains(args, "first") {
 		return map[string][]byte{"set": []byte("+OK\r\n"), "pttl": []byte(":1\r\n"), "get": []byte("$-1\r\n"), "eval": []byte("*0\r\n")}[strings.ToLower(args[0])]
 	}
 	return l.answer
@@ -79,8 +80,8 @@ func readCommand(r *bufio.Reader) ([]string, error) {
 	return args, nil
 }
 
-// parseRESP is one answer of RESP2, read by the letter: int64, string, error, nil or
-// []any. ok says that it is one, and whole.
+// parseRESP strictly parses one RESP2 reply into an int64, a string, an error, nil or a []any. ok
+// reports whether the reply is valid and complete.
 func parseRESP(b []byte) (v any, rest []byte, ok bool) {
 	head, rest, ok := bytes.Cut(b, []byte("\r\n"))
 	if !ok || len(head) == 0 || bytes.ContainsAny(head, "\r\n") {
@@ -122,8 +123,8 @@ func parseRESP(b []byte) (v any, rest []byte, ok bool) {
 	return nil, nil, false
 }
 
-// Whatever a server answers: granted, held, lost and released are what it said in
-// so many words, and anything else is an unknown outcome.
+// The backend reports a lock as granted, held, lost or released only if the server's reply says
+// exactly that. Any other reply is an unknown outcome.
 func FuzzReplies(f *testing.F) {
 	for _, s := range []string{
 		"*4\r\n:1\r\n$16\r\n1795000000123456\r\n$16\r\n1795000000123456\r\n$16\r\n1795000000123400\r\n", "*4\r\n:1\r\n$1\r\n5\r\n$1\r\n9\r\n$1\r\n6\r\n",
@@ -146,7 +147,7 @@ func FuzzReplies(f *testing.F) {
 		v, rest, ok := parseRESP(answer)
 		own, more, whole := parseRESP(native)
 		if !ok || !whole || len(rest)+len(more) > 0 {
-			return // a broken answer ends the connection, in go-redis
+			return // go-redis closes the connection after a malformed reply
 		}
 		for _, plain := range []bool{false, true} {
 			said := fuzzedReply{value: v, plain: plain, native: !bytes.HasPrefix(native, []byte("-")), deleted: own == int64(1)}
@@ -155,7 +156,7 @@ func FuzzReplies(f *testing.F) {
 	})
 }
 
-// checkVerbOutcomes has each verb answered by l.
+// checkVerbOutcomes calls each verb on the server l, and checks that s allows the outcome.
 func checkVerbOutcomes(t *testing.T, l cannedServer, s fuzzedReply) {
 	for _, verb := range []string{"acquire", "renew", "release"} {
 		err := l.call(t, verb, s.plain)
@@ -177,7 +178,7 @@ func checkVerbOutcomes(t *testing.T, l cannedServer, s fuzzedReply) {
 	}
 }
 
-// call makes one call, on a connection of its own: some answers end it.
+// call makes one call. It uses a new connection, since some replies make the client close it.
 func (l cannedServer) call(t *testing.T, verb string, plain bool) error {
 	client := goredis.NewClient(&goredis.Options{
 		Dialer: l.dial, MaxRetries: -1, DialerRetries: 1, Protocol: 2, PoolSize: 1, ReadTimeout: time.Minute, ContextTimeoutEnabled: true,

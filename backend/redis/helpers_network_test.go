@@ -13,22 +13,26 @@ import (
 	"github.com/redis/go-redis/v9/maintnotifications"
 )
 
-// simNetwork is one process's way to a server in a bubble.
+// simNetwork is a simulated network between one process and a server in a synctest bubble.
 type simNetwork struct {
-	writes atomic.Int64 // the writes of the process
+	writes atomic.Int64 // how often the process has written
 
 	*simServer
 
-	mu            sync.Mutex
-	random        *rand.Rand
-	conns         map[*simConn]net.Conn // and what the process holds of each
-	maxDelay      time.Duration         // what a piece takes at most
-	silentUntil   time.Time             // nothing arrives before
-	repliesToLose int                   // so many answers that come next
+	mu     sync.Mutex
+	random *rand.Rand
+
+	// conns maps each connection to its pipe to the process.
+	conns map[*simConn]net.Conn
+
+	maxDelay      time.Duration // the longest extra delay of a chunk
+	silentUntil   time.Time     // nothing arrives before this time
+	repliesToLose int
 }
 
-// client is a process's. While go-redis sleeps, or makes a round trip, with a mutex
-// for which another goroutine waits, no time passes: so it must not.
+// client returns a client for the process. Its options keep go-redis from sleeping, or making a
+// round trip, while it holds a mutex. If another goroutine waited for that mutex, the bubble's time
+// would stop.
 func (n *simNetwork) client(t *testing.T) *goredis.Client {
 	return defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer, o.PoolSize = n.dial, 20
@@ -64,8 +68,8 @@ func (n *simNetwork) injectFaults(ctx context.Context, dice *rand.Rand) {
 	}
 }
 
-// cut ends all connections for the process. What it has sent arrives all the
-// same. n.mu is held.
+// cut closes all of the process's connections. Data that it has sent still arrive. The caller holds
+// n.mu.
 func (n *simNetwork) cut() {
 	for _, c := range n.conns {
 		c.Close()
@@ -108,7 +112,7 @@ func (c writeCountingConn) Write(b []byte) (int, error) {
 	return c.Conn.Write(b)
 }
 
-// simConn is a connection, whose pieces arrive in order.
+// simConn is a simulated connection, whose chunks arrive in order.
 type simConn struct {
 	*simNetwork
 	forwarders sync.WaitGroup
@@ -119,14 +123,16 @@ type delayedChunk struct {
 	due   time.Time
 }
 
-// forward brings what is read from one end to the other, then closes both.
+// forward copies data from one end to the other, with the network's delays, and then closes both
+// ends.
 func (s *simConn) forward(from, to net.Conn, answers bool) {
 	defer s.forwarders.Done()
-	defer from.Close() // which ends the reading
+	defer from.Close() // this ends the reading goroutine
 	pieces := make(chan delayedChunk, 1000)
 	go func() {
 		defer close(pieces)
-		defer from.Close() // who writes must not wait: it may have a mutex, and then no time passes
+		// A writer must not block: it may hold a mutex, and the bubble's time would then stop.
+		defer from.Close()
 		last := time.Now()
 		for greeting := true; ; greeting = false {
 			b := make([]byte, 4096)
@@ -134,7 +140,8 @@ func (s *simConn) forward(from, to net.Conn, answers bool) {
 			if err != nil || !greeting && answers && s.dropsReply() {
 				return
 			}
-			if !greeting { // of which go-redis waits for the answer with a mutex
+			// Don't delay the greeting, since go-redis holds a mutex while it waits for the answer.
+			if !greeting {
 				last = s.arrivalTime(last)
 			}
 			pieces <- delayedChunk{b[:k], last}
@@ -149,7 +156,8 @@ func (s *simConn) forward(from, to net.Conn, answers bool) {
 	}
 }
 
-// arrivalTime is when a piece arrives that is sent now, behind another.
+// arrivalTime returns when a chunk that is sent now arrives. last is the arrival time of the
+// previous chunk.
 func (s *simConn) arrivalTime(last time.Time) time.Time {
 	s.simNetwork.mu.Lock()
 	defer s.simNetwork.mu.Unlock()

@@ -23,8 +23,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// These tests mostly wait for servers, so eight run at a time, as in the Makefile, unless -parallel says otherwise.
-// By default go test runs one for each core, which on two cores takes most of its time-out.
+// These tests mostly wait for servers, so eight run at a time, as in the Makefile, unless -parallel
+// says otherwise. By default go test runs one for each core, which on two cores takes most of its
+// time-out.
 func TestMain(m *testing.M) {
 	if err := flag.Set("test.parallel", "8"); err != nil {
 		panic(err)
@@ -45,8 +46,8 @@ func onEachFlavour(t *testing.T, test func(t *testing.T, f redistest.Flavour)) {
 	}
 }
 
-// isFlavoursTurn says whether the n-th of the long runs that flavours share out is this
-// one's: what is tried in it is much the same on all.
+// isFlavoursTurn reports whether f is the flavour for the n-th long run. The flavours take turns,
+// since these runs test much the same on all of them.
 func isFlavoursTurn(f redistest.Flavour, n int) bool {
 	all := redistest.Flavours()
 	return all[n%len(all)] == f
@@ -61,12 +62,12 @@ func onRealServer(t *testing.T, test func(t *testing.T, s *redistest.Server), ar
 	})
 }
 
-// wakeUpLimit is less than the shortest poll, which is a second: who goes on within it was
-// told to.
+// wakeUpLimit is less than the shortest poll interval, which is a second. So a waiter that
+// continues within this time was notified.
 const wakeUpLimit = 900 * time.Millisecond
 
-// trueWithin reports whether ok becomes true within d. The time for which this process or one of
-// the servers stalls hardly counts, so a stall can hide a delay, but never looks like one.
+// trueWithin reports whether ok becomes true within d. Time in which this process or one of the
+// servers stalls hardly counts. So a stall can hide a delay, but is never mistaken for a delay.
 func trueWithin(d time.Duration, ok func() bool, servers ...*goredis.Client) bool {
 	const stall = 50 * time.Millisecond
 	for pause := 250 * time.Microsecond; !ok(); pause = min(2*pause, 10*time.Millisecond) {
@@ -83,12 +84,13 @@ func trueWithin(d time.Duration, ok func() bool, servers ...*goredis.Client) boo
 	return true
 }
 
-// arrivesWithin reports whether a buffered channel has an element promptly, and leaves it there.
+// arrivesWithin reports whether a buffered channel gets an element within d, as trueWithin measures
+// it. It leaves the element there.
 func arrivesWithin[T any](d time.Duration, from <-chan T, servers ...*goredis.Client) bool {
 	return trueWithin(d, func() bool { return len(from) > 0 }, servers...)
 }
 
-// mustReturnWithin makes a call and fails the test unless it returns promptly.
+// mustReturnWithin makes a call, and fails the test unless the call returns within d.
 func mustReturnWithin(t *testing.T, what string, d time.Duration, call func() error, servers ...*goredis.Client) error {
 	t.Helper()
 	answer := make(chan error, 1)
@@ -99,18 +101,18 @@ func mustReturnWithin(t *testing.T, what string, d time.Duration, call func() er
 	return <-answer
 }
 
-// patientOptions are go-redis's defaults, but for time-outs that outlast a stall.
+// patientOptions returns go-redis's defaults, but with time-outs that outlast a stall.
 func patientOptions(addr string) *goredis.Options {
 	return &goredis.Options{Addr: addr, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
-// patientClusterOptions is the same for a cluster.
+// patientClusterOptions is like patientOptions, for a cluster.
 func patientClusterOptions(addrs ...string) *goredis.ClusterOptions {
 	return &goredis.ClusterOptions{Addrs: addrs, DialTimeout: redistest.Patience, ReadTimeout: redistest.Patience}
 }
 
-// defaultClient is a patient client with go-redis's other defaults: it sends again what got no
-// answer, and ignores the end of a context.
+// defaultClient returns a client with long time-outs and go-redis's other defaults: it repeats a
+// request that got no answer, and ignores the end of a context.
 func defaultClient(t *testing.T, addr string, edits ...func(*goredis.Options)) *goredis.Client {
 	t.Helper()
 	o := patientOptions(addr)
@@ -127,13 +129,14 @@ func newBackend(t *testing.T, c goredis.UniversalClient) *redis.Backend {
 	return newQuietBackend(t, c, redis.Options{})
 }
 
-// newUnorderedBackend is a backend whose waiters get hints.
+// newUnorderedBackend returns a backend with Options.Unordered, whose waiters get hints.
 func newUnorderedBackend(t *testing.T, c goredis.UniversalClient) *redis.Backend {
 	t.Helper()
 	return newQuietBackend(t, c, redis.Options{Unordered: true})
 }
 
-// newQuietBackend is a backend that logs nothing. It leaves the client open.
+// newQuietBackend returns a backend that logs nothing. The test's cleanup closes the backend, but
+// leaves the client open.
 func newQuietBackend(t testing.TB, c goredis.UniversalClient, o redis.Options) *redis.Backend {
 	t.Helper()
 	o.Logger = slog.New(slog.DiscardHandler)
@@ -155,8 +158,8 @@ func mustClose(t testing.TB, b redis.Closer) {
 	}
 }
 
-// relaxForMiniredis allows for miniredis, which may end a key early by as long as the test's process
-// stalls. It gets long terms, and its expiries are checked only if there is no real server.
+// relaxForMiniredis allows for miniredis, which may end a key early by as long as the test's
+// process stalls. It gets long terms, and its expiries are checked only if there is no real server.
 func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.Harness {
 	if f == redistest.Miniredis {
 		h.NoExpiry = !slices.Contains(redistest.Flavours(), redistest.Miniredis)
@@ -165,7 +168,7 @@ func relaxForMiniredis(h conformance.Harness, f redistest.Flavour) conformance.H
 	return h
 }
 
-// newLease is one attempt from now on.
+// newLease returns a lease for a new attempt, with a random owner and the current time as Start.
 func newLease(key string, ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: key, Owner: crand.Text(), TTL: ttl, Start: time.Now()}
 }
@@ -199,7 +202,7 @@ func retryWhileUnknown(t *testing.T, call func() error) error {
 	}
 }
 
-// mustAcquireRetrying acquires, over and over while the outcome is unknown.
+// mustAcquireRetrying acquires a lease, and retries while the outcome is unknown.
 func mustAcquireRetrying(t *testing.T, b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	var got backend.Lease
@@ -222,7 +225,7 @@ func demote(t *testing.T, c *goredis.Client) {
 	}
 }
 
-// ownerOf is whose a lock is on a server, whether or not somebody waits for it.
+// ownerOf returns the owner of a lock on a server, without the mark.
 func ownerOf(c goredis.Cmdable, key string) string {
 	return strings.TrimPrefix(c.Get(context.Background(), key).Val(), redis.Unawaited)
 }
@@ -237,7 +240,7 @@ func lockKeys(t *testing.T, c goredis.Cmdable) []string {
 	return slices.DeleteFunc(keys, func(k string) bool { return strings.HasPrefix(k, "distmutex:") })
 }
 
-// eventually waits for what must come soon, and says so if it does not.
+// eventually polls until ok returns true, and fails the test if that takes over a minute.
 func eventually(t *testing.T, what string, ok func() bool) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(2 * time.Millisecond) {

@@ -20,8 +20,8 @@ type Closer interface {
 	Close(ctx context.Context) error
 }
 
-// ErrClientCertificate is in the error of Open if a server demands a TLS client certificate, and
-// Options.TLS has none.
+// ErrClientCertificate is wrapped by the error of Open if a server demands a TLS client
+// certificate, and Options.TLS has none.
 var ErrClientCertificate = client.ErrClientCertificate
 
 // Open makes a client for each URL and returns a backend that uses them: a *Backend for one URL, a
@@ -45,8 +45,8 @@ var ErrClientCertificate = client.ErrClientCertificate
 // failover can lose locks that were granted. See Options.Quarantine.
 //
 // Open checks each server, until ctx ends. It fails if a server refuses the client, has no valid
-// certificate, is a replica, or evicts keys in a quorum or with Quarantine. An unavailable server is
-// not an error, since it may be up by the time it is needed.
+// certificate, is a replica, or evicts keys in a quorum or with Quarantine. An unavailable server
+// is not an error, since it may be up by the time it is needed.
 //
 // Open returns a *backend.InvalidError if there is no URL or a URL is invalid. Errors never contain
 // a password.
@@ -123,7 +123,8 @@ func openOne(ctx context.Context, c *client.Client, o *Options) (*Backend, error
 	return b, err
 }
 
-// checkServers returns an error if a server, or a primary of a cluster, is unfit.
+// checkServers returns an error if the server, or any primary of a cluster, is unfit to store
+// locks.
 func (b *Backend) checkServers(ctx context.Context) error {
 	var err error
 	if b.server.Sharded() {
@@ -161,10 +162,12 @@ func (b *Backend) checkServer(ctx context.Context) error {
 	return err
 }
 
-// checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only logs a warning.
+// checkAtOpen returns an error if the server can't be used. If the server can't be reached, it only
+// logs a warning.
 func (b *Backend) checkAtOpen(ctx context.Context) error {
 	b.fitnessChecked.Store(true)
-	// Check without the guard. The guard would write a marker, and a later DeclareNew would then fail.
+	// Check without the guard. The guard would write a marker, and a later DeclareNew would then
+	// fail.
 	err := b.checkServers(ctx)
 	if err == nil {
 		return nil

@@ -13,8 +13,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// misjoinedParam matches one of setParam's parameters that follows a wrong separator, such as &amp; or a second
-// question mark. go-redis would take the parameter for a part of another value, and the locks would be unguarded.
+// misjoinedParam matches one of setParam's parameters that follows a wrong separator, such as &amp;
+// or a second question mark. go-redis would take the parameter for a part of another value, and the
+// locks would be unguarded.
 var misjoinedParam = regexp.MustCompile(`(?i)[^&_](quarantine|replicas|max[_-]?ttl)=`)
 
 // withParams returns a copy of o with the options that urls set, and urls without those parameters.
@@ -25,7 +26,7 @@ func (o *Options) withParams(urls []string) (*Options, []string, error) {
 	}
 	urls = slices.Clone(urls)
 	for i, u := range urls {
-		urls[i] = strings.Clone(u) // the client keeps parts of it
+		urls[i] = strings.Clone(u) // the client keeps substrings of the URL
 		base, query, _ := strings.Cut(strings.TrimSpace(u), "?")
 		if match := misjoinedParam.FindStringSubmatch(query); match != nil {
 			return nil, nil, invalidParam(i, match[1], errors.New("is not separated from the one before by &"))
@@ -64,8 +65,8 @@ func invalidURL(i int, reason string) error {
 	return &backend.InvalidError{Field: fmt.Sprintf("urls[%d]", i), Reason: reason}
 }
 
-// setParam sets the option of a parameter, and reports whether name is such a parameter. Its error does not repeat
-// the value, which may be a piece of a password.
+// setParam sets the option that the URL parameter name stands for, and reports whether there is
+// such an option. Its error does not repeat the value, which may be a piece of a password.
 func (o *Options) setParam(name, value string) (known bool, err error) {
 	switch name {
 	case "quarantine":
@@ -90,8 +91,8 @@ func (o *Options) setParam(name, value string) (known bool, err error) {
 	return false, nil
 }
 
-// setOnce sets an option. It refuses to change an option that is set already, since either value may be the one
-// that keeps locks safe.
+// setOnce sets an option. It refuses to change an option that is set already, since either value
+// may be the one that keeps locks safe.
 func setOnce[T comparable](option *T, value T) error {
 	var unset T
 	if *option != unset && *option != value {

@@ -26,7 +26,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// openPatiently opens a backend that waits out a stall of the machine, unless the test sets time-outs.
+// openPatiently opens a backend that waits out a stall of the machine, unless the test sets
+// time-outs.
 func openPatiently(t *testing.T, o *redis.Options, urls ...string) (redis.Closer, error) {
 	t.Helper()
 	o, urls = new(*cmp.Or(o, new(redis.Options))), slices.Clone(urls)
@@ -136,8 +137,8 @@ func TestOpenRefusesWrongURLsWithoutTheirPasswords(t *testing.T) {
 	}
 }
 
-// What is wrong is said of the two commonest mistakes: an address without a
-// scheme, and a list in one string.
+// The error explains the two commonest mistakes: an address without a scheme, and a list in one
+// string.
 func TestOpenSaysWhatIsWrongWithAURL(t *testing.T) {
 	t.Parallel()
 	for u, want := range map[string]string{
@@ -157,7 +158,7 @@ func FuzzURLErrorsHaveNoPassword(f *testing.F) {
 	f.Add("%", "host")
 	f.Add("a/b?c#d@e:f", "[::1]:0")
 	f.Fuzz(func(t *testing.T, password, rest string) {
-		marked := "\u00b6" + password // what no sentence of ours has by chance
+		marked := "\u00b6" + password // no error message has this character by chance
 		for _, u := range []string{"redis://u:" + marked + "@" + rest, "unix://u:" + url.QueryEscape(marked) + "@/" + rest, marked + rest,
 			"redis+cluster://u:" + marked + "@" + rest, "redis+sentinel://u:" + marked + "@" + rest + "/locks", "redis+sentinel://u@" + rest + "/" + marked + "/x"} {
 			c, err := client.FromURL(u, nil)
@@ -170,7 +171,7 @@ func FuzzURLErrorsHaveNoPassword(f *testing.F) {
 	})
 }
 
-// An outage at the start is none of Open's business; a server that says no is.
+// Open succeeds while the server is down, but fails if the server answers and is unfit.
 func TestOpenAcceptsAnOutageButNotAnUnfitServer(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
@@ -280,7 +281,7 @@ func TestServerThatEvictsIsWarnedOfOnce(t *testing.T) {
 	}, "--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru")
 }
 
-// logBuffer is a buffer for several goroutines.
+// logBuffer is a buffer that is safe for concurrent use.
 type logBuffer struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -298,8 +299,7 @@ func (l *logBuffer) String() string {
 	return l.b.String()
 }
 
-// A URL that leads to a server of another kind than its scheme says is an error with the
-// right scheme.
+// If a URL's scheme does not match the kind of server, the error names the right scheme.
 func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -324,7 +324,8 @@ func TestOpenNamesTheRightKindOfURL(t *testing.T) {
 	})
 }
 
-// What surrounds a URL in a file or a secret does not matter, and a time-out of zero is none.
+// White space around a URL, as from a file or a secret, is ignored. A time-out of zero means no
+// time-out.
 func TestURLWithSpaceAroundItAndWithoutTimeout(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for _, u := range []string{" redis://" + s.Addr + "/0\n", "redis://" + s.Addr + "?dial_timeout=0", "redis://" + s.Addr + "?dial_timeout=0&read_timeout=0\r\n"} {
@@ -338,7 +339,8 @@ func TestURLWithSpaceAroundItAndWithoutTimeout(t *testing.T) {
 	})
 }
 
-// The first call through a program's own client says as much as Open does, in the words of go-redis.
+// The first call through a program's own client gives the same advice as Open, in terms of
+// go-redis's options.
 func TestFirstErrorNamesTheRightKindOfClient(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -421,7 +423,8 @@ func TestFirstErrorDoesNotBypassTheClientsDialer(t *testing.T) {
 	})
 }
 
-// firstErrors returns the error of the first call on the result of each constructor that takes a client.
+// firstErrors passes c to each constructor that takes a client, and makes one call on each result.
+// It returns the errors by the constructor's name.
 func firstErrors(t *testing.T, c goredis.UniversalClient) map[string]error {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}

@@ -93,8 +93,8 @@ func TestOpenWithTLSOptions(t *testing.T) {
 	})
 }
 
-// Open trusts the system's authorities. So the program runs again in a process
-// that has another authority for the system's.
+// Open trusts the system's authorities. So the test runs itself in a child process, in which the
+// test's authority replaces them.
 func TestOpenVerifiesCertificates(t *testing.T) {
 	if u := os.Getenv("REDIS_TEST_TLS_URL"); u != "" {
 		b, err := openPatiently(t, nil, u)
@@ -119,7 +119,8 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 		o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
 		for _, u := range []string{u, u + "?dial_timeout=2s", strings.Replace(u, "rediss", "rediss+cluster", 1), "rediss+sentinel://:p%40ss@localhost:" + port + "/locks"} {
 			var err error
-			eventually(t, "the server is reached", func() bool { // one that is too slow is no error
+			// Retry, since Open returns no error for a server that answers too slowly.
+			eventually(t, "the server is reached", func() bool {
 				_, err = openPatiently(t, o, u)
 				return err != nil
 			})
@@ -141,7 +142,7 @@ func TestOpenVerifiesCertificates(t *testing.T) {
 	})
 }
 
-// killIdleConns has the server close all connections while nobody calls.
+// killIdleConns makes the server close all connections while no call is in progress.
 func killIdleConns(t *testing.T, u string) {
 	t.Helper()
 	c, err := client.FromURL(u, nil)

@@ -17,7 +17,8 @@ import (
 //	scripted     all others: a release wakes all waiters, and the fastest gets the lock
 //	plain        Options.Plain: no scripts, and nothing is stored but the lock (protocol_plain.go)
 //
-// With each of the first four protocols, a further protocol, readers, serves the leases with Reader (protocol_readers.go).
+// With each of the first four protocols, a further protocol, readers, serves the leases with Reader
+// (protocol_readers.go).
 //
 // The protocols send these scripts of the folder lua, each in one request:
 //
@@ -32,13 +33,14 @@ import (
 //
 // The value of a lock is its owner, prefixed with a mark that the first waiter removes. While the
 // mark is there, native commands replace release, pass and reserve on servers that have them
-// (protocol_native.go), unless a caller has just waited for the key (protocol_contended.go). Locking and unlocking a
-// free key thus takes two round trips (script_keys.go names the keys):
+// (protocol_native.go), unless a caller has just waited for the key (protocol_contended.go).
+// Locking and unlocking a free key thus takes two round trips (script_keys.go names the keys):
 //
 //	EVALSHA acquire       checks the tombstones, sets the lock, and the counter to the token
 //	DELEX key IFEQ value  on Redis 8.4; DELIFEQ on Valkey 9; before those, EVALSHA pass
 //
-// With Options.Unsharded, goroutines that call at the same time share the scripts for many locks (script_batch.go).
+// With Options.Unsharded, goroutines that call at the same time share the scripts for many locks
+// (script_batch.go).
 type protocol interface {
 	// value returns the string that is stored at the key while the lease holds it.
 	value(l backend.Lease) *secretArg
@@ -49,8 +51,8 @@ type protocol interface {
 	// renew restarts the term.
 	renew(ctx context.Context, held backend.Lease) (reply, error)
 
-	// release gives up a lease, or an attempt that may still be granted. A late acquire of the same owner is
-	// refused for the duration tombstone; zero leaves no tombstone.
+	// release gives up a lease, or an attempt that may still be granted. tombstone is how long the
+	// server then refuses a late acquire by the same owner; zero leaves no tombstone.
 	release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error)
 
 	// wait returns a hint or a grant. With an error, the returned lease has a Key if another owner
@@ -61,17 +63,21 @@ type protocol interface {
 	inspect(ctx context.Context, key string) (backend.Inspection, error)
 }
 
-// scripted uses scripts, and wakes all waiters when a lock is released. The protocols handoff and
-// ticketQueue embed it. Each of its methods follows the method of Backend in the file of its verb.
+// scripted is the basic protocol with scripts. It wakes all waiters when a lock is released. The
+// protocols handoff and ticketQueue embed it. Its methods are in the verb_*.go files, each after
+// the matching method of Backend.
 type scripted struct {
 	*server
-	guard  *guard.Guard // nil if the server is never quarantined
-	hinted bool         // it is a part of the protocol hinted, and uses that protocol's queue
+	guard *guard.Guard // nil if the server is never quarantined
+
+	// hinted is true if this value is part of the hinted protocol, and so uses that protocol's
+	// queue.
+	hinted bool
 }
 
-// ticketQueueKeys returns the keys of a lock's queue and turn. The protocol hinted uses other keys than a
-// quorum does. Readers of earlier versions don't queue where hinted is used, and would yield for ever to
-// waiters under a quorum's keys.
+// ticketQueueKeys returns the keys of a lock's queue and turn. The hinted protocol and a quorum use
+// different keys. On the servers where hinted is used, readers of earlier versions don't join the
+// queue, and would yield for ever to waiters that they found under a quorum's keys.
 func (s scripted) ticketQueueKeys(key string) (queue, turn string) {
 	if s.hinted {
 		return waitersKey(key), nextKey(key)

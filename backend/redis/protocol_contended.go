@@ -9,19 +9,20 @@ const (
 	// contentionLife is how long a Backend remembers what it has seen of a contended key.
 	contentionLife = time.Second
 
-	// maxGrantRoundTrip is the longest round trip after which the server's time in a grant is kept. A ticket that a
-	// later call makes from that time is at most this much too early.
+	// maxGrantRoundTrip is the longest round trip for which noteGrant keeps the server's time. A
+	// ticket that a later call makes from that time is at most this much too early.
 	maxGrantRoundTrip = 10 * time.Millisecond
 
 	// maxContendedKeys bounds the keys that a Backend remembers.
 	maxContendedKeys = 256
 )
 
-// contendedKeys remembers the keys for which an attempt was refused a moment ago, or had to wait. That saves two
-// requests: a waiter takes its ticket from the clock in an attempt's reply, and a release after a wait leaves out
-// the native command, which fails if somebody else waits. Exclusion does not depend on either shortcut.
+// contendedKeys remembers the keys for which a caller was recently refused or had to wait. That
+// saves two requests. A waiter makes its ticket from the server's time in the reply to its attempt.
+// And a release after a wait skips the native command, which fails if somebody else waits.
+// Exclusion does not depend on either shortcut.
 type contendedKeys struct {
-	life time.Duration // contentionLife; tests lengthen it
+	life time.Duration // equals contentionLife, unless a test lengthens it
 
 	mu   sync.Mutex
 	keys map[string]contention
@@ -29,13 +30,13 @@ type contendedKeys struct {
 
 // contention is what a Backend has seen of one key.
 type contention struct {
-	serverTime time.Time // the server's clock in the latest reply; zero if that is of no use
+	serverTime time.Time // the time in the latest reply; zero if it is unusable
 	readAt     time.Time // when that reply arrived
 	waitedAt   time.Time // when a caller last waited for the key
 }
 
-// noteClock records the server's clock in a reply. A refusal's clock always serves the wait that follows it:
-// however late the reply is, that time is not before the caller's arrival.
+// noteClock records the server's time from a reply. The time in a refusal is always usable for the
+// wait that follows: however late the reply is, that time is not before the caller's arrival.
 func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	c.update(key, func(k *contention) {
 		k.serverTime = clock
@@ -43,8 +44,9 @@ func (c *contendedKeys) noteClock(key string, clock time.Time) {
 	})
 }
 
-// noteGrant keeps the server's time from a grant that was asked for at start, for the ticket of a next call that
-// begins with Wait. It drops the time of a slow reply, which would put that call ahead of earlier waiters.
+// noteGrant records the server's time from a grant that was requested at start. If the next call
+// begins with Wait, it makes its ticket from that time. noteGrant drops the time if the reply was
+// slow, since the ticket would put that call ahead of earlier waiters.
 func (c *contendedKeys) noteGrant(key string, clock, start time.Time) {
 	if time.Since(start) > maxGrantRoundTrip {
 		clock = time.Time{}
@@ -61,7 +63,8 @@ func (c *contendedKeys) update(key string, change func(*contention)) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.keys == nil || len(c.keys) >= maxContendedKeys {
-		c.keys = make(map[string]contention) // a key that is still contended is soon noted again
+		// Start with an empty map. A key that is still contended is soon added again.
+		c.keys = make(map[string]contention)
 	}
 	k := c.keys[key]
 	change(&k)
@@ -80,8 +83,8 @@ func (c *contendedKeys) wasAwaited(key string) bool {
 	return !waitedAt.IsZero() && time.Since(waitedAt) < c.life
 }
 
-// serverNow returns the present time of the key's primary in microseconds, or zero if no recent reply has shown
-// it. The result is early by the time that the reply took to arrive.
+// serverNow returns the present time of the key's primary in microseconds, or zero if no recent
+// reply has shown it. The result is early by the time that the reply took to arrive.
 func (c *contendedKeys) serverNow(key string) int64 {
 	k := c.get(key)
 	if k.serverTime.IsZero() || time.Since(k.readAt) >= c.life {

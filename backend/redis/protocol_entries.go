@@ -11,16 +11,17 @@ import (
 // failedReleaseLife is the time for which an entry is remembered after its Release failed.
 const failedReleaseLife = time.Hour
 
-// abandonedEntries tracks the queue entries of waiters that have given up, until a Release removes them.
+// abandonedEntries tracks the queue entries of waiters that have given up, until a Release removes
+// them.
 type abandonedEntries struct {
 	mu             sync.Mutex
 	byOwner        map[ownerID]queueEntry
-	failedReleases map[string]backend.Lease // the leases whose Release failed, by their waiter's ID
+	failedReleases map[string]backend.Lease // the leases whose Release failed, by waiter ID
 }
 
 // queueEntry is a waiter's entry in the queue of a lock.
 type queueEntry struct {
-	waiterID string // the waiter's ID
+	waiterID string
 	text     string
 }
 
@@ -68,7 +69,8 @@ func (e *abandonedEntries) noteFailedRelease(l backend.Lease) {
 	})
 }
 
-// failedRelease returns the lease of an entry that may still be in the queue.
+// failedRelease returns the lease of the waiter id if its Release has failed, so that its entry may
+// still be in the queue.
 func (e *abandonedEntries) failedRelease(id string) (backend.Lease, bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

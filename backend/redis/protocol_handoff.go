@@ -15,19 +15,20 @@ import (
 )
 
 const (
-	// passedTerm bounds the term of a lock that is passed to a waiter. A dead waiter delays the others by this
-	// long; a live waiter renews for its full term.
+	// passedTerm bounds the term of a lock that a release passes to a waiter. A dead waiter delays
+	// the others by this long; a live waiter renews for its full term.
 	passedTerm = 2 * time.Second
 
 	queueLife = time.Minute // how long a queue lasts after a waiter last joined, polled or was put back
 )
 
-// handoff keeps the waiters of a single server in a hand-off queue: a release passes the lock to the
-// first waiter in the same step. The stored key of this queue is named "line".
+// handoff is the protocol for a single server. It keeps the waiters in a hand-off queue: a release
+// passes the lock to the first waiter in the same step. The stored key of this queue is named
+// "line".
 type handoff struct {
 	scripted
 	entries             abandonedEntries
-	releaseInBackground func(backend.Lease) // Backend.releaseInBackground
+	releaseInBackground func(backend.Lease) // set to Backend.releaseInBackground
 }
 
 // wait joins the queue and waits for a grant, which arrives as a message. The grant's term counts
@@ -39,9 +40,9 @@ func (h *handoff) wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	})
 }
 
-// waitInQueue waits in the hand-off queue until the caller has the lock. The caller's entry tells a release to pass
-// the lock to nextOwner. waitInQueue calls join for each request. A reader is only notified by a message, and gets
-// its grant from the next request.
+// waitInQueue waits in the hand-off queue until the caller has the lock. The caller's entry tells a
+// release to pass the lock to nextOwner. waitInQueue calls join for each request. A reader is only
+// notified by a message, and gets its grant from the next request.
 func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner string, join func(entry string, joinedAt int64) (reply, error)) (seen backend.Lease, err error) {
 	id := newWaiterID()
 	w, err := h.listenInQueue(ctx, h.subscribers.main, want.Key, id)
@@ -62,7 +63,8 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 	joinedAt := backend.RankOf(want.Ticket)
 	ask := func() (reply, error) {
 		if !w.Live() {
-			// Ask without joining the queue. The waiter is not subscribed, so a release would take it for dead.
+			// Ask without joining the queue. The waiter is not subscribed, so a release would take
+			// it for dead.
 			return join("", joinedAt)
 		}
 		r, err := join(entry, joinedAt)
@@ -108,8 +110,8 @@ func (h *handoff) waitInQueue(ctx context.Context, want backend.Lease, nextOwner
 	}
 }
 
-// mayHaveArrived reports whether the server has got, or may still get, the request of a waiter that
-// has just returned err.
+// mayHaveArrived reports whether a waiter's request, which has just returned err, has reached the
+// server or may still reach it.
 func (h *handoff) mayHaveArrived(want backend.Lease, err error) bool {
 	return err == nil || client.IsReply(err) || h.owners.state(want).strayAcquire
 }
@@ -119,9 +121,10 @@ type unsentWaitError struct{ error }
 
 func (e unsentWaitError) Unwrap() error { return e.error }
 
-// trustsGrant reports whether a message can grant want. Otherwise the message is only a hint to ask again. That is
-// so for a reader; on a cluster, where an earlier version of lua/pass.lua may send grants to several waiters; and
-// with Options.Quarantine, since a release does not check for a quarantine.
+// trustsGrant reports whether a message can grant want. Otherwise the message is only a hint to ask
+// again. That is so for a reader; on a cluster, where an earlier version of lua/pass.lua may send
+// grants to several waiters; and with Options.Quarantine, since a release does not check for a
+// quarantine.
 func (h *handoff) trustsGrant(want backend.Lease) bool {
 	return !want.Reader && !h.InCluster() && h.quarantine == nil
 }
@@ -137,16 +140,16 @@ func (h *handoff) join(ctx context.Context, want backend.Lease, entry string, jo
 	})
 }
 
-// newWaiterID returns a random number below 2^53, which identifies a waiter in the messages to its inbox. The
-// number comes from the operating system, since a copy of a running machine has the same inbox and the same state
-// of its random generators.
+// newWaiterID returns a random number below 2^53, which identifies a waiter in the messages to its
+// inbox. The number comes from the operating system, since a copy of a running machine has the same
+// inbox and the same state of its random generators.
 func newWaiterID() string {
 	var random [8]byte
 	crand.Read(random[:])
 	return strconv.FormatUint(binary.NativeEndian.Uint64(random[:])>>11, 10)
 }
 
-// handoffKeys returns the keys with which the scripts of the hand-off queue begin.
+// handoffKeys returns the first KEYS of the scripts that use the hand-off queue.
 func handoffKeys(key string) []string {
 	return []string{key, counterKey(key), tombstonesKey(key), handoffKey(key)}
 }
@@ -155,11 +158,11 @@ func handoffKeys(key string) []string {
 type grant struct {
 	token     backend.Token
 	term      time.Duration
-	grantedAt int64 // by the server's clock, in microseconds
+	grantedAt int64 // the server's time in microseconds
 }
 
-// parseGrant returns the last grant among the messages. A grant's message has four numbers: the waiter's ID, the
-// token, the term in milliseconds and the time of the grant.
+// parseGrant returns the last grant among the messages. A grant's message has four numbers: the
+// waiter's ID, the token, the term in milliseconds and the time of the grant.
 func parseGrant(told []wake.Message) (g grant) {
 	for _, m := range told {
 		words := strings.Fields(m.Text)
@@ -179,10 +182,13 @@ func parseGrant(told []wake.Message) (g grant) {
 	return g
 }
 
-// lease returns the lease of a grant, and whether it is still valid. sent is the local time at which the last
-// request left, and read is the server's time in its reply. The grant has the server's time too. Adding the
-// difference of the server's times, less the drift, to sent gives a local time before the grant, even if the grant
-// is older than the reply. A result in the future means that a clock was set or this machine was suspended.
+// lease converts the grant to a lease, and reports whether the lease is still valid. sent is the
+// local time at which the last request left, and serverTime is the server's time in the reply to
+// it.
+//
+// The lease starts at sent, plus the time from serverTime to the grant, minus the clock drift. That
+// is a local time before the grant, even if the grant is older than the reply. A start in the
+// future means that a clock was set or this machine was suspended.
 func (g grant) lease(want backend.Lease, sent, serverTime time.Time) (got backend.Lease, ok bool) {
 	between := time.UnixMicro(g.grantedAt).Sub(serverTime)
 	now := time.Now()
@@ -195,9 +201,9 @@ func (g grant) lease(want backend.Lease, sent, serverTime time.Time) (got backen
 // release passes the lock to the first waiter, or leaves the queue.
 func (h *handoff) release(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (reply, error) {
 	entry := h.entries.textOf(held)
-	// Try the cheap release only if the token is the time of the request, which is usual for a lock that was free.
-	// Otherwise the lock was passed to this holder, or was renewed since. Others may then be waiting, and the
-	// script finds that out.
+	// Try the cheap release only if the token is the time of the request, which is usual for a lock
+	// that was free. Otherwise the lock was passed to this holder, or was renewed since. Others may
+	// then be waiting, and the script finds that out.
 	if held.Token == backend.Token(held.Start.UnixMicro()) && entry == "" {
 		done, err := h.releaseUnawaited(ctx, held, value, tombstone)
 		if done || err != nil {
@@ -208,7 +214,8 @@ func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret
 		tombstone.Milliseconds(), wakeChannel(held.Key), &secretArg{owner: entry},
 		passedTerm.Milliseconds(), (h.maxTTL + heldCounterMargin).Milliseconds(), queueLife.Milliseconds(), h.keepCounter.Milliseconds())
 	if err != nil && strings.Contains(err.Error(), "WRONGTYPE") { // Redis 6 puts other words before WRONGTYPE
-		// Another program wrote to the queue or the counter. Release the lock without passing it on.
+		// Another program wrote to the queue or the counter. Release the lock without passing it
+		// on.
 		value.noteAnswered()
 		r, err = h.releaseByScript(ctx, held, value, tombstone)
 	}
@@ -216,8 +223,8 @@ func (h *handoff) release(ctx context.Context, held backend.Lease, value *secret
 	return r, err
 }
 
-// noteRelease forgets the queue entry of a lease after its release. If the release has failed with err, it keeps the
-// entry for releaseUnclaimed.
+// noteRelease forgets the queue entry of a lease after its release. If the release has failed with
+// err, it keeps the entry for releaseUnclaimed.
 func (h *handoff) noteRelease(held backend.Lease, err error) {
 	if err == nil {
 		h.entries.remove(held)
@@ -226,8 +233,8 @@ func (h *handoff) noteRelease(held backend.Lease, err error) {
 	}
 }
 
-// releaseUnclaimed releases a lock that was passed to a waiter that had left but could not be removed from the
-// queue. Otherwise all other waiters would wait until the term of that grant ends.
+// releaseUnclaimed releases a lock that was passed to a departed waiter whose entry could not be
+// removed from the queue. Otherwise all other waiters would wait until the term of that grant ends.
 func (h *handoff) releaseUnclaimed(m wake.Message) {
 	id, _, _ := strings.Cut(m.Text, " ")
 	if stray, ok := h.entries.failedRelease(id); ok {

@@ -40,7 +40,7 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 			t.Fatal("a server that is down was left")
 		}
 		b.start()
-		three := newBackend(t, join().client(t)) // with no connection that has broken
+		three := newBackend(t, join().client(t)) // a new client has no broken connection
 		var told time.Time
 		waited := make(chan error, 1)
 		go func() {
@@ -49,7 +49,7 @@ func TestWaiterWhoCouldNotLeaveCostsARoundTrip(t *testing.T) {
 			waited <- err
 		}()
 		time.Sleep(time.Second)
-		retryWhileUnknown(t, func() error { return two.Renew(t.Context(), holder) }) // all are connected again
+		retryWhileUnknown(t, func() error { return two.Renew(t.Context(), holder) }) // wait until the holder has reconnected
 		released := time.Now()
 		if err := two.Release(t.Context(), holder); err != nil {
 			t.Error(err)
@@ -70,14 +70,16 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
 		b := newBackend(t, s.Client())
-		inbox := c.Subscribe(ctx, "distmutex:1:wake:dead") // it dies only afterwards, or its entry would be dropped
+		// Keep the dead waiter's inbox subscribed for now, or its entry would be dropped.
+		inbox := c.Subscribe(ctx, "distmutex:1:wake:dead")
 		defer inbox.Close()
 		if _, err := inbox.Receive(ctx); err != nil {
 			t.Fatal(err)
 		}
 		for verb, pass := range map[string]func(held backend.Lease){
 			"release": func(held backend.Lease) { mustRelease(t, b, held) },
-			"wait": func(backend.Lease) { // the lock is free, and not for whoever comes last
+			// The lock is free, but a newcomer has to pass it to the first waiter.
+			"wait": func(backend.Lease) {
 				c.Del(ctx, "k")
 				_, err := b.Wait(ctx, newLease("k", time.Second))
 				wantCause(t, "wait", err, "token counter")
@@ -86,7 +88,7 @@ func TestHandoffQueueExpiresAfterAWaiterIsPutBack(t *testing.T) {
 			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			c.ZAdd(ctx, redis.HandoffKey("k"), goredis.Z{Score: 1, Member: "7 distmutex:1:wake:dead 20000 0 nobody"})
 			c.Expire(ctx, redis.HandoffKey("k"), time.Minute)
-			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute) // so nothing is granted
+			c.Set(ctx, redis.CounterKey("k"), "none", time.Minute) // a malformed counter prevents any grant
 			pass(held)
 			if left := c.PTTL(ctx, redis.HandoffKey("k")).Val(); left <= 0 || left > time.Minute {
 				t.Errorf("%s: the queue ends after %v, want a minute at most", verb, left)
@@ -155,8 +157,8 @@ func TestReleaseSurvivesASideKeyOfTheWrongType(t *testing.T) {
 	})
 }
 
-// A virtual machine may be restored twice from one snapshot. What its processes lock
-// after that, each does for itself, though both hear all that either is told.
+// A virtual machine may be restored twice from one snapshot. Both copies of a process then receive
+// each other's messages, but each must accept only its own grants.
 func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, other := s.Client(), newBackend(t, s.Client())
@@ -177,9 +179,9 @@ func TestCopiesOfAProcessTakeOnlyTheirOwnLocks(t *testing.T) {
 	})
 }
 
-// The address of a server leads to its replica now, which was promoted, and the old
-// primary lives on as a replica of that. Who still listens there hears of no grant,
-// since the primary counts only its own listeners; and soon listens to the primary.
+// A replica is promoted and takes over the address, and the old primary becomes its replica. A
+// waiter that is still subscribed at the old primary gets no grant, since the new primary counts
+// only its own subscribers. The waiter soon subscribes at the new primary.
 func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -220,7 +222,7 @@ func TestWaiterSubscribedAtAReplicaGetsNoGrant(t *testing.T) {
 	})
 }
 
-// withDialTarget makes a client whose address leads to another from time to time.
+// withDialTarget returns an option that makes a client dial whichever address addr currently holds.
 func withDialTarget(addr *atomic.Value) func(*goredis.Options) {
 	return func(o *goredis.Options) {
 		o.Dialer = func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -229,7 +231,7 @@ func withDialTarget(addr *atomic.Value) func(*goredis.Options) {
 	}
 }
 
-// takeTurns waits for the lock, holds it for a moment, and so on.
+// takeTurns repeatedly waits for the lock, holds it for a moment and releases it, until ctx ends.
 func takeTurns(ctx context.Context, b *redis.Backend) {
 	for ctx.Err() == nil {
 		want := newLease("k", 20*time.Second)
@@ -240,13 +242,14 @@ func takeTurns(ctx context.Context, b *redis.Backend) {
 	}
 }
 
-// Who asks while it can't hear of a grant, as when the subscription is made anew, keeps
-// the place that it had.
+// A waiter that polls while it is not subscribed, as during a new subscription, keeps its place in
+// the queue.
 func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p, c := redistest.NewProxy(t, s.Addr), s.Client()
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
-		b.SetHeartbeat(time.Second) // a silent subscription lasts for two: in that time it asks
+		// A silent subscription lasts for two heartbeats, and the waiter polls in that time.
+		b.SetHeartbeat(time.Second)
 		held := mustAcquire(t, other, newLease("k", 20*time.Second))
 		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
@@ -255,7 +258,7 @@ func TestHandoffEntryOutlivesALostSubscription(t *testing.T) {
 		c.ClientKillByFilter(t.Context(), "type", "pubsub")
 		<-deaf
 		eventually(t, "both listen", func() bool { return b.Listening("k") && other.Listening("k") })
-		time.Sleep(100 * time.Millisecond) // those who were woken by that ask again
+		time.Sleep(100 * time.Millisecond) // let the waiters poll after resubscribing
 		mustRelease(t, other, held)
 		if ownerOf(c, "k") != first.Owner {
 			t.Fatal("the lock is not the first one's")

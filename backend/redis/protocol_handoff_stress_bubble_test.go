@@ -25,10 +25,10 @@ var (
 	firstBubbleSeed = flag.Uint64("bubble", 1, "the seed of the first")
 )
 
-// TestStormOverTheHandoffQueue in time that costs nothing: a simulated server, whose
-// clock is wrong within the drift, networks of which each piece of a stream is
-// late by itself, and everything else as it is. A seed makes the same faults;
-// which goroutine is first is for the scheduler to say.
+// This test is TestStormOverTheHandoffQueue in virtual time. The server is simulated, and its clock
+// is wrong within the allowed drift. The networks delay each chunk of a stream separately.
+// Everything else is the real code. The same seed gives the same faults, but the scheduler decides
+// the order of the goroutines.
 func TestStormInABubble(t *testing.T) {
 	effort.Long(t, "storms")
 	t.Parallel()
@@ -40,13 +40,13 @@ func TestStormInABubble(t *testing.T) {
 	}
 }
 
-// simServer is a server and the networks of those who use it.
+// simServer is a simulated server in a synctest bubble. Each of its clients has a simNetwork.
 type simServer struct {
 	random      *rand.Rand
 	server      *miniredis.Miniredis
 	began       time.Time
-	clockOffset time.Duration // the server's clock, at first
-	clockRate   float64       // of it
+	clockOffset time.Duration // how far the server's clock is ahead at first
+	clockRate   float64
 
 	mu   sync.Mutex
 	down bool
@@ -61,18 +61,18 @@ func newSimServer(t *testing.T, seed uint64) *simServer {
 	}
 	t.Cleanup(func() {
 		b.server.Close()
-		time.Sleep(time.Minute) // for what is on its way
+		time.Sleep(time.Minute) // let the data in flight arrive
 	})
 	return b
 }
 
-// clock is the server's.
+// clock returns the server's time.
 func (b *simServer) clock() time.Time {
 	since := time.Since(b.began)
 	return b.began.Add(b.clockOffset + time.Duration(float64(since)*b.clockRate))
 }
 
-// dial is a way to the server that nothing befalls.
+// dial returns a connection to the server that has no faults.
 func (b *simServer) dial() (net.Conn, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -87,8 +87,8 @@ func (b *simServer) dial() (net.Conn, error) {
 	return c, err
 }
 
-// runStorm lets fifteen clients in three processes contend while all kinds of things
-// befall them, and then in peace.
+// runStorm lets fifteen clients in three processes contend for a key, first under random faults and
+// then without faults.
 func (b *simServer) runStorm(t *testing.T) {
 	const lasts, calm = 30 * time.Second, 12 * time.Second
 	st := handoffStorm{longestWait: 6 * time.Second}
@@ -114,9 +114,9 @@ func (b *simServer) runStorm(t *testing.T) {
 	st.wantProgress(t, b.began.Add(lasts+calm/3), ctx)
 }
 
-// wantNothingLeft looks for what should have gone with those who waited.
+// wantNothingLeft checks that the lock and its queue are gone after all clients have left.
 func (b *simServer) wantNothingLeft(t *testing.T) {
-	time.Sleep(time.Second) // the last one's term may have to end
+	time.Sleep(time.Second) // let the last holder's term end
 	c := defaultClient(t, "127.0.0.1:0", func(o *goredis.Options) {
 		o.Dialer = func(context.Context, string, string) (net.Conn, error) { return b.dial() }
 	})
@@ -127,8 +127,8 @@ func (b *simServer) wantNothingLeft(t *testing.T) {
 	}
 }
 
-// wantProgress checks that with the faults over one hold followed the other, though some
-// are not released.
+// wantProgress checks that holds followed each other without long gaps after the faults ended,
+// although some holds are never released.
 func (st *handoffStorm) wantProgress(t *testing.T, last time.Time, ctx context.Context) {
 	end, _ := ctx.Deadline()
 	st.holds = append(st.holds, stormHold{granted: end})

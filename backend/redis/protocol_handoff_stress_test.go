@@ -19,13 +19,14 @@ import (
 
 var stormDuration = flag.Duration("storm", 2*time.Second, "how long TestStormOverTheHandoffQueue runs for each flavour")
 
-// handoffStorm is clients that contend for one key over a network that fails.
+// handoffStorm runs clients that contend for one key over a faulty network, and records their
+// holds.
 type handoffStorm struct {
-	longestWait time.Duration // of one who waits, at most
+	longestWait time.Duration // the limit of one wait
 
 	mu           sync.Mutex
 	holds        []stormHold
-	waitedGrants int // grants that were waited for
+	waitedGrants int // the number of grants that Wait returned
 }
 
 // stormHold is a hold as its client saw it.
@@ -34,8 +35,8 @@ type stormHold struct {
 	token                 backend.Token
 }
 
-// Whatever becomes of requests, answers and news, no two hold at once, from when
-// they were told to the end of validity, and tokens rise.
+// Whatever happens to requests, replies and notifications, tokens rise and no two holds overlap. A
+// hold counts from when the client learns of it to the end of its validity.
 func TestStormOverTheHandoffQueue(t *testing.T) {
 	effort.Long(t, "storms")
 	t.Parallel()
@@ -117,7 +118,7 @@ func (st *handoffStorm) runClient(ctx context.Context, b *redis.Backend) {
 			got.Start = want.Start
 		}
 		if err == nil && h.granted.Before(got.Until()) {
-			if rand.N(4) > 0 { // else it is over when its term is
+			if rand.N(4) > 0 { // otherwise hold until the term ends
 				sleepUnlessDone(ctx, rand.N(term/8))
 				h.ended = time.Now()
 			}
@@ -127,7 +128,7 @@ func (st *handoffStorm) runClient(ctx context.Context, b *redis.Backend) {
 			st.recordHold(h)
 			time.Sleep(time.Until(h.ended))
 		}
-		if err != nil || rand.N(8) > 0 { // else it dies
+		if err != nil || rand.N(8) > 0 { // otherwise act as a client that has died
 			late, cancel := context.WithTimeout(context.WithoutCancel(ctx), rand.N(time.Second))
 			_ = b.Release(late, want)
 			cancel()

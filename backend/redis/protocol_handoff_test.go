@@ -45,8 +45,8 @@ func (g waitResult) mustGrant(t *testing.T, want backend.Lease) backend.Lease {
 	return g.Lease
 }
 
-// Who waits gets the lock in the order of coming, whichever client it is of, with
-// tokens that rise; and it lasts when it is renewed.
+// Waiters get the lock in the order of their arrival, whichever client they use. Their tokens rise,
+// and their grants can be renewed.
 func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -76,7 +76,8 @@ func TestHandoffIsFirstComeFirstServed(t *testing.T) {
 	})
 }
 
-// A process that has gone is passed over in the same step.
+// A release skips the waiter of a process that has gone, and serves the next waiter in the same
+// step.
 func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -98,7 +99,8 @@ func TestHandoffPassesOverAProcessThatHasGone(t *testing.T) {
 	})
 }
 
-// One that listens and does nothing costs two seconds, as one that was stopped.
+// A process that is subscribed but does nothing, as if it were stopped, delays the next waiter by
+// two seconds.
 func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
@@ -120,8 +122,8 @@ func TestHandoffPassesOverAProcessThatIsStopped(t *testing.T) {
 	})
 }
 
-// Who missed the news, as its connection broke, has the lock all the same, or its
-// old place.
+// A waiter that misses a notification because its connection broke still gets the lock, or its old
+// place in the queue.
 func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
@@ -131,7 +133,7 @@ func TestHandoffEntryOutlivesTheConnection(t *testing.T) {
 		got := queueWaiter(t, b, c, want)
 		was := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()[0]
 		next := queueWaiter(t, other, c, behind)
-		c.ZRem(ctx, redis.HandoffKey("k"), was.Member) // as by a release while nobody listened
+		c.ZRem(ctx, redis.HandoffKey("k"), was.Member) // as a release does if nobody is subscribed
 		c.ClientKillByFilter(ctx, "type", "pubsub")
 		eventually(t, "it has its place again", func() bool {
 			entries := c.ZRangeWithScores(ctx, redis.HandoffKey("k"), 0, 0).Val()
@@ -191,7 +193,8 @@ func TestHandoffBesideClientsThatDoNotQueue(t *testing.T) {
 	})
 }
 
-// checkHandoffFloor passes a lock to one who asked for a token far ahead.
+// checkHandoffFloor checks that a hand-off respects a waiter's floor that is far above the last
+// token.
 func checkHandoffFloor(t *testing.T, b, other backend.Backend) {
 	held := mustAcquire(t, b, newLease("floor", 10*time.Second))
 	want := newLease("floor", 10*time.Second)
@@ -231,17 +234,17 @@ func checkEntryRemoved(t *testing.T, b backend.Backend, c *goredis.Client) {
 	mustRelease(t, b, held)
 }
 
-// What was passed counts from a moment that is surely before it was: by the
-// server's clock since its last answer, less the drift, from before that was asked
-// for. What a clock that was set says counts for nothing.
+// The term of a handed-off lock counts from a moment that is certainly before the grant: when the
+// last request was sent, plus the server's time from its reply to the grant, minus the drift. If a
+// clock was set in between, the grant is invalid.
 func TestHandedOffTermStartsBeforeTheGrant(t *testing.T) {
 	now := time.Now()
 	server := time.UnixMicro(1_800_000_000_000_000)
 	want := newLease("k", 10*time.Second)
 	for name, c := range map[string]struct {
-		sentAgo     time.Duration // since the question was sent
-		grantAfter  time.Duration // by the server's clock, from its answer to the grant
-		wantStart   time.Duration // after the question
+		sentAgo     time.Duration // the time since the request was sent
+		grantAfter  time.Duration // the server's time from its reply to the grant
+		wantStart   time.Duration // the time from the request to the lease's Start
 		wantInvalid bool
 	}{
 		"at once":                 {sentAgo: 5 * time.Millisecond, grantAfter: time.Millisecond, wantStart: -1010 * time.Microsecond},
@@ -264,7 +267,7 @@ func TestHandedOffTermStartsBeforeTheGrant(t *testing.T) {
 	}
 }
 
-// Whatever arrives in an inbox gives at most what a release passes on.
+// No message in an inbox can grant more than a real hand-off does.
 func FuzzNews(f *testing.F) {
 	for _, s := range []string{"1 77 2000 1800000000000000", "1 77 99999999999 1", "2 77 2000 1", "1 -1 2000 1", "", "1 0 0 0", strings.Repeat("9", 30) + " 1 1 1"} {
 		f.Add(s)
@@ -278,7 +281,7 @@ func FuzzNews(f *testing.F) {
 	})
 }
 
-// Who comes after the server's clock was set back is not ahead of those who wait.
+// A waiter that arrives after the server's clock was set back does not pass the earlier waiters.
 func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -303,7 +306,7 @@ func TestHandoffQueueOutlivesAClockThatIsSetBack(t *testing.T) {
 	})
 }
 
-// One lost answer, of a client that does not ask again by itself, costs no place.
+// One lost reply does not cost a waiter its place, even if the client does not retry by itself.
 func TestHandoffEntryOutlivesALostAnswer(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, c *goredis.Client, p *redistest.Proxy) {
 		b, other := newBackend(t, redistest.NewClient(t, p.Addr)), newBackend(t, s.Client())
@@ -311,7 +314,7 @@ func TestHandoffEntryOutlivesALostAnswer(t *testing.T) {
 		first, second := newLease("k", 20*time.Second), newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, c, first)
 		next := queueWaiter(t, other, c, second)
-		<-p.LoseReply(1, first.Owner) // when it asks again
+		<-p.LoseReply(1, first.Owner) // lose the reply to its next poll
 		mustRelease(t, other, held)
 		releaseShort(t, b, (<-got).mustGrant(t, first))
 		releaseShort(t, other, (<-next).mustGrant(t, second))

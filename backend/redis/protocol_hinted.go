@@ -12,28 +12,28 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// hinted orders the waiters where a key's primary can change: behind sentinels, on a cluster, on a Ring and through
-// a wrapper. It uses a ticketQueue, with tickets from that primary's clock. A message only tells the first waiter
-// to try for the lock, so a message that is lost, stale or miscounted can change the order of the waiters, but
-// can't break exclusion.
+// hinted is the protocol that orders waiters if a key's primary can change: behind sentinels, on a
+// cluster, on a Ring and through a wrapper. It uses a ticketQueue, with tickets from that primary's
+// clock. A message only tells the first waiter to try for the lock, so a message that is lost,
+// stale or miscounted can change the order of the waiters, but can't break exclusion.
 //
-// A waiter that is not subscribed, or lacks the rights for the queue, would never have its turn. It stays outside
-// the queue, and competes with the first waiter as Unordered clients do.
+// A waiter that is not subscribed, or lacks the rights for the queue, would never have its turn. It
+// stays outside the queue, and competes with the first waiter as Unordered clients do.
 type hinted struct {
 	poller         // the protocol of waiters in the queue
 	outside poller // the protocol of waiters outside the queue
 	server  *server
 }
 
-// poller is a protocol whose waiters get hints.
+// poller is a protocol whose waiters get hints to try again, rather than grants.
 type poller interface {
 	protocol
 
-	// poll is one request of a waiter. Its outcome is succeeded if an attempt has a chance.
+	// poll sends one request for a waiter. The outcome is succeeded if an Acquire has a chance now.
 	poll(ctx context.Context, want backend.Lease) (reply, error)
 }
 
-// unqueuedSuffix is the suffix of the ticket of a caller whose last wait was outside the queue.
+// unqueuedSuffix is appended to a caller's ticket if its last wait was outside the queue.
 const unqueuedSuffix = "!"
 
 func newHinted(s *server) *hinted {
@@ -63,31 +63,32 @@ func (h *hinted) wait(ctx context.Context, want backend.Lease) (backend.Lease, e
 	got, err := h.waitWithTicket(ctx, want)
 	h.server.owners.update(want, func(s *ownerState) { s.ticket = got.Ticket })
 	if err == nil || ctx.Err() == nil && h.server.isTemporary(err) {
-		// Return a hint even after a temporary error, and let the next Acquire report the outage. After an error
-		// the caller would get another ticket, and this ticket would stay in the queue.
+		// Return a hint even after a temporary error, and let the next Acquire report the outage.
+		// After an error the caller would get another ticket, and this ticket would stay in the
+		// queue.
 		return got, nil
 	}
 	got.Ticket = backend.RankTicket(ticketTime(ticket))
 	return got, err
 }
 
-// ticketOf returns the ticket with which a lease may be in the queue, and whether its last wait was
+// ticketOf returns the ticket under which a lease may be queued, and whether its last wait was
 // outside the queue.
 func (h *hinted) ticketOf(l backend.Lease) (ticket string, outside bool) {
 	return strings.CutSuffix(cmp.Or(h.server.owners.state(l).ticket, l.Ticket), unqueuedSuffix)
 }
 
-// ticketFor returns the caller's ticket, or makes a ticket from the primary's clock. Usually a recent attempt has
-// shown that clock. Otherwise reading the clock takes a request of its own: if the script that joins made the
-// ticket, nobody could remove the entry after a lost reply.
+// ticketFor returns the caller's ticket, or makes a ticket from the primary's clock. Usually a
+// recent attempt has shown that clock. Otherwise reading the clock takes a request of its own: if
+// the script that joins made the ticket, nobody could remove the entry after a lost reply.
 func (h *hinted) ticketFor(ctx context.Context, want backend.Lease) (string, error) {
 	if ticket, _ := h.ticketOf(want); ticketTime(ticket) > 0 {
 		return ticket, nil
 	}
 	now := h.server.contended.serverNow(want.Key)
 	rank := cmp.Or(backend.RankOf(want.Ticket), now)
-	// Send the request also if the key's primary is unknown, since the client knows where to subscribe only
-	// after a first reply.
+	// Send the request also if the key's primary is unknown, since the client knows where to
+	// subscribe only after a first reply.
 	knowsPrimary := now != 0 || h.server.Route(want.Key) != nil
 	if rank == 0 || !knowsPrimary {
 		r, err := h.server.owners.do(ctx, want, func() (reply, error) {
@@ -162,16 +163,18 @@ func (h *hinted) pollOnce(ctx context.Context, want backend.Lease, queued bool) 
 	return h.outside.poll(ctx, want)
 }
 
-// awaitSubscription waits until the next poll of a waiter that is not subscribed, and reports whether the waiter
-// should try for the lock. It returns false if the subscription has just begun, so that the waiter can join the queue.
+// awaitSubscription waits until the next poll of a waiter that is not subscribed, and reports
+// whether the waiter should try for the lock. It returns false if the subscription has just begun,
+// so that the waiter can join the queue.
 func awaitSubscription(ctx context.Context, w listener, r reply) (bool, error) {
 	_, err := w.Wait(ctx, w.delayOutside(r))
 	return !w.Live(), err
 }
 
-// waitOutside returns a hint after a release or at the next poll, for a waiter that may not join the queue. The
-// server counts connections, and this waiter's connection is subscribed to insideChannel too. So the waiter shows
-// itself by outsideChannel.
+// waitOutside waits for a caller that is not allowed to join the queue. It returns a hint after a
+// release or when the next poll is due. The server counts subscribed connections, and this waiter's
+// connection is subscribed to insideChannel too. So the waiter subscribes to outsideChannel to show
+// that it is outside the queue.
 func (h *hinted) waitOutside(ctx context.Context, at *wake.Subscriber, want backend.Lease) (hint backend.Lease, err error) {
 	hint.Ticket = want.Ticket + unqueuedSuffix
 	w, err := h.server.listenOutside(ctx, at, want.Key, outsideChannel(want.Key))

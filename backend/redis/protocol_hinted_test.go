@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// hintedRig tests the queue of the protocol hinted. Its keys have the hash tag of "{q}".
+// hintedRig tests the queue of the hinted protocol. Its keys have the hash tag "{q}".
 type hintedRig struct {
 	servers []*redistest.Server
 	primary func() *redistest.Server
@@ -46,7 +46,7 @@ func (q hintedRig) run(t *testing.T) {
 	t.Run("batch", q.stopsABatch)
 }
 
-// runSingleCalls is run for a client that offers no batches.
+// runSingleCalls is like run, for a client that offers no batches.
 func (q hintedRig) runSingleCalls(t *testing.T) {
 	t.Run("in order", q.servesInOrder)
 	t.Run("after a refusal", q.joinsWithOneRequest)
@@ -69,13 +69,14 @@ func (q hintedRig) awaitLength(t *testing.T, key string, n int) {
 	eventually(t, "the queue has its length", func() bool { return c.ZCard(t.Context(), redis.WaitersKey(key)).Val() == int64(n) })
 }
 
-// startWaiter lets a new process wait as one of n. When it has the lock, it reports its owner and releases.
+// startWaiter starts a waiter in a new process, and returns when the queue has n entries. Once the
+// waiter has the lock, it sends its owner to served and releases the lock.
 func (q hintedRig) startWaiter(t *testing.T, want backend.Lease, n int, served chan<- string) {
 	t.Helper()
 	q.startWaiterOn(t, q.newProcess(t), want, n, served)
 }
 
-// startWaiterOn is enter for the process b.
+// startWaiterOn is like startWaiter, but uses the process b.
 func (q hintedRig) startWaiterOn(t *testing.T, b *redis.Backend, want backend.Lease, n int, served chan<- string) {
 	t.Helper()
 	owner := want.Owner
@@ -123,8 +124,9 @@ func (q hintedRig) servesInOrder(t *testing.T) {
 	wantServed(t, served, all...)
 }
 
-// A refused attempt shows the primary's clock, so the Wait after it does not ask for that. Its ticket is behind
-// the earlier waiters and ahead of the later ones, although those have asked.
+// joinsWithOneRequest checks that a Wait after a refused attempt does not ask for the primary's
+// clock, which the refusal has shown. Its ticket still falls between the earlier and the later
+// waiters, which did ask for the clock.
 func (q hintedRig) joinsWithOneRequest(t *testing.T) {
 	b, served := q.newProcess(t), make(chan string, 3)
 	held := mustAcquire(t, b, newLease("{q}refused", 30*time.Second))
@@ -149,7 +151,8 @@ func (q hintedRig) joinsWithOneRequest(t *testing.T) {
 	wantServed(t, served, earlier, want, later)
 }
 
-// scriptWatchHook is a hook that notes whether a script was sent. A Backend sends the text the first time.
+// scriptWatchHook is a hook that notes whether a script was sent. A Backend sends the text the
+// first time.
 type scriptWatchHook struct {
 	text   string // a part of the script
 	before func() // if set, it is called before the script is sent
@@ -220,7 +223,8 @@ func (q hintedRig) reserve(t *testing.T, key string) {
 	<-result
 }
 
-// A turn stops newcomers. Clients without the queue hear of it, and may take the lock.
+// reservesTheLock checks that a turn keeps newcomers out. Clients that don't use the queue are
+// notified, and may take the lock.
 func (q hintedRig) reservesTheLock(t *testing.T) {
 	const key = "{q}turn"
 	ctx := t.Context()
@@ -279,7 +283,8 @@ func (q hintedRig) letsOutsidersPass(t *testing.T) {
 	}
 }
 
-// listenerRig is one key behind sentinels or on a Ring, where a release can count who listens.
+// listenerRig tests one key behind sentinels or on a Ring, where a release can count the
+// subscribers.
 type listenerRig struct {
 	hintedRig
 	t     *testing.T
@@ -314,8 +319,8 @@ func TestReleaseWakesOnlyThoseWhoNeedIt(t *testing.T) {
 	})
 }
 
-// spy subscribes to the lock's channel by a pattern, which no script counts. The function that it returns
-// gives the messages since its last call.
+// spy subscribes to the lock's channel by a pattern, which no script counts. The function that it
+// returns gives the messages since its last call.
 func (l *listenerRig) spy() func() []string {
 	ctx, channel := l.t.Context(), redis.WakeChannel(l.key)
 	spy := l.primary().Client().PSubscribe(ctx, "distmutex:1:wake*")
@@ -339,8 +344,9 @@ func (l *listenerRig) spy() func() []string {
 	}
 }
 
-// handOver lets holder release the lock to a waiter of the process b, which releases it to nobody. meanwhile is
-// called while that waiter is in the queue. handOver checks what both releases send on the lock's channel.
+// handOver lets holder release the lock to a waiter of the process b, which then releases it with
+// nobody waiting. It calls meanwhile while that waiter is in the queue, and checks that the two
+// releases send want on the lock's channel.
 func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want ...string) {
 	l.t.Helper()
 	ctx, heard := l.t.Context(), l.spy()
@@ -362,7 +368,8 @@ func (l *listenerRig) handOver(holder, b *redis.Backend, meanwhile func(), want 
 	}
 }
 
-// processWithRights returns a process of a user with the documented patterns, and these rights beside those for locks and wake-ups.
+// processWithRights returns a backend whose user has the documented patterns, the rights for locks
+// and wake-ups, and the given rights.
 func (l *listenerRig) processWithRights(rights ...string) *redis.Backend {
 	patterns := []string{"~*", "&distmutex:1:wake*{q}*", "&distmutex:1:wake:*"}
 	createUser(l.t, l.servers, slices.Concat(scriptRights, wakeRights, patterns, rights)...)
@@ -376,13 +383,15 @@ func (l *listenerRig) awaitSubscribers(channel string, n int64) {
 	eventually(l.t, "all have subscribed", func() bool { return l.admin.PubSubNumSub(l.t.Context(), channel).Val()[channel] == n })
 }
 
-// Only the last release, which has nobody to name, uses the lock's channel.
+// announcesNoTurn checks that only the last release, which has no waiter to notify, uses the lock's
+// channel.
 func (l *listenerRig) announcesNoTurn() {
 	b := l.processWithRights(append(queueRights, "+pubsub|numsub")...)
 	l.handOver(b, l.newProcess(l.t), func() {}, "")
 }
 
-// The waiter still counts as one of the queue, so it would sleep until its next poll.
+// wakesAWaiterWhoseEntryIsGone deletes a waiter's entry. The waiter's subscription still counts as
+// inside the queue, so without a message it would sleep until its next poll.
 func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	ctx, holder := l.t.Context(), l.newProcess(l.t)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))
@@ -398,7 +407,8 @@ func (l *listenerRig) wakesAWaiterWhoseEntryIsGone() {
 	}
 }
 
-// The waiters of earlier releases subscribe to the lock's channel alone, in the queue or not.
+// wakesABareSubscriber imitates a waiter of an earlier release, which subscribes only to the lock's
+// channel, whether or not it is queued.
 func (l *listenerRig) wakesABareSubscriber() {
 	l.handOver(l.newProcess(l.t), l.newProcess(l.t), func() {
 		earlier := l.primary().Client().Subscribe(l.t.Context(), redis.WakeChannel(l.key))
@@ -407,7 +417,7 @@ func (l *listenerRig) wakesABareSubscriber() {
 	}, "reserved", "")
 }
 
-// keepWaiting lets b wait for the lock until the test ends. It never tries.
+// keepWaiting lets b wait for the lock until the test ends, without ever calling Acquire.
 func (l *listenerRig) keepWaiting(b *redis.Backend) {
 	var running sync.WaitGroup
 	l.t.Cleanup(running.Wait)
@@ -425,8 +435,8 @@ func (l *listenerRig) wakesAnUnorderedWaiter() {
 	}, "reserved", "")
 }
 
-// The user loses the rights for the queue while one waiter of its process is in there. The server counts one
-// connection for both waiters.
+// wakesAProcessThatAlsoWaitsOutside takes the rights for the queue from a user that has a waiter in
+// it, so its second waiter stays outside. The server counts one connection for both waiters.
 func (l *listenerRig) wakesAProcessThatAlsoWaitsOutside() {
 	ctx, holder, both := l.t.Context(), l.newProcess(l.t), l.processWithRights(queueRights...)
 	held := mustAcquire(l.t, holder, newLease(l.key, 30*time.Second))

@@ -25,16 +25,17 @@ func (s *server) hasNativeDelete(key string) bool {
 	return known != nil && known.Name != ""
 }
 
-// doAndDetect sends commands for a key. If the server's native command is not known, one call at a
-// time detects it in the same request, which costs neither a round trip nor a connection.
+// doAndDetect sends commands for a key. If it is not yet known which native delete command the
+// server has, doAndDetect tests for it in the same request, which costs neither a round trip nor a
+// connection. Only one call at a time makes that test.
 func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	node := s.Route(key)
 	if node == nil || node.Native.Load() != nil || !node.Detecting.CompareAndSwap(false, true) {
 		return s.Do(ctx, cmds...)
 	}
 	defer node.Detecting.Store(false)
-	// Try both commands with an owner that does not exist, so that the trials change nothing. A real owner would
-	// appear in the error of a server that lacks the command.
+	// Try both commands with an owner that does not exist, so that the trials change nothing. A
+	// real owner would appear in the error of a server that lacks the command.
 	nobody := crand.Text()
 	found := client.NativeDelete{ClosedConns: node.ClosedConns()}
 	trials := []goredis.Cmder{goredis.NewCmd(ctx, "delex", key, "IFEQ", nobody), goredis.NewCmd(ctx, "delifeq", key, nobody)}
@@ -53,8 +54,8 @@ func (s *server) doAndDetect(ctx context.Context, key string, cmds ...goredis.Cm
 	return nil
 }
 
-// isCommandUnsupported reports whether a server refused a command for good: it lacks the command, or the
-// user may not use it.
+// isCommandUnsupported reports whether a server refused a command for good: it lacks the command,
+// or the user may not use it.
 func isCommandUnsupported(err error) bool {
 	return client.IsReply(err) && client.IsRefusal(err) && !errors.Is(err, goredis.Nil) &&
 		!client.IsFull(err) && !client.IsRedirect(err) && !goredis.HasErrorPrefix(err, "WRONGTYPE")
@@ -71,8 +72,9 @@ func (s *server) deleteNatively(ctx context.Context, held backend.Lease, owner *
 	if known == nil {
 		return false, nil
 	}
-	// If a connection was closed since the detection, another server may answer, so have the next script detect the
-	// command again. It is safe to try the old command meanwhile: a server that lacks it changes nothing.
+	// If a connection was closed since the detection, another server may answer, so have the next
+	// script detect the command again. It is safe to try the old command meanwhile: a server that
+	// lacks it changes nothing.
 	if known.ClosedConns != node.ClosedConns() {
 		node.Native.CompareAndSwap(known, nil)
 	}

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// commandCounts is how often the server ran each command since they were reset.
+// commandCounts returns how often the server has run each command since its statistics were reset.
 func commandCounts(t *testing.T, c *goredis.Client) map[string]int {
 	t.Helper()
 	info, err := c.Info(context.Background(), "commandstats").Result()
@@ -58,7 +58,7 @@ func wantCommandCounts(t *testing.T, c *goredis.Client, want map[string]int) {
 	}
 }
 
-// nativeDeleteName is the command by which a server releases, other than by a script.
+// nativeDeleteName returns the name of a flavour's native delete command, or "" if it has none.
 func nativeDeleteName(f redistest.Flavour) string {
 	return map[redistest.Flavour]string{redistest.Redis8: "delex", redistest.Valkey9: "delifeq"}[f]
 }
@@ -84,7 +84,8 @@ func TestReleaseIsNativeWhereTheServerHasIt(t *testing.T) {
 	})
 }
 
-// A script has to say what a native command can't.
+// A native command can neither leave a tombstone nor tell why it deleted nothing, so those releases
+// need a script.
 func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
@@ -108,7 +109,7 @@ func TestReleaseIsAScriptWhereATombstoneOrAVerdictIsNeeded(t *testing.T) {
 	})
 }
 
-// A renewal succeeds only with the counter at the token.
+// A renewal succeeds only if it leaves the counter at or above the lease's token.
 func TestRenewalAssertsTheToken(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, c, ctx := newBackend(t, s.Client()), s.Client(), t.Context()
@@ -135,8 +136,8 @@ func TestRenewalAssertsTheToken(t *testing.T) {
 	})
 }
 
-// One address leads to one server after the other, as after a failover in the
-// middle of an upgrade. The first call after each change is that verb's.
+// One address leads to one server after another, as after failovers during an upgrade. The first
+// call after a change alternates between Release and Renew.
 func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 	t.Parallel()
 	var servers []*redistest.Server
@@ -167,7 +168,8 @@ func TestNativeCommandIsDetectedAgainAfterAReconnect(t *testing.T) {
 		} else if err := b.Renew(ctx, old); !errors.Is(err, backend.ErrLost) {
 			t.Errorf("renew on %s: got %v, want ErrLost", s.Flavour, err)
 		}
-		for range 3 { // each pool of connections may find out, and the last one knows
+		// Each connection pool may have to detect the command, so only the last round counts.
+		for range 3 {
 			s.Client().ConfigResetStat(ctx)
 			held := mustAcquire(t, b, newLease("k", 10*time.Second))
 			if err := b.Renew(ctx, held); err != nil {

@@ -22,8 +22,8 @@ type plain struct{ *server }
 // value returns the owner without the mark, since only scripts can remove a mark.
 func (p plain) value(l backend.Lease) *secretArg { return &secretArg{owner: l.Owner} }
 
-// acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key is this owner's
-// already, as after a lost reply.
+// acquire sets the key if it is free. That takes one round trip, and a renewal follows if the key
+// is this owner's already, as after a lost reply.
 func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg) (reply, error) {
 	if want.Token > 0 {
 		return reply{}, &backend.InvalidError{Field: "Token", Reason: "is not zero, and a backend with Options.Plain has no tokens"}
@@ -49,14 +49,14 @@ func (p plain) acquire(ctx context.Context, want backend.Lease, value *secretArg
 	case holder != want.Owner:
 		return reply{outcome: lockTaken, left: left, shared: strings.Contains(holder, readersPrefix)}, nil
 	}
-	// The key is this owner's already, so renew it: the rest of its term may be too short, or over by now. Ask for
-	// at least that rest, so that the renewal does not shorten the term.
+	// The key is this owner's already, so renew it: the rest of its term may be too short, or over
+	// by now. Ask for at least that rest, so that the renewal does not shorten the term.
 	want.TTL = max(want.TTL, min(left, p.maxTTL))
 	return p.renew(ctx, want)
 }
 
-// termArg is the term in a SET, after the owner. If the command is withdrawn, the term is written as
-// zero, and the server refuses the command.
+// termArg is the TTL argument of a SET, which is written after the owner. If the command has been
+// withdrawn, the TTL is written as zero, so that the server refuses the command.
 type termArg struct {
 	owner *secretArg
 	ttl   time.Duration
@@ -71,7 +71,8 @@ func (t termArg) MarshalBinary() ([]byte, error) {
 
 func (t termArg) String() string { return strconv.FormatInt(t.ttl.Milliseconds(), 10) }
 
-// checkSetReply returns nil if a SET was carried out, and goredis.Nil if its condition did not hold.
+// checkSetReply returns nil if a SET was carried out, and goredis.Nil if its condition did not
+// hold.
 func checkSetReply(set *goredis.Cmd) error {
 	if set.Err() == nil && set.Val() != "OK" {
 		return fmt.Errorf("%w: %T to SET", errUnexpectedReply, set.Val())
@@ -79,17 +80,18 @@ func checkSetReply(set *goredis.Cmd) error {
 	return set.Err()
 }
 
-// renew sets the term in a transaction, which the server refuses if it arrives after a later renewal. A late SET …
-// IFEQ would shorten the term of that renewal.
+// renew sets the term in a transaction, which the server refuses if it arrives after a later
+// renewal. A late SET … IFEQ would shorten the term of that renewal.
 func (p plain) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return p.runIfOwned(ctx, held, "pexpire", held.Key, held.TTL.Milliseconds())
 }
 
-// release deletes the lock and wakes all waiters. It leaves no tombstone. It can't tell whether there are
-// waiters, so on a cluster, where each message goes to all nodes, it sends no message, and the waiters find
-// out when they poll.
+// release deletes the lock and wakes all waiters. It leaves no tombstone. It can't tell whether
+// there are waiters, so on a cluster, where each message goes to all nodes, it sends no message,
+// and the waiters find out when they poll.
 func (p plain) release(ctx context.Context, held backend.Lease, value *secretArg, _ time.Duration) (reply, error) {
-	var wake []goredis.Cmder // only a hint, which the user may not be allowed to send
+	// The message is only a hint, and the user may lack the right to send it.
+	var wake []goredis.Cmder
 	if !p.InCluster() {
 		wake = append(wake, goredis.NewIntCmd(ctx, "publish", wakeChannel(held.Key), ""))
 	}
@@ -112,19 +114,20 @@ func (p plain) wait(ctx context.Context, want backend.Lease) (backend.Lease, err
 		}
 		holder, left, err := query.result()
 		if err != nil || holder != "" && holder != want.Owner {
-			// Assume that the holder uses another library. Without a token counter, nothing shows whether the
-			// holder will announce its release.
+			// Assume that the holder uses another library. Without a token counter, nothing shows
+			// whether the holder will announce its release.
 			return reply{outcome: lockTaken, left: left, foreign: true}, err
 		}
 		return reply{outcome: succeeded}, nil
 	})
-	// Tell the caller that new readers can pass it, since a plain waiter can't remove the lock's mark.
+	// Tell the caller that new readers can pass it, since a plain waiter can't remove the lock's
+	// mark.
 	hint.Shared = err == nil
 	return hint, err
 }
 
-// lockQuery reads the rest of a key's term, and its holder after that. In this order, a change of
-// the holder in between can't make the rest too long.
+// lockQuery reads a key's remaining TTL first, and then its holder. In this order, a change of
+// holder between the two reads can't make the TTL too long.
 type lockQuery struct {
 	pttl *goredis.DurationCmd
 	get  redactedGet
@@ -149,17 +152,18 @@ func (l lockQuery) result() (holder string, left time.Duration, err error) {
 
 var errKeyChanged = errors.New("the key changed during each of several attempts")
 
-// runIfOwned runs a command while the key is the owner's; the command replies 1 if it did
-// something. The server refuses the transaction if the key was changed, or has expired, since
-// it was read. A transaction uses one connection and fails with it, so it watches the same
+// runIfOwned runs a command in a transaction if the owner holds the key. The command must reply 1
+// if it did something. The server refuses the transaction if the key was changed, or has expired,
+// since it was read. A transaction uses one connection and fails with it, so it watches the same
 // server that was read.
 func (p plain) runIfOwned(ctx context.Context, held backend.Lease, command ...any) (reply, error) {
 	return client.Await(ctx, p.Client, func(ctx context.Context) (r reply, err error) {
 		transaction := func(tx *goredis.Tx) (err error) {
 			r, err = inTransaction(ctx, tx, held, command)
 			lost := err == nil && r.outcome != succeeded
-			// Send a write that a replica refuses. That shows whether a loss was read on a replica, and makes
-			// go-redis close the connection, which it keeps after a refused transaction.
+			// Send a write, which a replica refuses. That shows whether it was a replica that
+			// reported the lock as lost. It also makes go-redis close the connection to a replica,
+			// which a refused transaction does not.
 			if lost || client.IsReadOnly(err) {
 				write := noopWrite(ctx, held.Key)
 				_ = tx.Process(ctx, write)
@@ -191,7 +195,8 @@ func inTransaction(ctx context.Context, tx *goredis.Tx, held backend.Lease, comm
 	}
 	var did *goredis.Cmd
 	_, err = tx.TxPipelined(ctx, func(p goredis.Pipeliner) error {
-		// Send a copy, since a hook may change the arguments in place, and the caller may repeat the command.
+		// Send a copy, since a hook may change the arguments in place, and the caller may repeat
+		// the command.
 		did = p.Do(ctx, slices.Clone(command)...)
 		return nil
 	})

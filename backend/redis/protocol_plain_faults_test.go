@@ -13,9 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Every request of a verb in turn is carried out and its
-// reply lost, or lost itself. Whether the client asks again by itself or the
-// caller does, the outcome is one acquire, one renewal and one release.
+// The test loses each request of a verb in turn, or its reply. Whether the client or the caller
+// retries, the effect is one acquire, one renewal and one release.
 func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	t.Parallel()
 	clients := map[string]func(*testing.T, string) *goredis.Client{
@@ -36,7 +35,8 @@ func TestPlainSurvivesEveryLostReplyAndRequest(t *testing.T) {
 	}
 }
 
-// runVerbsWithFault goes through the verbs with a fault in each. Its terms outlast the repetitions on any machine.
+// runVerbsWithFault calls each verb after arm has set a fault. Its terms outlast the retries on any
+// machine.
 func runVerbsWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, arm func()) {
 	t.Helper()
 	ctx := t.Context()
@@ -65,14 +65,15 @@ func runVerbsWithFault(t *testing.T, b backend.Backend, direct *goredis.Client, 
 		t.Errorf("after the renewal the key is not the owner's for an hour but for %v", left)
 	}
 	told := want
-	told.Token = 1 // as from fencing.Middleware: a loss would be reported
+	// Set a token, as fencing.Middleware does, so that Release would report a loss.
+	told.Token = 1
 	if err := again("release", func() error { return b.Release(ctx, told) }); err != nil {
 		t.Errorf("release: %v", err)
 	}
 	if got := direct.Keys(ctx, "*").Val(); len(got) != 0 {
 		t.Errorf("there are %q", got)
 	}
-	// What comes late leaves the next hold alone.
+	// Late calls leave the next hold alone.
 	direct.Set(ctx, "k", "another", time.Hour)
 	if err := again("release", func() error { return b.Release(ctx, told) }); !errors.Is(err, backend.ErrLost) {
 		t.Errorf("late release: got %v, want ErrLost", err)
@@ -106,15 +107,15 @@ func (h *afterGetHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook
 	}
 }
 
-// Between the look at the key and the command, anything may happen to it.
+// Anything may happen to the key between a transaction's read and its command.
 func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		ctx := context.Background()
 		steal := func() { direct.Set(ctx, "k", "another", 20*time.Second) }
 		for name, tc := range map[string]struct {
 			meddle          func()
-			wantLost        bool // a definite answer; else the outcome is unknown
-			wantOtherHolder bool // holds the key in the end
+			wantLost        bool // if false, the outcome must be unknown
+			wantOtherHolder bool // another owner holds the key in the end
 		}{
 			"stolen":               {steal, true, true},
 			"deleted":              {func() { direct.Del(ctx, "k") }, true, false},
@@ -134,7 +135,7 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 				if op == "renew" {
 					err = b.Renew(ctx, held)
 				} else {
-					held.Token, held.Start = 1, held.Start.Add(-held.TTL) // a loss is reported
+					held.Token, held.Start = 1, held.Start.Add(-held.TTL) // so that Release reports a loss
 					err = b.Release(ctx, held)
 				}
 				if err == nil || errors.Is(err, backend.ErrLost) != tc.wantLost {
@@ -149,8 +150,8 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 	})
 }
 
-// A server that says nothing ends no call late, and carries out in order what it was
-// asked, so no release is overtaken by its acquire.
+// Calls to a frozen server return when their contexts end. The server later carries out the
+// requests in order, so no acquire runs after its release.
 func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -175,8 +176,8 @@ func TestPlainCallsEndWithTheirContextsAndStayInOrder(t *testing.T) {
 	})
 }
 
-// There is no tombstone for an acquire that comes after its release. So one that was
-// given up may not be overtaken, whoever made the client.
+// Plain has no tombstone to refuse an acquire that arrives after its release. So a release must not
+// overtake an abandoned acquire, even with the client of Open.
 func TestPlainAcquireThatWasGivenUpIsNotOvertaken(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		b, err := openPatiently(t, &redis.Options{Plain: true}, "redis://"+p.Addr)
@@ -193,7 +194,7 @@ func TestPlainAcquireThatWasGivenUpIsNotOvertaken(t *testing.T) {
 		}
 		p.Delay(0, 0)
 		mustRelease(t, b, l)
-		time.Sleep(400 * time.Millisecond) // the acquire has arrived
+		time.Sleep(400 * time.Millisecond) // let the delayed acquire arrive
 		if got := lockKeys(t, direct); len(got) != 0 {
 			t.Errorf("a released owner acquired %q", got)
 		}

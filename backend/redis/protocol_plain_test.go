@@ -23,7 +23,7 @@ func newPlain(t testing.TB, c goredis.UniversalClient) *redis.Backend {
 	return newQuietBackend(t, c, redis.Options{Plain: true})
 }
 
-// hideNativeDelete makes a client's server one without native commands.
+// hideNativeDelete makes a client's server appear to have no native delete command.
 func hideNativeDelete(c *goredis.Client) *goredis.Client {
 	c.AddHook(&noNativeDeleteHook{})
 	return c
@@ -45,8 +45,8 @@ func (*noNativeDeleteHook) ProcessPipelineHook(next goredis.ProcessPipelineHook)
 	}
 }
 
-// withAndWithoutNativeDelete runs a test with the native commands, where there are any, and with
-// what there is instead.
+// withAndWithoutNativeDelete runs a test with the native delete command, if the server has one, and
+// again with the transaction that replaces it.
 func withAndWithoutNativeDelete(t *testing.T, test func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client)) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		t.Run("native", func(t *testing.T) {
@@ -57,7 +57,8 @@ func withAndWithoutNativeDelete(t *testing.T, test func(t *testing.T, s *rediste
 	})
 }
 
-// Some flavours have native commands, and the others do without: each way is on two.
+// Two flavours have a native delete command and two do not, so this test covers both ways to
+// release.
 func TestConformanceOfPlain(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
@@ -72,7 +73,8 @@ func TestConformanceOfPlain(t *testing.T) {
 	})
 }
 
-// TestConformanceOfPlain is on all flavours; with tokens there is more to see on one.
+// One flavour is enough for the cases that need tokens, since TestConformanceOfPlain runs on all
+// flavours.
 func TestConformanceOfPlainWithTokensFromElsewhere(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
@@ -91,7 +93,8 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
-		if !isFlavoursTurn(f, 1) { // TestConformanceOfPlain is on all, with the commands of each
+		// One flavour is enough, since TestConformanceOfPlain covers the commands of each.
+		if !isFlavoursTurn(f, 1) {
 			return
 		}
 		servers := redistest.Start(t, f, 3)
@@ -115,7 +118,7 @@ func TestConformanceOfAPlainQuorum(t *testing.T) {
 	})
 }
 
-// The least that doc/dev/formats/wire.md asks for is enough, and no script is sent.
+// The minimal rights in doc/dev/formats/wire.md are enough, and no script is sent.
 func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		admin, ctx := s.Client(), t.Context()
@@ -157,7 +160,8 @@ func TestPlainNeedsNoScriptsAndKeepsNothingButTheLock(t *testing.T) {
 				t.Errorf("the server ran %s", name)
 			}
 		}
-		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{ // one to ask whether a command is there
+		// The count of a native command includes the call that detects it.
+		wantCommandCounts(t, admin, map[redistest.Flavour]map[string]int{
 			redistest.Redis7:  {"watch": 3, "exec": 3, "del": 1, "pexpire": 2},
 			redistest.Redis8:  {"watch": 2, "exec": 2, "del": 0, "pexpire": 2, "delex": 2},
 			redistest.Valkey9: {"watch": 2, "exec": 2, "del": 0, "pexpire": 2, "delifeq": 2},
@@ -190,7 +194,8 @@ func TestPlainRefusesTokensThatItCantGive(t *testing.T) {
 	}
 }
 
-// A key that is ours may end at any time: it counts once it was renewed.
+// A key that the owner holds already may expire at any moment, so Acquire grants it only after
+// renewing it.
 func TestPlainAcquireOfOnesOwnKeyStartsItsTermAnew(t *testing.T) {
 	withAndWithoutNativeDelete(t, func(t *testing.T, s *redistest.Server, edit func(*goredis.Client) *goredis.Client) {
 		b := newPlain(t, edit(redistest.NewClient(t, s.Addr)))

@@ -13,15 +13,16 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// A lock's value begins with placeholder while readers hold the lock (lua/lib/readers.lua). It begins with
-// invitation after a release has passed the lock to a waiting reader (lua/lib/admission.lua).
+// A lock's value begins with readersPrefix while readers hold the lock (lua/lib/readers.lua). It
+// begins with invitationPrefix after a release has passed the lock to a waiting reader
+// (lua/lib/admission.lua). Both are part of the stored format, so all clients must agree on them.
 const (
 	readersPrefix    = "\x00readers\x00"
 	invitationPrefix = "\x00reader\x00"
 )
 
-// readers is the protocol of leases with Reader, on any server that runs scripts. Readers have scripts of their
-// own, and wait in the same queue as the writers of their Backend.
+// readers is the protocol of leases with Reader, on any server that runs scripts. Readers have
+// scripts of their own, and wait in the same queue as the writers of their Backend.
 type readers struct {
 	scripted
 	handoff *handoff     // nil unless the writers wait in a hand-off queue
@@ -55,8 +56,9 @@ func (b *Backend) readers() readers {
 	return p
 }
 
-// readerID returns the hash that stands for a reader's owner on the server. The owner is hashed because a
-// description outlives the lease that it names. The hash is SHA-1 because scripts have no other hash function.
+// readerID returns the hash that stands for a reader's owner on the server. The owner is hashed
+// because a description outlives the lease that it names. The hash is SHA-1 because scripts have no
+// other hash function.
 func readerID(owner string) string {
 	sum := sha1.Sum([]byte(owner))
 	return hex.EncodeToString(sum[:])
@@ -70,8 +72,8 @@ func (p readers) admissionKeys(key string) []string {
 	return append(handoffKeys(key), readersKey(key), gapKey(key), queue, turn)
 }
 
-// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, followed by more, the arguments of the
-// particular script.
+// admissionArgs returns the ARGV of lua/lib/admission.lua after the owner, followed by more, the
+// arguments of the particular script.
 func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any) []any {
 	var ticketEntry, unordered string
 	if p.tickets != nil {
@@ -90,14 +92,15 @@ func (p readers) admissionArgs(l backend.Lease, handoffEntry string, more ...any
 	}, more...)
 }
 
-// readArgs returns the ARGV of lua/read.lua after the owner. came is when the caller began to wait.
+// readArgs returns the ARGV of lua/read.lua after the owner. joinedAt is when the caller began to
+// wait.
 func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, joinedAt int64) []any {
 	twins := quorum.Twins(want.Owner)
 	inQuorum := p.guard != nil || len(twins) > 0
 	holdsElsewhere := want.Token > 0 && want.Ticket == ""
 	if verb == "acquire" && inQuorum && holdsElsewhere {
-		// The reader has a majority on other nodes, so let it pass the waiters. Outside a quorum, a floor
-		// gives no such right.
+		// The reader has a majority on other nodes, so let it pass the waiters. Outside a quorum, a
+		// floor gives no such right.
 		verb = "repair"
 	}
 	ids := make([]string, len(twins))
@@ -108,7 +111,7 @@ func (p readers) readArgs(verb string, want backend.Lease, handoffEntry string, 
 		p.clockReach().Microseconds(), int64(want.Token), joinedAt, &secretArg{owner: strings.Join(ids, " ")})
 }
 
-// ticketTime returns the time with which a ticket begins, or zero.
+// ticketTime returns the time in microseconds at the start of a ticket, or zero if there is none.
 func ticketTime(ticket string) int64 {
 	digits := ticket[:len(ticket)-len(strings.TrimLeft(ticket, "0123456789"))]
 	micros, err := strconv.ParseUint(digits, 10, 53)
@@ -179,9 +182,9 @@ func (p readers) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	return r, err
 }
 
-// renewApart renews a reader with one script for each key, while a cluster moves the lock's slot. Separate
-// scripts can't prove that the lease is lost, so if a script does not find the reader, renewApart returns the
-// cluster's refusal.
+// renewApart renews a reader with one script for each key, while a cluster moves the lock's slot.
+// Separate scripts can't prove that the lease is lost, so if a script does not find the reader,
+// renewApart returns the cluster's refusal.
 func (p readers) renewApart(ctx context.Context, held backend.Lease, refusal error) (reply, error) {
 	r, err := p.runScript(ctx, renewApartScript, []string{readersKey(held.Key)}, p.value(held), held.TTL.Milliseconds())
 	if r.outcome == succeeded {
@@ -209,8 +212,8 @@ func (p readers) release(ctx context.Context, held backend.Lease, value *secretA
 	return r, err
 }
 
-// noteWriterLeft tells the readers of a key that a writer has stopped waiting. If that fails, the readers notice after some
-// seconds that the writer's polls have ended.
+// noteWriterLeft tells the readers of a key that a writer has stopped waiting. If that fails, the
+// readers notice after some seconds that the writer's polls have ended.
 func (p readers) noteWriterLeft(ctx context.Context, key string) {
 	_, _ = p.runScript(ctx, reopenScript, p.admissionKeys(key), &secretArg{}, p.admissionArgs(backend.Lease{Key: key}, "", wakeChannel(key))...)
 }

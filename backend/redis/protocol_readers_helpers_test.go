@@ -16,21 +16,22 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The constants of lua/lib/readers.lua and lua/lib/admission.lua.
+// These constants repeat the values in lua/lib/readers.lua and lua/lib/admission.lua.
 const (
 	writerSilence = 4 * time.Second
 	gapPeriod     = 20 * time.Second
 	gapDrain      = 2 * time.Second
 )
 
-// readTerm is the term of leases that no stall and no test ends.
+// readTerm is a term that outlasts any test and any stall.
 const readTerm = time.Hour
 
-// waitingKinds are the places in which readers and writers wait.
+// waitingKinds names the ways in which readers and writers can wait.
 var waitingKinds = []string{"handoff", "tickets", "unordered"}
 
-// readerRig is one key of one server, with readers and writers of one protocol. Its failures begin
-// with "noticed", since the mutants of the scripts run the same scenarios.
+// readerRig tests one key on one server, with readers and writers of one protocol. Its failure
+// messages begin with "noticed", since the tests of script mutants run the same scenarios and look
+// for that word.
 type readerRig struct {
 	t       *testing.T
 	kind    string
@@ -73,7 +74,7 @@ func (l *readerRig) wantErr(what string, got, want error) {
 	l.check(errors.Is(got, want), "%s: got %v, want %v", what, got, want)
 }
 
-// waitUntil waits for what the server or a waiter is about to do. Stalls hardly count.
+// waitUntil fails the test unless ok becomes true within a few seconds. Stalls hardly count.
 func (l *readerRig) waitUntil(what string, ok func() bool) {
 	l.t.Helper()
 	l.check(trueWithin(5*time.Second, ok, l.admin), "it does not happen that %s", what)
@@ -86,7 +87,7 @@ func (l *readerRig) needsClock() {
 	}
 }
 
-// setClockTo sets the server's clock forward to a moment of the period in which gaps are left.
+// setClockTo moves the server's clock forward to the given phase of the gapPeriod.
 func (l *readerRig) setClockTo(phase time.Duration) {
 	now := time.Duration(l.admin.Time(l.t.Context()).Val().UnixNano())
 	l.server.MoveClock((phase - now%gapPeriod + gapPeriod) % gapPeriod)
@@ -158,7 +159,7 @@ type backgroundWaiter struct {
 	err    error
 }
 
-// startWaiter starts a caller, and returns when it waits.
+// startWaiter starts a backgroundWaiter, and returns once it is waiting.
 func (l *readerRig) startWaiter(want backend.Lease) *backgroundWaiter {
 	l.t.Helper()
 	ctx, cancel := context.WithCancel(l.t.Context())
@@ -241,14 +242,15 @@ func (c *backgroundWaiter) wantGrant(who string) backend.Lease {
 	c.l.t.Helper()
 	c.l.check(trueWithin(wakeUpLimit, c.done, c.l.admin), "%s does not get the lock at once", who)
 	c.l.check(c.err == nil && c.lease.Shared == c.lease.Reader, "%s: shared %v, %v", who, c.lease.Shared, c.err)
-	if c.lease.TTL < readTerm { // it was passed on for a short term
+	if c.lease.TTL < readTerm { // a hand-off grants only a short term
 		c.lease.TTL = readTerm
 		c.l.wantErr("renewal of "+who, c.l.renew(c.lease), nil)
 	}
 	return c.lease
 }
 
-// hang ends the caller's polls. Its entry and its subscription stay, as those of a stopped process do.
+// hang ends the caller's polls. Its entry and its subscription stay, as those of a stopped process
+// do.
 func (c *backgroundWaiter) hang() {
 	c.cancel()
 	<-c.ended

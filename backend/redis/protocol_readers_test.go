@@ -21,7 +21,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// readerScenarios has what only Redis does for readers; the conformance suite has the contract.
+// readerScenarios test what is specific to readers on Redis. The conformance suite tests the
+// contract.
 var readerScenarios = map[string]struct {
 	run   func(*readerRig)
 	kinds []string
@@ -125,7 +126,8 @@ func lateReaderIsRefused(l *readerRig) {
 	l.check(!l.inspect().Held, "it has left a lock")
 }
 
-// The placeholder or the set is deleted by hand, or evicted.
+// readersOutliveTheirKeys deletes the readers' lock key, and then their set, as an operator or an
+// eviction might.
 func readersOutliveTheirKeys(l *readerRig) {
 	ctx, old := l.t.Context(), l.mustRead()
 	l.admin.Del(ctx, l.key)
@@ -197,7 +199,8 @@ func readersOnAFullServer(l *readerRig) {
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
-// A cycle sends the same commands beside one reader and beside a thousand.
+// thousandReaders checks that a reader's cycle takes as many commands beside a thousand readers as
+// beside one.
 func thousandReaders(l *readerRig) {
 	cost := func() (commands int) {
 		before := commandCounts(l.t, l.admin)
@@ -252,7 +255,7 @@ func writerFallsSilent(l *readerRig) {
 	l.needsClock()
 	l.mustRead()
 	w := l.startWaiter(l.writer())
-	for range 2 { // for as long as it polls
+	for range 2 { // the writer stops readers for as long as it polls
 		l.wantRefused("a new reader while a writer waits", l.reader(readTerm))
 		l.server.MoveClock(5 * writerSilence)
 		l.waitUntil("the writer polls", l.writerHasPolled)
@@ -264,7 +267,8 @@ func writerFallsSilent(l *readerRig) {
 	l.check(l.inspect().Waiting <= 0, "its entry stays")
 }
 
-// The first writer's process has ended, or has stopped with its connections open. A later writer polls.
+// readerBehindADeadWriter queues a reader between two writers. The first writer's process has
+// ended, or has stopped with its connections open. The second writer keeps polling.
 func readerBehindADeadWriter(l *readerRig) {
 	l.needsClock()
 	for _, ended := range []bool{false, true} {
@@ -278,7 +282,7 @@ func readerBehindADeadWriter(l *readerRig) {
 			if ended {
 				mustClose(l.t, dead.b)
 			} else {
-				l.release(l.writer()) // as a third writer that gives up
+				l.release(l.writer()) // act as a third writer that gives up
 			}
 			l.server.MoveClock(writerSilence / 2)
 		}
@@ -343,7 +347,8 @@ func TestDeadWritersWithoutChannelsCostTwoSilencesInAll(t *testing.T) {
 			entry := goredis.Z{Score: float64(came.UnixMicro()), Member: fmt.Sprint(ticketAt(came), " inbox", i)}
 			l.admin.ZAdd(t.Context(), redis.TicketQueueKey(l.key), entry)
 		}
-		l.admin.Set(t.Context(), l.key, strings.TrimPrefix(l.admin.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL) // the last poll
+		// Remove the mark, as the first writer's last poll would.
+		l.admin.Set(t.Context(), l.key, strings.TrimPrefix(l.admin.Get(t.Context(), l.key).Val(), redis.Unawaited), goredis.KeepTTL)
 		l.wantRefused("a new reader just after the first writer's poll", l.reader(readTerm))
 		s.MoveClock(writerSilence)
 		l.wantRefused("a new reader before the other writers had time to poll", l.reader(readTerm))
@@ -393,7 +398,8 @@ func readersKeepTheOrder(l *readerRig) {
 	l.check(!l.inspect().Held, "the lock is held after all have left")
 }
 
-// A reader gives up before the lock is passed to it, and another one after.
+// waitingReaderLeaves lets one reader give up before the lock is passed to it, and another reader
+// afterwards.
 func waitingReaderLeaves(l *readerRig) {
 	writer := l.acquire(l.writer())
 	early, late, w := l.startWaiter(l.reader(readTerm)), l.startWaiter(l.reader(readTerm)), l.startWaiter(l.writer())
@@ -405,7 +411,8 @@ func waitingReaderLeaves(l *readerRig) {
 	w.wantGrant("the writer behind readers that have left")
 }
 
-// No release chooses the next holder, and a reader is the first to ask.
+// writerIsNextAfterATerm frees the lock without a release, which would choose the next holder. The
+// waiting writer must get the lock, although a reader asks first.
 func writerIsNextAfterATerm(l *readerRig) {
 	l.mustRead()
 	w := l.startWaiter(l.writer())
@@ -442,7 +449,8 @@ func olderReaderComesLate(l *readerRig) {
 	w.wantGrant("the writer")
 }
 
-// The other nodes of a quorum grant a writer the lock, while a reader's release is late on this node.
+// The other nodes of a quorum grant a writer the lock, while a reader's release is late on this
+// node.
 func writerIsServedElsewhere(l *readerRig) {
 	held := l.mustRead()
 	w := l.startWaiter(l.writer())
@@ -462,7 +470,7 @@ func writerLeavesWithTheLastReader(l *readerRig) {
 		c := l.connect()
 		c.AddHook(&scriptWatchHook{text: redis.Lua("reopen"), before: func() {
 			_ = l.b.Release(l.t.Context(), held)
-			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end it
+			l.admin.PExpire(l.t.Context(), redis.GapKey(l.key), readTerm) // so that a stall does not end the gap
 		}})
 		return c
 	}
@@ -487,7 +495,8 @@ func readersLeaveAGap(l *readerRig) {
 	l.wantGaps()
 }
 
-// A released writer with Plain does no more than subscribe and poll.
+// readersLeaveAGapToASubscriber imitates a Plain writer of an earlier release, which only
+// subscribes and polls.
 func readersLeaveAGapToASubscriber(l *readerRig) {
 	l.needsClock()
 	writer := l.admin.Subscribe(l.t.Context(), redis.WakeChannel(l.key))
@@ -498,7 +507,8 @@ func readersLeaveAGapToASubscriber(l *readerRig) {
 }
 
 func (l *readerRig) wantGaps() {
-	// A stall can carry the server past the seconds in which readers are refused, but not for ever.
+	// Try several times, since a stall can make the test miss the seconds in which readers are
+	// refused.
 	closing := func() time.Time {
 		for range 5 {
 			l.server.MoveClock(gapPeriod)
@@ -544,7 +554,8 @@ func plainWriterStopsReaders(l *readerRig) {
 	l.wantErr("the writer", <-wrote, nil)
 }
 
-// Readers need the rights of a waiter in the queue. Without them they get an error and leave nothing.
+// Readers need the rights of a waiter in the queue. Without them they get an error and leave
+// nothing.
 func TestReadersNeedTheRightsOfAQueuedWaiter(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		as := func(rights ...[]string) func() *goredis.Client {
@@ -565,7 +576,7 @@ func TestReadersNeedTheRightsOfAQueuedWaiter(t *testing.T) {
 	})
 }
 
-// The keys of a group are in the slot of its lock, whatever that is called.
+// The side keys of readers are in the slot of their lock, whatever the lock's name is.
 func TestReadersWorkOnAClusterWithAnyKey(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		b := newClusterBackend(t, c)
@@ -693,7 +704,8 @@ func TestReaderIsRepairedPastAWriter(t *testing.T) {
 	})
 }
 
-// Two nodes of a quorum that reach one server must not both have a reader.
+// readerHasOneVote checks that two nodes of a quorum that lead to one server don't both grant the
+// same reader.
 func readerHasOneVote(l *readerRig) {
 	onNode := l.reader(readTerm)
 	onNode.Owner += "/reader/0/3"
@@ -708,7 +720,8 @@ func readerHasOneVote(l *readerRig) {
 	l.acquire(onNode)
 }
 
-// Least rights must neither stop readers that nobody waits for, nor hide a subscriber from them.
+// With minimal rights, readers must still be admitted if nobody waits, and must still notice a
+// subscribed writer.
 func TestGapsWithoutTheRightToCountSubscribers(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsReal(t, f)

@@ -14,18 +14,18 @@ import (
 // A waiter that has died delays the others by as much.
 const turnLife = time.Second
 
-// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the second waiter asks
-// whose turn it is, since the first waiter may have died or stopped.
+// firstWaiterLead is the time that the first waiter has to try for a free lock. After that the
+// second waiter asks whose turn it is, since the first waiter may have died or stopped.
 const firstWaiterLead = 50 * time.Millisecond
 
-// ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the quorum makes. A
-// release notifies the first waiter, and the lock is reserved for it for a moment. Clients without queues
-// notify all waiters instead, and the first waiter of the queue then tries for the lock. A caller without a
-// ticket is not in the queue.
+// ticketQueue keeps the waiters on each server of a quorum, ordered by tickets that the quorum
+// makes. A release notifies the first waiter, and the lock is reserved for it for a moment. Clients
+// without queues notify all waiters instead, and the first waiter of the queue then tries for the
+// lock. A caller without a ticket is not in the queue.
 type ticketQueue struct{ scripted }
 
-// entry returns the text that stands for a lease in the queue: its ticket, and the channel on which this process is
-// notified of the lease's turn. The text is empty if the lease has no ticket.
+// entry returns the text that stands for a lease in the queue: its ticket, and the channel on which
+// this process is notified of the lease's turn. The text is empty if the lease has no ticket.
 func (q ticketQueue) entry(l backend.Lease) string {
 	switch {
 	case l.Ticket == "":
@@ -56,7 +56,8 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	keys := []string{held.Key, tombstonesKey(held.Key), waiters, turn, counterKey(held.Key)}
 	args := []any{tombstone.Milliseconds(), wakeChannel(held.Key), q.entry(held), q.turnLife.Milliseconds(), q.keepCounter.Milliseconds(), q.announceUpTo()}
 	if q.subscribers.countable() {
-		args = append(args, 1) // let the script leave out a message that nobody needs
+		// This argument lets the script skip the message if no subscriber needs it.
+		args = append(args, 1)
 	}
 	r, err := q.runScript(ctx, reserveScript, keys, value, args...)
 	if client.IsReply(err) && !q.SlotMoves(err) { // a user without rights for the queue can still release
@@ -66,17 +67,18 @@ func (q ticketQueue) release(ctx context.Context, held backend.Lease, value *sec
 	return r, err
 }
 
-// reservedMessage is the message by which lua/reserve.lua announces a turn to the waiters outside the queue.
+// reservedMessage is the message by which lua/reserve.lua announces a turn to the waiters outside
+// the queue. It is part of the protocol, so all clients must agree on it.
 const reservedMessage = "reserved"
 
-// announcementsPerRound is the average number of turns that are announced in the time in which each waiter of the
-// queue gets one turn.
+// announcementsPerRound is the average number of turns that are announced in a round. In one round,
+// each waiter in the queue gets one turn.
 const announcementsPerRound = 4
 
-// announceUpTo returns a random limit for a release, which announces the turn only if the queue is no longer than
-// the limit. -1 means never. Waiters outside the queue need the announcement, but all waiters in the queue get it
-// too. So with n waiters in the queue the chance of an announcement is announcementsPerRound/n, and the cost of a
-// release does not grow with n.
+// announceUpTo returns a random queue length. A release announces the turn only if the queue is no
+// longer than that; -1 means never. Only the waiters outside the queue need the announcement, but
+// all waiters in the queue get it too. So with n waiters in the queue the chance of an announcement
+// is announcementsPerRound/n, and the cost of a release does not grow with n.
 func (q ticketQueue) announceUpTo() int64 {
 	if !q.hinted {
 		return -1 // announce nothing, since all clients of a quorum respect the turn
@@ -125,8 +127,8 @@ func (q ticketQueue) waitForTurn(ctx context.Context, want backend.Lease, enqueu
 // poll asks whether it is the caller's turn, and joins the queue if not.
 func (q ticketQueue) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	value := q.value(want)
-	// Use doGrant, so that a Release leaves a tombstone if this request may still arrive. The request would
-	// otherwise join the queue after the Release.
+	// Use doGrant, so that a Release leaves a tombstone if this request may still arrive. The
+	// request would otherwise join the queue after the Release.
 	return q.owners.doGrant(ctx, want, value, func() (reply, error) {
 		waiters, turn := q.ticketQueueKeys(want.Key)
 		keys := []string{want.Key, waiters, turn, tombstonesKey(want.Key), counterKey(want.Key)}

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Whoever is refused keeps its place in the queue for the next attempt, also where
-// the server has to be told that an attempt which it did not answer is over.
+// A refused caller keeps its place in the queue for its next attempt, even if the backend has to
+// release an earlier request that got no reply.
 func TestTicketQueueEntryOutlivesARefusal(t *testing.T) {
 	behindProxy(t, func(t *testing.T, s *redistest.Server, direct *goredis.Client, p *redistest.Proxy) {
 		other := newUnorderedBackend(t, direct)
@@ -64,7 +64,7 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 		warmUp(t, b)
 		first, want := newLease("warm", 20*time.Second), newLease("k", 20*time.Second)
 		first.Ticket, want.Ticket = "0000000000000001", "0000000000000002"
-		if _, err := b.Wait(t.Context(), first); err != nil { // the server has the script now
+		if _, err := b.Wait(t.Context(), first); err != nil { // loads the script
 			t.Fatal(err)
 		}
 		mustRelease(t, b, first)
@@ -80,19 +80,20 @@ func TestLateWaitDoesNotJoinTheQueue(t *testing.T) {
 		mustRelease(t, other, held)
 		mustRelease(t, b, mustAcquire(t, b, want))
 		mustAcquire(t, other, newLease("k", 20*time.Second))
-		time.Sleep(500 * time.Millisecond) // the request has arrived
+		time.Sleep(500 * time.Millisecond) // let the delayed request arrive
 		if n := direct.ZCard(t.Context(), redis.TicketQueueKey("k")).Val(); n != 0 {
 			t.Errorf("%d are in the queue", n)
 		}
 	})
 }
 
-// Those in the queue whose processes have gone cost the others nothing, be they ever
-// so many, whether the lock is released or found free.
+// Any number of waiters whose processes have gone don't delay the other waiters, whether the lock
+// is released or found free.
 func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for _, released := range []bool{true, false} {
-			holder := c.holdEverywhere() // or a node without the lock would take the dead out at once
+			// A node without the lock would remove the dead waiters at once.
+			holder := c.holdEverywhere()
 			for i := range 20 {
 				c.doOnAll("zadd", redis.TicketQueueKey("k"), 1000+i, fmt.Sprintf("%d-dead nobody", 1000+i))
 			}
@@ -100,7 +101,8 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 			c.startWaiter(c.t.Context(), 1, got)
 			queued := c.entryCount("k")
 			if released {
-				holder.Ticket = "1 1-holder" // it has waited, so it tells whose turn it is
+				// Act as a holder that has waited, so that its release announces the next turn.
+				holder.Ticket = "1 1-holder"
 				c.release(c.clients[0], holder)
 			} else {
 				c.doOnAll("del", "k")
@@ -112,18 +114,18 @@ func TestTicketQueueSkipsDeadWaiters(t *testing.T) {
 			next := c.awaitNext(got, 30*time.Second)
 			c.release(c.clients[1], next.Lease)
 			c.awaitExists("k", 0)                                           // Release waits for a majority only, and the others would refuse the next holder
-			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked has them still
+			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k")) // a node that was not asked still has the dead waiters
 		}
 	})
 }
 
-// A node that lost the lock of a valid hold is given it back by the next renewal,
-// though it would keep it for one who waits: otherwise the hold would stay on a bare
-// majority for as long as anybody waits.
+// The next renewal restores a valid hold on a node that has lost it, even if that node has reserved
+// the lock for a waiter. Otherwise the hold would stay on a bare majority for as long as anybody
+// waits.
 func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
-		lost, owner := c.servers[0].Client(), held.Owner+"/0" // as the first node sees it
+		lost, owner := c.servers[0].Client(), held.Owner+"/0" // the owner on the first node
 		eventually(c.t, "all have the key", func() bool { return ownerOf(lost, "k") == owner })
 		lost.Set(c.t.Context(), redis.TurnKey("k"), c.clients[1].Entry("500-you"), 0)
 		lost.Del(c.t.Context(), "k")
@@ -137,8 +139,8 @@ func TestRenewalRepairsANodeDespiteAReservedTurn(t *testing.T) {
 	})
 }
 
-// One who waited may ask for a floor as well. Its turn is over when it has the lock: else
-// the lock would be kept for it after its release.
+// A waiter may ask for a floor too. Its turn must end when it gets the lock, or the lock would
+// still be reserved for it after its release.
 func TestAcquireWithAFloorEndsItsTurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		c.doOnAll("set", redis.TurnKey("k"), c.clients[1].Entry("500-me"))

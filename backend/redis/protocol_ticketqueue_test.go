@@ -19,7 +19,7 @@ import (
 
 const queueTerm = 30 * time.Second
 
-// queueRig is some clients of one quorum.
+// queueRig holds the servers of a quorum and several clients, for tests of the ticket queue.
 type queueRig struct {
 	t       *testing.T
 	servers []*redistest.Server
@@ -36,7 +36,7 @@ func withQueueRig(t *testing.T, test func(c *queueRig)) {
 		for range 3 {
 			c.clients = append(c.clients, newDeclaredQuorum(t, redistest.Addrs(servers)))
 		}
-		// A client that has not heard from the servers knows no clock of theirs.
+		// Let each client learn the servers' clocks from a first reply.
 		for _, q := range c.clients {
 			c.release(q, mustAcquire(t, q, newLease("first", queueTerm)))
 		}
@@ -60,8 +60,8 @@ func (c *queueRig) release(q *redis.Quorum, l backend.Lease) {
 	}
 }
 
-// holdEverywhere has the first client hold "k" on all nodes. One that is still free would tell a
-// waiter that it is its turn, and the waiter would never be in its queue.
+// holdEverywhere makes the first client hold "k" on all nodes. A node on which the key is still
+// free would give a waiter its turn at once, and the waiter would never join that node's queue.
 func (c *queueRig) holdEverywhere() backend.Lease {
 	c.t.Helper()
 	held := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
@@ -91,15 +91,15 @@ func (c *queueRig) doOnAll(args ...any) {
 	}
 }
 
-// waiterResult is what a patient caller gets.
+// waiterResult is the result of a waiter's acquireThroughQueue.
 type waiterResult struct {
 	backend.Lease
 	index int
 	err   error
 }
 
-// acquireThroughQueue takes the key as package mutex does: a new owner after each refusal,
-// the ticket kept. When ctx ends it gives its place up.
+// acquireThroughQueue takes the key as package mutex does: after each refusal it uses a new owner
+// and keeps its ticket. When ctx ends it gives up its place.
 func acquireThroughQueue(ctx context.Context, q *redis.Quorum, key string) (backend.Lease, error) {
 	want := newLease(key, queueTerm)
 	for {
@@ -121,7 +121,8 @@ func acquireThroughQueue(ctx context.Context, q *redis.Quorum, key string) (back
 	}
 }
 
-// startWaiter starts a patient caller, and returns when it is queued on all nodes.
+// startWaiter runs acquireThroughQueue in the background, and returns when the waiter is queued on
+// all nodes.
 func (c *queueRig) startWaiter(ctx context.Context, who int, to chan<- waiterResult) {
 	c.t.Helper()
 	before := c.entryCount("k")
@@ -140,12 +141,12 @@ func (c *queueRig) entryCount(key string) (n int) {
 	return n
 }
 
-// tickets returns the tickets in the queues, in order.
+// tickets returns the entries in the first server's queue, in order.
 func (c *queueRig) tickets(key string) []string {
 	return c.servers[0].Look().ZRange(context.Background(), redis.TicketQueueKey(key), 0, -1).Val()
 }
 
-// reservedCount is for how many nodes the lock is kept for somebody.
+// reservedCount returns the number of nodes on which the lock is reserved for a waiter.
 func (c *queueRig) reservedCount(key string) (n int) {
 	for _, s := range c.servers {
 		n += int(s.Look().Exists(context.Background(), redis.TurnKey(key)).Val())
@@ -153,8 +154,8 @@ func (c *queueRig) reservedCount(key string) (n int) {
 	return n
 }
 
-// countTurnsAndEntries returns on how many nodes the lock is reserved for one ticket, and in how many queues
-// another ticket is.
+// countTurnsAndEntries returns the number of nodes that have reserved the lock for the entry first,
+// and the number of queues that contain the entry other.
 func (c *queueRig) countTurnsAndEntries(first, other string) (kept, waiting int) {
 	for _, s := range c.servers {
 		if s.Look().Get(c.t.Context(), redis.TurnKey("k")).Val() == first {
@@ -167,7 +168,8 @@ func (c *queueRig) countTurnsAndEntries(first, other string) (kept, waiting int)
 	return kept, waiting
 }
 
-// awaitExists waits until a key is on every server, or on none: a minority may be told later.
+// awaitExists waits until EXISTS returns want for a key on every server, since a minority may get a
+// request late.
 func (c *queueRig) awaitExists(key string, want int64) {
 	c.t.Helper()
 	for _, s := range c.servers {
@@ -175,13 +177,15 @@ func (c *queueRig) awaitExists(key string, want int64) {
 	}
 }
 
-// wantNothingLeft looks for what is left, which may still be on its way to a minority.
+// wantNothingLeft waits until no node has a queue entry or a turn. A release may still be on its
+// way to a minority.
 func (c *queueRig) wantNothingLeft() {
 	c.t.Helper()
 	eventually(c.t, "no entry and no turn is left", func() bool { return c.entryCount("k") == 0 && c.reservedCount("k") == 0 })
 }
 
-// awaitNext is the next who is served. It counts ticks, so a stall of this process costs only one.
+// awaitNext returns the result of the next waiter that gets the lock. It measures time in ticks, so
+// a stall of this process costs only one tick.
 func (c *queueRig) awaitNext(from <-chan waiterResult, within time.Duration) waiterResult {
 	c.t.Helper()
 	const tick = 50 * time.Millisecond
@@ -199,7 +203,7 @@ func (c *queueRig) awaitNext(from <-chan waiterResult, within time.Duration) wai
 	return waiterResult{}
 }
 
-// servedWithin reports whether the next is served within d, stalls apart.
+// servedWithin reports whether the next waiter is served within d, not counting stalls.
 func (c *queueRig) servedWithin(from <-chan waiterResult, d time.Duration) bool {
 	return arrivesWithin(d, from, c.adminClients()...)
 }
@@ -212,10 +216,10 @@ func (c *queueRig) adminClients() (all []*goredis.Client) {
 	return all
 }
 
-// Who waits for a lock of a quorum gets it in the order of the tickets, whichever
-// client it is of, with tokens that rise, whether the holder before waited or not.
-// That is the order of coming as far as the clients know the nodes' clocks: on a
-// busy machine callers that come within milliseconds may have it the other way.
+// The waiters of a quorum get the lock in the order of their tickets, with rising tokens, whichever
+// client they use and whether or not the previous holder had waited. That is the order of arrival,
+// as far as the clients know the nodes' clocks: on a busy machine, callers that arrive within
+// milliseconds may swap places.
 func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		last := mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
@@ -244,7 +248,7 @@ func TestQuorumServesInTheOrderOfTickets(t *testing.T) {
 	})
 }
 
-// The first is told at once: it does not wait for a poll.
+// The first waiter is notified at once, and does not wait for its next poll.
 func TestQuorumReleaseNotifiesTheFirstWaiter(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for n := range 5 {
@@ -262,7 +266,7 @@ func TestQuorumReleaseNotifiesTheFirstWaiter(t *testing.T) {
 	})
 }
 
-// Others who wait are left alone: their processes hear nothing of it.
+// The processes of the other waiters get no message about the turn.
 func TestTurnIsAnnouncedToOneProcessOnly(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		ctx, holder := c.t.Context(), c.holdEverywhere()
@@ -272,20 +276,21 @@ func TestTurnIsAnnouncedToOneProcessOnly(t *testing.T) {
 		}
 		heard := c.servers[0].Client().PSubscribe(ctx, "distmutex:1:wake*")
 		defer heard.Close()
-		if _, err := heard.Receive(ctx); err != nil { // it is subscribed
+		if _, err := heard.Receive(ctx); err != nil { // wait for the subscription
 			c.t.Fatal(err)
 		}
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
 		defer cancel()
 		told := func() (*goredis.Message, error) {
-			for { // an attempt that is given back names nobody
+			// Skip the empty messages that the release of a failed attempt sends.
+			for {
 				if m, err := heard.ReceiveMessage(ctx); err != nil || m.Payload != "" {
 					return m, err
 				}
 			}
 		}
 		first := strings.Fields(c.tickets("k")[0])[1]
-		holder.Ticket = "1 1-holder" // it has waited
+		holder.Ticket = "1 1-holder" // act as a holder that has waited
 		c.release(c.clients[0], holder)
 		next := c.awaitNext(got, 5*time.Second)
 		if m, err := told(); err != nil || m.Channel != first {
@@ -328,8 +333,8 @@ func TestWaiterThatGivesUpLeavesTheTicketQueue(t *testing.T) {
 	})
 }
 
-// A ticket begins with the time, as most nodes have it, be the client's clock what
-// it may; and it is kept.
+// A ticket begins with the time that most nodes have, whatever the client's clock says, and the
+// waiter keeps that ticket.
 func TestTicketsUseTheClocksOfTheNodes(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		holder := c.holdEverywhere()

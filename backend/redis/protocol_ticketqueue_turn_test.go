@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Who gives up when it is its turn leaves it to the next at once; and a Wait that
+// A waiter that gives up during its turn passes the turn to the next waiter at once. A Wait that
 // arrives after the Release of its owner adds no entry.
 func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
@@ -35,7 +35,8 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 		next := c.awaitNext(got, 5*time.Second)
 		c.awaitExists(redis.TombsKey("k"), 1)
 		wait := func() error { _, err := c.clients[2].Wait(c.t.Context(), gone); return err }
-		if err := mustReturnWithin(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil { // less than the term of the next
+		// The limit is shorter than the next holder's term.
+		if err := mustReturnWithin(c.t, "the Wait", 5*time.Second, wait, c.servers[0].Look()); err != nil {
 			c.t.Errorf("a Wait after its owner's Release: %v", err)
 		}
 		if n := c.entryCount("k"); n != 0 {
@@ -49,7 +50,7 @@ func TestTurnThatIsGivenUpGoesToTheNextWaiter(t *testing.T) {
 	})
 }
 
-// One in the queue whose process is stopped costs the others a turn, once.
+// A waiter whose process is stopped delays the others by one turn, and only once.
 func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		releaser := c.withLongTurns()
@@ -66,7 +67,7 @@ func TestStoppedHeadOfAQueueCostsATurn(t *testing.T) {
 		for who := range 2 {
 			c.startWaiter(c.t.Context(), who, got)
 		}
-		// It waited, so its release tells whose turn it is.
+		// Act as a holder that has waited, so that its release announces the next turn.
 		holder.Ticket = "1 1-holder"
 		c.release(releaser, holder)
 		eventually(c.t, "the lock is kept for the stopped one", func() bool { return c.reservedCount("k") == len(c.servers) })
@@ -111,7 +112,7 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			l.Ticket = x.ticket
 			shown := c.clients[0].Entry(strings.TrimPrefix(x.ticket, "1 "))
 			if score, _, ok := strings.Cut(shown, "-"); ok {
-				c.doOnAll("zadd", redis.TicketQueueKey("k"), score, shown) // it is queued
+				c.doOnAll("zadd", redis.TicketQueueKey("k"), score, shown) // put the caller in the queue
 			}
 			got, err := c.clients[0].Acquire(c.t.Context(), l)
 			if !errors.Is(err, x.want) {
@@ -165,7 +166,7 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 				if err := <-told; err != nil {
 					c.t.Errorf("%s: %v", name, err)
 				}
-				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) { // some may not have been asked
+				if kept, waiting := c.countTurnsAndEntries(me, me); kept == 0 || kept+waiting > len(c.servers) { // some nodes may not have been asked
 					c.t.Errorf("%s: %d nodes keep it for the caller, and it is in the queue of %d", name, kept, waiting)
 				}
 				cancel()
@@ -188,8 +189,8 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 	})
 }
 
-// Whoever asks without a ticket is woken by any release, as the release before this
-// one is; and a ticket is of no use where nothing is guarded.
+// A caller without a ticket is woken by any release, as in the previous version. An unguarded
+// quorum makes no use of tickets.
 func TestUnguardedQuorumHasNoQueue(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		q := newUndeclaredQuorum(t, redistest.Addrs(servers), &redis.Options{Unguarded: true})
@@ -235,8 +236,8 @@ func TestReleaseNotifiesWaitersOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Clients that queue and clients that do not, as those of the release before, get
-// the lock beside each other, one at a time.
+// Clients that queue, and clients that don't (as in the previous release), all get the lock, one at
+// a time.
 func TestQueuedAndUnorderedClientsTakeTurns(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		for range 2 {
@@ -278,7 +279,8 @@ func TestReleaseWithoutATicketReservesTheLock(t *testing.T) {
 		waiter.Ticket = "1 500-me"
 		ctx, cancel := context.WithCancel(c.t.Context())
 		defer cancel()
-		go c.clients[1].Wait(ctx, waiter) // and makes no attempt, as if it were far away
+		// This waiter makes no attempt after its Wait, as if it were far away.
+		go c.clients[1].Wait(ctx, waiter)
 		entry := c.clients[1].Entry("500-me")
 		eventually(c.t, "it is in all queues", func() bool { _, queued := c.countTurnsAndEntries(entry, entry); return queued == len(c.servers) })
 		c.release(c.clients[0], holder)

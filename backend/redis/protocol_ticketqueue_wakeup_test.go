@@ -30,7 +30,7 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 				held := mustAcquire(t, holder, newLease("k", queueTerm))
 
 				first := process().client(t)
-				if c.stopped { // it hears, and does nothing
+				if c.stopped { // the first waiter is subscribed, but does nothing
 					hears := first.Subscribe(t.Context(), "1000-first")
 					defer hears.Close()
 					if _, err := hears.Receive(t.Context()); err != nil {
@@ -48,7 +48,8 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 				}()
 				eventually(t, "it is in the queue", func() bool {
 					return first.ZCard(t.Context(), redis.TicketQueueKey("k")).Val() == 2
-				}) // and asks again in a second at the earliest
+					// Once it is queued, the second waiter does not poll for at least a second.
+				})
 				mustRelease(t, holder, held)
 				began := time.Now()
 				err := <-told
@@ -60,7 +61,8 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 	}
 }
 
-// Another library announces no release, so the first waiter has to poll often, however far back it has begun.
+// Another library announces no release, so the first waiter has to poll often, however far back it
+// has begun.
 func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		client := (&simNetwork{simServer: newSimServer(t, 1), random: rand.New(rand.NewPCG(1, 2))}).client(t)
@@ -87,7 +89,7 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 			<-ended
 		}
 		for _, want := range waiters[:3] {
-			_ = b.Release(t.Context(), want) // it reports that the lock is another's
+			_ = b.Release(t.Context(), want) // reports that another owner has the lock
 		}
 
 		client.Del(t.Context(), "k")
@@ -99,7 +101,8 @@ func TestWaiterLearnsThatThoseAheadHaveGivenUp(t *testing.T) {
 	})
 }
 
-// A writer that gives up behind readers sends a message to all waiters, which concerns only the first ones.
+// A writer that gives up behind readers sends a message to all waiters, which concerns only the
+// first ones.
 func TestWritersThatGiveUpDoNotMakeAllWaitersAsk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		server := newSimServer(t, 1)

@@ -26,8 +26,11 @@ import (
 // shardingProxy is a hook that sends a command to the server of its first key, whatever its other
 // keys are.
 type shardingProxy struct {
-	servers  []*goredis.Client
-	byPrefix bool // it routes by a key's beginning, and the first server has all that begin with "distmutex:"
+	servers []*goredis.Client
+
+	// byPrefix routes by the start of a key: all keys that begin with "distmutex:" go to the first
+	// server.
+	byPrefix bool
 }
 
 type proxyError string
@@ -155,16 +158,19 @@ func TestBatchesWorkOnAClusterBehindOneAddress(t *testing.T) {
 			t.Errorf("want one refusal, of the first probe:\n%s", got)
 		}
 
-		// The server refuses a shared script, so a wrong promise costs only time here.
+		// The server refuses a shared script, so setting Unsharded by mistake costs only time here.
 		mustAcquireBatch(t, newQuietBackend(t, server.Client(), redis.Options{Unsharded: true}), newLeases("second", 10))
 	})
 }
 
 // noHelloProxy closes a connection at HELLO, and gives all other commands the same reply.
 type noHelloProxy struct {
-	reply    string // empty: it closes the connection instead
-	restarts bool   // each HELLO meets a restart, which ends the other connections too
-	hellos   atomic.Int64
+	reply string // if empty, the proxy closes the connection instead
+
+	// restarts imitates a restart at each HELLO, which closes the other connections too.
+	restarts bool
+
+	hellos atomic.Int64
 }
 
 func (f *noHelloProxy) listen(t *testing.T) (addr string) {

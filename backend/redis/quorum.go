@@ -104,8 +104,8 @@ func nodesOf(clients []*client.Client, o *Options) ([]*Backend, error) {
 	return nodes, nil
 }
 
-// guardAll gives each node a guard, which quarantines its server if that may have lost locks. If queues is set,
-// each single server also keeps a ticket queue.
+// guardAll gives each node a guard, which quarantines its server if that may have lost locks. If
+// queues is set, each single server also keeps a ticket queue.
 func guardAll(nodes []*Backend, durable, queues bool) {
 	var servers []guard.Config
 	for _, b := range nodes {
@@ -124,28 +124,29 @@ func guardAll(nodes []*Backend, durable, queues bool) {
 		if queues && b.server.Single() {
 			b.protocol = ticketQueue{base}
 		}
-		// Use the same inbox on all nodes, so that a waiter's entry has the same text in all queues.
+		// Use the same inbox on all nodes, so that a waiter's entry has the same text in all
+		// queues.
 		b.server.subscribers.main.Inbox = nodes[0].server.subscribers.main.Inbox
 	}
 }
 
-// ErrNotNew is the error of DeclareNew for servers that are in use.
+// ErrNotNew is returned by DeclareNew for servers that are in use.
 var ErrNotNew = guard.ErrNotNew
 
 // DeclareNew is the operator's promise that the servers are new: none has ever held a lock. They
 // are then usable at once. Otherwise new servers look as if they had lost locks, and are
 // quarantined for MaxTTL plus a little more than 2 s.
 //
-// Call it once in a quorum's life, before the first attempt to lock, since even a refused attempt writes a
-// key. Every server must answer and have no keys at all. Otherwise DeclareNew fails before it writes
-// anything, and names the servers at fault; the error is ErrNotNew if all of them answered. For an unguarded
-// quorum it does nothing.
+// Call it once in a quorum's life, before the first attempt to lock, since even a refused attempt
+// writes a key. Every server must answer and have no keys at all. Otherwise DeclareNew fails before
+// it writes anything, and names the servers at fault; the error is ErrNotNew if all of them
+// answered. For an unguarded quorum it does nothing.
 //
-// If the only servers at fault are in use or down, and are behind sentinel URLs or wrapped clients, it
-// stops with a warning instead of an error.
+// If the only servers at fault are in use or down, and are behind sentinel URLs or wrapped clients,
+// it stops with a warning instead of an error.
 //
-// Never call it at each start of a program. Servers that have restarted without their data look new,
-// and would skip a quarantine that they need.
+// Never call it at each start of a program. Servers that have restarted without their data look
+// new, and would skip a quarantine that they need.
 func (q *Quorum) DeclareNew(ctx context.Context) error {
 	for _, step := range []func(*guard.Guard, context.Context) error{(*guard.Guard).CheckNew, (*guard.Guard).DeclareNew} {
 		var errs []error
@@ -184,8 +185,8 @@ func (b *Backend) runDeclareStep(ctx context.Context, step func(*guard.Guard, co
 	return err
 }
 
-// Acquire needs a majority of the servers; see quorum.Backend. While they are quarantined, the error
-// is a *QuarantineError.
+// Acquire needs a majority of the servers; see quorum.Backend. While they are quarantined, the
+// error is a *QuarantineError.
 func (q *Quorum) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	got, err := q.Backend.Acquire(ctx, want)
 	return got, q.nodes[0].explainQuarantine(err)

@@ -10,13 +10,14 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// guardedScriptTexts returns the acquire scripts of one server process.
+// guardedScriptTexts returns the texts of the acquire scripts, for one lock and for many, that are
+// specific to the server process with this run ID.
 func guardedScriptTexts(runID string) (one, many string) {
 	head := "-- For the process " + runID + " only.\n"
 	return head + guardedScript.text, head + guardedManyText
 }
 
-// guardedCall is a request for the script of a guarded node.
+// guardedCall holds the parameters of an attempt on a guarded node.
 type guardedCall struct {
 	forms     replyForms // the forms of the replies
 	unguarded script     // the script for a server that can't be guarded
@@ -44,8 +45,9 @@ func (s scripted) runGuarded(ctx context.Context, want backend.Lease, value *sec
 		case p.Unguarded():
 			return s.runScript(ctx, c.unguarded, c.keys, value, c.args...)
 		}
-		// On a quarantined server, have the script only compare the marker, unless this is a repair. Otherwise a
-		// retry after the quarantine could win with a token that was issued during it.
+		// On a quarantined server, have the script only compare the marker, unless this is a
+		// repair. Otherwise a retry after the quarantine could win with a token that was issued
+		// during it.
 		checkOnly := s.guard.Quarantined(p, time.Now()) != nil && !quorum.IsRepair(ctx)
 		flag := any("0")
 		if checkOnly {

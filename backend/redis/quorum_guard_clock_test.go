@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// startWithMovableClock starts two servers and a third whose clock set moves, or skips.
+// startWithMovableClock starts three servers, and returns a function that sets the third server's
+// clock. It skips the test if that clock can't be moved.
 func startWithMovableClock(t *testing.T, f redistest.Flavour) (servers []*redistest.Server, set func(d time.Duration)) {
 	t.Helper()
 	third := redistest.StartClocked(t, f, 1)[0]
@@ -24,19 +25,21 @@ func startWithMovableClock(t *testing.T, f redistest.Flavour) (servers []*redist
 	return append(redistest.Start(t, f, 2), third), third.SetClock
 }
 
-// withMovableClock runs test on a third server whose clock it sets.
+// withMovableClock runs test on three servers of each flavour, with a function that sets the third
+// server's clock.
 func withMovableClock(t *testing.T, test func(t *testing.T, s []*redistest.Server, set func(time.Duration))) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		redistest.NeedsControl(t, f)
-		t.Parallel() // only beside the other flavours, since the terms are short
+		// Run in parallel only with the other flavours, since the terms are short.
+		t.Parallel()
 		s, set := startWithMovableClock(t, f)
 		test(t, s, set)
 	})
 }
 
-// The clock of one of three steps ahead, and a lock there ends early. A
-// process that saw the clock before, and one that did not, are both kept from
-// getting it with that node; without the guard they get it.
+// The clock of one of three servers steps ahead, so a lock ends early there. No process gets the
+// lock with that node's vote, whether or not it has seen the clock before. Without the guard, both
+// kinds of process get it.
 func TestNodeWhoseClockRanAheadDoesNotCount(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		for name, fresh := range map[string]bool{"seen before": false, "never seen before": true} {
@@ -52,7 +55,8 @@ func TestNodeWhoseClockRanAheadDoesNotCount(t *testing.T) {
 	})
 }
 
-// stepClockAhead makes the third server drop a lock, and who comes next reach it.
+// stepClockAhead makes a lock expire early on the third server, and returns a rival whose majority
+// needs that server.
 func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration), fresh bool, o redis.Options) *forgottenLock {
 	t.Helper()
 	set(0)
@@ -70,7 +74,8 @@ func stepClockAhead(t *testing.T, s []*redistest.Server, set func(time.Duration)
 	return &forgottenLock{held: held, rival: next}
 }
 
-// refusedForClockAhead says whether that is why there is one holder.
+// refusedForClockAhead checks that the rival does not get the lock, and reports whether the reason
+// was a quarantine for a clock that ran ahead.
 func (a *forgottenLock) refusedForClockAhead(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()
@@ -84,10 +89,9 @@ func (a *forgottenLock) refusedForClockAhead(t *testing.T, term time.Duration) b
 	return told.quarantined[quorum.ClockAhead] > 0
 }
 
-// A clock that is set back ends nothing early, so the node counts. When it
-// is set right again it has run ahead, and what began meanwhile has ended early:
-// the node is set aside, which is logged and ends after a while. Without the
-// guard another gets the lock.
+// A clock that is set back ends no lock early, so the node still counts. Correcting the clock moves
+// it ahead, and the locks that were granted meanwhile end early. The node is then set aside for a
+// while, and that is logged. Without the guard, a rival gets the lock.
 func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		retryWithLongerTerms(t, func(term time.Duration) bool {
@@ -114,8 +118,8 @@ func TestNodeIsQuarantinedWhenItsClockIsSetForwardAgain(t *testing.T) {
 	})
 }
 
-// stepClockBackAndForth sets the third server's clock back, has a lock taken there, and
-// sets it right.
+// stepClockBackAndForth sets the third server's clock back, takes a lock there, and corrects the
+// clock.
 func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Duration), o redis.Options) *forgottenLock {
 	t.Helper()
 	set(0)
@@ -136,8 +140,9 @@ func stepClockBackAndForth(t *testing.T, s []*redistest.Server, set func(time.Du
 	return &forgottenLock{held: held, rival: next}
 }
 
-// A node that forgot, and came back with its clock set back, is waited for once: not
-// again whenever somebody returns who last saw it before, by a clock that was later.
+// A node that restarts empty with its clock set back is quarantined once. Its quarantine does not
+// restart for everybody each time a client returns that last saw the node before the restart, with
+// the later clock.
 func TestClockSetBackByARestartIsWaitedForOnce(t *testing.T) {
 	withMovableClock(t, func(t *testing.T, s []*redistest.Server, set func(time.Duration)) {
 		o := redis.Options{MaxTTL: time.Second}

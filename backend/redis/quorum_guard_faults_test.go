@@ -16,13 +16,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// dataLossFault is a way in which the third of three servers forgets the lock that was
-// taken after prepare.
+// dataLossFault is a way in which the third of three servers loses a lock that was taken after
+// prepare.
 type dataLossFault struct {
 	args      []string
-	heldOnAll bool // the holder had all three servers
-	// prepare returns the fault, which returns the server that the third's
-	// address leads to from then.
+	heldOnAll bool // the holder has the lock on all three servers
+	// prepare returns a function that injects the fault. That function returns the server to which
+	// the third node's address leads afterwards.
 	prepare func(t *testing.T, s []*redistest.Server) (inject func() *redistest.Server)
 }
 
@@ -46,7 +46,7 @@ func wipeFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[2].Wipe(); return s[2] }
 }
 
-// wipeAndRestartFault befalls both servers that the next party reaches.
+// wipeAndRestartFault hits both servers that the rival can reach.
 func wipeAndRestartFault(_ *testing.T, s []*redistest.Server) func() *redistest.Server {
 	return func() *redistest.Server { s[1].Wipe(); s[2].Restart(); return s[2] }
 }
@@ -60,7 +60,7 @@ func rollingRestartFault(_ *testing.T, s []*redistest.Server) func() *redistest.
 	}
 }
 
-// staleBackupFault puts back what was on disk before the lock was taken.
+// staleBackupFault restarts the server with the data that were on disk before the lock was taken.
 func staleBackupFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
 	c := s[2].Client()
 	if err := c.Set(t.Context(), "older", "", 0).Err(); err != nil {
@@ -87,7 +87,8 @@ func staleBackupFault(t *testing.T, s []*redistest.Server) func() *redistest.Ser
 	}
 }
 
-// syncAtOnce makes a server send its data to a replica without waiting for more.
+// syncAtOnce are the arguments that make a server send its data to a replica without waiting for
+// more replicas.
 var syncAtOnce = []string{"--repl-diskless-sync-delay", "0"}
 
 func promotionFault(t *testing.T, s []*redistest.Server) func() *redistest.Server {
@@ -119,9 +120,9 @@ func makeReplicaOf(t *testing.T, s *redistest.Server, addr string) {
 	})
 }
 
-// A node of three forgets a lock, and processes that can't reach one of the two
-// that remember come for it, one that has seen the servers before and one that
-// has not: in vain, until the lock has ended anyway. Without the guard they get it.
+// One of three nodes loses a lock. Two rivals, which can't reach one of the other two nodes, then
+// try for it: one rival has seen the servers before, and one has not. Both fail until the lock has
+// expired. Without the guard, a rival gets the lock.
 func TestForgetfulNodeDoesNotCount(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -139,19 +140,19 @@ func TestForgetfulNodeDoesNotCount(t *testing.T) {
 	})
 }
 
-// stateAfterFault is what is there after the fault.
+// stateAfterFault holds the lease that a server has lost, and the clients that try for its key.
 type stateAfterFault struct {
 	held              backend.Lease
-	rival, freshRival *quorumClient // who come for the key
+	rival, freshRival *quorumClient // only rival has seen the servers before
 }
 
-// Terms that are tried, for machines that are slow.
+// Tests begin with minTrialTerm, and double the term up to maxTrialTerm if the machine is too slow.
 const (
 	minTrialTerm = 1500 * time.Millisecond
 	maxTrialTerm = 32 * time.Second
 )
 
-// setUpAndInject sets the stage and strikes.
+// setUpAndInject starts the servers and clients, takes the lock, and injects the fault.
 func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis.Options) (s stateAfterFault) {
 	t.Helper()
 	servers := redistest.Start(t, f, 3, append(a.args, syncAtOnce...)...)
@@ -166,7 +167,7 @@ func (a dataLossFault) setUpAndInject(t *testing.T, f redistest.Flavour, o redis
 	inject := a.prepare(t, servers)
 	s.held = acquireShort(t, holder, "k", o.MaxTTL)
 	if a.heldOnAll {
-		awaitLockOnAll(s.held, servers) // else a longer term is tried
+		awaitLockOnAll(s.held, servers) // if this fails, the caller tries a longer term
 	}
 	third := inject()
 	for _, p := range []*quorumClient{s.rival, s.freshRival} {
@@ -213,7 +214,7 @@ func (a dataLossFault) runGuarded(t *testing.T, f redistest.Flavour) {
 	t.Logf("let in %v after the end of the first hold; %+v", at.Sub(until), told)
 }
 
-// runUnguarded shows that the fault is one.
+// runUnguarded checks that the fault leads to two holders without the guard.
 func (a dataLossFault) runUnguarded(t *testing.T, f redistest.Flavour) {
 	for term := minTrialTerm; term <= maxTrialTerm; term *= 2 {
 		s := a.setUpAndInject(t, f, redis.Options{MaxTTL: term, Unguarded: true})

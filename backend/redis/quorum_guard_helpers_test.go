@@ -21,11 +21,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// nodeRoute is one client's way to one node. Its end can be moved to another server,
-// as a failover of an address does.
+// nodeRoute is one client's route to one node. It can be redirected to another server, as in a
+// failover of an address.
 type nodeRoute struct {
 	mu    sync.Mutex
-	addr  string // empty: out of reach
+	addr  string // empty if the node is unreachable
 	conns []net.Conn
 }
 
@@ -44,7 +44,7 @@ func (r *nodeRoute) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 	return c, err
 }
 
-// redirect moves the end of the route.
+// redirect points the route at addr, and closes its connections.
 func (r *nodeRoute) redirect(addr string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -55,14 +55,14 @@ func (r *nodeRoute) redirect(addr string) {
 	r.conns = nil
 }
 
-// quorumClient is one process's view of the nodes.
+// quorumClient is one process's quorum, with a route to each node that the test controls.
 type quorumClient struct {
 	*redis.Quorum
 	routes    []*nodeRoute
-	reachable []*redistest.Server // when it joined
+	reachable []*redistest.Server // the servers that it could reach at first
 }
 
-// newQuorumClient makes a party that reaches the servers given; nil is one out of reach.
+// newQuorumClient returns a client of the given servers. A nil server is unreachable.
 func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server) *quorumClient {
 	t.Helper()
 	p := new(quorumClient)
@@ -97,14 +97,15 @@ func newQuorumClient(t testing.TB, o redis.Options, servers ...*redistest.Server
 	return p
 }
 
-// cycleOnAll makes a party know all its servers: it holds a new key on each of them for a moment.
+// cycleOnAll makes the client learn about all its servers, by holding a new key on each of them for
+// a moment.
 func (p *quorumClient) cycleOnAll(t *testing.T) {
 	t.Helper()
 	eventually(t, "all servers grant a lock", func() bool {
 		held := acquireShort(t, p, rand.Text(), time.Second)
 		granted := awaitLockOnAll(held, p.reachable)
 		releaseShort(t, p, held)
-		// A server gets the release only after the party has read its grant.
+		// A server gets the release only after the client has read its grant.
 		for _, s := range p.reachable {
 			eventually(t, "the release arrives", func() bool { return lacksKey(held.Key)(s) })
 		}
@@ -112,13 +113,14 @@ func (p *quorumClient) cycleOnAll(t *testing.T) {
 	})
 }
 
-// cycleOnMajority holds a new key for a moment. The other servers may be asked after it has returned.
+// cycleOnMajority holds a new key for a moment. The other servers may be asked after it has
+// returned.
 func (p *quorumClient) cycleOnMajority(t *testing.T) {
 	t.Helper()
 	releaseShort(t, p, acquireShort(t, p, rand.Text(), time.Second))
 }
 
-// acquireShort takes a free key for a term that a stall can use up. It asks again only then.
+// acquireShort takes a free key for a short term. It retries only if a stall has used up the term.
 func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration) backend.Lease {
 	t.Helper()
 	for n := 1; ; n++ {
@@ -131,12 +133,13 @@ func acquireShort(t *testing.T, b backend.Backend, key string, ttl time.Duration
 			t.Fatalf("acquire: %v", err)
 		}
 		_ = b.Release(t.Context(), want) // as after any unknown outcome
-		time.Sleep(ttl)                  // for a node that missed the release
+		time.Sleep(ttl)                  // let the lock expire on a node that missed the release
 	}
 }
 
-// releaseShort releases a lease whose term a stall can use up. Only then may that fail: with
-// ErrLost, or with an unknown outcome if the verdict depends on a server that is out of reach.
+// releaseShort releases a lease with a short term. The release may fail only if a stall has used up
+// the term: with ErrLost, or with an unknown outcome if the result depends on an unreachable
+// server.
 func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 	t.Helper()
 	err := b.Release(t.Context(), held)
@@ -147,14 +150,15 @@ func releaseShort(t *testing.T, b backend.Backend, held backend.Lease) {
 	}
 }
 
-// refusalStats is what a party was told until it got the key.
+// refusalStats summarizes the errors that a client got until it had the key.
 type refusalStats struct {
 	held        int
-	quarantined map[string]int // by reason
-	maxLeft     time.Duration  // the longest that was told
+	quarantined map[string]int // the number of quarantine errors, by reason
+	maxLeft     time.Duration  // the longest remaining quarantine in an error
 }
 
-// retryAcquire tries until it has the key, and says when it was told so.
+// retryAcquire tries for the key until it succeeds or within has passed. It returns the lease, the
+// time of the grant (zero if there was none), and the refusals.
 func (p *quorumClient) retryAcquire(t *testing.T, key string, ttl time.Duration, within time.Duration) (backend.Lease, time.Time, refusalStats) {
 	t.Helper()
 	r := refusalStats{quarantined: make(map[string]int)}
@@ -178,7 +182,7 @@ func (p *quorumClient) retryAcquire(t *testing.T, key string, ttl time.Duration,
 	return backend.Lease{}, time.Time{}, r
 }
 
-// awaitLockOnAll waits until all servers have a lock. It says no if that ended before.
+// awaitLockOnAll waits until all servers have a lock. It returns false if the lease ends first.
 func awaitLockOnAll(held backend.Lease, servers []*redistest.Server) bool {
 	for slices.ContainsFunc(servers, lacksKey(held.Key)) {
 		if time.Now().After(held.Until()) {
@@ -189,7 +193,7 @@ func awaitLockOnAll(held backend.Lease, servers []*redistest.Server) bool {
 	return true
 }
 
-// lacksKey finds servers that do not have a key.
+// lacksKey returns a predicate that reports whether a server does not have key.
 func lacksKey(key string) func(*redistest.Server) bool {
 	return func(s *redistest.Server) bool {
 		return s.Look().Exists(context.Background(), key).Val() == 0

@@ -72,7 +72,8 @@ func TestReaderOutlivesARollingRestartWhileAWriterWaits(t *testing.T) {
 	})
 }
 
-// A renewal is not bound to a server's identity, so the server itself has to refuse the second vote.
+// A renewal is not bound to a server's identity, so the server itself has to refuse the second
+// vote.
 func TestReaderHasOneVoteOnAServerBehindTwoNodes(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		p := newQuorumClient(t, longTermOptions, s...)

@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Node 1 grants B and forgets that. A repairs it, and loses node 0, where B's slow request then arrives.
+// Node 1 grants the lock to B, and loses it in a restart. A's renewal repairs node 1. A then loses
+// node 0, where B's slow request finally arrives.
 func TestRepairDoesNotOutvoteAForgottenGrant(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		ctx := t.Context()
@@ -97,7 +98,7 @@ func TestLeaseWithoutATokenIsRepairedDuringAQuarantine(t *testing.T) {
 	})
 }
 
-// behindLastProxy returns a party that reaches the last of three servers through a proxy.
+// behindLastProxy returns a client that reaches the last of three servers through a proxy.
 func behindLastProxy(t *testing.T, s []*redistest.Server) (*quorumClient, *redistest.Proxy) {
 	proxy := redistest.NewProxy(t, s[2].Addr)
 	p := newQuorumClient(t, longTermOptions, s...)
@@ -107,7 +108,8 @@ func behindLastProxy(t *testing.T, s []*redistest.Server) (*quorumClient, *redis
 	return p, proxy
 }
 
-// wantLateCopyRefused delivers a request that was kept back, when all that the party has sent is done.
+// wantLateCopyRefused waits until the client's other requests are done, delivers a request that was
+// kept back, and checks that it takes no lock.
 func wantLateCopyRefused(t *testing.T, p *quorumClient, s *redistest.Server, deliver func() bool) {
 	t.Helper()
 	mustClose(t, p.Quorum)

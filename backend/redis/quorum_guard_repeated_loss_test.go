@@ -13,9 +13,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// lossScenario makes servers forget a lock that is held, and says who comes for it and
-// from when on the servers that have to count for that don't. It returns nil
-// where the machine was too slow.
+// lossScenario makes servers lose a lock that is held. It returns the lease, a rival for it, and
+// the time from which the servers that the rival needs must be quarantined. It returns nil if the
+// machine was too slow.
 type lossScenario func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock
 
 type forgottenLock struct {
@@ -24,8 +24,8 @@ type forgottenLock struct {
 	forgottenAt time.Time
 }
 
-// withAndWithoutGuard plays a plot with the guard, which has to hold, and without, when
-// there have to be two holders.
+// withAndWithoutGuard runs a scenario twice. With the guard there must be no second holder, and
+// without the guard there must be one.
 func withAndWithoutGuard(t *testing.T, nodes int, play lossScenario) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -52,7 +52,8 @@ func withAndWithoutGuard(t *testing.T, nodes int, play lossScenario) {
 	})
 }
 
-// retryWithLongerTerms tries with ever longer terms, for machines that are slow.
+// retryWithLongerTerms calls try with ever longer terms until it returns true, to allow for slow
+// machines.
 func retryWithLongerTerms(t *testing.T, try func(term time.Duration) bool) {
 	t.Helper()
 	for term := minTrialTerm; term <= maxTrialTerm; term *= 2 {
@@ -63,7 +64,7 @@ func retryWithLongerTerms(t *testing.T, try func(term time.Duration) bool) {
 	t.Error("it did not come to two holders, or to none, with any term: the test shows nothing")
 }
 
-// rivalGetsLock says whether there are two holders.
+// rivalGetsLock reports whether the rival gets the lock while the first hold is still valid.
 func (a *forgottenLock) rivalGetsLock(t *testing.T, term time.Duration) bool {
 	t.Helper()
 	until := a.held.Until()
@@ -89,8 +90,8 @@ func (a *forgottenLock) wantNoSecondHolder(t *testing.T, o redis.Options) {
 	}
 }
 
-// Two of five forget within a term: nobody notices. Three do: nobody gets in
-// for a while, and tokens go on above those that were forgotten.
+// If two of five servers lose their data within a term, no caller notices. If three do, nobody gets
+// the lock for a while, and later tokens are above the lost tokens.
 func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 	withAndWithoutGuard(t, 5, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
 		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, s...)
@@ -118,10 +119,9 @@ func TestQuorumOfFiveExcludesAfterAMinorityOrMajorityRestarts(t *testing.T) {
 	})
 }
 
-// A node that restarts again while it recovers recovers from then. What it
-// forgets the second time is a lock that it was given back after the first, and
-// that was renewed there since: it is valid for longer than the first recovery
-// would have lasted, and the node is one of just two that have it.
+// If a node restarts again during its quarantine, the quarantine begins anew. In the second restart
+// the node loses a lock that was restored and renewed there after the first. That lock is valid
+// beyond the end of the first quarantine, and only one other node has it.
 func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 	withAndWithoutGuard(t, 3, func(t *testing.T, s []*redistest.Server, o redis.Options) *forgottenLock {
 		holder, next := newQuorumClient(t, o, s...), newQuorumClient(t, o, nil, s[1], s[2])
@@ -132,7 +132,8 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 			again := held
 			again.Start = time.Now()
 			err := holder.Renew(t.Context(), again)
-			// The third node stops counting if it misses a whole term, which a longer term mends.
+			// The third node stops counting if it misses a whole term. The test then retries with a
+			// longer term.
 			_, quarantined := errors.AsType[*quorum.UncountedError](err)
 			if err == nil {
 				held = again
@@ -146,7 +147,7 @@ func TestRestartDuringRecoveryBeginsItAnew(t *testing.T) {
 			return nil
 		}
 		s[2].Restart()
-		next.retryAcquire(t, "another", time.Second, time.Millisecond) // it looks at the node
+		next.retryAcquire(t, "another", time.Second, time.Millisecond) // let the rival see the restart
 		recovered := time.Now().Add(guard.Quarantine(o.MaxTTL))
 		for lacksKey("k")(s[2]) {
 			if !renewed() {

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// onThreeServers runs a test on three servers of each flavour that it may kill.
+// onThreeServers runs a test on three servers of each flavour. The test may kill them.
 func onThreeServers(t *testing.T, test func(t *testing.T, s []*redistest.Server), args ...string) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -25,7 +25,7 @@ func onThreeServers(t *testing.T, test func(t *testing.T, s []*redistest.Server)
 	})
 }
 
-// SCRIPT FLUSH is no restart: the script is loaded again within the call.
+// SCRIPT FLUSH causes no quarantine: the script is loaded again within the call.
 func TestScriptFlushIsNoRestart(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		all := newQuorumClient(t, redis.Options{MaxTTL: 2 * time.Second}, s...)
@@ -41,8 +41,8 @@ func TestScriptFlushIsNoRestart(t *testing.T) {
 	})
 }
 
-// The operator's word that nothing is lost in a restart makes a node count at
-// once, with what it holds; without that word it waits.
+// With Options.Durable, a restarted node counts at once, with the locks that it has. Without that
+// option it is quarantined.
 func TestDurableServersCountAfterARestart(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: 4 * time.Second}
@@ -73,7 +73,7 @@ func TestDurableServersCountAfterARestart(t *testing.T) {
 	}, redistest.Durable()...)
 }
 
-// The term of a lock that a node forgot may be longer than ours ever are.
+// A lock that a node has lost may have a longer term than this client's MaxTTL.
 func TestLargestMaxTTLOfAllClientsCounts(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		short := newQuorumClient(t, redis.Options{MaxTTL: time.Second}, s...)
@@ -81,7 +81,7 @@ func TestLargestMaxTTLOfAllClientsCounts(t *testing.T) {
 		short.cycleOnAll(t)
 		long := redis.Options{MaxTTL: 20 * time.Second}
 		newQuorumClient(t, long, s...).cycleOnAll(t)
-		short.cycleOnAll(t) // sees it
+		short.cycleOnAll(t) // learns the larger MaxTTL
 		short.routes[0].redirect("")
 		s[2].Restart()
 		_, _, told := short.retryAcquire(t, "k", time.Second, time.Second)
@@ -116,9 +116,9 @@ func TestLoweredMaxTTLShortensNoQuarantine(t *testing.T) {
 	}
 }
 
-// What no guard can know: the larger MaxTTL of a client that reached no node but
-// the one that then forgets it, and one that is out of reach. So MaxTTL is raised
-// everywhere before any term is longer; then it is one's own.
+// No guard can know another client's larger MaxTTL if that client has reached only a node that then
+// restarts, and a node that is now unreachable. So operators raise MaxTTL on all clients before any
+// of them uses a longer term. Each client's own MaxTTL is then enough.
 func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		short, long := redis.Options{MaxTTL: time.Second}, redis.Options{MaxTTL: 20 * time.Second}
@@ -138,9 +138,8 @@ func TestQuarantineMissesAMaxTTLThatOnlyTheRestartedNodeKnew(t *testing.T) {
 	})
 }
 
-// A node that is made a replica is set aside: as one, or for its silence, since
-// go-redis asks a replica again for a while. When it is a primary again, it may
-// have forgotten locks.
+// A node that is made a replica is set aside, either as a replica or as silent, since go-redis
+// retries on a replica for a while. When it is a primary again, it may have lost locks.
 func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		var log logBuffer
@@ -169,7 +168,6 @@ func TestNodeThatBecomesAReplicaIsSetAside(t *testing.T) {
 	}, syncAtOnce...)
 }
 
-// An address that moves to another member's server is not a second vote.
 func TestAddressThatMovesToAnotherMemberGetsNoSecondVote(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		all := newQuorumClient(t, redis.Options{MaxTTL: time.Second}, s...)
@@ -194,8 +192,8 @@ func TestAddressThatMovesToAnotherMemberGetsNoSecondVote(t *testing.T) {
 	})
 }
 
-// Servers of which nothing is known count after a while, or when they are
-// declared new: once, all of them, and empty.
+// Unknown servers count after a quarantine, or at once if they are declared new. DeclareNew
+// succeeds only once, and only if all servers answer and are empty.
 func TestNewServersCountAfterDeclareNewOrAQuarantine(t *testing.T) {
 	onThreeServers(t, func(t *testing.T, s []*redistest.Server) {
 		o := redis.Options{MaxTTL: time.Second}

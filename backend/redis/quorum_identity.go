@@ -52,8 +52,8 @@ func (b *Backend) identity(ctx context.Context) (string, error) {
 	return b.guard.Name(p), nil
 }
 
-// info returns the server's reply to INFO, and an error if the server is unfit. The reply is empty for clients
-// of several servers.
+// info returns the server's reply to INFO, and an error if the server is unfit. The reply is empty
+// for clients of several servers.
 func (b *Backend) info(ctx context.Context) (guard.Info, error) {
 	if b.server.Sharded() {
 		return "", nil
@@ -107,7 +107,8 @@ func (b *Backend) warnIfUnfit(ctx context.Context) {
 	b.server.GoUntilClosed(ctx, func(ctx context.Context) {
 		_, err := b.info(ctx)
 		if client.IsHangUp(err) {
-			// A server that wants a password hangs up on an acquire, which may have shared the pipeline.
+			// A server that wants a password hangs up on an acquire, which may have shared the
+			// pipeline.
 			_, err = b.info(ctx)
 		}
 		closed := ctx.Err() != nil || errors.Is(err, goredis.ErrClosed)

@@ -9,12 +9,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// nodeLog logs when a server of a quorum is set aside and when it is in use again. A server that changes often, as
-// under load, gets one warning a minute. It is logged as in use again only after a minute without a change, since
-// an operator who reads that line may restart the next server.
+// nodeLog logs when a server of a quorum is set aside and when it is in use again. A server that
+// changes often, as under load, gets one warning a minute. It is logged as in use again only after
+// a minute without a change, since an operator who reads that line may restart the next server.
 type nodeLog struct {
 	log    *slog.Logger
-	onNode func(backend.NodeState) // is called for each change; may be nil
+	onNode func(backend.NodeState) // called for each change; may be nil
 
 	wasUsed func() bool // reports whether the servers are known not to be new
 
@@ -23,17 +23,17 @@ type nodeLog struct {
 	closed bool
 }
 
-// nodeLogState counts the lines and changes of one server.
+// nodeLogState tracks the log lines and the state changes of one server.
 type nodeLogState struct {
-	minuteTimer *time.Timer // ends the minute after the last line
+	minuteTimer *time.Timer // fires a minute after the last line
 	lines       int         // lines logged since the last minute without a line
 	changes     int         // changes since the last line
 	last        backend.NodeState
 	loggedInUse bool // the last line says that the server is in use
 }
 
-// logBurstLines is how many lines a server gets before the limit of one a minute applies. It allows the lines of a
-// restart: set aside, quarantined, and in use again.
+// logBurstLines is how many lines a server gets before the limit of one a minute applies. It allows
+// the lines of a restart: set aside, quarantined, and in use again.
 const logBurstLines = 3
 
 func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() bool) *nodeLog {
@@ -42,7 +42,8 @@ func newNodeLog(log *slog.Logger, next func(backend.NodeState), wasUsed func() b
 
 // note logs a change of a node, and passes it to next. It serves as quorum.Options.OnNode.
 func (l *nodeLog) note(s backend.NodeState) {
-	// Skip a state that has an error but is not set aside. It only precedes the report of a quarantine.
+	// Skip a state that has an error but is not set aside. It only precedes the report of a
+	// quarantine.
 	if s.Aside || s.Err == nil {
 		l.record(s)
 	}
@@ -66,8 +67,8 @@ func (l *nodeLog) record(s backend.NodeState) {
 	}
 }
 
-// write logs the last state of a server. If settled is false, the server keeps changing, and gets a warning even if
-// it is in use. The caller holds l.mu.
+// write logs the last state of a server. If settled is false, the server keeps changing, and gets a
+// warning even if it is in use. The caller holds l.mu.
 func (l *nodeLog) write(n *nodeLogState, settled bool) {
 	text := "distmutex: a lock server is in use again"
 	level := slog.LevelInfo

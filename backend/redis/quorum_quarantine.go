@@ -14,8 +14,8 @@ import (
 
 var _ quorum.Guard = (*Backend)(nil)
 
-// Quarantined is plumbing for package quorum. It returns a *quorum.UncountedError if the server of a
-// guarded node may have lost locks that are still valid. It writes nothing.
+// Quarantined is plumbing for package quorum. It returns a *quorum.UncountedError if the server of
+// a guarded node may have lost locks that are still valid. It writes nothing.
 func (b *Backend) Quarantined(ctx context.Context) error {
 	if b.guard == nil {
 		return nil
@@ -31,9 +31,9 @@ func (b *Backend) Quarantined(ctx context.Context) error {
 	return b.classifyError(client.Cause(ctx, err))
 }
 
-// checkQuarantine returns an error if the server is quarantined. It first has the script of the known process
-// compare the marker, which costs the server little. Unless that shows that the server counts, it makes the
-// full check of Guard.Peek.
+// checkQuarantine returns an error if the server is quarantined. If the server process is known, it
+// first runs that process's script to compare the marker, which costs the server little. Unless the
+// reply shows that there is no quarantine, it goes on to the full check of Guard.Peek.
 func (s scripted) checkQuarantine(ctx context.Context) error {
 	if p := s.guard.Known(); p != nil {
 		if p.Unguarded() {

@@ -25,14 +25,14 @@ import (
 
 const quorumSize = 5
 
-// onFiveServers runs a test on five servers of each flavour; on simulated ones only where
-// there are no others, since their quorum says nothing that one of them does not.
+// onFiveServers runs a test on five servers of each flavour. It uses simulated servers only if
+// there are no real ones, since a quorum of them shows no more than a single one.
 func onFiveServers(t *testing.T, test func(t *testing.T, servers []*redistest.Server)) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) { test(t, redistest.Start(t, f, quorumSize)) })
 }
 
-// newDeclaredQuorum is a quorum of servers that count at once.
+// newDeclaredQuorum returns a quorum whose servers are declared new, and so are usable at once.
 func newDeclaredQuorum(t testing.TB, addrs []string) *redis.Quorum {
 	t.Helper()
 	q := newUndeclaredQuorum(t, addrs, &redis.Options{Logger: slog.New(slog.DiscardHandler)})
@@ -40,11 +40,11 @@ func newDeclaredQuorum(t testing.TB, addrs []string) *redis.Quorum {
 	return q
 }
 
-// longTimeout is how long a server of a quorum may say nothing, where a test is not about
-// that: on a busy machine a good one may need some seconds.
+// longTimeout is the time-out for a quorum's server in tests that are not about time-outs. On a
+// busy machine, a healthy server may need some seconds.
 const longTimeout = 10 * time.Second
 
-// newUndeclaredQuorum is a quorum of servers of which nothing is known.
+// newUndeclaredQuorum returns a quorum without calling DeclareNew.
 func newUndeclaredQuorum(t testing.TB, addrs []string, opts *redis.Options, edits ...func(*goredis.Options)) *redis.Quorum {
 	t.Helper()
 	o := *opts
@@ -70,7 +70,8 @@ func newUndeclaredQuorum(t testing.TB, addrs []string, opts *redis.Options, edit
 	return q
 }
 
-// mustDeclareNew makes the servers count at once, unless that has been done.
+// mustDeclareNew calls DeclareNew, so that the servers are usable at once. It accepts that they
+// were declared before.
 func mustDeclareNew(t testing.TB, q *redis.Quorum) {
 	t.Helper()
 	if err := q.DeclareNew(t.Context()); err != nil && !errors.Is(err, redis.ErrNotNew) {
@@ -178,8 +179,8 @@ func TestOpenOfAQuorumNeedsServersThatKeepLocks(t *testing.T) {
 	})
 }
 
-// Whatever client it has, a quorum does not wait for a frozen minority.
-// One wait would take longer than the test may.
+// A quorum does not wait for a frozen minority, whatever client it has. A single wait would exceed
+// the test's deadline.
 func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 	onFiveServers(t, func(t *testing.T, servers []*redistest.Server) {
 		redistest.NeedsControl(t, servers[0].Flavour)
@@ -215,7 +216,7 @@ func TestFrozenMinorityIsNotWaitedFor(t *testing.T) {
 	})
 }
 
-// blockAcquires is a node that takes no lock before it may speak.
+// blockAcquires wraps a node so that each Acquire blocks until unblock is closed.
 func blockAcquires(b backend.Backend, unblock <-chan struct{}) backend.Backend {
 	d := backendtest.New(b)
 	d.OnAcquire(func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -236,7 +237,8 @@ func TestSilentServerIsLoggedWithoutAnError(t *testing.T) {
 			}
 			return b
 		}}
-		o.Quorum.NodeTimeout = 10 * time.Second // an eighth of it is silence
+		// A node counts as silent after an eighth of this time.
+		o.Quorum.NodeTimeout = 10 * time.Second
 		q := newUndeclaredQuorum(t, redistest.Addrs(s), o)
 		mustDeclareNew(t, q)
 		eventually(t, "it is set aside", func() bool {
@@ -312,8 +314,7 @@ func TestQuorumSurvivesLateAnswers(t *testing.T) {
 	})
 }
 
-// Nor do connections that were closed while they rested, whether or not the client is to
-// try again.
+// Connections that were closed while idle cause no error, whether or not the client retries.
 func TestQuorumSurvivesClosedConnections(t *testing.T) {
 	t.Parallel()
 	for _, settings := range []string{"", "&max_retries=3"} {
@@ -333,7 +334,7 @@ func TestQuorumSurvivesClosedConnections(t *testing.T) {
 	}
 }
 
-// A lock that was lost is said to be, though the connections were closed meanwhile.
+// Release reports a lost lock, even if the connections were closed in the meantime.
 func TestQuorumReleaseTellsOfALoss(t *testing.T) {
 	behindProxies(t, "", func(t *testing.T, q backend.Backend, ps []*redistest.Proxy, servers []*redistest.Server) {
 		held := mustAcquire(t, q, newLease("k", 20*time.Second))

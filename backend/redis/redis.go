@@ -22,14 +22,14 @@
 // # Restarts and failovers
 //
 // A lock on one server is only as reliable as that server. After a restart without its data, a
-// failover or an eviction, a second process can get the lock. The first holder finds out at its next
-// renewal at the earliest, and until then only a resource that checks tokens is safe.
+// failover or an eviction, a second process can get the lock. The first holder finds out at its
+// next renewal at the earliest, and until then only a resource that checks tokens is safe.
 // Options.Quarantine guards against restarts and failovers, and a [Quorum] stores each lease on a
 // majority of several servers.
 //
 // With either remedy, a server that has just started grants no lock for 32 s. To spare new servers
-// that wait, call [Quorum.DeclareNew] or [Backend.DeclareNew] when you set them up, and never at each
-// start of your program.
+// that wait, call [Quorum.DeclareNew] or [Backend.DeclareNew] when you set them up, and never at
+// each start of your program.
 //
 // # What is stored
 //
@@ -44,7 +44,8 @@
 // tools that examine servers.
 package redis
 
-// The name of a file begins with its part. To read the code, begin with protocol.go, and go on with verb_acquire.go.
+// The name of a file begins with its part. To read the code, begin with protocol.go, and go on with
+// verb_acquire.go.
 //
 //	open      Open and its URLs
 //	verb      the methods of Backend
@@ -94,32 +95,34 @@ type Options struct {
 	// value, so lowering it later does not shorten their quarantine. In a URL it is max_ttl=10s.
 	MaxTTL time.Duration
 
-	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a little more than
-	// 2 s, until the locks that it may have forgotten have ended (quorum.UncountedError). A holder whose lock has
-	// survived goes on renewing. New servers begin in quarantine too, unless Backend.DeclareNew is called.
-	// Quorum.OnNode is told of each quarantine. In a URL it is quarantine=true.
+	// Quarantine makes a primary that was restarted or promoted grant nothing for MaxTTL plus a
+	// little more than 2 s, until the locks that it may have forgotten have ended
+	// (quorum.UncountedError). A holder whose lock has survived goes on renewing. New servers begin
+	// in quarantine too, unless Backend.DeclareNew is called. Quorum.OnNode is told of each
+	// quarantine. In a URL it is quarantine=true.
 	//
-	// All clients must set Quarantine, with the same MaxTTL. It does not stop a replaced primary that still takes
-	// writes; doc/limits.md lists all conditions. It is refused with Plain, Unsharded, a Ring or a wrapped client,
-	// and on a quorum, which has a quarantine of its own.
+	// All clients must set Quarantine, with the same MaxTTL. It does not stop a replaced primary
+	// that still takes writes; doc/limits.md lists all conditions. It is refused with Plain,
+	// Unsharded, a Ring or a wrapped client, and on a quorum, which has a quarantine of its own.
 	Quarantine bool
 
-	// Replicas is the number of replicas that must confirm each grant, renewal and park within half a second. It
-	// implies Quarantine, and also stops a primary that is cut off or was replaced. The confirming replicas and the
-	// primary must together be a majority of the servers: 1 of 2 replicas, 2 of 3 or 4. With a single replica, all
-	// holds end while either server is down. While the primary has too many replicas, Open and a client's first
-	// lock get backend.ErrUnavailable. It is refused on a cluster. In a URL it is replicas=1.
+	// Replicas is the number of replicas that must confirm each grant, renewal and park within half
+	// a second. It implies Quarantine, and also stops a primary that is cut off or was replaced.
+	// The confirming replicas and the primary must together be a majority of the servers: 1 of 2
+	// replicas, 2 of 3 or 4. With a single replica, all holds end while either server is down.
+	// While the primary has too many replicas, Open and a client's first lock get
+	// backend.ErrUnavailable. It is refused on a cluster. In a URL it is replicas=1.
 	Replicas int
 
-	// CounterLife is the time by which a key's token counter outlives a release: from a minute to 24 hours. Zero
-	// means 24 hours. A counter takes about 120 bytes on each server, so shorten it if a program locks many names,
-	// such as order IDs. A quarter of MaxTTL is added, and a counter whose token is ahead of the server's clock is
-	// kept that much longer. If a lock ends without a release, because its term or its park is over, the counter
-	// stays for 24 hours.
+	// CounterLife is the time by which a key's token counter outlives a release: from a minute to
+	// 24 hours. Zero means 24 hours. A counter takes about 120 bytes on each server, so shorten it
+	// if a program locks many names, such as order IDs. A quarter of MaxTTL is added, and a counter
+	// whose token is ahead of the server's clock is kept that much longer. If a lock ends without a
+	// release, because its term or its park is over, the counter stays for 24 hours.
 	//
-	// Once a counter is gone, the server's clock takes its place. So a token may be smaller than an earlier token
-	// if that clock is set back by more than CounterLife, or if another client's MaxTTL is larger by four times
-	// CounterLife. Exclusion does not depend on CounterLife.
+	// Once a counter is gone, the server's clock takes its place. So a token may be smaller than an
+	// earlier token if that clock is set back by more than CounterLife, or if another client's
+	// MaxTTL is larger by four times CounterLife. Exclusion does not depend on CounterLife.
 	//
 	// Below 24 hours each release is a script, also on servers with a faster native command.
 	// Clients of the same names may have different values. Plain keeps no counters.
@@ -137,24 +140,24 @@ type Options struct {
 	Plain bool
 
 	// Unordered wakes all waiters when a lock is released, and the fastest gets the lock. This
-	// needs fewer rights on the server, but causes much more work if there are many waiters.
-	// Plain is always unordered. So are the AutoPipeliner of a cluster, a wrapper that does not embed
-	// its client of go-redis, and a quorum that is Unguarded, or whose nodes are wrapped clients or not
+	// needs fewer rights on the server, but causes much more work if there are many waiters. Plain
+	// is always unordered. So are the AutoPipeliner of a cluster, a wrapper that does not embed its
+	// client of go-redis, and a quorum that is Unguarded, or whose nodes are wrapped clients or not
 	// single servers.
 	Unordered bool
 
-	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. A key that is
-	// read without a break then refuses new readers for up to 2.5 s in every 20 s, whether or not there is a writer.
-	// On one server and on a quorum, it applies only if the client is wrapped, or if waiters have no queue (see
-	// Unordered).
+	// Gaps gives writers that only poll, such as other Redlock clients, a chance against readers. A
+	// key that is read without a break then refuses new readers for up to 2.5 s in every 20 s,
+	// whether or not there is a writer. On one server and on a quorum, it applies only if the
+	// client is wrapped, or if waiters have no queue (see Unordered).
 	Gaps bool
 
 	// Unsharded is the operator's promise that each address leads to a server, and not to a proxy
 	// that spreads keys over several. Goroutines that call at the same time, and the keys of a
 	// batch, then share one script, which saves a busy server a third of its work.
 	//
-	// Behind a sharding proxy, Unsharded breaks exclusion: all locks of a script would be stored on the server of
-	// the first lock. The client can't detect that.
+	// Behind a sharding proxy, Unsharded breaks exclusion: all locks of a script would be stored on
+	// the server of the first lock. The client can't detect that.
 	Unsharded bool
 
 	// Logger gets the few problems that no call returns: a server that may evict
@@ -166,13 +169,14 @@ type Options struct {
 	// clients in the process.
 	Logger *slog.Logger
 
-	// TLS configures the connections that Open and OpenQuorum make: RootCAs for a private
-	// certificate authority, Certificates for a server that demands a client certificate. All URLs
-	// must then begin with rediss. New and NewQuorum ignore it, since their clients exist already.
+	// TLS configures the connections that Open and OpenQuorum make. Set RootCAs for a private
+	// certificate authority, and Certificates for a server that demands a client certificate. With
+	// TLS set, all URLs must begin with rediss. New and NewQuorum ignore it, since their clients
+	// exist already.
 	TLS *tls.Config
 
-	// GetTLS replaces TLS for a program whose certificates or authorities are renewed while it runs.
-	// It is called for each new connection, possibly by several goroutines at once.
+	// GetTLS replaces TLS for a program whose certificates or authorities are renewed while it
+	// runs. It is called for each new connection, possibly by several goroutines at once.
 	GetTLS func() *tls.Config
 
 	// Quorum and the fields below it apply to NewQuorum, and to Open with several URLs.
@@ -181,11 +185,11 @@ type Options struct {
 	// Node, if set, wraps each node of a quorum in a layer, for example to measure it.
 	Node backend.Middleware
 
-	// Unguarded turns quarantine off, so two clients may hold a lock after a server has lost locks:
-	// because it restarted, was emptied or replaced, or its clock ran ahead. By default such a
-	// server is quarantined until those locks have expired, for MaxTTL plus a little more than 2 s
-	// (quorum.UncountedError). Quarantine needs Redis 7 or newer, or Valkey. doc/limits.md
-	// lists the losses that it does not detect.
+	// Unguarded turns a quorum's quarantine off, so two clients may hold the same lock after a
+	// server has lost locks. A server loses locks if it restarts, is emptied or replaced, or if its
+	// clock runs ahead. By default such a server is quarantined until those locks have expired, for
+	// MaxTTL plus a little more than 2 s (quorum.UncountedError). Quarantine needs Redis 7 or
+	// newer, or Valkey. doc/limits.md lists the losses that it does not detect.
 	Unguarded bool
 
 	// Durable is the operator's promise that every server of a quorum writes to disk before it
@@ -199,9 +203,9 @@ const (
 	minCounterLife = time.Minute
 )
 
-// keepCounter returns how long a release keeps a counter after the server's clock has reached its token, or zero if
-// a release leaves the counter alone. It adds a quarter of MaxTTL to CounterLife, since without a counter the next
-// token may be that far behind the clock.
+// keepCounter returns how long a release keeps a counter after the server's clock has reached its
+// token, or zero if a release leaves the counter alone. It adds a quarter of MaxTTL to CounterLife,
+// since without a counter the next token may be that far behind the clock.
 func (o *Options) keepCounter() time.Duration {
 	if o.CounterLife == 0 || o.CounterLife == heldCounterMargin {
 		return 0
@@ -216,12 +220,15 @@ func (o *Options) keepCounter() time.Duration {
 // respects contexts. Calls return when their context ends. Requests that are still in progress then
 // finish in the background, within the client's own time-outs and on the connections of its pool.
 type Backend struct {
-	server         *server
-	protocol       protocol
-	guard          *guard.Guard // nil if the server is never quarantined
-	inQuorum       bool         // the Backend is a node of NewQuorum, and only that quorum calls it
-	log            *slog.Logger
-	fitnessChecked atomic.Bool // the check whether the server may lose locks has begun
+	server   *server
+	protocol protocol
+	guard    *guard.Guard // nil if the server is never quarantined
+	inQuorum bool         // the Backend is a node of NewQuorum, and only that quorum calls it
+	log      *slog.Logger
+
+	// fitnessChecked is set when the Backend begins to check whether the server may lose locks.
+	fitnessChecked atomic.Bool
+
 	warnedNoExpiry atomic.Bool // a key without an expiry has been logged
 	closing        atomic.Bool
 	closed         chan struct{} // closed by Close
@@ -279,8 +286,8 @@ func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 		// Keep no queue. A client of unknown topology can't subscribe at a key's primary.
 		b.protocol = base
 	case !b.server.Single():
-		// Use a ticket queue, also for a wrapped client of one server. Hand-offs would starve the wrapped clients
-		// of earlier releases, which don't queue.
+		// Use a ticket queue, also for a wrapped client of one server. Hand-offs would starve the
+		// wrapped clients of earlier releases, which don't queue.
 		b.protocol = newHinted(b.server)
 	default:
 		h := &handoff{scripted: base, releaseInBackground: b.releaseInBackground}
@@ -293,8 +300,9 @@ func newBackend(sender *client.Client, o *Options) (*Backend, error) {
 // Name returns the server's address, for errors and logs. It never contains a password.
 func (b *Backend) Name() string { return b.server.Name }
 
-// clone copies a caller's lease, since a request goes on if its context ends, and the backend remembers
-// owners and contended keys. A quorum has made its copy for all nodes.
+// clone copies a caller's lease, because the backend may use it after the call has returned: a
+// request goes on after its context ends, and the backend remembers owners and contended keys. A
+// node of a quorum skips the copy, since the quorum has made one for all nodes.
 func (b *Backend) clone(l backend.Lease) backend.Lease {
 	if b.inQuorum {
 		return l
@@ -302,7 +310,7 @@ func (b *Backend) clone(l backend.Lease) backend.Lease {
 	return l.Clone()
 }
 
-// cloneKeys is clone for the keys of a Probe.
+// cloneKeys is like clone, for the keys of a Probe.
 func (b *Backend) cloneKeys(keys []string) []string {
 	if b.inQuorum {
 		return keys

@@ -45,10 +45,9 @@ func TestRingThatIsDownGivesUnknownOutcomes(t *testing.T) {
 	})
 }
 
-// One server of three dies. Its keys are another's then, also those that are
-// held: the weakness of a Ring. The holder hears of it, tokens rise all the same,
-// and what the other servers have is not touched. When it comes back, empty, its
-// keys are its own again.
+// One server of three dies. Its keys, including held locks, then belong to another server: that is
+// the weakness of a Ring. The holder gets ErrLost, tokens still rise, and the locks on the other
+// servers are unaffected. When the server comes back empty, it gets its keys again.
 func TestRingLosesOnlyTheLocksOfADeadServer(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

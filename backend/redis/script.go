@@ -7,8 +7,9 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Each script below names its file in the folder lua, and says what its replies mean. A script's first lines name its
-// keys and arguments. It includes files of lua/lib, which take parameters or say which names they expect.
+// Each script below names its file in the folder lua, and says what its replies mean. A script's
+// first lines name its keys and arguments. It includes files of lua/lib, which take parameters or
+// say which names they expect.
 var (
 	acquireScript = grantingScript(loadLua("acquire"), replyForms{
 		2:  newForm(grantedAsProposed, timeField), // the script returns the time alone: see valuesOf
@@ -25,7 +26,7 @@ var (
 		-4: newForm(lockTaken, leftField).heldByOtherLibrary(),
 	})
 
-	// The hand-off queue of a single server.
+	// These scripts implement the hand-off queue of a single server.
 	passScript = primaryScript(loadLua("pass"), releaseForms)
 	joinScript = grantingScript(loadLua("join"), replyForms{
 		1:  newForm(succeeded, tokenField, timeField),
@@ -34,8 +35,9 @@ var (
 		-1: newForm(ownerReleased),
 	})
 
-	// A node of a guarded quorum, and its ticket queue. Each server process gets an acquire script with a hash of
-	// its own: see guardedScriptTexts. Readers use the same script.
+	// These scripts serve a node of a guarded quorum, and its ticket queue. Each server process
+	// gets an acquire script with a hash of its own: see guardedScriptTexts. Readers use the same
+	// script.
 	guardedScript = primaryScript(loadLua("guarded"), acquireScript.forms.with(-2, newForm(serverChanged)))
 	reserveScript = primaryScript(loadLua("reserve"), releaseForms)
 	enqueueScript = primaryScript(loadLua("enqueue"), replyForms{
@@ -44,16 +46,18 @@ var (
 		-4: newForm(lockTaken, leftField, positionField).heldByOtherLibrary(),
 	})
 
-	// The ticket queue without a guard: see protocol_hinted.go.
+	// clockScript reads the server's time, for the tickets of a queue without a guard: see
+	// protocol_hinted.go.
 	clockScript = newScript(loadLua("clock"), replyForms{0: newForm(notOwned, timeField)})
 
-	// Which inbox a release can notify: see wake_inbox.go.
+	// reachScript finds out which inbox a release can notify: see wake_inbox.go.
 	reachScript = newScript(loadLua("reach"), replyForms{0: newForm(notOwned, positionField)})
 
-	// While a slot moves: see verb_renew.go.
+	// assertTokenScript completes a renewal while a cluster moves the lock's slot: see
+	// verb_renew.go.
 	assertTokenScript = newScript(loadLua("assert_token"), replyForms{1: newForm(succeeded)})
 
-	// Readers: see protocol_readers.go.
+	// These scripts serve readers: see protocol_readers.go.
 	readScript = grantingScript(loadLua("read"), replyForms{
 		2:  newForm(succeeded),
 		1:  newForm(succeeded, tokenField, timeField).heldByReaders(),
@@ -68,18 +72,19 @@ var (
 	renewApartScript     = newScript(loadLua("renew_reader_apart"), replyForms{1: newForm(succeeded), 0: newForm(notOwned)})
 	describeReaderScript = primaryScript(loadLua("describe_reader"), ownerOnlyForms)
 
-	// Many locks at once: see script_batch.go. The forms are those of one lock's answer.
+	// These scripts handle many locks at once: see script_batch.go. Their forms describe the answer
+	// for one lock.
 	acquireManyScript = primaryScript(loadLua("acquire_many"), acquireScript.forms)
 	guardedManyText   = primaryScript(loadLua("lib/guard", "acquire_many"), nil).text
 	renewManyScript   = newScript(loadLua("renew_many"), renewScript.forms)
 	releaseManyScript = newScript(loadLua("release_many"), replyForms{1: newForm(succeeded)})
 
-	// Options.Quarantine: see failover_tenure.go.
+	// These scripts implement Options.Quarantine: see failover_tenure.go.
 	tenureAgeScript   = newScript(loadLua("tenure_age"), replyForms{0: newForm(notOwned, leftField)})
 	tenureTouchScript = extendingScript(loadLua("tenure_touch"), replyForms{1: newForm(succeeded)})
 	tenureProbeScript = newScript(loadLua("lib/tenure"), nil)
 
-	// The optional verbs.
+	// These scripts implement the optional methods of Backend.
 	parkScript     = extendingScript(loadLua("park"), ownerOnlyForms)
 	describeScript = primaryScript(loadLua("describe"), ownerOnlyForms)
 	inspectScript  = primaryScript(loadLua("inspect"), replyForms{
@@ -105,43 +110,52 @@ var ownerOnlyForms = replyForms{1: newForm(succeeded), 0: newForm(lockFree), -1:
 // releaseForms are the replies of the scripts that release an exclusive lease.
 var releaseForms = ownerOnlyForms.with(-3, newForm(lockTaken).heldByReaders())
 
-// script is a script with the forms of its replies.
+// script is a Lua script, together with the forms that its replies may have.
 type script struct {
-	text  string
-	hash  any // a string, converted once and not for each command
+	text string
+
+	// hash holds a string. It is converted to an interface value once, and not for each command.
+	hash any
+
 	forms replyForms
 
-	inTenure   *script // replaces this script with Options.Quarantine; nil if this script begins no hold
-	replicated *script // replaces this script with Options.Replicas; nil if it needs no confirmation
+	// inTenure is the variant that runs with Options.Quarantine. It is nil if this script can't
+	// begin a hold.
+	inTenure *script
+
+	// replicated is the variant that runs with Options.Replicas. It is nil if this script needs no
+	// confirmation.
+	replicated *script
 }
 
 func newScript(text string, f replyForms) script {
 	return script{text: text, hash: goredis.NewScript(text).Hash(), forms: f}
 }
 
-// primaryScript makes a script that checks that the server is a primary before it returns a negative answer, since
-// a replica may lag. See lua/lib/primary.lua.
+// primaryScript makes a script that checks that the server is a primary before it returns a
+// negative answer, since a replica may lag. See lua/lib/primary.lua.
 func primaryScript(text string, f replyForms) script {
 	return newScript(captureReply(text)+loadLua("lib/primary"), f)
 }
 
-// extendingScript is like primaryScript, for a script whose success gives the caller a new term. It adds the
-// variant that replicas confirm.
+// extendingScript is like primaryScript, for a script whose success gives the caller a new term. It
+// adds the variant that replicas confirm.
 func extendingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
 	s.replicated = new(newScript(captureReply(text)+loadLua("lib/confirm", "lib/primary"), f))
 	return s
 }
 
-// captureReply returns Lua that runs a script, and keeps its result in the variable reply. A bare number
-// ends the script: it is a grant of acquire.lua, which has written and so needs no further check.
+// captureReply wraps a script in Lua code that stores its result in the variable reply. If the
+// result is a bare number, the code returns it at once. Such a number is a grant by acquire.lua,
+// which has written to the server and so needs no further check.
 func captureReply(text string) string {
 	return "local reply = (function()\n" + text + "end)()\n" +
 		"if type(reply) == 'number' then\n  return reply\nend\n"
 }
 
-// grantingScript is like primaryScript, for a script that can begin a hold. It adds the variant that checks
-// the primary's tenure.
+// grantingScript is like primaryScript, for a script that can begin a hold. It adds the variant
+// that checks the primary's tenure.
 func grantingScript(text string, f replyForms) script {
 	s := primaryScript(text, f)
 	s.inTenure = new(extendingScript(loadLua("lib/tenure")+text, f))
@@ -151,7 +165,8 @@ func grantingScript(text string, f replyForms) script {
 //go:embed lua
 var luaFiles embed.FS
 
-// loadLua joins files of the folder lua, and the files that they include, since a script can't import another.
+// loadLua concatenates files of the folder lua and expands their includes, since one script can't
+// import another.
 func loadLua(names ...string) (text string) {
 	for _, name := range names {
 		text += expandIncludes(luaFile(name))
@@ -168,8 +183,8 @@ func luaFile(name string) string {
 	return string(text)
 }
 
-// expandIncludes replaces each line "--#include NAME" by the text of that file. It runs at the start of every program
-// that imports this package, for which a regular expression is too slow.
+// expandIncludes replaces each line "--#include NAME" by the text of that file. It runs at the
+// start of every program that imports this package, so a regular expression would be too slow.
 func expandIncludes(text string) string {
 	var whole strings.Builder
 	whole.Grow(len(text))

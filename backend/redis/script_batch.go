@@ -3,8 +3,9 @@ package redis
 // This file sends the scripts for many locks (lua/*_many.lua), and reads their replies. They
 // serve AcquireBatch, and the acquires, renewals and releases of goroutines that share a pipeline.
 //
-// These scripts need Options.Unsharded. A sharding proxy sends a script to the server of its first key, so the
-// other locks would be stored where nobody else looks, and no request can rule such a proxy out.
+// These scripts need Options.Unsharded. A sharding proxy sends a script to the server of its first
+// key, so the other locks would be stored where nobody else looks, and no request can rule such a
+// proxy out.
 
 import (
 	"context"
@@ -18,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// scriptBatch has the settings that the locks of one script share.
+// scriptBatch holds the settings that are common to all locks in one shared script.
 type scriptBatch struct {
 	server   *server
 	script   *script        // acquireManyScript, renewManyScript or releaseManyScript
@@ -85,19 +86,20 @@ func (p *batchPart) decided() bool { return p.err != nil || p.reply.outcome != 0
 // mayShareScript reports whether a call should share a script with those of other goroutines.
 func (s *server) mayShareScript(ctx context.Context) bool { return s.unsharded && s.Busy(ctx) }
 
-// sendShared sends a part together with the parts of other goroutines, and sets its result. Call it only if
-// mayShareScript allows it.
+// sendShared sends a part together with the parts of other goroutines, and sets its result. Call it
+// only if mayShareScript allows it.
 func (s *server) sendShared(ctx context.Context, p *batchPart) {
 	for again := true; again; {
 		again = p.readResult(s.Share(ctx, &p.Part))
 	}
 }
 
-// readResult sets the result of a part whose request returned err. It reports whether the part has to be
-// sent again, with the script's text.
+// readResult sets the result of a part whose request returned err. It reports whether the part has
+// to be sent again, with the script's text.
 //
 // If the server or a hook of the client refuses the script, the cause may be a single key, such as
-// one that the user may not use. So each lock is left to a script of its own, and gets its own error.
+// a key that the user may not use. So the part stays undecided: each lock is then sent in a script
+// of its own, and gets its own error.
 func (p *batchPart) readResult(err error) (again bool) {
 	if err != nil {
 		p.err = err
@@ -165,7 +167,8 @@ func (s scripted) acquirePart(want backend.Lease, value *secretArg) *batchPart {
 	return newBatchPart(b, value, keys, value, want.Start.UnixMicro())
 }
 
-// acquireReply returns the result of a decided attempt whose request left after sent.
+// acquireReply returns the result of an attempt that a shared script has decided. sent is a time
+// before the request left.
 func (s scripted) acquireReply(p *batchPart, want backend.Lease, sent time.Time) (reply, error) {
 	r := p.reply.withProposal(want)
 	switch process := p.Batch.(scriptBatch).process; {
@@ -178,8 +181,8 @@ func (s scripted) acquireReply(p *batchPart, want backend.Lease, sent time.Time)
 	return r, p.err
 }
 
-// releaseShared releases a lock without waiters together with those of other goroutines, and
-// reports whether it did. Call it only if mayShareScript allows it.
+// releaseShared releases a lock that has no waiters, in one script with the locks of other
+// goroutines. It reports whether it released the lock. Call it only if mayShareScript allows it.
 func (s *server) releaseShared(ctx context.Context, held backend.Lease, value *secretArg) (bool, error) {
 	keys := []string{held.Key}
 	if s.keepCounter > 0 {

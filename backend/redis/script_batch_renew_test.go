@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// compareRenewals compares renewals of the lock a and of a lock b in each state, for a term that is shorter
-// than the stored one and for a longer one.
+// compareRenewals compares renewals of the lock a and of a lock b in each state, for a term that is
+// shorter than the stored one and for a longer one.
 func (m *scriptComparison) compareRenewals() error {
 	const token = 7
 	locks := []setupCommand{
@@ -81,7 +81,7 @@ func loadScripts(t *testing.T, admin *goredis.Client) {
 	}
 }
 
-// agedLeases acquires n locks for an hour, and leaves half of each.
+// agedLeases acquires n locks for an hour, and cuts the rest of each term to half an hour.
 func agedLeases(t *testing.T, b backend.Backend, admin *goredis.Client, prefix string, n int) []backend.Lease {
 	held, p := mustAcquireBatch(t, b, longLeases(prefix, n)), admin.Pipeline()
 	for _, l := range held {
@@ -192,7 +192,8 @@ func TestSharedRenewalsCanBeRepeatedAfterALostReply(t *testing.T) {
 			lost := p.LoseReply(1, held[2].Owner)
 			errs := renewTogether(t, b, blocker, held)
 			select {
-			case <-lost: // the proxy says so before the client can notice
+			// The proxy signals the loss before the client can notice it.
+			case <-lost:
 			default:
 				t.Fatalf("with %d retries: no reply was lost; got %v", retries, errs)
 			}

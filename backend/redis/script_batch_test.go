@@ -84,12 +84,13 @@ func TestMutantsOfTheScriptsForManyAreNoticed(t *testing.T) {
 	}
 }
 
-// scriptComparison runs scripts for many locks and for one on the same data, with a clock that stands still.
-// A batch has two locks: a is in the usual state, and b in any.
+// scriptComparison runs the scripts for many locks and the scripts for one lock on the same data,
+// with a stopped clock. A batch has two locks: "a" is in the usual state, and the state of "b"
+// varies.
 type scriptComparison struct {
 	t                                          *testing.T
 	c                                          *goredis.Client
-	acquire, acquireMany, release, releaseMany string // hashes
+	acquire, acquireMany, release, releaseMany string // the hashes of the scripts
 	renew, renewMany                           string
 	marker                                     string
 }
@@ -101,7 +102,8 @@ const (
 	comparedLife  = 10 * comparedTerm
 )
 
-// newComparison takes the texts of the scripts for many locks from lua.
+// newComparison loads the scripts. It gets the texts of the scripts for many locks from the
+// function lua.
 func newComparison(t *testing.T, s *redistest.Server, rights string, lua func(...string) string) *scriptComparison {
 	c := defaultClient(t, s.Addr, createUser(t, []*redistest.Server{s}, "+@all", "~*", "&*", rights))
 	load := func(text string) string {
@@ -131,7 +133,7 @@ func storedString(key string, value any) setupCommand {
 	return setupCommand{"set", key, value, "px", 5 * comparedTerm}
 }
 
-// compareAll returns the first difference.
+// compareAll runs all comparisons, and returns the first difference.
 func (m *scriptComparison) compareAll() error {
 	locks := []setupCommand{nil, storedString("b", "other"), storedString("b", comparedOwner), storedString("b", "me"), {"sadd", "b", 1},
 		storedString("b", "\x00readers\x00"), storedString("b", redis.Unawaited+"\x00readers\x00")}

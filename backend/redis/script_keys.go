@@ -8,10 +8,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// sideKey returns the name of a key that stores something about a lock, such as its token counter. The name has a
-// version, so that different releases of this package can run at the same time, and a NUL, which no lock's key has.
-// The name also has the hash tag of the lock's key, or the whole key as its tag, so that a cluster stores both in
-// one slot. A key with '}' but without a tag can't be a tag; a number of the same slot is used in its place.
+// sideKey returns the name of a key that stores something about a lock, such as its token counter.
+// These names are part of the stored format, so all clients must agree on them.
+//
+// The name contains a version, so that different releases of this package can run at the same time,
+// and a NUL, which no lock's key has. It also contains the hash tag of the lock's key, or the whole
+// key as its tag, so that a cluster stores both keys in one slot. A key with '}' but without a tag
+// can't be a tag; a number that hashes to the same slot is used in its place.
 func sideKey(kind, key string) string {
 	tag := key
 	rest := ""
@@ -25,7 +28,7 @@ func sideKey(kind, key string) string {
 	return "distmutex:1:" + kind + "\x00{" + tag + "}\x00" + rest
 }
 
-// sidePrefix begins the names of all side keys of a kind.
+// sidePrefix returns the common prefix of all side keys of a kind.
 func sidePrefix(kind string) string { return "distmutex:1:" + kind + "\x00" }
 
 // lockOfSideKey is the inverse of sideKey. It returns false if sideKey can't have made the name.
@@ -48,16 +51,21 @@ func readersKey(key string) string     { return sideKey("holders", key) }
 func gapKey(key string) string         { return sideKey("gap", key) }
 func wakeChannel(key string) string    { return sideKey("wake", key) }
 
-// These two channels have no messages. Waiters subscribe to them beside wakeChannel, so that lua/lib/listeners.lua
-// can count who listens from inside the ticket queue, and who from outside. Their names begin with that of wakeChannel,
-// so a user needs no further channel pattern.
+// insideChannel and outsideChannel name channels that carry no messages. Waiters subscribe to them
+// in addition to wakeChannel, so that lua/lib/listeners.lua can count the listeners inside and
+// outside the ticket queue. Their names begin with the name of wakeChannel, so a user needs no
+// further channel pattern.
 func insideChannel(key string) string  { return wakeChannel(key) + "\x00inside" }
 func outsideChannel(key string) string { return wakeChannel(key) + "\x00outside" }
 
-// inboxPrefix begins the name of the channel for messages to a single process.
+// inboxPrefix is the prefix of the channels that carry messages to a single process.
 const inboxPrefix = "distmutex:1:wake:"
 
-// heldCounterMargin is the time by which a token counter outlives the last lease of its key. After the counter has
-// expired, the servers' clocks keep tokens increasing, unless they are set back by heldCounterMargin
-// minus a quarter of MaxTTL. A release may shorten it: see Options.CounterLife.
+// heldCounterMargin is the time by which a token counter outlives the last lease of its key. It is
+// part of the stored format: Inspect, Revoke and waiters recognize this package's locks by it, so
+// all clients must agree on it.
+//
+// After the counter has expired, the servers' clocks keep tokens increasing, unless they are set
+// back by heldCounterMargin minus a quarter of MaxTTL. Options.CounterLife does not change this
+// margin, but makes a release shorten the counter's life.
 const heldCounterMargin = 24 * time.Hour

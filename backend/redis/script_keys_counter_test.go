@@ -26,7 +26,8 @@ func shortCounterOptions() redis.Options {
 	return redis.Options{CounterLife: shortCounterLife, MaxTTL: time.Hour}
 }
 
-// wantCounterLife allows five minutes for terms and for a slow machine.
+// wantCounterLife checks the TTL of a key's token counter. It allows an error of five minutes, for
+// terms and for a slow machine.
 func wantCounterLife(t *testing.T, c goredis.Cmdable, key string, want time.Duration, after string) {
 	t.Helper()
 	got, err := c.PTTL(t.Context(), redis.CounterKey(key)).Result()
@@ -149,7 +150,8 @@ func TestPassedLockKeepsItsCounter(t *testing.T) {
 		b, c := newQuietBackend(t, defaultClient(t, s.Addr), shortCounterOptions()), s.Client()
 		held, passed := mustAcquire(t, b, newLease("k", time.Minute)), make(chan backend.Lease)
 		go func() {
-			got, _ := b.Wait(t.Context(), newLease("k", time.Hour)) // a late waiter asks again, and sets the same life
+			// If the waiter is late and asks again, it gives the counter the same life.
+			got, _ := b.Wait(t.Context(), newLease("k", time.Hour))
 			passed <- got
 		}()
 		eventually(t, "the waiter joins", func() bool { return c.ZCard(t.Context(), redis.HandoffKey("k")).Val() == 1 })
@@ -176,7 +178,8 @@ func TestReleaseLeavesTheCounterByDefault(t *testing.T) {
 }
 
 // BenchmarkMemoryAfterManyNames locks b.N names once each, and reports how much the server's memory
-// has grown: at once, and when the shortened counters have expired. Run it with -benchtime=1000000x.
+// has grown: at once, and when the shortened counters have expired. Run it with
+// -benchtime=1000000x.
 func BenchmarkMemoryAfterManyNames(b *testing.B) {
 	flavours := redistest.Flavours()
 	flavour := flavours[min(1, len(flavours)-1)]
@@ -224,8 +227,8 @@ func lockNames(b *testing.B, locks *redis.Backend) {
 	wg.Wait()
 }
 
-// A client remembers nothing of names that were locked, and a server one
-// small counter, for a day.
+// After a name is released, the client remembers nothing about it, and the server keeps one small
+// counter for a day.
 func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()
@@ -256,7 +259,7 @@ func TestManyNamesLeaveOneCounterEachForADay(t *testing.T) {
 	})
 }
 
-// What has no script loaded any more loads it: waiters and sources too.
+// Wait and Tokens also reload a script that the server has lost.
 func TestWaitAndDrawSurviveAScriptFlush(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c, ctx := s.Client(), t.Context()

@@ -43,7 +43,7 @@ func TestShortTombstoneDoesNotShortenALongerOne(t *testing.T) {
 		b := newBackend(t, s.Client())
 		const maxTTL = 30 * time.Second
 		for _, ttl := range []time.Duration{time.Second, 20 * time.Second, time.Second} {
-			mustRelease(t, b, newLease("k", ttl)) // of what may still be on its way
+			mustRelease(t, b, newLease("k", ttl)) // a release without a token leaves a tombstone
 		}
 		if left := s.Client().PTTL(t.Context(), redis.TombsKey("k")).Val(); left <= maxTTL+time.Second {
 			t.Errorf("all end in %v, the longest was for %v", left, maxTTL+20*time.Second)
@@ -74,7 +74,7 @@ func TestQueuesExpire(t *testing.T) {
 	})
 }
 
-// Keys that might be taken for side keys.
+// The test uses keys that might be mistaken for side keys.
 func TestKeysDoNotCollide(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())

@@ -52,10 +52,10 @@ const (
 	modelReach = 10 * time.Microsecond
 )
 
-// statusOf is what the scripts renew and release reply.
+// statusOf maps the model's outcomes to the statuses that renew.lua and release.lua return.
 var statusOf = map[redismodel.Outcome]int{redismodel.Done: 1, redismodel.Free: 0, redismodel.Taken: -1}
 
-// step does one random thing to both, and returns their replies.
+// step applies one random operation to the server and to the model, and returns both replies.
 func (m *modelledLock) step() (step, got, want string) {
 	owner := redis.Unawaited + string(rune('a'+m.random.IntN(3)))
 	term := redismodel.Term{TTL: time.Duration(1+m.random.IntN(3)) * time.Hour, CounterLife: 24 * time.Hour}
@@ -129,7 +129,8 @@ func (m *modelledLock) run(script string, keys []string, args ...any) []any {
 	return reply
 }
 
-// runMany runs a script for many locks on one. It returns nil if that is left to the script for one lock.
+// runMany runs a script for many locks with a single lock. It returns nil if the script leaves that
+// lock undecided.
 func (m *modelledLock) runMany(script string, keys []string, args ...any) []any {
 	answers := m.run(script, keys, args...)
 	if answers[1] == int64(1) {

@@ -19,8 +19,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// mutant is a script with a mistake, and who notices it: a case of the
-// conformance suite, or a test below by its name.
+// mutant describes a mistake that is planted in a script. caughtBy names the test that must notice
+// it: a case of the conformance suite, or a subtest of TestMutant.
 type mutant struct {
 	script, text, replacement string
 	caughtBy                  string
@@ -125,13 +125,14 @@ var mutants = map[string]mutant{
 	"no timed gaps":                         {"lib/admission", "rest <= drain", "false", "readers-gap"},
 }
 
-// invisibleOnMiniredis are mistakes that a simulation does not show: its Lua rounds no number, and
+// invisibleOnMiniredis lists the mutants that miniredis can't reveal: its Lua rounds no number, and
 // it has DELEX, which releases without a script.
 var invisibleOnMiniredis = []string{"tokens of fourteen digits", "a Release that is not done"}
 
 const mutantEnv = "DISTMUTEX_MUTANT"
 
-// mutantFlavour is one that does all by scripts.
+// mutantFlavour returns a flavour that uses scripts for everything, or miniredis if that flavour is
+// not available.
 func mutantFlavour() redistest.Flavour {
 	if slices.Contains(redistest.Flavours(), redistest.Redis7) {
 		return redistest.Redis7
@@ -141,7 +142,7 @@ func mutantFlavour() redistest.Flavour {
 
 // scriptSwapHook sends a mutant in the place of a script.
 type scriptSwapHook struct {
-	texts map[string]string // by the hash of what they replace
+	texts map[string]string // the mutated texts, by the original script's hash
 }
 
 func (c scriptSwapHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -180,7 +181,7 @@ func (m mutant) client(t testing.TB, addr string) backend.Backend {
 	return backendOwningWith(t, m.sender(t, addr), &redis.Options{Unordered: m.script == "release", Logger: slog.New(slog.DiscardHandler)})
 }
 
-// quorum is a quorum of one node that sends it. Its turns outlast the test.
+// quorum returns a quorum of one node that sends the mutant. Its turns outlast the test.
 func (m mutant) quorum(t testing.TB, addr string) *redis.Quorum {
 	t.Helper()
 	o := &redis.Options{Logger: slog.New(slog.DiscardHandler)}
@@ -210,8 +211,8 @@ func (m mutant) sender(t testing.TB, addr string) *goredis.Client {
 	return c
 }
 
-// Only make long runs the mutants, so this tells at once that a change has left one without its text,
-// or has added a second place, where it would be another fault.
+// Only make long runs the mutants. This test shows at once if a change to a script has removed a
+// mutant's text, or has added a second match, where the mutant would be a different fault.
 func TestPlantedFaultsMatchExactlyOnce(t *testing.T) {
 	check := func(name, file, text string) {
 		if n := strings.Count(redis.LuaFile(file), text); n != 1 {
@@ -226,7 +227,7 @@ func TestPlantedFaultsMatchExactlyOnce(t *testing.T) {
 	}
 }
 
-// Each mutant is noticed, by who is named.
+// Each mutant must be noticed by the test that it names.
 func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 	effort.Long(t, "planted faults")
 	t.Parallel()
@@ -241,7 +242,8 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 				test, sign = "^TestMutant$/^"+m.caughtBy+"$", "noticed: "
 			}
 			var out []byte
-			for range 3 { // a machine that stalls can hide a mistake, as it must never make one
+			// Try again, since a stall can hide a mistake. It must never make a test report one.
+			for range 3 {
 				cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run", test)
 				cmd.Env = append(os.Environ(), mutantEnv+"="+name)
 				var err error
@@ -254,8 +256,7 @@ func TestMutantsOfTheScriptsAreNoticed(t *testing.T) {
 	}
 }
 
-// TestMutant holds one mutant to the suite, and to the tests below, in a process
-// of its own.
+// TestMutant runs the suite and the checks below against one mutant, in a child process.
 func TestMutant(t *testing.T) {
 	name := os.Getenv(mutantEnv)
 	if name == "" {
@@ -283,7 +284,8 @@ func TestMutant(t *testing.T) {
 	})
 }
 
-// What is sound is not noticed: so it was the mistake that was.
+// The unchanged scripts pass the same checks, so a mutant that fails them fails because of its
+// mistake.
 func TestUnchangedScriptsPassTheMutationChecks(t *testing.T) {
 	t.Parallel()
 	addr, same := redistest.Start(t, mutantFlavour(), 1)[0].Addr, mutant{script: "acquire"}
@@ -293,12 +295,12 @@ func TestUnchangedScriptsPassTheMutationChecks(t *testing.T) {
 	checkEntryRemoved(t, same.client(t, addr), redistest.NewClient(t, addr))
 	checkLateTransferRefused(t, same.client(t, addr), same.client(t, addr))
 	if mutantFlavour() != redistest.Miniredis {
-		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr // a new one, which counts at once
+		addr := redistest.Start(t, mutantFlavour(), 1)[0].Addr // an empty server, which can be declared new
 		checkTurnOrder(t, same.quorum(t, addr), same.quorum(t, addr), redistest.NewClient(t, addr))
 	}
 }
 
-// checkLateAcquireRefused has an Acquire arrive that another way has overtaken.
+// checkLateAcquireRefused sends an Acquire after its Release has arrived through another client.
 func checkLateAcquireRefused(t *testing.T, b, other backend.Backend) {
 	late := newLease("tombstone", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {
@@ -309,7 +311,8 @@ func checkLateAcquireRefused(t *testing.T, b, other backend.Backend) {
 	}
 }
 
-// checkClockClamped asks with a clock that runs a year ahead.
+// checkClockClamped checks that a client whose clock is a year ahead does not move the token that
+// far.
 func checkClockClamped(t *testing.T, b backend.Backend) {
 	fast := newLease("clamp", 10*time.Second)
 	fast.Start = fast.Start.AddDate(1, 0, 0)
@@ -322,7 +325,8 @@ func checkClockClamped(t *testing.T, b backend.Backend) {
 	}
 }
 
-// checkLateTransferRefused has a Transfer arrive that another way has overtaken.
+// checkLateTransferRefused sends a Transfer after the Release of its new owner has arrived through
+// another client.
 func checkLateTransferRefused(t *testing.T, b, other backend.Backend) {
 	held, late := mustAcquire(t, b, newLease("moved", 10*time.Second)), newLease("moved", 10*time.Second)
 	if err := b.Release(t.Context(), late); err != nil {

@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// checkTurnOrder has two wait at a quorum of one, whose tickets have another order as
-// texts than as numbers.
+// checkTurnOrder checks the turns of waiters on a quorum of one node. The first two tickets sort
+// differently as text and as numbers.
 func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	t.Helper()
 	ctx, holder := t.Context(), mustAcquire(t, q, newLease("k", queueTerm))
-	holder.Ticket = "1 1-holder" // it has waited
+	holder.Ticket = "1 1-holder" // act as a holder that has waited
 	enqueue := func(ctx context.Context, ticket string) (backend.Lease, <-chan error) {
 		want, told := newLease("k", queueTerm), make(chan error, 1)
 		want.Ticket = "1 " + ticket
@@ -24,14 +24,14 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 			_, err := other.Wait(ctx, want)
 			entry := other.Entry(ticket)
 			for err == nil && c.Get(ctx, redis.TurnKey("k")).Val() != entry && c.ZScore(ctx, redis.TicketQueueKey("k"), entry).Err() == nil {
-				_, err = other.Wait(ctx, want) // it was only time to poll
+				_, err = other.Wait(ctx, want) // the last Wait ended only because a poll was due
 			}
 			told <- err
 		}()
 		if !trueWithin(time.Second, func() bool { return c.ZScore(ctx, redis.TicketQueueKey("k"), other.Entry(ticket)).Err() == nil }, c) {
 			t.Fatalf("noticed: %s is not in the queue", ticket)
 		}
-		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") }) // or it is passed over
+		eventually(t, "it listens", func() bool { return other.FirstNode().Listening("k") }) // a release skips a waiter that is not subscribed
 		return want, told
 	}
 	told := func(who string, told <-chan error, want bool) {
@@ -51,7 +51,7 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	second, toSecond := enqueue(ctx, "1000-b")
 	first, toFirst := enqueue(ctx, "900-a")
 	told("the second", toSecond, false)
-	if err := q.Release(ctx, newLease("k", queueTerm)); err != nil { // nobody's
+	if err := q.Release(ctx, newLease("k", queueTerm)); err != nil { // an owner that holds nothing
 		t.Fatal(err)
 	}
 	stranger := newLease("k", queueTerm)
@@ -79,7 +79,7 @@ func checkTurnOrder(t *testing.T, q, other *redis.Quorum, c *goredis.Client) {
 	_, toThird := enqueue(ctx, "1500-d")
 	third := newLease("k", queueTerm)
 	third.Ticket = "1 1400-e"
-	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // and gives up
+	c.ZAdd(ctx, redis.TicketQueueKey("k"), goredis.Z{Score: 1400, Member: q.Entry("1400-e")}) // a waiter that is about to give up
 	if err := q.Release(ctx, third); err != nil || c.ZScore(ctx, redis.TicketQueueKey("k"), q.Entry("1400-e")).Err() == nil {
 		t.Fatalf("noticed: who gives up keeps its place (%v)", err)
 	}

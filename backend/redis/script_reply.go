@@ -15,23 +15,32 @@ import (
 type outcome uint8
 
 const (
-	succeeded         outcome = iota + 1 // granted, renewed, released; for a waiter, an attempt has a chance now
-	grantedAsProposed                    // granted, with the token that the client proposed
-	lockFree                             // nobody holds the lock
-	lockTaken                            // another owner holds the lock, or it is reserved for another waiter
-	lockRevoked                          // an operator took the lock from its holder, whose term is not over yet
-	lockParked                           // the holder has parked the lock; in reply to a renewal: the lock may be parked
-	notOwned                             // the lock is free or taken, and the reply does not say which
-	ownerReleased                        // refused, since this owner was released before
-	serverChanged                        // a guarded server has another process or other data than expected
+	// succeeded means that the lock was granted, renewed or released. For a waiter it means that an
+	// attempt has a chance now.
+	succeeded outcome = iota + 1
+
+	grantedAsProposed // granted, with the token that the client proposed
+	lockFree          // nobody holds the lock
+	lockTaken         // another owner holds the lock, or it is reserved for another waiter
+	lockRevoked       // an operator took the lock from its holder, whose term is not over yet
+
+	// lockParked means that the holder has parked the lock. In reply to a renewal it means only
+	// that the lock may be parked.
+	lockParked
+
+	notOwned      // the lock is free or taken, and the reply does not say which
+	ownerReleased // refused, since this owner was released before
+
+	// serverChanged means that a guarded server's process or data are not the expected ones.
+	serverChanged
 )
 
 // reply is a server's answer. Its form says which fields are set.
 type reply struct {
 	outcome  outcome
 	token    backend.Token // the token of the grant or the holder; otherwise the key's last token
-	first    backend.Token // the first of the tokens that the grant comprises
-	left     time.Duration // the rest of the holder's term; negative: it never ends
+	first    backend.Token // the first token of the granted range
+	left     time.Duration // the holder's remaining term; negative if endless
 	time     time.Time     // the server's clock
 	position int64         // how many waiters are ahead of the caller; negative if it is not queued, or unknown
 	joinedAt int64         // when the caller joined the queue, in microseconds of the server's clock
@@ -42,7 +51,10 @@ type reply struct {
 	foreign bool  // the holder may use another library, whose release notifies nobody
 
 	quarantined error // a *quorum.UncountedError if the node is quarantined
-	sentAgain   bool  // the client repeated a release, and this answers the last request
+
+	// sentAgain is true if the client repeated a release. The reply then belongs to the last
+	// request.
+	sentAgain bool
 }
 
 // replyField names a field of a reply.
@@ -59,11 +71,12 @@ const (
 	readersField
 )
 
-// replyForms maps each status that a script can return to the form of its reply. Any other reply says nothing about the
-// lock, so it yields errUnexpectedReply, and never a definite answer such as a refusal or a loss.
+// replyForms maps each status that a script can return to the form of its reply. Any other reply
+// says nothing about the lock, so it yields errUnexpectedReply, and never a definite answer such as
+// a refusal or a loss.
 type replyForms map[int64]replyForm
 
-// replyForm is the meaning of a status, and the values that follow it.
+// replyForm says what a status means, and which values follow it in the reply.
 type replyForm struct {
 	outcome outcome
 	fields  []replyField
@@ -92,11 +105,11 @@ func (f replyForms) with(status int64, more replyForm) replyForms {
 	return all
 }
 
-// errUnexpectedReply is the error for a reply that the client does not understand. It never contains the reply, which
-// might be an owner.
+// errUnexpectedReply is the error for a reply that the client does not understand. It never
+// contains the reply, which might be an owner.
 var errUnexpectedReply = errors.New("unexpected reply from the server")
 
-// maxReportedTTL is longer than any lock lasts.
+// maxReportedTTL caps the remaining term in a reply. It is longer than any lock lasts.
 const maxReportedTTL = 1000 * backend.MaxTTL
 
 func (f replyForms) parse(values []any) (reply, error) {

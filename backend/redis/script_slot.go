@@ -17,7 +17,7 @@ func hashTag(key string) (string, bool) {
 	return tag, ok && tag != ""
 }
 
-// slotTag returns the least number, in decimal, in the same slot as a key.
+// slotTag returns the smallest decimal number that hashes to the same slot as key.
 func slotTag(key string) string { return strconv.Itoa(slotTags()[keySlot(key)]) }
 
 var slotTags = sync.OnceValue(func() []int {
@@ -40,7 +40,8 @@ func keySlot(key string) int {
 	return hashSlot(key)
 }
 
-// hashSlot returns the slot of a key or hash tag, from its CRC-16 (XMODEM), as Redis Cluster specifies.
+// hashSlot returns the slot of a key or hash tag, from its CRC-16 (XMODEM), as Redis Cluster
+// specifies.
 func hashSlot(hashed string) int {
 	var crc uint16
 	for i := range len(hashed) {

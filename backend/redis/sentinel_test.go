@@ -22,7 +22,8 @@ func withSentinels(t *testing.T, test func(t *testing.T, s *redistest.Sentinels)
 	})
 }
 
-// newSentinelBackend is a backend of a client with go-redis's own defaults.
+// newSentinelBackend returns a backend whose failover client has go-redis's defaults, apart from
+// the read time-out.
 func newSentinelBackend(t testing.TB, s *redistest.Sentinels) *redis.Backend {
 	return backendOwning(t, goredis.NewFailoverClient(&goredis.FailoverOptions{MasterName: redistest.Watched, SentinelAddrs: redistest.Addrs(s.Sentinels), ReadTimeout: redistest.Patience}))
 }
@@ -85,7 +86,8 @@ func opensSentinels(t *testing.T, s *redistest.Sentinels) {
 	}
 }
 
-// wantNoHandoff waits for a hint: what would be passed on is not safe from a failover.
+// wantNoHandoff checks that Wait returns a hint and not a grant, since a hand-off is not safe in a
+// failover.
 func wantNoHandoff(t *testing.T, s *redistest.Server, b *redis.Backend) {
 	held := mustAcquire(t, b, newLease("hint", 20*time.Second))
 	woken := startWait(t, b, t.Context(), "hint")
@@ -94,7 +96,8 @@ func wantNoHandoff(t *testing.T, s *redistest.Server, b *redis.Backend) {
 	wantWoken(t, s, "release", woken)
 }
 
-// A failover on request, in which the old primary lives on as a replica.
+// checkRequestedFailover asks the sentinels for a failover, after which the old primary runs on as
+// a replica.
 func checkRequestedFailover(t *testing.T, s *redistest.Sentinels) {
 	b, ctx := newSentinelBackend(t, s), t.Context()
 	held := mustAcquire(t, b, newLease("held", 30*time.Second))
@@ -110,7 +113,8 @@ func checkRequestedFailover(t *testing.T, s *redistest.Sentinels) {
 		was := demoted()
 		l := newLease("free", 500*time.Millisecond)
 		if err := retryWhileUnknown(t, func() error { _, err := b.Acquire(ctx, l); return err }); errors.Is(err, backend.ErrHeld) {
-			return false // a release was forgotten, too; the term ends it
+			// The failover has lost a release too. That lock ends with its term.
+			return false
 		}
 		_ = retryWhileUnknown(t, func() error { return b.Release(ctx, l) })
 		return was && s.Promoted() != s.Primary.Addr

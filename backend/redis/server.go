@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// server is shared by all protocols: the client, the state of owners, and the subscribers.
+// server holds what all protocols share: the client, the state of owners, and the subscribers.
 type server struct {
 	*client.Client
 	maxTTL        time.Duration
@@ -30,7 +30,7 @@ type server struct {
 	gaps          bool                      // see Options.Gaps
 	hasScripts    bool                      // the server runs scripts, and so has token counters
 	sentScripts   sync.Map                  // the hashes of scripts whose text was sent
-	mgetRefusedAt atomic.Pointer[time.Time] // when the server last refused MGET; nil: never
+	mgetRefusedAt atomic.Pointer[time.Time] // nil if the server has never refused MGET
 }
 
 func newServer(c *client.Client, o Options) *server {
@@ -81,8 +81,8 @@ func (s *server) runScript(ctx context.Context, script script, keys []string, ow
 	return script.forms.parse(values)
 }
 
-// runDetached runs a script that has no owner, and whose late arrival does no harm. It returns when ctx ends,
-// and leaves nothing that a shared pipeline or Close would wait for.
+// runDetached runs a script that has no owner, and whose late arrival does no harm. It returns when
+// ctx ends, and leaves nothing that a shared pipeline or Close would wait for.
 func (s *server) runDetached(ctx context.Context, script script, key string, args ...any) (reply, error) {
 	answer := make(chan *goredis.Cmd, 1)
 	go func() {
@@ -104,8 +104,8 @@ func (s *server) runDetached(ctx context.Context, script script, key string, arg
 
 func isNoScript(err error) bool { return err != nil && goredis.HasErrorPrefix(err, "NOSCRIPT") }
 
-// sendScript sends a script. by is the command: "evalsha" if script is a hash, and "eval" if it is the text. If
-// replicas is not zero, that many replicas must confirm the script.
+// sendScript sends a script. command is "evalsha" if script is a hash, and "eval" if it is the
+// text. If replicas is not zero, that many replicas must confirm the script.
 func (s *server) sendScript(ctx context.Context, command, script any, keys []string, owner *secretArg, args []any, replicas int) ([]any, error) {
 	all := make([]any, 0, 4+len(keys)+len(args))
 	all = append(all, command, script, len(keys))
@@ -132,8 +132,8 @@ func (s *server) sendScript(ctx context.Context, command, script any, keys []str
 	return values, err
 }
 
-// valuesOf returns the status and the fields of a script's reply. A bare number is short for the status 2
-// with that number: see lua/acquire.lua.
+// valuesOf returns the status and the fields of a script's reply. A bare number is short for the
+// status 2 with that number: see lua/acquire.lua.
 func valuesOf(cmd *goredis.Cmd) ([]any, error) {
 	value, err := cmd.Result()
 	if _, isNumber := value.(int64); isNumber && err == nil {

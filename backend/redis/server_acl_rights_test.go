@@ -18,16 +18,16 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// rightsCase is something that a user may be there for.
+// rightsCase is a use of the backend, with the rights that it needs.
 type rightsCase struct {
-	rights      []string // each of which it takes
-	otherRights []string // what takes others
+	rights      []string // the rights under test; each one is necessary
+	otherRights []string // further rights, which other cases test
 	nodes       int
-	// do says what went wrong.
+	// do runs the case, and returns what went wrong.
 	do func(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error
 }
 
-// rightsCases is the table of doc/security.md.
+// rightsCases returns a case for each row of the table in doc/security.md.
 func rightsCases(f redistest.Flavour) map[string]rightsCase {
 	all := map[string]rightsCase{
 		"wake-ups":               {rights: append(slices.Clone(wakeRights), "&distmutex:1:wake*"), otherRights: scriptRights, nodes: 1, do: checkWakeUps},
@@ -59,8 +59,8 @@ func rightsCases(f redistest.Flavour) map[string]rightsCase {
 	return all
 }
 
-// With the rights that doc/security.md lists all is well; with any one less
-// something is not.
+// Each case succeeds with the rights that doc/security.md lists, and fails if any one of them is
+// missing.
 func TestEachRightIsNeeded(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -87,7 +87,7 @@ func TestEachRightIsNeeded(t *testing.T) {
 	})
 }
 
-// runWith does the duty as a user of these rights.
+// runWith runs the case as a user with these rights.
 func (d rightsCase) runWith(t *testing.T, servers []*redistest.Server, rights []string) error {
 	t.Helper()
 	servers = servers[:d.nodes]
@@ -120,7 +120,7 @@ func usesHandoffQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Opti
 		got <- err
 	}()
 	err = errors.Join(b.Release(ctx, given), <-got, b.Release(ctx, next))
-	_ = b.Release(ctx, first) // lost long ago
+	_ = b.Release(ctx, first) // this lease has expired
 	return err
 }
 
@@ -130,7 +130,8 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 	q, c, ctx := newUndeclaredQuorum(t, redistest.Addrs(s), &redis.Options{Logger: slog.New(slog.DiscardHandler)}, as), s[0].Client(), t.Context()
 	mustDeclareNew(t, q)
 	holder := mustAcquire(t, q, newLease("k", 10*time.Second))
-	holder.Ticket = "1 1-holder" // it has waited, so it tells the next
+	// Act as a holder that has waited, so that its release notifies the next waiter.
+	holder.Ticket = "1 1-holder"
 	queued := func() int64 { return c.ZCard(ctx, redis.TicketQueueKey("k")).Val() }
 	wait := func(ctx context.Context, want backend.Lease) <-chan error {
 		got := make(chan error, 1)
@@ -138,7 +139,7 @@ func usesTicketQueue(t *testing.T, s []*redistest.Server, as func(*goredis.Optio
 			_, err := q.Wait(ctx, want)
 			got <- err
 		}()
-		trueWithin(time.Second, func() bool { return queued() > 0 }, c) // it never does without the rights
+		trueWithin(time.Second, func() bool { return queued() > 0 }, c) // without the rights, it never joins
 		return got
 	}
 	var errs []error
@@ -231,7 +232,7 @@ func checkNothingWatched(t *testing.T, s *redistest.Server, as func(*goredis.Opt
 	return err
 }
 
-// checkWakeUps checks that a waiter is woken, and that its connection is looked after.
+// checkWakeUps checks that a waiter is woken, and that the subscriber can ping and unsubscribe.
 func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)) error {
 	var log logBuffer
 	b := backendAsUser(t, s[0], &redis.Options{Unordered: true, Logger: slog.New(slog.NewTextHandler(&log, nil))}, as)
@@ -241,7 +242,7 @@ func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)
 	other := mustAcquire(t, b, newLease("other", 20*time.Second))
 	woken, stays := startWait(t, b, t.Context(), "k"), startWait(t, b, t.Context(), "other")
 	eventually(t, "the waiters listen, or can't", func() bool {
-		// A slow answer costs the connection, and the next one wakes all waiters.
+		// After a slow answer the subscriber reconnects, which wakes all waiters. Start them again.
 		if len(woken) > 0 {
 			woken = startWait(t, b, t.Context(), "k")
 		}
@@ -263,10 +264,11 @@ func checkWakeUps(t *testing.T, s []*redistest.Server, as func(*goredis.Options)
 			if got["unsubscribe"] > 0 && got["ping"] > 0 {
 				err = nil
 			}
-			if err != nil && len(stays) > 0 { // still somebody has to listen
+			if err != nil && len(stays) > 0 { // keep one waiter subscribed
 				<-stays
 				stays = startWait(t, b, t.Context(), "other")
-				// A slow answer may have cost the connection on which k was to be dropped.
+				// A slow answer may have closed the connection that was about to unsubscribe from
+				// k.
 				<-startWait(t, b, t.Context(), "k")
 			}
 			return err == nil || blind()

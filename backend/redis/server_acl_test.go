@@ -21,10 +21,13 @@ import (
 // The rights that doc/security.md lists.
 var (
 	scriptRights = strings.Fields("+evalsha +eval +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore")
-	queueRights  = strings.Fields("+zpopmin +zrange +zrank +zrem") // of one node that is not Unordered, beside those
-	wakeRights   = strings.Fields("+publish +subscribe +unsubscribe +ping")
-	guardRights  = strings.Fields("+info +script|load +dbsize")
-	plainRights  = strings.Fields("+set +get +pttl +pexpire +watch +unwatch +multi +exec +del")
+
+	// queueRights are needed in addition to scriptRights on a single node that is not Unordered.
+	queueRights = strings.Fields("+zpopmin +zrange +zrank +zrem")
+
+	wakeRights  = strings.Fields("+publish +subscribe +unsubscribe +ping")
+	guardRights = strings.Fields("+info +script|load +dbsize")
+	plainRights = strings.Fields("+set +get +pttl +pexpire +watch +unwatch +multi +exec +del")
 )
 
 // documentedRights returns the rights in the row of doc/security.md that begins with use.
@@ -91,7 +94,8 @@ func backendAsUser(t testing.TB, s *redistest.Server, o *redis.Options, as func(
 	return backendOwningWith(t, goredis.NewClient(client), o)
 }
 
-// createUser makes a user on all servers who may do what rights say, and no more.
+// createUser creates a user with exactly these rights on all servers. It returns an option that
+// logs a client in as that user.
 func createUser(t testing.TB, servers []*redistest.Server, rights ...string) func(*goredis.Options) {
 	t.Helper()
 	args := []any{"acl", "setuser", "app", "reset", "on", ">p@ss"}
@@ -109,8 +113,8 @@ func createUser(t testing.TB, servers []*redistest.Server, rights ...string) fun
 	}
 }
 
-// Each flavour has commands of its own for a lock, so scripts are tried on all; the
-// other modes take turns. TestEachRightIsNeeded goes through all of them everywhere.
+// Each flavour has its own commands for a lock, so the default mode runs on all flavours, and the
+// other modes take turns. TestEachRightIsNeeded runs every mode on every flavour.
 func TestLeastRightsAreEnough(t *testing.T) {
 	effort.Long(t, "the suite with the least rights")
 	t.Parallel()
@@ -133,7 +137,7 @@ func (m usageMode) checkRightsSuffice(t *testing.T, f redistest.Flavour) {
 	runSuiteWithBackends(t, f, m.plain, func(t testing.TB) backend.Backend { return m.open(t, servers, as) })
 }
 
-// declareAll makes the servers of a quorum count at once.
+// declareAll calls DeclareNew if b is a quorum.
 func declareAll(t testing.TB, b redis.Closer) error {
 	t.Helper()
 	if q, ok := b.(*redis.Quorum); ok {
@@ -142,8 +146,8 @@ func declareAll(t testing.TB, b redis.Closer) error {
 	return nil
 }
 
-// exerciseLock does all that there is to do with a lock, and lists what went wrong. The
-// only definite answer that is right is that a held lock is held.
+// exerciseLock acquires, renews and releases a lock, and returns the errors. The only definite
+// error that it accepts is ErrHeld for the lock while it is held.
 func exerciseLock(t *testing.T, b redis.Closer) []error {
 	t.Helper()
 	ctx := t.Context()
@@ -170,16 +174,15 @@ func exerciseLock(t *testing.T, b redis.Closer) []error {
 	return errs
 }
 
-// isPermissionError says whether a server refused for want of a right. What a script may
-// not do, and what a transaction may not, servers word in their own ways.
+// refusal reports whether err says that the user lacks a right. Servers word that differently for
+// scripts and for transactions.
 func isPermissionError(err error) bool {
 	return err != nil && slices.ContainsFunc([]string{
 		"NOPERM", "ACL failure in script", "can't run this command or subcommand script", "EXECABORT",
 	}, func(words string) bool { return strings.Contains(err.Error(), words) })
 }
 
-// The patterns keep a user to the locks that begin with app:, and to what is kept
-// beside them.
+// The patterns restrict a user to the locks that begin with app:, and to their side keys.
 func TestPatternsKeepAUserToItsLocks(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -211,8 +214,7 @@ func optionsOf(s *redistest.Server, as func(*goredis.Options)) *goredis.Options 
 	return o
 }
 
-// What a cluster takes besides, also while a slot moves; and without it, a
-// refusal.
+// A cluster needs additional rights, also while a slot moves. Without them the calls are refused.
 func TestDocumentedRightsSufficeOnACluster(t *testing.T) {
 	onCluster(t, 2, 0, func(t *testing.T, c *redistest.Cluster) {
 		with := func(more ...string) *redis.Backend {
@@ -261,7 +263,6 @@ func TestOpenedClusterDoesNotSendCommand(t *testing.T) {
 	})
 }
 
-// What a user of the sentinels needs.
 func TestDocumentedRightsSufficeOnSentinels(t *testing.T) {
 	withSentinels(t, func(t *testing.T, s *redistest.Sentinels) {
 		with := func(changes ...string) (redis.Closer, error) {

@@ -1,7 +1,7 @@
 package redis
 
-// This file explains the errors of a server that denies a command or a key. Servers word them in many
-// ways, and most name neither the command nor the key.
+// This file explains the errors of a server that denies a command or a key. Servers word them in
+// many ways, and most name neither the command nor the key.
 
 import (
 	"errors"
@@ -24,24 +24,25 @@ var (
 	calledCommandPattern = regexp.MustCompile(`\bcall\('([A-Z]+)'`)
 )
 
-// All the commands that a lock needs, with scripts and with Options.Plain. A server names only the first
-// command that it denies, so advice that named only that one would lead to the next error.
+// These constants list all the commands that a lock needs, with scripts and with Options.Plain. A
+// server names only the first command that it denies, so advice to allow only that command would
+// lead to the next error.
 const (
 	scriptedRights = "+eval +evalsha +get +set +del +pttl +pexpire +time +zscore +zadd +zremrangebyscore +zpopmin +zrange +zrank +zrem"
 	plainRights    = "+get +set +del +pttl +pexpire +watch +unwatch +multi +exec"
 )
 
-// These are the remedies other than granting a right. They say "in Go" because the command dmutex prints them too,
-// and has neither backend.Prefix nor Options.Plain.
+// These are the remedies other than granting a right. They say "in Go" because the command dmutex
+// prints them too, and has neither backend.Prefix nor Options.Plain.
 const (
 	prefixRemedy = "begin the lock's name with the user's prefix (in Go, with backend.Prefix)"
 	plainRemedy  = "do without scripts and side keys (in Go, with Options.Plain), for which the user needs " + plainRights
 )
 
-// plainCommands are the commands of scripts that Options.Plain needs too.
+// plainCommands are the commands that both the scripts and Options.Plain need.
 var plainCommands = []string{"get", "set", "del", "pttl", "pexpire"}
 
-// replyText returns the server's words in err, or "".
+// replyText returns the text of the server's error that err wraps, or "".
 func replyText(err error) string {
 	if reply, ok := errors.AsType[goredis.Error](err); ok {
 		return reply.Error()
@@ -56,11 +57,11 @@ func isDeniedInScript(err error) bool {
 	return byRights || deniedToAllPattern.MatchString(text)
 }
 
-// plainHelps reports whether Options.Plain is a way out for this backend.
+// plainHelps reports whether this backend could avoid a denial by switching to Options.Plain.
 func (s *server) plainHelps() bool { return s.hasScripts && s.quarantine == nil }
 
-// explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a command
-// outside of scripts.
+// explainDenied adds the remedies to an error by which the server denies a key, all scripts, or a
+// command outside of scripts.
 func (s *server) explainDenied(err error) error {
 	text := replyText(err)
 	switch {
@@ -81,8 +82,8 @@ func (s *server) explainDenied(err error) error {
 	return explainDeniedCommand(err)
 }
 
-// explainDeniedCommand adds the missing rights to an error by which the server denies a command outside
-// of scripts.
+// explainDeniedCommand adds the missing rights to an error by which the server denies a command
+// outside of scripts.
 func explainDeniedCommand(err error) error {
 	text := replyText(err)
 	commands := deniedCommands(text, "")
@@ -96,8 +97,8 @@ func explainDeniedCommand(err error) error {
 	return fmt.Errorf("the user may not run the command %s: allow %s: %w", strings.ToUpper(commands[0]), rights, err)
 }
 
-// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side key. The server
-// does not say which key it denies.
+// explainDeniedKeys adds the remedies to an error by which the server denies a lock's key or a side
+// key. The server does not say which key it denies.
 func explainDeniedKeys(err error, plainHelps bool) error {
 	// Leave other errors alone, and also an error that names the key pattern already.
 	if !deniedKeyPattern.MatchString(replyText(err)) || strings.Contains(err.Error(), "~distmutex:1:") {
@@ -110,8 +111,8 @@ func explainDeniedKeys(err error, plainHelps bool) error {
 	return fmt.Errorf("the user may not use the lock's key or its side keys, which begin with \"distmutex:1:\": %s: %w", joinRemedies(remedies), err)
 }
 
-// explainDeniedInScript adds the command and the remedies to the error of a script that may not call
-// one of its commands.
+// explainDeniedInScript adds the command and the remedies to the error of a script that may not
+// call one of its commands.
 func explainDeniedInScript(err error, script string, plainHelps bool) error {
 	if !isDeniedInScript(err) {
 		return err
@@ -134,8 +135,8 @@ func explainDeniedInScript(err error, script string, plainHelps bool) error {
 	return fmt.Errorf("the server does not let scripts call %s: %s: %w", name, joinRemedies(remedies), err)
 }
 
-// deniedCommands returns in lower case the command that a denial names, or else the commands in the
-// line of the script that it names.
+// deniedCommands returns the command that a denial names, in lower case. If the denial names only a
+// line of the script, it returns the commands in that line.
 func deniedCommands(denial, script string) (commands []string) {
 	if m := deniedToUserPattern.FindStringSubmatch(denial); m != nil && m[1] != "" {
 		return m[1:]

@@ -16,8 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// wantAdvice checks that err is the server's own, lasting error, and has all of words. It must not have
-// the words that begin with "not ".
+// wantAdvice checks that err is a permanent error from the server, and contains each of words. If a
+// word begins with "not ", the rest of that word must be absent.
 func wantAdvice(t *testing.T, err error, words ...string) {
 	t.Helper()
 	if _, isReply := errors.AsType[goredis.Error](err); !isReply || errors.Is(err, backend.ErrUnavailable) {
@@ -150,14 +150,14 @@ func TestOpenNamesTheRightToInfo(t *testing.T) {
 func TestCommandThatTheServerLacksIsNamed(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
-		for range 2 { // by its text, and by its hash
+		for range 2 { // the script is sent first as text, then as a hash
 			wantAdvice(t, tryAcquire(t, b, "job"), "scripts call TIME", "Options.Plain", "not allow +")
 		}
 	}, "--rename-command", "TIME", "hidden")
 }
 
-// noScriptClockHook is a hook that imitates a service which answers TIME, but not to scripts. It puts
-// a command that no script may call in its place.
+// noScriptClockHook is a hook that imitates a service which answers TIME, but not to scripts. It
+// puts a command that no script may call in its place.
 type noScriptClockHook struct{ replyRewriteHook }
 
 func (noScriptClockHook) change(cmds ...goredis.Cmder) {

@@ -30,8 +30,8 @@ func (b *Backend) validate(l backend.Lease) error {
 	return nil
 }
 
-// wrapError adds the verb, the key and the server to an error, and marks the error if it is likely to be
-// temporary.
+// wrapError adds the verb, the key and the server to an error, and marks the error if it is likely
+// to be temporary.
 func (b *Backend) wrapError(ctx context.Context, op, key string, err error) *backend.Error {
 	failed := &backend.Error{Op: op, Key: key, Node: b.Name(), Err: b.classifyError(client.Cause(ctx, err))}
 	if quarantine, ok := errors.AsType[*quorum.UncountedError](err); ok {
@@ -57,7 +57,8 @@ func explainMisfit(ctx context.Context, c *client.Client, err error) error {
 	return fmt.Errorf("%w: %w", misfit, client.Cause(ctx, err))
 }
 
-// errCrossSlot explains CROSSSLOT. The keys of one lock always have one slot when they leave this package.
+// errCrossSlot explains CROSSSLOT. The keys of one lock always have one slot when they leave this
+// package.
 var errCrossSlot = errors.New("the lock's keys arrive in different slots, as when a hook of the client puts a prefix before them: " +
 	"use backend.Prefix and a client without that hook, or put a hash tag such as {job} into the lock's name")
 
@@ -78,14 +79,15 @@ func (s *server) isTemporary(err error) bool {
 	return quarantined || client.IsTemporary(err) || s.SlotMoves(err) || s.NodeRetired(err)
 }
 
-// isPermanentRefusal reports whether err is a server's refusal that waiting will not end.
+// isPermanentRefusal reports whether err is a server's refusal that will not go away with time.
 func (s *server) isPermanentRefusal(err error) bool {
 	return client.IsReply(err) && !s.isTemporary(err)
 }
 
-// classifyError classifies an error as the function mark does, and adds the remedies if the server denies a key or all
-// scripts. It also reports lapsed credentials, a slot that moves, and a node that go-redis has retired as
-// backend.ErrUnavailable. The error of a closed client is marked with backend.ClientClosed instead.
+// classifyError does what the function classifyError does, and adds the remedies if the server
+// denies a key or all scripts. It also reports lapsed credentials, a slot that moves, and a node
+// that go-redis has retired as backend.ErrUnavailable. The error of a closed client is marked with
+// backend.ClientClosed instead.
 func (b *Backend) classifyError(err error) error {
 	if errors.Is(err, goredis.ErrClosed) {
 		if b.closing.Load() || !b.server.NodeRetired(err) {
@@ -99,8 +101,8 @@ func (b *Backend) classifyError(err error) error {
 	return classifyError(b.server.explainDenied(err))
 }
 
-// classifyError adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to an error
-// that is likely to be temporary.
+// classifyError adds backend.ErrFull to the error of a full server, and backend.ErrUnavailable to
+// an error that is likely to be temporary.
 func classifyError(err error) error {
 	if client.IsFull(err) {
 		return fmt.Errorf("%w: %w", backend.ErrFull, err)

@@ -20,14 +20,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A program's fake may write the error without field names, so it must keep its one field.
+// A program's fake may construct a QuarantineError without field names, so the type must keep
+// exactly one field.
 var _ = redis.QuarantineError(struct{ Err error }{})
 
 // temporaryRefusals are the refusals that end without anybody's help.
 var temporaryRefusals = []string{"READONLY", "NOREPLICAS", "BUSY", "LOADING"}
 
-// wantCause checks that err is the server's own refusal, and nothing that
-// mutex would take for an answer.
+// wantCause checks that err reports the server's refusal with this text, and is not an error that
+// package mutex would take for a definite answer.
 func wantCause(t *testing.T, op string, err error, text string) {
 	t.Helper()
 	var e *backend.Error
@@ -65,11 +66,13 @@ func TestMissingOrWrongPasswordIsReported(t *testing.T) {
 		}
 		b := newBackend(t, c)
 		for op := range callsByVerb(b, backend.Lease{}) {
-			// Each has its own owner. The server hangs up, so a release may be sent twice, and
-			// nothing more is sent for its owner then.
+			// Give each verb its own owner. The server hangs up, so a release may be sent twice,
+			// and after that the backend sends nothing more for its owner.
 			call := callsByVerb(b, newLease("k", time.Second))[op]
 			want := "NOAUTH"
-			if op != "renew" { // has more arguments than a server reads of a stranger
+			// These requests have more arguments than a server reads from an unauthenticated
+			// client.
+			if op != "renew" {
 				want = "Protocol error: unauthenticated"
 			}
 			wantCause(t, op, call(t.Context()), want)
@@ -102,7 +105,7 @@ func TestLapsedCredentialsAreAnOutage(t *testing.T) {
 		if err := admin.ClientKillByFilter(ctx, "type", "normal").Err(); err != nil {
 			t.Fatal(err)
 		}
-		for range 2 { // the first may meet the closed connection
+		for range 2 { // the first call may use the closed connection
 			_, err := b.Acquire(ctx, newLease("k", time.Second))
 			if !errors.Is(err, backend.ErrUnavailable) || strings.Contains(err.Error(), "Password") {
 				t.Errorf("got %v, want ErrUnavailable without advice", err)
@@ -136,13 +139,13 @@ func TestMissingPermissionIsReported(t *testing.T) {
 				}
 			}
 		}
-		// What doc/security.md asks for is enough, also without a channel.
+		// The rights in doc/security.md are enough, even without access to a channel.
 		least := user("least", slices.Concat(scriptRights, queueRights, wakeRights, []string{"~k", "~distmutex:*", "resetchannels"})...)
 		held := mustAcquire(t, least, newLease("k", 20*time.Second))
 		if err := least.Renew(ctx, held); err != nil {
 			t.Error(err)
 		}
-		s.Client().PExpire(ctx, "k", 500*time.Millisecond) // the waiter gets it after that
+		s.Client().PExpire(ctx, "k", 500*time.Millisecond) // the waiter gets the lock when it expires
 		w := newLease("k", 20*time.Second)
 		if _, err := least.Wait(ctx, w); err != nil {
 			t.Errorf("wait without a channel: %v", err)
@@ -236,7 +239,7 @@ func TestServerThatRefusesWritesIsFullOrUnavailable(t *testing.T) {
 func failSave(t *testing.T, c *goredis.Client) {
 	t.Helper()
 	ctx := t.Context()
-	// A snapshot can't be renamed to what is a folder.
+	// The server can't rename its snapshot to dump.rdb if a folder has that name.
 	dump := filepath.Join(c.ConfigGet(ctx, "dir").Val()["dir"], "dump.rdb", "in the way")
 	if err := os.MkdirAll(dump, 0o700); err != nil {
 		t.Fatal(err)
@@ -327,7 +330,8 @@ func TestLossSaysWhetherTheKeyIsGoneOrTakenOver(t *testing.T) {
 	})
 }
 
-// What is likely to pass is marked, and says whether anything was sent.
+// An error that is likely to be temporary wraps ErrUnavailable, and says whether the request was
+// sent.
 func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))
@@ -349,7 +353,8 @@ func TestServerThatIsAwayIsUnavailable(t *testing.T) {
 	})
 }
 
-// One server of a cluster takes the locks of its slots, and names the URL for all others.
+// With the URL of one server of a cluster, the locks in that server's slots work. The errors for
+// all other locks name the right kind of URL.
 func TestURLOfOneServerLeadsToACluster(t *testing.T) {
 	onCluster(t, 3, 0, func(t *testing.T, c *redistest.Cluster) {
 		var log logBuffer
@@ -371,8 +376,8 @@ func TestURLOfOneServerLeadsToACluster(t *testing.T) {
 	})
 }
 
-// A key without an expiry is no lock, and waiting for it ends never. That is said in the error
-// and once in the log.
+// A key without an expiry is not a lock, and a wait for it would never end. The error says so, and
+// the log says so once.
 func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		s.Client().Set(t.Context(), "k", "data", 0)
@@ -388,7 +393,7 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 			eventually(t, "a wait that ends says why it was in vain", func() bool {
 				ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 				defer cancel()
-				_, err := b.Wait(ctx, newLease("k", time.Second)) // which may not reach the server in time
+				_, err := b.Wait(ctx, newLease("k", time.Second)) // the request may not reach the server in time
 				return errors.Is(err, context.DeadlineExceeded) && strings.Count(err.Error(), "no expiry") == 1
 			})
 			if strings.Count(log.String(), "no expiry") != 1 {
@@ -398,7 +403,8 @@ func TestKeyWithoutAnExpiryIsReported(t *testing.T) {
 	})
 }
 
-// A node of a quorum that can't be reached is unavailable when it is asked who it is, too.
+// Identity, which a quorum calls on its nodes, also reports an unreachable server as
+// ErrUnavailable.
 func TestIdentityOfAServerThatIsAwayIsUnavailable(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.MaxRetries = -1 }))

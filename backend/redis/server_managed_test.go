@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// replyRewriteHook is a hook that makes a server another service: its replies are changed.
+// replyRewriteHook changes a server's replies, to imitate another service.
 type replyRewriteHook func(cmd goredis.Cmder)
 
 func (replyRewriteHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -43,7 +43,7 @@ func (f replyRewriteHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) 
 	}
 }
 
-// fakeServerError is an error in the words of a server.
+// fakeServerError is an error that go-redis treats as a server's reply.
 type fakeServerError string
 
 func (r fakeServerError) Error() string { return string(r) }
@@ -68,14 +68,15 @@ func TestCommandsThatAServiceLacksAreTriedOnce(t *testing.T) {
 			}
 			mustRelease(t, b, held)
 		}
-		if tried > 4 { // each once; and once more where the first call opened a second connection
+		// Each command is tried once, and once more if the first call opened a second connection.
+		if tried > 4 {
 			t.Errorf("they were tried %d times in 10 cycles", tried)
 		}
 	})
 }
 
-// managedServiceClient is a client of a server whose scripts may not call INFO once that is forbidden. The
-// client itself gets its reply.
+// managedServiceClient returns a client, and a function that forbids its scripts to call INFO. The
+// client itself can still call INFO.
 func managedServiceClient(t *testing.T, s *redistest.Server) (c *goredis.Client, forbid func()) {
 	t.Helper()
 	admin, ctx := s.Client(), context.Background()
@@ -304,7 +305,7 @@ func TestLocksWorkWhileTheClientsPoolIsBusy(t *testing.T) {
 		mustRelease(t, inPlain, plain)
 		mustRelease(t, b, held)
 		mustRelease(t, b, mustAcquire(t, b, newLease("k", 20*time.Second)))
-		for _, unguarded := range []bool{true, false} { // a quorum asks its servers who they are
+		for _, unguarded := range []bool{true, false} { // a quorum also asks for its servers' identities
 			q, err := redis.NewQuorum([]goredis.UniversalClient{c}, &redis.Options{Quorum: quorum.Options{NodeTimeout: longTimeout}, Unguarded: unguarded, Logger: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)

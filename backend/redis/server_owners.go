@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// ownerTracker keeps the calls of each owner in order if a call was abandoned, or if one of the owner's requests may
-// still arrive. Most owners have no entry.
+// ownerTracker keeps the calls of each owner in order if a call was abandoned, or if one of the
+// owner's requests may still arrive. Most owners have no entry.
 type ownerTracker struct {
 	client *client.Client
 	maxTTL time.Duration
@@ -28,12 +28,16 @@ type ownerState struct {
 	abandonedDone <-chan struct{} // closed when the last abandoned request has ended
 	strayAcquire  bool            // an acquire may still arrive
 	strayRelease  bool            // a release got no reply, and may still arrive
-	ticket        string          // from the last hinted.wait, in case the caller got an error or drops tickets
-	expiry        *time.Timer
+
+	// ticket is the ticket of the last hinted.wait. It is kept in case the caller got an error or
+	// does not pass tickets back.
+	ticket string
+
+	expiry *time.Timer
 }
 
-// lateWindow returns for how long a lease may still appear on the server: the time for which a request may be
-// delayed, plus the term that the request would start.
+// lateWindow returns for how long a lease may still appear on the server: the time for which a
+// request may be delayed, plus the term that the request would start.
 func (o *ownerTracker) lateWindow(l backend.Lease) time.Duration { return l.TTL + o.maxTTL }
 
 // do runs an owner's call after its abandoned requests have ended. It sends nothing if ctx has
@@ -48,7 +52,8 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 	defer o.client.Done()
 	state := o.state(l)
 	if state.strayAcquire {
-		// Keep the state from expiring. The Release needs strayAcquire, however long the hold lasts.
+		// Keep the state from expiring. The Release needs strayAcquire, however long the hold
+		// lasts.
 		o.update(l, func(*ownerState) {})
 	}
 	if err := client.WaitFor(ctx, state.abandonedDone); err != nil {
@@ -62,7 +67,8 @@ func (o *ownerTracker) do(ctx context.Context, l backend.Lease, call func() (rep
 	return r, err
 }
 
-// noteAbandoned makes an owner's next call wait if the call that returned err left a request in progress.
+// noteAbandoned makes an owner's next call wait if the call that returned err left a request in
+// progress.
 func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
 	if ended := client.Abandoned(err); ended != nil {
 		o.update(l, func(s *ownerState) { s.abandonedDone = ended })
@@ -71,7 +77,7 @@ func (o *ownerTracker) noteAbandoned(l backend.Lease, err error) {
 
 // doGrant is like do, for a call that may grant the lock to owner. It also notes whether the call's
 // request may still arrive. If the caller gives up before the request is written, doGrant withdraws
-// the request, which then needs neither a release nor to be waited for.
+// the request, so that nobody has to release it or wait for it.
 func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *secretArg, call func() (reply, error)) (reply, error) {
 	return o.do(ctx, want, func() (reply, error) {
 		r, err := call()
@@ -83,7 +89,8 @@ func (o *ownerTracker) doGrant(ctx context.Context, want backend.Lease, owner *s
 	})
 }
 
-// noteAttempt notes if the request of an attempt that returned err may still arrive.
+// noteAttempt sets strayAcquire if an attempt's request, which returned err, may still reach the
+// server.
 func (o *ownerTracker) noteAttempt(want backend.Lease, owner *secretArg, err error) {
 	if owner.mayArrive(err) {
 		o.update(want, func(s *ownerState) { s.strayAcquire = true })
@@ -100,7 +107,8 @@ func (o *ownerTracker) state(l backend.Lease) ownerState {
 	return ownerState{}
 }
 
-// update changes the state of an owner. The state is kept until drop, or until no request can arrive any more.
+// update changes the state of an owner. The state is kept until drop, or until no request can
+// arrive any more.
 func (o *ownerTracker) update(l backend.Lease, change func(*ownerState)) {
 	o.mu.Lock()
 	defer o.mu.Unlock()

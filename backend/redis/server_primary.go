@@ -1,9 +1,9 @@
 package redis
 
-// This file makes sure that an answer comes from a primary. After a failover the former primary is a replica that
-// may lag. It keeps its connections, while its address leads to the new primary. So an answer counts only if its
-// request included a write, which a replica refuses. If necessary, the client adds a write that changes nothing.
-// lua/lib/primary.lua does that for scripts.
+// This file makes sure that an answer comes from a primary. After a failover the former primary is
+// a replica that may lag. It keeps its connections, while its address leads to the new primary. So
+// an answer counts only if its request included a write, which a replica refuses. If necessary, the
+// client adds a write that changes nothing. lua/lib/primary.lua does that for scripts.
 
 import (
 	"context"
@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// onPrimary repeats a request while a replica refuses it. go-redis closes the connection each time, so the last
-// attempt has a new connection.
+// onPrimary repeats a request while a replica refuses it. go-redis closes the connection each time,
+// so the last attempt has a new connection.
 func (s *server) onPrimary(request func() error) error {
 	err := request()
 	if !client.IsReadOnly(err) {
@@ -26,15 +26,15 @@ func (s *server) onPrimary(request func() error) error {
 	return err
 }
 
-// noopWrite returns a write that changes nothing, and that the user of a key may send. It sets the expiry of a
-// name that never exists.
+// noopWrite returns a write command that changes nothing, and that a user with rights for key may
+// send. The command sets the expiry of a name that never exists.
 func noopWrite(ctx context.Context, key string) goredis.Cmder {
 	return goredis.NewIntCmd(ctx, "pexpire", key+"\x00none", 1)
 }
 
-// readOnPrimary sends commands that only read key, after an noopWrite that a replica would refuse. A client of several
-// primaries sends no write, since the write would go to another primary. A cluster needs none, since its
-// replicas redirect.
+// readOnPrimary sends commands that only read key, after a noopWrite that a replica would refuse. A
+// client of several primaries sends no write, since the write would go to another primary. A
+// cluster needs none, since its replicas redirect.
 func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.Cmder) error {
 	if s.Sharded() {
 		return s.Do(ctx, cmds...)
@@ -49,8 +49,8 @@ func (s *server) readOnPrimary(ctx context.Context, key string, cmds ...goredis.
 	})
 }
 
-// replicaError returns the error of an noopWrite if a replica has refused it. It ignores other errors, since a
-// user may lack the right to write.
+// replicaError returns the error of a noopWrite if a replica has refused it. It ignores other
+// errors, since a user may lack the right to write.
 func replicaError(write goredis.Cmder) error {
 	if err := write.Err(); client.IsReadOnly(err) {
 		return err

@@ -9,21 +9,25 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// unawaitedMark is the mark, which precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
-// It begins with NUL, since servers print each argument of an unknown command only up to a NUL.
+// unawaitedMark precedes the owner in the value of a lock that has no waiters: see lib/holder.lua.
+// It is part of the stored format, so all clients must agree on it. It begins with NUL, since
+// servers print each argument of an unknown command only up to a NUL.
 const unawaitedMark = "\x00unawaited\x00"
 
-// secretArg is an owner as the argument of a command. Hooks that write commands into logs or spans see a
-// placeholder. A secret counts how often it was written to a connection: more than once means that the client
-// repeated the command.
+// secretArg is a command argument that contains an owner. Hooks that write commands into logs or
+// spans see a placeholder. A secretArg counts how often it was written to a connection: more than
+// once means that the client repeated the command.
 //
 // go-redis can't be stopped from writing a command once it has begun to connect. So a command is
-// withdrawn through its secret, which is then written as an empty string. No owner is empty, and a
-// script that could grant a lock or a place in a queue then does nothing: see lib/withdrawn.lua.
+// withdrawn through its secretArg, which is then written as an empty string. No owner is empty, and
+// a script that could grant a lock or a place in a queue then does nothing: see lib/withdrawn.lua.
 type secretArg struct {
 	mark, owner string
-	writeCount  atomic.Int32 // is negative once the command is withdrawn
-	buf         [44]byte     // for the text of the first write, so that an owner of package mutex allocates nothing
+	writeCount  atomic.Int32 // negative once the command is withdrawn
+
+	// buf holds the text of the first write, so that an owner from package mutex needs no
+	// allocation.
+	buf [44]byte
 }
 
 func (s *secretArg) MarshalBinary() ([]byte, error) {
@@ -54,10 +58,11 @@ func (s *secretArg) isWithdrawn() bool { return s.writeCount.Load() < 0 }
 func (s *secretArg) String() string   { return "<owner>" }
 func (s *secretArg) GoString() string { return "<owner>" }
 
-// noteAnswered notes that a command with the owner got its reply, so that the next command with the same secret does
-// not count as a repetition.
+// noteAnswered notes that a command with this argument got its reply, so that the next command with
+// the same argument does not count as a repetition.
 func (s *secretArg) noteAnswered() {
-	if s.writeCount.Load() > 0 { // otherwise the reply came from a hook, or was to the greeting
+	// If nothing was written, the reply came from a hook, or answered the connection's handshake.
+	if s.writeCount.Load() > 0 {
 		s.writeCount.Add(-1)
 	}
 }
@@ -70,8 +75,8 @@ func (s *secretArg) mayArrive(err error) bool {
 	return n > 1 || unanswered || client.Abandoned(err) != nil
 }
 
-// unsent reports whether the command that ended with err never left this process, and never
-// will, or was sent once to a server that did not accept the credentials.
+// unsent reports whether the command that ended with err can have no effect. Either it never left
+// this process and never will, or it was sent once to a server that did not accept the credentials.
 func (s *secretArg) unsent(err error) bool {
 	if client.IsReply(err) {
 		return s.writeCount.Load() <= 1 && goredis.IsAuthError(err)
@@ -79,8 +84,9 @@ func (s *secretArg) unsent(err error) bool {
 	return s.writeCount.Load() <= 0 && client.Abandoned(err) == nil
 }
 
-// redactedCmd is a command with an owner among its arguments, and keeps the owner out of its error. A server that
-// does not know the command repeats its arguments in the error, which hooks would see.
+// redactedCmd is a command with an owner among its arguments, and keeps the owner out of its error.
+// A server that does not know the command repeats its arguments in the error, which hooks would
+// see.
 type redactedCmd struct{ *goredis.Cmd }
 
 func (c redactedCmd) SetErr(err error) {
@@ -90,7 +96,7 @@ func (c redactedCmd) SetErr(err error) {
 	c.Cmd.SetErr(err)
 }
 
-// refusal is a server's error without the arguments.
+// refusal is a server's error with the command's arguments removed.
 type refusal string
 
 func (r refusal) Error() string { return string(r) }

@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// clientLog is what go-redis itself prints, from the first test to the last: its
-// logger can only be set before it is used.
+// clientLog collects what go-redis itself logs during all tests, since its logger can only be set
+// before its first use.
 var clientLog logBuffer
 
 type clientLogger struct{}
@@ -31,7 +31,7 @@ func (clientLogger) Printf(_ context.Context, format string, v ...any) {
 
 func init() { goredis.SetLogger(clientLogger{}) }
 
-// tracingHook writes down all that a hook of a tracing library sees of commands.
+// tracingHook records everything about commands that the hook of a tracing library could see.
 type tracingHook struct{ *logBuffer }
 
 func (tr tracingHook) DialHook(next goredis.DialHook) goredis.DialHook {
@@ -60,8 +60,8 @@ func (tr tracingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 	}
 }
 
-// write leaves out go-redis's own greeting, which has the password, whoever uses
-// the client: doc/security.md says so.
+// write records a command. It skips go-redis's own handshake, which contains the password for any
+// user of the client, as doc/security.md says.
 func (tr tracingHook) write(cmd goredis.Cmder) {
 	if name := cmd.Name(); name == "hello" || name == "auth" {
 		return
@@ -74,8 +74,7 @@ const (
 	secretPassword = "sesame-the-password"
 )
 
-// Whatever happens, nothing that is written down has an owner or a
-// password in it: not the client's spans, no log, no error.
+// No span, log or error contains an owner or a password, whatever happens.
 func TestOutputRevealsNoOwnerOrPassword(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -100,16 +99,17 @@ func TestOutputRevealsNoOwnerOrPassword(t *testing.T) {
 	})
 }
 
-// loggingOptions is the ways to use servers.
+// loggingOptions returns the options of each mode under test, with a logger that writes to seen.
 func loggingOptions(seen *logBuffer) map[string]*redis.Options {
 	log := slog.New(slog.NewJSONHandler(seen, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	return map[string]*redis.Options{
-		"fenced": {Logger: log}, // by scripts and native commands
+		"fenced": {Logger: log}, // uses scripts and native commands
 		"plain":  {Logger: log, Plain: true, Unguarded: true},
 	}
 }
 
-// recordAllScenarios goes through what can happen, on one server and on a quorum.
+// recordAllScenarios provokes each kind of failure on one server and on a quorum, and writes the
+// output to seen.
 func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Server, o *redis.Options) {
 	client := func(s *redistest.Server, password string) goredis.UniversalClient {
 		c := goredis.NewClient(&goredis.Options{Addr: s.Addr, Password: password, ReadTimeout: 200 * time.Millisecond, MaxRetries: -1, DialerRetries: 1})
@@ -146,8 +146,7 @@ func recordAllScenarios(t *testing.T, seen *logBuffer, servers []*redistest.Serv
 	servers[0].Restart()
 }
 
-// recordVerbErrors calls all verbs in all states of the key, and writes down how each
-// ends.
+// recordVerbErrors calls all verbs in all states of the key, and writes each error to seen.
 func recordVerbErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin goredis.UniversalClient) {
 	ctx := t.Context()
 	tell := func(what string, err error) { fmt.Fprintf(seen, "%s: %v | %+v | %#v | %q\n", what, err, err, err, err) }
@@ -170,7 +169,7 @@ func recordVerbErrors(t *testing.T, seen *logBuffer, b redis.Closer, admin gored
 	}
 	first := key(secretOwner + "-1")
 	all(ctx, first)
-	all(ctx, key(secretOwner+"-2")) // held
+	all(ctx, key(secretOwner+"-2")) // the key is held
 	all(dead, key(secretOwner+"-3"))
 	first.Token = 1
 	tell("release", b.Release(ctx, first))

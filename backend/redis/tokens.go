@@ -28,10 +28,13 @@ var sourceScript = goredis.NewScript(loadLua("source"))
 //
 // On a server where scripts are forbidden, a draw is a transaction (WATCH).
 type Tokens struct {
-	client    goredis.UniversalClient
-	sender    *client.Client // names the server and explains errors; no draw goes through it
-	noScripts atomic.Bool    // scripts are forbidden
-	drawn     atomic.Bool    // a draw has succeeded, so the client fits its server
+	client goredis.UniversalClient
+
+	// sender names the server and explains errors. No draw goes through it.
+	sender *client.Client
+
+	noScripts atomic.Bool // the server forbids scripts
+	drawn     atomic.Bool // a draw has succeeded, so the client fits its server
 }
 
 // NewTokens returns Tokens that use c. It sends nothing itself. The client may have any settings: a
@@ -66,7 +69,7 @@ func (t *Tokens) Next(ctx context.Context, key string, floor backend.Token) (bac
 	return 0, &backend.Error{Op: "draw a token", Key: key, Node: t.sender.Name, Err: classifyError(t.explain(ctx, err))}
 }
 
-// explain adds to the error of a draw what to do about it, if that is known.
+// explain adds advice to the error of a draw, if the cause is known.
 func (t *Tokens) explain(ctx context.Context, err error) error {
 	if !t.drawn.Load() {
 		if explained := explainMisfit(ctx, t.sender, err); explained != nil {
@@ -88,7 +91,8 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 		if plainErr == nil {
 			t.noScripts.Store(true)
 		} else if isDeniedInScript(err) && client.IsRefusal(plainErr) {
-			// The transaction was refused too. Report the script's error, since the script lacks fewer rights.
+			// The transaction was refused too. Report the script's error, since fewer rights are
+			// missing for the script.
 			return 0, explainDeniedInScript(err, loadLua("source"), false)
 		}
 		return token, plainErr
@@ -102,8 +106,8 @@ func (t *Tokens) draw(ctx context.Context, key string, floor backend.Token) (bac
 	return backend.Token(token), nil
 }
 
-// drawInTransaction does what the script does, with a transaction. It retries if another client drew a
-// token between the read of the counter and the write.
+// drawInTransaction does what the script does, with a transaction. It retries if another client
+// drew a token between the read of the counter and the write.
 func (t *Tokens) drawInTransaction(ctx context.Context, key string, floor backend.Token) (token backend.Token, err error) {
 	counter := sourceKey(key)
 	for {

@@ -38,7 +38,8 @@ func mustDraw(t testing.TB, s *redis.Tokens, key string, floor backend.Token) ba
 	return got
 }
 
-// onlyCounterKey is the one key that Tokens keeps for a key.
+// onlyCounterKey returns the name of the counter of Tokens, and checks that the server has no other
+// key.
 func onlyCounterKey(t *testing.T, c *goredis.Client) string {
 	t.Helper()
 	keys, err := c.Keys(t.Context(), "*").Result()
@@ -80,8 +81,7 @@ func TestTokensRiseByTheServersClock(t *testing.T) {
 	})
 }
 
-// What floors have pushed ahead of the clock must not be forgotten before the
-// clock is there.
+// A counter that a floor has pushed ahead of the clock must not expire before the clock reaches it.
 func TestTokensBeyondTheClockAreExactAndKept(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -124,7 +124,7 @@ func TestTokensOfManyProcessesAreUnique(t *testing.T) {
 	})
 }
 
-// wantUniqueTokens has four processes draw for one key.
+// wantUniqueTokens checks that four processes that draw for one key never get the same token.
 func wantUniqueTokens(t *testing.T, client func() goredis.UniversalClient) {
 	var mu sync.Mutex
 	seen := make(map[backend.Token]bool)
@@ -260,8 +260,8 @@ func TestTokensErrorsNameKeyAndServer(t *testing.T) {
 	}
 }
 
-// The locks of one server, with tokens from another. How tokens are drawn is tried on
-// every flavour above, and the rest is the same on all.
+// The locks are on one server, and the tokens come from another. One flavour is enough: the tests
+// above draw tokens on every flavour, and the rest is the same on all.
 func TestConformanceFencedByAnotherServer(t *testing.T) {
 	effort.Long(t, "the suite with every option and client")
 	t.Parallel()

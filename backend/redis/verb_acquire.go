@@ -62,11 +62,12 @@ func (s scripted) acquire(ctx context.Context, want backend.Lease, value *secret
 	return s.runAcquire(ctx, want, value, "")
 }
 
-// runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the attempt. entry
-// is the caller's entry in the ticket queue, or empty if the caller is not queued.
+// runAcquire runs lua/acquire.lua, unless a script that is shared with other goroutines decides the
+// attempt. entry is the caller's entry in the ticket queue, or empty if the caller is not queued.
 //
-// The client proposes the start of the attempt as the token. The script takes the proposal if it is above the key's
-// last token and near the server's clock, so the nodes of a quorum usually grant the same token at once.
+// The client proposes the start of the attempt as the token. The script takes the proposal if it is
+// above the key's last token and near the server's clock, so the nodes of a quorum usually grant
+// the same token at once.
 func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *secretArg, entry string) (r reply, err error) {
 	want = want.Started()
 	if s.mayShareScript(ctx) {
@@ -102,16 +103,18 @@ func (s scripted) runAcquire(ctx context.Context, want backend.Lease, value *sec
 	return r.withProposal(want), err
 }
 
-// clockReach is the largest distance of a proposed token from the server's clock.
+// clockReach returns how far a proposed token may be from the server's clock.
 func (s *server) clockReach() time.Duration { return s.maxTTL / 4 }
 
-// acceptsProposal reports whether a server whose clock shows serverTime may accept the token that want proposes.
+// acceptsProposal reports whether a server whose clock shows serverTime may accept the token that
+// want proposes.
 func (s *server) acceptsProposal(want backend.Lease, serverTime time.Time) bool {
 	proposed := time.UnixMicro(want.Start.UnixMicro())
 	return serverTime.Sub(proposed).Abs() <= s.clockReach()
 }
 
-// withProposal turns the outcome grantedAsProposed into an ordinary grant, with the token that the client proposed.
+// withProposal turns the outcome grantedAsProposed into an ordinary grant, with the token that the
+// client proposed.
 func (r reply) withProposal(want backend.Lease) reply {
 	if r.outcome == grantedAsProposed {
 		r.outcome = succeeded
@@ -120,13 +123,14 @@ func (r reply) withProposal(want backend.Lease) reply {
 	return r
 }
 
-// endRefusedAttempt ends an attempt that the server has refused, and returns its error. If another copy of the
-// request may still arrive, refuse releases the attempt, since that copy may be granted and callers do
-// not release what was refused.
+// endRefusedAttempt cleans up after an attempt that the server has refused, and returns its error.
+// If another copy of the request may still arrive, it releases the attempt, since that copy may be
+// granted and callers do not release a refused attempt.
 //
-// A node of a quorum does not release the attempt. The quorum may win the lease on its other nodes, and the
-// tombstone of the release would keep the lease from this node. The node only reports that the request was sent
-// again, and the quorum releases it when the attempt fails or the hold ends.
+// A node of a quorum does not release the attempt. The quorum may win the lease on its other nodes,
+// and the tombstone of the release would make this node refuse the lease. The node only reports
+// that the request was sent again, and the quorum releases it when the attempt fails or the hold
+// ends.
 func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 	owners := &b.server.owners
 	if !owners.state(want).strayAcquire {
@@ -144,7 +148,8 @@ func (b *Backend) endRefusedAttempt(want backend.Lease, refusal error) error {
 	return refusal
 }
 
-// errNoExpiry is the error for a key that never expires. All locks expire, so another program wrote that key.
+// errNoExpiry is the error for a key that never expires. All locks expire, so another program wrote
+// that key.
 var errNoExpiry = errors.New("its key has no expiry, so it is no lock: delete it, or use another name")
 
 // heldError returns the error for a key that another owner holds. If the key never expires, it also

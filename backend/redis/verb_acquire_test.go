@@ -71,8 +71,8 @@ func TestPlainRedlockClientsExcludeAndAreExcluded(t *testing.T) {
 	})
 }
 
-// wantTermRestarts checks that another acquire of one's own key, for 20 s, starts its
-// term anew and never shortens it.
+// wantTermRestarts checks that again, a repeated Acquire for 20 s by the holder, restarts the term
+// and never shortens it.
 func wantTermRestarts(t *testing.T, c *goredis.Client, again func()) {
 	t.Helper()
 	ctx := t.Context()
@@ -272,7 +272,9 @@ func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
 		}
 	}
 
-	allocations := math.Inf(1) // the least: a stall adds some, and under -race a sync.Pool drops values at random
+	// Take the minimum, since a stall adds allocations, and under -race a sync.Pool drops values at
+	// random.
+	allocations := math.Inf(1)
 	for range cycles {
 		allocations = min(allocations, testing.AllocsPerRun(1, cycle))
 	}
@@ -284,7 +286,7 @@ func TestUncontendedCycleStaysWithinItsBudget(t *testing.T) {
 	for _, n := range commandCounts(t, admin) {
 		commands += n
 	}
-	commands /= cycles // rounds off those of the test itself
+	commands /= cycles // the division drops the test's own commands
 	t.Logf("%v allocations, %d commands", allocations, commands)
 	if allocations > maxAllocations || commands == 0 || commands > maxCommands {
 		t.Errorf("want at most %d allocations and %d commands", maxAllocations, maxCommands)

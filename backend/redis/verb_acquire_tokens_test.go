@@ -60,8 +60,8 @@ func TestMalformedCounterIsAnError(t *testing.T) {
 	})
 }
 
-// wantAcquireError is an error that is no verdict, names the key and the server, and
-// leaves nothing behind.
+// wantAcquireError checks that Acquire fails with an error other than ErrHeld, which names the key
+// and the server, and that it leaves no lock.
 func wantAcquireError(t *testing.T, s *redistest.Server, b *redis.Backend, why string) {
 	t.Helper()
 	_, err := b.Acquire(t.Context(), newLease("k", time.Second))

@@ -24,8 +24,9 @@ func (b *Backend) Batches(self backend.Backend) bool {
 	return self == backend.Backend(b) && b.server.hasScripts && b.server.Routing() != client.OneKey
 }
 
-// AcquireBatch makes one attempt for each lease, in one round trip. Each attempt is a script of its own, unless
-// Options.Unsharded is set. An owner whose earlier request is still in progress takes a round trip of its own.
+// AcquireBatch makes one attempt for each lease, in one round trip. Each attempt is a script of its
+// own, unless Options.Unsharded is set. An owner whose earlier request is still in progress takes a
+// round trip of its own.
 func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if err := backend.ValidateBatch(wants); err != nil {
 		return nil, err
@@ -41,7 +42,8 @@ func (b *Backend) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 		if b.server.owners.state(want).abandonedDone == nil {
 			ready = append(ready, i)
 		} else {
-			// Acquire this lease by itself, so that the other leases don't wait for its owner's abandoned request.
+			// Acquire this lease by itself, so that the other leases don't wait for its owner's
+			// abandoned request.
 			delayed.Go(func() { acquire(ctx, i) })
 		}
 	}

@@ -75,7 +75,8 @@ func withAndWithoutSharing(t *testing.T, test func(t *testing.T, o redis.Options
 	}
 }
 
-// roundTripCounter is a hook that counts the requests with acquires, and the most locks in a script.
+// roundTripCounter is a hook that counts the pipelines with scripts, and records the largest number
+// of keys in a script.
 type roundTripCounter struct {
 	timeoutHook
 	trips, maxKeys atomic.Int64
@@ -200,7 +201,7 @@ func TestBadKeysOfABatchDoNotFailTheOthers(t *testing.T) {
 			admin.Set(ctx, redis.CounterKey(wants[1].Key), "no number", 0)
 			wants[2].TTL = time.Hour
 			holder := mustAcquire(t, b, newLease(wants[3].Key, 20*time.Second))
-			mustRelease(t, b, wants[4]) // a tombstone
+			mustRelease(t, b, wants[4]) // leaves a tombstone
 			repeated := mustAcquire(t, b, wants[5])
 			wants[6].Token = backend.MaxToken / 2
 			wants[7].TTL = 10 * time.Second
@@ -417,7 +418,7 @@ func TestCancelledBatchIsUndoneByItsReleases(t *testing.T) {
 	withAndWithoutSharing(t, func(t *testing.T, o redis.Options) {
 		onRealServer(t, func(t *testing.T, s *redistest.Server) {
 			b := newQuietBackend(t, defaultClient(t, s.Addr, func(o *goredis.Options) { o.ReadTimeout = time.Minute }), o)
-			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0]) // so that it has a connection
+			mustRelease(t, b, mustAcquireBatch(t, b, newLeases("first", 1))[0]) // opens a connection
 			wants := newLeases("k", 3)
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
@@ -466,7 +467,8 @@ func TestGuardChecksABatch(t *testing.T) {
 					}
 
 					lose(s)
-					for range 2 { // the node finds out, and then it knows
+					// The first batch detects the loss, and the second meets a known quarantine.
+					for range 2 {
 						for _, r := range acquireBatch(t, node, newLeases("k", 20)) {
 							if _, ok := errors.AsType[*quorum.UncountedError](r.Err); !ok {
 								t.Fatalf("got %v, want a quarantine", r.Err)
@@ -482,8 +484,8 @@ func TestGuardChecksABatch(t *testing.T) {
 	}
 }
 
-// pipelineBlocker is a hook that can hold pipelines back. An RWMutex would deadlock here, because go-redis
-// calls the hook again, from within a pipeline, to set up a new connection.
+// pipelineBlocker is a hook that can hold pipelines back. An RWMutex would deadlock here, because
+// go-redis calls the hook again, from within a pipeline, to set up a new connection.
 type pipelineBlocker struct {
 	timeoutHook
 	open atomic.Pointer[chan struct{}]

@@ -63,7 +63,7 @@ func TestTimeoutOfTheClientIsNotTheCallersDeadline(t *testing.T) {
 		timeouts.on.Store(true)
 		short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		_, _ = backends["pool"].Acquire(short, newLease("first", time.Second)) // has the only connection
+		_, _ = backends["pool"].Acquire(short, newLease("first", time.Second)) // occupies the only connection
 		for name, b := range backends {
 			for op, call := range callsByVerb(b, newLease("k", time.Second)) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

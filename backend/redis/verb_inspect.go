@@ -36,8 +36,9 @@ func (b *Backend) Inspect(ctx context.Context, key string) (backend.Inspection, 
 	return seen, nil
 }
 
-// Describe stores a description of a lease's holder in a key beside the lock. If several readers hold the key, it
-// keeps the description that was stored last. With Options.Plain it returns errors.ErrUnsupported.
+// Describe stores a description of a lease's holder in a key beside the lock. If several readers
+// hold the key, it keeps the description that was stored last. With Options.Plain it returns
+// errors.ErrUnsupported.
 func (b *Backend) Describe(ctx context.Context, held backend.Lease, by backend.Holder) error {
 	held = b.clone(held)
 	if err := b.validate(held); err != nil {

@@ -65,7 +65,7 @@ func TestInspectTellsHolderAndWaiters(t *testing.T) {
 	})
 }
 
-// A client that takes no tokens is not shown with that of the last one who did.
+// The lock of a client that takes no tokens is not shown with the token of an earlier holder.
 func TestInspectShowsNoTokenForAForeignLock(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()

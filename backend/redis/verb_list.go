@@ -60,8 +60,8 @@ func (b *Backend) List(ctx context.Context, prefix string) ([]backend.Listing, e
 	return slices.DeleteFunc(all, func(l backend.Listing) bool { return !l.Held }), nil
 }
 
-// describedKeys returns the sorted keys with this prefix that have a description or a set of readers. Both records
-// outlive the hold, so some of the keys may be free.
+// describedKeys returns the sorted keys with this prefix that have a description or a set of
+// readers. Both records outlive the hold, so some of the keys may be free.
 func (b *Backend) describedKeys(ctx context.Context, prefix string) ([]string, error) {
 	var mu sync.Mutex
 	found := make(map[string]struct{}) // SCAN may return a key twice

@@ -209,7 +209,7 @@ func TestParkEndsWithItsKey(t *testing.T) {
 			s.Client().Del(ctx, held.Key)
 			held.TTL = time.Hour
 			held = mustAcquire(t, b, held)
-			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true}) // as a waiter does
+			s.Client().SetArgs(ctx, held.Key, held.Owner, goredis.SetArgs{KeepTTL: true}) // remove the mark, as a waiter does
 			if seen := mustInspect(t, b, held.Key); seen.Parked && park == week {
 				t.Errorf("got %+v, want it not parked", seen)
 			}

@@ -35,8 +35,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	return b.wrapError(ctx, "release", held.Key, lostError(r.outcome))
 }
 
-// release gives a lease up. If ctx ends, it repeats the release in the background, which changes nothing if the
-// first request was carried out.
+// release gives a lease up. If ctx ends, it repeats the release in the background, which changes
+// nothing if the first request was carried out.
 func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error) {
 	owners := &b.server.owners
 	if err := b.server.Begin(); err != nil {
@@ -57,20 +57,21 @@ func (b *Backend) release(ctx context.Context, held backend.Lease) (reply, error
 	owners.update(held, func(s *ownerState) { s.abandonedDone = done })
 	b.server.Continue(func() {
 		defer close(done)
-		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last) // the caller got an error, and may repeat it
+		// Ignore the result. The caller got an error, and may repeat the release.
+		_, _ = b.releaseAfter(context.WithoutCancel(ctx), held, last)
 	})
 	return reply{}, ctx.Err()
 }
 
-// releaseAfter waits until the owner's last abandoned request has ended, and then releases the lease. last is nil
-// if there is no such request.
+// releaseAfter waits until the owner's last abandoned request has ended, and then releases the
+// lease. last is nil if there is no such request.
 func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-chan struct{}) (reply, error) {
 	owners := &b.server.owners
 	if err := client.WaitFor(ctx, last); err != nil {
 		return reply{}, err
 	}
-	// Leave a tombstone if an acquire may still arrive, which is so if the caller knows of no grant, or if a
-	// request got no reply.
+	// Leave a tombstone if an acquire may still arrive, which is so if the caller knows of no
+	// grant, or if a request got no reply.
 	var tombstone time.Duration
 	if held.Token == 0 || owners.state(held).strayAcquire {
 		tombstone = owners.lateWindow(held)
@@ -92,8 +93,9 @@ func (b *Backend) releaseAfter(ctx context.Context, held backend.Lease, last <-c
 	}
 	owners.drop(held)
 	r.sentAgain = value.writeCount.Load() > 1
-	// A writer's wait ends here while readers hold the key: it has given up, or has had the lock from the other
-	// nodes of its quorum. Tell the readers, which would otherwise go on leaving the key to that writer.
+	// A writer's wait ends here while readers hold the key: it has given up, or has had the lock
+	// from the other nodes of its quorum. Tell the readers, which would otherwise go on leaving the
+	// key to that writer.
 	mayHaveWaited := held.Token == 0 || held.Ticket != ""
 	if r.shared && mayHaveWaited {
 		b.readers().noteWriterLeft(ctx, held.Key)
@@ -110,15 +112,16 @@ func (s scripted) release(ctx context.Context, held backend.Lease, value *secret
 	return s.releaseByScript(ctx, held, value, tombstone)
 }
 
-// releaseUnawaited tries to release a lock without waiters more cheaply than by a script of its own: by a
-// native command, or in one script with the locks of other goroutines. Neither way can leave a tombstone, and a
-// native command can't shorten the life of the token counter. It reports whether it released the lock;
-// otherwise it has changed nothing.
+// releaseUnawaited tries to release a lock without waiters more cheaply than by a script of its
+// own: by a native command, or in one script with the locks of other goroutines. Neither way can
+// leave a tombstone, and a native command can't shorten the life of the token counter. It reports
+// whether it released the lock; otherwise it has changed nothing.
 func (s scripted) releaseUnawaited(ctx context.Context, held backend.Lease, value *secretArg, tombstone time.Duration) (bool, error) {
 	switch {
 	case tombstone > 0:
 		return false, nil
-	case s.contended.wasAwaited(held.Key): // somebody probably waits, and a request in vain would delay that waiter
+	// Somebody probably waits, so the cheap request would fail and only delay that waiter.
+	case s.contended.wasAwaited(held.Key):
 		return false, nil
 	case s.mayShareScript(ctx) && (s.keepCounter > 0 || !s.hasNativeDelete(held.Key)):
 		return s.releaseShared(ctx, held, value)
@@ -151,7 +154,7 @@ func (b *Backend) releaseInBackground(l backend.Lease) {
 	go func() {
 		defer b.server.Done()
 		_, err := b.releaseAfter(context.Background(), l, last)
-		close(done) // the owner's further calls don't wait for the repeats
+		close(done) // the owner's later calls don't wait for the retries
 		giveUp := time.Now().Add(failedReleaseLife)
 		for pause := fallbackPollInterval; b.server.isTemporary(err) && time.Now().Before(giveUp); pause = min(2*pause, pollInterval) {
 			select {

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Where nobody waits, a release is one native command, and nobody is told.
+// If nobody waits, a release is one native command, and publishes nothing.
 func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, admin := newBackend(t, s.Client()), s.Client()
@@ -33,8 +33,8 @@ func TestReleaseWithoutWaitersIsOneCommand(t *testing.T) {
 	})
 }
 
-// A native command would probably fail on a key for which a caller has just waited. A key that was only
-// refused keeps the native command, which also works while its slot moves.
+// A native command would probably fail on a key for which a caller has just waited. A key that was
+// only refused keeps the native command, which also works while its slot moves.
 func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		b, other, admin := newBackend(t, s.Client()), newBackend(t, s.Client()), s.Client()
@@ -62,8 +62,8 @@ func TestReleaseOfAContendedKeyIsOneScript(t *testing.T) {
 	})
 }
 
-// Whoever waits takes the mark off, and nothing else: the term stays, and the owner can
-// do all that it could before. Its release then notifies the waiter.
+// A waiter removes the mark and changes nothing else: the term stays, and all of the owner's calls
+// still work. The owner's release then notifies the waiter.
 func TestWaiterTakesTheMarkOff(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		for name, open := range map[string]func(*testing.T, goredis.UniversalClient) *redis.Backend{"ordered": newBackend, "unordered": newUnorderedBackend} {
@@ -127,7 +127,8 @@ func TestNewcomersDoNotKeepTheQueueWaiting(t *testing.T) {
 				return
 			default:
 			}
-			// One is from before the term's end, one may be on its way, and a stall can cost it one grant.
+			// Allow three polls: one from before the term's end, one that may be in flight, and one
+			// whose grant is lost to a stall.
 			if polls > 3 || time.Now().After(deadline) {
 				t.Fatalf("the second still waits, and newcomers have passed it after %d polls", polls)
 			}
@@ -156,7 +157,7 @@ func (w *anyScriptHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) go
 	return func(ctx context.Context, cmds []goredis.Cmder) error { w.note(cmds...); return next(ctx, cmds) }
 }
 
-// A release that the server refuses leaves the lock its owner's, who goes on to hold it.
+// If the server refuses a release, the owner keeps the lock and can go on using it.
 func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c, b, other := s.Client(), newBackend(t, s.Client()), newBackend(t, s.Client())
@@ -177,7 +178,8 @@ func TestHoldGoesOnAfterARefusedRelease(t *testing.T) {
 	})
 }
 
-// What another client wrote is left as it is, or it could not release its lock.
+// A waiter does not change the value of another library's lock, or that library could not release
+// it.
 func TestWaiterLeavesAForeignLockAlone(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -236,7 +238,7 @@ func TestReleaseRemovesTheEntryOfACancelledWait(t *testing.T) {
 	})
 }
 
-// An owner that has the mark would be taken for another one without it.
+// An owner that begins with the mark would be mistaken for another owner without it.
 func TestOwnerWithTheMarkIsRefused(t *testing.T) {
 	b := newBackend(t, goredis.NewClient(&goredis.Options{}))
 	want := newLease("k", time.Second)
@@ -247,8 +249,8 @@ func TestOwnerWithTheMarkIsRefused(t *testing.T) {
 	}
 }
 
-// A layer may undo a grant, and then get the same Acquire again. The first copy of its Release would
-// free that second grant.
+// A layer may undo a grant, and then get the same Acquire again. The first copy of its Release
+// would free that second grant.
 func TestOwnerIsRefusedWhileACopyOfItsReleaseMayArrive(t *testing.T) {
 	behindProxy(t, func(t *testing.T, _ *redistest.Server, _ *goredis.Client, p *redistest.Proxy) {
 		for repeater, c := range map[string]*goredis.Client{"the caller": redistest.NewClient(t, p.Addr), "go-redis": defaultClient(t, p.Addr)} {
@@ -285,7 +287,8 @@ func TestOwnerWhoseReleaseHadNoReplyIsForgotten(t *testing.T) {
 	})
 }
 
-// releaseFindsLeaseGone acquires want, calls meanwhile, and reports whether the Release finds the lease gone.
+// releaseFindsLeaseGone acquires want, calls meanwhile, and reports whether the Release finds the
+// lease gone.
 func releaseFindsLeaseGone(t *testing.T, b backend.Backend, want backend.Lease, meanwhile func()) bool {
 	t.Helper()
 	held, err := b.Acquire(t.Context(), want)

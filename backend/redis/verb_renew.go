@@ -42,11 +42,11 @@ func (s *server) doExtension(ctx context.Context, held backend.Lease, call func(
 	})
 }
 
-// renew restarts the term, always with a script. Valkey's SET … IFEQ is cheaper, but it shortens a longer term, so
-// a request that arrives late could undo a later renewal.
+// renew restarts the term, always with a script. Valkey's SET … IFEQ is cheaper, but it shortens a
+// longer term, so a request that arrives late could undo a later renewal.
 //
-// renew passes the key of the park's record only if the script asks for it. Most locks have no such record, and
-// while a cluster moves a slot, it refuses a script that names a missing key.
+// renew passes the key of the park's record only if the script asks for it. Most locks have no such
+// record, and while a cluster moves a slot, it refuses a script that names a missing key.
 func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) {
 	run := func(keys ...string) (reply, error) {
 		return s.runScript(ctx, renewScript, keys, s.value(held), held.TTL.Milliseconds(), int64(held.Token), (held.TTL + heldCounterMargin).Milliseconds())
@@ -70,8 +70,8 @@ func (s scripted) renew(ctx context.Context, held backend.Lease) (reply, error) 
 	return r, err
 }
 
-// renewShared renews a lease together with those of other goroutines. It returns a zero reply and
-// no error if mayShareScript does not allow that, or if only renew.lua can decide.
+// renewShared renews a lease in one script with the leases of other goroutines. It returns a zero
+// reply and no error if mayShareScript does not allow that, or if only renew.lua can decide.
 func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, error) {
 	if !s.mayShareScript(ctx) {
 		return reply{}, nil
@@ -83,8 +83,8 @@ func (s scripted) renewShared(ctx context.Context, held backend.Lease) (reply, e
 	return p.reply, p.err
 }
 
-// assertToken raises the token counter to the lease's token, and extends the counter's life. It completes a renewal
-// that could not name the counter because its slot is moving.
+// assertToken raises the token counter to the lease's token, and extends the counter's life. It
+// completes a renewal that could not name the counter because its slot is moving.
 func (s scripted) assertToken(ctx context.Context, held backend.Lease) (reply, error) {
 	return s.runScript(ctx, assertTokenScript, []string{counterKey(held.Key)}, &secretArg{}, int64(held.Token), (held.TTL + heldCounterMargin).Milliseconds())
 }

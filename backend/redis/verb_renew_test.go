@@ -115,8 +115,8 @@ func TestFirstRenewalTakesOneRequest(t *testing.T) {
 	})
 }
 
-// BenchmarkRenewals reports what a server spends on each renewal of a session with 10,000 holds.
-// An iteration lasts until about all holds were renewed, which takes ten seconds: use -benchtime 1x.
+// BenchmarkRenewals reports what a server spends on each renewal of a session with 10,000 holds. An
+// iteration lasts until about all holds were renewed, which takes ten seconds: use -benchtime 1x.
 func BenchmarkRenewals(b *testing.B) {
 	for _, f := range redistest.Flavours() {
 		b.Run(string(f)+"/together", func(b *testing.B) { benchmarkRenewals(b, f, false) })

@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The first waiter gets the lock when the revoked term is over, the holder never again.
+// The first waiter gets the lock when the revoked term is over. The revoked holder never gets it
+// back.
 func TestRevokeEndsAHoldOnAServer(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		const term = 6 * time.Second // the checks below must end within it, on a busy machine too
@@ -57,7 +58,8 @@ func TestRevokeEndsAHoldOnAServer(t *testing.T) {
 	})
 }
 
-// What no token names is left as it is: another client's lock, and one without an expiry.
+// Revoke leaves alone the locks that no token names: another client's lock, and a key without an
+// expiry.
 func TestRevokeSparesOtherLocks(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b, client := newBackend(t, defaultClient(t, s.Addr)), s.Client()
@@ -102,7 +104,7 @@ func TestRevokeEndsAHoldOnAQuorum(t *testing.T) {
 		}
 		held := mustAcquireRetrying(t, q, newLease("job", 10*time.Second))
 		held.Start = time.Now()
-		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); err != nil { // on all servers
+		if err := retryWhileUnknown(t, func() error { return q.Renew(t.Context(), held) }); err != nil { // puts the lock on all servers
 			t.Fatal(err)
 		}
 		servers[0].Kill()

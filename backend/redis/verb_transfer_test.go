@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A late copy of the giver's acquire reaches the server when the new holder has released.
+// A late copy of the old owner's acquire reaches the server after the new holder has released.
 func TestTransferLeavesATombstoneForTheOldOwner(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		giver, importer := newBackend(t, defaultClient(t, s.Addr)), newBackend(t, defaultClient(t, s.Addr))
@@ -31,7 +31,7 @@ func TestTransferLeavesATombstoneForTheOldOwner(t *testing.T) {
 	})
 }
 
-// Those who wait are told when the new holder unlocks, whoever they waited for.
+// Waiters are notified when the new holder unlocks, although they began to wait for the old holder.
 func TestTransferKeepsTheQueue(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, defaultClient(t, s.Addr))
@@ -57,7 +57,7 @@ func TestTransferKeepsTheQueue(t *testing.T) {
 	})
 }
 
-// From a session to another, on one server and on three.
+// A hold is exported from one session and imported into another, on one server and on three.
 func TestAHoldMovesBetweenSessionsOnServers(t *testing.T) {
 	onEachFlavour(t, func(t *testing.T, f redistest.Flavour) {
 		for _, nodes := range []int{1, 3} {

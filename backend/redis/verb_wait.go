@@ -15,10 +15,12 @@ import (
 // or the holder uses another library, which sends none.
 //
 // Behind sentinels, on a cluster, on a Ring, with a wrapped client and on a node of a quorum, Wait
-// returns a hint instead, when its Ticket has its turn. With Options.Unordered the hint comes when the
-// key is free or was released, when its holder's term has ended, or after two seconds at the latest.
+// returns a hint instead, when its Ticket has its turn. With Options.Unordered the hint comes when
+// the key is free or was released, when its holder's term has ended, or after two seconds at the
+// latest.
 //
-// Wait runs on the caller's goroutine. The waiters of a Backend share one connection to each primary.
+// Wait runs on the caller's goroutine. The waiters of a Backend share one connection to each
+// primary.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	want = b.clone(want)
 	if err := b.validate(want); err != nil {
@@ -27,7 +29,8 @@ func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, 
 	got, err := b.protocolOf(want).wait(ctx, want)
 	if err != nil {
 		failed := b.wrapError(ctx, "wait", want.Key, err)
-		if errors.Is(err, errNoExpiry) { // add errNoExpiry again, since wrap keeps only the context's error
+		// Add errNoExpiry again, since wrapError keeps only the context's error.
+		if errors.Is(err, errNoExpiry) {
 			failed.Err = fmt.Errorf("%w: %w", failed.Err, errNoExpiry)
 		}
 		_, failed.Unsent = errors.AsType[unsentWaitError](err)
@@ -45,8 +48,8 @@ func (s scripted) poll(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.owners.do(ctx, want, func() (reply, error) { return s.checkLock(ctx, want) })
 }
 
-// checkLock asks how long the holder's term lasts. It also removes the lock's mark, so that the holder's release
-// notifies the waiters.
+// checkLock asks how long the holder's term lasts. It also removes the lock's mark, so that the
+// holder's release notifies the waiters.
 func (s scripted) checkLock(ctx context.Context, want backend.Lease) (reply, error) {
 	return s.runScript(ctx, waitScript, []string{want.Key, counterKey(want.Key)}, s.value(want), heldCounterMargin.Milliseconds())
 }
@@ -54,11 +57,23 @@ func (s scripted) checkLock(ctx context.Context, want backend.Lease) (reply, err
 // Waiters also poll, since no notification is sent when a term ends or a plain client deletes the
 // lock. A pause lasts up to twice its interval.
 const (
-	pollInterval         = time.Second            // while notifications arrive; longer further back in the queue
-	fallbackPollInterval = 200 * time.Millisecond // while no notifications arrive
-	frontPollInterval    = 20 * time.Millisecond  // the first waiter's initial interval, if scripts may not publish
-	foreignPollInterval  = 100 * time.Millisecond // while another library holds the lock: on average as often as redsync asks
-	expirySpread         = 10 * time.Millisecond  // the random delay after a term, so that waiters don't all ask at once
+	// pollInterval applies while notifications arrive. Waiters further back in the queue poll less
+	// often.
+	pollInterval = time.Second
+
+	// fallbackPollInterval applies while no notifications arrive.
+	fallbackPollInterval = 200 * time.Millisecond
+
+	// frontPollInterval is the first waiter's initial interval if scripts may not publish.
+	frontPollInterval = 20 * time.Millisecond
+
+	// foreignPollInterval applies while another library holds the lock. On average, a waiter then
+	// asks as often as redsync does.
+	foreignPollInterval = 100 * time.Millisecond
+
+	// expirySpread bounds a random delay after the end of a term, so that waiters don't all ask at
+	// once.
+	expirySpread = 10 * time.Millisecond
 )
 
 func jitter(d time.Duration) time.Duration { return d + rand.N(d) }
@@ -92,8 +107,8 @@ func (s *server) waitForHint(ctx context.Context, want backend.Lease, look func(
 			return seen, r.explainNoExpiry(ctx, err)
 		}
 
-		// While another library holds the lock, look again instead of returning a hint. Those polls are frequent,
-		// and a look costs less than an attempt.
+		// While another library holds the lock, look again instead of returning a hint. Those polls
+		// are frequent, and a look costs less than an attempt.
 		lookAgain := r.foreign && len(told) == 0 && time.Since(began) < pollInterval
 		if !lookAgain {
 			return hint, nil

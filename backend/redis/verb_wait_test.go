@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// startWait runs Wait beside the test and says when it returned.
+// startWait runs Wait in the background, and sends its error when it returns. It expects a hint,
+// not a grant.
 func startWait(t *testing.T, b *redis.Backend, ctx context.Context, key string) <-chan error {
 	t.Helper()
 	done := make(chan error, 1)
@@ -31,8 +32,8 @@ func startWait(t *testing.T, b *redis.Backend, ctx context.Context, key string) 
 	return done
 }
 
-// awaitMarkRemoved waits until a waiter has removed the mark from a held lock. A waiter subscribes before
-// that, and a release in between publishes nothing: the waiter finds the key free by itself.
+// awaitMarkRemoved waits until a waiter has removed the mark from a held lock. A waiter subscribes
+// before that, and a release in between publishes nothing: the waiter finds the key free by itself.
 func awaitMarkRemoved(t *testing.T, c *goredis.Client, key string) {
 	t.Helper()
 	eventually(t, "the server knows of a waiter", func() bool {
@@ -41,7 +42,7 @@ func awaitMarkRemoved(t *testing.T, c *goredis.Client, key string) {
 	})
 }
 
-// wantWoken waits for the end of a Wait, for less than its polls would take.
+// wantWoken checks that a Wait returns without an error, and sooner than its next poll.
 func wantWoken(t *testing.T, s *redistest.Server, why string, done <-chan error) {
 	t.Helper()
 	if !arrivesWithin(wakeUpLimit, done, s.Look()) {
@@ -59,8 +60,8 @@ func TestWaitForAFreeKeyReturnsAtOnce(t *testing.T) {
 	})
 }
 
-// The key never expires and its waiters do not poll so early: what wakes them
-// is the release alone.
+// Only the release can wake the waiters: the key does not expire during the test, and no poll is
+// due so early.
 func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, b := newUnorderedBackend(t, s.Client()), newUnorderedBackend(t, defaultClient(t, s.Addr))
@@ -80,7 +81,7 @@ func TestReleaseWakesWaitersOfOtherClients(t *testing.T) {
 	})
 }
 
-// The first waiter's subscription races with the release: none may be missed.
+// The first waiter's subscription races with the release. The waiter must never miss the release.
 func TestReleaseBesideTheSubscriptionIsNotMissed(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, b := newUnorderedBackend(t, s.Client()), newUnorderedBackend(t, s.Client())
@@ -95,7 +96,7 @@ func TestReleaseBesideTheSubscriptionIsNotMissed(t *testing.T) {
 	})
 }
 
-// Nobody is told of an expiry, nor of a plain client's DEL.
+// No notification is sent when a lock expires, or when a plain client deletes it.
 func TestWaitEndsWithTheHoldersTerm(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -125,7 +126,7 @@ func TestWaitPollsWhereNobodyWakesIt(t *testing.T) {
 	})
 }
 
-// A waiter that gives up owes a release, which undoes nothing and is nil.
+// A waiter that gives up has to call Release, which returns nil and leaves the holder alone.
 func TestReleaseAfterWaitIsNil(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		b := newBackend(t, s.Client())
@@ -177,7 +178,8 @@ func awaitLock(ctx context.Context, b *redis.Backend) (backend.Lease, error) {
 	}
 }
 
-// delayAfterDelete deletes the lock "k" beside a waiter, and returns how much later that has it.
+// delayAfterDelete deletes the lock "k" while a caller waits for it, and returns how much later the
+// waiter gets it.
 func delayAfterDelete(t *testing.T, b *redis.Backend, other *goredis.Client) time.Duration {
 	t.Helper()
 	const held = 300 * time.Millisecond
@@ -193,7 +195,7 @@ func delayAfterDelete(t *testing.T, b *redis.Backend, other *goredis.Client) tim
 
 func TestWaiterSoonNoticesTheReleaseOfAnotherLibrary(t *testing.T) {
 	eachWayToWait(t, func(t *testing.T, b *redis.Backend, other *goredis.Client) {
-		// The first round finds no counter, and the others that of the round before.
+		// The first round finds no counter. Each later round finds the counter of the round before.
 		for _, expiry := range []time.Duration{8 * time.Second, 8 * time.Second, time.Hour, 0} {
 			other.Set(t.Context(), "k", "foreign", expiry)
 			if got := delayAfterDelete(t, b, other); got > 250*time.Millisecond {
@@ -218,8 +220,8 @@ func TestWaiterSeldomPollsBehindOurOwnHolder(t *testing.T) {
 	})
 }
 
-// A Wait that its context ends says that another was seen to hold the key, however
-// it waited.
+// A Wait whose context ends reports that another owner was seen holding the key, with each
+// protocol.
 func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
 	onEachServer(t, func(t *testing.T, s *redistest.Server) {
 		of := func(o redis.Options) *redis.Backend { return newQuietBackend(t, s.Client(), o) }
@@ -238,7 +240,7 @@ func TestWaitThatEndsSaysWhetherTheKeyWasHeld(t *testing.T) {
 	})
 }
 
-// So does one on a quorum.
+// On a quorum too, a Wait whose context ends reports that another owner was seen holding the key.
 func TestWaitOnAQuorumSaysWhetherTheKeyWasHeld(t *testing.T) {
 	withQueueRig(t, func(c *queueRig) {
 		mustAcquire(c.t, c.clients[0], newLease("k", queueTerm))
@@ -260,7 +262,7 @@ func wantWaitReportsHeld(t *testing.T, name string, b interface {
 		case err == nil:
 			continue
 		case got.Key == "" && last < 10*time.Second:
-			last *= 2 // it ended before the key was looked at
+			last *= 2 // the Wait ended before it had read the key
 			continue
 		}
 		if !errors.Is(err, context.DeadlineExceeded) || got.Key != want.Key {

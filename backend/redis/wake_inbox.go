@@ -11,23 +11,28 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// A waiter's entry in a queue names its inbox: the channel on which a release notifies it. Usually a
-// process has one inbox for all locks. But a server may refuse the PUBLISH of a script, and only the
-// script learns of that. So a waiter finds out beforehand what can reach it:
+// A waiter's entry in a queue names its inbox: the channel on which a release notifies it. Usually
+// a process has one inbox for all locks. But a server may refuse the PUBLISH of a script, and only
+// the script learns of that. So a waiter finds out beforehand what can reach it:
 //
 //   - If a script may publish only within the slot of its lock, the waiter uses an inbox that is
 //     named after the lock. The scripts of earlier releases publish to that inbox too.
 //   - If a script may not publish at all, the waiter polls. If it can subscribe, it joins the queue
-//     all the same: the subscription shows that it is alive, and a release serves it without a message.
+//     all the same: the subscription shows that it is alive, and a release serves it without a
+//     message.
 
 // inboxChoice remembers which kind of inbox the server's scripts can reach.
 type inboxChoice struct {
-	perLock   atomic.Bool               // waiters use an inbox for each lock
-	reachedAt atomic.Pointer[time.Time] // when a script last reached the inbox of the process; nil: never
-	warned    atomic.Bool               // the log says that scripts may not publish
+	perLock atomic.Bool // waiters use an inbox for each lock
+
+	// reachedAt is when a script last reached the inbox of the process, or nil if none has.
+	reachedAt atomic.Pointer[time.Time]
+
+	warned atomic.Bool // warnOfPolling has logged its warning
 }
 
-// inboxRetestInterval is how long waiters rely on the inbox of the process before one of them tests it again.
+// inboxRetestInterval is how long waiters rely on the inbox of the process before one of them tests
+// it again.
 const inboxRetestInterval = time.Minute
 
 // inbox returns the channel on which the waiters for a key are notified.
@@ -38,8 +43,8 @@ func (s *server) inbox(key string) string {
 	return s.subscribers.main.Inbox
 }
 
-// lockInbox returns an inbox of this process in the slot of a key. Spaces separate the fields of an
-// entry, so a number of the same slot stands in for a key that has one.
+// lockInbox returns an inbox of this process that is in the same slot as key. Spaces separate the
+// fields of a queue entry, so a key that contains a space is replaced by a number in the same slot.
 func (s *server) lockInbox(key string) string {
 	if strings.ContainsFunc(key, unicode.IsSpace) {
 		key = slotTag(key)
@@ -48,15 +53,16 @@ func (s *server) lockInbox(key string) string {
 }
 
 // chooseInbox selects an inbox that the scripts of a key can reach, and returns false if there is
-// none. If the server does not answer, the choice stays, and the waiter's next request reports the error.
+// none. If the server does not answer, the choice stays, and the waiter's next request reports the
+// error.
 func (s *server) chooseInbox(ctx context.Context, key string) (reachable bool) {
 	perLock := s.inboxes.perLock.Load()
 	reached := s.inboxes.reachedAt.Load()
 	if !perLock && reached != nil && time.Since(*reached) < inboxRetestInterval {
 		return true
 	}
-	// Test the kind of inbox that is in use first, and keep it if it works, since a change leaves old
-	// entries in the queues.
+	// Test the kind of inbox that is in use first, and keep it if it works, since a change leaves
+	// old entries in the queues.
 	channels := []any{s.subscribers.main.Inbox, s.lockInbox(key)}
 	if perLock {
 		slices.Reverse(channels)
@@ -93,7 +99,8 @@ type listener struct {
 	began         time.Time
 }
 
-// listenInQueue subscribes a waiter with that address to its inbox, and to more channels.
+// listenInQueue subscribes the waiter with the given address to its inbox, and to the channels in
+// more.
 func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, address string, more ...string) (listener, error) {
 	l := listener{publishDenied: !s.chooseInbox(ctx, key), began: time.Now()}
 	l.inbox = s.inbox(key)
@@ -102,7 +109,8 @@ func (s *server) listenInQueue(ctx context.Context, at *wake.Subscriber, key, ad
 	return l, err
 }
 
-// listenOutside subscribes a waiter that joins no queue to the releases of a key, and to more channels.
+// listenOutside subscribes a waiter that joins no queue to the releases of a key, and to the
+// channels in more.
 func (s *server) listenOutside(ctx context.Context, at *wake.Subscriber, key string, more ...string) (listener, error) {
 	l := listener{publishDenied: s.hasScripts && !s.chooseInbox(ctx, key), began: time.Now()}
 	var err error
@@ -120,8 +128,8 @@ func (l listener) delayOutside(r reply) time.Duration {
 
 // delayInQueue returns the pause of a waiter that is in a queue, after the reply r.
 //
-// If no message announces a turn, the lock stands idle until the first waiter polls. So the waiters at
-// the front poll faster, unless they have waited so long that the idle time hardly counts.
+// If no message announces a turn, the lock stands idle until the first waiter polls. So the waiters
+// at the front poll faster, unless they have waited so long that the idle time hardly counts.
 func (l listener) delayInQueue(r reply) time.Duration {
 	usual := l.delayOutside(r)
 	if !l.publishDenied || r.position < 0 {

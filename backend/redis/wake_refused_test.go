@@ -57,8 +57,8 @@ var queueKinds = map[string]queueKind{
 
 var inboxInEntry = regexp.MustCompile(`distmutex:1:wake\S+`)
 
-// wantPassedToWaiter lets waiter wait behind holder, and checks that the release serves it and not the holder's next
-// attempt. The channel gets the waiter's lease.
+// wantPassedToWaiter lets waiter wait behind holder, and checks that the release serves it and not
+// the holder's next attempt. The channel gets the waiter's lease.
 func (k queueKind) wantPassedToWaiter(t *testing.T, s *redistest.Server, holder, waiter backend.Backend, want backend.Lease, subscribes bool) <-chan backend.Lease {
 	t.Helper()
 	ctx, admin := t.Context(), s.Client()
@@ -107,8 +107,8 @@ func TestWaiterGetsItsTurnWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// A waiter that can't subscribe stays outside the queue, as those of earlier releases do. A release frees
-// the lock, so all of them have the same chance.
+// A waiter that can't subscribe stays outside the queue, as those of earlier releases do. A release
+// frees the lock, so all of them have the same chance.
 func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		ctx, admin := t.Context(), s.Client()
@@ -135,7 +135,8 @@ func TestWaiterWithoutChannelsPollsOutsideTheQueue(t *testing.T) {
 	})
 }
 
-// Law 17: the dead cost one turn at most, however many they are. A ticket queue has to recognize them for that.
+// Law 17: any number of dead waiters cost one turn at most. For that, a ticket queue has to
+// recognize them.
 func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 	users := map[string][]string{"only subscribes": subscribeOnlyRights, "no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -143,14 +144,15 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 			as := createUser(t, []*redistest.Server{s}, rights...)
 			for protocol, kind := range queueKinds {
 				if protocol != "handoff" && name != "only subscribes" {
-					continue // the dead look like waiters that poll: see the next test
+					// Here dead waiters look like waiters that poll: see the next test.
+					continue
 				}
 				t.Run(name+"/"+protocol, func(t *testing.T) {
 					s.Wipe()
 					ctx, admin := t.Context(), s.Client()
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // remove the mark, as a waiter does
 					for i := 1; i <= 12; i++ {
 						entry := fmt.Sprintf("%d-dead inbox%d", i, i)
 						if protocol == "handoff" {
@@ -171,7 +173,8 @@ func TestDeadWaitersAreSkippedWherePublishIsRefused(t *testing.T) {
 	})
 }
 
-// A waiter without a subscription may be alive and poll. If it lost its place, later waiters would overtake it.
+// A waiter without a subscription may be alive and poll. If it lost its place, later waiters would
+// overtake it.
 func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	tickets := []string{"1-a inbox1", "2-b inbox2", "3-c inbox3"}
@@ -185,7 +188,7 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 					ctx, admin, kind := t.Context(), s.Client(), queueKinds[protocol]
 					b := kind.open(t, defaultClient(t, s.Addr, as))
 					held := mustAcquire(t, b, newLease("job", 30*time.Second))
-					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // as a waiter leaves it
+					admin.Set(ctx, "job", strings.TrimPrefix(admin.Get(ctx, "job").Val(), redis.Unawaited), time.Minute) // remove the mark, as a waiter does
 					for i, ticket := range tickets {
 						admin.ZAdd(ctx, kind.queueKey("job"), goredis.Z{Score: float64(i + 1), Member: ticket})
 					}
@@ -205,7 +208,8 @@ func TestTicketQueueKeepsItsOrderWhereListenersAreUnknown(t *testing.T) {
 	})
 }
 
-// The first reader of a group lets in the readers up to the next writer, which polls without a subscription.
+// The first reader of a group lets in the readers up to the next writer, which polls without a
+// subscription.
 func TestReaderStaysBehindAWriterWhereListenersAreUnknown(t *testing.T) {
 	users := map[string][]string{"no channels": noChannelRights, "can't count": noPubsubRights}
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
@@ -280,7 +284,8 @@ func TestInboxOfALockGetsTheGrant(t *testing.T) {
 	})
 }
 
-// Waiters of earlier releases poll outside the queue with such rights, and would starve beside a queue.
+// Waiters of earlier releases poll outside the queue with such rights, and would starve beside a
+// queue.
 func TestUserWithoutTheInboxOfTheProcessPolls(t *testing.T) {
 	onEveryRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer

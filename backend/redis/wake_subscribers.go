@@ -5,15 +5,19 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// spareBeats keeps a subscriber's connection for a minute after the last wait. Even a busy program may go for
-// some seconds without a wait, and would otherwise connect again after each such time.
+// spareBeats is the number of heartbeats, a minute in all, for which a subscriber keeps its
+// connection after the last wait. Even a busy program may go for some seconds without a wait, and
+// would otherwise reconnect each time.
 const spareBeats = 20
 
-// subscribers receive the notifications for a client. There is a subscriber at each primary for whose
-// keys somebody waits.
+// subscribers receive the notifications for a client. Each primary gets a subscriber when somebody
+// waits for one of its keys.
 type subscribers struct {
 	client *client.Client
-	main   *wake.Subscriber // serves a client with one primary; the subscribers of shards copy its settings
+
+	// main is the subscriber of a client with one primary. The subscribers of shards copy its
+	// settings.
+	main *wake.Subscriber
 }
 
 // forKey returns the subscriber for a key.
@@ -21,8 +25,8 @@ func (s *subscribers) forKey(key string) (*wake.Subscriber, error) {
 	return s.client.Subscriber(key, s.main)
 }
 
-// countable reports whether a script can count all subscribers of a key's channel. It can't on a cluster, where a
-// client may subscribe at any node, and a single address may lead to a cluster.
+// countable reports whether a script can count all subscribers of a key's channel. It can't on a
+// cluster, where a client may subscribe at any node, and a single address may lead to a cluster.
 func (s *subscribers) countable() bool {
 	return s.client.Below == client.Sentinels || s.client.Below == client.Ring
 }

@@ -29,7 +29,7 @@ func TestCloseEndsWaits(t *testing.T) {
 		done := make(chan error, 1)
 		go func() {
 			var err error
-			for err == nil { // a poll is a hint, too
+			for err == nil { // each poll ends a Wait with a hint
 				_, err = b.Wait(t.Context(), newLease("k", 10*time.Second))
 			}
 			done <- err
@@ -45,7 +45,7 @@ func TestCloseEndsWaits(t *testing.T) {
 	})
 }
 
-// A program that closes its client when all is done is not told of a fault.
+// No fault is logged if a program closes its client after its last call.
 func TestClosingAnIdleClientLogsNothing(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		var log logBuffer
@@ -100,7 +100,7 @@ func TestCloseDoesNotWaitForRequestsThatNobodyNeeds(t *testing.T) {
 	})
 }
 
-// One connection serves all keys and all waiters, and none has a goroutine.
+// One connection serves all keys and all waiters, and no waiter needs an extra goroutine.
 func TestThousandWaitersShareOneConnection(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		goroutines := countGoroutines(t)
@@ -134,7 +134,8 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 		if n := subscriberCount(t, c); n != 1 {
 			t.Errorf("%d connections listen, want 1", n)
 		}
-		// Those of go-redis's own connections and of calls under way come and go.
+		// Poll, since the goroutines of go-redis's connections and of calls in progress come and
+		// go.
 		eventually(t, "there are few goroutines beside the waiters", func() bool {
 			n := goroutines()
 			return keys*each <= n && n < keys*each+400
@@ -144,8 +145,9 @@ func TestThousandWaitersShareOneConnection(t *testing.T) {
 	})
 }
 
-// countGoroutines returns a function that counts the caller's goroutine and those that descend from
-// it from now on. Other tests run beside this one, and each that waits for its start is a goroutine.
+// countGoroutines returns a function that counts the caller's goroutine and the goroutines that
+// descend from it from now on. It leaves out other tests, which have goroutines even while they
+// wait to start.
 func countGoroutines(t *testing.T) func() int {
 	pprof.SetGoroutineLabels(pprof.WithLabels(t.Context(), pprof.Labels("test", t.Name())))
 	return func() (n int) {
@@ -177,7 +179,7 @@ func subscriberCount(t *testing.T, c *goredis.Client) (n int) {
 	return n
 }
 
-// Without any message, waiting goes on by polls, and sooner.
+// While no message can arrive, waiters go on by polling, at a shorter interval.
 func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		holder, c := newUnorderedBackend(t, s.Client()), s.Client()
@@ -188,7 +190,8 @@ func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 			held := mustAcquire(t, holder, newLease("k", 20*time.Second))
 			sent.seen.Store(false)
 			done := startWait(t, b, t.Context(), "k")
-			eventually(t, "it waits", sent.seen.Load) // the subscription may be that of the last round
+			// Wait for the waiter's script, since the subscription may be left from the last round.
+			eventually(t, "it waits", sent.seen.Load)
 			eventually(t, "the subscription is confirmed", func() bool { return b.Listening("k") })
 			c.ClientKillByFilter(t.Context(), "type", "pubsub")
 			// The confirmation on the new connection wakes whoever may have missed
@@ -210,7 +213,7 @@ func TestBrokenSubscriptionIsMadeAgain(t *testing.T) {
 	})
 }
 
-// A connection that says nothing, not even that it is dead, is replaced.
+// A connection that goes silent without being closed is replaced.
 func TestSilentSubscriptionIsReplaced(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		p := redistest.NewProxy(t, s.Addr)
@@ -235,7 +238,7 @@ func TestSilentSubscriptionIsReplaced(t *testing.T) {
 	})
 }
 
-// subscriberID is the id of a connection that listens.
+// listener returns the ID of a subscribed connection, or "" if there is none.
 func subscriberID(t *testing.T, c *goredis.Client) string {
 	t.Helper()
 	list, err := c.ClientList(context.Background()).Result()
@@ -250,7 +253,7 @@ func subscriberID(t *testing.T, c *goredis.Client) string {
 	return ""
 }
 
-// Nobody waits: no connection, no goroutine.
+// When nobody waits, the subscriber keeps neither a connection nor a goroutine.
 func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 	onRealServer(t, func(t *testing.T, s *redistest.Server) {
 		c := s.Client()
@@ -271,7 +274,8 @@ func TestSubscriptionEndsWhenNobodyWaits(t *testing.T) {
 
 		b = newUnorderedBackend(t, c)
 		b.SetHeartbeat(300 * time.Millisecond)
-		listens := func() bool { wait(b); return b.Listening("k") } // after a stall it may be over already
+		// After a stall the subscription may have ended already, so the test repeats this.
+		listens := func() bool { wait(b); return b.Listening("k") }
 		eventually(t, "the subscription is made", listens)
 		eventually(t, "the subscription ends", func() bool { return !b.Listening("k") && subscriberCount(t, c) == 0 })
 		eventually(t, "it is made again", listens)
@@ -293,7 +297,8 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 				return new(net.Dialer).DialContext(ctx, network, addr)
 			}
 		}))
-		b.SetHeartbeat(500 * time.Millisecond) // a good subscription may take as long to answer
+		// Even a healthy subscription may take this long to answer.
+		b.SetHeartbeat(500 * time.Millisecond)
 		held := mustAcquire(t, b, newLease("k", 30*time.Second))
 		want := newLease("k", 20*time.Second)
 		got := queueWaiter(t, b, s.Client(), want)
@@ -311,7 +316,7 @@ func TestSubscriptionStaysWhileAnotherIsMade(t *testing.T) {
 			now := subscriberID(t, s.Look())
 			return now != "" && now != before && b.Listening("k")
 		})
-		if dials.Load() < 2 || deaf.Load() > 0 { // one to renew, one to listen
+		if dials.Load() < 2 || deaf.Load() > 0 { // one dial to renew, and one to subscribe
 			t.Errorf("nobody listened at %d of %d dials", deaf.Load(), dials.Load())
 		}
 		mustRelease(t, b, held)

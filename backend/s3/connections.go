@@ -24,30 +24,38 @@ const (
 	// silenceLimit is the time after which a request without a reply makes connections suspect.
 	silenceLimit = 500 * time.Millisecond
 
-	// finishWithin is the time, counted from its start, for which a request may go on after its caller
-	// has cancelled the call. To end it costs a connection of HTTP/1.
+	// finishWithin is how long a request may run, counted from its start, if its caller has
+	// cancelled the call. Cancelling the request itself would cost an HTTP/1 connection.
 	//
-	// A deadline ends the request at once. Deadlines pass when the store is behind, and the requests
-	// that nobody awaits would then make the next callers miss their deadlines too.
+	// A deadline ends the request at once. Deadlines pass when the store is overloaded, and the
+	// requests that nobody awaits would then make the next callers miss their deadlines too.
 	finishWithin = time.Second
 )
 
-// connectionGuard governs the backend's use of the program's pool, whose settings it does not change.
+// connectionGuard controls how the backend uses the program's connection pool, whose settings it
+// does not change.
 //
-// When one connection has gone silent, the idle ones usually have too, and each would cost a
-// renewal's time-out. So a request closes such a connection instead of using it. net/http then takes
-// the next one, since nothing was sent.
+// When one connection has stopped answering, the idle connections usually have too, and each would
+// make a renewal time out. So a request closes such a suspect connection instead of using it.
+// net/http then takes the next connection, since nothing was sent.
 type connectionGuard struct {
-	inFlight  *limit.Limiter
-	abandoned inflight.Counter // the requests whose callers have given up; it is never closed
+	inFlight *limit.Limiter
 
-	mu            sync.Mutex
-	lastReply     time.Time
-	suspectBefore time.Time // connections that have been idle since before this are suspect
-	silentConn    net.Conn  // and so is this one: HTTP/2 keeps a connection on which a request has failed
+	// abandoned counts the requests whose callers have given up. It is never closed.
+	abandoned inflight.Counter
+
+	mu        sync.Mutex
+	lastReply time.Time
+
+	// A connection that became idle before suspectBefore is suspect.
+	suspectBefore time.Time
+
+	// silentConn is the connection on which a request got no reply. It is suspect too, and HTTP/2
+	// would keep using it.
+	silentConn net.Conn
 }
 
-// watchedClient sends through the program's HTTP client.
+// watchedClient sends requests through the program's HTTP client, and avoids suspect connections.
 type watchedClient struct {
 	awss3.HTTPClient
 	*connectionGuard
@@ -85,7 +93,9 @@ func (c watchedClient) Do(req *http.Request) (*http.Response, error) {
 		}
 	case conn != nil && now.Sub(sent) >= silenceLimit:
 		c.suspectBefore = now
-		if c.lastReply.Before(sent) { // otherwise it may only be slow, and carry the program's requests
+		// If another reply has arrived meanwhile, the connection may only be slow, and may carry
+		// the program's own requests.
+		if c.lastReply.Before(sent) {
 			c.silentConn = conn
 		}
 	}
@@ -98,8 +108,8 @@ type httpResult struct {
 	err  error
 }
 
-// send returns when the context of req ends, as each of them does. The request may go on, and leaves the
-// slot when it ends.
+// send sends req, and returns at the latest when its context ends, which every request's context
+// eventually does. The request may keep running after that, and leaves the slot when it ends.
 func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response, error) {
 	ctx := req.Context()
 	if err := ctx.Err(); err != nil {
@@ -132,7 +142,8 @@ func (c watchedClient) send(req *http.Request, slot limit.Slot) (*http.Response,
 	go func() {
 		defer c.abandoned.End()
 		if o := <-done; o.err == nil && o.resp.Body != nil {
-			_, _ = io.Copy(io.Discard, o.resp.Body) // net/http reuses no connection with a reply unread
+			// net/http reuses a connection only if the reply was read to its end.
+			_, _ = io.Copy(io.Discard, o.resp.Body)
 			o.resp.Body.Close()
 		}
 	}()
@@ -152,8 +163,8 @@ func makeRepeatable(req *http.Request) error {
 	return err
 }
 
-// watchedBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK reports them
-// like a whole reply that it can't parse, which does not pass by itself.
+// watchedBody marks the errors of reading a reply as backend.ErrUnavailable. The SDK would report
+// them like a complete reply that it can't parse, which is a permanent error.
 type watchedBody struct{ io.ReadCloser }
 
 func (b watchedBody) Read(p []byte) (int, error) {

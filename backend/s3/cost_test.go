@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The tests of this file count the figures of doc/stores/s3.md.
+// The tests in this file check the request counts that doc/stores/s3.md states.
 
 // The prices of S3 Standard in us-east-1, in dollars for a request.
 const (
@@ -27,7 +27,8 @@ func newSession(t *testing.T, b backend.Backend, ttl time.Duration) *mutex.Sessi
 	return s
 }
 
-// wantRequestCounts checks the requests since the last count. Pauses are random, so large counts may be 3 % off.
+// wantRequestCounts checks the requests since the last count. Pauses are random, so large counts
+// may be 3 % off.
 func wantRequestCounts(t *testing.T, f *fakeBucket, what string, gets, puts int) {
 	t.Helper()
 	got := f.takeRequestCounts()

@@ -21,10 +21,10 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// newRetryer returns the rules by which the SDK repeats a request. The client's own may pause for
-// longer than a term, and share a quota with the program's transfers.
+// newRetryer returns the rules by which the SDK repeats a request. The client's own retryer may
+// pause for longer than a term, and shares a quota with the program's transfers.
 //
-// It is safe to repeat a conditional PUT. If the first one was applied, the second is refused, and
+// It is safe to repeat a conditional PUT. If the first PUT was applied, the second is refused, and
 // package cas finds its own change when it reads again.
 func newRetryer() aws.Retryer {
 	return retry.NewStandard(func(o *retry.StandardOptions) {
@@ -41,13 +41,14 @@ func newRetryer() aws.Retryer {
 	})
 }
 
-// errorReply is what a server has answered to a request that failed. It is zero if none has answered.
+// errorReply is what a server has answered to a request that failed. It is zero if none has
+// answered.
 type errorReply struct {
 	status  int
 	code    string
 	message string
 	header  http.Header
-	fromS3  bool // and not from the source of the credentials
+	fromS3  bool // false if the reply came from the source of the credentials
 
 	hadSessionToken bool // the request had temporary credentials
 }
@@ -66,33 +67,37 @@ func replyOf(err error) (r errorReply) {
 	return r
 }
 
-// isMissingObject is false for other replies with status 404, as for a missing bucket.
+// isMissingObject reports whether the object does not exist. It is false for other replies with
+// status 404, such as a missing bucket.
 func (r errorReply) isMissingObject() bool { return r.code == "NoSuchKey" }
 
-// isWrongRegion reads the message too, since a malformed access key has the same code.
+// isWrongRegion reports whether the request was meant for another region. It checks the message
+// too, since a malformed access key has the same code.
 func (r errorReply) isWrongRegion() bool {
 	signedForAnother := r.code == "AuthorizationHeaderMalformed" && strings.Contains(r.message, "region")
 	return signedForAnother || r.status == http.StatusMovedPermanently
 }
 
-// isFull knows the codes of MinIO and Ceph. Amazon S3 has no such error.
+// isFull recognizes the replies with which MinIO and Ceph report a lack of space. Amazon S3 has no
+// such error.
 func (r errorReply) isFull() bool {
 	return r.status == http.StatusInsufficientStorage || r.code == "XMinioAdminBucketQuotaExceeded" || r.code == "QuotaExceeded"
 }
 
-// isTemporary reports whether err is likely to pass by itself.
+// isTemporary reports whether err is likely to go away by itself.
 func isTemporary(err error) bool {
 	if _, ok := errors.AsType[*smithyhttp.RequestSendError](err); ok {
 		return !isRefusedHandshake(err)
 	}
-	if errors.Is(err, backend.ErrUnavailable) { // from a watchedBody
+	if errors.Is(err, backend.ErrUnavailable) { // a watchedBody has marked the error
 		return true
 	}
 	r := replyOf(err)
 	switch r.code {
 	case "ConditionalRequestConflict", "OperationAborted":
 		// Another write was in progress. That is not cas.ErrConflict: the other write may fail too,
-		// and the probe takes a conflict without a new version for a broken server.
+		// and the self-test considers a server broken if it reports a conflict without a new
+		// version.
 		return true
 	case "RequestTimeout", "IncompleteBody": // a request did not arrive in full
 		return true
@@ -117,20 +122,23 @@ func isRefusedHandshake(err error) bool {
 	return untrusted || notTLS || alert || errors.Is(err, http.ErrSchemeMismatch)
 }
 
-// markError adds to an error of the SDK what callers of the backend look for, and what to do about it.
+// markError marks an error of the SDK as ErrUnavailable, ErrFull or ErrUnsafe where that applies,
+// or adds advice on how to fix its cause.
 func (s *store) markError(err error) error {
 	switch r := replyOf(err); {
 	case isTemporary(err):
 		return backend.Unavailable(err)
 	case r.code == "ExpiredToken", r.code == "TokenRefreshRequired",
 		r.code == "InvalidAccessKeyId" && r.hadSessionToken && s.everAccepted.Load(): // MinIO's answer to an expired session
-		// The cache goes by this machine's clock, which may be behind the server's.
+		// Invalidate the cached credentials. The cache goes by this machine's clock, which may be
+		// behind the server's.
 		if cache, ok := s.client.Options().Credentials.(interface{ Invalidate() }); ok {
 			cache.Invalidate()
 		}
 		return backend.Unavailable(err)
-	case s.everAccepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for it
-		return backend.Unavailable(err) // their source has worked before, so it is not set up wrongly
+	case s.everAccepted.Load() && strings.Contains(err.Error(), "get identity: "): // the SDK has no type for this error
+		// The source of the credentials has worked before, so it is not misconfigured.
+		return backend.Unavailable(err)
 	case !r.fromS3:
 		return err
 	case r.isFull():
@@ -140,7 +148,7 @@ func (s *store) markError(err error) error {
 	case r.code == "AccessDenied" && operationOf(err) == "PutObject" && s.encryption == "":
 		return fmt.Errorf("%w; locks need s3:PutObject on their objects, and Options.Encryption if the bucket's policy demands that header", err)
 	case r.code == "AccessDenied":
-		// Without s3:ListBucket, Amazon S3 answers so for an object that does not exist yet.
+		// Without s3:ListBucket, Amazon S3 also denies access to an object that does not exist yet.
 		return fmt.Errorf("%w; locks need s3:GetObject and s3:PutObject on their objects, and s3:ListBucket on the bucket", err)
 	case r.code == "NoSuchBucket":
 		return fmt.Errorf("%w; create the bucket, or check its name and the endpoint", err)

@@ -64,7 +64,8 @@ func TestRepliesAreClassed(t *testing.T) {
 		{"GET", 404, "NoSuchBucket", nil, "create the bucket"},
 		{"GET", 404, "NotFound", nil, "is an S3 server"},
 		{"PUT", 404, "NoSuchBucket", nil, ""},
-		{"PUT", 404, "NoSuchKey", nil, ""}, // to a PUT that creates, so reading again would not help
+		// This answers a PUT that creates the object, so reading again would not help.
+		{"PUT", 404, "NoSuchKey", nil, ""},
 	} {
 		t.Run(c.method+" "+c.code, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -111,7 +112,7 @@ func TestFailuresOfTheConnectionAreClassed(t *testing.T) {
 	}
 }
 
-// HTTP/2 reports a reset stream by an error that is none of package net.
+// HTTP/2 reports a reset stream with an error that does not come from package net.
 func TestBrokenBodyIsUnavailable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBucket()
@@ -125,7 +126,7 @@ func TestBrokenBodyIsUnavailable(t *testing.T) {
 		_, err := b.List(t.Context(), "")
 		wantOnlyMark(t, err, backend.ErrUnavailable)
 
-		// A whole reply that is no XML comes from a wrong endpoint, and waiting would not help.
+		// A complete reply that is not XML comes from a wrong endpoint, and waiting would not help.
 		f.editReplies("GET", func(r *http.Response) { r.Body = io.NopCloser(strings.NewReader("<html><p>Not found</html>")) })
 		wantOnlyMark(t, tryAcquire(t, b, "without an object", "a"), nil)
 	})
@@ -194,7 +195,7 @@ func TestUnsafeServersAreRefusedWithTheReason(t *testing.T) {
 }
 
 // Each request of a new backend's first lock fails twice. A 409 leaves the object unchanged, which
-// must not make the probe distrust the bucket. The client's own retries are off.
+// must not make the self-test distrust the bucket. The client's own retries are off.
 func TestRepeatedRequestsChangeNothing(t *testing.T) {
 	for name, fail := range map[string]func(serve func() *http.Response) (*http.Response, error){
 		"409": func(func() *http.Response) (*http.Response, error) {
@@ -211,7 +212,7 @@ func TestRepeatedRequestsChangeNothing(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				const puts = 6 // four of the probe, Acquire and Release
+				const puts = 6 // four for the self-test, one for Acquire and one for Release
 				for victim := range puts {
 					f, sent := newFakeBucket(), 0
 					f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
@@ -319,7 +320,8 @@ func TestRegionIsAdvisedOnlyIfTheServerNamesIt(t *testing.T) {
 	}
 }
 
-// eofTrackingBody is the body of a reply. net/http keeps the connection only if that is read to its end.
+// eofTrackingBody records whether the body of a reply was read to its end. net/http keeps the
+// connection only in that case.
 type eofTrackingBody struct {
 	io.ReadCloser
 	done *bool
@@ -331,7 +333,8 @@ func (b eofTrackingBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// contextEndingWith returns a context that ends after d, with context.Canceled or context.DeadlineExceeded.
+// contextEndingWith returns a context that ends after d, with context.Canceled or
+// context.DeadlineExceeded.
 func contextEndingWith(ctx context.Context, err error, d time.Duration) (context.Context, context.CancelFunc) {
 	if err == context.DeadlineExceeded {
 		return context.WithTimeout(ctx, d)

@@ -23,12 +23,13 @@ import (
 	"github.com/distmutex/distmutex/backend/s3"
 )
 
-// fakeBucket is a bucket that answers as the documentation of Amazon S3 says. The SDK calls it in place
-// of an HTTP client, so it works in virtual time. The tests on real servers are in test/stores/s3.
+// fakeBucket is a bucket that answers as the documentation of Amazon S3 says. The SDK calls it in
+// place of an HTTP client, so it works in virtual time. The tests on real servers are in
+// test/stores/s3.
 type fakeBucket struct {
 	mu       sync.Mutex
 	objects  map[string]fakeObject
-	requests map[string]int // by method, and "LIST"
+	requests map[string]int // counts by HTTP method; listings count as "LIST"
 
 	// hook, if set, handles each request. serve gives it the bucket's own reply.
 	hook func(r *http.Request, serve func() *http.Response) (*http.Response, error)
@@ -110,7 +111,7 @@ func errorResponse(status int, code string) *http.Response {
 	return newResponse(status, "<Error><Code>"+code+"</Code><Message>text</Message></Error>")
 }
 
-// takeRequestCounts returns the requests since the last call.
+// takeRequestCounts returns the numbers of requests since its last call.
 func (f *fakeBucket) takeRequestCounts() map[string]int {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -118,7 +119,7 @@ func (f *fakeBucket) takeRequestCounts() map[string]int {
 	return maps.Clone(f.requests)
 }
 
-// editReplies passes the reply to each request with that method to change.
+// editReplies lets the function change modify the reply to each request with the given method.
 func (f *fakeBucket) editReplies(method string, change func(*http.Response)) {
 	f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
 		resp := serve()
@@ -138,7 +139,7 @@ func (f *fakeBucket) client(change ...func(*awss3.Options)) *awss3.Client {
 	}, change...)
 }
 
-// mustOpen returns a backend that has probed the bucket.
+// mustOpen returns a backend that has passed its self-test on the bucket.
 func (f *fakeBucket) mustOpen(t *testing.T, o *s3.Options) *cas.Backend {
 	t.Helper()
 	b := newBackend(t, f.client(), o)

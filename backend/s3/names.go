@@ -12,11 +12,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// These define format 1 of the objects, which is stored: see doc/dev/formats/objects.md.
+// These constants define the stored format 1 of the objects, so all clients must agree on them: see
+// doc/dev/formats/objects.md.
 const (
 	subfolder        = "distmutex-v1/"
 	maxLabelBytes    = 64
-	keyMetadataField = "distmutex-key" // of the user-defined metadata
+	keyMetadataField = "distmutex-key" // the field of the user-defined metadata that holds the key
 )
 
 // maxPrefixBytes keeps an object's name well below S3's limit of 1024 bytes.
@@ -45,14 +46,15 @@ func newFolder(prefix string) (folder, error) {
 	return folder(prefix + "/" + subfolder), nil
 }
 
-// objectName returns the name of a key's object. A key can't be the name itself, since it may be too
-// long, invalid UTF-8, or a path. So a digest identifies it, even on a server that ignores case.
+// objectName returns the name of a key's object. A key can't be the name itself, since it may be
+// too long, invalid UTF-8, or a path. So a digest identifies it, even on a server that ignores
+// case.
 func (f folder) objectName(key string) string {
 	return fmt.Sprintf("%s.%x", f.namePrefix(key), sha256.Sum256([]byte(key)))
 }
 
-// namePrefix returns the beginning of the objects' names for all keys that begin with prefix. It ends
-// with a label, which lets people recognize a key and lets a listing skip most other keys.
+// namePrefix returns the beginning of the objects' names for all keys that begin with prefix. It
+// ends with a label, which lets people recognize a key and lets a listing skip most other keys.
 func (f folder) namePrefix(prefix string) string {
 	label := []byte(prefix[:min(len(prefix), maxLabelBytes)])
 	for i, c := range label {

@@ -41,27 +41,27 @@ type Options struct {
 	// default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter, at most 500 ms. The pause grows with the age of the
-	// hold to 50 times as much, but never exceeds a second. Each poll is a GET. The default is 50 ms.
+	// Poll is the shortest pause of a waiter, at most 500 ms. As a hold gets older, the pause grows
+	// to 50 times Poll, but never exceeds a second. Each poll is a GET. The default is 50 ms.
 	Poll time.Duration
 
 	// Skew is the largest difference between the clocks of the machines that answer for the bucket,
 	// at most an hour. If they differ by more, a term can end early. A process that tries only once
-	// gets a dead holder's lock up to Skew and two seconds late. The default is 2 s.
+	// gets a dead holder's lock late, by up to Skew plus two seconds. The default is 2 s.
 	Skew time.Duration
 
-	// Report receives a warning, once, if a lifecycle rule of the bucket deletes the objects before
-	// the longest park is over. Locks work in spite of it. It must not block. If it is nil, the
-	// warning is dropped.
+	// Report receives a warning, once, if a lifecycle rule of the bucket deletes the objects sooner
+	// than [backend.MaxPark] after a write. Locks work in spite of such a rule. Report must not
+	// block. If it is nil, the warning is dropped.
 	Report func(error)
 
 	// Encryption is the header x-amz-server-side-encryption of each write, such as "AES256" or
-	// "aws:kms", for a bucket whose policy demands it. By default none is sent, and the bucket's own
-	// setting applies.
+	// "aws:kms", for a bucket whose policy demands it. By default none is sent, and the bucket's
+	// own setting applies.
 	Encryption string
 
-	// KMSKeyID is the key for an Encryption that begins with "aws:kms": its ID, ARN or alias. The
-	// default is the bucket's.
+	// KMSKeyID is the ID, ARN or alias of the KMS key, for an Encryption that begins with
+	// "aws:kms". The default is the bucket's key.
 	KMSKeyID string
 }
 
@@ -75,9 +75,10 @@ var headerValuePattern = regexp.MustCompile(`^[\w.:/-]*$`)
 // [cas.Backend.Check] to test the connection, the rights and the server's conditional writes. Bad
 // arguments are a *backend.InvalidError.
 //
-// The program may share client with the backend. The backend's requests use their own settings for
-// retries and checksums, and all others of the client. At most 256 are in flight. One whose call is
-// cancelled may go on for a second, so that its connection can be used again. A deadline ends it at once.
+// The program may share client with the backend. The backend's requests use the client's settings,
+// except for retries and checksums. At most 256 requests are in flight. If a call is cancelled, its
+// request may go on for a second, so that the connection can be used again. A deadline ends the
+// request at once.
 //
 // The first write of each backend costs four more requests, so make one backend for each process.
 func New(client *awss3.Client, bucket string, o *Options) (*cas.Backend, error) {

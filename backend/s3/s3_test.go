@@ -48,7 +48,7 @@ func TestNewChecksItsArgumentsAndSendsNothing(t *testing.T) {
 	}
 }
 
-// A client that names objects differently does not exclude the released ones.
+// A client that named objects differently would not exclude the clients of released versions.
 func TestObjectNamesAndMetadataFollowFormat1(t *testing.T) {
 	for _, c := range []struct{ prefix, key, name, metadata string }{
 		{"", "report", "distmutex-v1/report.845e91831319e89c4d656bdb80c278ac09a7230d61e5dfd2e1b1fbb436ac8917", "cmVwb3J0"},
@@ -112,7 +112,7 @@ func TestListReportsAnObjectWithoutItsKey(t *testing.T) {
 	b := f.mustOpen(t, nil)
 	held := mustAcquire(t, b, "k", "a")
 	for name, o := range f.objects {
-		f.objects[name] = fakeObject{data: o.data} // as a copy without metadata
+		f.objects[name] = fakeObject{data: o.data} // as if the object had been copied without its metadata
 	}
 	_, err := b.List(t.Context(), "k")
 	wantErrorIs(t, err, cas.ErrBadRecord)
@@ -141,7 +141,7 @@ func TestListSkipsAnObjectThatHasJustExpired(t *testing.T) {
 func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
 	for _, c := range []struct {
 		name        string
-		skew, ahead time.Duration // ahead is how far the clock of the later replies is
+		skew, ahead time.Duration // ahead is added to the clock of the later replies
 		after       time.Duration
 		want        error
 	}{
@@ -185,7 +185,8 @@ func TestDeletedObjectIsALostLock(t *testing.T) {
 		held := mustAcquire(t, b, "k", "a")
 		time.Sleep(time.Millisecond)
 		f.hook = func(r *http.Request, serve func() *http.Response) (*http.Response, error) {
-			if r.Header.Get("If-Match") != "" { // between the renewal's read and its write
+			// Delete the object between the renewal's read and its write.
+			if r.Header.Get("If-Match") != "" {
 				clear(f.objects)
 				f.hook = nil
 			}

@@ -22,16 +22,19 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// store is a folder of a bucket as a cas.Store. The version of a record is its object's ETag.
+// store implements cas.Store on a folder of a bucket. The version of a record is its object's ETag.
 //
-// It is no cas.Deleter. Some servers ignore If-Match on a DELETE, a sweep would pay for a GET of
-// every object, and a lifecycle rule does the same job for free.
+// It does not implement cas.Deleter. Some servers ignore If-Match on a DELETE, a sweep would pay
+// for a GET of every object, and a lifecycle rule does the same job for free.
 type store struct {
-	client  *awss3.Client
-	bucket  string
-	folder  folder
-	name    string
-	timeout time.Duration // of each request of a Scan; package cas limits the others
+	client *awss3.Client
+	bucket string
+	folder folder
+	name   string
+
+	// timeout limits each request of a Scan. Package cas limits the other requests.
+	timeout time.Duration
+
 	skew    time.Duration
 	report  func(error)
 	retryer aws.Retryer
@@ -42,7 +45,7 @@ type store struct {
 	conns          connectionGuard
 	etagForm       atomic.Int32
 	everAccepted   atomic.Bool // the server has accepted the credentials once
-	warnedOfExpiry atomic.Bool // of a lifecycle rule
+	warnedOfExpiry atomic.Bool // a lifecycle rule has been reported
 }
 
 var (
@@ -107,7 +110,8 @@ func (s *store) read(ctx context.Context, name string) (cas.Entry, map[string]st
 	return e, out.Metadata, nil
 }
 
-// entryWithClock returns an entry that has only the store's clock, or nothing if the reply has no Date.
+// entryWithClock returns an entry that has only the store's clock, or the zero entry if the reply
+// has no Date.
 func (s *store) entryWithClock(h http.Header) (cas.Entry, error) {
 	// A cache repeats an old Date, and a term that counted from it would end early.
 	if age := h.Get("Age"); age != "" && age != "0" {
@@ -138,7 +142,7 @@ func headerOf(m middleware.Metadata) http.Header {
 func (s *store) Scan(ctx context.Context, prefix string, visit func(string, cas.Entry) error) error {
 	start := s.folder.namePrefix(prefix)
 	in := &awss3.ListObjectsV2Input{Bucket: &s.bucket, Prefix: &start}
-	if s.isDirectoryBucket() { // it lists only whole folders
+	if s.isDirectoryBucket() { // a directory bucket lists only whole folders
 		in.Prefix = new(string(s.folder))
 	}
 	for pages := awss3.NewListObjectsV2Paginator(s.client, in); pages.HasMorePages(); {

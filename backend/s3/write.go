@@ -26,9 +26,9 @@ import (
 
 // The forms in which a server can want an ETag in If-Match.
 const (
-	etagFormUnknown int32 = iota // no such write has succeeded yet
-	etagFormQuoted               // as the server has sent it
-	etagFormBare                 // without its quotes, as some versions of Ceph demand
+	etagFormUnknown int32 = iota // no write with If-Match has succeeded yet
+	etagFormQuoted               // the ETag as the server has sent it
+	etagFormBare                 // the ETag without its quotes, as some versions of Ceph demand
 )
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
@@ -55,7 +55,8 @@ func (s *store) swapBare(ctx context.Context, key, version string, data []byte, 
 	} else if e.Version != version {
 		return "", refusal
 	}
-	// A server might ignore a condition in this form, and the self-test may be over.
+	// First check that the server refuses a wrong ETag without quotes. It might ignore a condition
+	// in this form, and the self-test may be over already.
 	if _, err := s.put(ctx, key, strings.Repeat("0", 32), data); err == nil {
 		return "", fmt.Errorf("%w: it refuses an ETag in quotes, and accepts a wrong one without", cas.ErrUnsafe)
 	} else if !errors.Is(err, cas.ErrConflict) {
@@ -105,8 +106,8 @@ func (s *store) put(ctx context.Context, key, etag string, data []byte) (string,
 	return *out.ETag, nil
 }
 
-// conflictError returns the error of a refused write that was sent so many times. A client that does not
-// use net/http counts none.
+// conflictError returns the error of a refused write, given how often the write was sent. That
+// count is zero if the client does not use net/http.
 func conflictError(sends int32) error {
 	if sends == 0 {
 		return cas.ErrConflict

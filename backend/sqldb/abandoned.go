@@ -12,9 +12,10 @@ import (
 	"time"
 )
 
-// MySQL's driver gives up a statement by closing its connection. The server does not notice that while
-// the statement waits for a row or a table, so each try would take up another of its connections. The pool
-// therefore kills such a statement, and counts it against its limit until it has ended.
+// MySQL's driver gives up a statement by closing its connection. The server does not notice that
+// while the statement waits for a row or a table, so each try would take up another of its
+// connections. The pool therefore kills such a statement, and counts it against its limit until it
+// has ended.
 //
 // It finds the statement by a tag in its text. A connection's ID would not do: after a restart or a
 // failover, the same ID belongs to somebody else.
@@ -28,7 +29,8 @@ const (
 	longestKillPause = time.Second
 )
 
-// statementTag is a comment that no other running statement has, in any process. It is empty except on MySQL.
+// statementTag is an SQL comment that identifies one running statement among all processes. It is
+// empty except on MySQL.
 type statementTag string
 
 // apply puts the tag behind the statement's verb. Proxies route by the first word, and the
@@ -40,8 +42,8 @@ func (t statementTag) apply(text string) string {
 	return strings.Replace(text, " ", " "+string(t)+" ", 1)
 }
 
-// tagPool has the tags of statements that have ended. They are used again, since proxies and monitors
-// remember each text.
+// tagPool keeps the tags of statements that have ended. Tags are reused, since proxies and monitors
+// remember each distinct statement text.
 type tagPool struct {
 	mu   sync.Mutex
 	free []statementTag
@@ -65,7 +67,8 @@ func (s *tagPool) giveBack(t statementTag) {
 	s.free = append(s.free, t)
 }
 
-// withTag calls send, and then ends its statement on the server if that got no answer.
+// withTag calls send with a tag. If send's statement got no answer, withTag then ends that
+// statement on the server.
 func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 	if p.dialect != MySQL {
 		send("")
@@ -79,14 +82,16 @@ func (p *pool) withTag(send func(statementTag) (unanswered bool)) {
 	}
 }
 
-// endAbandoned kills the statement with the tag as soon as that is safe, and waits until the server no longer
-// lists it. It waits for a free connection too, but gives up if the server does not answer or refuses, which
-// must not block the pool. A closed pool does not wait.
+// endAbandoned kills the statement with the tag as soon as that is safe, and waits until the server
+// no longer lists it. It also waits for a free connection. But it gives up if the server does not
+// answer or refuses, so that such a server can't block the pool. If the pool is closed, it does not
+// wait.
 func (p *pool) endAbandoned(t statementTag) {
 	reported := false
 	for pause := firstKillPause; ; pause = min(2*pause, longestKillPause) {
 		mayRun, err := p.killIfRunning(t)
-		isRefusal := err != nil && p.dialect.classify(err) == classRefused // callers see an outage for themselves
+		// An outage is not reported, since callers see it for themselves.
+		isRefusal := err != nil && p.dialect.classify(err) == classRefused
 		if isRefusal && !reported {
 			p.report("kill", fmt.Errorf("a statement that was given up may go on; allow SHOW PROCESSLIST and KILL QUERY: %w", err))
 			reported = true
@@ -98,8 +103,9 @@ func (p *pool) endAbandoned(t statementTag) {
 	}
 }
 
-// killIfRunning reports whether the statement still counts: the server has listed it, even if the kill then
-// failed, or no connection was free to ask. A user needs no right to see and kill its own statements.
+// killIfRunning makes one attempt to kill the statement with the tag. mayRun is true if the server
+// has listed the statement, even if the kill then failed, or if no connection was free to ask. A
+// user needs no special right to see and kill its own statements.
 func (p *pool) killIfRunning(t statementTag) (mayRun bool, err error) {
 	generation, drained := p.currentGeneration()
 	<-drained

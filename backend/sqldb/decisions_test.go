@@ -64,7 +64,7 @@ func TestParseSearchPathHandlesQuotesCaseAndUser(t *testing.T) {
 func TestChooseSchemaFindsTheTableOrRefusesAnAmbiguousPath(t *testing.T) {
 	for _, test := range []struct {
 		name, known    string
-		path           []string // the present one; without a SET it is me, public
+		path           []string // the current search_path; without a SET it is me, public
 		tables         []string // the schemas that have the table
 		want           string
 		pooled, exists bool

@@ -14,24 +14,43 @@ type Dialect int
 // The dialects.
 const (
 	PostgreSQL Dialect = iota + 1
-	MySQL              // and MariaDB
+	MySQL              // also for MariaDB
 	SQLite
 )
 
 // dialectSpec is what differs between databases.
 type dialectSpec struct {
-	name          string
-	quote         string
-	columns       string        // the rest of CREATE TABLE
-	clockSQL      string        // µs since 1970, rounded down
-	tick          time.Duration // of that clock
-	autocommitSQL string        // 1 if the connection commits each statement
-	lazyCommitSQL string        // true if a commit does not wait for the disk, and a statement can make it wait
-	hexNameSQL    string        // the name of the row l in hex, since pgx can't read every bytea_output
-	readOnlySQL   string        // the variable that primaryCheck needs, or 0
-	ifAbsent      string        // makes the INSERT of a duplicate change no row; without it, that is an error
-	classify      func(error) errorClass
-	remedy        func(error) string // for a refusal; empty if none is known
+	name    string
+	quote   string
+	columns string // the rest of CREATE TABLE
+
+	// clockSQL yields the database's time in µs since 1970, rounded down.
+	clockSQL string
+
+	// tick is the resolution of that clock.
+	tick time.Duration
+
+	// autocommitSQL yields 1 if the connection commits each statement.
+	autocommitSQL string
+
+	// lazyCommitSQL yields true if a commit does not wait for the disk, and a statement can make it
+	// wait.
+	lazyCommitSQL string
+
+	// hexNameSQL yields the column l.name in hex, since pgx can't read every bytea_output.
+	hexNameSQL string
+
+	// readOnlySQL is the variable that primaryCheck needs, or 0.
+	readOnlySQL string
+
+	// ifAbsent is the clause that makes the INSERT of a duplicate change no row. If it is empty,
+	// such an INSERT fails.
+	ifAbsent string
+
+	classify func(error) errorClass
+
+	// remedy returns advice for a refused statement, or "" if it knows none.
+	remedy func(error) string
 }
 
 var dialects = map[Dialect]dialectSpec{
@@ -67,9 +86,12 @@ func (d Dialect) String() string {
 	return cmp.Or(dialects[d].name, "Dialect("+strconv.Itoa(int(d))+")")
 }
 
-const notifyChannel = "distmutex" // for all tables: a wake-up for another table only costs a read
+// notifyChannel is the channel of LISTEN and NOTIFY, on which all clients must agree. All tables
+// share it, since a wake-up for another table only costs a read.
+const notifyChannel = "distmutex"
 
-// recordColumn reads enough of the record of the row l to see that it is too large.
+// recordColumn selects l.record, cut to one byte more than the limit. That is enough to see that a
+// record is too large.
 var recordColumn = "substr(l.record, 1, " + strconv.Itoa(cas.MaxRecord+1) + ")"
 
 // createTableSQL returns the text of the statement that creates the table.

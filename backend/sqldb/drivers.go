@@ -19,8 +19,9 @@ const (
 // maxWrappers limits the search for a connection, since a wrapper may refer to itself.
 const maxWrappers = 8
 
-// connOf returns raw if it is a connection from a package below path, or such a connection that raw
-// wraps, as those for tracing do. Otherwise it returns the zero Value.
+// connOf finds the driver connection whose package path begins with path. That is raw itself, or a
+// connection that raw wraps, as tracing wrappers do. If there is none, connOf returns the zero
+// Value.
 func connOf(raw any, path string) reflect.Value {
 	return findConn(reflect.ValueOf(raw), path, maxWrappers)
 }
@@ -34,7 +35,8 @@ func findConn(v reflect.Value, path string, depth int) reflect.Value {
 		return reflect.Value{}
 	}
 	if v.Kind() == reflect.Pointer && strings.HasPrefix(outer.Type().PkgPath(), path) {
-		return reflect.NewAt(outer.Type(), v.UnsafePointer()) // the value of an unexported field can't be called
+		// Make a new Value, since reflect can't call methods on a value from an unexported field.
+		return reflect.NewAt(outer.Type(), v.UnsafePointer())
 	}
 	for i := range outer.NumField() {
 		if f := outer.Field(i); f.Type().Implements(reflect.TypeFor[driver.Conn]()) {
@@ -46,8 +48,8 @@ func findConn(v reflect.Value, path string, depth int) reflect.Value {
 	return reflect.Value{}
 }
 
-// execMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5 that gets such an argument
-// unchanged, and otherwise nil.
+// execMode returns pgx.QueryExecModeExec if raw is a connection of pgx 5, and such an argument
+// would reach pgx unchanged. Otherwise it returns nil.
 func execMode(raw any) any {
 	mode := fieldByName(callMethods(connOf(raw, pgxPackage), "Conn", "Config"), "DefaultQueryExecMode")
 	wrapper, ok := raw.(interface {
@@ -79,10 +81,11 @@ func greetingPID(raw any) (int64, bool) {
 	return 0, false
 }
 
-// discardConn closes a connection, where conn.Close would return it to the pool.
+// discardConn really closes a connection, whereas conn.Close would return it to the pool.
 func discardConn(conn *sql.Conn) {
 	_ = conn.Raw(func(raw any) error {
-		// stdlib.OpenDBFromPool would return it to a pool of pgx, which drops only a closed one.
+		// With stdlib.OpenDBFromPool the connection would go back to a pgx pool, which drops it
+		// only if it is closed.
 		if inner := callMethods(connOf(raw, pgxPackage), "Conn"); inner.IsValid() {
 			if c, ok := inner.Interface().(interface{ Close(context.Context) error }); ok {
 				ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
@@ -94,17 +97,18 @@ func discardConn(conn *sql.Conn) {
 	})
 }
 
-// cancelGrace is the time for a cancel request of lib/pq to arrive. PgBouncer drops the request if its
-// client has gone, and the statement then goes on in the server.
+// cancelGrace is the time for a cancel request of lib/pq to arrive. PgBouncer drops the request if
+// its client has gone, and the statement then goes on in the server.
 const cancelGrace = 500 * time.Millisecond
 
-// closeWhenCancelled closes a connection of lib/pq soon after ctx ends. That driver only asks the server
-// to cancel, so a silent connection would keep its place in the pool until TCP gives up. intact ends
-// the watch, and reports whether the connection may be used again.
+// closeWhenCancelled closes a connection of lib/pq soon after ctx ends. That driver only asks the
+// server to cancel, so a silent connection would keep its place in the pool until TCP gives up.
+// intact ends the watch, and reports whether the connection may be used again.
 func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool) {
 	intact = func() bool { return true }
 	_ = conn.Raw(func(raw any) error {
-		// Its Close may run beside a statement: it writes no buffer of the connection.
+		// lib/pq's Close may run concurrently with a statement, since it writes to no buffer of the
+		// connection.
 		if inner := connOf(raw, pqPackage); inner.IsValid() {
 			returned := make(chan struct{})
 			stop := context.AfterFunc(ctx, func() {
@@ -124,7 +128,8 @@ func closeWhenCancelled(ctx context.Context, conn *sql.Conn) (intact func() bool
 	return intact
 }
 
-// callMethods calls a chain of methods without arguments. It returns the zero Value if one is missing.
+// callMethods calls a chain of methods without arguments. It returns the zero Value if one is
+// missing.
 func callMethods(v reflect.Value, methods ...string) reflect.Value {
 	for _, name := range methods {
 		if !v.IsValid() {

@@ -11,14 +11,15 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// entryStore is a store that grants a free key with one statement. MySQL has none: its writes can't
-// return the record, nor make the checks of primaryCheck.
+// entryStore is a store that grants a free key with one statement. It is not used for MySQL, whose
+// writes can neither return the record nor make the checks of primaryCheck.
 type entryStore struct{ *store }
 
 var _ cas.EntrySwapper = entryStore{}
 
-// SwapEntry makes the checks of read in the write itself. It leaves a missing table and a refused
-// statement to Get and Swap, which create the one and explain the other.
+// SwapEntry makes the checks of store.read in the write itself. It reports a missing table or a
+// refused statement as a conflict, so that Get and Swap then create the table or explain the
+// refusal.
 func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, parts [][]byte) (cas.Entry, error) {
 	db := dialects[s.dialect]
 	next := rand.Text()
@@ -37,7 +38,9 @@ func (s entryStore) SwapEntry(ctx context.Context, key string, old cas.Entry, pa
 		text = "UPDATE {table} SET record = " + record + ", version = ?"
 	}
 	now := db.clockSQL
-	if s.dialect == SQLite { // within its millisecond, the client's clock chooses
+	// SQLite's clock has only milliseconds, so the client's clock picks the time within the
+	// millisecond.
+	if s.dialect == SQLite {
 		now = "max(" + now + ", min(?, " + now + " + 1000))"
 		args = append(args, time.Now().UnixMicro())
 	}

@@ -20,11 +20,11 @@ type errorClass int
 
 const (
 	classUnknown      errorClass = iota // not a reply of the database; package cas marks network errors
-	classRefused                        // somebody has to act
-	classUnavailable                    // it passes by itself
+	classRefused                        // the error lasts until somebody fixes its cause
+	classUnavailable                    // the error is temporary
 	classDemoted                        // the server takes no writes, and a new connection may lead to one that does
 	classFull                           // out of disk or memory
-	classCollision                      // it had no effect, as after a deadlock, so it can be repeated
+	classCollision                      // the statement had no effect, as after a deadlock, so it can be repeated
 	classDuplicate                      // the row exists
 	classMissingTable                   // the table does not exist
 	classUnprepared                     // a pooler has lost the driver's prepared statement
@@ -45,7 +45,7 @@ func (d Dialect) classify(err error) errorClass {
 	}
 }
 
-// mark adds to err what callers of the backend look for.
+// mark turns err into the error that callers of the backend check for, such as ErrUnavailable.
 func (c errorClass) mark(err error) error {
 	switch c {
 	case classRefused:
@@ -64,8 +64,9 @@ func (c errorClass) mark(err error) error {
 	return err
 }
 
-// refusalError is an error without the network errors in it. A driver that tries several addresses
-// reports them all, and a wrong password must not pass for an outage because of the others.
+// refusalError wraps an error, and hides any network errors in it. A driver that tries several
+// addresses reports the errors of all of them, and a wrong password must not look like an outage
+// because other addresses were unreachable.
 type refusalError struct{ error }
 
 func (r refusalError) Is(target error) bool { return errors.Is(r.error, target) }
@@ -89,13 +90,14 @@ func isBrokenConnection(err error) bool {
 	return errors.As(err, &pgx) && strings.HasSuffix(err.Error(), "conn closed")
 }
 
-// isClosedPool reports whether the program has closed its *sql.DB, for which there is no sentinel, or the
-// pool of pgx from which that takes its connections.
+// isClosedPool reports whether the program has closed its *sql.DB, or the pgx pool behind it. It
+// compares texts, since database/sql has no sentinel error for this.
 func isClosedPool(err error) bool {
 	return err.Error() == "sql: database is closed" || err.Error() == "closed pool"
 }
 
-// noPrimaryPhrases has the words with which pgx and lib/pq refuse a server because of target_session_attrs.
+// noPrimaryPhrases has the words with which pgx and lib/pq refuse a server because of
+// target_session_attrs.
 var noPrimaryPhrases = []string{"read only connection", "server is in standby mode", "session is read-only", "server is in hot standby mode"}
 
 // containsAny reports whether the message of err has one of the phrases, which are in lower case.
@@ -110,7 +112,8 @@ type postgresError interface {
 	SQLState() string
 }
 
-// isInaccessible reports whether PostgreSQL lacks something that a statement names, or denies access to it.
+// isInaccessible reports whether PostgreSQL lacks something that a statement names, or denies
+// access to it.
 func isInaccessible(err error) bool {
 	reply, ok := errors.AsType[postgresError](err)
 	return ok && strings.HasPrefix(reply.SQLState(), "42")
@@ -189,7 +192,7 @@ func classifyMySQL(err error) errorClass {
 	case 1290, 1792, 1836, 1036, 1874, // the server, the transaction or InnoDB is read-only
 		1047, 3100: // the node is cut off from its cluster
 		return classDemoted
-	case 1105: // unknown error, in which Vitess names its own code
+	case 1105: // "unknown error"; Vitess puts its own code into the message
 		if containsAny(err, "code = unavailable", "primary is not serving", "no healthy tablet") {
 			return classUnavailable
 		}
@@ -216,14 +219,14 @@ func classifySQLite(err error) errorClass {
 	case 9: // INTERRUPT
 		return classUnavailable
 	}
-	if strings.Contains(err.Error(), "no such table") { // it has no code of its own
+	if strings.Contains(err.Error(), "no such table") { // this error has no code of its own
 		return classMissingTable
 	}
 	return classRefused
 }
 
-// findErrorCode returns the first number that find returns for err or an error that it wraps. Drivers have
-// no common interface for their codes, and this package imports none of them.
+// findErrorCode returns the first number that find returns for err or an error that it wraps.
+// Drivers have no common interface for their codes, and this package imports none of them.
 func findErrorCode(err error, find func(reflect.Value) reflect.Value) (int64, bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if number, ok := asInt64(find(reflect.ValueOf(err))); ok {

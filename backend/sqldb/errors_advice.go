@@ -1,7 +1,7 @@
 package sqldb
 
-// This file says what to do about the errors of a database that was set up wrongly. A database words them for
-// the author of a statement, and the user has not seen our statements.
+// This file adds advice to the errors of a misconfigured database. A database words its errors for
+// the author of a statement, but the user has not seen our statements.
 
 import (
 	"errors"
@@ -32,7 +32,8 @@ func (d Dialect) advise(c errorClass, err error) error {
 	return fmt.Errorf("%w; %s", err, advice)
 }
 
-// dialectOfDriver returns the dialect of the driver that has made err, by the path of that driver's package.
+// dialectOfDriver returns the dialect of the driver that has made err, by the path of that driver's
+// package.
 func dialectOfDriver(err error) (_ Dialect, known bool) {
 	for ; err != nil; err = errors.Unwrap(err) {
 		t := reflect.TypeOf(err)

@@ -17,7 +17,7 @@ func ExampleNew() {
 		log.Fatal(err)
 	}
 	defer db.Close()
-	db.SetMaxOpenConns(4) // for the locks alone
+	db.SetMaxOpenConns(4) // this pool serves only the locks
 
 	b, err := sqldb.New(db, sqldb.PostgreSQL, nil)
 	if err != nil {

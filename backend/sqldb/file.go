@@ -13,15 +13,16 @@ var (
 	errReplaced = errors.New("the file of the database was deleted or replaced")
 )
 
-// sqliteFile is what one generation of connections to SQLite has opened.
+// sqliteFile is the database file that one generation of connections has opened.
 type sqliteFile struct {
 	generation int
 	path       string
 	info       fs.FileInfo // nil if the driver's files are not the operating system's
 }
 
-// withFileCheck calls work. If the database is SQLite's, it fails unless conn has the file that new
-// connections get. An open file outlives its name, so a holder would renew where nobody else looks.
+// withFileCheck calls work. On SQLite, it fails unless conn uses the same file that a new
+// connection would open. An open file stays usable after it is deleted or replaced, so a holder
+// would renew its lock in a file that nobody else reads.
 func (p *pool) withFileCheck(ctx context.Context, conn *sql.Conn, generation int, work func(*sql.Conn) error) error {
 	if p.dialect != SQLite {
 		return work(conn)

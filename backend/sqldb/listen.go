@@ -14,8 +14,12 @@ import (
 )
 
 const (
-	testNotificationTimeout   = 5 * time.Second // a listener that has heard no test notification by then is mute
-	listenRetryPause          = 5 * time.Second // after a listener has failed
+	// testNotificationTimeout is how long a new listener has to receive its test notification.
+	testNotificationTimeout = 5 * time.Second
+
+	// listenRetryPause is the pause before a listener that has failed is replaced.
+	listenRetryPause = 5 * time.Second
+
 	noNotificationsRetryPause = 5 * time.Minute
 )
 
@@ -31,9 +35,9 @@ type listeningStore struct {
 	listen ListenFunc
 
 	mu         sync.Mutex
-	stop       context.CancelFunc // of the listener; nil if none runs
+	stop       context.CancelFunc // stops the listener; nil if none runs
 	ready      bool               // the listener has heard its test notification
-	generation int                // of the pool, when the listener started
+	generation int                // the pool's generation when the listener started
 	retryAt    time.Time
 	closed     bool
 	waiters    map[string]chan struct{}
@@ -80,7 +84,8 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 		l.generation = generation
 		l.pool.start(func() { l.run(ctx, stop) })
 	}
-	if l.stop != nil && generation > l.generation { // its connection is as old as the stale ones
+	// The listener's connection is as old as the pool's stale connections.
+	if l.stop != nil && generation > l.generation {
 		l.stop()
 		l.ready = false
 	}
@@ -95,7 +100,7 @@ func (l *listeningStore) subscribe(waiter string) (chan struct{}, error) {
 	return l.waiters[waiter], nil
 }
 
-// run is one listener, from its start until it fails.
+// run runs one listener until it fails or is stopped.
 func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 	test := rand.Text()
 	heard := make(chan struct{})
@@ -131,7 +136,7 @@ func (l *listeningStore) run(ctx context.Context, stop context.CancelFunc) {
 		l.retryAt = time.Now().Add(noNotificationsRetryPause)
 	}
 	for _, woken := range l.waiters {
-		close(woken) // it polls from now on
+		close(woken) // the waiter polls from now on
 	}
 	clear(l.waiters)
 	closed := l.closed

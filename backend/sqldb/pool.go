@@ -16,8 +16,9 @@ import (
 )
 
 const (
-	// cancelAfter is the time that a statement may go on after its caller has given up. To cancel it
-	// costs the connection, and the cancel request can crash old versions of PgBouncer.
+	// cancelAfter is how long a statement may keep running after its caller has given up.
+	// Cancelling a statement costs the connection, and the cancel request can crash old versions of
+	// PgBouncer.
 	cancelAfter = time.Second
 
 	// A statement that times out sooner than silenceLimit says nothing about its connection.
@@ -26,7 +27,8 @@ const (
 	// minRefreshInterval bounds the logins that a database gets while it is slow or read-only.
 	minRefreshInterval = time.Second
 
-	// pingTimeout is the time that a refresh waits for an idle connection, which a driver may ping first.
+	// pingTimeout is the time that a refresh waits for an idle connection, which a driver may ping
+	// first.
 	pingTimeout = 100 * time.Millisecond
 
 	// maxStatements limits the statements in flight if the pool has no limit of its own.
@@ -38,15 +40,15 @@ var errClosed = backend.ClientClosed(errors.New("the backend is closed"))
 // pool lends the connections of the program's *sql.DB, whose settings it never changes.
 //
 // Connections go stale together: a firewall forgets them, or they stay on a former primary. So at
-// the first sign of that, a refresh ends their generation. It closes the idle ones at once, and each
-// of the others when its statement ends.
+// the first sign of that, a refresh ends their generation. It closes the idle ones at once, and
+// each of the others when its statement ends.
 type pool struct {
 	db            *sql.DB
 	dialect       Dialect
-	slots         func() *limit.Limiter      // with one for each connection
-	everConnected atomic.Bool                // the pool has given a connection
-	file          atomic.Pointer[sqliteFile] // only of SQLite
-	tags          tagPool                    // only of MySQL
+	slots         func() *limit.Limiter // returns the limiter, which has one slot for each connection
+	everConnected atomic.Bool
+	file          atomic.Pointer[sqliteFile] // used only for SQLite
+	tags          tagPool                    // used only for MySQL
 	running       inflight.Counter
 	report        func(op string, err error)
 
@@ -59,15 +61,17 @@ type pool struct {
 func newPool(db *sql.DB, d Dialect, report func(op string, err error)) *pool {
 	p := &pool{db: db, dialect: d, report: report, drained: make(chan struct{})}
 	close(p.drained)
-	// Statements queue here, renewals first. In the queue of database/sql, a wait would look like silence.
+	// Statements queue in this limiter, renewals first. A wait in the queue of database/sql would
+	// look like a connection that does not answer.
 	p.slots = sync.OnceValue(func() *limit.Limiter {
 		return limit.Fixed(cmp.Or(db.Stats().MaxOpenConnections, maxStatements))
 	})
 	return p
 }
 
-// withConn calls work with a connection. It does so in a goroutine, and returns when ctx ends, which
-// not every driver does. work must be safe to repeat, and apply the tag to a statement that can wait.
+// withConn calls work with a connection. It runs work in a goroutine and returns when ctx ends,
+// since not every driver does. work must be safe to repeat, and must apply the tag to any statement
+// that can block.
 func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *sql.Conn, statementTag) (T, error)) (T, error) {
 	var none, result T
 	slot, generation, err := p.admit(ctx)
@@ -78,7 +82,7 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	leave := sync.OnceFunc(func() { slot.Leave() })
 	abandon := func() {
 		cancel()
-		if p.dialect != MySQL { // there the statement goes on: see abandoned.go
+		if p.dialect != MySQL { // on MySQL the statement keeps running: see abandoned.go
 			leave()
 		}
 	}
@@ -127,7 +131,8 @@ func withConn[T any](ctx context.Context, p *pool, work func(context.Context, *s
 	return none, ctx.Err()
 }
 
-// admit waits until a statement may ask for a connection. The statement leaves its slot when it ends.
+// admit waits until a statement may ask for a connection. The statement leaves its slot when it
+// ends.
 func (p *pool) admit(ctx context.Context) (slot limit.Slot, generation int, err error) {
 	if err := ctx.Err(); err != nil {
 		return limit.Slot{}, 0, err
@@ -152,8 +157,8 @@ func (p *pool) currentGeneration() (generation int, drained <-chan struct{}) {
 	return p.generation, p.drained
 }
 
-// lend calls work with a connection. Like sql.DB.Exec, it passes over those that the driver finds
-// broken, until it has tried a new one.
+// lend calls work with a connection. Like sql.DB.Exec, it retries if the driver finds the
+// connection broken, until it has tried a new connection.
 func (p *pool) lend(ctx context.Context, generation int, work func(*sql.Conn) error) error {
 	for spare := p.db.Stats().Idle; ; spare-- {
 		conn, err := p.db.Conn(ctx)
@@ -192,7 +197,8 @@ func (p *pool) refresh(generation int) bool {
 	return p.dialect != SQLite && p.retire(generation, minRefreshInterval)
 }
 
-// retire is refresh for any database, and for a generation of at least this age.
+// retire is like refresh, but works for any database, and ends the generation only if it is at
+// least age old.
 func (p *pool) retire(generation int, age time.Duration) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -218,7 +224,7 @@ func (p *pool) drain(drained chan<- struct{}) {
 		wg.Go(func() {
 			ctx, cancel := context.WithTimeout(context.Background(), pingTimeout)
 			defer cancel()
-			if conn, err := p.db.Conn(ctx); err == nil { // database/sql closes one whose ping fails
+			if conn, err := p.db.Conn(ctx); err == nil { // database/sql itself closes a connection whose ping fails
 				discardConn(conn)
 			}
 		})

@@ -10,13 +10,13 @@ import (
 
 var errReadOnly = errors.New("the server is read-only")
 
-// writableCheckMaxAge is the time for which one answer that the server is writable spares a question
-// before a write.
+// writableCheckMaxAge is how long writes skip their preceding check after the server was found
+// writable.
 const writableCheckMaxAge = time.Second
 
-// primaryCheck keeps locks off a MySQL server with read_only, which does not bind an administrator,
-// and off a connection without autocommit. A nil primaryCheck checks nothing: the other databases
-// refuse such writes themselves, and always commit.
+// primaryCheck keeps locks off a MySQL server with read_only, which still lets an administrator
+// write, and off a connection without autocommit. A nil primaryCheck checks nothing: the other
+// databases refuse such writes themselves, and always commit.
 //
 // The variables can't be conditions of the write. With binlog_format=STATEMENT a replica would
 // evaluate them again, and skip the write.
@@ -29,7 +29,7 @@ func (c *primaryCheck) observe(value string) bool {
 	if c == nil {
 		return true
 	}
-	if value != "0" && value != "OFF" { // MariaDB 12 has words
+	if value != "0" && value != "OFF" { // MariaDB 12 reports words instead of numbers
 		c.writableAt.Store(nil)
 		return false
 	}
@@ -37,11 +37,11 @@ func (c *primaryCheck) observe(value string) bool {
 	return true
 }
 
-// guard calls write, which uses conn, and fails if it has changed rows of a read-only server, or
+// guard calls write, which uses conn. It fails if write has changed rows of a read-only server, or
 // has not committed them.
 //
-// Exclusion rests on the question after the write: if the server is still writable then, the write
-// came before any switchover. The question before it only keeps stray writes off a replica.
+// Exclusion rests on the check after the write: if the server is still writable then, the write
+// came before any switchover. The check before the write only keeps stray writes off a replica.
 func (c *primaryCheck) guard(ctx context.Context, conn *sql.Conn, write func() (int64, error)) (int64, error) {
 	if c == nil {
 		return write()

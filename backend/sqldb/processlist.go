@@ -17,24 +17,26 @@ type mysqlThread struct {
 	state, statement sql.NullString
 }
 
-// preCommitWaitStates has the states, in lower case, in which a write waits for a lock and has not begun
-// to commit. A write that waits for a row stays in the state of its work.
+// preCommitWaitStates has the thread states, in lower case, in which a write waits for a lock and
+// has not begun to commit. A write that waits for a row keeps its working state, such as
+// "updating".
 var preCommitWaitStates = []string{
 	"update", "updating", "searching rows for update",
 	"waiting for table metadata lock", "waiting for schema metadata lock", "waiting for table level lock", "waiting for table flush",
 	"waiting for global read lock", "waiting for commit lock", "waiting for backup lock",
 }
 
-// isSafeToKill reports whether a kill would undo the statement. A kill does not undo a write that has begun to
-// commit: it ends the wait for a semi-synchronous replica, so others could read what a failover then loses. The
-// states of a commit differ between servers, so a write is killed only in a state that is known to come before.
+// isSafeToKill reports whether a kill would undo the statement. A kill does not undo a write that
+// has begun to commit: it ends the wait for a semi-synchronous replica, so others could read what a
+// failover then loses. The states of a commit differ between servers, so a write is killed only in
+// a state that is known to come before.
 func (t *mysqlThread) isSafeToKill() bool {
 	verb, _ := cutVerb(t.statement.String)
 	return strings.EqualFold(verb, "SELECT") || slices.Contains(preCommitWaitStates, strings.ToLower(t.state.String))
 }
 
-// findThread returns the thread that runs the statement with the tag, or nil. The list in information_schema
-// would not do: MySQL fails to read it while a statement has binary data.
+// findThread returns the thread that runs the statement with the tag, or nil. The list in
+// information_schema would not do: MySQL fails to read it while a statement has binary data.
 func findThread(ctx context.Context, conn *sql.Conn, t statementTag) (*mysqlThread, error) {
 	isTagged := func(row mysqlThread) bool { return t.isOn(row.statement.String) }
 	threads, err := listThreads(ctx, conn, "SHOW PROCESSLIST")
@@ -84,8 +86,9 @@ func listThreads(ctx context.Context, conn *sql.Conn, show string) (threads []my
 	return threads, rows.Err()
 }
 
-// isOn reports whether the tag was applied to the statement. A driver may have put its own comments before
-// or behind the verb. A tag further back does not count, since a monitor's statement may quote ours.
+// isOn reports whether the tag was applied to the statement. A driver may have put its own comments
+// before or behind the verb. A tag further back does not count, since a monitor's statement may
+// quote ours.
 func (t statementTag) isOn(text string) bool {
 	_, rest := cutVerb(text)
 	for isComment := true; isComment; rest, isComment = cutComment(rest) {
@@ -96,7 +99,8 @@ func (t statementTag) isOn(text string) bool {
 	return false
 }
 
-// mayHideTag reports whether the short list ends a statement before it shows more than its verb and comments.
+// mayHideTag reports whether the short process list has cut a statement off within its verb and
+// leading comments, where the tag would be.
 func mayHideTag(row mysqlThread) bool {
 	_, rest := cutVerb(row.statement.String)
 	rest = skipComments(rest)
@@ -120,8 +124,8 @@ func skipComments(text string) string {
 	return text
 }
 
-// cutComment removes the comment with which text begins, and the white space behind it. A comment without
-// an end takes up all of text.
+// cutComment removes the comment with which text begins, and the white space behind it. A comment
+// without an end takes up all of text.
 func cutComment(text string) (rest string, found bool) {
 	switch {
 	case strings.HasPrefix(text, "/*"):

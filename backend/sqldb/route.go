@@ -5,18 +5,20 @@ import (
 	"database/sql"
 )
 
-// route is the way of statements to the database: the driver, and perhaps a pooler.
+// route describes how statements reach the database: through which driver, and whether through a
+// pooler.
 //
 // lib/pq sends a statement and its parameters in two round trips, and so does pgx in some modes.
 // Between them a pooler may change the server's connection, and the parameters then go to another
-// client's statement. So PostgreSQL gets parameters only from a pgx whose mode the backend can choose.
+// client's statement. So on PostgreSQL the backend uses parameters only with pgx, and only if it
+// can choose pgx's mode.
 type route struct {
 	binding argBinding
 	pooled  bool  // other clients are known to use the same connections of the server
 	options []any // arguments for the driver, before the parameters
 }
 
-// render returns the SQL and the arguments of a statement, as binding.render does.
+// render returns the SQL and the arguments of a statement, as argBinding.render does.
 func (r *route) render(text, table string, args []any) (string, []any) {
 	text, args = r.binding.render(text, table, args)
 	if len(r.options) > 0 {
@@ -25,7 +27,7 @@ func (r *route) render(text, table string, args []any) (string, []any) {
 	return text, args
 }
 
-// routeOf returns the route of the store's first connection.
+// routeOf returns the store's route, which it detects on the first connection.
 func (s *store) routeOf(ctx context.Context, conn *sql.Conn) (*route, error) {
 	if r := s.route.Load(); r != nil {
 		return r, nil
@@ -41,7 +43,8 @@ func (s *store) routeOf(ctx context.Context, conn *sql.Conn) (*route, error) {
 	return r, nil
 }
 
-// detectRoute finds the route to PostgreSQL. A pooler greets with a process ID that it has made up.
+// detectRoute finds the route to PostgreSQL. It recognizes a pooler by the made-up process ID that
+// a pooler sends at the login.
 func detectRoute(ctx context.Context, conn *sql.Conn) (*route, error) {
 	r := &route{binding: bindInline}
 	var greeted int64

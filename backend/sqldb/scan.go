@@ -16,15 +16,16 @@ import (
 const (
 	pageSize = 1000
 
-	// maxFilteredRows is the number of rows that one statement filters. No index helps with that, and
-	// the statement has to end within Options.Timeout however large the table is.
+	// maxFilteredRows is the number of rows that one statement filters. No index helps with that,
+	// and the statement has to end within Options.Timeout however large the table is.
 	maxFilteredRows = 20_000
 
 	// deleteBatchSize keeps a statement below the 999 parameters of SQLite before version 3.32.
 	deleteBatchSize = 480
 )
 
-// mayBeOwnedSQL leaves out the records that cas.PageQuery.Owned describes.
+// mayBeOwnedSQL is a condition that leaves out the records of free keys, as cas.PageQuery.Owned
+// allows.
 const mayBeOwnedSQL = `(l.record LIKE '%"owner"%' OR l.record NOT LIKE '{"format":1,%}')`
 
 // Page reads in the order of the names. A cursor is the lowest name of its page.
@@ -69,7 +70,7 @@ func (s *store) page(ctx context.Context, q cas.PageQuery) (page cas.Page, err e
 	return page, nil
 }
 
-// hexName scans the column dialect.hexName.
+// hexName decodes the column that dialectSpec.hexNameSQL selects.
 type hexName string
 
 func (n *hexName) Scan(value any) error {
@@ -106,7 +107,8 @@ func (s *store) readNamed(rows *sql.Rows) (namedEntry, error) {
 // row that has changed has none of them.
 func (s *store) DeleteBatch(ctx context.Context, versions map[string]string) (deleted int, _ error) {
 	for keys := range slices.Chunk(slices.Sorted(maps.Keys(versions)), deleteBatchSize) {
-		// Drivers keep each text prepared, so the last key is repeated to have few of them.
+		// Drivers keep each statement text prepared. To have few distinct texts, pad the list by
+		// repeating the last key.
 		n := (len(keys) + 31) / 32 * 32
 		args := make([]any, 2*n)
 		for i := range n {

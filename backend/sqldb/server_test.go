@@ -18,21 +18,22 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// fakeServer is a driver for tests in a bubble. It has no rows, and each write changes one.
+// fakeServer is a database driver for tests in a synctest bubble. It stores no rows, and reports
+// that each write has changed one row.
 type fakeServer struct {
 	mu       sync.Mutex
 	conns    []*fakeConn
 	writes   []string
 	loginErr error
 	catalog  oneRow             // the answer to a search for the table
-	newConn  connBehavior       // of the next connections
+	newConn  connBehavior       // the behavior of new connections
 	onWrite  func(string) error // called with mu held
 	noMatch  bool               // writes change no row
 	listed   oneRow             // the process list
 }
 
 type connBehavior struct {
-	delay            time.Duration // of each answer
+	delay            time.Duration // how long each answer takes
 	readOnly, broken bool
 	noAutocommit     bool
 }
@@ -155,7 +156,7 @@ func (r *oneRow) Next(dest []driver.Value) error {
 	return nil
 }
 
-// storeFixture is a store on a server, with a pool of idle connections.
+// storeFixture is a store on a fakeServer, with a pool of idle connections.
 type storeFixture struct {
 	*store
 	server  *fakeServer
@@ -318,7 +319,8 @@ func TestReadOnlyServerIsReadButNotWritten(t *testing.T) {
 }
 
 func TestWriteFailsAfterASwitchover(t *testing.T) {
-	for since, writes := range map[time.Duration]int{0: 1, writableCheckMaxAge + 1: 0} { // since the last read
+	// since is the time between the last read and the write.
+	for since, writes := range map[time.Duration]int{0: 1, writableCheckMaxAge + 1: 0} {
 		runWithFixture(t, MySQL, func(t *testing.T, r *storeFixture) {
 			r.wantErrorIs(r.get(time.Second), nil)
 			time.Sleep(since)
@@ -567,14 +569,15 @@ func (r *storeFixture) newListener(hears bool) *fakeListener {
 	return l
 }
 
-// watch waits for a second.
+// watch calls Watch with a time-out of one second.
 func (l *fakeListener) watch(waiter string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	return l.Watch(ctx, "k", "v", waiter)
 }
 
-// wantStartAfter checks that a waiter starts a new listener after a pause, and that this gets ready.
+// wantStartAfter sleeps for pause, and then checks that a waiter starts a new listener, and that
+// the listener becomes ready.
 func (l *fakeListener) wantStartAfter(r *storeFixture, pause time.Duration) {
 	r.t.Helper()
 	time.Sleep(pause)

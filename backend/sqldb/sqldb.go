@@ -11,11 +11,11 @@
 // The backend changes no setting of the pool. After a time-out or a read-only answer it closes the
 // idle connections, at most once a second, since they may all be dead or lead to a former primary.
 // Once it has had a connection, every failure to get another is backend.ErrUnavailable, even a
-// refused login: a token may have expired. Before that, a hook that fetches credentials can mark its
-// error with [backend.Unavailable].
+// refused login: a token may have expired. Before that, a hook that fetches credentials can mark
+// its error with [backend.Unavailable].
 //
-// On MySQL the backend ends a statement that it has given up with KILL QUERY, and counts it against the
-// size of the pool until the server no longer lists it.
+// On MySQL the backend ends a statement that it has given up with KILL QUERY, and counts it against
+// the size of the pool until the server no longer lists it.
 //
 // The database must not lose a committed write, and all statements must go to the primary.
 // Package cas has the rules of the locks.
@@ -41,10 +41,14 @@ var (
 	// database has refused to create it.
 	ErrNoTable = errors.New("no table")
 
-	// ErrSearchPath reports that the search_path of a connection to PostgreSQL hides the table, has no
-	// schema for a new one, or behind a pooler would put it where other connections don't look. The cause
-	// may be another client's SET of the path or the role, so the backend creates nothing. Name the schema
-	// in Options.Table.
+	// ErrSearchPath reports that the search_path of a connection to PostgreSQL is unusable in one
+	// of these ways:
+	//   - It hides the table.
+	//   - It has no schema in which to create the table.
+	//   - Behind a pooler, it would put a new table where other connections don't look.
+	//
+	// The cause may be another client's SET of the path or the role, so the backend creates
+	// nothing. Name the schema in Options.Table.
 	ErrSearchPath = errors.New("the connection's search_path hides the table of locks")
 )
 
@@ -58,8 +62,8 @@ type Options struct {
 	Table string
 
 	// NoCreate makes a missing table an error, [ErrNoTable]. By default the first lock or Check
-	// creates it, which many processes may do at once, and until then Inspect and List find every
-	// key free. [Schema] returns the statement.
+	// creates the table, and many processes may do so at once. Until then, Inspect and List find
+	// every key free. [Schema] returns the statement that creates the table.
 	NoCreate bool
 
 	// Listen lets PostgreSQL wake a waiter when its turn has come. Without it, waiters poll.
@@ -71,17 +75,18 @@ type Options struct {
 	// Timeout limits each statement, including the wait for a connection. The default is 5 s.
 	Timeout time.Duration
 
-	// Poll is the shortest pause of a waiter that polls, at most 500 ms. The first waiter behind a
-	// long hold pauses 50 times as long. By default the pause grows from 2 ms to a second.
+	// Poll is the shortest pause of a waiter that polls, at most 500 ms. During a long hold, the
+	// pause of the first waiter grows to 50 times Poll, but never exceeds a second. By default the
+	// pause grows from 2 ms to a second.
 	Poll time.Duration
 
 	// Retain is how long the row of an unused key is kept, as in [cas.Options]. The default is 10
 	// minutes. If it is negative, rows are never deleted.
 	Retain time.Duration
 
-	// Report receives the errors that no caller sees: those of notifications, of deleting unused
-	// rows, and of killing abandoned statements. Locks work in spite of them.
-	// It must not block. If it is nil, they are dropped.
+	// Report receives the errors that no caller sees, which come from notifications, from deleting
+	// unused rows, and from killing abandoned statements. Locks work in spite of these errors.
+	// Report must not block. If it is nil, the errors are dropped.
 	Report func(error)
 }
 

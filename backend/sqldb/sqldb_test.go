@@ -17,9 +17,10 @@ import (
 	"github.com/distmutex/distmutex/backend/sqldb"
 )
 
-// The tests on real databases are in test/stores/sql. These need a driver that misbehaves on request.
+// The tests on real databases are in test/stores/sql. The tests here need a driver that misbehaves
+// on request.
 
-// failingDriver is a driver whose every statement ends with the error of a function.
+// failingDriver is a driver that answers each query with the error that the function returns.
 type failingDriver func(ctx context.Context, query string) error
 
 func (f failingDriver) Connect(context.Context) (driver.Conn, error) { return f, nil }
@@ -94,7 +95,7 @@ func TestListTimesOut(t *testing.T) {
 	})
 }
 
-// The shapes of the errors of several drivers.
+// These types imitate the error types of several drivers.
 type (
 	sqlStateError    string
 	numberFieldError struct {
@@ -121,7 +122,7 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 	for _, test := range []struct {
 		dialect  sqldb.Dialect
 		err      error
-		want     error // nil if somebody has to act
+		want     error // nil for a permanent error, which has no mark
 		repeated bool
 	}{
 		{sqldb.PostgreSQL, sqlStateError("40001"), backend.ErrUnavailable, true},
@@ -160,7 +161,7 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var sent atomic.Int32
 			err := mustOpen(t, test.dialect, func(_ context.Context, text string) error {
-				if text != "SHOW PROCESSLIST" { // the search for an unanswered statement is no repetition
+				if text != "SHOW PROCESSLIST" { // searching for an unanswered statement does not count as a repeat
 					sent.Add(1)
 				}
 				return test.err
@@ -175,7 +176,8 @@ func TestErrorsAreClassedByTheirCodes(t *testing.T) {
 }
 
 func TestTimeoutKeepsTheErrorOfACollision(t *testing.T) {
-	for _, hangs := range []bool{false, true} { // the time ends in a pause, or in a statement
+	// The time-out comes either during a pause or during a statement.
+	for _, hangs := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			const busy = codeMethodError(5)
 			var sent atomic.Int32

@@ -19,16 +19,16 @@ import (
 type argBinding int
 
 const (
-	bindPositional argBinding = iota // as parameters ?
-	bindNumbered                     // as parameters $1, $2 and so on
-	bindInline                       // in the text, in hex, for PostgreSQL
+	bindPositional argBinding = iota // parameters written as ?
+	bindNumbered                     // parameters written as $1, $2 and so on
+	bindInline                       // hex literals in the statement's text, for PostgreSQL
 )
 
 // tablePlaceholder stands for the table in the text of a statement.
 const tablePlaceholder = "{table}"
 
-// render returns the SQL and the parameters of a statement. text has tablePlaceholder for the table, and ?
-// for each argument: a []byte, a string or an int64.
+// render returns the SQL and the parameters of a statement. text has tablePlaceholder for the
+// table, and ? for each argument: a []byte, a string or an int64.
 func (b argBinding) render(text, table string, args []any) (string, []any) {
 	var out strings.Builder
 	for i, arg := range args {
@@ -47,12 +47,12 @@ func (b argBinding) render(text, table string, args []any) (string, []any) {
 	if b == bindInline {
 		args = nil
 	}
-	// The table comes last, since the name of its schema may contain anything.
+	// Insert the table's name last, since the name of its schema may contain any character.
 	return strings.ReplaceAll(out.String()+text, tablePlaceholder, table), args
 }
 
-// postgresLiteral returns an expression of PostgreSQL that means the same as arg in a parameter. Hex needs
-// no escapes, so no setting or encoding can turn a value into SQL.
+// postgresLiteral returns an expression of PostgreSQL that means the same as arg in a parameter.
+// Hex needs no escapes, so no setting or encoding can turn a value into SQL.
 func postgresLiteral(arg any) string {
 	switch arg := arg.(type) {
 	case []byte:
@@ -65,7 +65,7 @@ func postgresLiteral(arg any) string {
 
 // execResult is the result of a statement that writes.
 type execResult struct {
-	rows      int64 // the number that it has changed
+	rows      int64 // the number of rows changed
 	sentAgain bool  // an earlier copy may have taken effect before its connection broke
 }
 
@@ -115,8 +115,8 @@ func queryOn[T any](ctx context.Context, s *store, read func(*sql.Rows) (T, erro
 	})
 }
 
-// runStatement executes a statement, and marks its error. It repeats the statement after the database has
-// rolled it back because of another.
+// runStatement executes a statement, and marks its error. It repeats the statement if the database
+// has rolled it back because of a conflict with another statement.
 func runStatement[T any](ctx context.Context, s *store, statement func(context.Context, *sql.Conn, *route, statementTag) (T, error)) (T, error) {
 	var collided error
 	for attempt := 0; ; attempt++ {

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// store is a table as a cas.Store.
+// store implements cas.Store on a table.
 type store struct {
 	pool     *pool
 	dialect  Dialect
@@ -44,8 +44,8 @@ func (s *store) entry(micros int64, version string, record []byte) cas.Entry {
 	return cas.Entry{Data: record, Version: version, Earliest: now, Latest: now.Add(dialects[s.dialect].tick)}
 }
 
-// Get takes a missing table for an empty one, so only a write creates it. The answer of a read-only
-// server counts only if new connections lead to one too.
+// Get treats a missing table as empty, so only a write creates the table. It accepts the answer of
+// a read-only server only if new connections also lead to a read-only server.
 func (s *store) Get(ctx context.Context, key string) (cas.Entry, error) {
 	generation, _ := s.pool.currentGeneration()
 	r, err := s.read(ctx, key)
@@ -103,10 +103,11 @@ func (s *store) read(ctx context.Context, key string) (readResult, error) {
 func (s *store) notCreatedYet(err error) bool { return !s.noCreate && errors.Is(err, ErrNoTable) }
 
 func (s *store) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
-	next := rand.Text() // a counter would start again after a deletion
+	// Versions are random, since a counter would start again after a deletion.
+	next := rand.Text()
 	var record any = string(data)
 	if s.dialect == MySQL {
-		record = data // whatever the connection's character set is
+		record = data // bytes don't depend on the connection's character set
 	}
 	if version == "" {
 		return next, s.insert(ctx, record, next, []byte(key))
@@ -155,7 +156,8 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 	if _, refused := errors.AsType[refusalError](notifyErr); !refused {
 		return notifyErr
 	}
-	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by reading.
+	// The function may be missing or forbidden, or its queue full. The waiter finds its turn by
+	// reading.
 	err := s.changeRow(ctx, updateRowSQL+s.returning(), args...)
 	if err == nil {
 		s.notifyFailed.Store(new(time.Now()))
@@ -166,9 +168,9 @@ func (s *store) update(ctx context.Context, waiter string, args ...any) error {
 
 const commitDurablySQL = "set_config('synchronous_commit', 'on', true)"
 
-// returning returns the clause with which a write returns columns or calls functions, if it has
-// any. Without synchronous_commit a crash of PostgreSQL would lose a lock that was granted, so the
-// write turns that on for its own transaction.
+// returning returns the RETURNING clause of a write for the given columns or function calls, or ""
+// if there are none. Without synchronous_commit a crash of PostgreSQL would lose a lock that was
+// granted, so the clause turns that setting on for the write's own transaction.
 func (s *store) returning(calls ...string) string {
 	if s.lazyCommits.Load() {
 		calls = append(calls, commitDurablySQL)

@@ -22,11 +22,12 @@ import (
 type table struct {
 	name              string // Options.Table
 	quoted            string
-	needsSchemaLookup bool                   // the schema has to be looked up
+	needsSchemaLookup bool
 	schema            atomic.Pointer[string] // nil until the table was found or created
 }
 
-// tableNamePattern has no counted repeats, which would slow the start of every program.
+// tableNamePattern matches the valid names of tables. It avoids counted repetition, which would
+// slow the start of every program.
 var tableNamePattern = regexp.MustCompile(`^([a-z_][a-z0-9_]*\.)?[a-z_][a-z0-9_]*$`)
 
 func newTable(d Dialect, name string) (*table, error) {
@@ -91,10 +92,10 @@ func (s *store) createTable(ctx context.Context) error {
 	return err
 }
 
-// locateTable returns the schema that has the table, and remembers it. If there is no table, it returns
-// the schema in which to create it.
+// locateTable returns the schema that has the table, and remembers it. If there is no table, it
+// returns the schema in which to create it.
 func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ error) {
-	// One statement, since the next one may get a connection with another path.
+	// Use a single statement, since a second statement might get a connection with another path.
 	rows, err := queryOn(ctx, s, func(rows *sql.Rows) (r catalogRow, err error) {
 		err = rows.Scan(&r.current, &r.login, &r.role, &r.defaultPath, &r.path, &r.schema, &r.visible, &r.tables)
 		return r, err
@@ -126,8 +127,9 @@ func (s *store) locateTable(ctx context.Context) (schema string, exists bool, _ 
 	}
 }
 
-// defaultRole returns the role that ALTER ROLE or ALTER DATABASE gives each connection of this login. It is
-// empty if there is none, or if the catalog is closed to the user. pg_settings does not list the role.
+// defaultRole returns the role that ALTER ROLE or ALTER DATABASE gives each connection of this
+// login. It is empty if there is none, or if the catalog is closed to the user. pg_settings does
+// not list the role.
 func (s *store) defaultRole(ctx context.Context) (string, error) {
 	roles, err := queryOn(ctx, s, func(rows *sql.Rows) (role string, err error) {
 		err = rows.Scan(&role)
@@ -135,7 +137,7 @@ func (s *store) defaultRole(ctx context.Context) (string, error) {
 	}, "", `SELECT substr(setting, 6) FROM pg_catalog.pg_db_role_setting, unnest(setconfig) setting WHERE substr(setting, 1, 5) = 'role='`+
 		` AND setrole IN (0, (SELECT oid FROM pg_catalog.pg_roles WHERE rolname = session_user))`+
 		` AND setdatabase IN (0, (SELECT oid FROM pg_catalog.pg_database WHERE datname = current_database()))`+
-		` ORDER BY setrole DESC, setdatabase DESC`, nil) // the server's precedence
+		` ORDER BY setrole DESC, setdatabase DESC`, nil) // the order in which the server prefers these settings
 	switch {
 	case err != nil && !isInaccessible(err):
 		return "", err
@@ -149,8 +151,8 @@ func (s *store) defaultRole(ctx context.Context) (string, error) {
 type catalogRow struct {
 	current     string // the first schema of the present path; empty if it has none
 	login       string
-	role        string // the present one
-	defaultRole string // empty if that is the login
+	role        string // the current role
+	defaultRole string // empty if the default role is the login
 	defaultPath string // search_path without any SET
 	path        string // the present search_path
 	schema      string // empty if no schema has such a table
@@ -158,7 +160,8 @@ type catalogRow struct {
 	tables      int    // the tables of that name in the database, even where the user can't reach them
 }
 
-// pathIsEmpty reports whether the present path names no schema at all, as after a file of pg_dump.
+// pathIsEmpty reports whether the present path names no schema at all, as after running a pg_dump
+// script.
 func (r catalogRow) pathIsEmpty() bool {
 	return r.path == "" || r.path == `""`
 }
@@ -172,10 +175,12 @@ func (r catalogRow) defaultPathAs(role string) []string {
 // which it was found before, if any.
 func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, exists bool, _ error) {
 	var current, present, byDefault string
-	var byOtherRole string // the default path leads there if $user is another role of this connection
-	var astray bool        // connections without the SET would not find a table in current
-	var unambiguous bool   // the present path chooses no table, and there is only one
-	var hidden bool        // a SET has emptied the path, so any table may be the right one
+	// byOtherRole is the schema that the default path leads to if $user is another role of this
+	// connection.
+	var byOtherRole string
+	var astray bool      // connections without the SET would not find a table in current
+	var unambiguous bool // the present path chooses no table, and there is only one
+	var hidden bool      // a SET has emptied the path, so any table may be the right one
 	has := func(schema string) bool {
 		return schema != "" && slices.ContainsFunc(rows, func(r catalogRow) bool { return r.schema == schema })
 	}
@@ -194,14 +199,16 @@ func chooseSchema(known string, pooled bool, rows []catalogRow) (schema string, 
 		byDefault = findIn(path)
 		byOtherRole = cmp.Or(findIn(rows[0].defaultPathAs(rows[0].login)), findIn(rows[0].defaultPathAs(rows[0].role)))
 		wasSet := rows[0].path != rows[0].defaultPath
-		astray = current != "" && !slices.Contains(path, current) // SET ROLE does that too, through $user
+		// SET ROLE can cause this too, through $user.
+		astray = current != "" && !slices.Contains(path, current)
 		unambiguous = rows[0].pathIsEmpty() && rows[0].tables == 1
 		hidden = wasSet && rows[0].pathIsEmpty() && rows[0].tables > 0
 	}
 	switch {
 	case has(known):
 		return known, true, nil
-	case present != "" && (known == "" || present == byDefault): // follow a table that was moved, but no SET
+	// Follow a table that was moved, but don't follow a SET of the path.
+	case present != "" && (known == "" || present == byDefault):
 		return present, true, nil
 	case known != "":
 		return known, false, nil

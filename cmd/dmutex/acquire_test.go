@@ -53,7 +53,8 @@ func TestAcquireAndRelease(t *testing.T) {
 	if err := json.Unmarshal([]byte(mustAcquire(t, flags, "-n", "--json", "--for", "30", "a")), &next); err != nil || next.Token == 0 || next.Until.IsZero() {
 		t.Fatalf("got %+v, %v", next, err)
 	}
-	startRelease(t, flags, credential).wantExit(76, "the lock has ended already") // and does not free the next holder's
+	// The old credential does not free the next holder's lock.
+	startRelease(t, flags, credential).wantExit(76, "the lock has ended already")
 	startWithEnv(t, []string{"DMUTEX_CREDENTIAL=" + next.Credential}, append([]string{"release"}, flags...)...).wantExit(0, "")
 
 	credential = mustAcquire(t, flags, "-n", "--for", "1s", "a")
@@ -125,7 +126,7 @@ func TestLeftoversAreShownAndRevoked(t *testing.T) {
 	})
 	await(t, "leftover in list", func() bool { return strings.Contains(outputOf(t, append([]string{"list"}, flags...)...), "leftover") })
 	await(t, "end of the leftover", func() bool {
-		if servers[2].Client().Exists(t.Context(), "a").Val() == 0 { // its answer to the last revoke came too late
+		if servers[2].Client().Exists(t.Context(), "a").Val() == 0 { // the node answered the last revoke too late
 			leave()
 		}
 		p := startCommand(t, "revoke", flags, "a")

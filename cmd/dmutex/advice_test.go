@@ -10,22 +10,25 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// adviceCase is a situation in which dmutex says what to do, and the steps of an operator who does it.
-// In remedy and right, $1 and $2 are the groups of says, and $$ is a dollar sign.
+// adviceCase is a situation in which dmutex gives advice, with the steps that follow the advice. In
+// serverFix and fixedScript, $1 and $2 are the groups of pattern, and $$ is a dollar sign.
 type adviceCase struct {
 	serverSetup string // commands for the server $HOST, which DMUTEX_BACKEND names
-	wrongScript string // a script that gets the advice
-	pattern     string // a pattern
-	serverFix   string // commands for that server
-	fixedScript string // a script that succeeds, and no longer gets the advice; by default the wrong one
+	wrongScript string // a script that makes dmutex print the advice
+	pattern     string // a regular expression that matches the advice
+	serverFix   string // commands for the server that follow the advice
+
+	// fixedScript must succeed without getting the advice. It defaults to wrongScript.
+	fixedScript string
 }
 
 const (
 	enableEviction = "CONFIG SET maxmemory 100mb maxmemory-policy allkeys-lru"
 	requireAppUser = "ACL SETUSER app on >secret ~* &* +@all\nACL SETUSER default -evalsha -eval"
 
-	// The quarantine of a promoted server begins with the first attempt to lock. That of a new one begins with
-	// its start, and may be over before a slow machine has started dmutex.
+	// A promoted server's quarantine begins with the first attempt to lock. A new server's
+	// quarantine begins when the server starts, and may be over before a slow machine has started
+	// dmutex.
 	promoteToPrimary = "REPLICAOF NO ONE"
 )
 
@@ -121,7 +124,7 @@ func TestAdviceOnDeploymentsWorks(t *testing.T) {
 		"NODE="+node.Addr, "SENTINEL="+group.Sentinels[0].Addr, "PRIMARY="+group.Primary.Addr, "SECURE=127.0.0.1:"+port, "CA="+ca.File)
 }
 
-// With one server down, the park on another one keeps a majority from forming.
+// One server is down, so a lock that is still parked on a second server prevents a majority.
 func TestAdviceOnALeftoverWorks(t *testing.T) {
 	skipIfShort(t)
 	if ranInSubprocess(t) {

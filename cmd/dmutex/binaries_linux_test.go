@@ -15,7 +15,7 @@ func TestBinariesScriptLeavesOtherFilesAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	// Five real builds would take minutes, so go only creates its output.
+	// Five real builds would take minutes, so a fake go command only creates the output file.
 	mustRunScript(t, "cd "+dir+` && mkdir bin other && echo mine | tee bin/dmutex-notes other/LICENSE &&
 		printf '#!/bin/sh\nwhile [ "$1" != -o ]; do shift; done; echo >"$2"\n' >go && chmod +x go`)
 	binaries := func(folder string) error {

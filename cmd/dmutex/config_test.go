@@ -70,7 +70,7 @@ func TestMisspeltSettingsAreNamed(t *testing.T) {
 	for _, name := range []string{"DMUTEX_MOVETO", "dmutex_move_to"} {
 		startWithEnv(t, []string{"PATH=/bin", name + "=x"}, "run", "--backend", url, "a", "--", "true").wantExit(0, name+" has no effect")
 	}
-	// A script's own variables are no mistakes, nor are those that dmutex gives to a job.
+	// dmutex warns neither of a script's own variables nor of the variables that it gives to a job.
 	startWithEnv(t, []string{"PATH=/bin", "DMUTEX_OPTIONS=-n"}, "run", "--backend", url, "a", "--", "true").wantExit(0, "")
 	startDmutex(t, "run", "--backend", url, "--slots", "2", "a", "--", dmutexPath, "run", "--backend", url, "b", "--", "true").wantExit(0, "")
 	startDmutex(t, "run", "--config", writeConfig(t, "backend = "+url+"\nmoveto = "+url, 0o600), "a", "--", "true").wantExit(64, "unknown setting")

@@ -12,8 +12,8 @@ import (
 	"testing"
 )
 
-// scatteredJob is a job with a step in another process group, and an orphan in another session. await
-// returns their PIDs.
+// scatteredJob returns a job that has a child in another process group, and an orphan in another
+// session. await returns their PIDs.
 func scatteredJob(t *testing.T) (argv []string, await func() []string) {
 	file := filepath.Join(t.TempDir(), "pid")
 	script := fmt.Sprintf(`(setsid sh -c 'echo $$ >%[1]s.orphan; exec sleep 600' &); timeout 600 sh -c 'echo $$ >%[1]s.step; exec sleep 600'; true`, file)
@@ -30,9 +30,10 @@ func scatteredJob(t *testing.T) (argv []string, await func() []string) {
 	}
 }
 
-// hasRunningGuard reports whether the guard of a dmutex has begun its work. It ignores SIGTTIN from then on.
+// hasRunningGuard reports whether the guard of a dmutex has begun its work. It ignores SIGTTIN from
+// then on.
 func hasRunningGuard(t *testing.T, dmutex string) bool {
-	const sigignore = 30 // the index of the mask of ignored signals in the result of stat
+	const sigignore = 30 // the index of the ignored signals in procStat's result
 	return slices.ContainsFunc(allPIDs(t), func(pid string) bool {
 		s := procStat(pid)
 		if s == nil || s[1] != dmutex {
@@ -80,7 +81,8 @@ func TestDescendantsOutsideTheGroupAreStopped(t *testing.T) {
 		t.Parallel()
 		s := startRedis(t)
 		p, pids := begin(t, backendFlags(s))
-		// Once it has started, the guard learns of orphans after each renewal, and so before the next one.
+		// Once it has started, the guard learns of orphans after each renewal, and so before the
+		// next one.
 		await(t, "start of the guard", func() bool { return hasRunningGuard(t, itoa(p.Process.Pid)) })
 		client := s.Client()
 		for range 2 {
@@ -117,7 +119,8 @@ func TestChildFromBeforeExecIsNotPartOfTheJob(t *testing.T) {
 func TestSignalsOfTheTerminalDoNotStopDmutex(t *testing.T) {
 	t.Parallel()
 	file := filepath.Join(t.TempDir(), "pid")
-	// In a session of its own, the kernel would discard these signals. So a shell starts it in another group.
+	// The kernel would discard these signals if dmutex had a session of its own. So a shell starts
+	// dmutex in another process group.
 	p := &process{t: t, Cmd: exec.Command("bash", "-c", fmt.Sprintf(
 		`set -m; %s run --backend file://%s a -- sh -c 'echo $PPID >%s; sleep 1; exit 3' & set +m; wait $! 2>/dev/null`, dmutexPath, t.TempDir(), file))}
 	p.mustStart()

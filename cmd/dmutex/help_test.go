@@ -60,7 +60,7 @@ func TestCompletionOffersFlagsAndRunsNothing(t *testing.T) {
 	if got := outputOf(t, "run", "--min", "--generate-shell-completion"); !strings.Contains(got, "--min-hold") {
 		t.Errorf("--min is completed by %q", got)
 	}
-	// The Tab key runs nothing.
+	// Completion must not run the job.
 	flags := []string{"--backend", "file://" + t.TempDir()}
 	if got := outputOf(t, runArgs(flags, "a", "--", "echo", "ran", "--generate-shell-completion")...); got != "" {
 		t.Errorf("the command was run: %q", got)

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// lateStopFlag is for a job that has to survive a short term. A renewal is due after a third of the term,
-// so with this flag and --ttl 2s it may be more than a second late.
+// lateStopFlag is for a job that has to survive with a short term. A renewal is due after a third
+// of the term, so with this flag and --ttl 2s the renewal may be more than a second late.
 const lateStopFlag = "--kill-after=50ms"
 
 func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
@@ -35,7 +35,7 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	first.wantExit(128+15, "")
 	wantLines(t, outputOf(t, "status", "--backend", "redis://"+s.Addr, "b"), `b  held, by sh \(process .*, parked$`)
 
-	// The term is longer than this --min-hold, and must not keep the lock instead.
+	// The lock must end with --min-hold, although the term is longer.
 	startDmutex(t, runArgs(backendFlags(s), "--ttl", "30s", "--min-hold", "1s", "c", "--", "true")...).wantExit(0, "")
 	startDmutex(t, runArgs(backendFlags(s), "-w", "20", "c", "--", "true")...).wantExit(0, "")
 
@@ -46,7 +46,7 @@ func TestQuickJobDoesNotRunAgainOnAHostWhoseClockIsLate(t *testing.T) {
 	}
 }
 
-// Otherwise the rest of the term would keep out the job's next run.
+// If the lock lasted for the rest of its term, it would block the job's next run.
 func TestLockOfAStoppedJobIsFreeWhenMinHoldEnds(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -55,7 +55,7 @@ func TestLockOfAStoppedJobIsFreeWhenMinHoldEnds(t *testing.T) {
 	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(0, "")
 }
 
-// Otherwise a systemd timer would skip its runs for all of --min-hold.
+// If dmutex kept running, a systemd timer would skip its runs for all of --min-hold.
 func TestDmutexExitsWhenMinHoldHasEndedEarly(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -85,7 +85,8 @@ func TestMinHoldKeepsDmutexRunningOnFileLocks(t *testing.T) {
 	time.Sleep(2500 * time.Millisecond) // past the term
 	startDmutex(t, runArgs(flags, "-n", "a", "--", "true")...).wantExit(75, "")
 
-	// The job was too short to be described, but only its dmutex can end the lock.
+	// The list must name the holder even of so short a job, since only that dmutex can end the
+	// lock.
 	holder := fmt.Sprintf("sh (process %d)", first.Process.Pid)
 	await(t, "holder in the list", func() bool { return strings.Contains(outputOf(t, "list", flags[0], flags[1]), holder) })
 	first.signal(syscall.SIGTERM)
@@ -110,7 +111,7 @@ func TestLockLastsAsLongAsTheJob(t *testing.T) {
 	p.awaitExitCode()
 }
 
-// Otherwise a restart at the wrong moment drops a job on all hosts.
+// If dmutex did not wait, a restart at the wrong moment would make all hosts skip a job.
 func TestServerThatRestartsIsWaitedFor(t *testing.T) {
 	t.Parallel()
 	redistest.NeedsControl(t, redistest.Flavours()[0])
@@ -127,19 +128,19 @@ func TestServerThatRestartsIsWaitedFor(t *testing.T) {
 	}
 }
 
-// The server has granted the lock, and the replies are lost for a while. A host that took this lock
-// for another's would skip the job, as all other hosts do.
+// The server has granted the lock, but the replies are lost for a while. If the host concluded that
+// another host holds the lock, it would skip the job, and so would all other hosts.
 func TestJobRunsThoughRepliesAreLost(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
 	startDmutex(t, runArgs(backendFlags(s), "warm-up", "--", "true")...).wantExit(0, "") // the server knows the scripts now
 	proxy := redistest.NewProxy(t, s.Addr)
 	var lost <-chan struct{}
-	for range 3 { // as many as TryLock sends
+	for range 3 { // the number of requests that TryLock sends
 		lost = proxy.LoseReply(1, "nightly")
 	}
 	for range 30 {
-		proxy.LoseRequest(1, "distmutex:1:line") // releases
+		proxy.LoseRequest(1, "distmutex:1:line") // matches the releases
 	}
 	p := startDmutex(t, "run", "--backend", "redis://"+proxy.Addr, "-n", "nightly", "--", "echo", "ran")
 	p.wantExit(0, "")

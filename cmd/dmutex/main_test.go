@@ -18,8 +18,9 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// dmutexPath is the path of dmutex: a link to this test program, which is dmutex under that name. So
-// the tests run it as a process of its own, with any environment, and under the race detector.
+// dmutexPath is the path of a link to this test binary, which acts as dmutex when it is called by
+// that name. So the tests can run dmutex as a separate process, with any environment, and under the
+// race detector.
 var dmutexPath string
 
 func TestMain(m *testing.M) {
@@ -31,7 +32,7 @@ func TestMain(m *testing.M) {
 }
 
 func runWithDmutexLink(m *testing.M) int {
-	// Under nohup the programs that the tests start would ignore it too.
+	// Handle SIGHUP. Otherwise, under nohup, the programs that the tests start would ignore it too.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	dir, err := os.MkdirTemp("", "dmutex")
 	if err != nil {
@@ -57,8 +58,8 @@ type process struct {
 	ended          chan struct{}
 }
 
-// outputFile is what a process has printed so far. It is a file, since a daemon that outlives the process
-// would keep a pipe open, and a time limit on reading that loses output when the test stalls.
+// outputFile collects what a process prints. It is not a pipe: a daemon that outlives the process
+// would keep a pipe open, and a time limit on reading would lose output when the test stalls.
 type outputFile struct{ path string }
 
 // create returns the file for the process. The caller closes it once the process has started.
@@ -83,7 +84,7 @@ func startDmutex(t *testing.T, args ...string) *process {
 	return startWithEnv(t, []string{"PATH=/usr/bin:/bin"}, args...)
 }
 
-// startWithEnv is start with another environment.
+// startWithEnv is like startDmutex, but uses the environment env.
 func startWithEnv(t *testing.T, env []string, args ...string) *process {
 	t.Helper()
 	p := &process{Cmd: exec.Command(dmutexPath, args...), t: t}
@@ -114,7 +115,7 @@ func (p *process) mustStart() {
 	})
 }
 
-// awaitExitCode waits for the end, and returns the exit code.
+// awaitExitCode waits for the process to end, and returns its exit code.
 func (p *process) awaitExitCode() int {
 	p.t.Helper()
 	select {
@@ -125,7 +126,8 @@ func (p *process) awaitExitCode() int {
 	return p.ProcessState.ExitCode()
 }
 
-// wantExit checks the exit code, and that stderr contains said. If said is empty, stderr has to be too.
+// wantExit checks the exit code, and that stderr contains said. If said is empty, stderr must be
+// empty too.
 func (p *process) wantExit(code int, said string) {
 	p.t.Helper()
 	if got := p.awaitExitCode(); got != code {
@@ -161,12 +163,12 @@ func backendFlags(servers ...*redistest.Server) (flags []string) {
 	return flags
 }
 
-// runArgs returns the arguments of dmutex run, from the flags of a backend and the rest.
+// runArgs returns the arguments for dmutex run: the backend's flags, followed by args.
 func runArgs(flags []string, args ...string) []string {
 	return append(append([]string{"run"}, flags...), args...)
 }
 
-// startCommand starts another command than run, with the flags of a backend.
+// startCommand starts a dmutex command other than run, with the backend's flags.
 func startCommand(t *testing.T, name string, flags []string, args ...string) *process {
 	t.Helper()
 	return startDmutex(t, append(append([]string{name}, flags...), args...)...)

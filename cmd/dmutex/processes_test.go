@@ -29,8 +29,8 @@ func allPIDs(t *testing.T) []string {
 	return dirs
 }
 
-// procStat returns the fields of /proc/PID/stat after the name: the state, the parent, the group, and
-// more. It returns nil if there is no such process.
+// procStat returns the fields of /proc/PID/stat after the name: the state, the parent, the group,
+// and more. It returns nil if there is no such process.
 func procStat(pid string) []string {
 	text, err := os.ReadFile("/proc/" + pid + "/stat")
 	if err != nil {

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// fakeHost is what dmutex sees of a machine: its config file, and what cron gives a job.
+// fakeHost simulates a machine by the environment that cron gives a job, which also selects the
+// config file.
 type fakeHost struct{ env []string }
 
 // startCronLine runs a line of a crontab on a host.
@@ -29,7 +30,7 @@ func (h fakeHost) startCronLine(t *testing.T, line string) *process {
 // killProcesses ends all processes of the host at once, as a power cut does.
 func (h fakeHost) killProcesses(t *testing.T) {
 	t.Helper()
-	mark := h.env[0] // in the environment of each of them
+	mark := h.env[0] // each of the host's processes has this variable
 	for _, pid := range allPIDs(t) {
 		env, _ := os.ReadFile("/proc/" + pid + "/environ") // it may have ended
 		if strings.Contains("\x00"+string(env), "\x00"+mark+"\x00") {
@@ -38,8 +39,8 @@ func (h fakeHost) killProcesses(t *testing.T) {
 	}
 }
 
-// Three hosts have the same line in their crontabs. Each tick one of them runs the job, though a
-// lock server has died, and though the host that ran it last has.
+// Three hosts have the same line in their crontabs. At each tick exactly one host runs the job,
+// even after a lock server has died, and after the host that last ran the job has died.
 func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 	effort.Long(t, "cron on a quorum that loses a server and a host; test/stores/command checks the job and a killed holder")
 	if ranInSubprocess(t) {
@@ -64,7 +65,8 @@ func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 		}
 		hosts = append(hosts, fakeHost{[]string{"HOST=" + dir + name, "LOGNAME=" + name, "SHELL=/bin/sh", "PATH=/usr/bin:/bin"}})
 	}
-	// A host may be late by any time, so --min-hold outlasts the test, and each finished job has its own lock.
+	// A host may be late by any time, so --min-hold outlasts the test, and each finished job has
+	// its own lock.
 	tick := func(lock, job string) (all []*process) {
 		t.Helper()
 		if err := os.WriteFile(runs, nil, 0o600); err != nil {
@@ -109,7 +111,8 @@ func TestCronJobRunsOnOneOfThreeHosts(t *testing.T) {
 	single(tick("nightly", "true"), "one host is dead too")
 }
 
-// declareNew spares a test the quarantine of brand-new servers.
+// declareNew runs dmutex declare-new, so that a test need not wait out the quarantine of new
+// servers.
 func declareNew(t *testing.T, urls []string) {
 	t.Helper()
 	startDmutex(t, "declare-new", "--backend", strings.Join(urls, ",")).wantExit(0, "")

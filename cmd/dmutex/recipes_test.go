@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// operatorShell types lines into sh, in a folder of the test. PATH has only dmutex and the stubs, so a recipe
-// can't start a real program.
+// operatorShell runs scripts with sh in a temporary folder, as an operator would type them. PATH
+// has only dmutex and the stubs, so a recipe can't start a real program.
 type operatorShell struct {
 	t   *testing.T
 	dir string
@@ -29,7 +29,8 @@ func newOperatorShell(t *testing.T, env ...string) operatorShell {
 	return o
 }
 
-// createStub creates a program that fails unless it has been told of a lock, and adds a line to the file ran.
+// createStub creates a program that adds a line to the file "ran". The program fails unless its
+// environment names a lock.
 func (o operatorShell) createStub(path string) {
 	o.t.Helper()
 	path = filepath.Join(o.dir, path)
@@ -37,7 +38,8 @@ func (o operatorShell) createStub(path string) {
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		o.t.Fatal(err)
 	}
-	// A child of another test would inherit a file that this process writes, and then nobody could run it.
+	// Let a shell write the file. If this process wrote it, another test's child could inherit the
+	// open file, and then nobody could execute it.
 	write := shellCommand(`printf %s "$1" >"$0" && chmod +x "$0"`)
 	write.Args = append(write.Args, path, script)
 	if out, err := write.CombinedOutput(); err != nil {
@@ -54,7 +56,8 @@ func (o operatorShell) run(script string) (code int, out string) {
 	return p.awaitExitCode(), p.stderr.String() + p.stdout.String()
 }
 
-// mustRun runs a script that has to succeed without a complaint of dmutex, and returns what it has printed.
+// mustRun runs a script that has to succeed without a complaint of dmutex, and returns what it has
+// printed.
 func (o operatorShell) mustRun(script string) string {
 	o.t.Helper()
 	code, out := o.run(script)
@@ -67,8 +70,10 @@ func (o operatorShell) mustRun(script string) string {
 // recipeKinds say how to find recipes in the help, and how to make a script of each.
 var recipeKinds = []struct {
 	name    string
-	pattern string // its group is the recipe
-	atLeast int    // so that a new layout of the help does not hide them
+	pattern string // a regular expression whose group captures the recipe
+	// atLeast is the minimum number of matches, so that a new layout of the help can't hide
+	// recipes.
+	atLeast int
 	script  func(o operatorShell, recipe string) string
 }{
 	{"example", `\n\n( {6}(?:[\d*/, -]+ \S*/|\w+=\$\()?dmutex .*(?:\n {6}.*)*)`, 7, scriptOfExample},
@@ -149,7 +154,7 @@ func scriptOfExample(o operatorShell, example string) string {
 func scriptOfUsage(_ operatorShell, usage string) string {
 	script := regexp.MustCompile(` \[.*?\]|\.\.\.`).ReplaceAllString(usage, "")
 	script = strings.NewReplacer("NAME", "a", "COMMAND", "job", "TIME", "30m").Replace(script)
-	script = regexp.MustCompile(`>\S*/`).ReplaceAllString(script, ">") // into the test's folder
+	script = regexp.MustCompile(`>\S*/`).ReplaceAllString(script, ">") // redirect into the test's folder
 	switch strings.Fields(script)[1] {
 	case "release":
 		return "dmutex acquire --for 1h a | " + script
@@ -159,7 +164,8 @@ func scriptOfUsage(_ operatorShell, usage string) string {
 	return script
 }
 
-// scriptOfSettings runs a job with a config file for each name, on a server that needs a certificate and a password.
+// scriptOfSettings runs a job with a config file for each name, on a server that needs a
+// certificate and a password.
 func scriptOfSettings(o operatorShell, names string) (script string) {
 	ca := redistest.NewCA(o.t)
 	s, port := redistest.StartTLS(o.t, redistest.Flavours()[0], ca, "--tls-auth-clients", "yes")

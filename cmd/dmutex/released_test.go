@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// The released dmutex and this one exclude each other on a folder, see each other, and both get their turns.
+// The released dmutex and this one exclude each other on a folder, see each other, and both get
+// their turns.
 func TestFileLocksWithTheReleasedVersion(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -65,12 +66,12 @@ func testFileLocksWith(t *testing.T, commit string) {
 	reader := read()
 	await(t, "first reader", func() bool { return holds(reader) })
 	begin(old, "run", "-n", "a", "--", "true").wantExit(75, "")
-	if commit != "2d45637" { // it has no list
+	if commit != "2d45637" { // that version has no list command
 		begin(old, "list").wantExit(0, "")
 	}
 	writer := begin(old, "run", "a", "--", "sh", "-c", "echo; exec sleep 600")
 
-	// A reader leaves only when the next is in, or has been kept out for seconds.
+	// A reader leaves only when the next reader holds the lock, or has been kept out for seconds.
 	for began := time.Now(); !holds(writer); {
 		if time.Since(began) > 3*time.Minute {
 			t.Fatal("the released writer starves among readers")

@@ -87,9 +87,9 @@ func TestExitCodes(t *testing.T) {
 	}
 }
 
-// wantWaitTimesOut checks that a wait for the lock "a" ends silently, with the code for a lock that is
-// held. If the time is over before the first answer, dmutex rightly reports that instead, and gets
-// more time.
+// wantWaitTimesOut checks that a wait for the lock "a" ends silently, with the exit code for a held
+// lock. If the wait ends before the server's first answer, dmutex rightly reports that instead, so
+// the check is repeated with a longer wait.
 func wantWaitTimesOut(t *testing.T, flags []string, wait time.Duration) {
 	t.Helper()
 	for ; ; wait *= 4 {

@@ -45,7 +45,8 @@ func TestReadersShareALock(t *testing.T) {
 	startDmutex(t, runArgs(flags, "-s", "--slots", "2", "a", "--", "true")...).wantExit(64, "choose one")
 }
 
-// A reader in this process extends the gap by a second at a time, so a stall of the process ends the gap.
+// A reader in this process extends the gap by a second at a time, so a stall of the process ends
+// the gap.
 func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
@@ -56,7 +57,8 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 	if _, err := b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Hour, Reader: true}); err != nil {
 		t.Fatal(err)
 	}
-	// Readers have overlapped for 16 hours, so without a watch a gap is due for another hour.
+	// Pretend that readers have overlapped for 16 hours. If they can't watch the file, they then
+	// have to leave a gap for writers for another hour.
 	files, _ := filepath.Glob(filepath.Join(dir, "*.reader0"))
 	if len(files) != 1 {
 		t.Fatalf("got the files %q, want one for the reader", files)
@@ -66,7 +68,7 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	flags := []string{"--backend", "file://" + dir, "-s"}
-	// A version without readers waits, and a second reader notices that.
+	// Imitate a waiting dmutex of a version that has no shared locks. The second reader notices it.
 	go func() {
 		for ; t.Context().Err() == nil; time.Sleep(20 * time.Millisecond) {
 			if f, err := os.OpenFile(strings.TrimSuffix(files[0], ".v1.reader0"), os.O_RDWR, 0); err == nil {
@@ -74,7 +76,7 @@ func TestGapForUnseenWritersMakesNoReaderGiveUp(t *testing.T) {
 			}
 		}
 	}()
-	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true}) // refused if it can't watch
+	_, _ = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "second", TTL: time.Hour, Reader: true}) // this is refused if the reader can't watch the file
 	await(t, "gap", func() bool {
 		gaps, _ := filepath.Glob(filepath.Join(dir, "*.gap"))
 		return len(gaps) > 0

@@ -70,7 +70,7 @@ func TestSlotIsWaitedForLostAndParkedLikeALock(t *testing.T) {
 	wantLines(t, outputOf(t, append(backendFlags(s), "revoke", "a")...), "a  free, but slots of that name are held")
 }
 
-// A holder begins at a random slot, and no process announces one that is parked.
+// A holder starts its search at a random slot, and no process announces a parked slot.
 func TestStatusMentionsAnySlotThatIsParked(t *testing.T) {
 	t.Parallel()
 	for _, flags := range [][]string{backendFlags(startRedis(t)), {"--backend", "sqlite:" + filepath.Join(t.TempDir(), "locks.db")}} {

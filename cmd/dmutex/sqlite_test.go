@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// filesIn returns the content of each file in dir, by name. That of -shm is left out, since readers
-// note their position there.
+// filesIn returns the content of each file in dir, by name. It omits the content of the -shm file,
+// since readers record their position there.
 func filesIn(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	entries, err := os.ReadDir(dir)

@@ -11,18 +11,22 @@ import (
 	"time"
 )
 
-// stallThreshold is the shortest pause of the machine that can make a test with a term of two seconds fail.
+// stallThreshold is the shortest pause of the machine that can fail a test whose term is two
+// seconds.
 const stallThreshold = 400 * time.Millisecond
 
 var notCheckedLine = regexp.MustCompile(`(?m)not checked.*$`)
 
-// progressLines matches the lines of go test -v that say nothing about a failure, and would bury it.
+// progressLines matches the lines of go test -v that say nothing about a failure, and would make it
+// hard to find.
 var progressLines = regexp.MustCompile(`(?m)^(=== | *--- PASS: ).*\n`)
 
-// ranInSubprocess is for a parallel test that needs real terms, or a command that gives a server only a
-// second. A stall of the machine rightly changes what dmutex does there. So the test runs in a
-// process of its own, and again if it fails during a stall. ranInSubprocess returns false in that process,
-// and the caller goes on; otherwise the caller returns.
+// ranInSubprocess runs the calling test in a subprocess, in parallel with other tests, and repeats
+// it if it fails while the machine stalls. It returns true in the parent, where the caller must
+// return, and false in the subprocess, where the caller goes on.
+//
+// It is for tests that need real terms, or a command that gives a server only a second. In those
+// tests, a stall rightly changes what dmutex does.
 func ranInSubprocess(t *testing.T) bool {
 	const variable = "DMUTEX_TEST_APART"
 	if os.Getenv(variable) != "" {

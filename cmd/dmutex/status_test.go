@@ -70,7 +70,7 @@ func TestRevokedLockStopsTheCommand(t *testing.T) {
 	pids := awaitShellPIDs(t, file)
 	revoke := startDmutex(t, append([]string{"revoke"}, append(backendFlags(s), "a")...)...)
 	revoke.wantExit(0, "")
-	wantProcessesGone(t, pids) // before another can have the lock
+	wantProcessesGone(t, pids) // the job must end before anyone else can get the lock
 	if out := revoke.stdout.String(); !strings.HasPrefix(out, "a  revoked; it was held") {
 		t.Errorf("it says %q", out)
 	}
@@ -86,7 +86,7 @@ func TestRevokedLockStopsTheCommand(t *testing.T) {
 	})
 }
 
-// A program reads each line, also while the server is unavailable.
+// Programs parse the output, so each line must be JSON, even while the server is unavailable.
 func TestRevokeAndWatchPrintJSON(t *testing.T) {
 	if ranInSubprocess(t) {
 		return

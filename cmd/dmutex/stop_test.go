@@ -15,14 +15,14 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// nestedShellsJob is a shell that starts another, which starts a program: all of them write their numbers
-// to the file, and none ends by itself.
+// nestedShellsJob returns a job in which a shell starts another shell, which starts sleep. The
+// shells write their PIDs to file and file.child. None of the processes ends by itself.
 func nestedShellsJob(file string) []string {
 	inner := fmt.Sprintf("echo $$ >%s.inner; mv %[1]s.inner %[1]s.child; sleep 600; true", file)
 	return []string{"--", "sh", "-c", fmt.Sprintf("sh -c '%s' & echo $$ >%s; wait", inner, file)}
 }
 
-// awaitShellPIDs returns the numbers of both shells.
+// awaitShellPIDs waits for both shells of a nestedShellsJob, and returns their PIDs.
 func awaitShellPIDs(t *testing.T, file string) []string {
 	t.Helper()
 	return []string{awaitFile(t, file), awaitFile(t, file+".child")}
@@ -50,8 +50,8 @@ func TestDeletedLockStopsTheWholeJob(t *testing.T) {
 	wantProcessesGone(t, pids)
 }
 
-// The server is gone, so nothing can be renewed: the command has ended before another can get the
-// lock, though it ignores the request to stop.
+// The server is frozen, so renewals fail. The command ignores SIGTERM, but must still have ended
+// before anyone else can get the lock.
 func TestCommandHasStoppedWhenItsTermEnds(t *testing.T) {
 	if ranInSubprocess(t) {
 		return
@@ -75,7 +75,7 @@ func TestCommandHasStoppedWhenItsTermEnds(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const schedulingSlack = time.Second // a machine may keep dmutex from its processor for a while
+	const schedulingSlack = time.Second // a busy machine may not schedule dmutex for a while
 	if lived := time.UnixMilli(last).Sub(frozen); lived > 3*time.Second+schedulingSlack {
 		t.Errorf("it was at work %v after the last renewal, and the lock lasted for 3 s", lived)
 	}
@@ -95,7 +95,8 @@ func TestMaxHoldStopsTheCommand(t *testing.T) {
 	startDmutex(t, runArgs(backendFlags(s), "-n", "a", "--", "true")...).wantExit(0, "")
 }
 
-// Each signal reaches all that the command has started, and its own exit code comes back.
+// Each signal reaches all processes that the command has started, and dmutex returns the command's
+// exit code.
 func TestSignalsReachTheWholeGroup(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -103,7 +104,7 @@ func TestSignalsReachTheWholeGroup(t *testing.T) {
 		t.Run(sig.String(), func(t *testing.T) {
 			t.Parallel()
 			file := filepath.Join(t.TempDir(), "pid")
-			// A shell lets what it starts with & ignore SIGINT and SIGQUIT, unless it has job control.
+			// A shell without job control makes its background processes ignore SIGINT and SIGQUIT.
 			inner := fmt.Sprintf(`exec perl -e "\$SIG{%s} = sub { exit 0 }; \$| = 1; print \"\$\$\n\"; sleep 600" >%s.child`, signalName(sig), file)
 			p := startDmutex(t, runArgs(backendFlags(s), sig.String(), "--", "sh", "-c", fmt.Sprintf("trap 'exit 9' %s; %s & echo $$ >%s; wait", signalName(sig), inner, file))...)
 			pids := awaitShellPIDs(t, file)
@@ -121,7 +122,7 @@ func signalName(s syscall.Signal) string {
 	}[s]
 }
 
-// When only the shell is killed, what it has started does not go on without the lock.
+// If only the shell is killed, its children must not go on without the lock.
 func TestChildrenOfAKilledShellAreStopped(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)
@@ -133,7 +134,7 @@ func TestChildrenOfAKilledShellAreStopped(t *testing.T) {
 	wantProcessesGone(t, pids)
 }
 
-// Nobody would watch the lock any more.
+// The command must not outlive dmutex, since nobody would watch the lock any more.
 func TestCommandDiesWithDmutex(t *testing.T) {
 	t.Parallel()
 	s := startRedis(t)

@@ -66,7 +66,7 @@ func startShell(t *testing.T) *terminalShell {
 	}()
 	t.Cleanup(func() {
 		if t.Failed() {
-			ps, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,args", "-s", fmt.Sprint(cmd.Process.Pid)).Output() // there may be none
+			ps, _ := exec.Command("ps", "-o", "pid,ppid,pgid,tpgid,stat,args", "-s", fmt.Sprint(cmd.Process.Pid)).Output() // ps may be missing, or find nothing
 			t.Logf("its processes:\n%s", ps)
 		}
 		_ = cmd.Process.Kill()
@@ -110,7 +110,8 @@ func (s *terminalShell) awaitText(text string) (before string) {
 	return before
 }
 
-// awaitPIDAfter waits until the terminal shows a text, a number and a full stop, and returns the number.
+// awaitPIDAfter waits until the terminal shows a text, a number and a full stop, and returns the
+// number.
 func (s *terminalShell) awaitPIDAfter(text string) (pid string) {
 	s.t.Helper()
 	s.awaitText(text)
@@ -127,8 +128,8 @@ func awaitContinued(t *testing.T, pid string) {
 	await(t, "continued job", func() bool { return procStat(pid)[0] != "T" })
 }
 
-// awaitOwnGroups waits until each dmutex above a job has left the job's group, as it does right after
-// the start and after fg. Until then the job may get a key's signal twice.
+// awaitOwnGroups waits until each dmutex above a job has left the job's group, as it does right
+// after the start and after fg. Until then the job may get a key's signal twice.
 func awaitOwnGroups(t *testing.T, job string) {
 	t.Helper()
 	const group, session = 2, 3
@@ -154,7 +155,7 @@ func TestCommandHasTheTerminal(t *testing.T) {
 	sh.awaitText("it is bob")
 	sh.awaitText("code 0")
 
-	// What is typed at the terminal reaches the command, and ends a script as well.
+	// Ctrl-C reaches the command, and also ends the script that started dmutex.
 	sh.typeKeys("sh -c 'dmutex run a -- sh -c \"echo be''gun; exec sleep 60\"; echo went on'\n")
 	sh.awaitText("begun")
 	sh.typeKeys(ctrlC)
@@ -211,7 +212,7 @@ func TestStoppedCommandLosesTheLock(t *testing.T) {
 	sh.awaitText("begun")
 	sh.typeKeys(ctrlZ)
 	sh.awaitText("Stopped")
-	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "") // after the term
+	startDmutex(t, runArgs(backendFlags(s), "a", "--", "true")...).wantExit(0, "") // succeeds once the term is over
 	sh.typeKeys("fg; echo co''de $?\n")
 	sh.awaitText("fg; echo")
 	if strings.Contains(sh.awaitText("code 76")+sh.screenText(), "more") {
@@ -385,7 +386,8 @@ func TestKeysReachACommandThatMakesItsOwnGroup(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			sh := startShellWithFileLocks(t)
-			// The handler may run after Ctrl-C has ended cat. A write to the pipe would then end the job with SIGPIPE.
+			// The handler may run after Ctrl-C has ended cat. A write to the pipe would then end
+			// the job with SIGPIPE.
 			const job = `perl -e '$|=1; $SIG{WINCH}=sub{print STDERR "passed on\n"}; print "begun $$.\n"; sleep 600 while 1'`
 			sh.typeKeys(writeBashScript(t, "dmutex run a -- timeout 600 "+job+rest+"; echo went on") + "\n")
 			pid := sh.awaitPIDAfter("begun ")
@@ -456,7 +458,8 @@ func TestCtrlZSuspendsACommandThatHandlesIt(t *testing.T) {
 	sh.awaitText("continued")
 }
 
-// Nothing would continue a dmutex that took a pause from outside for Ctrl-Z, and its lock would end.
+// dmutex must not stop itself when another process pauses the job. Nothing would continue dmutex,
+// and its lock would end.
 func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	t.Parallel()
 	sh := startShellWithFileLocks(t)
@@ -465,7 +468,8 @@ func TestExternalStopIsNotMistakenForCtrlZ(t *testing.T) {
 	sh.awaitText("code 7")
 }
 
-// The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run again.
+// The shell continues a pipeline by itself, so the next Ctrl-Z may come before dmutex has run
+// again.
 func TestCtrlZWorksRightAfterFg(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

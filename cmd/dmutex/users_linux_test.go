@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// strangerUID is a user who is not in /etc/passwd.
+// strangerUID is the ID of a user who is not in /etc/passwd.
 const strangerUID = 54321
 
 func asStranger(capabilities ...uintptr) *syscall.SysProcAttr {
@@ -90,7 +90,7 @@ func TestUsersShareAFolder(t *testing.T) {
 		mustRunScript(t, "umask 077; "+dmutexPath+" run --backend file://"+folder+" a -- true")
 		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(0, "")
 
-		mustRunScript(t, "chmod 644 "+folder+"/*") // as an older version has created it
+		mustRunScript(t, "chmod 644 "+folder+"/*") // the mode with which older versions created the files
 		startAsStranger(t, dir, nil, "run", "--backend", "file://"+folder, "a", "--", "true").wantExit(69, "use chmod")
 		startAsStranger(t, dir, nil, "status", "--backend", "file://"+folder, "a").wantExit(0, "")
 	}

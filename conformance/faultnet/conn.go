@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-// conn is one connection of a client, and its continuation to the server.
+// conn is a proxied connection: one socket to the client, and one to the server.
 type conn struct {
 	link   *Link
 	client *net.TCPConn
@@ -23,7 +23,7 @@ type conn struct {
 	muted     bool // nothing more reaches the client
 }
 
-// chunk is what one read has returned of the client's requests.
+// chunk is the data that one read from the client has returned.
 type chunk struct {
 	conn *conn
 	data []byte // nil: the client has hung up
@@ -31,7 +31,7 @@ type chunk struct {
 
 const bufferSize = 64 << 10
 
-// serve carries a client's connection until both sides have ended it.
+// serve proxies a client's connection until both sides have closed it.
 func (l *Link) serve(client *net.TCPConn, to serverAddr) {
 	defer resetConn(client)
 	remote, err := new(net.Dialer).DialContext(l.ctx, to.network, to.address)
@@ -58,7 +58,7 @@ func (l *Link) serve(client *net.TCPConn, to serverAddr) {
 	delete(l.conns, c)
 }
 
-// resetConn ends a connection as a failure does.
+// resetConn aborts a connection with a TCP reset, as a failure would.
 func resetConn(c *net.TCPConn) {
 	c.SetLinger(0)
 	c.Close()
@@ -86,8 +86,8 @@ func (c *conn) forwardRequests() {
 	}
 }
 
-// admit decides whether a chunk passes now, or begins a stray request. Otherwise it is dropped or
-// held.
+// admit reports whether a chunk passes now, or returns the delayed request that it begins.
+// Otherwise the chunk is dropped or held.
 func (l *Link) admit(next chunk) (pass bool, s *delayedRequest) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -125,11 +125,11 @@ func (k chunk) send() {
 }
 
 const (
-	// restOfRequestTimeout is how long a client has to write the rest of a stray request.
+	// restOfRequestTimeout is how long a client has to finish writing a delayed request.
 	restOfRequestTimeout = 20 * time.Millisecond
 
-	// delayedAnswerTimeout is how long the server has to answer a stray request, and after that to end the
-	// connection. Some servers drop the request of a client that has hung up.
+	// delayedAnswerTimeout is how long the server has to answer a delayed request, and then to
+	// close the connection. Some servers drop the request of a client that has hung up.
 	delayedAnswerTimeout = 2 * time.Second
 )
 
@@ -216,7 +216,7 @@ func (c *conn) receive(data bool) (pass bool, wait time.Duration) {
 	return true, l.slowBy
 }
 
-// countAnswer counts an answer, and reports whether it is the one that the trap has waited for.
+// countAnswer counts an answer, and reports whether that answer triggers the fault.
 func (t *pendingFault) countAnswer() bool {
 	if t.answersToPass > 0 || t.triggered {
 		t.answersToPass = max(0, t.answersToPass-1)

@@ -49,7 +49,7 @@ func Harness(open func(t testing.TB, link *Link) backend.Backend) conformance.Ha
 	}
 }
 
-// network is the links of one harness.
+// network holds the links of all clients of one harness.
 type network struct {
 	open func(testing.TB, *Link) backend.Backend
 
@@ -60,7 +60,7 @@ type network struct {
 func (n *network) connect(t testing.TB) backend.Backend {
 	t.Helper()
 	l := newLink(t)
-	t.Cleanup(l.close) // after the client has closed
+	t.Cleanup(l.close) // runs after the client has closed
 	b := n.open(t, l)
 	if b == nil {
 		return nil // the suite reports it
@@ -74,7 +74,7 @@ func (n *network) connect(t testing.TB) backend.Backend {
 		t.Fatalf("faultnet: open returned the same client twice: make a new one for each link")
 	}
 	n.clients[b] = l
-	t.Cleanup(func() { // before the client closes
+	t.Cleanup(func() { // runs before the client closes
 		l.endCutOff()
 		n.mu.Lock()
 		defer n.mu.Unlock()

@@ -62,7 +62,7 @@ func (e *echoServer) wantReceived(t *testing.T, want ...string) {
 	}
 }
 
-// client has a link, and is a Backend only by its type.
+// client exposes its link. It satisfies Backend, but its methods are never called.
 type client struct {
 	backend.Backend
 	link *faultnet.Link
@@ -136,7 +136,7 @@ func (c connection) wantSilence() {
 func TestLoseReplyAfterLosesOnlyThatReply(t *testing.T) {
 	r := newRig(t)
 	lost := r.Faults.LoseReplyAfter(t, r.b, 1)
-	c := r.dial(r.b) // a greeting is no answer
+	c := r.dial(r.b) // the greeting does not count as an answer
 	c.send("a").wantLine("a")
 	c.send("b").wantBroken()
 	r.wantReceived(t, "a", "b", "EOF")

@@ -21,8 +21,8 @@ type Link struct {
 	proxies map[serverAddr]net.Listener
 	conns   map[*conn]bool
 
-	activeHolds  int     // Holds and Pauses in effect
-	heldChunks   []chunk // what they have kept back, in order
+	activeHolds  int     // counts both Hold and Pause faults
+	heldChunks   []chunk // in the order in which they were sent
 	replyLosses  []*pendingFault
 	delays       []*delayedRequest
 	cut          *pendingFault
@@ -30,13 +30,13 @@ type Link struct {
 	disconnected bool
 }
 
-// serverAddr is where a proxy leads.
+// serverAddr is the address to which a proxy forwards.
 type serverAddr struct{ network, address string }
 
-// pendingFault is a fault that waits until the client has had a number of answers.
+// pendingFault is a fault that triggers after the client has received a number of answers.
 type pendingFault struct {
-	answersToPass int  // still to pass
-	triggered     bool // the fault has happened
+	answersToPass int
+	triggered     bool
 }
 
 // delayedRequest is a request that is kept back while later ones pass.
@@ -63,8 +63,8 @@ func (l *Link) DialContext(ctx context.Context, network, address string) (net.Co
 	return new(net.Dialer).DialContext(ctx, "tcp", proxy)
 }
 
-// Proxy returns the host and port at which the link leads to the TCP server at address, for a
-// client library that takes only an address or a URL. It fails the test if it can't listen.
+// Proxy returns the host and port of a proxy for the TCP server at address. Use it with a client
+// library that takes only an address or a URL. It fails the test if it can't listen.
 func (l *Link) Proxy(address string) string {
 	l.t.Helper()
 	proxy, err := l.proxy(serverAddr{"tcp", address})
@@ -210,11 +210,11 @@ func (l *Link) hold() (deliver func()) {
 	})
 }
 
-// maxHeadStart is how long a request that gets no answer is ahead of the next on another connection.
+// maxHeadStart limits the wait for an answer before a request on another connection is delivered.
 const maxHeadStart = 50 * time.Millisecond
 
-// nextHeld returns the next chunk that the last hold has to deliver. If there is none, it ends the
-// hold: until then new chunks queue behind the old ones.
+// nextHeld returns the next chunk to deliver, unless another hold is still active. If it returns
+// none, it ends the caller's hold. Until then, new chunks queue behind the old ones.
 func (l *Link) nextHeld() (chunk, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -14,19 +14,19 @@ import (
 )
 
 // MinHold keeps the job locked until hosts with late clocks have tried to start it too. If a host
-// dies in the job, nobody does it for the TTL.
+// dies during the job, no other host runs the job until the TTL has passed.
 var options = mutex.LockOptions{MinHold: 500 * time.Millisecond, TTL: 2 * time.Second}
 
 func main() { hosts.Main(cron, nil) }
 
-// cron is what each host does.
+// cron runs on each host, and tries to start the job every second.
 func cron(ctx context.Context, h *hosts.Host) error {
 	for second := range hosts.Every(ctx, time.Second) {
 		err := h.Locks.Mutex("report").With(options).TryDo(ctx, func(context.Context) error {
 			h.Say("writes the report of %s", second.Format(time.TimeOnly))
 			return nil
 		})
-		if err != nil && !errors.Is(err, mutex.ErrHeld) { // held: another host does it
+		if err != nil && !errors.Is(err, mutex.ErrHeld) { // ErrHeld: another host runs the job
 			return err
 		}
 	}

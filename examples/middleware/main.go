@@ -64,7 +64,8 @@ func showLayers(ctx context.Context, out io.Writer, b backend.Backend) error {
 	}
 	retries := retry.Middleware(retry.Limit(retry.FullJitter(20*time.Millisecond, time.Second), 3))
 
-	// A Counter serves one process. Several processes need a source that they share, such as redis.NewTokens.
+	// A Counter serves one process. Several processes need a source that they share, such as
+	// redis.NewTokens.
 	tokens := fencing.Middleware(fencing.NewCounter(1000))
 
 	for _, part := range []struct {

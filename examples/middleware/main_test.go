@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The output without the times. OWN stands for the token of the backend that the flags choose.
+// wantOutput is the expected output, without the times. OWN stands for the token of the backend
+// that the flags choose.
 const wantOutput = `1. Retry and telemetry, over a backend that has its own tokens
    network: loses the store's first reply
    holder:  writes the report with token OWN

@@ -10,7 +10,8 @@ import (
 	"go.opentelemetry.io/otel/trace"
 )
 
-// printSpans prints a line for each span, with its children indented below it in the order of their start.
+// printSpans prints a line for each span, with its children indented below it in the order of their
+// start.
 func printSpans(out io.Writer, spans []sdktrace.ReadOnlySpan) {
 	slices.SortStableFunc(spans, func(a, b sdktrace.ReadOnlySpan) int { return a.StartTime().Compare(b.StartTime()) })
 

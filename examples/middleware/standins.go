@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// loseFirstReply stands in for a bad network. The store grants the first lock, but its reply is lost.
-// Without the retry layer, that Lock would fail.
+// loseFirstReply stands in for a bad network. The store grants the first lock, but its reply is
+// lost. Without the retry layer, that Lock would fail.
 func loseFirstReply(out io.Writer) backend.Middleware {
 	var lost atomic.Bool
 	return backend.NewLayer(backend.Hooks{
@@ -28,8 +28,8 @@ func loseFirstReply(out io.Writer) backend.Middleware {
 	})
 }
 
-// tokenlessBackend stands in for a backend without tokens, such as Redis with Options.Plain. It keeps its
-// locks in memory, and drops their tokens.
+// tokenlessBackend stands in for a backend without tokens, such as Redis with Options.Plain. It
+// keeps its locks in memory, and drops their tokens.
 type tokenlessBackend struct{ store *memory.Backend }
 
 func newTokenless() backend.Backend { return tokenlessBackend{memory.New(nil)} }

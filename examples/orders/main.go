@@ -16,7 +16,8 @@ import (
 
 func main() { hosts.Main(serve, &mutex.Options{TTL: 2 * time.Second}) }
 
-// accept locks an order, and leaves it to the reader of the message. ErrHeld: it is on its way.
+// accept locks an order, and hands the lock to whichever host receives the message. It returns
+// ErrHeld if the order is already being processed.
 func accept(ctx context.Context, h *hosts.Host, order string) error {
 	return h.Locks.Mutex(order).TryDo(ctx, func(ctx context.Context) error {
 		if next, err := nextOrder(); next != order {
@@ -31,7 +32,8 @@ func accept(ctx context.Context, h *hosts.Host, order string) error {
 	})
 }
 
-// ship does what a message says. ErrLost: another host does, or the message came too late.
+// ship takes over the lock in message, and ships the order. It returns ErrLost if another host has
+// taken the lock over, or if the message came too late.
 func ship(ctx context.Context, h *hosts.Host, message string) error {
 	lock, err := h.Locks.Import(ctx, mutex.Credential(message))
 	if err != nil {

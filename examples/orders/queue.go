@@ -13,7 +13,7 @@ import (
 func shippedFile() string { return filepath.Join(os.TempDir(), "distmutex-shipped.txt") }
 func messageDir() string  { return filepath.Join(os.TempDir(), "distmutex-messages") }
 
-// nextOrder is the first that was not shipped.
+// nextOrder returns the first order that has not been shipped.
 func nextOrder() (string, error) {
 	text, err := os.ReadFile(shippedFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -44,7 +44,8 @@ func sendMessage(order, text string) error {
 	return os.Rename(draft, filepath.Join(messageDir(), order))
 }
 
-// receiveMessages takes all messages out of the queue. Hosts that do so at one time may get the same.
+// receiveMessages takes all messages out of the queue. Hosts that call it at the same time may get
+// the same messages.
 func receiveMessages() (all []string, err error) {
 	files, err := filepath.Glob(filepath.Join(messageDir(), "order-*"))
 	for _, file := range files {

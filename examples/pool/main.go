@@ -13,7 +13,7 @@ import (
 
 func main() { hosts.Main(work, nil) }
 
-// work is what each host does.
+// work runs on each host, and calls the service in a loop.
 func work(ctx context.Context, h *hosts.Host) error {
 	calls := h.Locks.Semaphore("geocoder", 2)
 	for {

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/examples/internal/hosts"
 )
 
-// Three hosts want to call, and two do at a time.
+// Three hosts want to call the service, but only two calls run at a time.
 func TestPoolAllowsTwoCallsAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out bytes.Buffer

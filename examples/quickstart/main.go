@@ -1,13 +1,13 @@
-// Quickstart shows why a lock needs fencing: three workers increment a counter
-// under a lock, one of them stalls past its lease, another takes over, and the
-// late write of the first is refused.
+// Quickstart shows why a lock needs fencing. Three workers increment a counter under a lock. One of
+// them stalls past the end of its lease, another takes over, and the counter refuses the stalled
+// worker's late write.
 //
 //	go run ./examples/quickstart
 //	go run ./examples/quickstart -redis localhost:6379
 //	go run ./examples/quickstart -redis r1:6379,r2:6379,r3:6379,r4:6379,r5:6379
 //
-// Servers of a quorum that have just started count after half a minute, or at
-// once with -new, which says that they have never held a lock.
+// A quorum does not count a server for half a minute after the server has started. The flag -new
+// skips that wait, by promising that the servers have never held a lock.
 package main
 
 import (
@@ -28,9 +28,9 @@ import (
 )
 
 const (
-	leaseTTL   = time.Second           // of a lease
-	stallTime  = 2 * time.Second       // well past it
-	writeDelay = 20 * time.Millisecond // between reading the counter and writing it
+	leaseTTL   = time.Second
+	stallTime  = 2 * time.Second       // well beyond leaseTTL
+	writeDelay = 20 * time.Millisecond // the time between reading the counter and writing it
 )
 
 func main() {
@@ -43,7 +43,7 @@ func main() {
 	}
 }
 
-// run tells the story on the servers, or in memory if there are none.
+// run runs the example on the servers, or in memory if there are none.
 func run(ctx context.Context, out io.Writer, servers string, isNew bool) (err error) {
 	if servers == "" {
 		return runWorkers(ctx, out, memory.New(nil))
@@ -60,13 +60,13 @@ func runWorkers(ctx context.Context, out io.Writer, b backend.Backend) error {
 	var c counter
 	log := &timeline{out: out, begin: time.Now()}
 	ann, err1 := newWorker("ann", true, b, &c, log)
-	bob, err2 := newWorker("bob", false, b, &c, log) // will stall: a paused process renews nothing
+	bob, err2 := newWorker("bob", false, b, &c, log) // bob will stall, so he renews nothing
 	cid, err3 := newWorker("cid", true, b, &c, log)
 	if err := errors.Join(err1, err2, err3); err != nil {
 		return err
 	}
 
-	// All goes well: one after the other.
+	// First the workers take turns, and nothing goes wrong.
 	g, gctx := errgroup.WithContext(ctx)
 	for _, w := range []*worker{ann, bob, cid} {
 		g.Go(func() error { return w.work(gctx, nil) })
@@ -75,7 +75,7 @@ func runWorkers(ctx context.Context, out io.Writer, b backend.Backend) error {
 		return err
 	}
 
-	// Bob stalls while he has the lock, and the others come for it.
+	// Then Bob stalls while he has the lock, and the others ask for it.
 	var others sync.WaitGroup
 	err := bob.work(ctx, func() {
 		for _, w := range []*worker{ann, cid} {

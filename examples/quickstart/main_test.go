@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The story, without the times, and without the names of those who may be any.
+// wantOutput is the expected output, without the times and the workers' names, which vary.
 const wantOutput = `
 token 1 has the lock, reads 0
 token 1 writes 1
@@ -61,8 +61,8 @@ func TestLateWriteIsRefusedOnServers(t *testing.T) {
 	})
 }
 
-// wantLateWriteRefused checks what is the same however fast the machine is: bob's lease ends
-// while he sleeps, others write, and his late write is refused.
+// wantLateWriteRefused checks the part of the output that does not depend on the machine's speed:
+// bob's lease ends while he sleeps, others write, and his late write is refused.
 func wantLateWriteRefused(t *testing.T, out string) {
 	t.Helper()
 	const stalls = `(?s)token (\d+)  bob stalls.*(ann|cid) writes.*token (\d+)  bob wakes up.*token (\d+)  bob writes 4: REFUSED, stale token.*` +
@@ -73,7 +73,6 @@ func wantLateWriteRefused(t *testing.T, out string) {
 	}
 }
 
-// withoutTimesAndNames leaves out times and names.
 func withoutTimesAndNames(out string) string {
 	return "\n" + regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
 }

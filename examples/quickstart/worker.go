@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// counter is what the lock protects: a plain int behind a gate, which refuses
-// whoever comes with a smaller token than the largest it has seen.
+// counter is the resource that the lock protects: a plain int behind a gate. The gate refuses any
+// token that is smaller than the largest it has seen.
 type counter struct {
 	gate fencing.Gate
 	n    int
@@ -50,15 +50,15 @@ func newWorker(name string, renews bool, b backend.Backend, c *counter, log *tim
 	return &worker{name: name, lock: lock, counter: c, log: log}, err
 }
 
-// work increments the counter once. Where the write is refused it starts anew,
-// with another lease, another token and what the counter says by then.
+// work increments the counter once. If the write is refused, it starts again with a new lease, a
+// new token and the counter's current value.
 func (w *worker) work(ctx context.Context, stalls func()) error {
 	for {
 		err := w.increment(ctx, stalls)
 		if !errors.Is(err, fencing.ErrStale) {
 			return err
 		}
-		stalls = nil // once is enough
+		stalls = nil // stall only once
 	}
 }
 
@@ -91,7 +91,7 @@ func (w *worker) increment(ctx context.Context, stalls func()) error {
 		return nil
 	})
 	if done {
-		return nil // the counter took it: that the lease ended since then is no matter
+		return nil // The counter has accepted the write, so it does not matter if the lease has ended since.
 	}
 	return err
 }
@@ -111,7 +111,8 @@ func (t *timeline) add(w *worker, token fencing.Token, format string, args ...an
 	fmt.Fprintf(t.out, "%5d ms  token %d  %s %s\n", at, token, w.name, fmt.Sprintf(format, args...))
 }
 
-// printVerdict is one line: whether every increment counts once, and why.
+// printVerdict prints a summary line. It returns an error unless every increment was counted once
+// and a late write was refused.
 func (t *timeline) printVerdict(want, got int) error {
 	switch {
 	case got != want:

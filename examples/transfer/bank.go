@@ -10,17 +10,17 @@ import (
 	"strings"
 )
 
-// openingBalance is what each account has before its first transfer.
 const openingBalance = 100
 
-// randomTransfer draws the next transfer.
+// randomTransfer picks two accounts and an amount.
 func randomTransfer() (from, to string, amount int) {
 	accounts := []string{"ann", "bob", "cid"}
 	rand.Shuffle(len(accounts), func(i, j int) { accounts[i], accounts[j] = accounts[j], accounts[i] })
 	return accounts[0], accounts[1], 50 + rand.N(50)
 }
 
-// ledgerFile has a line for each transfer. All hosts of this machine share it.
+// ledgerFile returns the path of the ledger, which has a line for each transfer. All hosts of this
+// machine share it.
 func ledgerFile() string { return filepath.Join(os.TempDir(), "distmutex-ledger.txt") }
 
 func balanceOf(account string) (int, error) {

@@ -14,7 +14,7 @@ import (
 
 func main() { hosts.Main(transfer, nil) }
 
-// transfer is what each host does.
+// transfer runs on each host, and tries a random transfer twice a second.
 func transfer(ctx context.Context, h *hosts.Host) error {
 	for range hosts.Every(ctx, 500*time.Millisecond) {
 		from, to, amount := randomTransfer()

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/examples/internal/hosts"
 )
 
-// Nobody pays what another transfer has spent.
+// No transfer spends money that another transfer has already spent.
 func TestNoAccountFallsBelowZero(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
 	synctest.Test(t, func(t *testing.T) {

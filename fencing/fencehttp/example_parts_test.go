@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// The gate is that of the resource; requests that only read need no token.
+// Each resource has its own gate. Requests that only read need no token.
 func ExampleHandler() {
 	var gate fencing.Gate
 	write := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -41,7 +41,7 @@ func ExampleTransport_RoundTrip() {
 	defer server.Close()
 	client := &http.Client{Transport: &fencehttp.Transport{}}
 
-	ctx := fencing.NewContext(context.Background(), 34) // as Mutex.Do makes it
+	ctx := fencing.NewContext(context.Background(), 34) // Mutex.Do creates such a context
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPut, server.URL, nil)
 	resp, err := client.Do(r)
 	if err != nil {
@@ -61,7 +61,7 @@ func ExampleTransport_CloseIdleConnections() {
 	// Output:
 }
 
-// A 412 without our header is of another condition.
+// A 412 without the Fencing-Token header comes from some other precondition.
 func ExampleStale() {
 	stale := &http.Response{StatusCode: http.StatusPreconditionFailed, Header: http.Header{fencehttp.Header: {"34"}}}
 	other := &http.Response{StatusCode: http.StatusPreconditionFailed}

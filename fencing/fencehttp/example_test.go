@@ -34,7 +34,7 @@ func (s *objectStore) handler() http.Handler {
 
 func (s *objectStore) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	text, _ := io.ReadAll(r.Body)
-	s.mu.Lock() // reads do not pass the gate
+	s.mu.Lock() // reads bypass the gate, so the text needs its own mutex
 	defer s.mu.Unlock()
 	if r.Method == http.MethodPut {
 		s.text = text
@@ -62,11 +62,11 @@ func Example() {
 			fmt.Println("somebody else has the lock:", err)
 		}
 	}
-	first := fencing.NewContext(context.Background(), 33) // as Mutex.Do makes them
+	first := fencing.NewContext(context.Background(), 33) // Mutex.Do creates such contexts
 	second := fencing.NewContext(context.Background(), 34)
 	put(first, "draft")
 	put(second, "report")
-	put(first, "final draft") // the first holder wakes up after its lease
+	put(first, "final draft") // the first holder wakes up too late
 	put(context.Background(), "graffiti")
 	// Output:
 	// 200 OK: draft

@@ -69,7 +69,7 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if token < 0 || token > backend.MaxToken {
 		if r.Body != nil {
-			r.Body.Close() // as every RoundTripper must
+			r.Body.Close() // a RoundTripper must always close the body
 		}
 		return nil, invalidHeaderError("is %d, not in 1 to 2^53", token)
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// Whatever header a request comes with, the handler writes for the one spelling
-// of a token that is not stale alone, and the client knows a refusal for what it is.
+// For any header, the handler writes only if the token is in canonical form and not stale. The
+// client recognizes the refusal of a stale token.
 func FuzzHandler(f *testing.F) {
 	for _, s := range []string{"", "5", "4", "6", "05", "5,6", "5\n6", "5 ", "+6", "9007199254740992", "9007199254740993", "-1", "6\x00", "\xff"} {
 		f.Add(s, int64(5))
@@ -61,7 +61,7 @@ func FuzzHandler(f *testing.F) {
 	})
 }
 
-// A transport sends a token so that Parse reads it back, or nothing.
+// Transport either sends a token in a form that Parse reads back, or does not send it.
 func FuzzTransport(f *testing.F) {
 	for _, n := range []int64{0, 1, -1, 1 << 53, 1<<53 + 1, -9223372036854775808, 9223372036854775807} {
 		f.Add(n, "7")

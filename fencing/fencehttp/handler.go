@@ -90,7 +90,7 @@ func (h *handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// bufferBody buffers the body of r, and returns the status of an error or 200.
+// bufferBody reads the body of r into memory. It returns 200, or the HTTP status for the failure.
 func (h *handler) bufferBody(w http.ResponseWriter, r *http.Request) int {
 	if h.maxBody < 0 || r.Body == nil || r.Body == http.NoBody {
 		return http.StatusOK

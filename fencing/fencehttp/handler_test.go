@@ -15,11 +15,11 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// fencedObject is a handler that stores what is put, behind a gate for writes.
+// fencedObject is a handler that stores the body of a PUT. It has a gate for writes.
 type fencedObject struct {
 	gate  fencing.Gate
 	text  string
-	token fencing.Token // as next finds it
+	token fencing.Token // the token in the context of the last write
 	puts  int
 }
 
@@ -112,8 +112,8 @@ func TestHandlerBoundsBodies(t *testing.T) {
 	}
 }
 
-// A holder that stalls while it sends, and wakes up after a later one has
-// written, neither keeps that one out nor gets through.
+// A holder stalls while it sends its body, and wakes up after a later holder has written. It must
+// not block the later holder, and its own write must be refused.
 func TestStalledBodyDoesNotBlockOtherRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := new(fencedObject)
@@ -145,8 +145,8 @@ type truncatedReader struct{}
 
 func (truncatedReader) Read([]byte) (int, error) { return 0, io.ErrUnexpectedEOF }
 
-// Between the check of a token and the end of what next does, no other request
-// for the resource runs; for another resource, they do.
+// From the check of a token until next returns, no other request for the same resource runs.
+// Requests for other resources do run.
 func TestRequestsForOneResourceRunOneAtATime(t *testing.T) {
 	gates := map[string]*fencing.Gate{"A": new(fencing.Gate), "B": new(fencing.Gate)}
 	var inside atomic.Int32
@@ -171,7 +171,7 @@ func TestRequestsForOneResourceRunOneAtATime(t *testing.T) {
 		if resp := serveRequest(h, "B", nil, "7"); resp.StatusCode != 200 {
 			t.Errorf("a request for another resource: status %d, want 200", resp.StatusCode)
 		}
-		time.Sleep(time.Millisecond) // for another to come in, if it could
+		time.Sleep(time.Millisecond) // give another request time to enter, if it can
 		leave <- true
 	}
 	wg.Wait()

@@ -39,7 +39,7 @@ func wantMalformed(t *testing.T, what string, h http.Header) {
 	}
 }
 
-// What is taken is the one spelling of a token, and each token is taken.
+// Parse accepts every valid token in its canonical form, and nothing else.
 func FuzzParse(f *testing.F) {
 	for _, s := range []string{"", "0", "1", "01", "+1", "-1", " 1", "1_0", "9007199254740992", "9007199254740993", "18446744073709551616"} {
 		f.Add(s)

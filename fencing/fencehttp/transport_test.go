@@ -13,12 +13,12 @@ import (
 	"github.com/distmutex/distmutex/fencing/fencehttp"
 )
 
-// roundTripperFunc is an http.RoundTripper.
+// roundTripperFunc adapts a function to the http.RoundTripper interface.
 type roundTripperFunc func(*http.Request) (*http.Response, error)
 
 func (f roundTripperFunc) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// newPutRequest is a PUT whose context has a token, if that is not zero.
+// newPutRequest returns a PUT whose context carries token. Zero means no token.
 func newPutRequest(t *testing.T, url string, token fencing.Token, body io.Reader) *http.Request {
 	t.Helper()
 	r, err := http.NewRequestWithContext(fencing.NewContext(t.Context(), token), http.MethodPut, url, body)
@@ -54,7 +54,8 @@ func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 	}
 }
 
-// A name that was put into the map as it is goes out beside the one that Set writes.
+// A header that was put into the map under a non-canonical name would be sent in addition to the
+// header that Set writes.
 func TestTransportSendsOneTokenHoweverTheHeaderIsWritten(t *testing.T) {
 	r := newPutRequest(t, "http://object.test/a", 34, nil)
 	r.Header["fencing-token"] = []string{"7"}

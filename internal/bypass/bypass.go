@@ -1,5 +1,5 @@
-// Package bypass helps backend.Resolve to find the calls that may miss a layer's code, and to tell a
-// session of those that did harm.
+// Package bypass helps backend.Resolve to find calls that may skip a layer's code, and to tell a
+// session when such a call has done harm.
 package bypass
 
 import (
@@ -8,9 +8,9 @@ import (
 	"reflect"
 )
 
-// Safe marks a struct that has it as its first field: a call that skips the struct misses nothing it
-// needs, and the struct's own calls of the layers below go through a backend.Stack. A type that
-// embeds such a struct does not inherit the declaration, as it would inherit a method.
+// Safe, as the first field of a struct, declares that calls may skip the struct without harm, and
+// that the struct calls the layers below it through a backend.Stack. It is a field and not a
+// method, so a type that embeds such a struct does not inherit the declaration.
 type Safe struct{}
 
 // IsSafe reports whether the type of v declares itself Safe.
@@ -42,19 +42,20 @@ func Inherited[T any](v any) (from any, ok bool) {
 	return nil, ok
 }
 
-// ErrBypassed is in each error that Report gets.
+// ErrBypassed is wrapped by each error that is passed to Report.
 var ErrBypassed = errors.New("the call bypassed a layer")
 
 type reportKey struct{}
 type trustKey struct{}
 
-// Trust returns a context whose calls are not checked, so that the conformance suite sees each fault.
+// Trust returns a context whose calls are not checked, so that the conformance suite sees each
+// fault.
 func Trust(ctx context.Context) context.Context { return context.WithValue(ctx, trustKey{}, true) }
 
 // Trusted reports whether ctx comes from Trust.
 func Trusted(ctx context.Context) bool { return ctx.Value(trustKey{}) != nil }
 
-// WithReport returns a context through which Report reaches f, from below any layers and quorums.
+// WithReport returns a context on which Report calls f, even from below layers and quorums.
 func WithReport(ctx context.Context, f func(key string, err error)) context.Context {
 	return context.WithValue(ctx, reportKey{}, f)
 }

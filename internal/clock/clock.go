@@ -16,12 +16,12 @@ const minSuspension = time.Millisecond
 // compare. Only differences between its readings mean anything.
 type Clock struct {
 	base          time.Time
-	baseUnixNano  int64 // of base
+	baseUnixNano  int64
 	readSuspended func(ahead time.Duration) time.Duration
 
-	mu         sync.Mutex // held to change these
+	mu         sync.Mutex // held while changing the fields below
 	cacheValid atomic.Bool
-	ahead      atomic.Int64 // WallAhead at the last call of read
+	ahead      atomic.Int64 // WallAhead at the last call of readSuspended
 	suspended  atomic.Int64 // the result of that call
 }
 
@@ -29,13 +29,13 @@ type Clock struct {
 func New() *Clock {
 	now := time.Now()
 	c := &Clock{base: now, baseUnixNano: now.UnixNano(), readSuspended: suspendedSinceBoot}
-	c.suspendedFor(0) // before others ask at the same time
+	c.suspendedFor(0) // fill the cache before any concurrent use
 	return c
 }
 
 // Moment is one reading of a Clock.
 type Moment struct {
-	At        time.Duration // by the monotonic clock
+	At        time.Duration // the monotonic time since New
 	Suspended time.Duration // the total time for which the machine has been suspended
 }
 
@@ -54,10 +54,10 @@ func (c *Clock) Now() Moment { return c.Moment(time.Now()) }
 // Elapsed is Now().At, but cheaper.
 func (c *Clock) Elapsed() time.Duration { return time.Since(c.base) }
 
-// Time converts a Moment.At.
+// Time converts a Moment.At to a time.Time.
 func (c *Clock) Time(at time.Duration) time.Time { return c.base.Add(at) }
 
-// Moment converts now, which must be fresh from time.Now.
+// Moment converts now to a Moment. now must be a fresh result of time.Now.
 func (c *Clock) Moment(now time.Time) Moment {
 	return Moment{now.Sub(c.base), c.suspendedFor(c.WallAhead(now))}
 }
@@ -68,8 +68,8 @@ func (c *Clock) WallAhead(now time.Time) time.Duration {
 }
 
 // suspendedFor returns the suspended time, given how far the wall clock is ahead. Reading the boot
-// clock takes several system calls. Only a suspension or a clock step changes the offset between the
-// wall and monotonic clocks, so it is read only then.
+// clock takes several system calls. Only a suspension or a clock step changes the offset between
+// the wall and monotonic clocks, so it is read only then.
 func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
 	if moved := ahead - time.Duration(c.ahead.Load()); !c.cacheValid.Load() || moved.Abs() >= minSuspension {
 		c.mu.Lock()
@@ -81,7 +81,8 @@ func (c *Clock) suspendedFor(ahead time.Duration) time.Duration {
 	return time.Duration(c.suspended.Load())
 }
 
-// Simulate makes every reading ask suspended in place of the system. It is for tests.
+// Simulate makes the clock call suspended on every reading, instead of asking the system. It is for
+// tests.
 func (c *Clock) Simulate(suspended func() time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -17,7 +17,7 @@ func TestSuspensionIsReadOnlyAfterWallClockJump(t *testing.T) {
 		asked              int
 	}{
 		{0, 5, 5, 1},
-		{minSuspension - 1, 7, 5, 1}, // nothing worth noticing
+		{minSuspension - 1, 7, 5, 1}, // the change is too small to count
 		{time.Hour, time.Hour, time.Hour, 2},
 		{time.Hour + minSuspension - 1, 0, time.Hour, 2},
 		{0, time.Hour, time.Hour, 3}, // only the wall clock was set

@@ -11,11 +11,11 @@ const (
 	clockBoottime  = 7
 )
 
-// suspendedSinceBoot returns CLOCK_BOOTTIME − CLOCK_MONOTONIC: the time that the machine
-// has been suspended since it was booted (clock_gettime(2)).
+// suspendedSinceBoot returns CLOCK_BOOTTIME − CLOCK_MONOTONIC: the time that the machine has been
+// suspended since it was booted (clock_gettime(2)).
 //
-// A thread may lose its processor between two readings. So the boot clock is
-// read between two readings of the other, and the try with the closest two counts.
+// A thread may be preempted between two readings. So each try reads the boot clock between two
+// readings of the monotonic clock, and the try in which those two are closest is used.
 func suspendedSinceBoot(time.Duration) time.Duration {
 	var best time.Duration
 	for try, narrow := 0, time.Duration(0); try < 10; try++ {
@@ -32,7 +32,7 @@ func suspendedSinceBoot(time.Duration) time.Duration {
 	return best
 }
 
-// kernelClock reads a clock of the kernel. It can't fail for these two.
+// kernelClock reads a clock of the kernel. The call can't fail for clockMonotonic or clockBoottime.
 func kernelClock(id uintptr) time.Duration {
 	var t syscall.Timespec
 	syscall.RawSyscall(syscall.SYS_CLOCK_GETTIME, id, uintptr(unsafe.Pointer(&t)), 0)

@@ -10,8 +10,8 @@ import (
 // Errors returns an error that matches all that err matches, except the targets.
 func Errors(err error, targets ...error) error { return &maskedError{err, targets} }
 
-// Context keeps the time-out of a library or a backend from being taken for the end of the caller's
-// context. It returns any other error unchanged.
+// Context masks context errors in err, so that the time-out of a library or a backend is not
+// mistaken for the end of the caller's context. It returns any other error unchanged.
 func Context(err error) error {
 	if !IsContext(err) {
 		return err

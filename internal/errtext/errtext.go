@@ -1,5 +1,6 @@
-// Package errtext shortens the text of a cause, for an error that names the key or the server
-// itself. It works on texts, since any layer may have wrapped the cause with fmt.Errorf.
+// Package errtext removes keys and addresses from the text of a cause, for an outer error that
+// already names the key or the server. It works on texts, since any layer may have wrapped the
+// cause with fmt.Errorf.
 package errtext
 
 import (
@@ -18,7 +19,8 @@ var (
 	socketPrefix = regexp.MustCompile(`\b((?:dial|read|write) (?:tcp[46]?|unix)) (?:\S*->)?(\S+): `)
 )
 
-// WithoutKey removes the verb and the key from each error about key in text. The node stays.
+// WithoutKey removes the verb and the key from each message in text that is about key. It keeps the
+// node's name.
 func WithoutKey(text, key string) string {
 	quoted := strconv.Quote(key)
 	if !strings.Contains(text, quoted) {
@@ -32,7 +34,7 @@ func WithoutKey(text, key string) string {
 	})
 }
 
-// WithoutAddress removes address from each error in text of a connection to it, or of its identification.
+// WithoutAddress removes address from the connection errors and the "identify" errors in text.
 func WithoutAddress(text, address string) string {
 	if !strings.Contains(text, address) {
 		return text
@@ -46,10 +48,10 @@ func WithoutAddress(text, address string) string {
 	})
 }
 
-// WithoutAddresses removes the addresses from each error in text of any connection.
+// WithoutAddresses removes all addresses from the connection errors in text.
 func WithoutAddresses(text string) string { return socketPrefix.ReplaceAllString(text, "$1: ") }
 
-// Round drops the digits of a measured time that tell a reader nothing.
+// Round rounds a measured duration to a precision that suits an error message.
 func Round(d time.Duration) time.Duration {
 	switch {
 	case d < time.Second:

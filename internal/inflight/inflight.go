@@ -26,8 +26,8 @@ func (c *Counter) Begin() bool {
 	return !c.closed.Load()
 }
 
-// Join is Begin, but also succeeds after Close while other work is running. It is for work that
-// cleans up after that.
+// Join is like Begin, but also succeeds after Close while other work is running. It is for work
+// that cleans up after the running work.
 func (c *Counter) Join() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Of returns the nth duration below most for owner. The same arguments give the same result. It
-// returns zero if most is not positive.
+// Of returns owner's nth random duration below limit. The same arguments give the same result. It
+// returns zero if limit is not positive.
 func Of(owner string, n int, limit time.Duration) time.Duration {
 	if limit <= 0 {
 		return 0

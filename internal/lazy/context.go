@@ -14,11 +14,11 @@ import (
 // that it has ended. If it has ended for several reasons by then, Err returns any one of them.
 type Context struct {
 	parent   context.Context
-	deadline time.Time // zero: only the parent's
+	deadline time.Time // zero if only the parent's deadline applies
 
 	mu       sync.Mutex
-	cause    error           // of the first Cancel
-	ordinary context.Context // nil: it was not needed yet
+	cause    error           // set by the first Cancel
+	ordinary context.Context // nil until it is needed
 	cancel   context.CancelCauseFunc
 }
 
@@ -30,7 +30,8 @@ func WithDeadline(parent context.Context, deadline time.Time) *Context {
 	return &Context{parent: parent, deadline: deadline}
 }
 
-// Is reports whether ctx is a Context that has not become an ordinary context yet, or only adds values to one.
+// Is reports whether ctx is a Context that has not become an ordinary context yet, or only adds
+// values to one.
 func Is(ctx context.Context) bool {
 	c, ok := withoutValues(ctx).(*Context)
 	if !ok {
@@ -87,7 +88,7 @@ func (c *Context) Value(key any) any {
 // String keeps loggers and mocks that print a context from reading its fields without the mutex.
 func (c *Context) String() string { return "lazy.Context" }
 
-// ordinaryLocked returns the ordinary context. c.mu is held.
+// ordinaryLocked returns the ordinary context, and creates it if necessary. c.mu must be held.
 func (c *Context) ordinaryLocked() context.Context {
 	if c.ordinary != nil {
 		return c.ordinary

@@ -11,7 +11,7 @@ import (
 
 var errCause = errors.New("why")
 
-// It ends as an ordinary context does, whether or not somebody waited for that.
+// A Context ends as an ordinary context does, whether or not somebody waited for that.
 func TestContextEndsLikeAnOrdinaryContext(t *testing.T) {
 	for name, tc := range map[string]struct {
 		end        func(c *Context, parent context.CancelCauseFunc)

@@ -5,7 +5,8 @@ import "context"
 // valuesOnly is a context that only adds values to its parent.
 type valuesOnly interface{ EndsWith() context.Context }
 
-// withoutValues returns the context with which ctx ends, as far as its type shows that.
+// withoutValues strips all valuesOnly wrappers from ctx, and returns the context that decides when
+// ctx ends.
 func withoutValues(ctx context.Context) context.Context {
 	for {
 		child, ok := ctx.(valuesOnly)
@@ -16,8 +17,9 @@ func withoutValues(ctx context.Context) context.Context {
 	}
 }
 
-// Keep returns a context like child that is lazy if parent is. child must be parent with more values, and nothing
-// else. Without Keep, context.WithValue hides that a context is lazy, which costs some speed.
+// Keep returns a context like child that is lazy if parent is. child must be parent with more
+// values, and nothing else. Without Keep, context.WithValue hides that a context is lazy, which
+// costs some speed.
 func Keep(parent, child context.Context) context.Context {
 	if !Is(parent) || child == parent {
 		return child

@@ -162,7 +162,7 @@ func TestWindowClosesOnlyWhereThatHelpsRenewals(t *testing.T) {
 		connections int
 		roundTrip   time.Duration
 		renews      bool
-		least, most int64 // in flight
+		least, most int64 // bounds on the requests in flight
 	}{
 		{"narrow", 1, 10 * time.Millisecond, true, minClosedSize, minOpenSize / 2},
 		{"narrow, without holders", 1, 10 * time.Millisecond, false, minOpenSize, minOpenSize},
@@ -233,8 +233,8 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 	}
 }
 
-// measureMissedPercent sends requests at a constant rate to a store that serves any number at once. It returns the
-// percentage of those in its second half that have missed their deadline.
+// measureMissedPercent sends requests at a constant rate to a store that serves any number at once.
+// It returns the percentage of requests in the second half of the run that missed their deadline.
 func measureMissedPercent(rate int, length, deadline time.Duration, roundTrip func() time.Duration) int {
 	l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
 	request := func(takes time.Duration) bool {

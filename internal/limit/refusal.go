@@ -11,10 +11,11 @@ import (
 // ErrBusy is the cause of the error of a request that has not got its turn.
 var ErrBusy = errors.New("not sent, since earlier requests are still waiting for the store")
 
-// errStoreBehind is ErrBusy while the store answers.
+// errStoreBehind is the form of ErrBusy for a store that is still answering.
 const errStoreBehind = busyError("not sent, since the store is behind with the requests of this process")
 
-// ErrWindowFull is ErrBusy while the store answers, from a limiter that a Setting can widen.
+// ErrWindowFull is the form of ErrBusy for a store that is still answering, if a Setting can widen
+// the limiter's window.
 var ErrWindowFull = fmt.Errorf("%w (see mutex.Options.MaxInFlight)", errStoreBehind)
 
 // busyError is ErrBusy with a text that says what was observed.
@@ -30,7 +31,7 @@ func (l *Limiter) Refusal() error {
 	defer l.mu.Unlock()
 	silence := l.silenceLocked()
 	switch {
-	case l.limitsConnections() && l.lastAnswer.IsZero(): // its user may never call Answered
+	case l.limitsConnections() && l.lastAnswer.IsZero(): // such a limiter's user may never call Answered
 		return ErrBusy
 	case silence > MaxPeriod:
 		return busyError(fmt.Sprintf("not sent, since earlier requests have had no answer for %v", errtext.Round(silence)))

@@ -6,13 +6,14 @@ import (
 	"sync"
 )
 
-// Setting is a window that the user of a session has chosen. It replaces the window of each adaptive
-// limiter that the session's requests pass. A nil Setting replaces nothing.
+// Setting is a window that the user of a session has chosen. It replaces the window of each
+// adaptive limiter that the session's requests pass. A nil Setting replaces nothing.
 type Setting struct {
 	window int
 
-	// Each node of a quorum needs its own window, or a silent node would take the slots of the others.
-	replacements sync.Map // of *Limiter, by the *Limiter that it replaces
+	// Each node of a quorum needs its own window, or a silent node would take the slots of the
+	// others.
+	replacements sync.Map // maps each adaptive *Limiter to the *Limiter that replaces it
 }
 
 // NewSetting interprets mutex.Options.MaxInFlight.
@@ -26,7 +27,8 @@ func NewSetting(maxInFlight int) *Setting {
 	return &Setting{window: maxInFlight}
 }
 
-// Apply returns the limiter to use in place of adaptive. It differs only in that its window never changes.
+// Apply returns the limiter to use in place of adaptive. It differs only in that its window never
+// changes.
 func (s *Setting) Apply(adaptive *Limiter) *Limiter {
 	if s == nil {
 		return adaptive

@@ -4,24 +4,35 @@ import "slices"
 
 // The sizes of an adaptive window. doc/dev/parts/limiter.md has the reasons.
 const (
-	minOpenSize      = 128 // the least size while it is open
-	minClosedSize    = 8   // the least size while it is closed
-	trialSize        = 4   // the size while it is on trial, which even a small store serves at once
-	openGrowthFactor = 2   // an open window has room for this many times the recent answers
+	minOpenSize   = 128
+	minClosedSize = 8
+
+	// trialSize is so small that even a small store serves that many requests at once.
+	trialSize = 4
+
+	openGrowthFactor = 2 // an open window has room for this many times the recent answers
 )
 
-// openRenewalSlots is the least room for renewals while the window is open. It is also the most that are sent to a
-// store that does not answer.
+// openRenewalSlots is the least room for renewals while the window is open. It is also the most
+// that are sent to a store that does not answer.
 const openRenewalSlots = 2 * minOpenSize
 
 // The times of an adaptive window, in periods.
 const (
-	latePeriods   = 2  // a renewal is late, or the store is silent; a slow store gets an allowance on top
-	maxStoreDelay = 3  // bounds that allowance, so that a late renewal still has time for another try
-	calmPeriods   = 32 // a closed window at which no request has had to wait opens
+	// latePeriods is how long it takes until a renewal counts as late, or the store as silent. A
+	// slow store gets an allowance on top.
+	latePeriods = 2
+
+	// maxStoreDelay caps window.storeDelay, and so the allowance. A late renewal then still has
+	// time for another try.
+	maxStoreDelay = 3
+
+	// calmPeriods is how long no request must have waited before a closed window opens.
+	calmPeriods = 32
 )
 
-// maxCohortSize bounds the requests of a cohort. Within one, no request overtakes another.
+// maxCohortSize limits the requests in a cohort. Requests of the same cohort never count as
+// overtaking each other.
 const maxCohortSize = 16
 
 // classCounts has a number of requests for each class.
@@ -34,46 +45,65 @@ func (c *classCounts) total() (n int) {
 	return n
 }
 
-// cohort is some requests in flight that were sent one after another, in one period.
+// cohort is a group of requests in flight that were sent one after another, in one period.
 type cohort struct {
 	period   int
 	requests classCounts
-	crowded  bool // they were sent with more in flight than a closed window allows
-	isProbe  bool // they were sent on trial, when the earlier requests had ended or stopped counting
-	dropped  bool // they no longer count
+
+	// crowded is set if the requests were sent with more in flight than a closed window allows.
+	crowded bool
+
+	// isProbe is set if the requests were sent during a trial, after the earlier requests had ended
+	// or stopped counting.
+	isProbe bool
+
+	dropped bool // the requests no longer count against the window
 }
 
 // windowState says how wide a window is.
 type windowState uint8
 
 const (
-	stateOpen    windowState = iota // the usual state
-	stateOnTrial                    // a renewal was late, so only a few requests are sent, to see whether those are quick
-	stateClosed                     // the trial has not shown that the store is slow by itself, so our requests caused the delay
+	stateOpen windowState = iota // the usual state
+
+	// stateOnTrial follows a late renewal. Only a few requests are sent, to see whether the store
+	// answers them quickly.
+	stateOnTrial
+
+	// stateClosed keeps the window narrow. The trial has not shown that the store itself is slow,
+	// so our requests caused the delay.
+	stateClosed
 )
 
-// window decides how many requests an adaptive limiter sends, and which of those in flight count. It reads no
-// clock, locks nothing and sends nothing.
+// window decides how many requests an adaptive limiter sends, and which requests in flight count
+// against that number. It reads no clock, locks nothing and sends nothing.
 //
-// It is open as a rule. It closes when a renewal is late behind other requests, and opens again if requests
-// are slow without those too, or when it has held none back for a while. It remembers such slowness, so that
-// the same delay does not close it again.
+// The window is usually open. It closes, which means that it narrows, when a renewal is late behind
+// other requests. It opens again if requests are slow even without a backlog, or when no request
+// has had to wait for a while. It remembers that the store is slow, so that the same delay does not
+// close it again.
 type window struct {
-	period  int         // the number of the current one
-	cohorts []*cohort   // that count, oldest first
-	counted classCounts // the sum of those
+	period  int         // the number of the current period
+	cohorts []*cohort   // the cohorts that count against the window, oldest first
+	counted classCounts // the sum of the requests in cohorts
 
-	recentAnswers    int  // the answers so far, halved after each period, or less often on a slow store
-	lastAnswerPeriod int  // the period of the last answer
-	silent           bool // requests have stopped counting for lack of any answer, and none has come since
+	// recentAnswers counts the answers. It is halved after each period, or less often on a slow
+	// store.
+	recentAnswers int
+
+	lastAnswerPeriod int
+
+	// silent is set when requests stop counting because the store answers nothing. The next answer
+	// clears it.
+	silent bool
 
 	state          windowState
 	lastBusyPeriod int // the last period in which a renewal was late, or the window held a request back
 	storeDelay     int // the whole periods that the store takes without a backlog; usually zero
 }
 
-// size returns the usual size of the window. Answers widen it, however long they took, so that it does not cap the
-// throughput of a store that has room.
+// size returns the usual size of the window. Answers widen it, however long they took, so that it
+// does not cap the throughput of a store that has room.
 func (w *window) size() int {
 	switch w.state {
 	case stateOnTrial:
@@ -84,26 +114,27 @@ func (w *window) size() int {
 	return max(minOpenSize, openGrowthFactor*w.recentAnswers)
 }
 
-// sizeFor returns the number of requests that may count when one of class c is sent.
+// sizeFor returns the size of the window that applies to a request of class c.
 func (w *window) sizeFor(c Class) int {
 	switch {
 	case c == Withdrawal:
-		return w.size() / 2 // nobody waits for them, and they come in thousands
+		return w.size() / 2 // nobody waits for withdrawals, and they come in thousands
 	case c == Renewal && w.state == stateOpen:
 		return max(w.size(), openRenewalSlots)
 	}
 	return w.size()
 }
 
-// hasEnoughPolls reports whether further polls would only lengthen the backlog of an overloaded store. Half of a
-// closed window keeps the store busy, and a free lock then takes half as long as behind a full window. A few polls
-// are always allowed, so that other requests can't starve them.
+// hasEnoughPolls reports whether further polls would only lengthen the backlog of an overloaded
+// store. Half of a closed window keeps the store busy, and a free lock then takes half as long as
+// behind a full window. A few polls are always allowed, so that other requests can't starve them.
 func (w *window) hasEnoughPolls() bool {
 	isHalfFull := w.counted.total() >= max(w.size(), minOpenSize)/2
 	return w.state == stateClosed && isHalfFull && w.counted[Poll] >= minClosedSize
 }
 
-// add counts a request that is sent now. With it, inFlight requests are in flight.
+// add counts a request that is sent now. inFlight is the number of requests in flight, including
+// this request.
 func (w *window) add(c Class, inFlight int) *cohort {
 	crowded := inFlight > 2*minClosedSize // renewals have a window of their own
 	newest := w.cohortWithRoom(crowded)
@@ -134,12 +165,15 @@ func (w *window) remove(c Class, from *cohort) {
 	}
 }
 
-// noteAnswer notes that the store has answered a request of the cohort, which may end a trial. The requests of
-// earlier cohorts were overtaken, so they are in no queue that would delay a renewal. They hang, or their keys are slow.
+// noteAnswer notes that the store has answered a request of the cohort, which may end a trial. The
+// requests of earlier cohorts were overtaken, so they are in no queue that would delay a renewal.
+// They hang, or their keys are slow.
 func (w *window) noteAnswer(c Class, of *cohort) {
 	took := w.wholePeriodsSince(of.period)
 	if c == Renewal {
-		w.storeDelay = min(w.storeDelay, w.period-of.period) // rounded up, so that one lucky answer does not end it
+		// The renewal's time is rounded up here, so that one lucky answer does not reset
+		// storeDelay.
+		w.storeDelay = min(w.storeDelay, w.period-of.period)
 		// While the store answered nothing, the renewal was not waiting for the requests before it.
 		w.noteStoreDelay(min(took, w.wholePeriodsSince(w.lastAnswerPeriod)))
 	}
@@ -149,7 +183,9 @@ func (w *window) noteAnswer(c Class, of *cohort) {
 		w.noteStoreDelay(took)
 	case of.isProbe && w.state == stateOnTrial:
 		w.state = stateClosed
-		w.recentAnswers = 0 // the answers to the backlog must not bring it back
+		// Forget the answers to the backlog, or they would widen the window and bring the backlog
+		// back.
+		w.recentAnswers = 0
 	}
 
 	w.recentAnswers++
@@ -160,13 +196,14 @@ func (w *window) noteAnswer(c Class, of *cohort) {
 	}
 }
 
-// noteStoreDelay notes that a request has taken so many whole periods without waiting for others.
+// noteStoreDelay records that a request took the given number of whole periods, although it did not
+// wait behind other requests.
 func (w *window) noteStoreDelay(periods int) {
 	w.storeDelay = min(max(w.storeDelay, periods), maxStoreDelay)
 }
 
-// allowance returns the periods by which a slow store stretches the times of an open window. It is generous,
-// since storeDelay is rounded down and answers vary.
+// allowance returns the periods by which a slow store stretches the times of an open window. It is
+// generous, since storeDelay is rounded down and answers vary.
 func (w *window) allowance() int {
 	if w.state != stateOpen {
 		return 0
@@ -174,8 +211,8 @@ func (w *window) allowance() int {
 	return 2 * w.storeDelay
 }
 
-// noteFailedRenewal notes that a renewal of the cohort has ended without an answer. If it has run out of time, as
-// at a quorum's NodeTimeout, the store's own delay is no excuse for the next one.
+// noteFailedRenewal records that a renewal of the cohort has ended without an answer. If it ran out
+// of time, as at a quorum's NodeTimeout, the next renewal gets no allowance for a slow store.
 func (w *window) noteFailedRenewal(of *cohort) {
 	if w.wholePeriodsSince(of.period) >= latePeriods {
 		w.storeDelay = 0
@@ -202,8 +239,9 @@ func (w *window) endPeriod(holdsBack bool) {
 		w.lastBusyPeriod = w.period
 	}
 
-	// A store that is only behind keeps answering. But one silent shard can fill the window, and then
-	// nothing would be sent that could overtake its requests.
+	// If the store is silent, stop counting late requests. A store that is only behind keeps
+	// answering. But one silent shard can fill the window, and then nothing would be sent that
+	// could overtake its requests.
 	if w.isLate(w.lastAnswerPeriod) {
 		for len(w.cohorts) > 0 && w.isLate(w.cohorts[0].period) {
 			w.silent = w.silent || w.cohorts[0].requests.total() > 0
@@ -225,23 +263,27 @@ func (w *window) endPeriod(holdsBack bool) {
 	}
 }
 
-// wholePeriodsSince returns the number of periods that lie between the given one and the current one.
+// wholePeriodsSince returns the number of periods that lie between the given one and the current
+// one.
 func (w *window) wholePeriodsSince(period int) int { return max(w.period-period-1, 0) }
 
-// keepsAnswering reports whether the store has answered in the last period, as one that works off a backlog does.
+// keepsAnswering reports whether the store has answered in the last period, as one that works off a
+// backlog does.
 func (w *window) keepsAnswering() bool { return w.wholePeriodsSince(w.lastAnswerPeriod) == 0 }
 
-// isLate reports whether an answer is overdue that has been awaited since the given period.
+// isLate reports whether a request that has waited since the given period is overdue.
 func (w *window) isLate(since int) bool {
 	return w.wholePeriodsSince(since) >= latePeriods+w.allowance()
 }
 
-// hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the cause.
+// hasLateRenewal reports whether a renewal of the cohort is late, and our other requests may be the
+// cause.
 func (w *window) hasLateRenewal(c *cohort) bool {
 	return c.crowded && c.requests[Renewal] > 0 && w.isLate(c.period)
 }
 
-// isSlowWithoutCrowd reports whether a request of the cohort has taken a whole period, with few others in its way.
+// isSlowWithoutCrowd reports whether a request of the cohort has taken a whole period, with few
+// others in its way.
 func (w *window) isSlowWithoutCrowd(c *cohort) bool {
 	return !c.crowded && c.requests.total() > 0 && w.wholePeriodsSince(c.period) > 0
 }

@@ -2,7 +2,8 @@ package limit
 
 import "testing"
 
-// sendRequests adds n requests to a window that has no others in flight, and returns the cohort of each.
+// sendRequests adds n requests to a window that has no others in flight, and returns the cohort of
+// each.
 func sendRequests(w *window, c Class, n int) (cohorts []*cohort) {
 	for range n {
 		cohorts = append(cohorts, w.add(c, w.counted.total()+1))
@@ -22,9 +23,9 @@ func answerRequest(w *window, c Class, of *cohort) {
 	w.remove(c, of)
 }
 
-// renewBehindBacklog sends a renewal after many other requests, of which the store answers one in each period.
-// It returns the number of periods after which the window is on trial, or zero if it stays open for long.
-// Then it ends all requests.
+// renewBehindBacklog sends a renewal after many other requests, of which the store answers one in
+// each period. It returns the number of periods after which the window is on trial, or zero if it
+// stays open for long. Then it ends all requests.
 func renewBehindBacklog(w *window) (periods int) {
 	backlog := sendRequests(w, Ordinary, minOpenSize)
 	renewal := sendRequests(w, Renewal, 1)[0]
@@ -139,7 +140,8 @@ func TestWindowRemembersThatTheStoreIsSlow(t *testing.T) {
 	}
 }
 
-// Requests that hang keep a crowd in flight, so no request can show that the store is slow by itself.
+// Hanging requests keep the number in flight high, so no request can show that the store itself is
+// slow. The trial must still end.
 func TestTrialEndsBesideRequestsThatHang(t *testing.T) {
 	w := newWindowOnTrial(t)
 	answerRequest(w, Ordinary, w.add(Ordinary, minOpenSize))

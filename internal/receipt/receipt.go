@@ -1,9 +1,9 @@
 // Package receipt tells the caller of a Release that the lease was gone before the call.
 //
-// Release itself returns nil for a free key, since a call that is repeated has to get the same answer
-// as the first. A backend can't tell the two apart, and neither can its caller, since any layer may
-// repeat calls. A receipt travels in the context, so it passes those layers and sees every call that
-// arrives. If a layer drops it or a backend does not know it, no loss is reported.
+// Release itself returns nil for a free key, since a call that is repeated has to get the same
+// answer as the first. A backend can't tell the two apart, and neither can its caller, since any
+// layer may repeat calls. A receipt travels in the context, so it passes those layers and sees
+// every call that arrives. If a layer drops it or a backend does not know it, no loss is reported.
 //
 // Backends use backend.Receipt. Released modules import this package, so its names have to stay.
 package receipt
@@ -40,8 +40,8 @@ func (r *Receipt) EndsWith() context.Context { return r.Context }
 // String keeps loggers and mocks that print a context from reading its fields.
 func (r *Receipt) String() string { return "receipt.Receipt" }
 
-// Gone reports whether a backend was called exactly once, and found the lease gone. That is a loss if
-// the lease was granted, and no earlier Release can have freed it.
+// Gone reports whether a backend was called exactly once, and found the lease gone. That is a loss
+// if the lease was granted, and no earlier Release can have freed it.
 func (r *Receipt) Gone() bool { return r.gone.Load() && r.calls.Load() == 1 }
 
 // Begin counts a call of Release. A backend calls it before it sends anything. The result is nil

@@ -9,7 +9,7 @@ import (
 
 func TestOnlyASingleCallProvesALoss(t *testing.T) {
 	for name, c := range map[string]struct {
-		foundGone []bool // by each call
+		foundGone []bool // what each call finds
 		want      bool
 	}{
 		"no call":                      {nil, false},

@@ -1,4 +1,4 @@
-// Package redisclient finds the client of go-redis below the one that a program passes to us.
+// Package redisclient finds the go-redis client inside the wrapper that a program passes to us.
 package redisclient
 
 import (
@@ -12,11 +12,11 @@ import (
 // maxDepth ends the search in a wrapper that embeds itself.
 const maxDepth = 16
 
-// Below returns the *Client, *ClusterClient, *Ring or *AutoPipeliner of go-redis that client is, or that it
-// embeds at any depth. It returns nil if there is none, or more than one.
+// Below returns the *Client, *ClusterClient, *Ring or *AutoPipeliner of go-redis that client is, or
+// that it embeds at any depth. It returns nil if there is none, or more than one.
 //
-// It calls no method of client, since a mock may not expect that. A wrapper can override any method and
-// send elsewhere, so the result must never decide who holds a lock.
+// It calls no method of client, since a mock may not expect that. A wrapper can override any method
+// and send elsewhere, so the result must never decide who holds a lock.
 func Below(client goredis.Scripter) goredis.UniversalClient {
 	v := reflect.ValueOf(client)
 	for range maxDepth {
@@ -38,14 +38,16 @@ func Below(client goredis.Scripter) goredis.UniversalClient {
 	return nil
 }
 
-// asGoRedisClient returns nil unless v is a client that go-redis has made. A mock may embed a nil or zero one.
+// asGoRedisClient returns nil unless v is a client that go-redis has made. A mock may embed a nil
+// or zero one.
 func asGoRedisClient(v reflect.Value) goredis.UniversalClient {
 	if v.Kind() != reflect.Pointer || v.IsNil() || !v.CanInterface() {
 		return nil
 	}
 	switch c := v.Interface().(type) {
 	case *goredis.Client, *goredis.ClusterClient, *goredis.Ring, *goredis.AutoPipeliner:
-		if !v.Elem().Field(0).IsZero() { // only one field, since others change while the client is in use
+		// Read only one field, since others change while the client is in use.
+		if !v.Elem().Field(0).IsZero() {
 			return c.(goredis.UniversalClient)
 		}
 	}
@@ -67,8 +69,9 @@ func embeddedClient(wrapper reflect.Value) (found reflect.Value) {
 	return found
 }
 
-// Address returns the Options.Addr of the *Client below an AutoPipeliner, or false if a cluster is below it.
-// It sends nothing: a *Client begins a transaction without keys locally, and a cluster refuses one.
+// Address returns the Options.Addr of the *Client below an AutoPipeliner, or false if a cluster is
+// below it. It sends nothing: a *Client begins a transaction without keys locally, and a cluster
+// refuses one.
 func Address(piped *goredis.AutoPipeliner) (addr string, single bool) {
 	_ = piped.Watch(context.Background(), func(tx *goredis.Tx) error {
 		addr, _, _ = strings.Cut(strings.TrimPrefix(tx.String(), "Redis<"), " db:")

@@ -13,7 +13,8 @@ type interfaceWrapper struct{ goredis.UniversalClient }
 
 type pointerWrapper struct{ *goredis.Client }
 
-// twoClients sends scripts through its first field, and might send anything else through the second.
+// twoClients sends scripts through its first field, and might send anything else through the
+// second.
 type twoClients struct {
 	goredis.Scripter
 	pointerWrapper

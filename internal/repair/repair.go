@@ -1,11 +1,11 @@
 // Package repair lets a backend ask a session to repeat a Park, or to end it.
 //
-// One server keeps a park by itself, so the session forgets it. A node of a quorum may restart without
-// its data, and gets the park again only from another call. The request travels in the context, so
-// it passes every layer, also one that hides what it wraps.
+// One server keeps a park by itself, so the session forgets it. A node of a quorum may restart
+// without its data, and gets the park again only from another call. The request travels in the
+// context, so it passes every layer, also one that hides what it wraps.
 //
-// Backends use backend.RepeatPark and ReleaseAfterPark. Released modules import this package, so its names
-// have to stay.
+// Backends use backend.RepeatPark and ReleaseAfterPark. Released modules import this package, so
+// its names have to stay.
 package repair
 
 import (
@@ -27,14 +27,15 @@ func (r *Request) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, contextKey{}, r)
 }
 
-// After returns the shortest time that was asked for, or zero if no repetition was.
+// After returns the shortest delay that was passed to Ask, or zero if Ask was not called.
 func (r *Request) After() time.Duration { return time.Duration(r.after.Load()) }
 
 // Release reports whether ReleaseOnTime was called.
 func (r *Request) Release() bool { return r.release.Load() }
 
-// ReleaseOnTime asks the caller of a Park to release the lease when its MinHold ends, since the park
-// may end late. Like Ask, it may be called concurrently, and does nothing if the caller is not a session.
+// ReleaseOnTime asks the caller of a Park to release the lease when its MinHold ends, since the
+// park may end late. Like Ask, it may be called concurrently, and does nothing if the caller is not
+// a session.
 func ReleaseOnTime(ctx context.Context) {
 	if r, ok := ctx.Value(contextKey{}).(*Request); ok {
 		r.release.Store(true)

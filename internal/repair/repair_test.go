@@ -9,7 +9,7 @@ import (
 
 func TestShortestRequestCounts(t *testing.T) {
 	var r repair.Request
-	repair.Ask(t.Context(), time.Millisecond) // reaches nobody
+	repair.Ask(t.Context(), time.Millisecond) // this context has no Request
 	if got := r.After(); got != 0 {
 		t.Errorf("nothing was asked for, but After is %v", got)
 	}

@@ -21,7 +21,7 @@ func For(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Later returns d, or the shortest time if d has passed. Give it to a timer that may be due at once:
-// in a bubble of testing/synctest, Go 1.26 runs such timers on their callers' threads with one
-// context of the race detector, which crashes when two meet (golang/go#78156).
+// Later returns d, or one nanosecond if d is not positive. Use it for a timer that may be due at
+// once. In a testing/synctest bubble, Go 1.26 runs such timers on their callers' threads with a
+// shared race detector context, and crashes when two run at the same time (golang/go#78156).
 func Later(d time.Duration) time.Duration { return max(d, 1) }

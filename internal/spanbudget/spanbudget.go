@@ -1,8 +1,9 @@
-// Package spanbudget limits the spans of one call of the program, however many keys, attempts and nodes it has.
-// Without a limit, they push the program's own spans out of the exporter's queue.
+// Package spanbudget limits the spans of one call of the program, however many keys, attempts and
+// nodes it has. Without a limit, they push the program's own spans out of the exporter's queue.
 //
-// Package mutex knows which work belongs to one call, and gives that work a context with one Budget. Code
-// that puts a part of the work off keeps the Budget with that part. Package telemetry spends the Budget.
+// Package mutex knows which work belongs to one call, and gives that work a context with one
+// Budget. Code that puts a part of the work off keeps the Budget with that part. Package telemetry
+// spends the Budget.
 package spanbudget
 
 import (
@@ -10,10 +11,12 @@ import (
 	"sync/atomic"
 )
 
-// The limits of one Budget. Package telemetry documents them, and promises fewer than 400 spans for a call.
+// The limits of one Budget. Package telemetry documents them, and promises fewer than 400 spans for
+// a call.
 //
-// A Lock has two spans for each key, and so makes at most 2*MaxKeys + MaxCalls + MaxWaits + MaxFailures = 216.
-// An Unlock makes at most MaxKeys + MaxCalls + MaxFailures = 168. A Do is both, so the sum has to keep the promise.
+// A Lock has two spans for each key, and so makes at most 2*MaxKeys + MaxCalls + MaxWaits +
+// MaxFailures = 216. An Unlock makes at most MaxKeys + MaxCalls + MaxFailures = 168. A Do is both,
+// so the sum has to keep the promise.
 const (
 	MaxKeys     = 32  // keys or slots that have spans of their own
 	MaxCalls    = 128 // calls of the backend and of a quorum's nodes
@@ -21,8 +24,8 @@ const (
 	MaxFailures = 8   // further keys that have failed
 )
 
-// Budget counts what has got spans. Each method takes one of its kind, and reports whether one was left.
-// The methods may be called concurrently.
+// Budget counts the spans of one call. Each Take method uses up one unit of its kind, and reports
+// whether a unit was left. The methods may be called concurrently.
 type Budget struct {
 	empty                        bool
 	keys, calls, waits, failures atomic.Int64
@@ -44,8 +47,8 @@ func From(ctx context.Context) *Budget {
 	return b
 }
 
-// With returns a context with b in place of any Budget that ctx has. If b is nil, the context has none.
-// With allocates nothing if nothing changes.
+// With returns a context with b in place of any Budget that ctx has. If b is nil, the context has
+// none. With allocates nothing if nothing changes.
 func With(ctx context.Context, b *Budget) context.Context {
 	if From(ctx) == b {
 		return ctx
@@ -62,7 +65,8 @@ func Of(ctx context.Context) (context.Context, *Budget) {
 	return With(ctx, b), b
 }
 
-// Share returns a context under which all work has one Budget. That is the Budget of ctx, if it has one.
+// Share returns a context under which all work has one Budget. That is the Budget of ctx, if it has
+// one.
 func Share(ctx context.Context) context.Context {
 	ctx, _ = Of(ctx)
 	return ctx

@@ -31,11 +31,11 @@ type Subscriber struct {
 	ctx             context.Context
 	cancel          context.CancelFunc
 	subscribeNeeded chan struct{} // has an element if there are channels to subscribe to
-	failureLogged   atomic.Bool   // the log says that subscribing fails
+	failureLogged   atomic.Bool   // the current failure to subscribe has been logged
 
 	mu        sync.Mutex
 	channels  map[string]*channel
-	addresses map[string]*Waiter // who gets the messages of the inbox
+	addresses map[string]*Waiter // the recipients of inbox messages, by address
 	running   bool
 	starts    int // how often the Subscriber has begun to run
 }
@@ -43,30 +43,30 @@ type Subscriber struct {
 // Config configures a Subscriber. It must not change after the first Listen.
 type Config struct {
 	Redis goredis.UniversalClient
-	Name  string // the server's, for the log
+	Name  string // the server's name, for the log
 	Log   *slog.Logger
 
-	// Inbox is a channel of this process alone. The first word of each message there is the
-	// address of one waiter, after a question mark or not. A channel whose name ends with
-	// Inbox is an inbox too.
+	// Inbox is a channel that only this process subscribes to. The first word of each message there
+	// is the address of one waiter, optionally preceded by a question mark. A channel whose name
+	// ends with Inbox is an inbox too.
 	Inbox string
 
 	// Undelivered, if set, gets the messages of the inbox whose waiter has left.
 	Undelivered func(Message)
 
-	// Go starts a goroutine, whose end the owner of the Subscriber waits for.
+	// Go starts a goroutine. The owner of the Subscriber waits for that goroutine to end.
 	Go func(func())
 
-	// ClosedConns counts the closed connections of Redis. After each, another server may
-	// answer at the address, so the subscription is renewed.
+	// ClosedConns returns how many connections the Redis client has closed. When the number
+	// changes, another server may answer at the address, so the subscription is renewed.
 	ClosedConns func() uint32
 
 	// Heartbeat is the interval between checks of the connection. Zero means 3 s.
 	Heartbeat time.Duration
 
-	// SpareBeats is for how many heartbeats a sound connection is kept after its last channel was dropped.
-	// It applies from the Subscriber's second start on. Until then, its owner may have been dropped
-	// without Close, as a backend that was made for one request is.
+	// SpareBeats is the number of heartbeats for which a healthy connection is kept after its last
+	// channel was dropped. It applies only from the Subscriber's second start on. Before that, the
+	// owner may be a backend that was made for one request and then dropped without Close.
 	SpareBeats int
 }
 
@@ -76,7 +76,7 @@ const defaultHeartbeat = 3 * time.Second
 type channel struct {
 	waiters       map[*Waiter]bool
 	subscribeSent bool // a subscription was sent on the current connection
-	live          bool // it was confirmed, and the connection has not failed since
+	live          bool // the subscription was confirmed, and the connection has not failed since
 	idle          bool // there were no waiters at the last heartbeat, nor since
 }
 
@@ -102,7 +102,7 @@ func (s *Subscriber) Close() {
 	}
 }
 
-// wakeAll is called with Subscriber.mu held, as the other methods of a channel.
+// wakeAll wakes the channel's waiters. Subscriber.mu must be held, as for any use of a channel.
 func (c *channel) wakeAll() {
 	for w := range c.waiters {
 		w.wake()
@@ -122,13 +122,13 @@ func (s *Subscriber) run() {
 	end()
 }
 
-// serve uses one connection until it is not needed, or until it has to be replaced; end
-// closes it. The last connection is closed only after this one has subscribed, since no
-// waiter would get a message in between.
+// serve uses one connection until it is not needed, or until it has to be replaced. The returned
+// end closes it. serve closes the previous connection, with endLast, only after the new connection
+// has subscribed. Otherwise messages would be lost in between.
 func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	connections := s.ClosedConns()
-	ps := s.Redis.Subscribe(ctx, s.takeNewChannels()...) // receive logs and repeats it if it fails
+	ps := s.Redis.Subscribe(ctx, s.takeNewChannels()...) // if this fails, receive logs the error and retries
 	endLast()
 	var heard, broken atomic.Bool
 	received := make(chan struct{})
@@ -154,7 +154,7 @@ func (s *Subscriber) serve(endLast func()) (end func(), again bool) {
 			return end, false
 		case <-s.subscribeNeeded:
 			if names := s.takeNewChannels(); len(names) > 0 {
-				_ = ps.Subscribe(ctx, names...) // as above
+				_ = ps.Subscribe(ctx, names...) // if this fails, receive logs the error and retries
 			}
 		case <-tick.C:
 			silent := !heard.Swap(false)
@@ -215,7 +215,8 @@ func (s *Subscriber) receive(ctx context.Context, ps *goredis.PubSub, heard, bro
 	}
 }
 
-// logRecovery takes back the warning that waiters poll, once the channels of all waiters are confirmed.
+// logRecovery takes back the warning that waiters poll, once the channels of all waiters are
+// confirmed.
 func (s *Subscriber) logRecovery(ctx context.Context) {
 	if !s.failureLogged.Load() {
 		return
@@ -255,7 +256,8 @@ func (s *Subscriber) confirm(name string) {
 	}
 }
 
-// routeMessage returns false for a message of the inbox whose waiter has left.
+// routeMessage passes m to its waiters. It returns false for a message of the inbox whose waiter
+// has left.
 func (s *Subscriber) routeMessage(m Message) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -335,7 +337,8 @@ func (s *Subscriber) hasChannels() bool {
 	return len(s.channels) > 0
 }
 
-// stopIfUnused reports whether there is no channel. The Subscriber has then stopped, and the next waiter starts it.
+// stopIfUnused reports whether there is no channel. The Subscriber has then stopped, and the next
+// waiter starts it.
 func (s *Subscriber) stopIfUnused() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

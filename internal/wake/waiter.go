@@ -16,7 +16,7 @@ type Waiter struct {
 	address  string
 	channels []*channel
 	woken    chan struct{}
-	messages []Message // since the last Wait; under s.mu
+	messages []Message // the messages since the last Wait; guarded by s.mu
 }
 
 // confirmTimeout limits Listen's wait for the server to confirm a subscription.
@@ -41,7 +41,7 @@ func (s *Subscriber) Listen(ctx context.Context, address string, channels ...str
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	w.messages = nil // the caller is about to look anyway
+	w.messages = nil // the caller is about to read the state anyway
 	select {
 	case <-w.woken:
 	default:
@@ -108,7 +108,8 @@ func (w *Waiter) Wait(ctx context.Context, d time.Duration) ([]Message, error) {
 	return told, nil
 }
 
-// enqueue is called with s.mu held. A message that repeats the last unread one is dropped.
+// enqueue adds a message and wakes the waiter. A message that repeats the last unread message is
+// dropped. s.mu must be held.
 func (w *Waiter) enqueue(m Message) {
 	if n := len(w.messages); n == 0 || w.messages[n-1] != m {
 		w.messages = append(w.messages, m)

@@ -22,7 +22,8 @@ import (
 
 const inbox = "inbox:me"
 
-// startSubscriber listens to a simulated server, and says what was for waiters that have gone.
+// startSubscriber returns a Subscriber of a simulated server, a client of that server, and the
+// messages for waiters that have left.
 func startSubscriber(t *testing.T) (*wake.Subscriber, *goredis.Client, <-chan wake.Message) {
 	t.Helper()
 	s := redistest.Start(t, redistest.Miniredis, 1)[0]
@@ -52,7 +53,7 @@ func mustListen(t *testing.T, s *wake.Subscriber, address string, channels ...st
 	return w
 }
 
-// nextMessages is what a waiter is told next, or nothing in a moment.
+// nextMessages returns the waiter's next messages, or nil if none arrive within the given time.
 func nextMessages(t *testing.T, w *wake.Waiter, within time.Duration) (told []wake.Message) {
 	t.Helper()
 	for end := time.Now().Add(within); len(told) == 0 && time.Now().Before(end); {
@@ -71,7 +72,8 @@ func wantOnly(t *testing.T, who string, w *wake.Waiter, want wake.Message) {
 	}
 }
 
-// What is in the inbox is for one waiter, and what is on another channel for all of it.
+// A message in the inbox goes to one waiter. A message on another channel goes to all waiters of
+// that channel.
 func TestMessagesReachOnlyTheirWaiters(t *testing.T) {
 	t.Parallel()
 	s, c, undelivered := startSubscriber(t)
@@ -97,8 +99,7 @@ func TestMessagesReachOnlyTheirWaiters(t *testing.T) {
 	}
 }
 
-// A waiter sleeps for no longer than it wants, and no longer than its context or the
-// Subscriber lasts.
+// Wait returns when its time is over, its context ends, or the Subscriber is closed.
 func TestWaitEndsOnTimeoutContextOrClose(t *testing.T) {
 	t.Parallel()
 	s, _, _ := startSubscriber(t)

@@ -1,8 +1,8 @@
 // Package willwait tells a backend that a refusal of an Acquire will be followed by a Wait.
 //
-// A reader may need seconds to get its write in between those of other readers. TryRLock has to spend
-// them in Acquire. RLock does better in Wait, which uses up no term, can outlive the caller's deadline,
-// and is not taken for an outage. Backends use backend.WillWait.
+// A reader may need seconds to get its write in between the writes of other readers. TryRLock has
+// to spend that time in Acquire. RLock can spend it in Wait, which uses up no term, can outlive the
+// caller's deadline, and is not mistaken for an outage. Backends use backend.WillWait.
 package willwait
 
 import (
@@ -13,7 +13,7 @@ import (
 
 type contextKey struct{}
 
-// Mark returns the context for such an Acquire.
+// Mark returns the context for an Acquire whose caller will Wait if it is refused.
 func Mark(ctx context.Context) context.Context {
 	return lazy.Keep(ctx, context.WithValue(ctx, contextKey{}, true))
 }

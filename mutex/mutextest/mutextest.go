@@ -1,5 +1,5 @@
-// Package mutextest is for the tests of programs that take locks. It has a store in memory on which a test
-// can cause an outage, or take a lock from its holder.
+// Package mutextest is for the tests of programs that take locks. It has a store in memory on which
+// a test can cause an outage, or take a lock from its holder.
 //
 // Use it in a bubble of package testing/synctest, where terms and time-outs pass at once.
 package mutextest
@@ -28,15 +28,15 @@ type Store struct {
 	endUptime context.CancelFunc
 }
 
-// New returns an empty store that is up. In a bubble, t is the bubble's.
+// New returns an empty store that is up. In a synctest bubble, pass the bubble's t.
 func New(t testing.TB) *Store {
 	s := &Store{t: t, locks: memory.New(nil)}
 	s.uptime, s.endUptime = context.WithCancel(context.Background())
 	return s
 }
 
-// Session returns a new session, which stands for one process. It is closed when the test ends. Bad options
-// end the test.
+// Session returns a new session, which stands for one process. It is closed when the test ends. Bad
+// options end the test.
 func (s *Store) Session(o *mutex.Options) *mutex.Session {
 	s.t.Helper()
 	session, err := mutex.NewSession(s.Backend(), o)
@@ -46,7 +46,7 @@ func (s *Store) Session(o *mutex.Options) *mutex.Session {
 	s.t.Cleanup(func() {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()                 // Close need not wait for a MinHold
-		_ = session.Close(ended) // nobody sees the store any more
+		_ = session.Close(ended) // ignore the error, since nobody uses the store any more
 	})
 	return session
 }
@@ -57,10 +57,10 @@ func (s *Store) Backend() backend.Backend {
 }
 
 // Down begins an outage, which lasts until up is called or the test ends. All calls fail with
-// [backend.ErrUnavailable], also those that wait already. The store keeps its locks and their terms run on,
-// so a holder outlasts a short outage, and loses its lock in a long one.
+// [backend.ErrUnavailable], including calls that are already waiting. The store keeps its locks,
+// and they still expire. So a holder survives a short outage, and loses its lock in a long outage.
 //
-// Outages may overlap, and up may be called again.
+// Outages may overlap, and up may be called more than once.
 func (s *Store) Down() (up func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -80,8 +80,9 @@ func (s *Store) endOutage() {
 	}
 }
 
-// Lose takes the lock of key from its holder, or from all its readers. They learn of that at their next
-// renewal or Unlock, and others can have the key when its term has ended. The test fails if key is free.
+// Lose takes the lock of key from its holder, or from all its readers. They learn of that at their
+// next renewal or Unlock, and others can have the key when its term has ended. The test fails if
+// key is free.
 //
 // key is the name in the store: the slots of the semaphore "pool" are "pool#0", "pool#1" and so on.
 func (s *Store) Lose(key string) {

@@ -1,5 +1,5 @@
-// Package expiring gives the holds of a session the manners of redsync and redislock: a wait that
-// ends after a number of pauses, and a lock that ends unless it is extended.
+// Package expiring makes the holds of a session behave like the locks of redsync and redislock (the
+// original libraries): a wait ends after a number of pauses, and a lock ends unless it is extended.
 package expiring
 
 import (
@@ -15,13 +15,16 @@ import (
 // Source takes locks from a session.
 type Source struct {
 	Session *mutex.Session
-	Renew   bool // locks outlast their expiry, until Unlock or the session's MaxHold
+
+	// Renew makes locks outlast their expiry, until Unlock or the session's MaxHold.
+	Renew bool
 }
 
 // Pauses returns the pause before the next try, or false if there is none.
 type Pauses func() (time.Duration, bool)
 
-// shortestPause stands for the round trip of a try, which paces the originals if they don't pause.
+// shortestPause stands in for the round trip of a try, which slows the original libraries down even
+// if their pause is zero.
 const shortestPause = time.Millisecond
 
 // NoPauses allows one try.
@@ -52,7 +55,7 @@ func (s *Source) group(keys []string, expiry time.Duration) *mutex.Group {
 	if s.Renew {
 		maxHold = s.Session.MaxHold()
 	}
-	// The program counts on its lock for the whole expiry, also through a pause or an outage.
+	// The program relies on its lock until the expiry, even during a pause or an outage.
 	usual, longest := s.Session.TTL()
 	term := min(max(expiry, usual), longest, maxHold).Truncate(time.Millisecond)
 	return s.Session.All(keys...).With(mutex.LockOptions{TTL: term, MaxHold: maxHold})
@@ -74,7 +77,9 @@ func holdWithRetries(ctx context.Context, group *mutex.Group, next Pauses) (*mut
 		for more && sleep.For(waiting, max(pause, shortestPause)) {
 			pause, more = next()
 		}
-		stop(context.DeadlineExceeded) // so the session keeps the place of a program that calls again
+		// With this cause, the session keeps the place in the queue in case the program calls
+		// again.
+		stop(context.DeadlineExceeded)
 		ranOut <- !more
 	}()
 	holds, err := group.Hold(waiting)

@@ -13,25 +13,27 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Lock is a hold with an expiry. The session renews it in the store's own terms, and a timer unlocks
-// it, so every store takes every expiry. Its methods may be called concurrently.
+// Lock is a hold with an expiry. The session renews it with a TTL that the store allows, and a
+// timer unlocks it, so any expiry works on any store. Its methods may be called concurrently.
 type Lock struct {
 	keys  []string
 	holds *mutex.Holds
 
 	mu        sync.Mutex
-	timer     *time.Timer                                 // nil if the lock has no expiry
-	expiresAt time.Time                                   // of the expiry
-	answered  bool                                        // an Unlock has had a definite answer
-	expiryErr error                                       // set when the timer has ended the lock
-	contexts  map[context.Context]context.CancelCauseFunc // of Context, until they are cancelled
+	timer     *time.Timer // nil if the lock has no expiry
+	expiresAt time.Time
+	answered  bool  // an Unlock has had a definite answer
+	expiryErr error // set when the timer has ended the lock
+
+	// contexts contains the contexts that Context has created, until they are cancelled.
+	contexts map[context.Context]context.CancelCauseFunc
 }
 
 func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 	l := &Lock{keys: keys, holds: holds}
 
-	// The originals have no signal of a loss, so it goes to Report. A session also expects an Unlock
-	// of a lost hold, and the originals don't.
+	// The original libraries can't signal a loss, so the loss goes to Report. Unlike them, a
+	// session expects a lost hold to be unlocked, so do that too.
 	lasting, cancel := holds.Context(context.Background())
 	context.AfterFunc(lasting, func() {
 		cancel()
@@ -43,7 +45,7 @@ func newLock(s *mutex.Session, keys []string, holds *mutex.Holds) *Lock {
 	return l
 }
 
-// abandon unlocks for a program that does not. If that fails, the lease ends with its term.
+// abandon unlocks on behalf of the program. If that fails, the lease ends with its term.
 func (l *Lock) abandon() { _ = l.holds.Unlock(context.Background()) }
 
 func (l *Lock) expireAfter(expiry time.Duration) {
@@ -62,7 +64,8 @@ func (l *Lock) expire() {
 	l.abandon()
 }
 
-// Context is mutex.Holds.Context, for which the expiry is a loss too. With one key, it carries the token.
+// Context is like mutex.Holds.Context, but also treats the expiry as a loss. If the lock has only
+// one key, the context carries its token.
 func (l *Lock) Context(ctx context.Context) (context.Context, context.CancelFunc) {
 	unexpired, stop := l.untilExpiry(ctx)
 	held, cancel := l.holds.Context(unexpired)
@@ -94,7 +97,8 @@ func (l *Lock) untilExpiry(ctx context.Context) (context.Context, context.Cancel
 	}
 }
 
-// Ended stands in for Context where there is no Lock. It returns a copy of ctx that has ended with cause.
+// Ended stands in for Context where there is no Lock. It returns a copy of ctx that has ended with
+// cause.
 func Ended(ctx context.Context, cause error) (context.Context, context.CancelFunc) {
 	ctx, end := context.WithCancelCause(ctx)
 	end(cause)
@@ -127,7 +131,7 @@ func (l *Lock) Confirm(ctx context.Context) error {
 	return err
 }
 
-// Extend is Confirm, and starts the expiry anew.
+// Extend calls Confirm, and then restarts the expiry.
 func (l *Lock) Extend(ctx context.Context, expiry time.Duration) error {
 	if err := l.Confirm(ctx); err != nil {
 		return err

@@ -1,4 +1,4 @@
-// Package options gives the With of an adapter the meaning of mutex.Leased.With.
+// Package options makes the With method of an adapter merge options as mutex.Leased.With does.
 package options
 
 import (
@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Merge returns present with the fields that are set in o.
+// Merge returns present, overridden by the non-zero fields of o.
 func Merge(present, o mutex.LockOptions) mutex.LockOptions {
 	return mutex.LockOptions{
 		TTL:     cmp.Or(o.TTL, present.TTL),

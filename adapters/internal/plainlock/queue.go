@@ -7,12 +7,13 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// waiterQueues is global for the same reason as subscribers, and is empty while nobody waits.
+// waiterQueues is global for the same reason as subscribers. It is empty while nobody waits.
 var waiterQueues = queueTable{byKey: make(map[string][]*queue)}
 
-// queueTable decides which waiter makes an early try. Only one can win, and the tries of all others would
-// delay the holder's requests in the client's pool. So a key has one early try at a time, and that try
-// stands for all waiters that need at least the same keys.
+// queueTable decides which waiter makes an early try, that is, a try before its pause is over. Only
+// one waiter can win, and the tries of all the others would delay the holder's requests in the
+// client's pool. So a key has one early try at a time, and that try counts for all waiters that
+// need at least the same keys.
 type queueTable struct {
 	mu    sync.Mutex          // also guards all queues and members
 	byKey map[string][]*queue // a queue for each list of clients
@@ -27,23 +28,25 @@ const (
 	hintReleased
 )
 
-// queue has this process's waiters for one key on the same servers.
+// queue contains this process's waiters for one key on the same servers.
 type queue struct {
 	key     string
 	clients []goredis.UniversalClient
 	watch   *releaseWatch
 
 	members []*queueMember // in the order of arrival
-	hinted  []*queueMember // those for which no try has followed the hint yet
+	hinted  []*queueMember // the members whose hint has not led to a try yet
 	hint    hint           // noHint if hinted is empty
-	trying  *queueMember   // whose turn it is, or nil
+	trying  *queueMember   // the member whose turn it is, or nil
 }
 
 // queueMember is a waiter in the queues of its keys.
 type queueMember struct {
 	queues []*queue
-	ready  bool      // it would take a turn now
-	turn   chan hint // has room for the one turn that follows ready
+	ready  bool // true if the member would accept a turn now
+
+	// turn has a buffer of one, since the member gets at most one turn each time it is ready.
+	turn chan hint
 }
 
 func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *queueMember {
@@ -53,7 +56,7 @@ func (t *queueTable) join(clients []goredis.UniversalClient, keys []string) *que
 	for _, key := range slices.Compact(slices.Sorted(slices.Values(keys))) {
 		q := t.queueOf(clients, key)
 		q.members = append(q.members, m)
-		if q.hint != noHint { // it may have come after the try of m
+		if q.hint != noHint { // the hint may have arrived after m's try
 			q.hinted = append(q.hinted, m)
 		}
 		m.queues = append(m.queues, q)
@@ -81,7 +84,7 @@ func (t *queueTable) notify(q *queue, h hint) {
 	q.offerTurn()
 }
 
-// setReady ends the turn of m, if it has one, and notes whether m would take another.
+// setReady ends m's turn, if m has one, and records whether m would accept another turn.
 func (t *queueTable) setReady(m *queueMember, ready bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -132,7 +135,7 @@ func (q *queue) hintAll(h hint) {
 	q.hinted = append(q.hinted[:0], q.members...)
 }
 
-// dropHint takes the hint from the members for which it is settled.
+// dropHint removes the hint from the members for which settled returns true.
 func (q *queue) dropHint(settled func(*queueMember) bool) {
 	q.hinted = slices.DeleteFunc(q.hinted, settled)
 	if len(q.hinted) == 0 {
@@ -155,7 +158,8 @@ func (q *queue) offerTurn() {
 
 func (q *queue) busy() bool { return q.trying != nil }
 
-// triesFor reports whether other needs all keys of m, so that it would be refused if m is.
+// triesFor reports whether a try by m also counts for other. It does if other needs all of m's
+// keys, and so would be refused whenever m is.
 func (m *queueMember) triesFor(other *queueMember) bool {
 	for _, q := range m.queues {
 		if !slices.Contains(other.queues, q) {
@@ -178,7 +182,7 @@ func (m *queueMember) startTurn() {
 
 func (m *queueMember) endTurn() {
 	select {
-	case <-m.turn: // it came as the pause ended
+	case <-m.turn: // discard a turn that arrived just as the pause ended
 	default:
 	}
 	for _, q := range m.queues {

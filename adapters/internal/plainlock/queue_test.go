@@ -17,7 +17,8 @@ import (
 
 const tryTime = 10 * time.Millisecond
 
-// waiterGroup is the waiters of one client, in a bubble. Their early tries take tryTime, and fail.
+// waiterGroup runs the waiters of one client in a synctest bubble. Their early tries take tryTime,
+// and fail.
 type waiterGroup struct {
 	t      *testing.T
 	server *miniredis.Miniredis
@@ -34,14 +35,14 @@ func newWaiterGroup(t *testing.T) *waiterGroup {
 		Dialer: func(context.Context, string, string) (net.Conn, error) { return server.Dial() },
 	})
 	t.Cleanup(func() {
-		time.Sleep(time.Second) // for the end of the subscription
+		time.Sleep(time.Second) // let the subscription end
 		client.Close()
 		server.Close()
 	})
 	return &waiterGroup{t: t, server: server, client: client}
 }
 
-// add starts a waiter, and lets the tries that follow its subscriptions pass.
+// add starts a waiter, and waits out the tries that its subscriptions trigger.
 func (c *waiterGroup) add(name string, keys ...string) context.CancelFunc {
 	ctx, cancel := context.WithCancel(c.t.Context())
 	go func() {
@@ -98,7 +99,7 @@ func TestKeyHasOneEarlyTryAtATime(t *testing.T) {
 		c.wantTries("third")
 		c.release("k")
 		time.Sleep(10 * tryTime)
-		c.wantTries() // each has had its try of this pause
+		c.wantTries() // each waiter has used its one early try for this pause
 	})
 }
 

@@ -11,12 +11,13 @@ import (
 	"github.com/distmutex/distmutex/internal/wake"
 )
 
-// subscribers is global because the originals have no object to keep it in: programs call New for
-// each lock, and close nothing. It is empty while nobody waits.
+// subscribers is global because the original libraries have no object to keep it in: programs call
+// New for each lock, and close nothing. It is empty while nobody waits.
 var subscribers = subscriberTable{byClient: make(map[goredis.UniversalClient]*sharedSubscriber)}
 
-// idleConnTimeout is the time for which a connection outlives its last waiter. It limits the dials to a few
-// a second, and ends before a program's test would take the goroutines for a leak.
+// idleConnTimeout is how long a connection stays open after its last waiter has left. It is long
+// enough to limit dials to a few a second, and short enough that a program's tests don't report a
+// goroutine leak.
 const idleConnTimeout = 200 * time.Millisecond
 
 // subscriberTable gives all waiters of a client one connection.
@@ -36,8 +37,10 @@ func (t *subscriberTable) join(client goredis.UniversalClient) (_ *wake.Subscrib
 	s := t.byClient[client]
 	if s == nil {
 		s = &sharedSubscriber{Subscriber: wake.New(wake.Config{
-			Redis:       client,
-			Log:         slog.New(slog.DiscardHandler), // without a subscription, waiters are as fast as the original's
+			Redis: client,
+			// Failures are not logged: without a subscription, waiters are still as fast as in the
+			// original library.
+			Log:         slog.New(slog.DiscardHandler),
 			Go:          func(f func()) { go f() },
 			ClosedConns: func() uint32 { return client.PoolStats().StaleConns },
 		})}
@@ -58,15 +61,16 @@ func (t *subscriberTable) leave(client goredis.UniversalClient) {
 	}
 }
 
-// Announces reports whether a release of key through server is published. Only a client whose own waiters
-// subscribe does that, since any other may lead to a cluster.
+// Announces reports whether to publish a release of key through server. Only a client whose own
+// waiters subscribe publishes releases, since any other client may be connected to a cluster.
 func Announces(server goredis.Scripter, key string) bool {
 	return clientForSubscribing(server, key) != nil
 }
 
-// clientForSubscribing returns the client that hears of the releases of key, or nil. That is always a client
-// of go-redis, and never the program's mock or wrapper, which does not expect calls that the original never
-// made. It leaves out a cluster, which forwards each message to all nodes.
+// clientForSubscribing returns the client on which to subscribe to releases of key, or nil. The
+// result is always a go-redis client, never the program's mock or wrapper, which does not expect
+// calls that the original library never made. It is nil for a cluster, which forwards each message
+// to all nodes.
 func clientForSubscribing(server goredis.Scripter, key string) goredis.UniversalClient {
 	switch c := redisclient.Below(server).(type) {
 	case *goredis.Client:

@@ -1,5 +1,6 @@
-// Package plainlock has what the adapters redsync and redislock share on the protocol of their
-// originals: a key with a value and an expiry, for which waiters poll.
+// Package plainlock contains the code that the redsync and redislock adapters share for the
+// protocol of the original libraries. In that protocol a lock is a key with a value and an expiry,
+// and waiters poll.
 package plainlock
 
 import (
@@ -12,23 +13,28 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Waiter spends the pauses between the tries of one call, and makes an early try when it hears of a
-// release. Its methods are for one goroutine.
+// Waiter sleeps between the tries of one call, and makes an early try when it hears of a release.
+// It is not safe for concurrent use.
 //
-// A lock that an early try has won must be released without an announcement. Otherwise woken waiters
-// would pass it among themselves, and a process with the original library would never find it free.
+// A lock that an early try has won must be released without an announcement. Otherwise woken
+// waiters would pass it among themselves, and a process with the original library would never find
+// it free.
 type Waiter struct {
-	Keys    []string
-	Servers []goredis.Scripter // nil for a server that another kind of client reaches
+	Keys []string
 
-	member *queueMember // nil until the first pause, and if no server can be heard
+	// Servers has a nil entry for each server that is reached through another kind of client.
+	Servers []goredis.Scripter
+
+	// member is nil until the first pause, and stays nil if no server allows a subscription.
+	member *queueMember
 }
 
-// Pause waits for d or the end of ctx. It returns true as soon as a call of early has won the lock.
-// After false, the caller either tries or calls Close.
+// Pause waits until d has passed or ctx ends. It returns true as soon as a call of early has won
+// the lock. If it returns false, the caller must either try for the lock or call Close.
 //
-// Among the waiters with the same keys and clients, one calls early when the subscription begins, and
-// one for each release. A waiter does that for one release of each pause, so a busy lock at most doubles its tries.
+// Among the waiters with the same keys and clients, one waiter calls early when the subscription
+// begins, and one after each release. A waiter reacts to at most one release per pause, so a busy
+// lock at most doubles its tries.
 func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) (won bool) {
 	if ctx.Err() != nil {
 		return false
@@ -62,7 +68,8 @@ func (w *Waiter) Pause(ctx context.Context, d time.Duration, early func() bool) 
 	return false
 }
 
-// join returns nil if no server can be heard.
+// join adds the waiter to the queues of its keys. It returns nil if it can't subscribe on any
+// server.
 func (w *Waiter) join() *queueMember {
 	clients := make([]goredis.UniversalClient, len(w.Servers))
 	for i, server := range w.Servers {

@@ -8,10 +8,12 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// ChannelPrefix and a key together name the channel on which releases of that key are announced.
+// ChannelPrefix followed by a key names the channel on which releases of that key are announced.
+// All clients must agree on it.
 const ChannelPrefix = "distmutex:1:wake:freed:"
 
-// releaseWatch listens for the releases of a key. A try needs a majority of the servers, so only what a majority says counts.
+// releaseWatch listens for the releases of a key. A try needs a majority of the servers, so an
+// event counts only once a majority has reported it.
 type releaseWatch struct {
 	subscribed *majorityCounter
 	released   *majorityCounter
@@ -19,7 +21,8 @@ type releaseWatch struct {
 	stop       context.CancelFunc
 }
 
-// startWatch skips the clients that are nil. It calls notify from other goroutines.
+// startWatch listens for releases of key on each client that is not nil. It calls notify from other
+// goroutines.
 func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)) *releaseWatch {
 	ctx, cancel := context.WithCancel(context.Background())
 	w := &releaseWatch{subscribed: newMajorityCounter(len(clients)), released: newMajorityCounter(len(clients)), notify: notify, stop: cancel}
@@ -31,7 +34,7 @@ func startWatch(clients []goredis.UniversalClient, key string, notify func(hint)
 	return w
 }
 
-// listen notes what one server says, until ctx ends.
+// listen subscribes on one server, and counts its announcements until ctx ends.
 func (w *releaseWatch) listen(ctx context.Context, server int, client goredis.UniversalClient, channel string) {
 	subscriber, leave := subscribers.join(client)
 	defer leave()
@@ -59,7 +62,7 @@ func (w *releaseWatch) listen(ctx context.Context, server int, client goredis.Un
 	}
 }
 
-// majorityCounter counts the servers that have said something.
+// majorityCounter counts the servers that have reported an event.
 type majorityCounter struct {
 	servers int
 
@@ -71,7 +74,7 @@ func newMajorityCounter(servers int) *majorityCounter {
 	return &majorityCounter{servers: servers, noted: make(map[int]bool)}
 }
 
-// note reports whether server completes a majority, and then starts a new count.
+// note counts server, and reports whether that completes a majority. If so, it resets the count.
 func (m *majorityCounter) note(server int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -1,5 +1,6 @@
 // Package redis is the interface between package redsync and a Redis client. The packages below it
-// implement it for go-redis 9, go-redis 8 and redigo, and a program may implement it for another client.
+// implement it for go-redis 9, go-redis 8 and redigo, and a program may implement it for another
+// client.
 package redis
 
 import (
@@ -13,14 +14,15 @@ type Pool interface {
 	Get(ctx context.Context) (Conn, error)
 }
 
-// Conn sends commands for one goroutine. A nil reply is the zero value, and no error.
+// Conn sends commands for one goroutine. Its methods return a nil reply as the zero value, without
+// an error.
 type Conn interface {
 	Get(name string) (string, error)
 	Set(name string, value string) (bool, error)
 	SetNX(name string, value string, expiry time.Duration) (bool, error)
 	PTTL(name string) (time.Duration, error)
 
-	// Eval runs a script, also if the server does not know it yet. An integer reply is an int64.
+	// Eval runs a script, even if the server does not know it yet. An integer reply is an int64.
 	Eval(script *Script, keysAndArgs ...any) (any, error)
 
 	// ScriptLoad stores a script on the server, and sets its Hash.

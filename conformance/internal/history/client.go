@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Client is a client of the store whose calls are written down.
+// Client is a client of the store whose calls are recorded.
 type Client struct {
 	backend.Backend
 	name string
@@ -53,7 +53,7 @@ func (r recordedWaiter) Wait(ctx context.Context, want backend.Lease) (backend.L
 	got, err := r.waiter.Wait(ctx, want)
 	r.h.End(c, got, err)
 	if err == nil && got.TTL > 0 && got.Start.IsZero() {
-		got.Start = want.Start // a grant need not set it, and a session then counts from here
+		got.Start = want.Start // a grant may omit Start; a session then uses want's
 	}
 	return got, err
 }

@@ -15,21 +15,19 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// History is what the clients of a case asked, and what they were answered. Its
-// moments are positions in one sequence of events, which orders them even where
-// a clock does not. The zero value is empty.
+// History records the calls of a case's clients, and the answers. The start and the end of each
+// call are numbered events, which orders them even where a clock does not. The zero value is empty.
 //
 // Any goroutine may record. Judge and show only a copy, which [History.Of] makes.
 type History struct {
 	mu         sync.Mutex
-	calls      []*Call     // as they began
-	eventTimes []time.Time // of each event; they never go back
+	calls      []*Call     // in the order in which they began
+	eventTimes []time.Time // never decreasing
 
 	settled int // the last result of Settled
 }
 
-// Call is one call of a verb, or with the verb fault something that the harness
-// was asked to do.
+// Call is one call of a backend's method. If its verb is "fault", it is an action of the harness.
 type Call struct {
 	client     string
 	verb       string
@@ -40,7 +38,7 @@ type Call struct {
 	endsHolds  bool // the fault may end the holds of its key early
 }
 
-// addEvent is the next event. h.mu is held. The first is 1.
+// addEvent records an event and returns its number, counting from 1. h.mu is held.
 func (h *History) addEvent() int {
 	h.eventTimes = append(h.eventTimes, time.Now())
 	return len(h.eventTimes)
@@ -72,14 +70,14 @@ func (h *History) End(c *Call, got backend.Lease, err error) {
 	}
 }
 
-// Fault records what the harness was asked to do, or a call of an optional interface. With an empty key, it is
-// in the history of every key. owner is empty unless it concerns one lease.
+// Fault records what the harness was asked to do, or a call of an optional interface. With an empty
+// key, it is in the history of every key. owner is empty unless it concerns one lease.
 func (h *History) Fault(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.End(c, backend.Lease{}, nil)
 }
 
-// EndHolds is Fault for what may end a hold within its validity, such as a Transfer.
+// EndHolds is like Fault, for an action that may end a valid hold, such as a Transfer.
 func (h *History) EndHolds(what, key, owner string) {
 	c := h.Begin(what, "fault", backend.Lease{Key: key, Owner: owner})
 	h.mu.Lock()
@@ -126,8 +124,8 @@ func (h *History) PendingVerb() string {
 	return ""
 }
 
-// LockError returns the first error before any fault with which a Lock would have failed, or nil.
-// It passes over a call that outlasted its term, since a backend may refuse a grant that is over.
+// LockError returns the first error that would have failed a Lock and came before any fault, or
+// nil. It ignores a call that outlasted its term, since a backend may refuse an expired grant.
 func (h *History) LockError() error {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -166,7 +164,7 @@ func (c *Call) isOutcomeUnknown() bool {
 
 func (c *Call) isInvalid() bool { return errors.As(c.err, new(*backend.InvalidError)) }
 
-// requestText is what was asked.
+// requestText describes the request for a timeline or a picture.
 func (c *Call) requestText() string {
 	s := c.verb
 	switch {
@@ -181,7 +179,7 @@ func (c *Call) requestText() string {
 	return s
 }
 
-// answerText is what was answered. It gives no owner away.
+// answerText describes the answer without revealing an owner.
 func (c *Call) answerText() string {
 	switch {
 	case c.ended == 0:

@@ -12,28 +12,27 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// keyState is a key as the contract has it.
+// keyState is the state of one key in the model of the contract.
 type keyState struct {
-	holder   string        // empty: nobody
-	token    backend.Token // of the holder; zero: nobody was told of it
-	maxToken backend.Token // the largest that anybody was told of
-	done     uint64        // the calls of unknown outcome that are over, by their bits
+	holder   string        // empty if the key is free
+	token    backend.Token // the holder's token, or zero if no caller has seen it
+	maxToken backend.Token // the largest token that a caller has seen
+	done     uint64        // a bit for each finished call with an unknown outcome
 }
 
-// modelStep is one call in the eyes of the model.
+// modelStep is one input of the model: a call, or the expiry of a lease.
 type modelStep struct {
 	*Call
-	isExpiry bool   // no call: the end of the owner's lease
-	optional bool   // which may not have happened
-	bit      uint64 // of a call with an unknown outcome
-	after    uint64 // which of these come before it: those of its owner
+	isExpiry bool   // the step is the expiry of the owner's lease, not a call
+	optional bool   // the expiry may not have happened
+	bit      uint64 // identifies a call with an unknown outcome in keyState.done
+	after    uint64 // the bits of the owner's earlier calls, which must be done first
 }
 
-// Explain looks for an order of the calls in which each answer is as the
-// contract says. A lease may end by itself once its validity has ended, and a
-// call with an unknown outcome has its effect before its owner's next one, or
-// never. It takes time that may grow exponentially with the calls that are on
-// their way at once, and gives up, with false, after a bound.
+// Explain looks for an order of the calls in which each answer obeys the contract. A lease may
+// expire once its validity has ended, and a call with an unknown outcome takes effect before its
+// owner's next call, or never. The search may be exponential in the number of concurrent calls, so
+// it gives up and returns false after a fixed number of steps.
 func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	ops := h.operations()
 	budget := 1_000_000
@@ -60,8 +59,7 @@ func (h *History) Explain(unfenced bool) (*Violation, bool) {
 	}, true
 }
 
-// firstUnexplained is the call that ended first among those that the longest
-// order found leaves out.
+// firstUnexplained returns the earliest-ending call that the longest valid order leaves out.
 func firstUnexplained(ops []porcupine.Operation, orders [][][]int) *Call {
 	var longest []int
 	for _, o := range orders[0] {
@@ -92,7 +90,7 @@ func (h *History) operations() (ops []porcupine.Operation) {
 			told[c.asked.Owner] = true
 		}
 	}
-	unknownByOwner := make(map[string]uint64) // by owner
+	unknownByOwner := make(map[string]uint64)
 	bits := 0
 	for _, c := range h.calls {
 		s := modelStep{Call: c, after: unknownByOwner[c.asked.Owner]}
@@ -102,7 +100,7 @@ func (h *History) operations() (ops []porcupine.Operation) {
 			continue
 		case c.isOutcomeUnknown():
 			op.Return = math.MaxInt64
-			if bits < 64 { // the order of what is more than that is not looked at
+			if bits < 64 { // the order of any further calls is not checked
 				s.bit = 1 << bits
 				bits++
 			}
@@ -114,12 +112,11 @@ func (h *History) operations() (ops []porcupine.Operation) {
 	return append(ops, h.expiries(told)...)
 }
 
-// expiries are the ends of the leases that may have ended by themselves: one for each
-// lease, after all of its terms, and one for each grant that came so late that it
-// may have ended before, until the owner's next term begins.
+// expiries returns an operation for each possible expiry. Every lease may expire after its last
+// term. A lease whose grant arrived after its validity may also expire before its next term begins.
 func (h *History) expiries(told map[string]bool) (ops []porcupine.Operation) {
 	released := make(map[string]int)
-	from := make(map[string]int) // by owner, the event from which on its lease may end
+	from := make(map[string]int) // the first event at which each owner's lease may expire
 	sample := make(map[string]*Call)
 	var owners []string
 	for i, c := range h.calls {
@@ -153,8 +150,8 @@ func (h *History) expiries(told map[string]bool) (ops []porcupine.Operation) {
 	return ops
 }
 
-// latestExpiry is until when the owner's lease may have ended before the first of the
-// calls that begins a term: a renewal finds it, another grant need not.
+// latestExpiry returns the last moment at which the owner's lease may expire before one of the
+// calls starts a new term. A renewal needs the lease to exist still, but a new grant does not.
 func latestExpiry(owner string, calls []*Call) int64 {
 	for _, c := range calls {
 		switch {
@@ -168,12 +165,12 @@ func latestExpiry(owner string, calls []*Call) int64 {
 	return math.MaxInt64
 }
 
-// firstEventFrom is the first event at a time or after it.
+// firstEventFrom returns the first event at or after the given time.
 func (h *History) firstEventFrom(end time.Time) int {
 	return sort.Search(len(h.eventTimes), func(i int) bool { return !h.eventTimes[i].Before(end) }) + 1
 }
 
-// nextStates is the states that the step may lead to; none if its answer is wrong.
+// nextStates returns the states that the step may lead to, or none if its answer is wrong.
 func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	owner := s.asked.Owner
 	if now.done&s.after != s.after {
@@ -198,7 +195,7 @@ func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	case errors.Is(s.err, backend.ErrLost) && !mine:
 		return []any{now}
 	case errors.Is(s.err, backend.ErrLost) && s.verb == "release":
-		return []any{without} // a client's own repeat found another's grant
+		return []any{without} // the client's own retry found another owner's grant
 	case errors.Is(s.err, backend.ErrLost):
 		return nil
 	case s.verb == "renew" && mine:
@@ -211,7 +208,7 @@ func (s modelStep) nextStates(now keyState, unfenced bool) []any {
 	return nil
 }
 
-// statesAfterAcquire is what an Acquire or a Wait leads to.
+// statesAfterAcquire is nextStates for an Acquire or a Wait.
 func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) []any {
 	next, floor, got := now, s.asked.Token, s.got.Token
 	next.holder = s.asked.Owner
@@ -227,7 +224,8 @@ func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) [
 	case s.isOutcomeUnknown(), !s.granted() && !mine:
 		return []any{now}
 	case !s.granted():
-		return []any{keyState{maxToken: now.maxToken, done: now.done}} // a quorum's vote can be lost anew; its owner is spent
+		// A repeat can lose a quorum's vote, and its owner is not used again.
+		return []any{keyState{maxToken: now.maxToken, done: now.done}}
 	case !mine && !free:
 		return nil
 	case unfenced:
@@ -235,7 +233,7 @@ func (s modelStep) statesAfterAcquire(now keyState, mine, free, unfenced bool) [
 	case got < floor:
 		return nil
 	case mine && now.token > 0 && floor <= now.token && got != now.token:
-		return nil // a raise may go further than it must, a repeat nowhere
+		return nil // a floor may be exceeded, but a plain repeat must keep the token
 	case (free || now.token == 0) && got <= now.maxToken:
 		return nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// fakeCall is one call of a history that is made up, in milliseconds.
+// fakeCall is one call of a made-up history. Its times are in milliseconds.
 type fakeCall struct {
 	owner, verb  string
 	began, ended int
@@ -15,7 +15,7 @@ type fakeCall struct {
 	err          error
 }
 
-// historyOf has two events for each call, in order of time.
+// historyOf builds a history with two events for each call, in order of time.
 func historyOf(calls ...fakeCall) *History {
 	h := new(History)
 	zero := time.Now()

@@ -13,16 +13,16 @@ import (
 // hold is one owner's hold of a key, as its client saw it.
 type hold struct {
 	owner                 string
-	askedAt               int // the first call for it began
-	grantedAt             int // the first grant was answered
-	releasedAt            int // the first Release began; zero: there was none
+	askedAt               int // the event at which the first call began
+	grantedAt             int // the event at which the first grant arrived
+	releasedAt            int // the event at which the first Release began, or zero
 	firstToken, lastToken backend.Token
 	until                 time.Time // the end of its validity, all renewals included
 	shared                bool
 }
 
-// holds are those of the key, in the order in which their owners were told. A
-// grant that came after the end of its validity is none.
+// holds returns the key's holds in the order in which their grants arrived. A grant that arrived
+// after the end of its validity does not count.
 func (h *History) holds() []*hold {
 	asked, of := make(map[string]int), make(map[string]*hold)
 	var all []*hold
@@ -54,7 +54,7 @@ func (h *History) holds() []*hold {
 		case c.verb == "renew" && c.ended > 0 && c.err == nil:
 			a.extend(c.asked)
 		case c.verb == "release" && a.releasedAt == 0 && !c.isInvalid(),
-			c.isAcquireOrWait() && a.releasedAt == 0 && errors.Is(c.err, backend.ErrHeld): // which gives up what was granted
+			c.isAcquireOrWait() && a.releasedAt == 0 && errors.Is(c.err, backend.ErrHeld): // ErrHeld ends the grant
 			a.releasedAt = c.began
 		}
 	}
@@ -62,8 +62,9 @@ func (h *History) holds() []*hold {
 	return all
 }
 
-// mayBeginAnew reports whether others may have had the key between a hold and a later grant to its owner:
-// the answer came after the end of the validity, and no equal token shows that the lease went on.
+// mayBeginAnew reports whether others may have had the key between a hold and a later grant to its
+// owner: the answer came after the end of the validity, and no equal token shows that the lease
+// went on.
 func (h *History) mayBeginAnew(grant *Call, a *hold) bool {
 	lapsed := !h.timeOf(grant.ended).Before(a.until)
 	return lapsed && (grant.got.Token == 0 || grant.got.Token > a.lastToken)
@@ -76,13 +77,12 @@ func (a *hold) extend(l backend.Lease) {
 	}
 }
 
-// Violation is what a history shows to be wrong, and whose holds or calls they
-// are.
+// Violation is a breach of the contract in a history, with the owners or the call involved.
 type Violation struct {
 	Text   string
-	Law    int // zero: that of the case
+	Law    int // zero means the law that the case checks
 	owners []string
-	call   *Call // the answer that cannot be, if it is one
+	call   *Call // the call with an impossible answer, if any
 }
 
 // Scan looks for holds that overlap and tokens that go back, and returns nil if there are none.
@@ -95,7 +95,7 @@ func (h *History) Scan(unfenced bool) *Violation {
 	return findTokenViolation(slices.DeleteFunc(all, func(a *hold) bool { return a.shared }))
 }
 
-// findOverlap finds two that held the key at once.
+// findOverlap looks for two owners that held the key at once.
 func (h *History) findOverlap(all []*hold) *Violation {
 	var current []*hold // one writer, or readers
 	for _, b := range all {
@@ -121,11 +121,11 @@ func (h *History) beforeEnd(event int, a *hold) bool {
 // holdEvent is one of the three moments of a hold that matter for its token.
 type holdEvent struct {
 	at   int
-	kind byte // 'a'sked, 't'old, 'g'ave
+	kind byte // 'a' for askedAt, 't' for grantedAt, 'g' for releasedAt
 	hold *hold
 }
 
-// eventsOf returns those of all holds, in their order.
+// eventsOf returns the events of all holds, in order.
 func eventsOf(all []*hold) []holdEvent {
 	var events []holdEvent
 	for _, a := range all {
@@ -138,7 +138,7 @@ func eventsOf(all []*hold) []holdEvent {
 	return events
 }
 
-// withLargerToken is the one that had the larger token; a may be nil.
+// withLargerToken returns the hold that has the larger token. a may be nil.
 func withLargerToken(a, b *hold) *hold {
 	if a == nil || b.lastToken > a.lastToken {
 		return b
@@ -146,11 +146,11 @@ func withLargerToken(a, b *hold) *hold {
 	return a
 }
 
-// findTokenViolation finds two holds with one token, or a token that is not above those
-// of the holds that had ended, or were told of, before its own was asked for.
+// findTokenViolation looks for two holds that share a token, or a hold whose token is not above the
+// tokens of the holds that had ended, or were granted, before it was asked for.
 func findTokenViolation(all []*hold) *Violation {
-	var told, gave *hold            // of all so far, the one with the largest token
-	before := make(map[*hold]*hold) // what told was when the hold was asked for
+	var told, gave *hold            // the granted and the released hold with the largest token so far
+	before := make(map[*hold]*hold) // the value of told when each hold was asked for
 	of := make(map[backend.Token]*hold)
 	for _, e := range eventsOf(all) {
 		b := e.hold

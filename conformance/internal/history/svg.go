@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// The measures of a picture, in pixels.
+// The dimensions of a picture, in pixels.
 const (
-	columnWidth = 23 // for each event
-	rowHeight   = 30 // for each owner
+	columnWidth = 23 // each event has a column
+	rowHeight   = 30 // each owner has a row
 	gutterWidth = 190
 )
 
@@ -22,12 +22,12 @@ type canvas struct {
 	*History
 	v             *Violation
 	calls         []*Call
-	columnByEvent map[int]int // by event
+	columnByEvent map[int]int
 	events        []int
-	rowByOwner    map[string]int // by owner
+	rowByOwner    map[string]int
 	owners        []string
 	names         map[string]string
-	omittedCalls  int // calls left out
+	omittedCalls  int
 	top           int
 	b             strings.Builder
 }
@@ -84,7 +84,7 @@ func (c *canvas) chooseCalls() {
 	}
 }
 
-// x is where an event is drawn; the next one that is, if it is not.
+// x returns the position of an event, or of the next drawn event if this one is omitted.
 func (c *canvas) x(event int) int {
 	i, _ := slices.BinarySearch(c.events, event)
 	return gutterWidth + columnWidth*i
@@ -94,7 +94,7 @@ func (c *canvas) y(owner string) int { return c.top + rowHeight*c.rowByOwner[own
 
 func (c *canvas) bottom() int { return c.top + rowHeight*len(c.owners) }
 
-// drawAxis tells the time, every few columns.
+// drawAxis labels every fifth column with its time.
 func (c *canvas) drawAxis() {
 	for i := 0; i < len(c.events); i += 5 {
 		x := gutterWidth + columnWidth*i
@@ -103,7 +103,7 @@ func (c *canvas) drawAxis() {
 	}
 }
 
-// shadeOverlap marks the time in which two held the key.
+// shadeOverlap marks the time in which two owners held the key.
 func (c *canvas) shadeOverlap() {
 	var both []*hold
 	for _, a := range c.holds() {
@@ -130,7 +130,7 @@ func (c *canvas) holdEndX(a *hold) int {
 	return gutterWidth + columnWidth*len(c.events)
 }
 
-// drawLane is the name of an owner, and its hold as a bar.
+// drawLane draws an owner's label, and its hold as a bar.
 func (c *canvas) drawLane(owner string) {
 	y := c.y(owner)
 	c.line(0, y+rowHeight, gutterWidth+columnWidth*len(c.events), y+rowHeight, "#f0f0f0")
@@ -158,7 +158,7 @@ func (c *canvas) drawLane(owner string) {
 	c.text(40, y+19, 12, "#404040", "normal", client)
 }
 
-// drawCall is a call, from its begin to its end.
+// drawCall draws a call as a box from its start to its end.
 func (c *canvas) drawCall(x *Call) {
 	if x.verb == "fault" {
 		at := c.x(x.began)
@@ -196,7 +196,7 @@ func (c *canvas) drawCall(x *Call) {
 	c.text(from+4, y+19, 10, color, "normal", label)
 }
 
-// shortVerbs are the verbs where there is little room.
+// shortVerbs abbreviates the verbs for narrow boxes.
 var shortVerbs = map[string]string{"acquire": "acq", "wait": "wt", "renew": "ren", "release": "rel"}
 
 func (c *canvas) drawLegend(y int) {

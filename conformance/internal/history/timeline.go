@@ -8,20 +8,19 @@ import (
 	"time"
 )
 
-// maxCallsShown is how many calls a timeline has at most.
 const maxCallsShown = 50
 
-// callsToShow returns the calls that a timeline shows, and how many it leaves out. It shows a short
-// history whole, since the harmful call may come from an owner that never held the key. Of a long
-// one it shows the last calls, or those up to shortly after a violation, and of the attempts that
-// should have had no effect only the first for each term after a call that had one.
+// callsToShow returns the calls for a timeline, and how many it omits. A short history is shown
+// whole, since the harmful call may come from an owner that never held the key. A long history is
+// cut to its last calls, or to those up to shortly after the violation. In each run of attempts
+// that should have had no effect, only the first attempt with each TTL is kept.
 func (h *History) callsToShow(v *Violation) (calls []*Call, out int) {
 	if len(h.calls) <= maxCallsShown {
 		return h.calls, 0
 	}
 	telling := h.relevantOwners(v)
 	last := 0
-	tried := make(map[time.Duration]bool) // the terms of such attempts
+	tried := make(map[time.Duration]bool) // the TTLs in the current run of such attempts
 	for _, c := range h.calls {
 		switch {
 		case c.asked.Owner == "" || telling[c.asked.Owner]:
@@ -41,8 +40,8 @@ func (h *History) callsToShow(v *Violation) (calls []*Call, out int) {
 	return calls, len(h.calls) - len(calls)
 }
 
-// relevantOwners are the owners that got the key, or may have. An attempt that was undone
-// did not, unless it is unknown what was wrong: then it may be what is left behind.
+// relevantOwners returns the owners that got the key, or may have. An attempt that was undone
+// counts only if v is nil: the cause is then unknown, and may be something that the attempt left.
 func (h *History) relevantOwners(v *Violation) map[string]bool {
 	all := make(map[string]bool)
 	granted := make(map[string]bool)
@@ -65,7 +64,7 @@ func (h *History) relevantOwners(v *Violation) map[string]bool {
 	return all
 }
 
-// blames reports whether the call is the answer that cannot be.
+// blames reports whether c is the call with the impossible answer.
 func (v *Violation) blames(c *Call) bool { return v != nil && v.call != nil && v.call.began == c.began }
 
 // ownerLabels gives each owner a letter, in the order of their first calls: owners are
@@ -88,7 +87,7 @@ func letterLabel(n int) string {
 	return name
 }
 
-// Timeline is the history as a table.
+// Timeline formats the history as a table.
 func (h *History) Timeline(v *Violation) string {
 	calls, out := h.callsToShow(v)
 	names, holds := h.ownerLabels(), h.holds()
@@ -113,12 +112,12 @@ func (h *History) Timeline(v *Violation) string {
 	return strings.TrimRight(b.String(), "\n")
 }
 
-// elapsedText is when an event was, in milliseconds since the first.
+// elapsedText formats the time of an event in milliseconds since the first event.
 func (h *History) elapsedText(event int) string {
 	return fmt.Sprintf("%.2f", float64(h.timeOf(event).Sub(h.eventTimes[0]).Microseconds())/1000)
 }
 
-// holdersAfter is who holds the key after a call.
+// holdersAfter returns the labels of the owners that hold the key after a call.
 func (h *History) holdersAfter(holds []*hold, names map[string]string, c *Call) string {
 	at := cmp.Or(c.ended, c.began)
 	var who []string

@@ -10,12 +10,13 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// CrowdSize is a number of calls that fills the usual limits on concurrent calls.
+// CrowdSize is enough concurrent calls to exhaust a typical pool or semaphore.
 const CrowdSize = 128
 
 var errDeadlock = errors.New("a call blocks in the layer: check that it frees its locks and slots on every path, also after an error")
 
-// catchDeadlock abandons a check that has outlasted its context. It waits longer while calls still reach the link.
+// catchDeadlock abandons a check that has outlasted its context. It waits longer while calls still
+// reach the link.
 func catchDeadlock(link *Link, check func() error) error {
 	answer := inBackground(check)
 	began := time.Now()
@@ -45,7 +46,7 @@ func crowdIndexes(yield func(int) bool) {
 	}
 }
 
-// checkRefusalsDontBlock finds a layer that loses a slot with each error.
+// checkRefusalsDontBlock finds a layer that leaks a concurrency slot with each error.
 func checkRefusalsDontBlock(t *trial) error {
 	for range crowdIndexes {
 		_, _ = t.b.Acquire(t.ctx, newLease(heldKey)) // checkRefusal judges the answer
@@ -56,7 +57,8 @@ func checkRefusalsDontBlock(t *trial) error {
 	return nil
 }
 
-// checkQueuedCallCancels cancels a call while another waits for a silent store. Behind a sync.Mutex it can't return.
+// checkQueuedCallCancels cancels a call while another call waits for a silent store. A call that
+// queues behind a sync.Mutex can't return then.
 func checkQueuedCallCancels(t *trial) error {
 	first, endFirst := context.WithCancel(t.ctx)
 	defer endFirst()
@@ -78,7 +80,8 @@ func checkQueuedCallCancels(t *trial) error {
 	return require(ended, nil, "it does not return when its context ends while another call is on its way")
 }
 
-// checkWaitsDontBlock renews a lease while other owners of the same process wait, for its key and for others.
+// checkWaitsDontBlock renews a lease while other owners of the same process wait, for its key and
+// for others.
 func checkWaitsDontBlock(t *trial) error {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()

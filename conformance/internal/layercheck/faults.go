@@ -13,8 +13,8 @@ import (
 // preparedCall is one call through a layer, to be made while the link has a fault.
 type preparedCall struct {
 	send       func(context.Context) error
-	tookEffect func() bool  // reports whether the store shows its effect
-	undo       func() error // of a call that takes a key
+	tookEffect func() bool  // reports whether the store shows the call's effect
+	undo       func() error // nil unless the call acquires a key
 }
 
 // checksUnderFaults returns the checks of a call under each fault of the link.
@@ -40,7 +40,8 @@ func checkDenial(t *trial, c preparedCall) error {
 	return require(!errors.Is(err, backend.ErrUnavailable), nil, "it turns %q into ErrUnavailable, so Lock waits and does not report it", errDenied)
 }
 
-// checkOutcomeUnderFault checks that a call either has its effect, or says that its outcome is unknown.
+// checkOutcomeUnderFault checks that a call either has its effect, or says that its outcome is
+// unknown.
 func checkOutcomeUnderFault(t *trial, when string, fault callHandler, c preparedCall) error {
 	restore := t.link.injectFault(fault)
 	err := c.send(t.ctx)
@@ -104,7 +105,7 @@ func acquiringCall(t *trial, take func(context.Context, backend.Lease) (backend.
 func acquireCall(t *trial) preparedCall {
 	return acquiringCall(t, func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		_, err := t.b.Acquire(ctx, want)
-		return want, err // nil is a grant, whatever comes with it
+		return want, err // a nil error means a grant, whatever lease comes with it
 	})
 }
 
@@ -116,7 +117,7 @@ func batchCall(t *trial) preparedCall {
 		if err == nil {
 			err = results[0].Err
 		}
-		if errors.Is(err, errors.ErrUnsupported) { // its keys come again one by one
+		if errors.Is(err, errors.ErrUnsupported) { // callers then acquire the keys one by one
 			_, err = t.b.Acquire(ctx, want)
 		}
 		return want, err

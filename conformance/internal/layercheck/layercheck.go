@@ -1,7 +1,7 @@
 // Package layercheck makes every call through a layer over the memory backend, for
 // conformance.CheckLayer, whose tests cover it.
 //
-// The table in this file leads from the method that a fault names to its checks. methods.go checks
+// The table in this file lists the checks of each method that a fault can name. methods.go checks
 // answers, faults.go repeats the calls while the [Link] fails, and blocking.go overlaps them.
 package layercheck
 
@@ -19,7 +19,7 @@ type Fault struct {
 	Detail  string
 }
 
-// Run returns at most one fault for each method. No call may get a key that is refused.
+// Run returns at most one fault for each method. No call may acquire one of the refused keys.
 func Run(layer backend.Middleware, refused []string) []Fault {
 	var faults []Fault
 	for _, m := range checkedMethods {
@@ -28,7 +28,7 @@ func Run(layer backend.Middleware, refused []string) []Fault {
 		case err == nil:
 		case errors.Is(err, errors.ErrUnsupported) && m.costIfMissing != "":
 			faults = append(faults, Fault{m.name, true, m.costIfMissing})
-		case m.name == "Acquire", errors.Is(err, errDeadlock): // every later check would meet the same
+		case m.name == "Acquire", errors.Is(err, errDeadlock): // later checks would fail alike
 			return append(faults, Fault{m.name, false, err.Error()})
 		default:
 			faults = append(faults, Fault{m.name, false, err.Error()})
@@ -44,8 +44,8 @@ const WithoutReceipt = "Unlock and Do return nil if the store has lost the key s
 type methodChecks struct {
 	name          string
 	checks        []checkFunc
-	call          func(*trial) preparedCall // to be made under faults; nil if the method changes no lock
-	costIfMissing string                    // of the method's absence
+	call          func(*trial) preparedCall // repeated under faults; nil if it changes no lock
+	costIfMissing string                    // what a user loses without the method
 }
 
 var checkedMethods = []methodChecks{

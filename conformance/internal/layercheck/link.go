@@ -11,12 +11,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// callHandler is the way of a call from a layer to its store.
+// callHandler handles a call on its way from a layer to the store, to simulate a fault.
 type callHandler func(context.Context, backend.Call) (backend.Reply, error)
 
 // Link lies between a layer and the memory backend, where a network would.
 type Link struct {
-	fault atomic.Pointer[callHandler] // nil: calls pass
+	fault atomic.Pointer[callHandler] // nil if calls pass normally
 	used  atomic.Bool                 // each call sets it
 }
 
@@ -54,7 +54,7 @@ func (l *Link) Pause() (resume func()) {
 	}
 }
 
-// injectFault sends all calls by r until restore is called.
+// injectFault passes all calls to r until restore is called.
 func (l *Link) injectFault(r callHandler) (restore func()) {
 	l.fault.Store(&r)
 	return func() { l.fault.Store(nil) }
@@ -64,8 +64,8 @@ var errLinkDown = backend.Unavailable(errors.New("the connection is broken"))
 
 var errDenied = errors.New("wrong password")
 
-// failEveryCall answers each call with err. That takes a moment, or a layer that repeats calls without a
-// pause would stop a bubble's clock.
+// failEveryCall answers each call with err. It sleeps first, because a layer that retries without a
+// pause would otherwise stop a bubble's clock.
 func failEveryCall(err error) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		time.Sleep(time.Millisecond)
@@ -73,7 +73,7 @@ func failEveryCall(err error) callHandler {
 	}
 }
 
-// denyFirstCall denies the first call, so it ends for a layer that keeps trying.
+// denyFirstCall denies only the first call, so that a layer that keeps retrying can finish.
 func denyFirstCall() callHandler {
 	var done atomic.Bool
 	return func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -84,7 +84,7 @@ func denyFirstCall() callHandler {
 	}
 }
 
-// shortOutage refuses calls. It outlasts a few quick retries, and ends for a layer that keeps trying.
+// shortOutage fails calls for longer than a few quick retries take, but not for ever.
 func shortOutage() callHandler {
 	const refusals, length = 10, 100 * time.Millisecond
 	var calls atomic.Int32
@@ -111,7 +111,7 @@ func loseFirstReply() (r callHandler, lost func() bool) {
 	}, done.Load
 }
 
-// neverAnswer answers no call until its context ends or over is closed. It tells arrived of each.
+// neverAnswer calls arrived for each call, then blocks it until its context ends or over is closed.
 func neverAnswer(over <-chan struct{}, arrived func()) callHandler {
 	return func(ctx context.Context, _ backend.Call) (backend.Reply, error) {
 		arrived()

@@ -32,7 +32,7 @@ func checkAcquire(t *trial) error {
 		return fmt.Errorf("%q is not granted while %q is held: %v", otherKey, heldKey, err)
 	}
 	if t.b.Release(t.ctx, other) != nil || len(t.lockedKeys()) != 1 {
-		return nil // the check of Release names that
+		return nil // checkRelease reports this fault
 	}
 	return t.checkTakesFreeKey(t.peer.Acquire, t.refusedKeys)
 }
@@ -238,7 +238,8 @@ func checkList(t *trial) error {
 	return require(len(all) == 1 && all[0].Key == heldKey, err, "it lists %d keys, and not just %q", len(all), heldKey)
 }
 
-// checkListsOwnKeys locks a key past the layer. List may show it only if it is locked through the layer too.
+// checkListsOwnKeys locks a key directly in the store. List may show that key only if it is also
+// locked for callers of the layer.
 func checkListsOwnKeys(t *trial) error {
 	if _, err := t.store.Acquire(t.ctx, t.other); err != nil {
 		return err
@@ -253,10 +254,10 @@ func checkListsOwnKeys(t *trial) error {
 	return require(err != nil, nil, "it shows another application's lock as %q: Unkey has to refuse what Key can't return", want.Key)
 }
 
-// checkReceipt checks that a layer passes on what the store tells of a lost key.
+// checkReceipt checks that a layer passes on the store's report of a lost key.
 func checkReceipt(t *trial) error {
 	if t.peer.Release(t.ctx, t.held) != nil || t.inspectStore().Held {
-		return nil // the check of Release names that
+		return nil // checkRelease reports this fault
 	}
 	ctx, r := backend.WithReceipt(t.ctx)
 	if t.b.Release(ctx, t.held) == nil && !r.Gone() {

@@ -27,8 +27,8 @@ type trial struct {
 	link        *Link
 
 	held      backend.Lease
-	storedKey string        // its key in the store
-	other     backend.Lease // an attempt at otherKey
+	storedKey string        // the name of heldKey in the store
+	other     backend.Lease // a lease that asks for otherKey
 }
 
 func runCheck(layer backend.Middleware, link *Link, refused []string, check checkFunc) (err error) {
@@ -46,7 +46,7 @@ func runCheck(layer backend.Middleware, link *Link, refused []string, check chec
 		return fmt.Errorf("a grant of %q has key %q and term %v, and the store has %q", heldKey, t.held.Key, t.held.TTL, locks)
 	}
 	t.storedKey = locks[0]
-	defer func() { _ = t.b.Release(ctx, t.held) }() // the layer may keep something for it
+	defer func() { _ = t.b.Release(ctx, t.held) }() // the layer may keep state for the lease
 	return check(t)
 }
 
@@ -69,7 +69,7 @@ func (t *trial) inspectStore() backend.Inspection {
 	return seen
 }
 
-// releaseWorks releases t.held. If that fails, the check of Release names it, and no other should.
+// releaseWorks releases t.held and reports success. Only checkRelease should report a failure.
 func (t *trial) releaseWorks() bool {
 	return t.b.Release(t.ctx, t.held) == nil && !t.inspectStore().Held
 }
@@ -81,7 +81,7 @@ func (t *trial) checkLockedFor(d time.Duration) error {
 		"it promises %v, but the store frees the key after %v, so two may hold the lock", d, left.Round(time.Second))
 }
 
-// require returns nil if ok is true and err is nil. An ErrUnsupported stays one.
+// require returns nil if ok is true and err is nil. It wraps err, so ErrUnsupported still matches.
 func require(ok bool, err error, format string, args ...any) error {
 	switch {
 	case err != nil:
@@ -92,8 +92,7 @@ func require(ok bool, err error, format string, args ...any) error {
 	return nil
 }
 
-// checkTakesFreeKey checks a call that can take a free key: it locks what Acquire locks, and nothing that the
-// layer refuses.
+// checkTakesFreeKey checks that take locks the same stored key as Acquire, and no refused key.
 func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (backend.Lease, error), refused []string) error {
 	if !t.releaseWorks() {
 		return nil
@@ -115,7 +114,7 @@ func (t *trial) checkTakesFreeKey(take func(context.Context, backend.Lease) (bac
 	return nil
 }
 
-// checkNextGrant checks a grant of heldKey to the peer that has followed t.held.
+// checkNextGrant checks the peer's grant of heldKey, which follows t.held.
 func (t *trial) checkNextGrant(got backend.Lease, err error) error {
 	switch locks := t.lockedKeys(); {
 	case err != nil:

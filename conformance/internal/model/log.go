@@ -11,8 +11,8 @@ type Fault struct {
 	Law  int
 	Text string
 
-	// Passing says that a request which is still on its way may explain the answer, as on a quorum.
-	// The fault counts only if the same call keeps getting that answer.
+	// Passing marks a fault that may be transient: a request in flight may explain the answer, as
+	// on a quorum. The fault counts only if the same call keeps getting that answer.
 	Passing bool
 
 	Proven bool // no stall of the machine can cause the answer
@@ -28,7 +28,7 @@ func Provenf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Proven: true}
 }
 
-// Transientf returns a fault that counts only if it lasts.
+// Transientf returns a fault that counts only if it persists.
 func Transientf(law int, format string, args ...any) *Fault {
 	return &Fault{Law: law, Text: fmt.Sprintf(format, args...), Passing: true}
 }
@@ -48,8 +48,8 @@ const (
 
 // Log is the record of one sequence. One goroutine writes it.
 type Log struct {
-	Steps  int    // that were begun
-	Judged int    // answers
+	Steps  int    // the number of steps begun
+	Judged int    // the number of answers judged
 	Fault  *Fault // nil if there was none
 
 	began time.Time
@@ -63,7 +63,7 @@ type loggedCall struct {
 }
 
 type keptValue struct {
-	call     int // from 1
+	call     int // the call's number, counted from 1
 	what     string
 	original string
 	current  func() string
@@ -72,12 +72,12 @@ type keptValue struct {
 // NewLog returns the log of a sequence that begins now.
 func NewLog() *Log { return &Log{began: time.Now()} }
 
-// Add records a call that began at a time. describe is called only if the log is printed.
+// Add records a call that began at the given time. describe runs only if the log is printed.
 func (l *Log) Add(at time.Time, describe func() string) {
 	l.calls = append(l.calls, loggedCall{at, describe})
 }
 
-// Keep notes what look returns for a part of the last call's answer. Review looks again.
+// Keep saves a part of the last answer, as look returns it. Review checks that it has not changed.
 func (l *Log) Keep(what string, look func() string) {
 	l.kept = append(l.kept, keptValue{len(l.calls), what, look(), look})
 }

@@ -10,12 +10,13 @@ import (
 	"sync"
 )
 
-// Search plays sequences of steps of type S. Any part of a sequence has to be a sequence too.
+// Search plays sequences of steps of type S. A sequence must stay valid if steps are removed.
 type Search[S any] struct {
-	// Generate returns the sequence with a number. The same number gives the same steps.
+	// Generate returns the sequence with the given number, always with the same steps.
 	Generate func(number int) []S
 
-	// Play plays steps on keys of their own. It is called concurrently, and begins no call after ctx has ended.
+	// Play plays steps on keys of their own. It is called concurrently, and begins no call after
+	// ctx has ended.
 	Play func(ctx context.Context, steps []S) *Log
 
 	// Simplify returns the variants of a step that lack one of its options.
@@ -51,7 +52,8 @@ func (s Search[S]) Shrink(ctx context.Context, f *Failure[S]) *Failure[S] {
 	}
 }
 
-// shrinkCandidates returns the sequences that lack a run of steps or one option, the shortest first.
+// shrinkCandidates returns the sequences that lack a run of steps or one option, the shortest
+// first.
 func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 	for size := len(steps) / 2; size > 0; size /= 2 {
 		for from := 0; from+size <= len(steps); from += size {
@@ -66,7 +68,8 @@ func (s Search[S]) shrinkCandidates(steps []S) (all [][]S) {
 	return all
 }
 
-// firstFailure plays the sequences from 0 to n-1, and stops them all at the first fault that counts.
+// firstFailure plays the sequences from 0 to n-1, and stops them all at the first fault that
+// counts.
 func (s Search[S]) firstFailure(ctx context.Context, n int, sequence func(int) []S, counts func(*Fault) bool) (judged int, first *Failure[S]) {
 	ctx, stop := context.WithCancel(ctx)
 	defer stop()

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// searchOverInts is a search whose sequences break law 1 at an odd number that follows a 3, and law 2 at a
-// 9 that is their first step.
+// searchOverInts is a search whose sequences break law 1 at an odd number that follows a 3, and law
+// 2 at a 9 that is their first step.
 func searchOverInts(sequences ...[]int) model.Search[int] {
 	return model.Search[int]{
 		Workers:  1,

@@ -18,15 +18,15 @@ const (
 	WithSameContext
 )
 
-// RandomRepeat repeats every third call.
+// RandomRepeat chooses a Repeat so that one call in three is repeated.
 func RandomRepeat(r *rand.Rand) Repeat {
 	return OneOf(r, Once, Once, Once, Once, WithNewContext, WithSameContext)
 }
 
-// OneOf returns one of the values.
+// OneOf returns one of the values at random.
 func OneOf[T any](r *rand.Rand, values ...T) T { return values[r.IntN(len(values))] }
 
-// Without returns the variants of step that each of the edits makes, if the edit changes anything.
+// Without applies each edit to a copy of step, and returns the copies that have changed.
 func Without[S comparable](step S, edits ...func(*S)) (variants []S) {
 	for _, edit := range edits {
 		variant := step
@@ -41,14 +41,14 @@ func Without[S comparable](step S, edits ...func(*S)) (variants []S) {
 // callTimeout is the time after which a call's context ends.
 const callTimeout = 10 * time.Second
 
-// CallContext returns the context for a call, which has the values of ctx but outlasts it. The caller
-// cancels it when the call has returned, so that nothing that has to last can depend on it.
+// CallContext returns a context with the values of ctx, but not its cancellation. The caller
+// cancels it after the call, which exposes a backend whose background work depends on it.
 func CallContext(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 }
 
-// Overloaded reports whether err says that the store is full, throttles its clients or can't keep up.
-// That breaks no rule.
+// Overloaded reports whether err says that the store is full, throttles its clients or can't keep
+// up. That breaks no rule.
 func Overloaded(ctx context.Context, err error) bool {
 	marked := backend.WrapError(ctx, "", "", "", err) // a cas.Store need not mark the network's errors
 	return errors.Is(marked, backend.ErrUnavailable) || errors.Is(marked, backend.ErrFull)

@@ -7,7 +7,7 @@ import (
 	"slices"
 )
 
-// deadCodePrefix begins a statement that is left out. Its variables then still count as used.
+// deadCodePrefix disables a statement in such a way that its variables still count as used.
 const deadCodePrefix = "if false { "
 
 // Each operator, and each name, is replaced by the others of its group.
@@ -73,7 +73,7 @@ func (f *File) edits(n ast.Node, parents []ast.Node) (all []edit) {
 		for _, name := range groupOf(nameGroups, n.Name) {
 			replace(n, name)
 		}
-	case *ast.CallExpr: // such as max(a, b) by a, or a wrapped error by its cause
+	case *ast.CallExpr: // replace the call by an argument: max(a, b) by a, or an error by its cause
 		for _, arg := range n.Args {
 			if _, isLiteral := arg.(*ast.FuncLit); !isLiteral {
 				replace(n, f.text(arg))

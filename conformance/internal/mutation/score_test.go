@@ -19,7 +19,7 @@ import (
 
 // subject is an example of the manual whose methods are mutated.
 type subject struct {
-	name      string // testdata has the clients of its harness, and its harmless mutants
+	name      string // the prefix of its files in testdata: clients and harmless mutants
 	file      string
 	receivers []string
 }
@@ -29,8 +29,8 @@ var subjects = []subject{
 	{"store", "../../../backend/cas/example_test.go", []string{"mapStore"}},
 }
 
-// The suite has to fail each mutant, unless that is listed as harmless. Each runs in a process of its
-// own, since it may hang or crash.
+// The suite has to fail each mutant, unless that is listed as harmless. Each runs in a process of
+// its own, since it may hang or crash.
 func TestTheSuiteNoticesMutants(t *testing.T) {
 	effort.Long(t, "the suite on mutants of the small backend and the small store")
 	for _, s := range subjects {
@@ -126,8 +126,8 @@ func (s subject) build(t *testing.T) (binary string, mutants []mutation.Mutant) 
 	return "", nil
 }
 
-// harmlessMutants returns the reason for each mutant that keeps the contract, by its name. In the file, a
-// line that begins with # is the reason for the lines below it.
+// harmlessMutants returns the reason for each mutant that keeps the contract, by its name. In the
+// file, a line that begins with # is the reason for the lines below it.
 func (s subject) harmlessMutants(t *testing.T) map[string]string {
 	t.Helper()
 	reasons := make(map[string]string)

@@ -14,8 +14,9 @@ type Collision struct {
 	A, B string
 }
 
-// knownPairs collide whatever follows them, since these functions carry no more state than their value.
-// The pairs of CRCs, checksums and polynomials also collide after any prefix that a backend adds.
+// knownPairs collide whatever follows them, since these functions carry no more state than their
+// value. The pairs of CRCs, checksums and polynomials also collide after any prefix that a backend
+// adds.
 var knownPairs = []Collision{
 	{"CRC-32", "plumless", "buckeroo"},
 	{"CRC-32C", "mgdchjo", "ndcbdie"},
@@ -29,7 +30,8 @@ var knownPairs = []Collision{
 	{"a polynomial of 33, as in djb2", "Ez", "FY"},
 }
 
-// KnownCollisions returns pairs of texts that end with unique, and collide under a common hash function.
+// KnownCollisions returns pairs of texts that end with unique, and collide under a common hash
+// function.
 func KnownCollisions(unique string) []Collision {
 	var all []Collision
 	for _, c := range knownPairs {
@@ -38,8 +40,8 @@ func KnownCollisions(unique string) []Collision {
 	return all
 }
 
-// Collisions returns the known collisions, and some of cryptographic hashes that are cut to 32 bits. No
-// known pair of those survives a unique part, so it searches for them, which takes some 30 ms.
+// Collisions returns the known collisions, and collisions of cryptographic hashes cut to 32 bits.
+// Adding unique would spoil a known pair of those, so it searches for new pairs, in about 30 ms.
 func Collisions(unique string) []Collision {
 	return append(KnownCollisions(unique),
 		findCollision("the first 32 bits of SHA-256", unique, func(b []byte) [4]byte { sum := sha256.Sum256(b); return [4]byte(sum[:]) }),
@@ -48,11 +50,11 @@ func Collisions(unique string) []Collision {
 	)
 }
 
-// findCollision appends numbers to prefix until two of the texts have one hash. By the birthday bound, that
-// takes about 100,000 numbers.
+// findCollision appends numbers to prefix until two of the texts have one hash. By the birthday
+// bound, that takes about 100,000 numbers.
 func findCollision(name, prefix string, hash func([]byte) [4]byte) Collision {
 	type try struct{ sum, number uint32 }
-	tried := make([]try, 1<<17) // by sum; quicker than a map, although it forgets some
+	tried := make([]try, 1<<17) // indexed by sum; faster than a map, but overwrites some tries
 	text := []byte(prefix)
 	for n := uint32(1); ; n++ {
 		text = strconv.AppendUint(text[:len(prefix)], uint64(n), 36)

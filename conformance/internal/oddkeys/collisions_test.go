@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/oddkeys"
 )
 
-// truncatedHash returns the first bytes of a text's hash.
+// truncatedHash returns a function that computes the first bytes of a text's hash.
 func truncatedHash(bytes int, h hash.Hash) func(string) string {
 	return func(text string) string {
 		h.Reset()

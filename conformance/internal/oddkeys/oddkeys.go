@@ -15,7 +15,7 @@ var oddSuffixes = []string{
 	":token", ":fence", ":counter", ":queue", ":lock", ":owner", ":wait", ":dead", "-queue", ".token", "{}:token", ":1", ":1:token",
 }
 
-// Containing returns keys that contain key, and differ in little.
+// Containing returns keys that contain key, and differ only slightly from each other.
 func Containing(key string) []string {
 	var keys []string
 	for _, s := range oddSuffixes {
@@ -23,8 +23,8 @@ func Containing(key string) []string {
 	}
 	filler := strings.Repeat("k", backend.MaxKey-len(key)-1)
 	keys = append(keys,
-		"{"+key+"}", "{"+key, "}"+key, "\xff"+key, " "+key, // and what comes before a key
-		"a:b"+key, "a:"+"b:"+key, "a"+":"+key+"b", // parts that meet elsewhere
-		key+filler, key+filler+"1", key+filler+"2") // the longest
+		"{"+key+"}", "{"+key, "}"+key, "\xff"+key, " "+key, // odd prefixes
+		"a:b"+key, "a:"+"b:"+key, "a"+":"+key+"b", // similar parts, joined in other ways
+		key+filler, key+filler+"1", key+filler+"2") // the longest keys
 	return keys
 }

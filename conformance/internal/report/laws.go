@@ -1,17 +1,16 @@
 package report
 
-// law is one of those that distmutex is built on. Each case is a part of
-// one of them.
+// law is one of the guarantees that distmutex is built on. Each case checks a part of one law.
 type law struct {
 	name, text string
 
-	// whyNoCases says who keeps a law that no case can check.
+	// whyNoCases is set for a law that no case can check, and says what keeps the law instead.
 	whyNoCases string
 
 	// feature is the optional feature without which a backend does not offer the law.
 	feature string
 
-	// blindSpot is a mistake against the law that passes with every harness.
+	// blindSpot is a mistake against the law that no harness can reveal.
 	blindSpot string
 }
 
@@ -51,7 +50,7 @@ var laws = [...]law{
 	{name: "holders first", text: "Waiters and new locks cost a process none that it holds, and waiting is cheap.", whyNoCases: measuredOnlyReason},
 }
 
-// OnlyFoundBy names the mistake that passes if a case is not checked. Most of these cases need a fault.
+// OnlyFoundBy maps a case to the mistake that only it finds. Most of these cases need a fault.
 var OnlyFoundBy = map[string]string{
 	"late/own-reply": "a late reply that answers the next call",
 	"slow/repeat":    "a slow reply that shortens a lease",

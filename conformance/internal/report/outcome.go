@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Result is what became of a case or a law. Its values are those of the JSON report.
+// Result is the result of a case or a law. Its values appear in the JSON report.
 type Result string
 
 const (
@@ -13,11 +13,11 @@ const (
 	Broken        Result = "broken"
 	NotChecked    Result = "not checked"
 	NotApplicable Result = "not applicable" // the backend lacks the feature, or the fault can't happen to it
-	heldInPart    Result = "held in part"   // of a law: no case failed, and some were not checked
-	keptElsewhere Result = "elsewhere"      // of a law: no case of a backend
+	heldInPart    Result = "held in part"   // laws only: no case failed, but some were not checked
+	keptElsewhere Result = "elsewhere"      // laws only: no case of a backend can check it
 )
 
-// Finding is the result of a case, and the reason if it was not judged. The zero value is none.
+// Finding is the result of a case, with the reason if it was not judged. Zero means no finding.
 type Finding struct {
 	Result Result `json:"result"`
 	Why    string `json:"why,omitempty"`
@@ -89,22 +89,22 @@ type Outcome struct {
 
 // Observations are what a case has seen besides its rule.
 type Observations struct {
-	Works        string        // a feature that the harness does not claim
+	Works        string        // a feature that works, although the harness does not claim it
 	Advice       string        // a likely mistake of the harness
-	Warning      string        // what the contract advises against
+	Warning      string        // behaviour that the contract advises against
 	WouldPass    string        // a mistake against the case's law that the case could not have found, and why
-	HandOver     time.Duration // from a Release to the waiter's grant, if measured
+	HandOver     time.Duration // the time from a Release to the waiter's grant, if measured
 	Progress     *LoadFigures
-	Term, Park   time.Duration // the longest that were seen to last
+	Term, Park   time.Duration // the longest term and park that were seen to last
 	Size         Size
 	LockError    string // the text of an error that came without a fault, and would end a Lock
 	ExceedsFloor bool   // a grant had a larger token than its floor required
 	TwoClients   bool   // the case had a second client of the store
-	LostKey      string // what a Release tells of a key that the store has lost
+	LostKey      string // how a Release reports a key that the store has lost
 }
 
-// forLaw returns the outcome of a case for a law, or nil if it has none. A case that saw another law
-// broken ended before it had checked its own.
+// forLaw returns the case's outcome for the given law, or nil if it has none. A case that saw
+// another law broken ended early, so its own law counts as not checked.
 func (o *Outcome) forLaw(law int) *Outcome {
 	switch {
 	case o.Result == Broken && o.Broke == law, o.Result != Broken && o.Law == law:
@@ -122,6 +122,6 @@ type LoadFigures struct {
 	Load  string  `json:"load"`
 	Idle  float64 `json:"idle"`             // from 0 to 1
 	Share float64 `json:"worst_share"`      // from 0 to 1
-	Calls float64 `json:"calls_per_second"` // of the backend, whatever it sends for them
+	Calls float64 `json:"calls_per_second"` // backend calls, not network requests
 	Lost  int     `json:"lost_locks"`
 }

@@ -34,7 +34,7 @@ func (p *page) writeRow(label, text string) {
 
 func (p *page) writeFact(name, text string) { p.writeRow(fmt.Sprintf("  %-13s", name), text) }
 
-// String is the report for one screen.
+// String formats the report to fit on one screen.
 func (r *Report) String() string {
 	p := new(page)
 	subject := cmp.Or(r.Backend, "a backend")
@@ -68,8 +68,8 @@ func (r *Report) String() string {
 	return p.String()
 }
 
-// printLaws writes a line for each law that concerns the backend. It states a law only if all of it
-// was checked. Of a run that ended early at a failure it writes only the broken laws.
+// printLaws writes a line for each law that concerns the backend. It gives a law's text only if the
+// law was fully checked. If a failure ended the run early, it writes only the broken laws.
 func (r *Report) printLaws(p *page) {
 	endedEarly := r.Verdict == saysBroken && r.Incomplete != "" && r.mostlyMissed()
 	for _, v := range r.Laws {
@@ -190,7 +190,8 @@ func (r *Report) verdictText() string {
 	return fmt.Sprintf("INCOMPLETE, %s: %s", r.coverage(), r.Incomplete)
 }
 
-// keptText is the verdict of a run that passed, with the limits that a user of the backend has to know.
+// keptText is the verdict of a run that passed, with the limits that a user of the backend has to
+// know.
 func (r *Report) keptText() string {
 	text := saysKept
 	for _, feature := range []string{TokensFeature, ExpiryFeature} {

@@ -22,16 +22,16 @@ import (
 // Report is what a run has found. Its fields are those of the JSON file.
 type Report struct {
 	Test       string    `json:"test"`
-	Backend    string    `json:"backend"` // its type
-	Package    string    `json:"package"` // its import path
-	Version    string    `json:"version"` // of its module
+	Backend    string    `json:"backend"` // the backend's type
+	Package    string    `json:"package"` // the backend's import path
+	Version    string    `json:"version"` // the version of the backend's module
 	Server     string    `json:"server"`
 	Suite      string    `json:"suite"` // the version of this module
 	Term       string    `json:"term"`
 	Late       string    `json:"late"`
 	Observed   bool      `json:"observed_expiry"`
-	Faults     []string  `json:"faults"`            // which the harness offers
-	Impossible []string  `json:"impossible_faults"` // which can't happen to the backend
+	Faults     []string  `json:"faults"`            // the faults that the harness offers
+	Impossible []string  `json:"impossible_faults"` // faults that can't happen to the backend
 	HandOver   float64   `json:"hand_over"`         // seconds from a Release to the waiter's grant; zero: not measured
 	Began      time.Time `json:"began"`
 	Seconds    float64   `json:"seconds"`
@@ -42,13 +42,13 @@ type Report struct {
 	Lacks      []string     `json:"features_not_offered"`
 	Needs      []string     `json:"harness_needs"` // the fields with which more would be checked
 	Laws       []lawVerdict `json:"laws"`
-	Unclaimed  []string     `json:"unclaimed"` // works, though the harness says that it does not
-	Warnings   []string     `json:"warnings"`  // of what the contract advises against
+	Unclaimed  []string     `json:"unclaimed"` // features that work, although the harness disclaims them
+	Warnings   []string     `json:"warnings"`  // behaviour that the contract advises against
 	Badge      string       `json:"badge"`     // a line of Markdown; empty if the contract is broken, or nothing was checked
 
 	LongestTerm float64 `json:"longest_term"` // seconds that a lease was seen to last; zero: not checked beyond Term
-	LongestPark float64 `json:"longest_park"` // the same of a park
-	LostKey     string  `json:"lost_key"`     // what a Release tells of it; empty: not checked
+	LongestPark float64 `json:"longest_park"` // like LongestTerm, for a park
+	LostKey     string  `json:"lost_key"`     // how a Release reports a lost key; empty if not checked
 
 	TwoClients bool `json:"two_clients"` // false: one client played all parts
 	Size       Size `json:"size"`
@@ -56,7 +56,7 @@ type Report struct {
 	Progress []LoadFigures `json:"progress,omitempty"`
 
 	// These are set only for a backend of package cas.
-	Store        string `json:"store,omitempty"` // its type
+	Store        string `json:"store,omitempty"` // the store's type
 	StorePackage string `json:"store_package,omitempty"`
 	StoreVersion string `json:"store_version,omitempty"`
 
@@ -95,7 +95,7 @@ func (r *Report) hasOutcome(match func(*Outcome) bool) bool {
 	return slices.ContainsFunc(r.outcomes, match)
 }
 
-// End prints a report that is summed up, and lets the test pass only if enough was checked.
+// End prints the report after Sum, and lets the test pass only if enough was checked.
 func (r *Report) End(t *testing.T) {
 	t.Helper()
 	t.Logf("\n%s", r)

@@ -6,16 +6,16 @@ import (
 	"strings"
 )
 
-// Size says how far the cases got that go as far as the store's speed allows. Zero means not checked.
+// Size records the load reached by the cases that scale with the store's speed. Zero is unchecked.
 type Size struct {
-	Keys     int  `json:"keys"`                   // held at once
-	Holds    int  `json:"holds"`                  // of one key
-	Renewals int  `json:"renewals"`               // of one lease
-	Writes   int  `json:"store_writes,omitempty"` // of one record of a cas.Store
+	Keys     int  `json:"keys"`                   // keys held at once
+	Holds    int  `json:"holds"`                  // holds of one key
+	Renewals int  `json:"renewals"`               // renewals of one lease
+	Writes   int  `json:"store_writes,omitempty"` // writes of one cas.Store record
 	Reads    int  `json:"reads_during_writes"`
-	Waits    int  `json:"waits"`           // of one client at once, while it renewed a lease
-	Cancels  int  `json:"cancelled_calls"` // of one client
-	Untried  int  `json:"untried_values"`  // collisions of hashes and long terms, for which a slow store left no time
+	Waits    int  `json:"waits"`           // concurrent Waits of a client that renews a lease
+	Cancels  int  `json:"cancelled_calls"` // cancelled calls of one client
+	Untried  int  `json:"untried_values"`  // hash collisions and long terms skipped for lack of time
 	MaxToken bool `json:"max_token"`       // a key has reached the largest token
 	Refused  bool `json:"refused"`         // a load ended early at an error of the store
 }

@@ -11,11 +11,11 @@ import (
 const (
 	saysKept       = "kept"
 	saysBroken     = "broken"
-	saysNotOffered = "not offered" // of a law
-	saysNotChecked = "not checked" // of a law
-	saysElsewhere  = "elsewhere"   // of a law
-	saysInPart     = "in part"     // of a law on the page; the JSON says kept
-	saysIncomplete = "incomplete"  // of a run
+	saysNotOffered = "not offered" // laws only
+	saysNotChecked = "not checked" // laws only
+	saysElsewhere  = "elsewhere"   // laws only
+	saysInPart     = "in part"     // laws in the text report only; the JSON says kept
+	saysIncomplete = "incomplete"  // runs only
 )
 
 // tally counts cases by their results.
@@ -24,8 +24,8 @@ type tally struct {
 	Broken     int `json:"broken"`
 	NotChecked int `json:"not_checked"`
 	NotRun     int `json:"not_run"`        // left out by -run
-	NotApplied int `json:"not_applicable"` // their rules mean nothing for the backend
-	NotOffered int `json:"not_offered"`    // those of NotApplied that need a feature which it lacks
+	NotApplied int `json:"not_applicable"` // cases that don't apply to the backend
+	NotOffered int `json:"not_offered"`    // the part of NotApplied that needs a missing feature
 }
 
 func (n *tally) count(o *Outcome) {
@@ -48,20 +48,20 @@ func (n tally) missed() int { return n.NotChecked + n.NotRun }
 
 func (n tally) mostlyMissed() bool { return n.missed() > n.Held }
 
-// coverage says how many were checked of the cases that apply.
+// coverage says how many of the applicable cases were checked.
 func (n tally) coverage() string {
 	checked := n.Held + n.Broken
 	return fmt.Sprintf("%d of %d cases checked", checked, checked+n.missed())
 }
 
-// lawVerdict is what was found of one law.
+// lawVerdict is the result of all cases of one law.
 type lawVerdict struct {
 	Law       int        `json:"law"`
 	Name      string     `json:"name"`
 	Text      string     `json:"text"`
 	Says      string     `json:"verdict"`
 	Result    Result     `json:"result"`
-	Why       string     `json:"why,omitempty"`        // not all of it was checked
+	Why       string     `json:"why,omitempty"`        // why the law was not fully checked
 	WouldPass []string   `json:"would_pass,omitempty"` // mistakes against the law that this run could not have found
 	Cases     []*Outcome `json:"cases"`
 	tally

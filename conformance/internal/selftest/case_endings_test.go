@@ -13,8 +13,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// What clients have started for all of them, and what is replaced in time by the
-// next, is nobody's to end.
+// A goroutine is no leak if it serves all clients, or if the next client's goroutine replaces it.
 func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 	for _, around := range []func(*testing.T, func(*testing.T)){nil, synctest.Test} {
 		stop := make(chan struct{})
@@ -46,9 +45,8 @@ func TestSharedGoroutinesAreNoLeak(t *testing.T) {
 	}
 }
 
-// A client that ends before its case does is closed as testing does it: its
-// context first, then what was left to Cleanup, the last first and each once,
-// though one of them ends its goroutine.
+// A client that ends before its case is closed like a test: its context is cancelled, then its
+// cleanups run once each in reverse order, even if one of them calls Goexit.
 func TestClientsThatEndAreClosedLikeTests(t *testing.T) {
 	var mu sync.Mutex
 	closed := make(map[testing.TB][]int)
@@ -80,7 +78,7 @@ func TestClientsThatEndAreClosedLikeTests(t *testing.T) {
 	}
 }
 
-// A client whose Close takes a while, in a store that others use, has ended.
+// A client that takes a while to close, in a store that others use, still counts as ended.
 func TestSlowCloseIsNoLeak(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.onCancelledWait(func() { go time.Sleep(3 * time.Second) })

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// idleUnderLoad returns the figure from the JSON report of a guest.
+// idleUnderLoad runs a guest harness, and returns the idle fraction from its JSON report.
 func idleUnderLoad(t *testing.T, name string) float64 {
 	t.Helper()
 	dir := t.TempDir()

@@ -30,7 +30,7 @@ func slowWrites(f *faultyBackend) {
 	}
 }
 
-// pollsEvery is slowWrites with a Wait that nothing wakes.
+// pollsEvery is like slowWrites, with a Wait that only polls.
 func pollsEvery(every time.Duration) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {

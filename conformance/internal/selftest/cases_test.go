@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// shortTTLBackend takes terms up to ten seconds, and says so.
+// shortTTLBackend accepts terms of up to ten seconds, and reports that limit by MaxTTL.
 type shortTTLBackend struct {
 	backendtest.Waiting
 	backend.Inspector
@@ -46,13 +46,12 @@ func TestCasesRespectMaxTTL(t *testing.T) {
 	}
 }
 
-// What a failure says leads to its cause, and blames neither the backend for what
-// is legal nor one law for another.
+// A failure's message points to its cause and the right law, and never blames legal behaviour.
 func TestFailuresSayWhatIsWrong(t *testing.T) {
 	nothing := func(testing.TB, backend.Backend) func() { return func() {} }
 	dropped := simHarness(simDefect{})
 	dropped.Faults.Hold = func(t testing.TB, b backend.Backend) func() {
-		t.Cleanup(connOf(b).Hold()) // much too late
+		t.Cleanup(connOf(b).Hold()) // delivers only after the case has ended
 		return func() {}
 	}
 	idle := simHarness(simDefect{})

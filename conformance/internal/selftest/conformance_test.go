@@ -21,8 +21,7 @@ func TestMemory(t *testing.T) {
 	suite.Run(t, suite.Harness{New: newMemory})
 }
 
-// identityLayer is a layer that changes nothing, and through which the Waiter below
-// is found.
+// identityLayer changes nothing. Its Unwrap lets callers find the Waiter below.
 type identityLayer struct{ backend.Backend }
 
 func (i identityLayer) Unwrap() backend.Backend { return i.Backend }
@@ -35,8 +34,8 @@ func TestIdentityLayerPasses(t *testing.T) {
 	}})
 }
 
-// newHintOnlyWaiter is a Waiter that never grants: it says every now and then that it may
-// be worth a try, as one does that polls.
+// newHintOnlyWaiter returns a backend whose Wait never grants, but returns a hint after each
+// interval, like a backend that polls.
 func newHintOnlyWaiter(every time.Duration) backend.Backend {
 	return backendtest.WithWait(memory.New(nil), func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		if err := want.Validate(); err != nil {
@@ -60,7 +59,7 @@ func TestHintOnlyWaiterPasses(t *testing.T) {
 	}})
 }
 
-// newUnfenced has no tokens, and refuses a floor before it looks at its context.
+// newUnfenced returns a backend without tokens. It refuses a floor before it checks the context.
 func newUnfenced(testing.TB) backend.Backend {
 	tokenless := backendtest.Tokenless(memory.New(nil))
 	b := backendtest.New(tokenless)
@@ -73,7 +72,7 @@ func newUnfenced(testing.TB) backend.Backend {
 	return b
 }
 
-// What a backend does not have is skipped in words, and the rest is checked.
+// Cases for a feature that the backend lacks are skipped with a reason. The rest are checked.
 func TestMissingFeaturesAreSkippedWithAReason(t *testing.T) {
 	h := suite.Harness{Unfenced: true, NoExpiry: true, New: newUnfenced}
 	skipped := make(map[string]string)
@@ -99,7 +98,7 @@ func TestMissingFeaturesAreSkippedWithAReason(t *testing.T) {
 	}
 }
 
-// Late is safe, and some servers cannot do better.
+// It is safe to free a key late, and some servers cannot do better.
 func TestServersThatEndLeasesLatePass(t *testing.T) {
 	for name, late := range map[string]struct {
 		of      func(time.Duration) time.Duration

@@ -1,2 +1,3 @@
-// Package selftest tests the suite: it plants faults (planted*_test.go) in fake backends (fake_*_test.go).
+// Package selftest tests the suite: it plants faults (planted*_test.go) in fake backends
+// (fake_*_test.go).
 package selftest

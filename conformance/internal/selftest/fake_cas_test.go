@@ -21,7 +21,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// casMistake is what the author of a casStore got wrong; empty if nothing.
+// casMistake names the bug that is planted in a casStore. It is empty for a correct store.
 type casMistake string
 
 // casServer has the records of all clients.
@@ -34,7 +34,7 @@ type casServer struct {
 	started     time.Time
 	clients     []*casStore
 
-	pool   chan struct{} // one connection
+	pool   chan struct{} // a pool with one connection
 	scanMu sync.RWMutex
 }
 
@@ -45,7 +45,7 @@ type casStore struct {
 
 	// casServer.mu guards these.
 	cache       map[string]cas.Entry
-	unreadReply *cas.Entry // the reply to a Get that has ended
+	unreadReply *cas.Entry // the reply to a Get that was abandoned
 	held        bool
 	down        bool
 	slow        time.Duration
@@ -60,7 +60,7 @@ func (s *casStore) withLock(f func()) {
 // sameRequestKey marks the context of a batch after its first key.
 type sameRequestKey struct{}
 
-// send has the server call do.
+// send simulates a request, in which the server runs do.
 func (s *casStore) send(ctx context.Context, method string, do func()) error {
 	if s.mistake == casMistake(method+" ignores its context") {
 		ctx = context.Background()
@@ -326,7 +326,7 @@ func (s *casStore) SwapEntry(ctx context.Context, key string, old cas.Entry, par
 	return written, err
 }
 
-// remove returns whether the record had the version, and whether there was one.
+// remove deletes a record, and reports whether its version matched and whether it existed.
 func (s *casStore) remove(ctx context.Context, method, key, version string) (matched, found bool, err error) {
 	if s.mistake == casMistake(method+" compares before it removes") {
 		s.withLock(func() { matched = s.rows[key].Version == version })

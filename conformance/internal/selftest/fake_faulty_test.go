@@ -10,13 +10,13 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// faultyBackend is a sound backend of whose verbs some have been replaced by a fault.
+// faultyBackend is a memory backend whose methods a test can replace with faulty ones.
 type faultyBackend struct {
-	*memory.Backend // the verbs as they should be
+	*memory.Backend // the correct methods
 
 	acquire, wait  func(context.Context, backend.Lease) (backend.Lease, error)
 	renew, release func(context.Context, backend.Lease) error
-	close          func() // nil: nothing has to be closed
+	close          func() // nil if there is nothing to close
 
 	inspect  func(ctx context.Context, key string) (backend.Inspection, error)
 	describe func(ctx context.Context, held backend.Lease, by backend.Holder) error
@@ -27,12 +27,12 @@ type faultyBackend struct {
 
 	batch         batchFunc
 	probe         probeFunc
-	batchesForAll bool // also for a type that embeds it
+	batchesForAll bool // Batches also returns true for a type that embeds this one
 
 	mu     sync.Mutex
 	calls  int
-	grants map[string][]backend.Lease // by key, as Acquire and Wait told them
-	seen   map[string]backend.Token   // by key, what faults remember
+	grants map[string][]backend.Lease // the results of Acquire and Wait, by key
+	seen   map[string]backend.Token   // state that faults keep between calls
 }
 
 func newFaultyBackend(fault func(*faultyBackend)) *faultyBackend {
@@ -93,7 +93,7 @@ func (f *faultyBackend) recordGrant(got backend.Lease, err error) backend.Lease 
 	return got
 }
 
-// firstGrantOf is the first grant of a lease's owner.
+// firstGrantOf returns the first grant to the lease's owner.
 func (f *faultyBackend) firstGrantOf(l backend.Lease) (backend.Lease, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -105,7 +105,6 @@ func (f *faultyBackend) firstGrantOf(l backend.Lease) (backend.Lease, bool) {
 	return backend.Lease{}, false
 }
 
-// latestGrant is the latest grant of key.
 func (f *faultyBackend) latestGrant(key string) (l backend.Lease) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -115,7 +114,7 @@ func (f *faultyBackend) latestGrant(key string) (l backend.Lease) {
 	return l
 }
 
-// wasGranted says that owner has been granted key once.
+// wasGranted reports whether the lease's owner has ever been granted the key.
 func (f *faultyBackend) wasGranted(l backend.Lease) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -127,7 +126,7 @@ func (f *faultyBackend) wasGranted(l backend.Lease) bool {
 	return false
 }
 
-// isNthCall says true on each n-th call.
+// isNthCall counts a call, and returns true for every nth one.
 func (f *faultyBackend) isNthCall(n int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -135,7 +134,7 @@ func (f *faultyBackend) isNthCall(n int) bool {
 	return f.calls%n == 0
 }
 
-// rewriteTokens replaces the tokens of all grants by next(key, granted).
+// rewriteTokens replaces the token of each grant by next(want, got).
 func (f *faultyBackend) rewriteTokens(next func(want, got backend.Lease) backend.Token) {
 	f.rewriteGrants(func(want, got backend.Lease) backend.Lease {
 		got.Token = next(want, got)
@@ -143,12 +142,12 @@ func (f *faultyBackend) rewriteTokens(next func(want, got backend.Lease) backend
 	})
 }
 
-// rewriteGrants spoils what Acquire and Wait answer.
+// rewriteGrants changes the results of Acquire and Wait.
 func (f *faultyBackend) rewriteGrants(out func(want, got backend.Lease) backend.Lease) {
 	f.rewriteAcquires(func(want backend.Lease) backend.Lease { return want }, out)
 }
 
-// rewriteAcquires spoils what Acquire and Wait are asked for, and what they answer.
+// rewriteAcquires changes the arguments of Acquire and Wait with in, and their results with out.
 func (f *faultyBackend) rewriteAcquires(in func(backend.Lease) backend.Lease, out func(want, got backend.Lease) backend.Lease) {
 	spoil := func(call func(context.Context, backend.Lease) (backend.Lease, error)) func(context.Context, backend.Lease) (backend.Lease, error) {
 		return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -162,7 +161,7 @@ func (f *faultyBackend) rewriteAcquires(in func(backend.Lease) backend.Lease, ou
 	f.acquire, f.wait = spoil(f.acquire), spoil(f.wait)
 }
 
-// rewriteLeases spoils what every verb is asked for. The answer is put right.
+// rewriteLeases changes the lease passed to every verb. A grant keeps the caller's key and owner.
 func (f *faultyBackend) rewriteLeases(in func(backend.Lease) backend.Lease) {
 	f.rewriteAcquires(in, func(want, got backend.Lease) backend.Lease {
 		got.Key, got.Owner = want.Key, want.Owner
@@ -173,7 +172,7 @@ func (f *faultyBackend) rewriteLeases(in func(backend.Lease) backend.Lease) {
 	f.release = func(ctx context.Context, l backend.Lease) error { return release(ctx, in(l)) }
 }
 
-// rewriteErrors spoils the errors of every verb.
+// rewriteErrors changes the errors of every verb.
 func (f *faultyBackend) rewriteErrors(spoil func(op string, l backend.Lease, err error) error) {
 	acquire, wait, renew, release := f.acquire, f.wait, f.renew, f.release
 	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {

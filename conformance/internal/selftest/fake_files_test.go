@@ -21,7 +21,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// fileStore keeps each record in a file. Unlike the simulated stores, its calls take real time in a bubble.
+// fileStore keeps each record in a file. Unlike the simulated stores, its calls take real time in a
+// bubble.
 type fileStore struct{ dir string }
 
 func (s fileStore) path(key string) string {

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// recorder is a testing.TB whose failures are looked at and not reported.
+// recorder is a testing.TB that records failures instead of reporting them.
 type recorder struct {
 	testing.TB
 	mu              sync.Mutex
@@ -29,7 +29,7 @@ func recordCase(t *testing.T, h suite.Harness, id string) *recorder {
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t
 		r.check(h, id)
-		time.Sleep(5 * backend.MaxTTL) // what a fault has left behind runs out
+		time.Sleep(5 * backend.MaxTTL) // let anything that the fault left behind expire
 	})
 	return r
 }

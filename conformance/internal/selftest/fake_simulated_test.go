@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
-// simConn is a client of a store.
+// simConn is a client of a simStore.
 type simConn struct {
 	*faultlink.Link
 	store *simStore
@@ -28,7 +28,7 @@ func connectSim(t testing.TB, s *simStore) backend.Backend {
 	return b
 }
 
-// connOf is the conn below a defective client.
+// connOf returns the simConn that b is or wraps.
 func connOf(b backend.Backend) *simConn {
 	c, _ := backend.As[interface{ below() *simConn }](b)
 	return c.below()
@@ -36,7 +36,7 @@ func connOf(b backend.Backend) *simConn {
 
 func (c *simConn) below() *simConn { return c }
 
-// simHarness is the harness of a store with a defect.
+// simHarness returns the harness of a simStore with the given defect.
 func simHarness(d simDefect) suite.Harness {
 	return suite.Harness{
 		Around: synctest.Test,

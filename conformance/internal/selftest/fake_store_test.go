@@ -10,17 +10,17 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// simStore is a server of leases that crashes, is paused, and has a clock of its
-// own. It is sound but for what defect makes of it.
+// simStore is a simulated lease server that can crash or pause, and has its own clock. It is
+// correct except for its defect.
 type simStore struct {
 	mu             sync.Mutex
 	rows           map[string]simRow
 	tombstones     map[string]bool      // the owners that were released
-	rowLockedUntil map[string]time.Time // until when a client keeps a key to itself, in the middle of a verb
+	rowLockedUntil map[string]time.Time // row locks that clients hold during a call
 	skew           time.Duration
 	down           bool
 	denies         bool
-	resumed        chan struct{} // closed when it goes on; nil: it does not pause
+	resumed        chan struct{} // closed when the pause ends; nil if not paused
 	defect         simDefect
 }
 
@@ -31,23 +31,23 @@ type simRow struct {
 	ends  time.Time
 }
 
-// simDefect is how a store, or a client of it, is not as it should be.
+// simDefect selects the bugs of a simStore or its clients. The zero value has none.
 type simDefect struct {
-	refusesRepeat      bool // an owner's own value counts as another's
-	freeIsLost         bool // a Release of a free key is a loss
-	ignoresOwner       bool // renews and deletes by name
-	expiresOnClockStep bool // a term ends when the clock is off by more than it
-	pauseStopsExpiry   bool // terms that end while it is paused do not
+	refusesRepeat      bool // the holder's own Acquire gets ErrHeld
+	freeIsLost         bool // a Release of a free key returns ErrLost
+	ignoresOwner       bool // Renew and Release look only at the key
+	expiresOnClockStep bool // a lease ends if the clock steps by more than its term
+	pauseStopsExpiry   bool // leases that should end during a pause go on
 	crashLosesLeases   bool
-	crashResetsTokens  bool // tokens
-	crashRevivesLeases bool // what was released
-	tokensFromOne      bool // tokens
-	clockTokens        bool // tokens are the clock
+	crashResetsTokens  bool
+	crashRevivesLeases bool // released leases come back
+	tokensFromOne      bool
+	clockTokens        bool // a token is just the clock's reading
 	renewRecreates     bool
 	noTombstones       bool
-	fewTombstones      bool // only where nothing of the owner was there
-	lateTombstones     bool // looked at for a key that was held before
-	waitsForMinority   bool // a sick minority stops it
+	fewTombstones      bool // only a Release that finds no grant leaves a tombstone
+	lateTombstones     bool // a key's first Acquire ignores tombstones
+	waitsForMinority   bool // a failed minority stops the store
 	healRevivesLeases  bool
 
 	rowLife time.Duration // a row expires this long after its grant
@@ -58,7 +58,7 @@ var errDown = errors.New("connection refused")
 
 func (s *simStore) now() time.Time { return time.Now().Add(s.skew) }
 
-// change makes one change to a row. A store that is down or asleep makes none.
+// change applies verb to one row, unless the store is down or paused.
 func (s *simStore) change(ctx context.Context, op string, l backend.Lease, verb func(e *simRow, now time.Time) error) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -91,14 +91,14 @@ func (s *simStore) change(ctx context.Context, op string, l backend.Lease, verb 
 	return nil
 }
 
-// lockRow keeps a key from all others, as a transaction does with a row.
+// lockRow blocks all calls for a key, as a transaction's row lock does.
 func (s *simStore) lockRow(key string, d time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.rowLockedUntil[key] = time.Now().Add(d)
 }
 
-// waitIfBlocked says true when it has waited for a store that was paused, or for a key.
+// waitIfBlocked waits for a pause or a row lock to end, and reports whether it had to wait.
 func (s *simStore) waitIfBlocked(ctx context.Context, key string) bool {
 	s.mu.Lock()
 	asleep, locked := s.resumed, time.Until(s.rowLockedUntil[key])
@@ -179,7 +179,7 @@ func (s *simStore) Release(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// crash, sleep and the like are what the harness does.
+// crash and the methods below implement the harness's faults.
 
 func (s *simStore) crash() (restart func()) {
 	s.mu.Lock()
@@ -214,7 +214,7 @@ func (s *simStore) deny() (allow func()) {
 	return func() { set(false) }
 }
 
-// reviveLeases gives every lease that was ever granted last its owner again.
+// reviveLeases locks every key that was ever granted again.
 func (s *simStore) reviveLeases() {
 	for key, e := range s.rows {
 		e.owner, e.ends = "a ghost", s.now().Add(backend.MaxTTL)
@@ -242,7 +242,7 @@ func (s *simStore) pause() (resume func()) {
 }
 
 func (s *simStore) forget() {
-	time.Sleep(time.Millisecond) // by which the floor of its tokens moves
+	time.Sleep(time.Millisecond) // advance the clock from which new tokens start
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	clear(s.rows)

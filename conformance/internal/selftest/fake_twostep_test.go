@@ -13,17 +13,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// twoStepFlaw is how a backend that reads a record and then writes it is wrong. The zero value is sound.
+// twoStepFlaw selects the bugs of a twoStepBackend. The zero value has none.
 type twoStepFlaw struct {
 	idleRelease     bool // a Release that finds nothing of its owner does not write
 	blindRenew      bool // Renew writes whatever the version is
-	lostWriteIsHeld bool // a write without an answer counts as a conflict that was lost
-	recountsRest    bool // the rest of a term or park is worked out when the reply has come, and written back
+	lostWriteIsHeld bool // an unanswered write is reported as ErrHeld
+	recountsRest    bool // the time left is computed after the reply, and written back
 	unmarked        bool // errors lose ErrUnavailable
 
-	// These are no flaws.
+	// The contract allows these variations.
 	clockless bool          // a term counts from when the client first saw it
-	poll      time.Duration // not zero: it has a Waiter that polls
+	poll      time.Duration // if not zero, Wait polls at this interval
 }
 
 // versionedStore is a store with a conditional write.
@@ -41,7 +41,7 @@ type versionedRow struct {
 	ends    time.Time
 }
 
-// twoStepBackend is a client of records. Each of its verbs is a read and a write.
+// twoStepBackend is a client of a versionedStore. Each of its verbs is a read and then a write.
 type twoStepBackend struct {
 	*simConn // only for its link
 	records  *versionedStore
@@ -56,7 +56,7 @@ type termID struct {
 	stamp int
 }
 
-// twoStepHarness is the harness of such a backend, with the faults of the network.
+// twoStepHarness returns the harness of a twoStepBackend, with the faults of the network.
 func twoStepHarness(f twoStepFlaw) suite.Harness {
 	client := func(t testing.TB, r *versionedStore) backend.Backend {
 		b := &twoStepBackend{simConn: connectSim(t, new(simStore)).(*simConn), records: r, flaw: f, firstSeen: make(map[termID]time.Time)}
@@ -105,7 +105,7 @@ func (b *twoStepBackend) change(ctx context.Context, op string, l backend.Lease,
 		}
 		switch {
 		case err == nil:
-			b.isExpired(l.Key, r, *read) // the writer has seen its term
+			b.isExpired(l.Key, r, *read) // records when this client first saw the new term
 			return backend.WrapError(ctx, op, l.Key, "", answer)
 		case b.flaw.lostWriteIsHeld && op == "acquire":
 			return backend.ErrHeld
@@ -238,7 +238,7 @@ var twoStepFaults = []plantedFault{
 }
 
 func TestASoundBackendOfTwoStepsPasses(t *testing.T) {
-	if !effort.IsLong() { // the cases that its flaws fail
+	if !effort.IsLong() { // run only the cases that detect its flaws
 		for _, p := range twoStepFaults {
 			if r := recordCase(t, twoStepHarness(twoStepFlaw{}), p.id); r.failed || r.skipped {
 				t.Errorf("case %s:\n%s", p.id, r)
@@ -249,7 +249,7 @@ func TestASoundBackendOfTwoStepsPasses(t *testing.T) {
 	suite.Run(t, twoStepHarness(twoStepFlaw{}))
 }
 
-// A harness that was written before DelayAfter and Disconnect existed fails only for a real breach.
+// A harness without DelayAfter and Disconnect fails only for a real breach.
 func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 	for _, c := range []struct {
 		flaw     twoStepFlaw

@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// tenantLayer is written by hand, and has only the three verbs and Unwrap.
+// tenantLayer is a handwritten layer that has only Acquire, Renew, Release and Unwrap.
 type tenantLayer struct{ inner backend.Backend }
 
 func (t tenantLayer) Unwrap() backend.Backend { return t.inner }
@@ -70,7 +70,7 @@ func (l *overridableLayer) Release(ctx context.Context, held backend.Lease) erro
 	return err
 }
 
-// faultyLayer sends the calls of the verbs by way.
+// faultyLayer returns a layer that passes the calls of the given verbs through way.
 func faultyLayer(way func(context.Context, backend.Lease, backendtest.Grant) (backend.Lease, error), verbs ...string) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		s := backend.Resolve(b)

@@ -107,7 +107,7 @@ func rewritesBatchResults(spoil func([]backend.Result)) func(*faultyBackend) {
 	}
 }
 
-// rewritesBatchLeases spoils what a batch asks for. The answers are put right.
+// rewritesBatchLeases changes the leases in a batch. The results keep the caller's owner and TTL.
 func rewritesBatchLeases(spoil func(l *backend.Lease, first backend.Lease)) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		batch := f.batch
@@ -125,7 +125,7 @@ func rewritesBatchLeases(spoil func(l *backend.Lease, first backend.Lease)) func
 	}
 }
 
-// failsWholeBatchOn returns some errors of a lease as that of the batch.
+// failsWholeBatchOn fails the whole batch if the error of one lease matches which.
 func failsWholeBatchOn(which func(error) bool) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		batch := f.batch
@@ -169,7 +169,7 @@ func (c *simConn) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]ba
 
 var stampSeed = maphash.MakeSeed()
 
-// Probe reads the store after a renewal that changes nothing has shown that the link works.
+// Probe first sends a harmless Renew to check that the link works, then reads the store directly.
 func (c *simConn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, error) {
 	if err := c.Renew(ctx, backend.Lease{Key: keys[0], Owner: "probe", TTL: time.Second}); !errors.Is(err, backend.ErrLost) {
 		return nil, err
@@ -185,7 +185,7 @@ func (c *simConn) Probe(ctx context.Context, keys []string) ([]backend.Stamp, er
 	return stamps, nil
 }
 
-// badBatcher is a client whose single calls are sound.
+// badBatcher is a client with a faulty AcquireBatch. Its single calls are correct.
 type badBatcher struct {
 	*simConn
 	batch batchFunc

@@ -66,7 +66,7 @@ var edgeFaults = []plantedFault{
 	}},
 }
 
-// unenforcedTTLLimit is a TTLLimiter that accepts longer terms all the same.
+// unenforcedTTLLimit reports a MaxTTL, but accepts longer terms.
 type unenforcedTTLLimit struct{ backend.Backend }
 
 func (unenforcedTTLLimit) MaxTTL() time.Duration { return time.Minute }

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// faultsTestedElsewhere are mistakes that no backend can make alone, or none that one sees from
-// outside, and the tests that notice them. The others are planted in faults.
+// faultsTestedElsewhere maps mistakes to the tests that notice them. These mistakes can't be
+// planted here, because no backend can make them alone, or they don't show from outside.
 var faultsTestedElsewhere = map[string]string{
 	"a quorum of half":                        "backend/quorum TestMajorityIsOfAllConfiguredNodes",
 	"validity computed before a raise":        "mutex TestLockFailsIfItsGrantTakesLongerThanTheTerm",

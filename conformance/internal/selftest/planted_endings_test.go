@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onCancelledWait has then called for each Wait that was cancelled.
+// onCancelledWait calls then after each Wait that was cancelled.
 func (f *faultyBackend) onCancelledWait(then func()) {
 	wait := f.wait
 	f.wait = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {

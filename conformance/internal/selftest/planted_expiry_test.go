@@ -18,17 +18,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// networkDelay lets a message cross a quick network.
+// networkDelay sleeps for the one-way latency of a fast network.
 func networkDelay() { time.Sleep(100*time.Microsecond + rand.N(300*time.Microsecond)) }
 
-// addLatency puts a network before the three verbs.
+// addLatency adds network delays to Acquire, Renew and Release.
 func (f *faultyBackend) addLatency() {
 	acquire, renew, release := f.acquire, f.renew, f.release
 	f.acquire = func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 		networkDelay()
 		defer networkDelay()
 		got, err := acquire(ctx, l)
-		return f.recordGrant(got, err), err // so that latest knows of it before the reply has arrived
+		return f.recordGrant(got, err), err // latestGrant must see it before the reply arrives
 	}
 	over := func(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 		return func(ctx context.Context, l backend.Lease) error {
@@ -40,8 +40,8 @@ func (f *faultyBackend) addLatency() {
 	f.renew, f.release = over(renew), over(release)
 }
 
-// holderAfterRead reads whether a lease holds its key, and returns the lease that holds the key a round trip later.
-// If the first does not hold it, or nobody else has it by then, that is the same lease.
+// holderAfterRead checks that l holds its key, and returns the lease that holds the key a round
+// trip later. It returns l if l did not hold the key, or no other owner has taken it since.
 func (f *faultyBackend) holderAfterRead(ctx context.Context, l backend.Lease) backend.Lease {
 	seen, err := f.Backend.Inspect(ctx, l.Key)
 	if err != nil || !seen.Held || f.latestGrant(l.Key).Owner != l.Owner {
@@ -55,7 +55,7 @@ func (f *faultyBackend) holderAfterRead(ctx context.Context, l backend.Lease) ba
 	return l
 }
 
-// withLatency plants a fault, and puts the network before it.
+// withLatency plants a fault, and adds network delays around it.
 func withLatency(fault func(*faultyBackend)) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		fault(f)
@@ -69,7 +69,7 @@ func releasesInTwoSteps(f *faultyBackend) {
 	}
 }
 
-// readersInTwoSteps returns the call with a read before it, if the lease is a reader's.
+// readersInTwoSteps wraps call so that, for a reader, it first reads the holder and then writes.
 func (f *faultyBackend) readersInTwoSteps(call func(context.Context, backend.Lease) error) func(context.Context, backend.Lease) error {
 	return func(ctx context.Context, l backend.Lease) error {
 		if l.Reader {
@@ -164,7 +164,8 @@ var expiryFaults = []plantedFault{
 	}},
 }
 
-// cleansEvery lists the keys whose leases have expired since its last run, and then frees them in batches of a size.
+// cleansEvery plants a cleaner that lists the keys whose leases have expired since its last run,
+// and then frees them in batches of the given size.
 func cleansEvery(period time.Duration, size int) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		expired := func() (keys []string) {
@@ -221,7 +222,7 @@ func (p connPool) use(ctx context.Context, call func() error) error {
 	return call()
 }
 
-// useFor is use for a verb, which names the key in its errors.
+// useFor is like use, but validates the lease and names the key in its errors.
 func (p connPool) useFor(ctx context.Context, op string, l backend.Lease, call func() error) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -321,10 +322,10 @@ func TestReleaseInTwoStepsOnALateStoreIsFoundOrNamed(t *testing.T) {
 	}
 }
 
-// newCircuitBreaker fails all calls for an hour once half of the last hundred have timed out.
+// newCircuitBreaker returns a backend that fails for an hour once 50 of 100 calls have timed out.
 func newCircuitBreaker() backend.Backend {
 	var mu sync.Mutex
-	var timeouts []int // the numbers of those calls
+	var timeouts []int // the sequence numbers of the calls that timed out
 	var calls int
 	var openUntil time.Time
 	return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -374,7 +375,7 @@ func TestStoreThatSweepsLateFollowsItsClock(t *testing.T) {
 	}
 }
 
-// slowHarness is a sound backend whose calls take up to latency each way, on a client with that many connections.
+// slowHarness makes correct backends with a pool of connections, and up to latency each way.
 func slowHarness(latency time.Duration, connections int) suite.Harness {
 	return suite.Harness{Around: synctest.Test, New: func(testing.TB) backend.Backend {
 		pool := make(connPool, connections)

@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onRefusal replaces what happens when an Acquire was refused.
+// onRefusal replaces the result of each refused Acquire by the result of then.
 func (f *faultyBackend) onRefusal(then func(context.Context, backend.Lease, error) (backend.Lease, error)) {
 	acquire := f.acquire
 	f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -24,7 +24,7 @@ func (f *faultyBackend) onRefusal(then func(context.Context, backend.Lease, erro
 	}
 }
 
-// fakeGrant grants what was refused.
+// fakeGrant returns a grant without storing it.
 func (f *faultyBackend) fakeGrant(want backend.Lease) (backend.Lease, error) {
 	want.Token = f.latestGrant(want.Key).Token + 1
 	return want, nil
@@ -59,7 +59,7 @@ var holdFaults = []plantedFault{
 	{fault: "a look and then a grant", id: "exclusion/simultaneous", plant: func(f *faultyBackend) {
 		f.onRefusal(func(_ context.Context, want backend.Lease, err error) (backend.Lease, error) {
 			if time.Since(f.latestGrant(want.Key).Start) < time.Millisecond {
-				return f.fakeGrant(want) // it had looked before
+				return f.fakeGrant(want) // the key was still free when this caller checked
 			}
 			return backend.Lease{}, err
 		})
@@ -188,7 +188,7 @@ var holdFaults = []plantedFault{
 	{fault: "a counter moved by another", id: "raise/foreign", plant: func(f *faultyBackend) { f.onRefusal(f.raiseHolder) }},
 }
 
-// raiseHolder moves the holder's token to the floor of one who was refused.
+// raiseHolder raises the holder's token to the floor of a refused Acquire.
 func (f *faultyBackend) raiseHolder(ctx context.Context, want backend.Lease, err error) (backend.Lease, error) {
 	holder := f.latestGrant(want.Key)
 	holder.Token = max(holder.Token, want.Token)
@@ -196,7 +196,7 @@ func (f *faultyBackend) raiseHolder(ctx context.Context, want backend.Lease, err
 	return backend.Lease{}, err
 }
 
-// rewriteStoredTTL has the inner backend grant another term than it says.
+// rewriteStoredTTL changes the term that is stored. The grant still reports the term asked for.
 func (f *faultyBackend) rewriteStoredTTL(other func(time.Duration) time.Duration) {
 	f.rewriteAcquires(func(l backend.Lease) backend.Lease {
 		if backend.ValidateTTL(l.TTL) == nil {

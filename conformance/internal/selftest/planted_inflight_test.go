@@ -15,7 +15,7 @@ func hookLayer(f func(context.Context, backend.Call) (backend.Reply, error)) bac
 	return backend.NewLayer(backend.Hooks{Around: f})
 }
 
-// deadlineOnly is ctx as a client sees it that does not watch Done, and has a time-out of a second.
+// deadlineOnly returns a context that ignores cancellation. It ends at ctx's deadline or in 1 s.
 func deadlineOnly(ctx context.Context) (context.Context, context.CancelFunc) {
 	limit := time.Second
 	if deadline, ok := ctx.Deadline(); ok {
@@ -36,7 +36,7 @@ func ignoresCancel(op backend.Op) backend.Middleware {
 	})
 }
 
-// reusesConnection takes the grant of a call that has ended with cause for the answer to the next.
+// reusesConnection answers an Acquire with the unread grant of a call that failed with cause.
 func reusesConnection(cause error) *simDefect {
 	return clientDefect(func(c *faultyClient) {
 		unread := false
@@ -77,7 +77,8 @@ var inFlightFaults = []plantedFault{
 	{fault: "a connection that is reused after a cancel", id: "pause/own-reply", defect: reusesConnection(context.Canceled)},
 }
 
-// breakerLayer refuses the calls of one kind for a while after that many have failed in a row.
+// breakerLayer refuses calls of op for the given pause, after the given number of failures in a
+// row.
 func breakerLayer(op backend.Op, failures int, pause time.Duration) backend.Middleware {
 	return func(b backend.Backend) backend.Backend {
 		var mu sync.Mutex // the cases that use it make one call at a time

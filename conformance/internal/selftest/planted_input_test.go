@@ -156,7 +156,7 @@ var cancelFaults = []plantedFault{
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			done := make(chan error, 1)
 			var got backend.Lease
-			time.AfterFunc(time.Millisecond, func() { // the way to the server
+			time.AfterFunc(time.Millisecond, func() { // the request's travel time
 				late, err := want, error(nil)
 				late.Start = time.Now() // or the store would know that it is late
 				got, err = acquire(context.WithoutCancel(ctx), late)

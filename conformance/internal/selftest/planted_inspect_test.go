@@ -98,7 +98,7 @@ var inspectFaults = []plantedFault{
 	}},
 }
 
-// revokeDeletesKey has Revoke free the key at once.
+// revokeDeletesKey makes Revoke free the key at once.
 func revokeDeletesKey(f *faultyBackend) {
 	f.revoke = func(ctx context.Context, key string, token backend.Token) (time.Duration, error) {
 		holder := f.latestGrant(key)

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/suite"
 )
 
-// renewsInTwoSteps makes Renew take a moment, and returns whether one is between its steps.
+// renewsInTwoSteps slows Renew down. between reports whether a Renew is between its two steps.
 func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	var renewing atomic.Int32
 	f.renew = func(ctx context.Context, held backend.Lease) error {
@@ -31,7 +31,8 @@ func (f *faultyBackend) renewsInTwoSteps() (between func() bool) {
 	return func() bool { return renewing.Load() > 0 }
 }
 
-// evictBeyond calls full with the first grant of the oldest key, for each new key after the first n.
+// evictBeyond calls full with the first grant of the oldest key, for each new key after the first
+// n.
 func (f *faultyBackend) evictBeyond(n int, full func(ctx context.Context, oldest backend.Lease)) {
 	var mu sync.Mutex
 	var order []backend.Lease
@@ -126,7 +127,7 @@ var loadFaults = []plantedFault{
 	}},
 }
 
-// limitsLeases refuses new leases with err while n are held, and counts those that are.
+// limitsLeases refuses new leases with err while n are held. It counts the leases in held.
 func limitsLeases(n int64, err error, held *atomic.Int64) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		var holders sync.Map
@@ -160,7 +161,8 @@ func TestStoreMayHaveALimitAndKeepsNoKeyOfTheLoad(t *testing.T) {
 	}
 }
 
-// limitsRows refuses every new key after the first n, like a store that keeps the row of a free key.
+// limitsRows refuses every new key after the first n, like a store that keeps the row of a free
+// key.
 func limitsRows(n int) func(*faultyBackend) {
 	return func(f *faultyBackend) {
 		var mu sync.Mutex
@@ -184,7 +186,7 @@ func TestStoreThatStaysFullPasses(t *testing.T) {
 		}
 	}
 
-	var store backend.Backend // of both cases
+	var store backend.Backend // shared by both cases
 	h := faultyHarness(nil)
 	h.New = func(testing.TB) backend.Backend { return store }
 	r := recordRun(t, func(t testing.TB) {

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// withTTLCap stores at most a term of limit, and says that it has granted all.
+// withTTLCap wraps grant so that it stores a term of at most limit, but reports the full term.
 func withTTLCap(limit time.Duration, grant backendtest.Grant) backendtest.Grant {
 	return func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 		asked := want.TTL
@@ -100,5 +100,5 @@ func TestARecordMustNotExpireByItsAge(t *testing.T) {
 	}
 }
 
-// simulateRealTime makes the suite take the time of a bubble for real.
+// simulateRealTime sleeps past a bubble's first year, so the suite takes its clock for real time.
 func simulateRealTime() { time.Sleep(400 * 24 * time.Hour) }

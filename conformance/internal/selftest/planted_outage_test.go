@@ -10,14 +10,14 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/faultlink"
 )
 
-// faultyClient is a client of a store that is not as it should be.
+// faultyClient is a client of a simStore whose calls a test can replace with faulty ones.
 type faultyClient struct {
-	*backendtest.Double // in front of the conn
+	*backendtest.Double // wraps the simConn
 	*simConn
 	close func()
 }
 
-// clientDefect is the defect of a client.
+// clientDefect returns a defect that applies spoil to each client.
 func clientDefect(spoil func(*faultyClient)) *simDefect {
 	return &simDefect{client: func(c *simConn) backend.Backend {
 		bad := &faultyClient{Double: backendtest.New(c), simConn: c}
@@ -78,7 +78,7 @@ var lostFaults = []plantedFault{
 	})},
 }
 
-// overtakingRelease is a client whose releases are there first, and a store that forgets them.
+// overtakingRelease makes releases bypass the network, on a store that keeps no tombstones.
 func overtakingRelease() *simDefect {
 	d := clientDefect(func(c *faultyClient) {
 		c.OnRelease(func(ctx context.Context, l backend.Lease) error {
@@ -147,7 +147,7 @@ var outageFaults = []plantedFault{
 		c.OnAcquire(func(ctx context.Context, l backend.Lease) (backend.Lease, error) {
 			got, err := c.Link.Acquire(ctx, l)
 			if ctx.Err() != nil {
-				c.store.lockRow(l.Key, time.Hour) // until the connection is given up: no COMMIT comes
+				c.store.lockRow(l.Key, time.Hour) // without a COMMIT, until the connection times out
 			}
 			return got, err
 		})

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/backend/memory"
 )
 
-// valuelessContext ends with its context, and hides its values.
+// valuelessContext keeps the cancellation of a context, but hides its values.
 type valuelessContext struct{ context.Context }
 
 func (valuelessContext) Value(any) any { return nil }

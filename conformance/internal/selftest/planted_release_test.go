@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// onRenewLost replaces what happens when a Renew was refused.
+// onRenewLost replaces each ErrLost of Renew by the result of then.
 func (f *faultyBackend) onRenewLost(then func(context.Context, backend.Lease, error) error) {
 	renew := f.renew
 	f.renew = func(ctx context.Context, l backend.Lease) error {
@@ -20,7 +20,7 @@ func (f *faultyBackend) onRenewLost(then func(context.Context, backend.Lease, er
 	}
 }
 
-// renewRecreatesKey is a Renew by way of SET NX.
+// renewRecreatesKey makes Renew acquire a free key, as SET NX would.
 func renewRecreatesKey(f *faultyBackend) {
 	f.onRenewLost(func(ctx context.Context, l backend.Lease, err error) error {
 		if _, taken := f.Backend.Acquire(ctx, l); taken != nil {
@@ -34,7 +34,7 @@ func lostError(op string, l backend.Lease) error {
 	return &backend.Error{Op: op, Key: l.Key, Err: backend.ErrLost}
 }
 
-// ignoresTokenlessRelease is a Release that only looks where a grant was told of.
+// ignoresTokenlessRelease makes Release do nothing if the caller never saw a grant.
 func ignoresTokenlessRelease(f *faultyBackend) {
 	release := f.release
 	f.release = func(ctx context.Context, l backend.Lease) error {
@@ -130,7 +130,7 @@ var renewAndReleaseFaults = []plantedFault{
 	{fault: "a Release by name", id: "release/spares-next", plant: func(f *faultyBackend) {
 		release := f.release
 		f.release = func(ctx context.Context, l backend.Lease) error {
-			if f.wasGranted(l) { // by this client, whoever holds now
+			if f.wasGranted(l) { // this owner once held the key, so free whoever holds it now
 				l.Owner = f.latestGrant(l.Key).Owner
 			}
 			return release(ctx, l)

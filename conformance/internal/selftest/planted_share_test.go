@@ -140,7 +140,7 @@ func readersUseOtherKey(f *faultyBackend) {
 	})
 }
 
-// onlyCountsReaders lets a reader's Release take another's lease if it has none itself.
+// onlyCountsReaders lets a reader without a lease release another reader's lease.
 func onlyCountsReaders(f *faultyBackend) {
 	f.release = func(ctx context.Context, l backend.Lease) error {
 		if all := f.sharedGrants(l.Key); l.Reader && len(all) > 0 && errors.Is(f.Backend.Renew(ctx, l), backend.ErrLost) {

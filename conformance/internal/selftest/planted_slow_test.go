@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// loadIDs returns the cases of every backend that go to size and to the edges.
+// loadIDs returns the backend cases that test heavy loads and edge values.
 func loadIDs() []string {
 	return slices.DeleteFunc(suite.IDs(), func(id string) bool {
 		group, name, _ := strings.Cut(id, "/")
@@ -21,7 +21,8 @@ func loadIDs() []string {
 	})
 }
 
-// stallsOnce makes a sound backend whose nth call arrives only when the leases of a case have run out.
+// stallsOnce makes a sound backend whose nth call arrives only when the leases of a case have run
+// out.
 func stallsOnce(n int64) suite.Harness {
 	var calls atomic.Int64
 	stalling := hookLayer(func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -45,7 +46,7 @@ func TestALeaseThatRunsOutFailsNoLoad(t *testing.T) {
 	}
 }
 
-// The time is that of the bubbles, which the suite takes for real.
+// The test measures virtual time, which the suite takes for real time.
 func TestRationedCasesTakeAMinuteAtMost(t *testing.T) {
 	effort.Full(t, "the loads on slow stores")
 	const ms = time.Millisecond

@@ -65,12 +65,12 @@ func recordRun(t *testing.T, run func(testing.TB)) *recorder {
 	synctest.Test(t, func(t *testing.T) {
 		r.TB = t
 		ended := make(chan struct{})
-		go func() { // which a Skip ends
+		go func() { // Skip ends this goroutine
 			defer close(ended)
 			run(r)
 		}()
 		<-ended
-		time.Sleep(time.Minute) // the calls that a mistake has left behind end
+		time.Sleep(time.Minute) // let the calls that a mistake left behind end
 	})
 	return r
 }

@@ -19,9 +19,9 @@ type plantedFault struct {
 	id    string
 	plant func(*faultyBackend)
 
-	defect *simDefect         // in place of plant, of a simulated store
-	flaw   *twoStepFlaw       // in place of plant, of a backend that reads and then writes
-	layer  backend.Middleware // in place of plant, over a store behind a faulty link
+	defect *simDefect         // an alternative to plant, for a simStore
+	flaw   *twoStepFlaw       // an alternative to plant, for a twoStepBackend
+	layer  backend.Middleware // an alternative to plant, over a store behind a faulty link
 }
 
 func (p plantedFault) harness() suite.Harness {
@@ -54,7 +54,7 @@ func faultyHarness(fault func(*faultyBackend)) suite.Harness {
 		}
 		return f
 	}
-	return suite.Harness{Around: synctest.Test, New: open, Wakes: true} // record makes the bubbles
+	return suite.Harness{Around: synctest.Test, New: open, Wakes: true} // recordCase makes the bubbles
 }
 
 func TestPlantedFaults(t *testing.T) {
@@ -72,21 +72,21 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// soundHarnessFor is a harness with faults on which a case can pass.
+// soundHarnessFor returns a correct backend's harness with the faults that the case needs.
 func soundHarnessFor(id string) suite.Harness {
 	if id == "slow/park" { // the simulated store can't park
 		return twoStepHarness(twoStepFlaw{})
 	}
-	if id == "share/lost" { // nor share
+	if id == "share/lost" { // the simulated store has no shared leases
 		return lostGrantHarness(nil)
 	}
-	if id == "receipt/lost-reply" { // nor give receipts
+	if id == "receipt/lost-reply" { // the simulated store gives no receipts
 		return suite.LayerHarness(backend.NewLayer(backend.Hooks{}))
 	}
 	return simHarness(simDefect{})
 }
 
-// The same backend without a fault passes: so it was the fault that was found.
+// The same backends pass without a fault, so the planted faults are what makes the cases fail.
 func TestNoFaultPlanted(t *testing.T) {
 	for _, id := range suite.IDs() {
 		h := faultyHarness(nil)
@@ -99,7 +99,7 @@ func TestNoFaultPlanted(t *testing.T) {
 	}
 }
 
-// A harness whose faults do nothing shows nothing, and is told so where that can be seen.
+// A harness whose faults do nothing checks nothing. The cases that can detect this must fail.
 func TestHarnessFaultsWithoutEffectFail(t *testing.T) {
 	h := simHarness(simDefect{})
 	nothing := func(testing.TB, backend.Backend) func() { return func() {} }
@@ -122,7 +122,7 @@ func TestHarnessFaultsWithoutEffectFail(t *testing.T) {
 	}
 }
 
-// A backend that makes keys names of files, say, fails where keys are looked at.
+// A backend that uses keys as file names, for example, fails only the cases about keys.
 func TestOddKeysFailTheirOwnCasesAlone(t *testing.T) {
 	for _, id := range suite.IDs() {
 		if suite.NeedsFaults(id) {

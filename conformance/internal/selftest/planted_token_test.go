@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// useTokenCounter draws tokens from a counter in f.seen, that a fault can spoil.
+// useTokenCounter takes tokens from a counter in f.seen, which a fault can corrupt.
 func (f *faultyBackend) useTokenCounter() {
 	f.rewriteTokens(func(want, _ backend.Lease) backend.Token {
 		if holder := f.latestGrant(want.Key); holder.Owner == want.Owner {

@@ -28,7 +28,7 @@ var transferFaults = []plantedFault{
 	}},
 }
 
-// transfersInTwoSteps has Transfer release the key and acquire it.
+// transfersInTwoSteps makes Transfer release the key and then acquire it.
 func transfersInTwoSteps(f *faultyBackend) {
 	f.transfer = func(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 		if err := f.Backend.Release(ctx, from); err != nil {

@@ -123,7 +123,7 @@ var waitFaults = []plantedFault{
 		f.wait = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 			got, err := wait(ctx, want)
 			if err == nil && f.isNthCall(5) {
-				want.Owner += "'" // comes once more, behind its own grant
+				want.Owner += "'" // waits again, behind its own grant
 				return wait(ctx, want)
 			}
 			return got, err
@@ -131,7 +131,7 @@ var waitFaults = []plantedFault{
 	}},
 	{fault: "a queue entry that outlives its waiter", id: "line/cancelled-head", plant: func(f *faultyBackend) {
 		leaveQueueEntry(f, func(l backend.Lease) backend.Lease {
-			l.Owner += "'" // out of reach of the Release
+			l.Owner += "'" // so that the Release does not find it
 			return l
 		})
 	}},

@@ -25,8 +25,7 @@ import (
 
 const guestEnv = "DISTMUTEX_CONFORMANCE_GUEST"
 
-// guestHarnesses are harnesses of others, some of which fail: TestGuest runs one in a
-// process of its own.
+// guestHarnesses imitate users' harnesses. Some fail, so TestGuest runs each in a child process.
 var guestHarnesses = map[string]suite.Harness{
 	"sound":          {New: newMemory},
 	"exempt":         {New: newUnfenced, Unfenced: true, NoExpiry: true},
@@ -53,7 +52,7 @@ var guestHarnesses = map[string]suite.Harness{
 	"skips all":      {New: newSkippingIf(func(string) bool { return true })},
 }
 
-// neverExpires has leases that end by Release alone.
+// neverExpires makes leases last until they are released.
 func neverExpires(f *faultyBackend) {
 	f.rewriteLeases(func(l backend.Lease) backend.Lease {
 		if l.Validate() == nil {
@@ -83,7 +82,7 @@ func refusalRenewsHolder(f *faultyBackend) {
 	}
 }
 
-// stallingHarness is a machine that stalls, on which only the cases about keys get an answer.
+// stallingHarness simulates a stalling machine, on which only the keys/… cases get an answer.
 func stallingHarness() suite.Harness {
 	open := func(t testing.TB) backend.Backend {
 		return withAroundHook(memory.New(nil), func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -108,7 +107,7 @@ func failingCleanup(t testing.TB) backend.Backend {
 	return memory.New(nil)
 }
 
-// fullHarness is the harness of one server, to which all can happen that can happen to one.
+// fullHarness returns a harness with every fault that can happen to a single server.
 func fullHarness() suite.Harness {
 	h := simHarness(simDefect{})
 	h.Server = "a simulated store"
@@ -150,13 +149,13 @@ func TestGuest(t *testing.T) {
 	suite.Run(t, h)
 }
 
-// runGuest runs a guest as its author would.
+// runGuest runs the suite on a guest harness in a child process, as its author would.
 func runGuest(t *testing.T, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	return runGuestCases(t, "", name, env...)
 }
 
-// runGuestCases runs some of its cases.
+// runGuestCases is like runGuest, for only the cases that match run.
 func runGuestCases(t *testing.T, run, name string, env ...string) (output string, passed bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestGuest$"+run, "-test.v")

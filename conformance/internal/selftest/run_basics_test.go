@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// beginnerMistakes are the mistakes of a first backend, in the order in which the suite should name them.
+// beginnerMistakes are typical of a first backend. The suite should report them in this order.
 var beginnerMistakes = []struct {
 	slip       casMistake
 	rule, says string
@@ -29,7 +29,7 @@ var beginnerMistakes = []struct {
 	{"returns bare errors", "errors/text", "backend.WrapError"},
 }
 
-// beginnerBackend is a backend of three verbs that has the slips from a given one on.
+// beginnerBackend is a minimal backend that makes the mistakes in beginnerMistakes[mended:].
 type beginnerBackend struct {
 	mended int
 
@@ -170,7 +170,7 @@ func TestFirstMessageNamesTheFirstMistake(t *testing.T) {
 	}
 }
 
-// renewsOnlyToAnotherSecond counts changed rows, in a store that keeps whole seconds.
+// renewsOnlyToAnotherSecond takes "no row changed" for a loss, in a store of whole seconds.
 func renewsOnlyToAnotherSecond(f *faultyBackend) {
 	var ends sync.Map
 	f.renew = func(ctx context.Context, held backend.Lease) error {

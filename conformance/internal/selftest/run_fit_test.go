@@ -13,11 +13,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// misconfiguredHarnesses are sound backends whose harnesses lack a field.
+// misconfiguredHarnesses have correct backends, but each lacks a field.
 var misconfiguredHarnesses = map[string]struct {
 	h     suite.Harness
 	says  string
-	fails bool                 // without the field; otherwise less is checked
+	fails bool                 // the run fails without the field, instead of checking less
 	mend  func(*suite.Harness) // nil if the result is a harness that another test runs
 }{
 	"Unfenced": {
@@ -106,7 +106,7 @@ func (s emptyStore) open(t testing.TB) backend.Backend {
 
 func (s emptyStore) peer(t testing.TB, _ backend.Backend) backend.Backend { return s.open(t) }
 
-// withScaledTerms has a store that multiplies each term.
+// withScaledTerms returns a harness whose store multiplies each term by factor.
 func withScaledTerms(factor time.Duration) suite.Harness {
 	return withTerms(func(ttl time.Duration) time.Duration { return min(factor*ttl, backend.MaxTTL) })
 }

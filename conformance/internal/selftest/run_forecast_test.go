@@ -35,7 +35,7 @@ func distantBackend(latency time.Duration) suite.Harness {
 	}})
 }
 
-// The cases run in bubbles, but do what they do in real time.
+// The cases run in bubbles, but behave as they would in real time.
 func TestForecastIsTrue(t *testing.T) {
 	for name, c := range map[string]struct {
 		h     suite.Harness

@@ -20,7 +20,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// refusingHarness has a backend that refuses a free key in its first trials, and calls before then.
+// refusingHarness refuses a free key in the first trials. It calls before ahead of each refusal.
 func refusingHarness(trials int, before func()) suite.Harness {
 	made := 0
 	return faultyHarness(func(f *faultyBackend) {
@@ -66,7 +66,8 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 	}
 }
 
-// A backend may give up a lease whose term has passed before the grant. The case then takes a longer term.
+// A backend may give up a lease whose term has passed before the grant. The case then takes a
+// longer term.
 func TestReaderWhoseTermPassesDuringTheCallBreaksNoRule(t *testing.T) {
 	h := faultyHarness(func(f *faultyBackend) {
 		f.acquire = func(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -127,7 +128,8 @@ func TestStallExcusesNoTokenBelowItsFloor(t *testing.T) {
 	}
 }
 
-// A stall during any one Acquire lets the leases before it run out, so a second grant proves nothing.
+// A stall during any one Acquire lets the leases before it run out, so a second grant proves
+// nothing.
 func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 	for _, id := range []string{
 		"exclusion/one-holder", "raise/foreign", "renew/extends", "transfer/holder", "share/together", "share/tokens", "endings/nothing-stays",
@@ -150,7 +152,7 @@ func TestLeaseThatRunsOutInAStallProvesNothing(t *testing.T) {
 	}
 }
 
-// No case reports a failure past the mechanism, and only a proof is final.
+// Every case lets a stall excuse its failure, unless the failure is proven.
 func TestEveryCaseAllowsForStalls(t *testing.T) {
 	effort.Full(t, "the suite on backends with planted faults")
 	final, seen := 0, make(map[string]bool)
@@ -174,7 +176,7 @@ func TestEveryCaseAllowsForStalls(t *testing.T) {
 
 // stopProcess stalls this process for a fifth of a second.
 func stopProcess() {
-	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run() // the test fails without it
+	_ = exec.Command("sh", "-c", fmt.Sprintf("kill -STOP %d; sleep 0.2; kill -CONT %[1]d", os.Getpid())).Run() // the test notices an error
 }
 
 func TestStoppedProcessIsNoticed(t *testing.T) {
@@ -196,7 +198,7 @@ func TestSuiteEndsBeforeGoTestsTimeOut(t *testing.T) {
 			return backend.Lease{}, ctx.Err()
 		}
 	}), time.Now().Add(50*time.Millisecond))
-	for _, id := range []string{"release/frees", "release/repeat"} { // the time ends during the first
+	for _, id := range []string{"release/frees", "release/repeat"} { // the deadline passes in the first
 		r := &recorder{TB: t}
 		r.check(h, id)
 		if r.failed || !r.skipped || !strings.Contains(r.String(), "not checked: go test's -timeout left no time") {

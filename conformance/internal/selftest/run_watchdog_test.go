@@ -20,7 +20,7 @@ import (
 
 const hangEnv = "DISTMUTEX_CONFORMANCE_HANG"
 
-// hangingHarness has a Release that calls hang.
+// hangingHarness returns a harness whose Release calls hang.
 func hangingHarness(hang func()) suite.Harness {
 	return faultyHarness(func(f *faultyBackend) {
 		f.release = func(context.Context, backend.Lease) error {
@@ -77,7 +77,7 @@ func TestCaseThatDoesNotEndHasAVerdict(t *testing.T) {
 	}
 }
 
-// The calls of a load are in no history, but show just as well that the case goes on.
+// The calls of a load are not recorded in a history, but the watchdog must count them as progress.
 func TestSlowLoadIsNotAbandoned(t *testing.T) {
 	const limit = 2 * time.Second
 	if os.Getenv(hangEnv) != "" {

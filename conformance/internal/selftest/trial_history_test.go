@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The call that did the harm is often that of one who never held the key.
+// The harmful call often comes from an owner that never held the key.
 func TestHistoryShowsTheCallThatDidTheHarm(t *testing.T) {
 	t.Setenv("DISTMUTEX_CONFORMANCE_DIR", "") // or a line about a picture follows the history
 	for id, harm := range map[string]string{

@@ -12,18 +12,18 @@ import (
 const (
 	maxTrials = 3
 
-	// MinorStall is the shortest stall that leads to another trial: the shortest limit of any case.
+	// MinorStall is the shortest stall that earns another trial. No case has a shorter limit.
 	MinorStall = 50 * time.Millisecond
 
-	// majorStall is the shortest stall that may explain a failure in every trial. The cases allow
-	// several times as much for whatever has to happen, so a machine that is only busy hides no fault.
+	// majorStall is the shortest stall that may explain a failure in every trial. The cases' limits
+	// are several times as long, so a machine that is merely busy hides no fault.
 	majorStall = time.Second
 
 	// PromptCallLimit is a time within which a prompt call returns, even on a very busy machine.
 	PromptCallLimit = 3 * time.Second
 )
 
-// Excuse is what becomes of a trial's failure.
+// Excuse says how the suite treats a failed trial.
 type Excuse int
 
 const (
@@ -33,8 +33,8 @@ const (
 	TimeIsUp                      // the case is not checked
 )
 
-// ExcuseFor judges a failure in the nth trial of a case, from 1. stall is the longest stall of this
-// trial, and earlier that of the trials before it.
+// ExcuseFor judges a failure in the nth trial of a case, counted from 1. stall is the longest stall
+// in this trial, and earlier is the longest stall in the trials before it.
 func ExcuseFor(n int, stall, earlier time.Duration) Excuse {
 	switch {
 	case stall < MinorStall:
@@ -88,8 +88,8 @@ func Watch() (longest func() time.Duration, stop func()) {
 	}
 }
 
-// Eventually polls ok for a time. It adds up the pauses that it asked for, not the time that has
-// passed, so a stall of the machine costs only one pause.
+// Eventually polls ok until it is true or bound has passed. It adds up the pauses that it asked
+// for, not the elapsed time, so a stall of the machine costs only one pause.
 func Eventually(bound time.Duration, ok func() bool) bool {
 	pause := time.Millisecond
 	for slept := time.Duration(0); slept < bound; slept += pause {

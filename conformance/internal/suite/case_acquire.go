@@ -21,7 +21,7 @@ var acquireChecks = []check{
 
 func acquireGrant(t *trial) {
 	for _, ttl := range []time.Duration{longTTL, 7777 * time.Millisecond, time.Second} {
-		t.key += "'" // release/frees judges whether the last one is free again
+		t.key += "'" // a new key, since release/frees checks reuse
 		want := t.newLease(ttl)
 		got := t.mustAcquire(t.b, want)
 		if got.Key != want.Key || got.Owner != want.Owner {
@@ -65,7 +65,7 @@ func acquireStart(t *trial) {
 func acquireRepeat(t *trial) {
 	want := t.newLease(longTTL)
 	first := t.mustAcquire(t.b, want)
-	want.Owner = first.Owner // another one, after a split vote
+	want.Owner = first.Owner // the owner changes after a split vote
 	for range 3 {
 		switch again, err := t.tryAcquire(t.b, want); {
 		case err != nil:
@@ -100,8 +100,7 @@ func acquireRepeatNeverShortens(t *trial) {
 	first := t.mustAcquire(t.b, want)
 	want.TTL = 50 * time.Millisecond
 	again, err := t.tryAcquire(t.b, want)
-	// An answer may come too late to be of use for the short term: it is the
-	// lease on the server that is looked at.
+	// The answer may come too late for the short term. What matters is the lease on the server.
 	if err == nil && again.Token != first.Token {
 		t.Errorf("repeated with a shorter term: token %d, want %d as the first time", again.Token, first.Token)
 	}
@@ -121,7 +120,7 @@ func acquireRefusalLeavesNothing(t *trial) {
 		t.wantErrHeld(t.peer)
 		t.wantErrHeld(t.b)
 	}
-	time.Sleep(50 * time.Millisecond) // for what is still on its way
+	time.Sleep(50 * time.Millisecond) // let requests in flight arrive
 	t.wantReleaseFrees(t.b, held)
 }
 

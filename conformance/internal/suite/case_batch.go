@@ -186,7 +186,7 @@ func batchProbe(t *trial) {
 
 	t.batches.probeUntil(keys, "zero for keys that were never held", heldAre())
 	kept, passed := take(1), take(last)
-	var before []backend.Stamp // seen twice in a row, since a quorum guesses while a node is slow
+	var before []backend.Stamp // must repeat, since a quorum guesses while a node is slow
 	t.batches.probeUntil(keys, "zero for all keys but the second and the last, and the same stamps each time", func(now []backend.Stamp) bool {
 		settled := slices.Equal(now, before)
 		before = slices.Clone(now)
@@ -250,7 +250,7 @@ func batchLate(t *trial) {
 	for _, want := range wants {
 		t.undo(t.b, want)
 	}
-	time.Sleep(briefWait) // for what is still on its way
+	time.Sleep(briefWait) // let requests in flight arrive
 	t.faults.awaitRecovery()
 	for _, want := range wants {
 		t.batches.withKeyOf(want, t.wantKeyFree)

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A backend that changes a lease in several steps, such as a delete and an insert, looks right after
-// each call. Only a call that comes between the steps shows the mistake.
+// A backend that changes a lease in several steps, such as a delete and an insert, looks right
+// after each call. Only a call that comes between the steps shows the mistake.
 var busyChecks = []check{
 	{"busy/refusals", 1, "No other owner gets, renews or releases a key at any moment while its holder renews it or repeats its Acquire.", runWithinAllowance, busyRefusals},
 	{"busy/inspect", 3, "Inspect reports a hold and one whole description at any moment while its holder renews and describes it.", needInspector | needDescriber | runWithinAllowance, busyInspect},
@@ -30,7 +30,7 @@ type busyHolder struct {
 	held  backend.Lease // as it was granted
 	reads atomic.Int64
 
-	otherKeyCycles int // how many other keys were locked
+	otherKeyCycles int
 }
 
 func newBusyHolder(t *trial, held backend.Lease) *busyHolder {
@@ -58,7 +58,8 @@ func (h *busyHolder) write(round int) {
 	}
 }
 
-// cycleOtherKey locks and unlocks another key, since a store may keep several keys in one file or table.
+// cycleOtherKey locks and unlocks another key, since a store may keep several keys in one file or
+// table.
 func (h *busyHolder) cycleOtherKey() {
 	t := h.t
 	h.otherKeyCycles++
@@ -70,7 +71,7 @@ func (h *busyHolder) cycleOtherKey() {
 	}
 }
 
-// countRead counts a read, and reports whether it has an answer from within the holder's validity.
+// countRead counts a read and returns true if it was answered within the holder's validity.
 func (h *busyHolder) countRead(err error) bool {
 	if h.stopIfOverloaded(err) || !time.Now().Before(h.held.Until()) {
 		return false
@@ -79,7 +80,7 @@ func (h *busyHolder) countRead(err error) bool {
 	return true
 }
 
-// run has the holder and its neighbour write while the readers read.
+// run writes to the lease and to other keys while the readers read.
 func (h *busyHolder) run(write func(round int), readers ...func()) {
 	h.t.Helper()
 	h.overlap(write, append(readers, h.cycleOtherKey)...)
@@ -136,7 +137,7 @@ func busyInspect(t *trial) {
 }
 
 func busyList(t *trial) {
-	holds := t.operator.acquireDescribed("", ":3", ":6") // the neighbour's keys come between these
+	holds := t.operator.acquireDescribed("", ":3", ":6") // cycleOtherKey's keys sort between these
 	h := newBusyHolder(t, holds[0])
 	h.run(h.write, func() {
 		all, err := t.operator.tryList(t.key)
@@ -153,7 +154,8 @@ func busyList(t *trial) {
 	})
 }
 
-// inspectionMatches reports whether seen is the state of a lease that is held, with one of the descriptions.
+// inspectionMatches reports whether seen is the state of a lease that is held, with one of the
+// descriptions.
 func inspectionMatches(seen backend.Inspection, held backend.Lease, descriptions ...backend.Holder) bool {
 	described := seen.Holder != nil && slices.Contains(descriptions, *seen.Holder)
 	return seen.Held && !seen.Revoked && !seen.Parked && seen.Token == held.Token && described

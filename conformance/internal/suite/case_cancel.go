@@ -88,7 +88,7 @@ func cancelRace(t *trial) {
 		t.undo(t.b, want)
 		t.wantKeyFree()
 	}
-	// Nothing is still on its way.
+	// Check that no request was still in flight.
 	time.Sleep(50 * time.Millisecond)
 	t.wantKeyFree()
 }

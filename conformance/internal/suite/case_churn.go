@@ -78,8 +78,10 @@ func churnRenewals(t *trial) {
 
 // The size of churn/cancels.
 const (
-	cancelKeys          = 16 // few, since a store may be full after hundreds
-	uncancelledRenewals = 4  // of each hold, so that only a third of the calls are cut off, and a circuit breaker stays closed
+	cancelKeys = 16 // few, since a store may be full after hundreds
+
+	// uncancelledRenewals per hold keep cancels to a third of all calls, so no breaker opens.
+	uncancelledRenewals = 4
 )
 
 func churnCancels(t *trial) {
@@ -138,7 +140,7 @@ func churnCancels(t *trial) {
 	if cancelled == 0 {
 		t.seen.WouldPass = "a pool that loses the connection of a cancelled call, since no call was cut off in flight"
 	}
-	// A client may need a while, as after an outage: a circuit breaker takes time-outs for one.
+	// A client may need time to recover, since a circuit breaker takes time-outs for an outage.
 	if err := t.faults.awaitClient(t.b); err != nil {
 		t.Fatalf("after %d calls were cancelled in flight, their client does not work again within %v: %v", cancelled, t.faults.recoveryLimit(), err)
 	}

@@ -39,29 +39,29 @@ func crashClient(t *trial) {
 	}
 }
 
-// cutOffDuring has a client of its own begin a verb, and says whether it was cut off in it.
+// cutOffDuring starts a call on a new client, and reports whether the fault cut the call off.
 func cutOffDuring(t *trial, verb string, answers int, wait time.Duration) bool {
 	t.Helper()
 	b := t.history.Record("victim", t.h.Peer(t.TB, unrecorded(t.b)))
 	call := verbsOf(b)[verb]
 	other := t.newLease(longTTL)
 	other.Key += "~"
-	t.mustRelease(b, t.mustAcquire(b, other)) // by now it has all that it begins with
+	t.mustRelease(b, t.mustAcquire(b, other)) // warm the client up
 	want := t.newLease(t.shortTTL)
 	if verb != "Acquire" {
-		_, _ = t.tryAcquire(b, want) // where the machine stalls, its term may be over by now
+		_, _ = t.tryAcquire(b, want) // after a stall, the term may be over already
 	}
 	t.faults.record(fmt.Sprintf("the victim is cut off after %d answers", answers))
 	cut := t.h.Faults.CutOff(t.TB, unrecorded(b), answers)
 	ctx, cancel := context.WithTimeout(t.ctx, wait)
 	defer cancel()
-	_ = call(ctx, want) // what is left of it ends with its term
+	_ = call(ctx, want) // anything that it leaves expires
 	unanswered := ctx.Err() != nil
 	// On a busy machine the store may not have answered yet, so there was nothing to cut.
 	return cut() || unanswered && wait < promptCallLimit && cutOffDuring(t, verb, answers, promptCallLimit)
 }
 
-// wantFreeAfterCutOff expects that others get the key of a client that has gone.
+// wantFreeAfterCutOff checks that the peer gets the key of a client that was cut off.
 func wantFreeAfterCutOff(t *trial, cut string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, t.terms.takeoverLimit())
@@ -118,7 +118,7 @@ func crashReleased(t *trial) {
 	if err == nil {
 		err = t.tryRelease(t.b, held)
 	}
-	if err != nil && !errors.Is(err, backend.ErrLost) && !t.isOutcomeUnknown(err) { // where the machine stalls
+	if err != nil && !errors.Is(err, backend.ErrLost) && !t.isOutcomeUnknown(err) { // a stall can cause these
 		t.Fatalf("Acquire and Release of a free key: %v, want nil", err)
 	}
 	t.faults.crash()()

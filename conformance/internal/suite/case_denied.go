@@ -21,7 +21,8 @@ func deniedUnmarked(t *trial) {
 			continue
 		}
 		err := deniedCall(t, call)
-		// A client may doubt a sudden denial for a while, since some servers deny everything while they start.
+		// A client may doubt a sudden denial for a while, since some servers deny everything while
+		// they start.
 		for end := time.Now().Add(recoveryTimeout); errors.Is(err, backend.ErrUnavailable) && time.Now().Before(end); {
 			time.Sleep(10 * briefWait)
 			err = deniedCall(t, call)
@@ -35,7 +36,7 @@ func deniedUnmarked(t *trial) {
 	}
 }
 
-// deniedCall has a deadline, since a layer may repeat the call.
+// deniedCall makes a call with a deadline, since a layer may keep repeating it.
 func deniedCall(t *trial, call func(context.Context, backend.Lease) error) error {
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
 	defer cancel()

@@ -13,7 +13,8 @@ var disconnectChecks = []check{
 	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", needDisconnect, disconnectRecovers},
 }
 
-// disconnectRecovers leaves the verdict to wantClientsRecover, which follows every case with a fault.
+// disconnectRecovers leaves the verdict to wantClientsRecover, which follows every case with a
+// fault.
 func disconnectRecovers(t *trial) {
 	reconnect := disconnectClient(t)
 	length := time.Second

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// These cases go to the bounds of the contract. The cases input/…, batch/input and park/input go one
-// beyond the bounds that are constants.
+// These cases test values at the contract's limits. The cases input/…, batch/input and park/input
+// test values just beyond the limits that are constants.
 var edgeChecks = []check{
 	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
 	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},
@@ -19,8 +19,8 @@ var edgeChecks = []check{
 	{"edge/owner", 15, "An owner may be very short.", runWithinAllowance, edgeOwner},
 }
 
-// overflowingTerms returns the terms from long to a limit that just exceed a signed or unsigned integer
-// of some unit. A store that keeps them in such an integer makes them zero, negative or tiny.
+// overflowingTerms returns the terms from longTTL to limit that just overflow a signed or unsigned
+// integer of some unit. A store with such an integer makes them tiny, zero or negative.
 func overflowingTerms(limit time.Duration) (all []time.Duration) {
 	for _, unit := range []time.Duration{time.Nanosecond, time.Microsecond, time.Millisecond, time.Second} {
 		for _, bits := range []int{7, 8, 15, 16, 31, 32} {
@@ -108,11 +108,11 @@ func edgeToken(t *trial) {
 func hasPrivateTokens(t *trial) bool {
 	other := newShortLived(t)
 	want := t.newLease(longTTL)
-	want.Token = backend.MaxToken / 4 * 3 // above all that other cases and clocks reach
+	want.Token = backend.MaxToken / 4 * 3 // higher than any other case or clock reaches
 	held := t.mustAcquire(t.b, want)
 	defer t.mustRelease(t.b, held)
 	rival := t.newLease(longTTL)
-	got, err := unrecorded(other.b).Acquire(t.ctx, rival) // the history is that of one store
+	got, err := unrecorded(other.b).Acquire(t.ctx, rival) // the history covers only one store
 	releaseQuietly(t.ctx, other.b, rival)
 	return err == nil && got.Token < want.Token
 }
@@ -147,7 +147,8 @@ func edgeKey(t *trial) {
 	t.markAllReleased()
 }
 
-// edgeOwner uses six random letters: on a store that remembers owners, a shorter one might have been used before.
+// edgeOwner uses six random letters: on a store that remembers owners, a shorter one might have
+// been used before.
 func edgeOwner(t *trial) {
 	want := t.newLease(longTTL)
 	want.Owner = want.Owner[:6]

@@ -15,8 +15,8 @@ var endingsChecks = []check{
 	{"endings/cut-off", 14, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", needHold, endingsCutOff},
 }
 
-// leakClients is how many clients have to leave the same goroutine behind before that counts as a
-// leak. A goroutine that is started once, or kept in a shared pool, is none.
+// leakClients is how many clients must leave the same goroutine behind for it to count as a leak. A
+// goroutine that is started once, or kept in a shared pool, is not a leak.
 const leakClients = 4
 
 func endingsNothingStays(t *trial) {
@@ -30,8 +30,7 @@ func endingsNothingStays(t *trial) {
 	wantNoLeaks(t, all)
 }
 
-// exerciseClient makes each kind of call end in each way that a caller can cause, and leaves the client
-// with a lease.
+// exerciseClient ends each kind of call in each way that a caller can, and leaves one lease held.
 func exerciseClient(t *trial, b backend.Backend) {
 	t.Helper()
 	t.mustRelease(b, t.mustAcquire(b, t.newLease(longTTL)))

@@ -14,12 +14,11 @@ var errorsChecks = []check{
 	{"errors/text", 12, "An error names the key and never an owner.", 0, errorsText},
 }
 
-// errorSample is one error of each kind that can be had from outside, and what
-// errors.Is must find in it.
+// errorSample is an error that a caller has provoked, and what errors.Is must find in it.
 type errorSample struct {
 	what   string
 	err    error
-	target error // nil: an InvalidError
+	target error // nil for an InvalidError
 }
 
 func collectErrors(t *trial) []errorSample {
@@ -42,7 +41,7 @@ func collectErrors(t *trial) []errorSample {
 				continue // no Waiter
 			}
 			l := l
-			l.Owner = t.newLease(longTTL).Owner // none is used for two attempts
+			l.Owner = t.newLease(longTTL).Owner // each attempt needs a new owner
 			if verb == "Acquire" || verb == "Wait" {
 				l.Token = 0 // a backend without tokens refuses a floor
 			}

@@ -23,7 +23,7 @@ func exclusionOneHolder(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	t.wantErrHeld(t.b)
 	t.wantErrHeld(t.peer)
-	t.wantErrHeld(t.peer) // a refusal opens nothing
+	t.wantErrHeld(t.peer) // a refusal must not free the key
 	t.mustRenew(t.b, held)
 }
 
@@ -52,7 +52,7 @@ func exclusionSimultaneous(t *trial) {
 // maxCollisions is how often callers that ask at the same time may get in each other's way.
 const maxCollisions = 6
 
-// Each is right to refuse where another asks as well, if nobody has the key then.
+// Callers that collide may all be refused, so they try again until one of them has the key.
 func exclusionSomebody(t *trial) {
 	for range scaledRounds(t, 10) {
 		t.key += "'"
@@ -89,7 +89,7 @@ func exclusionContention(t *trial) {
 		b := []backend.Backend{t.b, t.peer}[i%2]
 		wg.Go(func() {
 			for n := 0; n < 5 && t.ctx.Err() == nil; {
-				// With a wait and without one, as callers mix.
+				// Random pauses mix callers that wait with callers that don't.
 				time.Sleep(rand.N(3 * time.Millisecond))
 				got, err := t.tryAcquire(b, t.newLease(longTTL))
 				switch {
@@ -124,12 +124,12 @@ func exclusionAbandoned(t *trial) {
 				got, err := t.tryAcquire(b, want)
 				if err != nil {
 					if !errors.Is(err, backend.ErrHeld) {
-						t.undo(b, want) // it came too late for so short a term
+						t.undo(b, want) // the answer came too late for so short a term
 					}
 					continue
 				}
 				if n++; n%2 == 0 {
-					continue // not heard of again
+					continue // abandon the lease
 				}
 				time.Sleep(rand.N(t.shortTTL / 4))
 				_ = b.Release(t.ctx, got) // lost, if the machine stalled

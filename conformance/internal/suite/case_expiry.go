@@ -11,8 +11,9 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A backend that reads a lease and then writes it looks right, unless the lease expires between the two steps.
-// These cases judge only what no delay explains. An error of the store ends their work on a key, and fails nothing.
+// A backend that reads a lease and then writes it looks right, unless the lease expires between the
+// two steps. These cases fail only for results that no delay can explain. An error of the store
+// just ends their work on that key.
 var expiryChecks = []check{
 	{"expiry/calls", 3, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
 	{"expiry/retaken", 1, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
@@ -20,17 +21,17 @@ var expiryChecks = []check{
 
 // The size of expiry/calls.
 const (
-	maxRaceLanes     = 64               // at most; each lane has one key at a time
-	raceRounds       = 10               // of each lane, once it has found the moment at which the store ends a term
-	raceTimeLimit    = 30 * time.Second // in real time; only a store that is slow, or frees keys seconds late, takes that long
-	minNearCalls     = 5                // of each call, for the report to count it as checked
-	maxRivalAttempts = 32               // at most, in one round
+	maxRaceLanes     = 64               // a lane is a goroutine with one key at a time
+	raceRounds       = 10               // per lane, after it has found the moment of expiry
+	raceTimeLimit    = 30 * time.Second // real time; only a slow or late store needs it all
+	minNearCalls     = 5                // calls near the expiry for a method to count as checked
+	maxRivalAttempts = 32               // per round
 )
 
-// racingCall makes one kind of call at about the moments at which the store ends terms.
+// racingCall is one kind of call that the case races against the expiry of leases.
 type racingCall struct {
 	leaseCall
-	nearCalls atomic.Int64 // how many calls were seen to come just before that moment, where two steps do harm
+	nearCalls atomic.Int64 // calls seen to arrive just before the expiry, where two steps do harm
 }
 
 // racePlan is the plan of expiry/calls.
@@ -39,8 +40,8 @@ type racePlan struct {
 	failedKeyTracker
 	roundTrip    time.Duration
 	term         time.Duration
-	period       time.Duration // from one round of a lane to the next
-	lanesPerCall int           // for each call
+	period       time.Duration // the time between two rounds of a lane
+	lanesPerCall int
 	rounds       int
 }
 
@@ -93,24 +94,25 @@ func planRaces(t *trial, calls int) *racePlan {
 	return a
 }
 
-// roundsOfLane returns how many rounds a lane plays within a limit, and the time from one to the next.
+// roundsOfLane returns how many rounds a lane plays within limit, and the time between rounds.
 func roundsOfLane(term, late, roundTrip, limit time.Duration) (rounds int, period time.Duration) {
-	// A store that sweeps, or counts in seconds, should end a lane's terms equally late in each round.
+	// A store that sweeps, or counts in seconds, should end a lane's terms equally late in each
+	// round.
 	unit := 100 * time.Millisecond
 	if late >= time.Second/2 {
 		unit = time.Second
 	}
 	period = (term + late + 20*roundTrip).Truncate(unit) + unit
-	if roundTrip == 0 { // nothing can come between two steps, so more would show no more
+	if roundTrip == 0 { // nothing can come between two steps, so more rounds are useless
 		return 2, period
 	}
 	return min(raceRounds+bits.Len64(uint64(late/roundTrip)), int(limit/period)), period
 }
 
-// runLane finds the moment at which the store ends a term, and keeps aiming at it. It aims later after a call that
-// came in time, and earlier after one that came too late.
+// runLane finds the moment at which the store ends a term, and keeps calling near it. It calls
+// later after a call that came in time, and earlier after a call that came too late.
 func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
-	offset := a.allowedLate / 2                  // after the end of the term
+	offset := a.allowedLate / 2                  // counted from the end of the term
 	step := a.allowedLate/4 + time.Millisecond/2 // a real timer may be a millisecond late
 	end := first.Add(time.Duration(a.rounds) * a.period)
 	var previous *expiryRace
@@ -137,7 +139,7 @@ func (a *racePlan) runLane(l *loadLoop, s *racingCall, first time.Time) {
 	}
 }
 
-// expiryRace is one round of expiry/calls: the holder makes a call at the end of its term, while a rival keeps asking.
+// expiryRace is one round: the holder calls at the end of its term, while a rival keeps asking.
 type expiryRace struct {
 	t         *trial
 	call      leaseCall
@@ -147,11 +149,11 @@ type expiryRace struct {
 
 	offset   time.Duration // how long after the end of its term the holder meant to call
 	calledAt time.Time     // when the holder's call began
-	callErr  error         // of that call
-	kept     backend.Lease // what that call says is still locked for the holder, if anything
+	callErr  error         // the result of the holder's call
+	kept     backend.Lease // the lease that the holder's call claims to have kept, if any
 
-	rivalRefusedAt time.Time     // when the rival was last refused
-	rivalGrant     backend.Lease // its grant, if any
+	rivalRefusedAt time.Time     // the time of the last refusal
+	rivalGrant     backend.Lease // zero if the rival did not get the key
 
 	unanswered bool // a call had no definite answer
 }
@@ -160,7 +162,7 @@ func newExpiryRace(t *trial, call leaseCall, term, roundTrip time.Duration) *exp
 	return &expiryRace{t: t, call: call, key: newKey(t), term: term, roundTrip: roundTrip}
 }
 
-// play makes the holder's call that long after the end of its term.
+// play makes the holder's call at the given offset from the end of its term.
 func (d *expiryRace) play(offset time.Duration) {
 	t := d.t
 	d.offset = offset
@@ -199,7 +201,7 @@ func (d *expiryRace) play(offset time.Duration) {
 	}
 }
 
-// keepAsking has the rival ask until it has the key, or was refused after the holder's call had returned.
+// keepAsking repeats the rival's Acquire until it is granted, or refused after the holder's call.
 func (d *expiryRace) keepAsking(returned <-chan struct{}) {
 	pause := max(d.roundTrip/8, 50*time.Microsecond) // so that a virtual clock moves
 	last := false
@@ -228,8 +230,8 @@ func (d *expiryRace) askAsRival() {
 
 func (d *expiryRace) rivalWon() bool { return d.rivalGrant.TTL > 0 }
 
-// cameLate reports whether the term was over when the holder's call arrived. Its answer alone may not tell, since
-// a Release without a token is always nil.
+// cameLate reports whether the term was over when the holder's call arrived. Its answer alone may
+// not tell, since a Release without a token is always nil.
 func (d *expiryRace) cameLate() bool {
 	return d.callErr != nil || d.rivalWon() && d.rivalGrant.Start.Before(d.calledAt)
 }
@@ -239,13 +241,13 @@ func (d *expiryRace) cameNear() bool {
 	return d.cameLate() && d.rivalWon() && d.roundTrip > 0 && d.calledAt.Sub(d.rivalRefusedAt) < 2*d.roundTrip
 }
 
-// justBefore reports whether the holder's call came in time, but at most a round trip before the term ended. A call
-// that comes in time hides that moment, so it takes another round, whose call only just missed it.
+// justBefore reports whether the holder's call came in time, but at most a round trip before the
+// expiry. Such a call hides the expiry, so its time comes from other, whose call just missed it.
 func (d *expiryRace) justBefore(other *expiryRace) bool {
 	return !d.cameLate() && other.cameNear() && other.offset-d.offset <= d.roundTrip
 }
 
-// judge checks that the rival's lease is whole.
+// judge checks that the holder's call has not harmed the rival's lease.
 func (d *expiryRace) judge() {
 	t := d.t
 	fail := func(harm string) {
@@ -273,11 +275,11 @@ func (d *expiryRace) judge() {
 	}
 }
 
-// The size of expiry/retaken. A cleaner needs a round trip for each expired key, so with many keys it is still at
-// work when one of them is taken again.
+// The size of expiry/retaken. A cleaner needs a round trip for each expired key, so with many keys
+// it is still at work when one of them is taken again.
 const (
 	retakenKeys     = 200
-	maxRetakenPause = 6 * time.Second  // at most, between two leases of a key
+	maxRetakenPause = 6 * time.Second  // the longest gap between two leases of a key
 	retakenTime     = 65 * time.Second // so that a cleaner which runs once a minute is seen
 )
 
@@ -320,14 +322,16 @@ func expiryRetaken(t *trial) {
 	}
 }
 
-// sleepUntilTick sleeps until about a whole number of seconds after the clients were made, when the timer of most
-// cleaners fires. One that deletes in one batch does harm only for a round trip, which a random time hardly ever hits.
+// sleepUntilTick sleeps until about a whole number of seconds after the clients were made, when
+// most cleaners run. A cleaner that deletes in one batch does harm only for a round trip, which a
+// random time hardly ever hits.
 func sleepUntilTick(t *trial, roundTrip time.Duration) {
 	tick := t.began.Add(time.Since(t.began).Truncate(time.Second) + time.Second)
 	sleepUntil(tick.Add(randomUpTo(4*roundTrip) - roundTrip))
 }
 
-// staysLocked takes a key, checks it late in its term, and lets it expire. It reports whether a rival was refused.
+// staysLocked takes a key, checks it late in its term, and lets it expire. It reports whether a
+// rival was refused.
 func staysLocked(t *trial, key string, term time.Duration) bool {
 	held, err := acquireOnce(t, t.b, key, term)
 	if err != nil {

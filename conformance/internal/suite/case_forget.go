@@ -25,7 +25,7 @@ func forgetLoss(t *trial) {
 	t.faults.forget()
 	next, err := t.tryAcquire(t.peer, t.newLease(longTTL))
 	switch {
-	case errors.Is(err, backend.ErrHeld): // it has not lost this one
+	case errors.Is(err, backend.ErrHeld): // the store has kept this lease
 		t.mustRenew(t.b, held)
 		t.mustRelease(t.b, held)
 	case err != nil:

@@ -25,7 +25,7 @@ func historyLapses(t *trial) {
 
 func historyLossy(t *trial) { playHistories(t, randomClient{rounds: 10, term: longTTL, lossy: true}) }
 
-// playHistories judges what four such players do, each time with a new key.
+// playHistories runs four copies of p and judges their history, several times with new keys.
 func playHistories(t *trial, p randomClient) {
 	t.Helper()
 	for round := range scaledRounds(t, 3) {
@@ -44,8 +44,7 @@ func historyLong(t *trial) {
 	judgeHistory(t)
 }
 
-// wantLinearizable judges a history that is short enough to look for an order of its
-// calls.
+// wantLinearizable checks that one order of the calls explains all answers of a short history.
 func wantLinearizable(t *trial) {
 	t.Helper()
 	judgeHistory(t)
@@ -65,7 +64,7 @@ func wantLinearizable(t *trial) {
 
 // randomClient is a client that makes random calls.
 type randomClient struct {
-	rounds   int // grants that it has in all, if it gets them soon
+	rounds   int // the number of grants to get, if time allows
 	term     time.Duration
 	abandons bool // releases only every other hold
 
@@ -80,7 +79,7 @@ type randomClient struct {
 	*rand.Rand
 }
 
-// playAll has players play at the same time. Each round has random numbers of its own.
+// playAll runs several copies of p concurrently. Each round has its own random numbers.
 func playAll(t *trial, round, players int, p randomClient) {
 	var wg sync.WaitGroup
 	p.stop = time.Now().Add(promptCallLimit + 10*t.shortTTL)
@@ -111,7 +110,7 @@ func (p *randomClient) play() {
 	}
 }
 
-// acquireRandomly tries to get the key in one way or another.
+// acquireRandomly asks for the key by Acquire or Wait, with a random deadline or fault.
 func (p *randomClient) acquireRandomly(want *backend.Lease) (got backend.Lease, err error) {
 	ctx, cancel := p.t.ctx, context.CancelFunc(func() {})
 	if p.IntN(6) == 0 {
@@ -138,7 +137,7 @@ func (p *randomClient) acquireRandomly(want *backend.Lease) (got backend.Lease, 
 	return got, err
 }
 
-// useAndRelease does something with the key, and ends the hold.
+// useAndRelease makes random calls as the holder, then releases the lease or lets it expire.
 func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 	p.pause(time.Millisecond)
 	for range 1 + p.IntN(3) {
@@ -166,7 +165,7 @@ func (p *randomClient) useAndRelease(want, got backend.Lease, forgets bool) {
 		}
 	}
 	if forgets {
-		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // by then another has it
+		sleepUntil(got.Start.Add(got.TTL + p.t.allowedLate + briefWait)) // by then another owner has the key
 		_ = p.b.Renew(p.t.ctx, got)
 		return
 	}

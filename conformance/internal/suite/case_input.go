@@ -18,7 +18,7 @@ var inputChecks = []check{
 	{"input/token", 15, "A token that is negative or above MaxToken is refused by every verb, with an InvalidError of Token, and leaves nothing.", 0, inputToken},
 }
 
-// wantInvalid checks that every verb refuses l for its field.
+// wantInvalid checks that every verb refuses l with an InvalidError of the given field.
 func wantInvalid(t *trial, l backend.Lease, field, value string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, promptCallLimit)
@@ -46,7 +46,7 @@ func inputKey(t *trial) {
 	t.wantKeyFree()
 }
 
-// wantInvalidOf spoils an attempt at a free key, then the holder's lease.
+// wantInvalidOf applies spoil to a new attempt and to a held lease, and expects both to be refused.
 func wantInvalidOf(t *trial, field, value string, spoil func(*backend.Lease)) {
 	t.Helper()
 	bad := t.newLease(longTTL)

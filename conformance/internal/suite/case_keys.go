@@ -54,7 +54,7 @@ func keysApart(t *trial) {
 		}
 	}
 	for i, held := range all {
-		if i > 0 { // the last Release has not harmed it
+		if i > 0 { // check that the previous Release has not harmed this lease
 			renewed := held
 			renewed.Start = time.Now()
 			judge("Renew", held, t.retryUnknown(func() error { return t.b.Renew(t.ctx, renewed) }))
@@ -83,7 +83,7 @@ func keysCollisions(t *trial) {
 	}
 }
 
-// describeCollision names a key that was refused, and the one by whose release it can be had.
+// describeCollision names a refused key, and the other key whose release frees it.
 func describeCollision(t *trial, key string, all []backend.Lease) string {
 	name := func(key string) string {
 		if len(key) > 200 {

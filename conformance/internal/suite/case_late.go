@@ -47,7 +47,7 @@ func lateUndone(t *trial) {
 		if err != nil {
 			t.undo(t.b, want)
 		}
-		time.Sleep(briefWait) // for what is still on its way
+		time.Sleep(briefWait) // let requests in flight arrive
 		t.faults.awaitRecovery()
 		t.wantKeyFree()
 		next := t.mustAcquire(t.peer, t.newLease(longTTL))
@@ -62,8 +62,7 @@ func lateRenew(t *trial) { deliverAfterExpiry(t, "Renew", t.b.Renew) }
 
 func lateRelease(t *trial) { deliverAfterExpiry(t, "Release", t.b.Release) }
 
-// deliverAfterExpiry has a call of a holder arrive when its lease has run out and another
-// has the key.
+// deliverAfterExpiry holds a holder's call back until another owner has the key.
 func deliverAfterExpiry(t *trial, verb string, call func(context.Context, backend.Lease) error) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
 		deliver := t.faults.holdBack(t.b)

@@ -10,12 +10,12 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// lateAcquire is an Acquire that arrives last.
+// lateAcquire is an Acquire whose request arrives after its owner's Release.
 type lateAcquire struct {
 	what          string
 	want          backend.Lease
-	repeat        bool // it is sent again, and granted, before the Release
-	releasedFirst bool // the Release returned nil before it arrived
+	repeat        bool // the Acquire is sent again, and granted, before the Release
+	releasedFirst bool // the Release returned nil before the Acquire arrived
 	deliver       func() bool
 }
 
@@ -29,8 +29,8 @@ func lateOvertaken(t *trial) {
 	}
 	var wg sync.WaitGroup
 	for i, s := range all {
-		// A Delay that knows no protocol hits the client's next request. That has to be the Acquire,
-		// and not the handshake of a new connection.
+		// A Delay that knows no protocol hits the client's next request. That has to be the
+		// Acquire, and not the handshake of a new connection.
 		t.key = key + "-connect"
 		t.mustRelease(t.b, t.mustAcquire(t.b, t.newLease(longTTL)))
 
@@ -72,14 +72,14 @@ func lateOvertaken(t *trial) {
 	}
 }
 
-// releaseBeforeArrival releases the attempt after its first request got no answer. A backend whose Release
-// waits until that request has arrived is correct too.
+// releaseBeforeArrival releases the attempt after its first request got no answer. A backend whose
+// Release waits until that request has arrived is correct too.
 func releaseBeforeArrival(t *trial, s *lateAcquire) {
 	ctx, cancel := context.WithTimeout(t.ctx, 10*briefWait) // it may have to connect first
 	defer cancel()
 	held := s.want
 	got, err := t.b.Acquire(ctx, s.want)
-	if err == nil { // by a repeat of the client's own, if the first was kept back
+	if err == nil { // the client has retried the delayed request by itself
 		held = got
 	}
 	patient, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// lateScenario is a verb and the Release after it, of which one request is late.
+// lateScenario is a call followed by a Release, during which one request is delayed.
 type lateScenario struct {
 	what   string
 	used   bool // another owner has held the key before
@@ -28,7 +28,7 @@ var lateScenarios = []lateScenario{
 	{what: "a Renew", renew: true, taken: true},
 }
 
-// lateEveryRequest delays the first request of a verb, then the second, and so on until it hits none.
+// lateEveryRequest delays a call's first request, then its second, and so on until none is left.
 func lateEveryRequest(t *trial) {
 	reach := maxAnswersPerCall
 	if t.h.Faults.DelayAfter == nil {
@@ -54,8 +54,8 @@ func lateEveryRequest(t *trial) {
 	}
 }
 
-// playLate plays a scene in which the request after that many answers is late, and reports whether
-// there was one.
+// playLate plays a scenario, and delays the request that follows the given number of answers. It
+// reports whether there was such a request.
 func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
 	t.Helper()
 	if scene.used {
@@ -109,7 +109,7 @@ func playLate(t *trial, scene lateScenario, answers int) (hit bool) {
 	return hit
 }
 
-// delayDuring calls verb, and keeps back the client's request that follows that many answers.
+// delayDuring calls verb, and delays the request that follows the given number of answers.
 func delayDuring(t *trial, verb func(), l backend.Lease, answers int) (deliver func() bool) {
 	t.faults.recordOf(fmt.Sprintf("request %d is late, of", answers+1), l.Owner)
 	switch f := t.h.Faults; {

@@ -20,7 +20,7 @@ func queueMany(t *trial) { takeTurns(t, 8, 3) }
 
 func queueHandOver(t *trial) { takeTurns(t, 2, 20) }
 
-// takeTurns has some waiters take turns.
+// takeTurns runs concurrent waiters that lock and release the key for a number of turns.
 func takeTurns(t *trial, waiters, turns int) {
 	var wg sync.WaitGroup
 	for i := range waiters {
@@ -51,7 +51,7 @@ func queueCancelledHead(t *trial) {
 	time.Sleep(50 * time.Millisecond)
 	second := t.waiters.enqueue(t.b, longTTL, 0)
 	cancel()
-	wg.Wait() // gone, and its queue entry released
+	wg.Wait() // the first waiter has now released its queue entry
 	t.mustRelease(t.b, held)
 	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, wakeUpTimeout))
 }
@@ -64,7 +64,7 @@ func queueDeadHead(t *trial) {
 	wg.Go(func() { _, _ = waiterOf(t.peer).Wait(ctx, dead) })
 	time.Sleep(50 * time.Millisecond)
 	second := t.waiters.enqueue(t.b, longTTL, 0)
-	cancel() // and no Release follows, as if its process had died
+	cancel() // no Release follows, as if the waiter's process had died
 	t.mustRelease(t.b, held)
 	wg.Wait()
 	t.wantReleaseFrees(t.b, t.waiters.wantServed(second, dead.TTL+t.allowedLate+wakeUpTimeout))

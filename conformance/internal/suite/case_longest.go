@@ -31,7 +31,7 @@ func longestPark(t *trial) {
 	t.seen.Park = wantPromisesKept(t, c, []lockPromise{{"Park", t.key, backend.MaxPark, until}})
 }
 
-// How far longestHold goes. A backend with short terms runs out of renewals first, and a slow one out of time.
+// The limits of longestHold. Short terms use up the renewals first, and a slow backend the time.
 const (
 	longestHoldRenewals = 500
 	longestHoldTime     = 2 * time.Second

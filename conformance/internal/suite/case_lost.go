@@ -75,7 +75,7 @@ func lostUndone(t *trial) {
 	}
 }
 
-// notUnavailableText is the consequence of an error without the mark.
+// notUnavailableText explains what happens if an outage is not marked as ErrUnavailable.
 const notUnavailableText = "the error of a broken connection is not ErrUnavailable, so Lock gives up at the first failed call (see backend.WrapError)"
 
 func lostUnavailable(t *trial) {

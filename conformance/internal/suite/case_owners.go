@@ -15,7 +15,7 @@ var ownersChecks = []check{
 
 func ownersWhole(t *trial) {
 	for i := range similarOwners {
-		// Each with the first, and with the next.
+		// Compare each owner with the next one and with the first one.
 		wantDistinctOwners(t, similarOwners[i], similarOwners[(i+1)%len(similarOwners)])
 		if i > 1 {
 			wantDistinctOwners(t, similarOwners[0], similarOwners[i])
@@ -31,15 +31,15 @@ func ownersCollisions(t *trial) {
 	}
 }
 
-// similarOwners are owners that some comparison may take for each other. The # stands
-// for what makes the owners of one attempt unique.
+// similarOwners are owners that a sloppy comparison may confuse. Each # is replaced by a random
+// string that makes the owners of one attempt unique.
 var similarOwners = []string{
 	"#worker-1", "#worker-10", "#worker-", "#WORKER-1", "#worker-1 ", "#worker-1\n", "#worker-1\x00", "#worker-1\x00a",
 	"#worker-*", "#worker-?", "#.*", "#%", "1#", "01#", "1.0#", " 1#", "#\xff", "#\xfe", "#\xc3\xa4",
 	"#" + strings.Repeat("x", 300), "#" + strings.Repeat("x", 301),
 }
 
-// wantDistinctOwners checks that other is not taken for the holder.
+// wantDistinctOwners checks that the backend does not mistake other for owner.
 func wantDistinctOwners(t *trial, owner, other string) {
 	t.Helper()
 	t.key += "'"

@@ -45,7 +45,7 @@ func raiseNextAbove(t *trial) {
 	want := t.newLease(longTTL)
 	held := t.mustAcquire(t.b, want)
 	to := t.acquireAtLeast(want, held.Token+1000).Token
-	t.mustRelease(t.b, held) // by its first token: the owner counts
+	t.mustRelease(t.b, held) // the token from before the raise works: only the owner counts
 	wantHigherToken(t, t.peer, t.newLease(longTTL), to)
 }
 
@@ -72,7 +72,7 @@ func raiseFirst(t *trial) {
 	})
 }
 
-// wantTokenRange checks that a grant claims no token up to last, and ends at its own.
+// wantTokenRange checks that a grant's First, if set, is above last and at most its Token.
 func wantTokenRange(t *trial, got backend.Lease, last backend.Token) {
 	t.Helper()
 	if got.First != 0 && (got.First <= last || got.First > got.Token) {

@@ -27,7 +27,7 @@ func receiptGone(t *trial) {
 	if releaseReportsGone(t, t.mustAcquire(t.b, t.newLease(longTTL))) {
 		t.Fatalf("Release by the holder: %s", falseLossText)
 	}
-	// A backend tells nothing when in doubt, as after a repeated request or while a node lags.
+	// A backend reports no loss when in doubt, as after a repeated request or while a node lags.
 	for pause := handOverSlack; pause < time.Second; pause *= 4 {
 		t.key += "'"
 		held := t.mustAcquire(t.b, t.newLease(longTTL))
@@ -59,14 +59,16 @@ func receiptLostReply(t *trial) {
 	}
 }
 
-// releaseReportsGone releases a lease, and reports whether the receipt tells of a loss within its validity.
+// releaseReportsGone releases a lease, and reports whether the receipt tells of a loss within its
+// validity.
 func releaseReportsGone(t *trial, held backend.Lease) bool {
 	ctx, r := backend.WithReceipt(t.ctx)
 	_ = t.retryUnknown(func() error { return t.b.Release(ctx, held) }) // the cases of Release judge that
 	return r.Gone() && time.Now().Before(held.Until())
 }
 
-// requireReceipts ends the case unless a receipt reaches the backend, and names a layer that hides it.
+// requireReceipts ends the case unless a receipt reaches the backend, and names a layer that hides
+// it.
 func requireReceipts(t *trial) {
 	layer := unrecorded(t.b)
 	if takesReceipt(t.ctx, layer, t.newLease(longTTL)) {

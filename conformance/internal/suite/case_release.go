@@ -26,7 +26,8 @@ func releaseFrees(t *trial) {
 func releaseRepeat(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
 	for range 3 {
-		// Nobody else asks for the key, so a request that the backend has sent again excuses no ErrLost.
+		// Nobody else asks for the key, so a request that the backend has sent again excuses no
+		// ErrLost.
 		if err := t.settleRelease(t.b, held, t.b.Release(t.ctx, held)); err != nil {
 			t.Fatalf("Release by the holder: %v, want nil", err)
 		}
@@ -117,7 +118,7 @@ func releaseTaken(t *trial) {
 }
 
 func releaseNeverGranted(t *trial) {
-	t.undo(t.b, t.newLease(longTTL)) // of a key that is free
+	t.undo(t.b, t.newLease(longTTL)) // the key is free here
 	t.wantKeyFree()
 
 	held := t.mustAcquire(t.b, t.newLease(longTTL))

@@ -56,7 +56,7 @@ func renewLonger(t *trial) {
 
 func renewEnds(t *trial) {
 	t.terms.withShortLease(func(held backend.Lease, term time.Duration) string {
-		for range 5 + (promptCallLimit+t.allowedLate)/term { // terms that add up are too long to be just late
+		for range 5 + (promptCallLimit+t.allowedLate)/term { // if terms add up, the sum exceeds any allowed lateness
 			if !t.terms.renewInTime(&held) {
 				return machineStalled
 			}
@@ -87,7 +87,7 @@ func renewKeepsToken(t *trial) {
 
 func renewAssertsToken(t *trial) {
 	held := t.mustAcquire(t.b, t.newLease(longTTL))
-	// As a quorum's lease, whose token was agreed upon with other nodes.
+	// Imitate a quorum's lease, whose token was agreed with other nodes.
 	held.Token += 1000
 	t.mustRenew(t.b, held)
 	t.mustRelease(t.b, held)

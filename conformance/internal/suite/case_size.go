@@ -20,10 +20,11 @@ var sizeChecks = []check{
 	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
 }
 
-// fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as long.
+// fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as
+// long.
 const fillTime = 3 * time.Second
 
-// sampledKeys is the number of keys whose tokens are compared, of those that were free and of those that were held.
+// sampledKeys is how many free keys, and how many held keys, have their tokens compared.
 const sampledKeys = 3
 
 const noKeyGranted = "the store granted no key of the load"
@@ -42,11 +43,11 @@ func sizeKeys(t *trial) {
 	t.seen.Size.Keys = int(c.verified.Load())
 }
 
-// manyLeases is the many leases of one client.
+// manyLeases holds the leases that one client takes in size/keys.
 type manyLeases struct {
 	failedKeyTracker
 	t       *trial
-	filling *loadLoop // the acquiring of the keys
+	filling *loadLoop // the load that acquires the keys
 
 	mu   sync.Mutex
 	held []backend.Lease // in the order of their grants
@@ -70,7 +71,8 @@ func (c *manyLeases) idleKeys() []backend.Lease {
 	return idle
 }
 
-// fill acquires new keys. Any error but ErrHeld may be the store's limit, so it only ends the filling.
+// fill acquires new keys. Any error but ErrHeld may be the store's limit, so it only ends the
+// filling.
 func (c *manyLeases) fill() {
 	t := c.t
 	c.filling = newLoad(t, largeLoadSize, fillTime)
@@ -115,7 +117,7 @@ func (c *manyLeases) verify() {
 			switch {
 			case errors.Is(err, backend.ErrHeld):
 				c.verified.Add(1)
-			case err != nil: // a store at its limit may fail every Acquire, so the holder has to tell
+			case err != nil: // a full store may fail every Acquire, so check by a Renew
 				c.verifyByRenew(held, when)
 			case time.Now().Before(held.Until()):
 				t.provenFatalf("%s, another owner got the key of grant %d, %v before the end of its validity. Check whether the store evicts keys",
@@ -166,7 +168,7 @@ func (c *manyLeases) release() {
 	}
 }
 
-// compareTokens acquires the keys of released leases again.
+// compareTokens acquires the keys of released leases again, and checks that their tokens rise.
 func (c *manyLeases) compareTokens(released []backend.Lease, when string) {
 	t := c.t
 	c.runConcurrently(len(released), func(i int) {

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// waitingCallers exceeds the usual sizes of pools. That of go-redis has ten connections for each core.
+// waitingCallers exceeds the size of typical pools. go-redis has ten connections for each core.
 const waitingCallers = 300
 
 // waitsTime limits the acquiring of the keys for which size/waits waits.
@@ -54,7 +54,8 @@ func sizeWaits(t *trial) {
 	l.runAll(all...)
 	t.seen.Size.Waits = len(theirs)
 
-	// The Waits are not to blame if the machine stalled, or if the store does not answer without them either.
+	// The Waits are not to blame if the machine stalled, or if the store does not answer without
+	// them either.
 	if !answered && t.stall() < patience/10 && renewsWithin(t, &mine, patience/3) {
 		t.seen.Warning = fmt.Sprintf("%d calls of Wait kept their client's Renew from the store for %v, so a process that waits for many locks "+
 			"can lose those that it holds. Let no Wait keep a connection that Renew needs", len(theirs), patience.Round(time.Second))

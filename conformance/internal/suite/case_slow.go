@@ -44,7 +44,7 @@ func slowPark(t *trial) {
 	})
 }
 
-// withSlowReplies makes a call whose first replies are each late by a time.
+// withSlowReplies makes a call while its first replies are each delayed by the given duration.
 func withSlowReplies(t *trial, by time.Duration, call func()) {
 	restore := t.faults.start("each reply to the client is "+by.String()+" late", func(tb testing.TB, b backend.Backend) func() {
 		return t.h.Faults.Slow(tb, b, by)

@@ -52,12 +52,13 @@ func storeChecks() []check {
 		storeCheck("store/busy-scan", 1, "While others replace records, Scan and Page return each of them whole and with its version.", needScannerOrPager|runWithinAllowance, storeBusyScan),
 		storeCheck("store/many-writes", 1, "Each of thousands of writes to one key takes effect, and has a version of its own.", runWithinAllowance, storeManyWrites),
 
-		// This one is last, since its records slow down the scans of a store that can't delete them.
+		// This one is last, since its records slow down the scans of a store that can't delete
+		// them.
 		storeCheck("store/scan-all", 10, "Scan and Page reach every record however many there are, while those before are deleted, and another client can use a cursor.", needScannerOrPager, storeScanAll),
 	}
 }
 
-// storeCheck returns a case of a store.
+// storeCheck returns a case that checks a cas.Store.
 func storeCheck(id string, law int, rule string, n needs, run func(*storeTrial)) check {
 	return check{id, law, rule, n | needCASStore, func(t *trial) {
 		s := &storeTrial{trial: t, mine: storeOf(unrecorded(t.b)), other: storeOf(unrecorded(t.peer))}

@@ -7,8 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// clockReading is the store's clock, with the local times between which it was read. A stall only moves
-// those apart, so it can't make a sound clock look wrong.
+// clockReading is the store's clock, with the local times between which it was read. A stall only
+// moves those apart, so it can't make a sound clock look wrong.
 type clockReading struct {
 	cas.Entry
 	asked, answered time.Time
@@ -22,7 +22,7 @@ func (t *storeTrial) readClock(s cas.Store, key string) clockReading {
 
 func (r clockReading) width() time.Duration { return r.Latest.Sub(r.Earliest) }
 
-// since returns the least and the most that the store's clock has advanced from an earlier reading.
+// since returns lower and upper bounds on how far the store's clock has advanced since earlier.
 func (r clockReading) since(earlier clockReading) (least, most time.Duration) {
 	return r.Earliest.Sub(earlier.Latest), r.Latest.Sub(earlier.Earliest)
 }
@@ -52,8 +52,8 @@ func storeClockBounds(t *storeTrial) {
 	}
 }
 
-// storeClockSource delays the request of a Get, and then the answer of one. The store reads its clock
-// between the two. A client reads its own before the first or after the second, or at both.
+// storeClockSource delays the request of one Get, and then the answer of another. A store reads its
+// clock between request and answer. A client's clock would be read before or after them.
 func storeClockSource(t *storeTrial) {
 	before := t.readClock(t.other, t.key)
 	delay := 400 * time.Millisecond

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// methodCalls returns a call of each method except Watch. Each that writes has a record of its own.
+// methodCalls returns a call of each method except Watch. Each write uses its own record.
 func (t *storeTrial) methodCalls() []namedCall {
 	swapped, deleted, batched := t.mustCreate(t.key+"s"), t.mustCreate(t.key+"d"), t.mustCreate(t.key+"b")
 	all := []namedCall{

@@ -13,10 +13,10 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// writesToWrap16Bits is a number of writes after which a version of 16 bits has come round again.
+// writesToWrap16Bits is enough writes to make a 16-bit version repeat.
 const writesToWrap16Bits = 1<<16 + 100
 
-// longChurnTime limits the writes that follow the first thousands.
+// longChurnTime limits the writes after the first largeLoadSize.
 const longChurnTime = 2 * churnTime
 
 func storeManyWrites(t *storeTrial) {
@@ -49,7 +49,8 @@ func (r *busyRecord) churn() {
 func storeBusyGet(t *storeTrial) {
 	l := newLoad(t.trial, busyRounds, busyTime)
 	a, b := newBusyRecord(t, l, t.key+"a"), newBusyRecord(t, l, t.key+"b") // a store may keep both in one file
-	// A Get that begins during another Get of its client and key must not share the answer of that one.
+	// A Get that begins during another Get of its client and key must not share the answer of that
+	// one.
 	staggered := func(s cas.Store) func() {
 		return func() {
 			pauseBriefly()
@@ -107,8 +108,8 @@ type busyRecord struct {
 
 	mu             sync.Mutex
 	writes         []cas.Entry    // in order; the last has no Version while it is on its way
-	writeByData    map[string]int // of the writes, by their data
-	writeByVersion map[string]int // the numbers of the writes, by the versions that Swap or a read has shown
+	writeByData    map[string]int // indexes into writes
+	writeByVersion map[string]int // has the versions that Swap or a read has shown
 	newest         int            // the latest write that was confirmed, or that a Get has returned
 }
 
@@ -161,7 +162,8 @@ func (r *busyRecord) write(s cas.Store) {
 	r.checkVersion("Swap", n, next)
 }
 
-// swapStale sends a Swap whose version is out of date. No read may show its data, even for a moment.
+// swapStale sends a Swap whose version is out of date. No read may show its data, even for a
+// moment.
 func (r *busyRecord) swapStale(s cas.Store) {
 	t := r.t
 	t.Helper()
@@ -197,8 +199,8 @@ func (r *busyRecord) get(s cas.Store) bool {
 	return true
 }
 
-// judge checks that a read has returned all of one write, and none before the write least. It returns
-// the number of that write.
+// judge checks that a read has returned one whole write, whose number is not below least. It
+// returns that number.
 func (r *busyRecord) judge(method string, e cas.Entry, least int) int {
 	t := r.t
 	t.Helper()
@@ -221,7 +223,8 @@ func (r *busyRecord) judge(method string, e cas.Entry, least int) int {
 	return n
 }
 
-// checkVersion checks that a write has one version, and that no other write has that version. r.mu is held.
+// checkVersion checks that a write has one version, and that no other write has that version. r.mu
+// is held.
 func (r *busyRecord) checkVersion(method string, n int, version string) {
 	t := r.t
 	t.Helper()

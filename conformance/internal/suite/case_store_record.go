@@ -15,7 +15,7 @@ func storeAbsent(t *storeTrial) { t.wantEntry("before any Swap", t.key, cas.Entr
 func storeNewest(t *storeTrial) {
 	var last cas.Entry
 	for i := range 10 {
-		t.mustGet(t.other, t.key) // for a cache to keep
+		t.mustGet(t.other, t.key) // fill any cache
 		last = t.mustPut([]cas.Store{t.mine, t.mine, t.other}[i%3], t.key, last, t.newRecord(""))
 		seen := t.mustGet(t.other, t.key)
 		if seen.Version == "" && t.h.Peer != nil {

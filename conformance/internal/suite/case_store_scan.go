@@ -271,7 +271,7 @@ func storeScanAll(t *storeTrial) {
 	t.discard(written)
 }
 
-// loadWorkers is the number of requests that fill and discard send at once.
+// loadWorkers is the number of goroutines that send the requests of a bulk operation.
 const loadWorkers = 8
 
 // fill creates more records than the usual page holds, and returns their versions.

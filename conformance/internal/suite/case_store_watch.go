@@ -15,8 +15,8 @@ func (t *storeTrial) recordWithTurn(waiter string) []byte {
 	return t.newRecord(fmt.Sprintf(`,"queue":[%q],"turn":%s`, waiter, t.periodJSON()))
 }
 
-// storeWatchWakes allows what the contract does: Watch may fail, as before a listener is ready, and may
-// miss a change. It can't be of use if it does so every time.
+// storeWatchWakes lets Watch fail, as before a listener is ready, or miss a change, since the
+// contract allows both. But a Watch that does so every time is useless.
 func storeWatchWakes(t *storeTrial) {
 	const tries = 3
 	last, missed := t.mustCreate(t.key), 0

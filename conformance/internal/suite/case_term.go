@@ -14,8 +14,8 @@ var termChecks = []check{
 	{"term/default", 2, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
 }
 
-// termLasts begins terms at two points of a second, and one of them has a fraction, since a store
-// may round times or durations to whole seconds.
+// termLasts starts terms at two points within a second, and one term has a fractional length, since
+// a store may round times or durations to whole seconds.
 func termLasts(t *trial) {
 	for _, c := range []struct {
 		begin   time.Duration

@@ -71,8 +71,8 @@ func tokensFloor(t *trial) {
 	}
 }
 
-// A double has 53 bits, Lua's tostring fourteen digits. The floor is above
-// all tokens from clocks and leaves room for those who share the store.
+// A double keeps 53 bits, and Lua's tostring only fourteen digits. The floor is above all tokens
+// that come from clocks, and leaves room for other users of the store.
 func tokensExact(t *trial) {
 	last := wantHigherToken(t, t.b, t.newLease(longTTL), 0)
 	want := t.newLease(longTTL)

@@ -37,7 +37,7 @@ func transferHolder(t *trial) {
 		t.Errorf("Acquire by the previous holder, when the key is free: %v, want ErrHeld", err)
 	}
 
-	// Release has a hold of its own. A backend may refuse an owner for its Release alone, which would hide a fault above.
+	// Release gets a new hold: refusing an owner just for its Release would hide a fault above.
 	held = t.mustAcquire(t.b, t.newLease(longTTL))
 	next = mustTransfer(t, held, t.newLease(longTTL))
 	t.wantReleaseLost("by the previous holder", t.b, held)

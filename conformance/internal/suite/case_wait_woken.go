@@ -26,14 +26,14 @@ func waitWoken(t *trial) {
 		if median := hands[len(hands)/2]; t.seen.HandOver == 0 || median < t.seen.HandOver {
 			t.seen.HandOver = max(median, 1) // in a bubble it takes no time
 		}
-		slow := hands[len(hands)-2] // a poll is just in time now and then
+		slow := hands[len(hands)-2] // the second slowest, since a poll may be just in time
 		slack := 10*refusal + handOverSlack
 		if slow < slack {
 			ruleOutPolling(t, slow)
 			return
 		}
-		// A hand-over writes twice, and may wait for a disk where a refusal only reads. It then varies as
-		// the writes do, whereas a poller's varies by the interval between its polls.
+		// A hand-over writes twice, and may wait for a disk where a refusal only reads. It then
+		// varies as the writes do, whereas a poller's varies by the interval between its polls.
 		slowWrites = slowWrites || slow < 3*cycles[len(cycles)-2]+handOverSlack && slow-hands[0] < 3*(cycles[len(cycles)-1]-cycles[0])+slack
 	}
 	if slowWrites {
@@ -46,8 +46,8 @@ func waitWoken(t *trial) {
 	t.end(report.Finding{Result: report.NotApplicable, Why: why, Lacks: wakeUpsFeature})
 }
 
-// ruleOutPolling gives no credit for quick hand-overs that frequent polls may explain. Their times
-// can't show that, but the number of a waiter's requests can.
+// ruleOutPolling ends the case if frequent polls may explain the quick hand-overs. Timing can't
+// tell polling from waking here, but the number of a waiter's requests can.
 func ruleOutPolling(t *trial, handOver time.Duration) {
 	t.Helper()
 	countable := t.h.Faults.missing(needCutOff, t.h.Peer != nil) == report.Finding{}
@@ -65,16 +65,16 @@ func ruleOutPolling(t *trial, handOver time.Duration) {
 	}
 }
 
-// maxWaiterAnswers is how many answers a waiter that is woken needs at most in the time of 50 hand-overs.
+// maxWaiterAnswers is the most answers that a non-polling waiter needs during 50 hand-overs.
 const maxWaiterAnswers = 10
 
-// pollsOften reports whether a waiter for a held key gets more than maxWaiterAnswers answers in a time.
+// pollsOften reports whether a blocked waiter gets more than maxWaiterAnswers answers in window.
 func pollsOften(t *trial, window time.Duration) bool {
 	t.Helper()
 	t.key += "?"
 	t.mustAcquire(t.b, t.newLease(longTTL))
 	b := t.history.Record("victim", t.h.Peer(t.TB, unrecorded(t.b)))
-	t.waiters.waitAndCancel(b) // it makes its connections
+	t.waiters.waitAndCancel(b) // lets the client open its connections
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	t.background.Go(func() {
@@ -93,12 +93,13 @@ func pollsOften(t *trial, window time.Duration) bool {
 	return cut()
 }
 
-// measureHandOvers returns the times of some hand-overs and of as many cycles of Acquire and Release, the
-// quickest first, and the usual time of a refusal. The Releases come at random, or a poll might be
-// just in time for each.
+// measureHandOvers returns the times of some hand-overs and of as many cycles of Acquire and
+// Release, the quickest first, and the usual time of a refusal. The Releases come at random, or a
+// poll might be just in time for each.
 func measureHandOvers(t *trial) (hands, cycles []time.Duration, refusal time.Duration) {
 	t.Helper()
-	// A quorum answers before its last node has. If the holder misses that node, it wakes the waiter too early.
+	// A quorum answers before its last node has. If the holder misses that node, it wakes the
+	// waiter too early.
 	settle := func() { time.Sleep(handOverSlack) }
 	var refusals []time.Duration
 	for range 7 {

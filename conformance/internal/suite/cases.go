@@ -2,8 +2,9 @@ package suite
 
 import "slices"
 
-// backendChecks returns the cases of every backend, in the order in which they run. Cases with a few calls on one key come
-// before those with many keys, callers or faults, so that the simplest failure is printed first.
+// backendChecks returns the cases of every backend, in the order in which they run. Cases with a
+// few calls on one key come before those with many keys, callers or faults, so that the simplest
+// failure is printed first.
 func backendChecks() []check {
 	return slices.Concat(
 		termChecks, // first: if no term ends, the other cases that need that are skipped
@@ -12,13 +13,13 @@ func backendChecks() []check {
 		modelChecks, revokeChecks, transferChecks, parkChecks, listChecks, batchChecks, shareChecks, lostChecks, lateChecks,
 		slowChecks, crashChecks, endingsChecks, receiptChecks, deniedChecks, pauseChecks, disconnectChecks,
 		minorityChecks, forgetChecks, clockChecks,
-		expiryChecks, busyChecks, churnChecks, // beside each other, since only these expect an overloaded store
+		expiryChecks, busyChecks, churnChecks, // together, since only these expect an overloaded store
 		longestChecks, // late: a clock that is weeks ahead ends all other leases
 		sizeChecks,    // last: it may fill the store
 	)
 }
 
-// cases returns the table, with the cases that the harness asks for.
+// cases returns the backend cases, plus the optional ones that the harness asks for.
 func (h Harness) cases() []check {
 	if h.Progress {
 		return append(backendChecks(), progressChecks()...)

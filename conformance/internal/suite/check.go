@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// check is one case.
+// check is one case of the suite.
 type check struct {
 	id   string // group/name
 	law  int
@@ -22,7 +22,7 @@ func (c check) heading(law int, seed uint64) string {
 		c.id, c.rule, law, report.LawName(law), seed)
 }
 
-// needs is what a case asks of the backend.
+// needs is a set of flags: what a case requires of the backend and harness, and how it is run.
 type needs uint64
 
 const (
@@ -37,21 +37,21 @@ const (
 	needLister
 	needBatcher
 	needReaders
-	mayUseCutOff       // it uses CutOff if the harness has that
-	needTimeJump       // it lets days pass, in virtual time or by MoveClock
-	needVirtualTime    // it runs only in virtual time
-	runInBackground    // it waits for many seconds, so in real time it runs beside the following groups
-	runExclusively     // it loads the store so much that no other case runs beside it
-	runWithinAllowance // it adds depth to the other cases, so in real time it shares an allowance with its like
-	exhaustsTokens     // it uses up the tokens of a key, so an error is a right answer
-	needCASStore       // the backend is one of package cas; the next ones are of its store
+	mayUseCutOff // if the harness has that fault
+	needTimeJump // days pass, in virtual time or by MoveClock
+	needVirtualTime
+	runInBackground    // waits for seconds, so in real time it overlaps later groups
+	runExclusively     // loads the store too much for other cases to run
+	runWithinAllowance // only adds depth, so in real time it shares a timeAllowance
+	exhaustsTokens     // a key runs out of tokens, so an error is a right answer
+	needCASStore       // a backend of package cas; the next flags concern its store
 	runFirst           // all later cases rely on the rule
 	needStoreClock
 	needWatcher
 	needScanner
 	needPager
-	needScannerOrPager // scanning or paging
-	needDeleter        // singly or in batches
+	needScannerOrPager
+	needDeleter // a Deleter or a BatchDeleter
 	needBatchDeleter
 	needEntrySwapper
 	needLoseReply

@@ -7,26 +7,26 @@ import (
 )
 
 const (
-	longTTL         = 20 * time.Second       // a term that does not pass while a case runs; less where the backend takes less
-	shortTTL        = 200 * time.Millisecond // a term that has to pass
-	promptCallLimit = stall.PromptCallLimit  // a prompt call takes less, even on a very busy machine
-	caseTimeout     = 60 * time.Second       // no case waits much longer, whatever the backend does
+	longTTL         = 20 * time.Second       // outlasts a case; capped by MaxTTL
+	shortTTL        = 200 * time.Millisecond // expires during a case
+	promptCallLimit = stall.PromptCallLimit  // enough even on a very busy machine
+	caseTimeout     = 60 * time.Second       // no case waits much longer
 )
 
-// briefWait is how long a call is waited for that cannot be answered. No case has a shorter limit.
+// briefWait is how long a case waits for a call that can't be answered. No limit is shorter.
 const briefWait = stall.MinorStall
 
-// wakeUpTimeout is how long a case waits for a wake-up. A backend chooses after what time its Wait
-// returns, but that must be less.
+// wakeUpTimeout is how long a case waits for a wake-up. A backend may choose when its Wait returns
+// without one, but that time must be shorter.
 const wakeUpTimeout = 10 * time.Second
 
 // recoveryTimeout is how long a store may take until it serves again.
 const recoveryTimeout = 40 * time.Second
 
-// virtualRecoveryTimeout replaces recovery where waiting costs nothing. It outlasts the pause of a circuit breaker.
+// virtualRecoveryTimeout applies in virtual time. It outlasts the pause of a circuit breaker.
 const virtualRecoveryTimeout = 10 * time.Minute
 
 const (
-	handOverSlack   = 10 * time.Millisecond // a hand-over may take this long if several waiters are woken in turn
-	minPollInterval = time.Millisecond      // nobody polls so often
+	handOverSlack   = 10 * time.Millisecond // allows for waking several waiters in turn
+	minPollInterval = time.Millisecond      // no backend polls this often
 )

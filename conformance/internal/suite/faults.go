@@ -28,13 +28,13 @@ type Faults struct {
 	Deny           func(t testing.TB, b backend.Backend) (allow func())
 }
 
-// faultOffer is a fault by its name, and whether the harness has it.
+// faultOffer names a fault, and says whether the harness has it.
 type faultOffer struct {
 	needs
 	name         string
 	offered      bool
-	requiresPeer bool   // it requires a Peer
-	impliedBy    string // the fault that includes it in NotApplicable
+	requiresPeer bool
+	impliedBy    string // naming this fault in NotApplicable also excludes the offer
 }
 
 func (f *Faults) offers() []faultOffer {

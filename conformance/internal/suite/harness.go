@@ -28,16 +28,16 @@ type Harness struct {
 	Progress       bool
 
 	terse           bool                 // a skipped case leaves its reason to the report
-	sawEndlessLease bool                 // an earlier group has seen leases that do not end with their terms
+	sawEndlessLease bool                 // in an earlier group, a lease did not expire
 	deadline        time.Time            // no case is judged after it; zero: none
 	stall           func() time.Duration // replaces the measurement of stalls, in tests
 
 	hangLimit time.Duration // replaces the time after which a trial is abandoned, in tests
 	pace      measuredPace  // zero if it was not measured
-	watchdog  *watchdog     // of the case that runs
+	watchdog  *watchdog     // watches the current case
 
-	allowance    *timeAllowance // of the run
-	allowanceEnd time.Time      // when the allowance is used up; zero unless a rationed case runs in real time
+	allowance    *timeAllowance // shared by the whole run
+	allowanceEnd time.Time      // zero unless a runWithinAllowance case runs in real time
 }
 
 // withDefaults returns the harness with its defaults filled in.
@@ -53,14 +53,15 @@ func (h Harness) withDefaults() Harness {
 	return h
 }
 
-// measuredPace is what the time of a run depends on, besides the harness.
+// measuredPace holds the measurements from which the duration of a run is estimated.
 type measuredPace struct {
-	callTime  time.Duration // the usual time of a call
-	setupTime time.Duration // to make the clients of a case, and for their first use
-	lacks     needs         // the cases that need one of these end at once
+	callTime  time.Duration // the typical duration of one call
+	setupTime time.Duration // the time to make and first use the clients of a case
+	lacks     needs         // missing features, whose cases end at once
 }
 
 func (h Harness) pastDeadline() bool { return !h.deadline.IsZero() && !time.Now().Before(h.deadline) }
 
-// trialTimeout returns the time after which the context of a trial ends. No case makes a thousand calls in a row.
+// trialTimeout returns the time after which the context of a trial ends. No case makes a thousand
+// calls in a row.
 func (h Harness) trialTimeout() time.Duration { return caseTimeout + 100*h.Term + 1000*h.pace.callTime }

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The functions of this file let package selftest run single cases, and change what no harness can.
+// The functions in this file let package selftest run single cases and override internal settings.
 
 // IDs returns the ids of the cases of every backend, in the order of the table.
 func IDs() []string {
@@ -17,7 +17,8 @@ func IDs() []string {
 	return ids
 }
 
-// AllowanceIDs returns the ids of the cases that share the allowance, in the order in which they run.
+// AllowanceIDs returns the ids of the cases that share the allowance, in the order in which they
+// run.
 func AllowanceIDs() []string {
 	var ids []string
 	for _, c := range append(storeChecks(), backendChecks()...) {
@@ -31,8 +32,8 @@ func AllowanceIDs() []string {
 // Rule returns the rule of a case.
 func Rule(id string) string { return checkByID(id).rule }
 
-// Check runs one case, of a backend or of a store, against tb, which may be a recorder.
-// It returns the mistake that the report would say the case could not have found.
+// Check runs one backend or store case against tb, which may be a recorder. It returns the case's
+// "would pass" note for the report: a mistake that the case could not have found.
 func Check(tb testing.TB, h Harness, id string) (wouldPass string) {
 	var o outcome
 	checkByID(id).runTrials(tb, h.withDefaults(), &o)
@@ -72,8 +73,8 @@ func WithHangLimit(h Harness, limit time.Duration) Harness {
 	return h
 }
 
-// Forecast measures the backend. It returns the harness as Run would go on with it, and the time
-// of all cases one after the other.
+// Forecast measures the backend. It returns the harness with those measurements, and the estimated
+// time of running all cases one after the other.
 func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 	h = h.withDefaults()
 	var o outcome
@@ -85,7 +86,7 @@ func Forecast(tb testing.TB, h Harness) (Harness, time.Duration) {
 // TimeOf returns the forecast of one case. The harness is one that Forecast has returned.
 func TimeOf(h Harness, id string) time.Duration { return h.timeOf(checkByID(id)) }
 
-// RunCutOff is Run with a time-out that ends after the case last. The harness has an Around.
+// RunCutOff is like Run, but simulates a time-out after the case named last. h needs an Around.
 func RunCutOff(t *testing.T, h Harness, last string) {
 	h = h.withDefaults()
 	r := &runner{h: h, report: newReport(t, h)}

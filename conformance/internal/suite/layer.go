@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/layercheck"
 )
 
-// LayerHarness has one store at a time, since its cases run one after the other. Its faults hit both
-// clients: a layer need not be comparable, so it can't tell them apart.
+// LayerHarness returns a layer's harness. Its cases run in turn, with one store at a time. Its
+// faults hit both clients, which it can't tell apart since a layer need not be comparable.
 func LayerHarness(layer backend.Middleware) Harness {
 	link := new(layercheck.Link)
 	store := link.To(memory.New(nil))
@@ -30,7 +30,8 @@ func LayerHarness(layer backend.Middleware) Harness {
 			Disconnect: func(testing.TB, backend.Backend) func() { return link.Disconnect() },
 			Deny:       func(testing.TB, backend.Backend) func() { return link.Deny() },
 			Pause:      func(testing.TB, backend.Backend) func() { return link.Pause() },
-			// These hit the requests and the servers of the backend below, which hides them from a layer.
+			// These hit the requests and the servers of the backend below, which hides them from a
+			// layer.
 			NotApplicable: []string{"LoseReplyAfter", "Hold", "Delay", "CutOff", "Minority", "Crash", "Forget", "MoveClock"},
 		},
 	}

@@ -15,10 +15,10 @@ import (
 type runner struct {
 	h          Harness
 	report     *report.Report
-	haltReason string // the reason why no further case is run
+	haltReason string // if set, no further case runs
 
 	outcomes        []*outcome      // in the order of the table, whichever ends first
-	backgroundCases []chan *outcome // each gets the outcome of a case in the background, or nil if -run has left it out
+	backgroundCases []chan *outcome // each gets its case's outcome, or nil if -run left it out
 }
 
 func (r *runner) runAll(t *testing.T) {
@@ -45,7 +45,7 @@ func (r *runner) runAll(t *testing.T) {
 		}
 		own := r.startBackgroundCases(t, g.cases)
 		t.Run(g.name, func(t *testing.T) { r.runGroup(t, own) })
-		// Within a group, the order of the goroutines would decide which cases learn of it.
+		// Update this only between groups. Within one, scheduling would decide which cases see it.
 		r.h.sawEndlessLease = r.hasOutcome(func(o *outcome) bool { return o.sawEndlessLease })
 		if r.hasOutcome(func(o *outcome) bool { return o.hung }) {
 			r.haltReason = report.AfterHang
@@ -93,8 +93,8 @@ func (h Harness) around(t *testing.T, run func(*testing.T)) {
 	h.Around(t, run)
 }
 
-// setUp makes the first client, and halts the run if that fails, since each case would say the same.
-// It reports whether the backend may be one of package cas: -run or the harness may skip it.
+// setUp makes the first client, and halts the run if that fails, since each case would say the
+// same. It reports whether the backend may be one of package cas: -run or the harness may skip it.
 func (r *runner) setUp(t *testing.T) (mayHaveStore bool) {
 	mayHaveStore = true
 	look := func(t *testing.T) {
@@ -161,7 +161,7 @@ func (r *runner) runGroup(t *testing.T, cases []check) {
 			}
 			r.runCase(t, c, o)
 		})
-		if !passed && o.hung { // its faults may still be on
+		if !passed && o.hung { // its faults may still be active
 			r.haltReason = report.AfterHang
 		}
 		if !passed && c.needs&runFirst != 0 {
@@ -173,7 +173,7 @@ func (r *runner) runGroup(t *testing.T, cases []check) {
 // runCase runs c as the test t. o is complete when that test has ended.
 func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 	began := time.Now()
-	t.Cleanup(func() { // after those of the harness, which may fail too
+	t.Cleanup(func() { // runs after the harness's cleanups, which may fail too
 		o.Seconds = time.Since(began).Seconds()
 		switch {
 		case o.Result == "" && t.Failed():
@@ -190,7 +190,7 @@ func (r *runner) runCase(t *testing.T, c check, o *outcome) {
 	}
 	h := r.h
 	h.watchdog = new(watchdog)
-	found := *o // an abandoned case may still write to it
+	found := *o // a copy, since an abandoned case may still write to it
 	why := h.watchdog.run(t, h, func() {
 		h.around(t, func(t *testing.T) { c.runTrials(t, h, &found) })
 	})

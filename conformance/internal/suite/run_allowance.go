@@ -6,25 +6,25 @@ import (
 	"time"
 )
 
-// allowanceTime is the real time that the rationed cases of a run share. The rest of a minute is for
-// the clean-up of a case that is cut off.
+// allowanceTime is the real time that the runWithinAllowance cases of a run share. The rest of a
+// minute is for the clean-up of a case that is cut off.
 const allowanceTime = 50 * time.Second
 
-// minCallsPerCase is about the number of calls in a row with which a rationed case sets up, plays one round and cleans up.
+// minCallsPerCase is about how many calls such a case needs to set up, play a round and clean up.
 const minCallsPerCase = 16
 
 const noAllowanceReason = "the store is so slow that the random sequences and the checks of size have used up their minute"
 
-// timeAllowance counts the time in which at least one rationed case runs, from the making of its clients
-// to the end of its clean-up.
+// timeAllowance counts the time in which at least one runWithinAllowance case runs, from the
+// creation of its clients to the end of its clean-up.
 type timeAllowance struct {
 	mu      sync.Mutex
 	running int
-	end     time.Time     // while a case runs
-	spent   time.Duration // while none does
+	end     time.Time     // valid while a case runs
+	spent   time.Duration // valid while no case runs
 }
 
-// enter counts time until leave is called. It returns when the allowance will be used up.
+// enter counts time until leave is called. It returns the time at which the allowance runs out.
 func (a *timeAllowance) enter() (end time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -42,13 +42,13 @@ func (a *timeAllowance) leave() {
 	a.spent = allowanceTime - time.Until(a.end)
 }
 
-// allowanceUsedUp reports whether a rationed case has run into the end of the allowance.
+// allowanceUsedUp reports whether the current case has run past the end of the allowance.
 func (h Harness) allowanceUsedUp() bool {
 	return !h.allowanceEnd.IsZero() && !time.Now().Before(h.allowanceEnd)
 }
 
-// applyAllowance ends a rationed case at once if too little time is left for it, and otherwise makes its
-// context end with the allowance. A case that the backend does not offer goes on to say that.
+// applyAllowance skips a runWithinAllowance case if too little time is left, and otherwise ends its
+// context with the allowance. A case for a missing feature goes on, to report that instead.
 func (t *trial) applyAllowance() {
 	if t.h.allowanceEnd.IsZero() || t.needs&t.h.pace.lacks != 0 {
 		return
@@ -61,8 +61,8 @@ func (t *trial) applyAllowance() {
 	t.Cleanup(cancel)
 }
 
-// capByAllowance returns how long a loop may go on: for limit, or less if the allowance is nearly used up. It
-// leaves most of that for the rest of the case.
+// capByAllowance returns how long a loop may run: limit, or less if the allowance is nearly used
+// up. It leaves most of the remaining allowance for the rest of the case.
 func (t *trial) capByAllowance(limit time.Duration) time.Duration {
 	if t.h.allowanceEnd.IsZero() {
 		return limit

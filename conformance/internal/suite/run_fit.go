@@ -43,8 +43,8 @@ func fitGrant(t *trial) {
 	}
 }
 
-// fitExpiry lets three leases run out. The peer keeps asking for the last, and has not seen the
-// others when that one has ended.
+// fitExpiry lets three leases expire. The peer polls only the last one, so it has not seen the
+// other two by the time that lease ends.
 func fitExpiry(t *trial) {
 	if err := backend.ValidateTTL(t.shortTTL); err != nil {
 		t.harnessFailed("set Harness.Term to a valid term: %v", err)
@@ -73,8 +73,8 @@ func fitExpiry(t *trial) {
 	fitLateness(t, over)
 }
 
-// multipliesTerms reports whether the shortest term ends far less late than the watched one, as when
-// milliseconds are taken for seconds. No field of the harness describes that.
+// multipliesTerms reports whether the shortest term ends far less late than the watched one, as
+// when milliseconds are taken for seconds. No field of the harness describes that.
 func multipliesTerms(t *trial, watchedOver time.Duration, watchedEnded bool) bool {
 	want := t.newLease(backend.MinTTL)
 	want.Key += ":shortest"
@@ -105,14 +105,14 @@ func fitLateness(t *trial, over time.Duration) {
 	t.harnessFailed("set Harness.Late to %v: %s, which is safe", enough, seen)
 }
 
-// measureLateness takes a key, and returns the time from the end of the term to the last request that was
-// refused. A stall can only shorten that.
+// measureLateness takes a key, and returns the time from the end of its term to the last request
+// that was refused. A stall can only shorten that time.
 func measureLateness(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	tryKey(t, t.b, suffix, term)
 	return awaitEnd(t, suffix, term)
 }
 
-// awaitEnd is lateness for a key that was just taken.
+// awaitEnd is like measureLateness, for a key that was just taken.
 func awaitEnd(t *trial, suffix string, term time.Duration) (over time.Duration, ended bool) {
 	end := time.Now().Add(term)
 	for over <= maxLateness+t.allowedLate {

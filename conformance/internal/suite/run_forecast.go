@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// paceCheck measures the pace. It fails nothing, and leaves every error to the cases.
+// paceCheck measures the backend's speed. It never fails, and leaves every error to the cases.
 var paceCheck = check{"pace", report.PromptCancel, "The calls of a hold return.", 0, measurePace}
 
 func measurePace(t *trial) {
@@ -69,8 +69,8 @@ func (h Harness) forecast(all []check) string {
 	return text
 }
 
-// virtualForecast says how long the cases will take in virtual time. Each timer that fires costs real
-// time there, so localClock ends a case that lets days pass after wakeUpTimeout.
+// virtualForecast says how long the cases will take in virtual time. Each timer that fires costs
+// real time there, so localClock ends a case that lets days pass after wakeUpTimeout.
 func virtualForecast(all []check) string {
 	limit := time.Duration(len(longestChecks)) * wakeUpTimeout
 	return fmt.Sprintf("%d cases take a few seconds if Harness.Around runs them in virtual time, "+
@@ -79,7 +79,7 @@ func virtualForecast(all []check) string {
 
 // estimate adds up the cases as the runner schedules them.
 func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
-	var lengthyEnd time.Duration // of the case in the background
+	var lengthyEnd time.Duration // when the background case ends
 	for _, g := range groupsOf(all) {
 		var together, longest time.Duration
 		for _, c := range g.cases {
@@ -103,7 +103,7 @@ func (h Harness) estimate(all []check, parallel int) (total time.Duration) {
 // timeOf estimates one case. Only the sum over many cases is accurate.
 func (h Harness) timeOf(c check) time.Duration {
 	if c.needs&h.pace.lacks != 0 || h.Faults.missing(c.needs, h.Peer != nil) != (report.Finding{}) {
-		return h.pace.setupTime / 2 // they are hardly used
+		return h.pace.setupTime / 2 // a skipped case hardly uses its clients
 	}
 	if c.id == "expiry/calls" {
 		rounds, period := roundsOfLane(termForRoundTrip(h.Term, h.pace.callTime), h.Late, h.pace.callTime, raceTimeLimit)
@@ -126,7 +126,7 @@ func (h Harness) timeOf(c check) time.Duration {
 	return h.pace.setupTime + waits + time.Duration(calls)*h.pace.callTime
 }
 
-// timeLimitedLoads has the cases that end after a time if the store is too slow for all their calls in a row.
+// timeLimitedLoads lists the cases that stop at a time limit if their calls are too slow.
 var timeLimitedLoads = map[string]struct {
 	calls int
 	limit time.Duration

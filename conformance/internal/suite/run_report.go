@@ -35,7 +35,8 @@ func writeUnfinished(t *testing.T, h Harness) {
 	r.report.Write(t, h.Dir)
 }
 
-// end sums up the run, stores and prints the report, and lets the test pass only if enough was checked.
+// end sums up the run, stores and prints the report, and lets the test pass only if enough was
+// checked.
 func (r *runner) end(t *testing.T) {
 	t.Helper()
 	r.sum()
@@ -49,7 +50,8 @@ func (r *runner) end(t *testing.T) {
 	}
 }
 
-// writesJSON reports whether go test has -json. The tools that read it show each case apart from the report.
+// writesJSON reports whether go test has -json. The tools that read it show each case apart from
+// the report.
 func writesJSON() bool {
 	f := flag.Lookup("test.v")
 	return f != nil && f.Value.String() == "test2json"

@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// deadlineOf returns the time at which the suite stops checking, or zero if go test has no time-out.
-// The rest is for the cases' clean-up and the report.
+// deadlineOf returns the time at which the suite stops checking, or zero if go test has no
+// time-out. The rest is for the cases' clean-up and the report.
 func deadlineOf(t *testing.T) time.Time {
 	end, ok := t.Deadline()
 	if !ok {
@@ -38,7 +38,7 @@ func (h Harness) runsInBackground(c check) bool {
 	return c.needs&runInBackground != 0 && h.Around == nil && parallelism() > 1
 }
 
-// caseGroup is the cases whose ids begin with its name.
+// caseGroup holds the cases whose ids begin with its name.
 type caseGroup struct {
 	name  string
 	cases []check

@@ -28,7 +28,8 @@ func newOutcome(c check) *outcome {
 	return &outcome{Outcome: report.Outcome{ID: c.id, Rule: c.rule, Law: c.law}}
 }
 
-// runTrials runs the case against the backend of h, again after a stall, and stores the result in o.
+// runTrials runs the case against the backend of h, again after a stall, and stores the result in
+// o.
 func (c check) runTrials(tb testing.TB, h Harness, o *outcome) {
 	tb.Helper()
 	if c.needs&runWithinAllowance != 0 && !inVirtualTime() {
@@ -162,7 +163,7 @@ func (t *trial) conclude() {
 	}
 }
 
-// cleanUp shows the history of a failure, and releases what the case may have left on a server.
+// cleanUp prints the history after a failure, and releases what the case may have left locked.
 func (t *trial) cleanUp() {
 	if t.out.failed() {
 		showHistory(t)

@@ -2,7 +2,7 @@ package suite
 
 import "time"
 
-// unclaimedProbes has probes that run in place of a skipped case. Each tries what the harness says the
+// unclaimedProbes run in place of a skipped case. Each tries a feature that the harness says the
 // backend lacks, and returns what it saw working, for the report.
 var unclaimedProbes = map[string]func(*trial) string{
 	"tokens/over-release": probeTokens,

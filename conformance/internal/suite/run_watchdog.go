@@ -19,19 +19,19 @@ import (
 // can't be stopped, so it abandons them.
 type watchdog struct {
 	name      string                // the pprof label of the case's goroutines
-	trial     atomic.Pointer[trial] // the one that runs
-	ticks     atomic.Int64          // since that trial began; a stall of the machine counts as one
+	trial     atomic.Pointer[trial] // the current trial
+	ticks     atomic.Int64          // counted from the trial's start; a stall counts as one
 	abandoned atomic.Bool           // the test is over, so the case must not use it any more
 
-	// A case hangs if its oldest call does not return, or if it makes none. One that is only slow goes on.
-	progress   trialProgress // at the last tick
-	stuckTicks int64         // since that has changed
+	// A case hangs if its oldest call does not return, or it makes no calls. A slow case goes on.
+	progress   trialProgress // as seen at the last tick
+	stuckTicks int64         // ticks since progress last changed
 }
 
 // trialProgress is how far a case has got.
 type trialProgress struct {
 	trial     *trial
-	settled   int // in its history
+	settled   int // the result of History.Settled
 	loadCalls int64
 }
 
@@ -40,7 +40,7 @@ const (
 	caseLabel    = "conformance case"
 )
 
-// setTrial makes t the trial that runs.
+// setTrial makes t the current trial.
 func (w *watchdog) setTrial(t *trial) {
 	w.trial.Store(t)
 	w.ticks.Store(0)
@@ -49,7 +49,7 @@ func (w *watchdog) setTrial(t *trial) {
 // elapsed returns the real time that the trial has taken, even inside a bubble.
 func (w *watchdog) elapsed() time.Duration { return time.Duration(w.ticks.Load()) * watchdogTick }
 
-// run calls play. It returns "" if that has ended, and otherwise the reason why it was abandoned.
+// run calls play. It returns "" if play has ended, and otherwise the reason for abandoning it.
 func (w *watchdog) run(t *testing.T, h Harness, play func()) (why string) {
 	ended := make(chan struct{})
 	t.Cleanup(func() { // the harness has closed its clients, which may have freed the case
@@ -100,14 +100,16 @@ func (w *watchdog) abandonReason(t *testing.T, h Harness) string {
 	if time.Duration(w.stuckTicks)*watchdogTick > limit {
 		return fmt.Sprintf("it has been stuck for %v of real time", limit.Round(time.Second))
 	}
-	// Half of the time after the suite's deadline is for the case's clean-up, and half for the report.
+	// Half of the time after the suite's deadline is for the case's clean-up, and half for the
+	// report.
 	if end, ok := t.Deadline(); ok && h.pastDeadline() && time.Until(end) < time.Since(h.deadline) {
 		return report.OutOfTime
 	}
 	return ""
 }
 
-// catchBubbleDeadlock calls play, and returns the panic of testing/synctest about blocked goroutines, or "".
+// catchBubbleDeadlock calls play, and returns the panic of testing/synctest about blocked
+// goroutines, or "".
 func catchBubbleDeadlock(play func()) (text string) {
 	defer func() {
 		p := recover()
@@ -123,7 +125,8 @@ func catchBubbleDeadlock(play func()) (text string) {
 	return ""
 }
 
-// judge fails the test of an abandoned case. It blames the backend only for a call that has not returned.
+// judge fails the test of an abandoned case. It blames the backend only for a call that has not
+// returned.
 func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 	t.Helper()
 	o.hung = true
@@ -150,7 +153,7 @@ func (w *watchdog) judge(t *testing.T, c check, why string, o *outcome) {
 
 func (w *watchdog) stacks() string {
 	var all strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&all, 1) // a Builder takes all
+	_ = pprof.Lookup("goroutine").WriteTo(&all, 1) // a Builder never fails
 	var own []string
 	for record := range strings.SplitSeq(all.String(), "\n\n") {
 		if head, stack, _ := strings.Cut(record, "\n#\t"); strings.Contains(head, w.name) {

@@ -31,7 +31,7 @@ func (t batchSteps) rivalLease(l backend.Lease) backend.Lease {
 	return want
 }
 
-// withKeyOf runs checks with the key of l as the trial's.
+// withKeyOf runs checks with the trial's key set to l.Key.
 func (t batchSteps) withKeyOf(l backend.Lease, checks func()) {
 	key := t.key
 	t.key = l.Key
@@ -112,7 +112,7 @@ func (t batchSteps) wantGrant(want backend.Lease, r backend.Result) backend.Leas
 	return r.Lease
 }
 
-// mustAcquireAll takes keys that are free or already the owners' in one batch.
+// mustAcquireAll acquires the keys in one batch. Each must be free, or held by its own owner.
 func (t batchSteps) mustAcquireAll(wants ...backend.Lease) []backend.Lease {
 	t.Helper()
 	holds := make([]backend.Lease, len(wants))

@@ -12,7 +12,7 @@ type caseClock interface {
 	advanceTo(time.Time) // does nothing if that time has passed
 }
 
-// fastClock returns a clock that lets days pass at once. The case needs skipping.
+// fastClock returns a clock that lets days pass at once. The case must have needTimeJump.
 func fastClock(t *trial) caseClock {
 	if t.virtual {
 		return localClock{t}
@@ -64,8 +64,8 @@ func (c *movedClock) restore() {
 	}
 }
 
-// endsTerms reports whether terms follow the clock. They don't if the store counts them by a
-// monotonic clock, or if the fault hits only a minority of its nodes. It waits that long for the store's next sweep.
+// endsTerms reports whether moving the clock ends terms, allowing sweep for the store's next sweep.
+// It is false if the store uses a monotonic clock, or only a minority of nodes is hit.
 func (c *movedClock) endsTerms(sweep time.Duration) bool {
 	t := c.t
 	t.faults.awaitRecovery()

@@ -15,8 +15,8 @@ import (
 // faultSteps cause the faults of the harness, and check what must hold during and after them.
 type faultSteps struct {
 	*trial
-	silencingFault string   // the fault that lets no answer through
-	endFuncs       []func() // of the lasting faults
+	silencingFault string   // the name of the fault that lets no answer through
+	endFuncs       []func() // each ends one lasting fault
 
 	lossMu sync.Mutex
 	losses []func() bool // report whether LoseReply has lost a reply
@@ -43,7 +43,7 @@ func (t *faultSteps) lossesArmed() int {
 	return len(t.losses)
 }
 
-// wantReplyLost fails a case that was to lose replies and lost none: it has shown nothing.
+// wantReplyLost fails a case that asked to lose replies and lost none, since it checked nothing.
 func (t *faultSteps) wantReplyLost() {
 	t.Helper()
 	if len(t.losses) > 0 && !slices.ContainsFunc(t.losses, func(lost func() bool) bool { return lost() }) {
@@ -52,7 +52,7 @@ func (t *faultSteps) wantReplyLost() {
 }
 
 // start begins a lasting fault, and returns the function that ends it. If the case does not call
-// that, its clean-up does.
+// that function, its clean-up does.
 func (t *faultSteps) start(what string, begin func(testing.TB, backend.Backend) func(), b backend.Backend) (end func()) {
 	t.record(what)
 	stop, ended := begin(t.TB, unrecorded(b)), false
@@ -68,8 +68,8 @@ func (t *faultSteps) start(what string, begin func(testing.TB, backend.Backend) 
 	return end
 }
 
-// awaitRecovery waits until the store serves both clients again after a fault. It returns false if one
-// of the given leases may have run out by then.
+// awaitRecovery waits until the store serves both clients again after a fault. It returns false if
+// one of the given leases may have run out by then.
 func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	t.Helper()
 	deadline := time.Now().Add(recoveryTimeout)
@@ -102,8 +102,9 @@ func (t *faultSteps) awaitRecovery(before ...backend.Lease) bool {
 	return true
 }
 
-// wantSurvived checks that a lease from before a fault still holds its key. Its renewal may go unanswered
-// for a moment: a quorum that grants new leases again may still have set aside a node that it needs.
+// wantSurvived checks that a lease from before a fault still holds its key. Its renewal may go
+// unanswered for a moment: a quorum that grants new leases again may still have set aside a node
+// that it needs.
 func (t *faultSteps) wantSurvived(held backend.Lease) {
 	t.Helper()
 	t.wantErrHeld(t.peer)
@@ -119,8 +120,8 @@ func (t *faultSteps) wantSurvived(held backend.Lease) {
 	}
 }
 
-// wantReturn makes a call that has to end with its context despite a fault. If it does not, returns
-// fails the case, ends the fault and waits for the call.
+// wantReturn makes a call that has to end with its context despite a fault. If the call goes on,
+// wantReturn fails the case, ends the fault and waits for the call.
 func (t *faultSteps) wantReturn(what string, call func() error, end func()) error {
 	t.Helper()
 	answer := make(chan error, 1)
@@ -135,8 +136,8 @@ func (t *faultSteps) wantReturn(what string, call func() error, end func()) erro
 	}
 }
 
-// wantTimedOut expects that a call which ended with its context, under a fault that
-// lets no answer through, had an unknown outcome.
+// wantTimedOut checks that a call failed with its context's deadline and no definite answer, as it
+// must under a fault that lets no answer through.
 func (t *faultSteps) wantTimedOut(what string, b backend.Backend, err error) {
 	t.Helper()
 	if !errors.Is(err, context.DeadlineExceeded) {
@@ -171,14 +172,14 @@ func (t *faultSteps) holdBack(b backend.Backend) (deliver func()) {
 	return t.start("requests of a client are held back", t.h.Faults.Hold, b)
 }
 
-// wantAllTimeOut makes each call once while nothing is answered.
+// wantAllTimeOut calls each verb while nothing is answered, and returns the leases that it used.
 func (t *faultSteps) wantAllTimeOut(b backend.Backend, end func()) (asked []backend.Lease) {
 	t.Helper()
 	calls := verbsOf(b)
 	if w := waiterOf(b); w != nil {
 		calls["Wait"] = func(ctx context.Context, l backend.Lease) error {
 			got, err := w.Wait(ctx, l)
-			if err == nil && got.TTL == 0 { // a hint, for no reason at all
+			if err == nil && got.TTL == 0 { // Wait may return a hint at any time
 				<-ctx.Done()
 				return ctx.Err()
 			}
@@ -216,7 +217,7 @@ func (t *faultSteps) moveClock(by time.Duration) {
 	t.h.Faults.MoveClock(t.TB, unrecorded(t.b), by)
 }
 
-// maxAnswersPerCall is more than any verb takes of a store.
+// maxAnswersPerCall is more answers than any backend call needs from its store.
 const maxAnswersPerCall = 20
 
 func holdRequests(t *trial) func() { return t.faults.holdBack(t.b) }

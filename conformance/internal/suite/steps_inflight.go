@@ -21,8 +21,8 @@ type namedCall struct {
 // outageFunc begins a fault under which the trial's first client gets no answer.
 type outageFunc func(*trial) (end func())
 
-// cancelLimit is how long a cancelled call may go on. It is less than the usual time-outs and pauses
-// of a client, which would otherwise pass for a reaction.
+// cancelLimit is how long a cancelled call may go on. It is shorter than a client's usual time-outs
+// and pauses, whose end could otherwise be mistaken for a reaction to the cancel.
 const cancelLimit = 700 * time.Millisecond
 
 // contextEnding is a way in which a context ends after a moment.
@@ -43,7 +43,7 @@ func withCancelSoon(ctx context.Context) (context.Context, context.CancelFunc) {
 	return ctx, cancel
 }
 
-// cancelInFlight cancels a call on its way, and returns its error. If it goes on, the case ends.
+// cancelInFlight cancels a running call, and returns its error. A call that goes on fails the case.
 func (t *faultSteps) cancelInFlight(m namedCall) error {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.ctx)

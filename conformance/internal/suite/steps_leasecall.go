@@ -23,7 +23,7 @@ func (c leaseCall) String() string {
 	return c.verb
 }
 
-// leaseCalls returns those that the backend offers.
+// leaseCalls returns the lease-changing calls that the backend offers.
 func leaseCalls(t *trial) (offered []leaseCall) {
 	for _, c := range []struct {
 		needs
@@ -48,7 +48,7 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 	return offered
 }
 
-// mayShare is like shares, but an error of the store fails nothing. Every backend takes a reader's calls.
+// mayShare is like offersReaders, but returns true after an error: any backend accepts readers.
 func mayShare(t *trial) bool {
 	want := t.readers.newAttempt(longTTL)
 	want.Key = newKey(t)
@@ -69,7 +69,7 @@ func callRenew(t *trial, held backend.Lease) (backend.Lease, error) {
 	return held, t.b.Renew(t.ctx, held)
 }
 
-// repeatLease is the holder's Acquire, for a long term.
+// repeatLease returns the lease with which the holder repeats its Acquire, for a long term.
 func repeatLease(t *trial, held backend.Lease) backend.Lease {
 	return backend.Lease{Key: held.Key, Owner: held.Owner, Start: held.Start, TTL: t.longTTL}
 }

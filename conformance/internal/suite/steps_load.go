@@ -15,12 +15,12 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// largeLoadSize is the number of keys or writes of a large load. It exceeds the usual sizes of caches,
-// tables and logs: 1000, 1024, 4096 and 5000.
+// largeLoadSize is the number of keys or writes of a large load. It exceeds the usual sizes of
+// caches, tables and logs: 1000, 1024, 4096 and 5000.
 const largeLoadSize = 5200
 
-// loadLoop is a loop that goes as far as the store's speed allows. It ends after a number of rounds, after
-// a time, or when the store says that it takes no more. Several goroutines may share its rounds.
+// loadLoop is a loop that scales with the store's speed. It ends after a number of rounds, after a
+// time, or when the store reports an overload. Several goroutines may share its rounds.
 type loadLoop struct {
 	t         *trial
 	rounds    int64
@@ -29,11 +29,11 @@ type loadLoop struct {
 
 	roundsStarted atomic.Int64
 	stopped       atomic.Bool
-	overloadErr   atomic.Pointer[error] // why the store took no more
+	overloadErr   atomic.Pointer[error] // the store's first report of an overload
 }
 
-// newLoad begins a load that takes up to limit of real time. It ends well within the long term, so
-// that a lease from before it still holds.
+// newLoad begins a load that takes up to limit of real time. It ends well within longTTL, so that a
+// lease from before it still holds.
 func newLoad(t *trial, rounds int, limit time.Duration) *loadLoop {
 	lasts := t.longTTL / 4
 	if !t.virtual {
@@ -73,13 +73,13 @@ func (l *loadLoop) next() (round int, ok bool) {
 	return int(n), n < l.rounds
 }
 
-// stopAt ends the load at an error with which the store says that it takes no more.
+// stopAt ends the load because of err, with which the store has reported an overload.
 func (l *loadLoop) stopAt(err error) {
 	l.overloadErr.CompareAndSwap(nil, &err)
 	l.stopped.Store(true)
 }
 
-// stopIfOverloaded ends the load if err says that the store takes no more, and reports whether it does.
+// stopIfOverloaded ends the load and returns true if err reports an overload.
 func (l *loadLoop) stopIfOverloaded(err error) bool {
 	if !model.Overloaded(l.t.ctx, err) {
 		return false
@@ -98,7 +98,7 @@ func (l *loadLoop) mustSucceed(what string, round int, call func() error) bool {
 	return err == nil
 }
 
-// wantRefused has b ask for the key of a lease that is held. It returns false if the store is overloaded.
+// wantRefused checks that b is refused the key of held. It returns false if the load has to stop.
 func (l *loadLoop) wantRefused(b backend.Backend, held backend.Lease, when string) bool {
 	t := l.t
 	t.Helper()
@@ -155,7 +155,8 @@ func (l *loadLoop) runAll(all ...func()) {
 }
 
 // overlap calls write in each round of the load, while the others are called again and again. Each
-// round allows them a few calls, since a goroutine that never waits would stop the clock of a bubble.
+// round allows them a few calls, since a goroutine that never waits would stop the clock of a
+// bubble.
 func (l *loadLoop) overlap(write func(round int), others ...func()) {
 	callsPerRound := 2 * len(others)
 	turns := make(chan struct{}, 4*callsPerRound)
@@ -190,7 +191,7 @@ func topUp(turns chan<- struct{}, n int) {
 	}
 }
 
-// reportOverload tells the report if the store took no more, and reports whether it did so.
+// reportOverload notes in the report whether an overload ended the load, and returns true if so.
 func (l *loadLoop) reportOverload() bool {
 	l.t.Helper()
 	err := l.overloadErr.Load()
@@ -209,7 +210,7 @@ func (l *loadLoop) finish() {
 	}
 }
 
-// failedKeyTracker remembers the key at which a case with many keys has failed first.
+// failedKeyTracker remembers the first key that failed in a case with many keys.
 type failedKeyTracker struct{ first atomic.Pointer[string] }
 
 // track runs a step, and remembers its key if the step ends the case.
@@ -237,7 +238,8 @@ func acquireOnce(t *trial, b backend.Backend, key string, ttl time.Duration) (ba
 	return attemptOnce(t, b, want)
 }
 
-// attemptOnce makes one Acquire, and undoes it if its outcome is unknown. The caller releases a grant, or lets it expire.
+// attemptOnce makes one Acquire, and undoes it if its outcome is unknown. The caller releases a
+// grant, or lets it expire.
 func attemptOnce(t *trial, b backend.Backend, want backend.Lease) (backend.Lease, error) {
 	got, err := b.Acquire(t.ctx, want)
 	if err != nil && !backend.IsDefinite(err) {
@@ -246,7 +248,8 @@ func attemptOnce(t *trial, b backend.Backend, want backend.Lease) (backend.Lease
 	return got, err
 }
 
-// roundTrip returns the usual time of a call. In virtual time it is zero, unless the harness delays requests.
+// roundTrip returns the usual time of a call. In virtual time it is zero, unless the harness delays
+// requests.
 func roundTrip(t *trial) time.Duration {
 	if t.h.pace.callTime > 0 {
 		return t.h.pace.callTime

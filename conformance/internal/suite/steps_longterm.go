@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/report"
 )
 
-// lockPromise is a backend's word that a key stays locked.
+// lockPromise records how long a call has promised to keep a key locked.
 type lockPromise struct {
 	call   string
 	key    string
@@ -21,7 +21,7 @@ type lockPromise struct {
 // beginTerms begins a term in each way that the backend offers, each on a key of its own.
 func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
 	term = min(term, backend.MaxTTLOf(t.b))
-	// A term that begins anew has to outlast the one before it, or that would hide its end.
+	// A restarted term has to outlast the first term, which would otherwise hide an early end.
 	halfTerm := func() backend.Lease {
 		return t.mustAcquire(t.b, t.newLease(max((term/2).Truncate(time.Millisecond), backend.MinTTL)))
 	}
@@ -97,8 +97,8 @@ func acquireInBatch(t *trial, want backend.Lease) backend.Lease {
 	return t.mustAcquire(t.b, t.newLease(want.TTL))
 }
 
-// wantPromisesKept has the peer ask for each key a few times until the end of its validity. It asks
-// rarely, since a request may prolong the life of a record. It returns the longest promise.
+// wantPromisesKept checks a few times that the peer is refused each key until its promised end. It
+// asks rarely, since a request may prolong the life of a record. It returns the longest promise.
 func wantPromisesKept(t *trial, c caseClock, all []lockPromise) (longest time.Duration) {
 	t.Helper()
 	type probe struct {

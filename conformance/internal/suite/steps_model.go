@@ -7,13 +7,14 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/model"
 )
 
-// searchSize bounds a search. It ends with its last sequence or with its time, however slow the store is.
+// searchSize bounds a search by its number of sequences and by time, however slow the store is.
 type searchSize struct {
 	sequences, workers int
 	time               time.Duration
 }
 
-// searchRealTimeLimit is the real time after which a search in virtual time begins no more sequences.
+// searchRealTimeLimit is the real time after which a search in virtual time begins no more
+// sequences.
 const searchRealTimeLimit = 3 * time.Second
 
 // compareWithModel plays random sequences. If one fails, it takes some more time to shrink it, and
@@ -21,7 +22,8 @@ const searchRealTimeLimit = 3 * time.Second
 func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) {
 	t.Helper()
 	if t.virtual {
-		// A sequence may end with a cancelled call whose work goes on. A bubble's time stops when the case ends.
+		// A sequence may end with a cancelled call whose work goes on. A bubble's time stops when
+		// the case ends.
 		defer time.Sleep(promptCallLimit)
 	}
 	search.Workers = size.workers
@@ -59,7 +61,7 @@ func compareWithModel[S any](t *trial, size searchSize, search model.Search[S]) 
 	fail("%s\nin these calls:\n%s", failure.Log.Fault.Text, failure.Log)
 }
 
-// searchContext returns a context that ends after limit. In virtual time it outlasts the trial's budget.
+// searchContext returns a context that ends after limit. In virtual time it may outlast t.ctx.
 func searchContext(t *trial, limit time.Duration) (context.Context, context.CancelFunc) {
 	if t.virtual {
 		return context.WithTimeout(context.WithoutCancel(t.ctx), limit)

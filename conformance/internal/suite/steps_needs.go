@@ -79,7 +79,6 @@ func (n needs) missingInStore(t *trial) string {
 	return ""
 }
 
-// offersInspect reports whether the backend offers Inspect, and describes the same of Describe.
 func offersInspect(t *trial) bool {
 	_, err := backend.Resolve(unrecorded(t.b)).Inspect(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)
@@ -90,18 +89,15 @@ func offersDescribe(t *trial) bool {
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// offersRevoke reports whether the backend offers Revoke.
 func offersRevoke(t *trial) bool {
 	_, err := backend.Resolve(unrecorded(t.b)).Revoke(t.ctx, t.key, 1)
 	return !errors.Is(err, errors.ErrUnsupported)
 }
 
-// offersPark reports whether the backend offers Park.
 func offersPark(t *trial) bool {
 	return !errors.Is(backend.Resolve(unrecorded(t.b)).Park(t.ctx, t.newLease(longTTL), backend.MinTTL, parkingHolder), errors.ErrUnsupported)
 }
 
-// offersList reports whether the backend offers List.
 func offersList(t *trial) bool {
 	_, err := backend.Resolve(unrecorded(t.b)).List(t.ctx, t.key)
 	return !errors.Is(err, errors.ErrUnsupported)

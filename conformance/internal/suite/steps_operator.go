@@ -13,7 +13,7 @@ import (
 // operatorSteps describe, inspect, list and revoke holds.
 type operatorSteps struct{ *trial }
 
-// inspect asks another client than the holder's.
+// inspect calls Inspect through the peer, not the holder's client.
 func (t operatorSteps) inspect() (seen backend.Inspection) {
 	t.Helper()
 	err := t.retryUnknown(func() (err error) {
@@ -26,7 +26,7 @@ func (t operatorSteps) inspect() (seen backend.Inspection) {
 	return seen
 }
 
-// wantWaiters fails unless Inspect comes to say that so many wait, or that it does not know.
+// wantWaiters polls Inspect until Waiting equals want, or is -1 for unknown.
 func (t operatorSteps) wantWaiters(want int, when string) {
 	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(10 * time.Millisecond) {
@@ -40,7 +40,7 @@ func (t operatorSteps) wantWaiters(want int, when string) {
 	}
 }
 
-// list asks another client than the holder's, and checks what is true of every result.
+// list calls List through the peer, and checks the result as byKey does.
 func (t operatorSteps) list(prefix string) map[string]backend.Inspection {
 	t.Helper()
 	all, err := t.tryList(prefix)
@@ -55,7 +55,7 @@ func (t operatorSteps) tryList(prefix string) (all []backend.Listing, err error)
 	return all, err
 }
 
-// byKey checks what is true of every result of List, and returns it as a map.
+// byKey checks the prefix, order and uniqueness of List's keys, and returns the result as a map.
 func (t operatorSteps) byKey(prefix string, all []backend.Listing, err error) map[string]backend.Inspection {
 	t.Helper()
 	if err != nil {
@@ -79,7 +79,7 @@ func (t operatorSteps) describe(held backend.Lease) error {
 	return t.retryUnknown(func() error { return backend.Resolve(unrecorded(t.b)).Describe(t.ctx, held, holderOf(held)) })
 }
 
-// acquireDescribed takes and describes the keys that are the trial's key with each suffix.
+// acquireDescribed acquires and describes one key for each suffix of the trial's key.
 func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease) {
 	t.Helper()
 	for _, suffix := range suffixes {
@@ -92,7 +92,7 @@ func (t operatorSteps) acquireDescribed(suffixes ...string) (all []backend.Lease
 	return all
 }
 
-// wantListed checks that List returns those of the described holds that begin with prefix.
+// wantListed checks that List returns each of the holds whose key begins with prefix.
 func (t operatorSteps) wantListed(prefix string, holds []backend.Lease) {
 	t.Helper()
 	got := t.list(prefix)
@@ -124,7 +124,7 @@ func (t operatorSteps) wantNoneListed(when string) {
 	}
 }
 
-// revoke has another client than the holder's take the key from the hold with a token.
+// revoke revokes the hold with the given token through the peer.
 func (t operatorSteps) revoke(token backend.Token) (left time.Duration, err error) {
 	err = t.retryUnknown(func() (err error) {
 		left, err = backend.Resolve(unrecorded(t.peer)).Revoke(t.ctx, t.key, token)

@@ -9,7 +9,7 @@ import (
 // longPark is a park that does not end while a case runs.
 const longPark = time.Hour
 
-// parkingHolder is the holder that the cases park with.
+// parkingHolder is the description that the cases pass to Park.
 var parkingHolder = backend.Holder{Host: "host", PID: 7, Process: "program", Label: "parked", Since: time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)}
 
 // parkSteps call the Parker of a backend.
@@ -23,7 +23,7 @@ func (t parkSteps) tryPark(b backend.Backend, held backend.Lease, d time.Duratio
 	return held.Start.Add(d - backend.Drift(d)), err
 }
 
-// mustPark parks a lease that is valid until a time. It returns false if the answer came after that.
+// mustPark parks a lease whose validity ends at valid. It returns false if the answer came later.
 func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration) (until time.Time, ok bool) {
 	t.Helper()
 	until, err := t.tryPark(t.b, held, d)
@@ -36,7 +36,8 @@ func (t parkSteps) mustPark(held backend.Lease, valid time.Time, d time.Duration
 	return until, true
 }
 
-// acquireAndPark takes the key for a term and parks it for d. It returns false if the machine stalled.
+// acquireAndPark takes the key for a term and parks it for d. It returns false if the machine
+// stalled.
 func (t parkSteps) acquireAndPark(term, d time.Duration) (held backend.Lease, until time.Time, ok bool) {
 	t.Helper()
 	if held, ok = t.terms.acquireShort(t.b, t.newLease(term)); ok {

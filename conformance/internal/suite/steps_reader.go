@@ -10,23 +10,23 @@ import (
 // readerSteps ask for shared leases.
 type readerSteps struct{ *trial }
 
-// newAttempt is a new attempt to read the key of the trial.
+// newAttempt returns a reader's lease for the trial's key, with a new owner.
 func (t readerSteps) newAttempt(ttl time.Duration) backend.Lease {
 	want := t.newLease(ttl)
 	want.Reader = true
 	return want
 }
 
-// mustRead gets a shared lease of a key that no writer holds or wants. It outlasts a gap that the
-// backend leaves for writers.
+// mustRead gets a shared lease of a key that no writer holds or wants. It keeps trying during any
+// gap that the backend leaves for writers.
 func (t readerSteps) mustRead(b backend.Backend, ttl time.Duration) backend.Lease {
 	t.Helper()
 	got, _ := t.readShort(b, ttl)
 	return got
 }
 
-// readShort is read for a term that has to pass. It returns false if the call has failed after it
-// had taken half of that term, which a backend may find too little.
+// readShort is like mustRead, for a term that has to expire. It returns false if the call failed
+// after taking half of that term, since a backend may find the rest too short to grant.
 func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Lease, bool) {
 	t.Helper()
 	for deadline := time.Now().Add(wakeUpTimeout); ; time.Sleep(20 * time.Millisecond) {
@@ -45,7 +45,7 @@ func (t readerSteps) readShort(b backend.Backend, ttl time.Duration) (backend.Le
 	}
 }
 
-// wantKeptOut asks to read a key that another holds exclusively.
+// wantKeptOut checks that a reader is refused a key that another owner holds exclusively.
 func (t readerSteps) wantKeptOut(holder string) {
 	t.Helper()
 	if _, err := t.tryAcquire(t.peer, t.newAttempt(longTTL)); !errors.Is(err, backend.ErrHeld) {

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// releaseQuietly releases attempts that have failed, as the contract asks of a caller: a client may keep
-// something for each until then. It judges no answer, since the client may not have recovered yet.
+// releaseQuietly releases failed attempts, as the contract requires: a client may keep state for
+// each until then. It ignores the answers, since the client may not have recovered yet.
 func releaseQuietly(ctx context.Context, b backend.Backend, attempts ...backend.Lease) {
 	ctx, cancel := context.WithTimeout(ctx, promptCallLimit)
 	defer cancel()
@@ -20,7 +20,7 @@ func releaseQuietly(ctx context.Context, b backend.Backend, attempts ...backend.
 	}
 }
 
-// wantClientsRecover ends the faults, and checks that both clients come to give the right answers again.
+// wantClientsRecover ends the faults, and checks that both clients answer correctly again.
 func (t *faultSteps) wantClientsRecover() {
 	t.Helper()
 	for _, end := range t.endFuncs {
@@ -40,9 +40,9 @@ func (t *faultSteps) recoveryLimit() time.Duration {
 	return recoveryTimeout
 }
 
-// awaitClient waits until a client gives the right answers. If it never does, recovers returns the first wrong one.
+// awaitClient waits until a client answers correctly. On a time-out it returns the first error.
 func (t *faultSteps) awaitClient(b backend.Backend) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // the case may have used up its budget
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(t.ctx), t.recoveryLimit()) // t.ctx may have timed out
 	defer cancel()
 	mayLoseLeases := t.needs&(needCrash|needForget|needMoveClock) != 0 // such a fault may still be taking effect
 	first := t.cycle(ctx, b)
@@ -63,7 +63,8 @@ const callsInCycle = 4
 
 var errTwoHolders = errors.New("two held the key at once")
 
-// cycle makes each call of a hold on a new key, and returns the first answer that is not the right one.
+// cycle makes each call of a hold on a new key, and returns the first answer that is not the right
+// one.
 func (t *faultSteps) cycle(ctx context.Context, b backend.Backend) error {
 	want := t.newLease(longTTL)
 	want.Key += "~" + crand.Text()[:8]

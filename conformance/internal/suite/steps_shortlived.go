@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// shortLivedClient is a client that ends before its case does. It is also the testing.TB that the client
-// is made with, and runs the client's cleanups when end is called.
+// shortLivedClient is a client that ends before its case does. It is also the testing.TB that the
+// client is made with, and runs the client's cleanups when end is called.
 //
 // The client's goroutines have a pprof label, which their children inherit. That distinguishes them
 // from the goroutines of tests that run in parallel.
@@ -28,7 +28,7 @@ type shortLivedClient struct {
 
 	ctx    context.Context
 	cancel context.CancelFunc
-	ended  chan struct{} // closed when Cleanup has returned; nil: it has not begun
+	ended  chan struct{} // nil until the cleanups start; closed when they finish
 
 	mu       sync.Mutex
 	cleanups []func()
@@ -40,7 +40,7 @@ func newShortLived(t *trial) *shortLivedClient {
 	m := &shortLivedClient{TB: t.TB, trial: t, name: crand.Text()}
 	t.key += "." + m.name
 	m.ctx, m.cancel = context.WithCancel(bypass.Trust(t.TB.Context()))
-	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // if the case does not come so far
+	t.atEnd = append(t.atEnd, func() { m.endAndWait() }) // in case the trial ends early
 	m.run(func() { m.b = t.history.Record("short-lived", t.h.New(m)) })
 	return m
 }
@@ -68,7 +68,7 @@ func (m *shortLivedClient) beginEnd() {
 	}
 }
 
-// cleanUp runs what was left to Cleanup, the last first.
+// cleanUp runs the functions passed to Cleanup, in reverse order.
 func (m *shortLivedClient) cleanUp() {
 	m.cancel()
 	m.mu.Lock()
@@ -80,7 +80,7 @@ func (m *shortLivedClient) cleanUp() {
 	f := m.cleanups[last]
 	m.cleanups = m.cleanups[:last]
 	m.mu.Unlock()
-	defer m.cleanUp() // though f may end its goroutine, as Fatal does
+	defer m.cleanUp() // deferred, since f may end its goroutine, as Fatal does
 	f()
 }
 
@@ -121,7 +121,7 @@ func wantNoLeaks(t *trial, all []*shortLivedClient) {
 // leakedStacks returns a stack of each goroutine that all of the clients have left behind.
 func leakedStacks(all []*shortLivedClient) []string {
 	var text strings.Builder
-	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder takes all
+	_ = pprof.Lookup("goroutine").WriteTo(&text, 1) // a Builder never fails
 	stacks := make(map[string]map[string]string)    // by function and client
 	for record := range strings.SplitSeq(text.String(), "\n\n") {
 		head, stack, _ := strings.Cut(record, "\n#\t")
@@ -145,7 +145,7 @@ func leakedStacks(all []*shortLivedClient) []string {
 	return left
 }
 
-// entryFunction is the function with which a goroutine of the profile began.
+// entryFunction returns the function in which a goroutine of the profile started.
 func entryFunction(stack string) (name string) {
 	for line := range strings.Lines(stack) {
 		fields := strings.Fields(strings.TrimPrefix(line, "#"))
@@ -154,7 +154,7 @@ func entryFunction(stack string) (name string) {
 		}
 		f, _, _ := strings.Cut(fields[1], "+0x")
 		if name == "" || !strings.HasPrefix(f, "sync.") && !strings.HasPrefix(f, "golang.org/x/sync/") {
-			name = f // the caller of the one before
+			name = f // each line is the caller of the line before
 		}
 	}
 	return name

@@ -17,7 +17,7 @@ import (
 type storeTrial struct {
 	*trial
 	mine, other cas.Store
-	token       int64 // of its records: the present time, so that no sweep removes them yet
+	token       int64 // the records' token: the current time, so that no sweep removes them
 	reached     bool  // the store has answered
 }
 
@@ -27,7 +27,7 @@ func (t *storeTrial) newRecord(fields string) []byte {
 	return fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":%d%s}`, crand.Text(), t.token, fields)
 }
 
-// periodJSON returns the JSON of a period of a second.
+// periodJSON returns the JSON of a one-second period in a record.
 func (t *storeTrial) periodJSON() string {
 	return fmt.Sprintf(`{"stamp":%q,"length_ms":1000,"ends_us":%d}`, crand.Text(), t.token+1e6)
 }
@@ -41,7 +41,7 @@ func (t *storeTrial) isOutage(err error) bool {
 	return !errors.Is(err, cas.ErrConflict) && errors.Is(backend.WrapError(t.ctx, "", "", "", err), backend.ErrUnavailable)
 }
 
-// retryOutage repeats a request during a short outage. repeated says that it may have arrived twice.
+// retryOutage repeats send during a short outage. If repeated is true, it may have arrived twice.
 func (t *storeTrial) retryOutage(send func() error) (repeated bool, err error) {
 	err = send()
 	for n := 0; n < 3 && t.isOutage(err); n++ {
@@ -89,7 +89,8 @@ func (t *storeTrial) swap(s cas.Store, key, version string, data []byte) (next s
 	return next, err
 }
 
-// mustPut replaces a record, or creates one if old is the zero Entry, and returns what it has written.
+// mustPut replaces a record, or creates one if old is the zero Entry, and returns what it has
+// written.
 func (t *storeTrial) mustPut(s cas.Store, key string, old cas.Entry, data []byte) cas.Entry {
 	t.Helper()
 	next, err := t.swap(s, key, old.Version, data)
@@ -125,7 +126,7 @@ func diffEntries(got, want cas.Entry) string {
 	return ""
 }
 
-// wantEntry reads key through the other client.
+// wantEntry checks that the other client reads want at key.
 func (t *storeTrial) wantEntry(when, key string, want cas.Entry) {
 	t.Helper()
 	if d := diffEntries(t.mustGet(t.other, key), want); d != "" {
@@ -160,7 +161,7 @@ func (t *storeTrial) runConcurrently(n int, f func(i int, s cas.Store)) {
 	wg.Wait()
 }
 
-// getWithWideBounds returns what Get returns for key, with bounds of the clock that hold for an hour.
+// getWithWideBounds returns the entry of key, with clock bounds that stay true for an hour.
 func (t *storeTrial) getWithWideBounds(key string) cas.Entry {
 	t.Helper()
 	e := t.mustGet(t.mine, key)
@@ -168,7 +169,7 @@ func (t *storeTrial) getWithWideBounds(key string) cas.Entry {
 	return e
 }
 
-// recordParts returns a record with these further fields, without its two tokens.
+// recordParts returns a record with the extra fields, split where its two tokens belong.
 func (t *storeTrial) recordParts(fields string) [][]byte {
 	return [][]byte{
 		fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, crand.Text()),
@@ -177,8 +178,8 @@ func (t *storeTrial) recordParts(fields string) [][]byte {
 	}
 }
 
-// remover is one of the store's ways to delete a record. claimed says that the store has answered
-// as it does for a removal.
+// remover is one of the store's ways to delete a record. claimed is true if the store's answer
+// reports a removal.
 type remover struct {
 	name   string
 	remove func(key, version string) (claimed bool, err error)
@@ -211,7 +212,8 @@ func (t *storeTrial) deleteBatch(d cas.BatchDeleter, versions map[string]string)
 	return deleted, repeated, err
 }
 
-// stillRunningAfter reports whether a call is still running after limit. It does not wait for it then.
+// stillRunningAfter reports whether a call is still running after limit. It does not wait for it
+// then.
 func stillRunningAfter(limit time.Duration, call func() error) (running bool, _ error) {
 	answer := make(chan error, 1)
 	go func() { answer <- call() }()

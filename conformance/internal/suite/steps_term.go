@@ -11,7 +11,7 @@ import (
 // termSteps let terms pass, and check that they last and end.
 type termSteps struct{ *trial }
 
-// What a timed scenario returns: nothing, or why nothing could be judged.
+// A timed scenario returns scenarioJudged, or the reason why it could judge nothing.
 const (
 	scenarioJudged = ""
 	machineStalled = "the machine stalled"
@@ -22,9 +22,9 @@ const (
 // lateAdvice is what to do about a server that frees keys late, which breaks no rule.
 const lateAdvice = "it is safe to free a key late: then Harness.Late has to say by how much"
 
-// runTimed runs a scenario with a term that ends while it runs. If the scenario misses a moment, it
-// returns why and judges nothing. It is then repeated with twice the term, and the server may be
-// late by the previous term.
+// runTimed runs a scenario with a term that ends while it runs. A scenario that misses its timing
+// returns the reason and judges nothing. It is then repeated with twice the term, and the server
+// may be late by the previous term.
 func (t termSteps) runTimed(scenario func(term time.Duration) string) {
 	t.Helper()
 	if t.virtual {
@@ -86,8 +86,8 @@ func (t termSteps) renewInTime(held *backend.Lease) bool {
 	return left > 0
 }
 
-// wantExpired expects ErrLost from a call after the end of the term. A server may end a term late, but not
-// every time.
+// wantExpired expects ErrLost from a call after the end of the term. A server may end a term late,
+// but not every time.
 func (t termSteps) wantExpired(what string, call func() error) string {
 	t.Helper()
 	err := t.retryUnknown(call)
@@ -131,7 +131,7 @@ func (t termSteps) letPass(term time.Duration) {
 }
 
 // observe lets clients with ObservedExpiry see the lease that holds the key, so that they begin to
-// count its term. It returns false if that was over already.
+// count its term. It returns false if the lease had expired already.
 func (t termSteps) observe() bool { return t.observeBy(t.peer) && t.observeBy(t.b) }
 
 func (t termSteps) observeBy(b backend.Backend) bool {
@@ -153,7 +153,7 @@ func (t termSteps) takeoverLimit() time.Duration {
 	return promptCallLimit + max(t.shortTTL, 2*t.slack) + t.allowedLate
 }
 
-// wantLockedUntil checks that a peer is refused again and again until a time, twenty times in a term.
+// wantLockedUntil checks, twenty times per term, that the peer is refused until end.
 func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
 	t.Helper()
 	refusals := 0
@@ -167,7 +167,7 @@ func (t termSteps) wantLockedUntil(end time.Time, term time.Duration) string {
 	return scenarioJudged
 }
 
-// lateInSecond is where rounding a time down to whole seconds loses most.
+// lateInSecond is a point in a second at which rounding down to whole seconds loses most.
 const lateInSecond = 950 * time.Millisecond
 
 // sleepUntilFraction sleeps until the wall clock is that far into a second.
@@ -175,7 +175,7 @@ func sleepUntilFraction(fraction time.Duration) {
 	time.Sleep((fraction - time.Duration(time.Now().Nanosecond()) + time.Second) % time.Second)
 }
 
-// skipAhead lets minutes pass if time is virtual, and reports whether it is.
+// skipAhead sleeps for d if time is virtual, and reports whether it did.
 func (t termSteps) skipAhead(d time.Duration) bool {
 	if t.virtual {
 		t.cancel()
@@ -185,7 +185,7 @@ func (t termSteps) skipAhead(d time.Duration) bool {
 	return t.virtual
 }
 
-// acquireLapsed takes a key whose lease has lapsed, where the server has ended it in time.
+// acquireLapsed takes a key whose term is over. It returns false if the key is still locked.
 func (t termSteps) acquireLapsed(b backend.Backend) (backend.Lease, bool) {
 	t.Helper()
 	got, err := t.tryAcquire(b, t.newLease(longTTL))
@@ -195,16 +195,15 @@ func (t termSteps) acquireLapsed(b backend.Backend) (backend.Lease, bool) {
 	return got, err == nil
 }
 
-// latestTermEnd returns when a term that was granted at a time has certainly ended. The server may
-// have begun it as late as its answer.
+// latestTermEnd returns when a term has certainly ended, given the time of its grant's answer. The
+// server may have started the term as late as that.
 func latestTermEnd(answered time.Time, term time.Duration) time.Time {
 	return answered.Add(term + backend.Drift(term) + 10*time.Millisecond)
 }
 
 func sleepUntil(at time.Time) { time.Sleep(time.Until(at)) }
 
-// wantRefusedBefore checks that a peer is refused, where the answer came in time to
-// judge it.
+// wantRefusedBefore checks once that the peer is refused. An answer after end is not judged.
 func (t termSteps) wantRefusedBefore(end time.Time) string {
 	t.Helper()
 	got, err := t.tryAcquire(t.peer, t.newLease(longTTL))
@@ -222,9 +221,9 @@ func (t termSteps) wantRefusedBefore(end time.Time) string {
 	return scenarioJudged
 }
 
-// wantExpiry checks that a term which the server began before now, and that nobody
-// renews, ends by itself, however often others ask for the key. One that ends too
-// late is awaited, to say how late. It returns the next grant, which it has released.
+// wantExpiry checks that a running term that nobody renews ends by itself, however often others ask
+// for the key. If the term ends late, wantExpiry waits in order to report how late. It returns the
+// next grant, which it has released.
 func (t termSteps) wantExpiry(term time.Duration) (next backend.Lease) {
 	t.Helper()
 	answered := time.Now()

@@ -41,7 +41,7 @@ func wantHigherToken(t *trial, b backend.Backend, want backend.Lease, last backe
 	return got.Token
 }
 
-// wantHigherTokenWhenFree is rising during and after an outage.
+// wantHigherTokenWhenFree is like wantHigherToken, but retries refusals, as after an outage.
 func wantHigherTokenWhenFree(t *trial, b backend.Backend, last backend.Token) backend.Token {
 	t.Helper()
 	got := t.mustAcquireWhenFree(b)

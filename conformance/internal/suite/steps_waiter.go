@@ -23,7 +23,7 @@ func (t waiterSteps) lock(ctx context.Context, b backend.Backend, ttl time.Durat
 	})
 }
 
-// lockAs is lock with the leases that attempt makes.
+// lockAs is like lock, but gets each lease from attempt.
 func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func() backend.Lease) (backend.Lease, error) {
 	var ticket string
 	for {
@@ -57,7 +57,7 @@ func (t waiterSteps) lockAs(ctx context.Context, b backend.Backend, attempt func
 	}
 }
 
-// mustLock is lock for a caller that must get the key.
+// mustLock is like lock, but fails the case unless it gets the key.
 func (t waiterSteps) mustLock(b backend.Backend, ttl time.Duration, floor backend.Token) backend.Lease {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.ctx, wakeUpTimeout)
@@ -75,7 +75,7 @@ func (t waiterSteps) enqueue(b backend.Backend, ttl time.Duration, floor backend
 	return t.inBackground(func() (backend.Lease, error) { return t.lock(t.ctx, b, ttl, floor) })
 }
 
-// enqueueReader is queue for a reader.
+// enqueueReader is like enqueue, for a reader.
 func (t waiterSteps) enqueueReader(b backend.Backend) <-chan backend.Lease {
 	return t.inBackground(func() (backend.Lease, error) {
 		return t.lockAs(t.ctx, b, func() backend.Lease { return t.readers.newAttempt(longTTL) })
@@ -109,7 +109,7 @@ func (t waiterSteps) wantServed(got <-chan backend.Lease, within time.Duration) 
 	return backend.Lease{}
 }
 
-// waitAndCancel waits for the held key in vain. Hints are followed by another Wait.
+// waitAndCancel waits for the held key, again after each hint, and checks that a cancel ends that.
 func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
@@ -119,7 +119,7 @@ func (t waiterSteps) waitAndCancel(b backend.Backend) {
 	}
 }
 
-// needsWakes is the finding of a case that has seen what is right only for a Waiter that polls.
+// needsWakes returns the finding for behaviour that is correct only if the Waiter polls.
 func needsWakes(seen string) report.Finding {
 	f := report.NeedsField("Harness.Wakes")
 	f.Why += " if a Release wakes the waiters: " + seen

@@ -15,15 +15,15 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// trial is one run of a case: two clients of the store, and a key. Its methods make the calls of the
-// basic contract. All calls for one owner go through one client, which keeps them in order.
+// trial is one run of a case: two clients of the store, and a key. Its methods make the calls of
+// the basic contract. All calls for one owner go through one client, which keeps them in order.
 type trial struct {
 	*referee
 	b, peer backend.Backend
-	ctx     context.Context // ends with the budget, or with the case
+	ctx     context.Context // ends at the trial's time-out, or with the case
 	cancel  context.CancelFunc
 	key     string    // unique to this run; only the cases about keys use odd characters
-	began   time.Time // before the clients were made
+	began   time.Time // taken before the clients were made
 
 	// The steps of the cases that need more than the basic contract.
 	terms    termSteps
@@ -35,13 +35,13 @@ type trial struct {
 	operator operatorSteps
 
 	unfenced              bool
-	longTTL               time.Duration // the constant, or the backend's largest term if that is less
+	longTTL               time.Duration // the constant longTTL, capped by the backend's MaxTTL
 	shortTTL, allowedLate time.Duration
-	slack                 time.Duration // added to late in the scenario that runs
+	slack                 time.Duration // added to allowedLate in the current scenario
 
-	loadCalls atomic.Int64 // the calls of a load that have returned; the history has none of them
+	loadCalls atomic.Int64 // finished calls of a load, which the history omits
 
-	replacedOwners sync.Map // maps an owner that met a split vote to the owner that replaced it
+	replacedOwners sync.Map // maps an owner that got ErrSplit to its replacement
 	history        history.History
 	background     sync.WaitGroup // the goroutines that still use the trial
 	atEnd          []func()       // ends the faults and clients that a failed case leaves behind
@@ -51,11 +51,11 @@ type trial struct {
 	pace            measuredPace // set by paceCheck
 
 	mu        sync.Mutex
-	owners    []string        // all that were drawn
-	toRelease []backend.Lease // what may have been granted
+	owners    []string        // every owner that newLease has made
+	toRelease []backend.Lease // the leases that may have been granted
 }
 
-// newRand is the random numbers of one goroutine of a random case.
+// newRand returns the seeded random source for one goroutine of a case.
 func (t *trial) newRand(goroutine int) *rand.Rand {
 	id := fnv.New64a()
 	id.Write([]byte(t.id))
@@ -68,14 +68,14 @@ func (t *trial) releaseAtEnd(l backend.Lease) {
 	t.toRelease = append(t.toRelease, l)
 }
 
-// markAllReleased spares the clean-up the leases that were noted so far.
+// markAllReleased tells the clean-up that the leases passed to releaseAtEnd need no Release.
 func (t *trial) markAllReleased() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.toRelease = nil
 }
 
-// waiterOf is the Waiter of a client, nil if it has none.
+// waiterOf returns the Waiter of a client, or nil if it has none.
 func waiterOf(b backend.Backend) backend.Waiter {
 	w := backend.Resolve(unrecorded(b)).Waiter()
 	if r, is := b.(*history.Client); is && w != nil {
@@ -84,10 +84,10 @@ func waiterOf(b backend.Backend) backend.Waiter {
 	return w
 }
 
-// unrecorded returns the client as the harness made it.
+// unrecorded returns the client as the harness made it, whose calls bypass the history.
 func unrecorded(b backend.Backend) backend.Backend { return b.(*history.Client).Backend }
 
-// newLease is a new attempt at the key of the trial, for a term that the backend takes.
+// newLease returns a lease of the trial's key for a new owner. It caps ttl at the backend's MaxTTL.
 func (t *trial) newLease(ttl time.Duration) backend.Lease {
 	owner := crand.Text()
 	t.mu.Lock()
@@ -96,11 +96,11 @@ func (t *trial) newLease(ttl time.Duration) backend.Lease {
 	return backend.Lease{Key: t.key, Owner: owner, TTL: min(ttl, backend.MaxTTLOf(t.b)), Start: time.Now()}
 }
 
-// bubbleTimeDivisor divides the real time that a loop may take in virtual time, where users expect a quick run.
+// bubbleTimeDivisor shortens real-time limits in virtual time, where users expect a quick run.
 const bubbleTimeDivisor = 6
 
-// realTimeLimit returns a function that reports whether a loop in a bubble has taken its share of
-// limit. The bubble's clock can't tell: it stands still while a store works, as one on files does.
+// realTimeLimit returns a function that reports whether a loop in a bubble has used up its part of
+// limit. The bubble's clock can't tell, since it stands still during real work such as file I/O.
 func (t *trial) realTimeLimit(limit time.Duration) (passed func() bool) {
 	end := t.h.watchdog.elapsed() + limit/bubbleTimeDivisor
 	return func() bool { return t.virtual && t.h.watchdog.elapsed() > end }

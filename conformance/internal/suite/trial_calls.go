@@ -8,7 +8,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// isOutcomeUnknown reports whether err leaves the outcome open, so that the call has to be repeated.
+// isOutcomeUnknown reports whether err leaves the outcome open, so that the call has to be
+// repeated.
 func (t *trial) isOutcomeUnknown(err error) bool {
 	return err != nil && t.ctx.Err() == nil && !backend.IsDefinite(err)
 }
@@ -36,8 +37,8 @@ func (t *trial) tryAcquire(b backend.Backend, want backend.Lease) (got backend.L
 	return got, err
 }
 
-// mustAcquire takes a key that is free or already the owner's. After ErrSplit the owner is spent, so it
-// asks again with a new one, which later calls for the first owner use too.
+// mustAcquire takes a key that is free or already the owner's. An owner can't be reused after
+// ErrSplit, so it retries with a new owner, which also replaces the first one in later calls.
 func (t *trial) mustAcquire(b backend.Backend, want backend.Lease) backend.Lease {
 	t.Helper()
 	first := want.Owner
@@ -57,7 +58,7 @@ func (t *trial) mustAcquire(b backend.Backend, want backend.Lease) backend.Lease
 	return got
 }
 
-// wantErrHeld asks for a key that another holds.
+// wantErrHeld checks that b is refused the trial's key, which another owner holds.
 func (t *trial) wantErrHeld(b backend.Backend) {
 	t.Helper()
 	switch got, err := t.tryAcquire(b, t.newLease(longTTL)); {
@@ -76,8 +77,8 @@ func (t *trial) mustRenew(b backend.Backend, held backend.Lease) {
 	}
 }
 
-// tryRelease repeats a Release whose outcome is unknown. If the first call freed the key, the
-// repetition may find another owner's grant. So may a backend that says it has repeated the call.
+// tryRelease repeats a Release whose outcome is unknown. It accepts ErrLost after its own or the
+// backend's repeat, since the first request may have freed the key for another owner.
 func (t *trial) tryRelease(b backend.Backend, held backend.Lease) error {
 	err := b.Release(t.ctx, held)
 	if mayHaveFreed(err) {
@@ -121,7 +122,7 @@ func (t *trial) wantErrLost(what string, call func() error) {
 	}
 }
 
-// wantReleaseLost expects ErrLost of a Release. Without a token, nil will do.
+// wantReleaseLost checks that a Release returns ErrLost. Without a token, nil is also correct.
 func (t *trial) wantReleaseLost(when string, b backend.Backend, held backend.Lease) {
 	t.Helper()
 	err := t.retryUnknown(func() error { return b.Release(t.ctx, held) })
@@ -137,22 +138,22 @@ func (t *trial) undo(b backend.Backend, want backend.Lease) {
 	want.Token = 0
 	err := t.retryUnknown(func() error { return b.Release(t.ctx, want) })
 	if t.ctx.Err() != nil {
-		return // the case is over: cleanUp does it
+		return // the case is over, and cleanUp releases the lease
 	}
 	if err != nil {
 		t.Errorf("Release by a caller that knows of no grant: %v, want nil", err)
 	}
 }
 
-// wantStillHeld checks that held is still the holder's, seen from both sides.
+// wantStillHeld checks that the peer is refused the key, and that the holder can renew it.
 func (t *trial) wantStillHeld(held backend.Lease) {
 	t.Helper()
 	t.wantErrHeld(t.peer)
 	t.mustRenew(t.b, held)
 }
 
-// wantKeyFree checks that another owner can get the key. Clean-up in the background may take a moment, so
-// only a lasting refusal fails.
+// wantKeyFree checks that another owner can get the key. Clean-up in the background may take a
+// moment, so only a lasting refusal fails.
 func (t *trial) wantKeyFree() {
 	t.Helper()
 	if _, err := t.cycleWhenFree(); err != nil {
@@ -166,7 +167,7 @@ func (t *trial) wantReleaseFrees(b backend.Backend, held backend.Lease) {
 	t.wantKeyFree()
 }
 
-// cycleWhenFree takes the key as soon as it can be had, and releases it.
+// cycleWhenFree acquires the key as soon as it is free, releases it, and returns its token.
 func (t *trial) cycleWhenFree() (backend.Token, error) {
 	t.Helper()
 	for deadline := time.Now().Add(t.terms.takeoverLimit()); ; time.Sleep(10 * time.Millisecond) {
@@ -192,8 +193,8 @@ func (t *trial) mustAcquireWhenFree(b backend.Backend) backend.Lease {
 	return got
 }
 
-// acquireWhenFree asks for a key that was just released until the answer is no refusal. If only a bare majority
-// is healthy, a refused attempt or an unfinished release may block the key for a moment.
+// acquireWhenFree asks for a key that was just released, and retries while it is refused. If only a
+// bare majority is healthy, a refused attempt or unfinished release may block the key briefly.
 func (t *trial) acquireWhenFree(b backend.Backend, key string) (backend.Lease, error) {
 	for deadline := time.Now().Add(promptCallLimit); ; time.Sleep(5 * time.Millisecond) {
 		want := t.newLease(longTTL)
@@ -205,8 +206,7 @@ func (t *trial) acquireWhenFree(b backend.Backend, key string) (backend.Lease, e
 	}
 }
 
-// wantPromptReturn checks that a call does not wait. A machine may stall once, hardly
-// three times.
+// wantPromptReturn checks that a call does not wait. It tries three times, in case of a stall.
 func (t *trial) wantPromptReturn(what string, call func()) {
 	t.Helper()
 	for range 3 {
@@ -244,7 +244,7 @@ func endedContexts(t *trial) map[error]context.Context {
 	return map[error]context.Context{context.Canceled: cancelled, context.DeadlineExceeded: late}
 }
 
-// verbsOf are the calls of b, Wait among them if there is one.
+// verbsOf returns b's Acquire, Renew, Release and, if it has one, Wait, by name.
 func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) error {
 	all := map[string]func(context.Context, backend.Lease) error{
 		"Renew":   b.Renew,
@@ -257,7 +257,7 @@ func verbsOf(b backend.Backend) map[string]func(context.Context, backend.Lease) 
 	return all
 }
 
-// tryTransfer has the peer, as another process, make the owner of a new lease the holder.
+// tryTransfer calls Transfer through the peer, as another process would.
 func tryTransfer(t *trial, from, to backend.Lease) (got backend.Lease, err error) {
 	t.releaseAtEnd(to)
 	t.history.EndHolds("a Transfer is asked for by", from.Key, from.Owner)
@@ -268,7 +268,8 @@ func tryTransfer(t *trial, from, to backend.Lease) (got backend.Lease, err error
 	return got, err
 }
 
-// tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the check.
+// tryKey asks for the trial's key with a suffix. After an error other than ErrHeld it ends the
+// check.
 func tryKey(t *trial, b backend.Backend, suffix string, ttl time.Duration) (got backend.Lease, granted bool) {
 	want := t.newLease(ttl)
 	want.Key += suffix

@@ -11,7 +11,7 @@ import (
 	"github.com/distmutex/distmutex/backend/cas"
 )
 
-// The helpers of package backend that implement a part of the contract.
+// These hints point to the helpers of package backend that implement a part of the contract.
 const (
 	useValidate = "begin Acquire, Renew, Release and Wait with a call of Lease.Validate, and return its error unchanged"
 
@@ -21,13 +21,13 @@ const (
 		"backend.ReleaseAnswer(held, taken), where taken says that another owner has the key"
 )
 
-// returnWantHint mends an Acquire that builds its result from nothing.
+// returnWantHint is for an Acquire that builds its result from scratch.
 const returnWantHint = "Acquire has to return its argument want with only TTL and Token changed, so that Key, Owner and Start stay"
 
-// readersTogetherHint mends a queue that lets one reader in at a time.
+// readersTogetherHint is for a queue that lets one reader in at a time.
 const readersTogetherHint = "a reader at the head of the queue has to get the key while other readers hold it, without waiting for their Release"
 
-// hintByCase say how a case's rule is usually mended.
+// hintByCase gives the usual fix for the failure of a case.
 var hintByCase = map[string]string{
 	"acquire/grant": returnWantHint,
 	"acquire/start": returnWantHint + ". The holder counts its term from Start: " +
@@ -74,7 +74,7 @@ var hintByCase = map[string]string{
 	"lost/unavailable": useWrapError,
 }
 
-// hintFor returns advice on a failure, or "". args are those of the failure's message.
+// hintFor returns advice on a failure, or "". args are the arguments of the failure's message.
 func hintFor(id string, args []any) string {
 	for _, arg := range args {
 		if err, ok := arg.(error); ok && flattenedSentinel(err) != "" {
@@ -100,8 +100,9 @@ var sentinels = []sentinel{
 	{"context.DeadlineExceeded", context.DeadlineExceeded},
 }
 
-// flattenedSentinel returns the name of a sentinel of which err has only the text, or "". An error that wraps
-// one sentinel may hide another on purpose, as backend.WrapError does with a client library's time-out.
+// flattenedSentinel names a sentinel whose text err contains without wrapping it, or returns "". An
+// error that wraps one sentinel may hide another on purpose, as backend.WrapError does with a
+// client library's time-out.
 func flattenedSentinel(err error) string {
 	if slices.ContainsFunc(sentinels, func(s sentinel) bool { return errors.Is(err, s.err) }) {
 		return ""

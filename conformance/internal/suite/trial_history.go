@@ -15,8 +15,7 @@ func judgeHistory(t *trial) {
 	}
 }
 
-// showHistory prints the end of the history, and draws it where there is a folder for
-// that.
+// showHistory prints the end of the history, and saves a picture of it if Harness.Dir is set.
 func showHistory(t *trial) {
 	t.Helper()
 	h := t.history.Of(t.key)

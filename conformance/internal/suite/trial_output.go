@@ -6,10 +6,10 @@ import (
 	"testing"
 )
 
-// A broken backend can fail in each round of a loop, and put anything into its errors.
+// Output is limited, since a broken backend can fail in each round of a loop, with any text.
 const (
-	maxMessagesPerFormat = 5       // messages of one format in a trial
-	maxMessageBytes      = 8 << 10 // bytes
+	maxMessagesPerFormat = 5 // in one trial
+	maxMessageBytes      = 8 << 10
 )
 
 // trialOutput prints the messages of a trial, one goroutine at a time.
@@ -17,8 +17,8 @@ type trialOutput struct {
 	tb testing.TB
 
 	mu             sync.Mutex
-	countByFormat  map[string]int // of the messages of each format
-	headingPrinted bool           // the heading has been printed
+	countByFormat  map[string]int
+	headingPrinted bool
 }
 
 func newOutput(tb testing.TB) *trialOutput {

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/conformance/internal/stall"
 )
 
-// referee is the testing.TB of a trial. It decides whether a failure is the backend's, the harness's
-// or the machine's, and prints the broken rule first.
+// referee is the testing.TB of a trial. It decides whether a failure is the backend's, the
+// harness's or the machine's, and prints the broken rule first.
 type referee struct {
 	testing.TB
 	check
@@ -24,13 +24,13 @@ type referee struct {
 	out     *trialOutput
 	virtual bool // waiting costs no time
 
-	trialNumber  int                  // counts the trials of the case, from 1
+	trialNumber  int                  // counted from 1
 	stall        func() time.Duration // returns the machine's longest stall in this trial
 	earlierStall time.Duration        // the longest stall in the trials before
 	decide       sync.Once
-	excuse       stall.Excuse // for the first failure
+	excuse       stall.Excuse // decided at the first failure
 
-	leaseEnd atomic.Pointer[time.Time] // of the lease on which the case relies, if any
+	leaseEnd atomic.Pointer[time.Time] // the end of the lease passed to relyOn, if any
 	tooSlow  string                    // the reason why the first failure came too late to prove anything
 
 	violation *history.Violation // what the history shows to be wrong
@@ -65,7 +65,7 @@ func (r *referee) provenFatalf(format string, args ...any) {
 	runtime.Goexit()
 }
 
-// failureFor returns provenf for a wrong answer, and Fatalf for an error that is no answer.
+// failureFor returns provenFatalf for a wrong answer, and Fatalf for an unknown outcome.
 func (r *referee) failureFor(err error) func(format string, args ...any) {
 	if err == nil || backend.IsDefinite(err) {
 		return r.provenFatalf
@@ -80,8 +80,8 @@ func (r *referee) countFailure(format string, args ...any) {
 	}
 }
 
-// relyOn says that the following steps expect a lease to hold. A failure after the end of its validity
-// proves nothing, and leaves the case unchecked. Each call replaces the one before.
+// relyOn says that the following steps expect a lease to hold. A failure after the end of its
+// validity proves nothing, and leaves the case unchecked. Each call replaces the one before.
 func (r *referee) relyOn(held backend.Lease) { r.leaseEnd.Store(new(held.Until())) }
 
 // tooLateReason returns the reason why it is too late to judge a failure, or "".
@@ -101,7 +101,8 @@ func (r *referee) harnessFailed(format string, args ...any) {
 	r.abort("wrong harness: " + fmt.Sprintf(format, args...))
 }
 
-// harnessOrBackendFailed ends a case that can't tell a mistake of the harness from one of the backend.
+// harnessOrBackendFailed ends a case that can't tell a mistake of the harness from one of the
+// backend.
 func (r *referee) harnessOrBackendFailed(format string, args ...any) {
 	r.Helper()
 	r.abort("wrong harness or backend: " + fmt.Sprintf(format, args...))
@@ -155,8 +156,8 @@ func (r *referee) logIfExcused(format string, args ...any) bool {
 	return r.excused()
 }
 
-// excused reports whether the trial's failures are put down to the machine or to slow calls. Its first failure
-// decides, since the others may follow from it.
+// excused reports whether the trial's failures are put down to the machine or to slow calls. Its
+// first failure decides, since the others may follow from it.
 func (r *referee) excused() bool {
 	r.decide.Do(func() {
 		r.excuse = stall.ExcuseFor(r.trialNumber, r.stall(), r.earlierStall)
@@ -171,7 +172,7 @@ func (r *referee) excused() bool {
 
 func (r *referee) hasExcuse() bool { return r.excuse != stall.NoExcuse || r.tooSlow != "" }
 
-// brokenLaw is the law that the case has seen broken, if any.
+// brokenLaw returns the law that a failure of the case breaks.
 func (r *referee) brokenLaw() int {
 	if r.violation != nil && r.violation.Law > 0 {
 		return r.violation.Law
@@ -179,7 +180,7 @@ func (r *referee) brokenLaw() int {
 	return r.law
 }
 
-// What to check if nothing works, or the two clients do not see each other.
+// Advice for when nothing works, or the two clients do not see each other.
 const (
 	checkServerAdvice = "check that the server runs, and that Harness.New connects to it"
 	checkPeerAdvice   = "check that Harness.Peer returns a client of the same store"

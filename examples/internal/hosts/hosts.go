@@ -1,5 +1,5 @@
-// Package hosts runs the job of an example on several hosts: in memory, where one process plays
-// three of them, or on servers, where each process is one.
+// Package hosts runs the job of an example on several hosts. With locks in memory, one process
+// simulates three hosts. With locks on servers, each process is one host.
 package hosts
 
 import (
@@ -22,19 +22,19 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Host runs the job. It has a session, as each process has one.
+// Host runs the job. Each Host has its own session, as a real process does.
 type Host struct {
 	Locks *mutex.Session
 	log   *log.Logger
 	name  string
 }
 
-// Say prints what the host does.
+// Say prints a line with the host's name.
 func (h *Host) Say(format string, args ...any) {
 	h.log.Print(h.name, ": ", fmt.Sprintf(format, args...))
 }
 
-// Job is what all hosts do until ctx ends.
+// Job is the function that each host runs until ctx ends.
 type Job func(ctx context.Context, h *Host) error
 
 // Main is the main function of an example.
@@ -54,13 +54,13 @@ func Main(job Job, o *mutex.Options) {
 	}
 }
 
-// Play has three hosts do the job. One after the other stops.
+// Play runs the job on three simulated hosts, which stop one after the other.
 func Play(ctx context.Context, out io.Writer, job Job, o *mutex.Options) error {
 	b, l := memory.New(nil), log.New(out, "", log.Ltime)
 	g, ctx := errgroup.WithContext(ctx)
 	for i := range 3 {
 		g.Go(func() error {
-			time.Sleep(time.Duration(i) * time.Millisecond) // the first one comes first
+			time.Sleep(time.Duration(i) * time.Millisecond) // start the hosts in order
 			ctx, cancel := context.WithTimeout(ctx, time.Duration(i+1)*3*time.Second-250*time.Millisecond)
 			defer cancel()
 			return runHost(ctx, l, fmt.Sprint("host ", i+1), b, job, o)
@@ -69,7 +69,7 @@ func Play(ctx context.Context, out io.Writer, job Job, o *mutex.Options) error {
 	return g.Wait()
 }
 
-// runOnServers has this process do the job as one of the hosts.
+// runOnServers runs the job in this process as a single host, with locks on the servers.
 func runOnServers(ctx context.Context, out io.Writer, servers string, job Job, o *mutex.Options) (err error) {
 	b, closeAll, err := Open(ctx, servers, false)
 	if err != nil {
@@ -87,20 +87,21 @@ func runHost(ctx context.Context, l *log.Logger, name string, b backend.Backend,
 	h := &Host{s, l, name}
 	err = job(ctx, h)
 	if ctx.Err() != nil {
-		err = nil // it was stopped
+		err = nil // a host that was told to stop has not failed
 	}
 	h.Say("stops")
 	return errors.Join(err, shutDown(ctx, s.Close))
 }
 
-// shutDown gives a Close time of its own, since ctx has ended when the host is stopped.
+// shutDown calls closeIt with a fresh time-out, since ctx has already ended when the host is
+// stopped.
 func shutDown(ctx context.Context, closeIt func(context.Context) error) error {
 	left, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	return closeIt(left)
 }
 
-// Every yields each full multiple of d when it comes, until ctx ends.
+// Every yields the time whenever the clock reaches a multiple of d, until ctx ends.
 func Every(ctx context.Context, d time.Duration) iter.Seq[time.Time] {
 	return func(yield func(time.Time) bool) {
 		for {

@@ -9,10 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// Servers describes the flag that Open takes.
+// Servers is the help text of the flag whose value is passed to Open.
 const Servers = "addresses of Redis or Valkey `servers`, separated by commas: one, or several independent ones for a quorum"
 
-// Open connects to servers, which are separated by commas. If they are a quorum and isNew is set,
+// Open connects to a comma-separated list of servers. If they form a quorum, isNew declares that
 // they have never held a lock.
 func Open(ctx context.Context, servers string, isNew bool) (b backend.Backend, closeAll func(context.Context) error, err error) {
 	var urls []string

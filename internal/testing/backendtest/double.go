@@ -24,14 +24,14 @@ const (
 // Call is one call of a Double.
 type Call struct {
 	Verb  string
-	Lease backend.Lease // as it was passed
+	Lease backend.Lease // the lease as the caller passed it
 	At    time.Time     // when the call came
 
-	For time.Duration  // of a Park
-	By  backend.Holder // of a Park
+	For time.Duration  // the duration argument of Park
+	By  backend.Holder // the holder argument of Park
 }
 
-// To makes the call of b.
+// To performs the call on b.
 func (c Call) To(ctx context.Context, b backend.Backend) (backend.Lease, error) {
 	switch c.Verb {
 	case Acquire:
@@ -47,24 +47,25 @@ func (c Call) To(ctx context.Context, b backend.Backend) (backend.Lease, error) 
 	}
 }
 
-// Grant answers a call of Acquire or Wait, and Answer one of Renew or Release.
+// Grant answers a call of Acquire or Wait. Answer answers a call of Renew or Release.
 type (
 	Grant  func(ctx context.Context, want backend.Lease) (backend.Lease, error)
 	Answer func(ctx context.Context, held backend.Lease) error
 )
 
-// CallHook acts on a call on its way. Its error is the caller's answer.
+// CallHook runs before or after a call. If it returns an error, the caller gets that error.
 type CallHook func(ctx context.Context, c Call) error
 
-// Interceptor takes a call of any verb to next, which answers it, and brings the answer back. It
-// may change either, and call next late or never. Of Renew and Release only the error counts.
+// Interceptor wraps calls of every verb. It passes the call to next, and returns the answer. It may
+// change the call or the answer, and may call next late or never. For Renew and Release, only the
+// error counts.
 type Interceptor func(ctx context.Context, c Call, next Grant) (backend.Lease, error)
 
-// Double passes each call on to Inner, unless a test has said otherwise, and keeps a log
-// of them. The hooks can be changed while calls are made; nil takes one away.
+// Double logs each call, and passes it on to Inner unless a hook says otherwise. The hooks can be
+// changed while calls are made; nil removes a hook.
 //
-// It hides what else Inner offers. Use Waiting for one that has Wait, Parking for one that has
-// Park, Layer for one that has Unwrap, and Full for one that has everything.
+// A Double hides the optional interfaces of Inner. Wrap it in Waiting to offer Wait, in Parking for
+// Park, in Layer for Unwrap, and in Full for everything.
 type Double struct {
 	Inner     backend.Backend
 	intercept Interceptor
@@ -72,7 +73,7 @@ type Double struct {
 	mu                 sync.Mutex
 	calls              []Call
 	onRequest, onReply CallHook
-	answers            map[string]Grant // by verb, in place of Inner's
+	answers            map[string]Grant // the hooks that answer instead of Inner, by verb
 }
 
 // New returns a Double of b.
@@ -80,7 +81,8 @@ func New(b backend.Backend) *Double {
 	return Through(b, func(ctx context.Context, c Call, next Grant) (backend.Lease, error) { return next(ctx, c.Lease) })
 }
 
-// Through returns a Double of b whose calls go by way, between OnRequest and OnReply.
+// Through returns a Double of b whose calls pass through intercept, between the OnRequest and
+// OnReply hooks.
 func Through(b backend.Backend, intercept Interceptor) *Double {
 	return &Double{Inner: b, intercept: intercept, answers: make(map[string]Grant)}
 }
@@ -94,14 +96,15 @@ func Tokenless(b backend.Backend) *Double {
 	})
 }
 
-// OnRequest has f called before each call is answered. If f fails, the call never arrives.
+// OnRequest sets the hook that runs before each call is answered. If f fails, the call never
+// arrives.
 func (d *Double) OnRequest(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.onRequest = f
 }
 
-// OnReply has f called after each call was answered. If f fails, the answer is lost.
+// OnReply sets the hook that runs after each call was answered. If f fails, the answer is lost.
 func (d *Double) OnReply(f CallHook) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -129,7 +132,7 @@ func (d *Double) setAnswer(verb string, f Grant) {
 	d.answers[verb] = f
 }
 
-// asGrant is f as a Grant of nothing.
+// asGrant converts f to a Grant that returns the zero Lease.
 func (f Answer) asGrant() Grant {
 	if f == nil {
 		return nil
@@ -137,8 +140,8 @@ func (f Answer) asGrant() Grant {
 	return func(ctx context.Context, l backend.Lease) (backend.Lease, error) { return backend.Lease{}, f(ctx, l) }
 }
 
-// Calls returns the calls so far, in the order in which they came: those of the given
-// verbs, or all.
+// Calls returns the logged calls of the given verbs, oldest first. Without verbs it returns all
+// calls.
 func (d *Double) Calls(verbs ...string) []Call {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -216,7 +219,8 @@ type Full struct {
 	stackMethods
 }
 
-// stackMethods keeps the methods of a Stack one level below those that Full takes from the Double.
+// stackMethods embeds a Stack one level deeper, so that in Full the Double's methods take
+// precedence.
 type stackMethods struct{ *backend.Stack }
 
 // Batches is false, since a batch would miss the hooks.
@@ -227,14 +231,14 @@ func WithAll(d *Double) Full {
 	return Full{Double: d, Waiting: Waiting{d}, Parking: Parking{d}, stackMethods: stackMethods{backend.Resolve(d.Inner)}}
 }
 
-// Layer is a Double below which backend.As finds what else Inner offers. Calls of what it
-// finds there meet no hook and are not logged.
+// Layer is a Double with Unwrap, so backend.As finds the optional interfaces of Inner. Calls of
+// those interfaces skip the hooks and are not logged.
 type Layer struct{ *Double }
 
 // Unwrap returns Inner.
 func (l Layer) Unwrap() backend.Backend { return l.Inner }
 
-// call logs a call, takes it to what answers it, and brings the answer back.
+// call logs c, runs the hooks and the interceptor, and returns the answer.
 func (d *Double) call(ctx context.Context, c Call) (backend.Lease, error) {
 	c.At = time.Now()
 	d.mu.Lock()

@@ -37,7 +37,7 @@ func TestCallsArePassedOnAndLogged(t *testing.T) {
 	}
 }
 
-// A request that is lost has no effect, and one whose reply is lost has.
+// A lost request has no effect, but a request whose reply is lost takes effect.
 func TestRequestsAndRepliesGetLost(t *testing.T) {
 	d := backendtest.New(memory.New(nil))
 	lose := func(context.Context, backendtest.Call) error { return errLost }
@@ -75,7 +75,7 @@ func TestHooksAnswerInPlaceOfTheInnerBackend(t *testing.T) {
 	}
 }
 
-// The log has a call as it came, and the inner backend as the way passed it on.
+// The log has the original call, and the inner backend gets the call as the interceptor changed it.
 func TestInterceptorSeesAllVerbs(t *testing.T) {
 	inner := backendtest.Waiting{Double: backendtest.New(memory.New(nil))}
 	d := backendtest.Waiting{Double: backendtest.Through(inner, func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// The reason for a test that is skipped because of its level begins with one of these.
+// The skip message of a test that is left to a higher level begins with one of these texts.
 const (
 	LeftToFull = "not checked with -short (make full checks it)"
 	LeftToLong = "not checked without DISTMUTEX_LONG=1 (make long)"
@@ -35,8 +35,9 @@ func Long(t testing.TB, what string) {
 
 // Full skips the test under -short, and says what is left unchecked.
 //
-// In the root module, -short may make no other difference: of the packages of make test, make rest
-// runs only the tests that were skipped here. To do less under -short, put the rest into a subtest.
+// In the root module, -short must have no other effect, since in the packages that `make test`
+// covers, `make rest` runs only the tests that Full has skipped. To do less under -short, put the
+// remaining work into a subtest.
 func Full(t testing.TB, what string) {
 	t.Helper()
 	if testing.Short() {

@@ -14,11 +14,11 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/backendtest"
 )
 
-// ErrReply is what a call gets whose reply was lost.
+// ErrReply is the error of a call whose reply was lost.
 var ErrReply = errors.New("the reply was lost")
 
-// ErrConnection is what a call gets whose connection broke before the request arrived. The call's
-// error is backend.ErrUnavailable too.
+// ErrConnection is the error of a call whose connection broke before the request arrived. The
+// call's error is backend.ErrUnavailable too.
 var ErrConnection = errors.New("the connection broke")
 
 // Link is the network between one client and a backend. Its calls return when their contexts end. A
@@ -29,30 +29,31 @@ type Link struct {
 	mu               sync.Mutex
 	lastCallDone     map[string]<-chan struct{} // by owner, closed when its last call has ended
 	loseNextReply    map[string]*atomic.Bool    // by owner, set when the reply is lost
-	delayNextRequest map[string]*heldRequest    // by owner, a request that is to be late
-	gate             chan struct{}              // closed: nothing is held back
-	answersLeft      int                        // answers until the client is cut off; negative: it never is
-	wasCutOff        bool                       // it was
+	delayNextRequest map[string]*heldRequest    // by owner, set by Delay
+	gate             chan struct{}              // requests wait until this channel is closed
+	answersLeft      int                        // answers before the cut-off; negative if none is planned
+	wasCutOff        bool
 
-	replyLoss    *countdownFault // of LoseReplyAfter
-	requestDelay *countdownFault // of DelayAfter
+	replyLoss    *countdownFault // set by LoseReplyAfter
+	requestDelay *countdownFault // set by DelayAfter
 	replyDelay   time.Duration
 	disconnected bool
 }
 
-// countdownFault is a fault that hits any owner's call, once the client has had a number of answers.
+// countdownFault is a fault that hits any owner's call, once the client has had a number of
+// answers.
 type countdownFault struct {
 	answers     int
-	heldRequest // there says that it has hit
+	heldRequest // its caught field says that the fault has hit
 }
 
-// isDue reports whether a trap, which may be nil, hits now.
+// isDue reports whether the fault hits now. t may be nil.
 func (t *countdownFault) isDue() bool { return t != nil && t.answers <= 0 && !t.caught }
 
 // heldRequest is a request that is kept back until sent is closed.
 type heldRequest struct {
 	sent, arrived chan struct{}
-	caught        bool // there is one
+	caught        bool // a request has been caught
 }
 
 var (
@@ -60,7 +61,7 @@ var (
 	_ backend.Waiter  = Waiting{}
 )
 
-// New is a link to a backend.
+// New returns a link to a backend.
 func New(to backend.Backend) *Link {
 	l := &Link{lastCallDone: make(map[string]<-chan struct{}), loseNextReply: make(map[string]*atomic.Bool),
 		delayNextRequest: make(map[string]*heldRequest), gate: make(chan struct{}), answersLeft: -1}
@@ -69,8 +70,8 @@ func New(to backend.Backend) *Link {
 	return l
 }
 
-// LoseReply loses the reply to the owner's next request, which is carried out. Lost
-// says whether that has happened.
+// LoseReply loses the reply to the owner's next request, which still takes effect. The returned
+// function reports whether that has happened.
 func (l *Link) LoseReply(owner string) (lost func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -78,8 +79,8 @@ func (l *Link) LoseReply(owner string) (lost func() bool) {
 	return l.loseNextReply[owner].Load
 }
 
-// Delay keeps the owner's next request back, and lets later ones pass it. Deliver has
-// it arrive, and says whether there was one.
+// Delay holds back the owner's next request, and lets later requests overtake it. The returned
+// function delivers the request, and reports whether there was one.
 func (l *Link) Delay(owner string) (deliver func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -87,7 +88,7 @@ func (l *Link) Delay(owner string) (deliver func() bool) {
 	l.delayNextRequest[owner] = p
 	return sync.OnceValue(func() bool {
 		l.mu.Lock()
-		delete(l.delayNextRequest, owner) // if it has not come by now
+		delete(l.delayNextRequest, owner) // cancel the fault if no request has come yet
 		there := p.caught
 		l.mu.Unlock()
 		close(p.sent)
@@ -98,8 +99,8 @@ func (l *Link) Delay(owner string) (deliver func() bool) {
 	})
 }
 
-// LoseReplyAfter lets that many more answers pass, and loses the next. Lost ends the fault, and
-// reports whether it has hit.
+// LoseReplyAfter lets the given number of answers pass, and loses the next. The returned function
+// ends the fault, and reports whether it has hit.
 func (l *Link) LoseReplyAfter(answers int) (lost func() bool) {
 	t := &countdownFault{answers: answers}
 	l.withLock(func() { l.replyLoss = t })
@@ -109,8 +110,9 @@ func (l *Link) LoseReplyAfter(answers int) (lost func() bool) {
 	})
 }
 
-// DelayAfter lets that many more answers pass, and keeps the next request back. Its call fails with
-// ErrConnection. Deliver ends the fault, lets the request arrive, and reports whether there was one.
+// DelayAfter lets the given number of answers pass, and holds back the next request, whose call
+// fails with ErrConnection. The returned function ends the fault, delivers the request, and reports
+// whether there was one.
 func (l *Link) DelayAfter(answers int) (deliver func() bool) {
 	t := &countdownFault{answers, heldRequest{sent: make(chan struct{}), arrived: make(chan struct{})}}
 	l.withLock(func() { l.requestDelay = t })
@@ -142,7 +144,7 @@ func (l *Link) withLock(f func()) {
 	f()
 }
 
-// Send carries one request of a verb that needs several, for a lease.
+// Send sends one request about a lease over the link. It is for verbs that need several requests.
 func (l *Link) Send(ctx context.Context, op string, lease backend.Lease, request func() error) error {
 	_, err := l.roundTrip(ctx, backendtest.Call{Verb: op, Lease: lease}, func(context.Context, backend.Lease) (backend.Lease, error) {
 		return backend.Lease{}, request()
@@ -150,8 +152,9 @@ func (l *Link) Send(ctx context.Context, op string, lease backend.Lease, request
 	return err
 }
 
-// CutOff has the client get that many more answers, and then none, as if it had gone.
-// What it was asking then arrives. Cut says whether an answer was kept from it.
+// CutOff lets the client get the given number of answers and then no more, as if the client had
+// died. The request that it is making at that moment still arrives. The returned function reports
+// whether an answer was withheld.
 func (l *Link) CutOff(answers int) (cut func() bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -177,7 +180,7 @@ func (l *Link) admitAnswer() bool {
 	return true
 }
 
-// holdIfDelayed keeps a request back that is to be late, and says whether it is.
+// holdIfDelayed holds the request back if Delay has asked for that, and reports whether it did.
 func (l *Link) holdIfDelayed(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -190,7 +193,7 @@ func (l *Link) holdIfDelayed(lease backend.Lease, call backendtest.Grant) bool {
 	return true
 }
 
-// holdCall makes a call when the parcel is sent off.
+// holdCall makes the call in the background, once p.sent is closed.
 func (p *heldRequest) holdCall(lease backend.Lease, call backendtest.Grant) {
 	p.caught = true
 	go func() {
@@ -200,7 +203,8 @@ func (p *heldRequest) holdCall(lease backend.Lease, call backendtest.Grant) {
 	}()
 }
 
-// breaksConnection reports whether the connection of a request breaks, and keeps it back if it is to be late.
+// breaksConnection reports whether the request's connection breaks. If DelayAfter is the cause, it
+// holds the request for later delivery.
 func (l *Link) breaksConnection(lease backend.Lease, call backendtest.Grant) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -300,8 +304,8 @@ func callError(op string, l backend.Lease, err error) error {
 // Waiting is a link to a backend that is a Waiter.
 type Waiting struct{ *Link }
 
-// Wait waits at the other end. A Wait whose context ends before it arrives never
-// does.
+// Wait calls Wait on the backend. If ctx ends while the request is held back, the request never
+// arrives.
 func (w Waiting) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	w.mu.Lock()
 	open, disconnected := w.gate, w.disconnected

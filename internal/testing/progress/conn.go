@@ -6,9 +6,10 @@ import (
 	"time"
 )
 
-// RemoteDialer puts a link into the connections that dial returns, for a real client of a simulated or real
-// server. Each Write of the client is one request, and takes as long as a write. The client has to keep
-// to the returned number of connections, unless that is zero.
+// RemoteDialer wraps dial so that its connections pass through a simulated link. It is for a real
+// client of a simulated or real server. Each Write by the client counts as one request, with the
+// delay of a write request. The client must not exceed the returned number of connections, unless
+// that is zero.
 func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (net.Conn, error), connections int) {
 	l := p.newLink()
 	return func() (net.Conn, error) {
@@ -29,8 +30,8 @@ func (p *Process) RemoteDialer(dial func() (net.Conn, error)) (remote func() (ne
 	}, l.connections
 }
 
-// CountRequests makes the calls of count the requests of the process, in place of what its links so far
-// count. It is for a client whose Writes are not requests.
+// CountRequests returns a function that counts one request of the process. The process's earlier
+// links no longer count. It is for a client whose Writes are not requests.
 func (p *Process) CountRequests() (count func()) {
 	p.links = nil
 	l := p.newLink()
@@ -45,8 +46,8 @@ type packet struct {
 
 // forward copies one direction of a connection, until that is closed or the process is killed.
 func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
-	// In a bubble no time passes while a goroutine waits for a mutex, and clients hold one while they
-	// write. So a Write must not block.
+	// In a bubble no time passes while a goroutine waits for a mutex, and clients hold one while
+	// they write. So a Write must not block.
 	packets := make(chan packet, 4096)
 	go readPackets(from, packets, delay)
 	defer from.Close()
@@ -67,8 +68,8 @@ func (l *link) forward(from, to net.Conn, delay func() time.Duration) {
 	}
 }
 
-// readPackets reads packets until from is closed. The first is due at once, since a client may hold a
-// mutex during its handshake too.
+// readPackets reads packets until from is closed. The first is due at once, since a client may hold
+// a mutex during its handshake too.
 func readPackets(from net.Conn, packets chan<- packet, delay func() time.Duration) {
 	defer close(packets)
 	defer from.Close()

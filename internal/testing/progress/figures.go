@@ -4,17 +4,18 @@ import "fmt"
 
 // Figures are the result of a run.
 type Figures struct {
-	// Idle is the part of the time, from 0 to 1, in which nobody held the lock although a caller
-	// waited for it. It includes hand-overs. Of several locks the worst counts, and a semaphore is idle
-	// while any slot is.
+	// Idle is the fraction of the time, from 0 to 1, in which nobody held the lock although a
+	// caller waited for it. It includes hand-overs. With several locks, it is the worst lock's
+	// figure. A semaphore is idle while any slot is idle.
 	Idle float64
 
-	// Share is the part of its due turns, from 0 to 1, that the worst caller got. A caller in a loop is
-	// due the mean of all such callers. Any other is due a turn for each call that has returned.
+	// Share is the number of turns that the worst-served caller got, as a fraction (0 to 1) of the
+	// turns that it was due. A caller in a loop is due the mean of all such callers. Any other
+	// caller is due a turn for each call that has returned.
 	Share float64
 
-	// Requests is the number that one caller sends to one store in a second, in the process that sends
-	// most. In a load whose holds never end, that is the cost of an idle waiter.
+	// Requests is how many requests one caller sends to one store in a second, in the process that
+	// sends most. In a load whose holds never end, that is the cost of an idle waiter.
 	Requests float64
 
 	// Lost is the number of holds that ended before their Unlock.
@@ -40,7 +41,7 @@ const (
 	Lost     Figure = "lost locks"
 )
 
-// Traits is a set of the promises of a backend on which a fair share depends.
+// Traits is a set of backend guarantees that a fair share depends on.
 type Traits uint8
 
 // The members of Traits.
@@ -63,8 +64,8 @@ func (m Miss) String() string {
 	return fmt.Sprintf("%s: got %.3g, want %s %.3g", m.Figure, m.Got, side, m.Bound)
 }
 
-// Bounds returns the worst figures that are right for a backend with the given traits. The share is
-// zero if the backend promises none under this load.
+// Bounds returns the worst acceptable figures for a backend with the given traits. The share is
+// zero if the backend promises no share under this load.
 func (l Load) Bounds(has Traits) Figures {
 	bounds := l.bounds
 	if has&l.shareNeeds != l.shareNeeds {

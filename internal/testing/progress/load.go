@@ -9,18 +9,19 @@ import (
 // Load is a fleet of processes that ask for locks, with the figures that a backend should reach.
 type Load struct {
 	Name  string
-	Heavy bool // it takes many times the CPU of the others
+	Heavy bool // the load takes many times the CPU of other loads
 
 	MaxInFlight map[int]int // by Process.Index; the other sessions have the default
 
 	groups         []processGroup
-	warmUp, length time.Duration // the figures are those of length, which follows warmUp
+	warmUp, length time.Duration // the run warms up, and then measures for length
 	bounds         Figures
 	shareNeeds     Traits // without these, bounds.Share does not apply
 }
 
-// MaxInFlight is the rule of doc/limits.md for one of the processes that can overload a store together.
-// heldLocks counts locks with the shortest TTL, and a lock with n times that TTL as one nth.
+// MaxInFlight computes the limit that doc/limits.md recommends for each of several processes that
+// together can overload a store. In heldLocks, a lock with the shortest TTL counts as 1, and a lock
+// with n times that TTL as 1/n.
 func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, heldLocks int) int {
 	share := int(float64(requestsPerSecond)*shortestTTL.Seconds()) / (20 * processes)
 	return max(share, (heldLocks+2)/3, 1)
@@ -29,25 +30,25 @@ func MaxInFlight(requestsPerSecond, processes int, shortestTTL time.Duration, he
 // processGroup is a number of equal processes.
 type processGroup struct {
 	processes int
-	callers   []caller // of each
+	callers   []caller // the callers in each process
 	network   network
-	killedAt  time.Duration // zero: never
+	killedAt  time.Duration // zero if the processes are never killed
 }
 
 // caller is a source of calls for one lock.
 type caller struct {
 	key       string
 	isReader  bool
-	onlyTries bool // it does not wait, and is due no turns
+	onlyTries bool // the caller does not wait, and is due no turns
 	pace      pace
-	interval  time.Duration // the interval of a stream
-	start     time.Duration // of the first call
-	deadline  time.Duration // of each call; zero: none
-	holdTime  time.Duration // under the lock
+	interval  time.Duration // the time between calls, for paceStream
+	start     time.Duration // the delay before the first call
+	deadline  time.Duration // each call's time-out; zero for none
+	holdTime  time.Duration
 
 	secondKey string // if set, the lock is the group of both keys
 	slots     int    // if set, the lock is a semaphore
-	weight    int    // the slots that a call takes; zero: one
+	weight    int    // the slots that a call takes; zero means one
 }
 
 func (c caller) keys() []string {
@@ -62,8 +63,8 @@ type pace uint8
 
 const (
 	paceOnce   pace = iota
-	paceLoop        // when the last one has ended, as a worker does
-	paceStream      // at fixed intervals, each on its own goroutine, as a web server does
+	paceLoop        // calls again when the last call has ended, as a worker does
+	paceStream      // calls at fixed intervals, concurrently, as a web server does
 )
 
 const (
@@ -77,15 +78,15 @@ const (
 	// With holds of 50 ms, a hand-over may take 25 ms: a few round trips and a short poll.
 	maxBusyIdle = 1.0 / 3
 
-	// In a queue all get the same. Callers that give up lose their places, so their turns are a
-	// matter of luck, and only starvation is wrong.
+	// In a queue all callers get the same share. Callers that give up lose their places, so their
+	// turns are a matter of luck, and only starvation is wrong.
 	fairShare, nonStarvingShare = 0.5, 0.1
 
 	// A stream that asks for little should have nearly all of its calls served.
 	streamShare = 0.9
 
-	// A caller that asks without pause sends 1,000 requests a second. One that waits for a long hold
-	// should send about one.
+	// A caller that asks without pause sends 1,000 requests a second. One that waits for a long
+	// hold should send about one.
 	maxBusyRequestRate, maxIdleRequestRate = 200, 2
 )
 
@@ -95,7 +96,8 @@ func Named(name string) Load {
 	return all[slices.IndexFunc(all, func(l Load) bool { return l.Name == name })]
 }
 
-// Loads returns the loads on single locks. Unless one says otherwise, a round trip takes a millisecond.
+// Loads returns the loads on single locks. Unless one says otherwise, a round trip takes a
+// millisecond.
 func Loads() []Load {
 	var (
 		worker    = caller{pace: paceLoop, start: lateStart, holdTime: 50 * ms}
@@ -138,7 +140,8 @@ func Loads() []Load {
 		warmUp: 2 * time.Second, length: 30 * time.Second,
 		bounds: Figures{Idle: 0.6, Share: nonStarvingShare, Requests: maxBusyRequestRate}, shareNeeds: Ordered,
 	}, {
-		// Calls pile up during the slow hold. Two seconds after it, the stream should have recovered.
+		// Calls pile up during the slow hold. Two seconds after it, the stream should have
+		// recovered.
 		Name:   "writes after a slow hold",
 		groups: []processGroup{groupOf(1, slowHold), groupOf(1, writes), groupOf(2, worker)},
 		warmUp: 4 * time.Second, length: 4 * time.Second,
@@ -174,7 +177,8 @@ func Loads() []Load {
 		warmUp: 10 * time.Second, length: 20 * time.Second,
 		bounds: Figures{Share: 1, Requests: maxIdleRequestRate},
 	}, {
-		// The dead are ahead of the workers in the queue. Together they may cost five seconds.
+		// The killed waiters are ahead of the workers in the queue. Together they may cost five
+		// seconds.
 		Name: "dead waiters",
 		groups: []processGroup{
 			groupOf(1, slowHold),

@@ -17,7 +17,7 @@ type meter struct {
 	locks    map[string]*lockUsage
 	accounts []*callerStats
 	lost     int
-	err      error // makes the figures void
+	err      error // if set, the figures are invalid
 }
 
 func newMeter() *meter { return &meter{locks: make(map[string]*lockUsage)} }
@@ -27,8 +27,8 @@ type lockUsage struct {
 	waiters, readers, writers int
 	slots                     int // the room for writers: one, except in a semaphore
 
-	idle         time.Duration // in which it had waiters and no holder
-	countedUntil time.Time     // idle includes the time before this
+	idle         time.Duration // the total time with waiters and no holder
+	countedUntil time.Time     // idle is up to date until this time
 }
 
 // advance brings idle up to date. It has to precede each change.
@@ -133,7 +133,7 @@ func (m *meter) reset() {
 	}
 	for _, a := range m.accounts {
 		a.process.resetRequests()
-		if a.pace != paceOnce { // its only call has to count
+		if a.pace != paceOnce { // keep the result of a caller that calls only once
 			a.turns = 0
 			a.failures = 0
 		}
@@ -180,7 +180,7 @@ func (m *meter) worstShare() float64 {
 			worst = min(worst, ratio(a.turns, a.turns+a.failures))
 		}
 	}
-	// Turns that callers take by trying are missed by those that wait.
+	// Turns that go to callers that only try count as missed by the callers that wait.
 	loopTurns += triedTurns
 	for _, a := range loops {
 		worst = min(worst, ratio(a.turns*len(loops), loopTurns))
@@ -188,5 +188,5 @@ func (m *meter) worstShare() float64 {
 	return worst
 }
 
-// ratio returns zero for none of none.
+// ratio returns part/whole, or zero if both are zero.
 func ratio(part, whole int) float64 { return float64(part) / float64(max(whole, 1)) }

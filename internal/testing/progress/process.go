@@ -12,21 +12,21 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// network describes the way from a process to each of its stores.
+// network describes the connection between a process and each of its stores.
 type network struct {
-	roundTrip   time.Duration // zero: a millisecond
+	roundTrip   time.Duration // zero means a millisecond
 	commit      time.Duration // a write takes this much longer than a read
-	connections int           // the limit of requests in flight; zero: none
+	connections int           // limits the requests in flight; zero for no limit
 }
 
 // Process is a simulated process. Each of its methods makes a link to one store, which delays and
 // counts requests, and breaks when the load kills the process. Call them only within [Open].
 type Process struct {
-	Index int // from zero, in the order of the calls of Open
+	Index int // counts from zero, in the order of the calls of Open
 
 	network      network
 	links        []*link
-	hasStoreDown bool // one of its stores is down, so it is due no turns
+	hasStoreDown bool // if set, the process is due no turns
 	killed       chan struct{}
 }
 
@@ -63,7 +63,7 @@ func (p *Process) resetRequests() {
 	}
 }
 
-// link is the way from one process to one store.
+// link is the simulated connection from one process to one store.
 type link struct {
 	network
 	process  *Process

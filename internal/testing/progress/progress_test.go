@@ -66,7 +66,7 @@ func TestEachFigureFindsItsFault(t *testing.T) {
 		name, load string
 		fault      fault
 		traits     progress.Traits
-		want       progress.Figure // empty: no miss
+		want       progress.Figure // empty if all figures should meet their bounds
 	}{
 		{"no fault", "no deadlines", noFault, both, ""},
 		{"slow hand-overs", "no deadlines", slowRelease, both, progress.Idle},

@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// Remote returns b as a server at the far end of a link. Each call is one request, and so is a Wait,
-// however long it lasts. The server notices at once that a waiter was killed.
+// Remote returns b as a server at the far end of a link. Each call is one request, and so is a
+// Wait, however long it lasts. The server notices at once that a waiter was killed.
 func (p *Process) Remote(b backend.Backend) backend.Backend {
 	l := p.newLink()
 	return backend.Wrap(b, backend.NewLayer(backend.Hooks{
@@ -47,7 +47,8 @@ func (p *Process) Down(b backend.Backend) backend.Backend {
 	}))
 }
 
-// RemoteStore returns s at the far end of a link. Of its optional interfaces only cas.Watcher remains.
+// RemoteStore returns s at the far end of a link. Of its optional interfaces only cas.Watcher
+// remains.
 func (p *Process) RemoteStore(s cas.Store) cas.Store {
 	remote := remoteStore{s, p.newLink()}
 	if w, ok := s.(cas.Watcher); ok {
@@ -76,7 +77,7 @@ type remoteWatcher struct {
 	watcher cas.Watcher
 }
 
-// Watch is no request, as with a subscription that all waiters of a process share.
+// Watch does not count as a request. It models a subscription that all waiters of a process share.
 func (r remoteWatcher) Watch(ctx context.Context, key, version, waiter string) error {
 	err := r.watcher.Watch(ctx, key, version, waiter)
 	sleep.For(ctx, r.link.oneWay())

@@ -1,5 +1,5 @@
-// Package progress measures whether the callers of a lock get on: whether the lock is in use while
-// they wait, whether each of them gets turns, and what waiting costs the store.
+// Package progress measures whether the callers of a lock make progress: whether the lock is in use
+// while they wait, whether each of them gets turns, and what waiting costs the store.
 //
 // [Run] puts one of the [Loads] on a backend, through real sessions of package mutex, and returns
 // [Figures]. [Load.Judge] compares them with the load's bounds. A run is not repeatable, since the
@@ -19,19 +19,20 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Open returns the backend of one process. All backends of a run share their stores, which are empty
-// at first, and reach them through [Process.Remote] or one of its kin. The caller of Run closes them.
+// Open returns the backend of one process. All backends of a run share their stores, which are
+// empty at first, and reach them through [Process.Remote] or a similar method. The caller of Run
+// closes the backends.
 type Open func(*Process) (backend.Backend, error)
 
 const (
 	startSpread  = 50 * time.Millisecond // callers that start together do so within this time
-	loopPause    = time.Millisecond      // between the calls of a loop
-	shutdownTime = time.Minute           // for the requests that are under way at the end
+	loopPause    = time.Millisecond      // the pause between the calls of a loop
+	shutdownTime = time.Minute           // the time for the last requests to finish
 )
 
 // Run measures one load. It takes minutes by the clock, so call it in a bubble of testing/synctest.
-// It fails if open does, if ctx ends, if two holds overlap that should exclude each other, or if a call
-// gets an error that the load does not explain.
+// It fails if open does, if ctx ends, if two holds overlap that should exclude each other, or if a
+// call gets an error that the load does not explain.
 func Run(ctx context.Context, load Load, open Open) (Figures, error) {
 	defer time.Sleep(shutdownTime) // a bubble must not end before its goroutines
 	return RunInRealTime(ctx, load, open)
@@ -139,7 +140,7 @@ func (c *client) runCaller(ctx context.Context, caller caller, a *callerStats) {
 	}
 }
 
-// call asks for the lock, and works under it if it gets it.
+// call asks for the lock, and on success holds it for the caller's holdTime.
 func (c *client) call(ctx context.Context, caller caller, a *callerStats) {
 	c.meter.noteWaiting(a)
 	hold, err := c.lock(ctx, caller)
@@ -165,7 +166,8 @@ func (c *client) isExpectedError(caller caller, err error) bool {
 	cutOff := c.process.hasStoreDown || c.process.isKilled()
 	timedOut := caller.deadline > 0 && errors.Is(err, context.DeadlineExceeded)
 	refused := caller.onlyTries && errors.Is(err, mutex.ErrHeld)
-	// On an overloaded link a request can time out at the deadline, and the call then names that cause.
+	// On an overloaded link a request can time out at the deadline, and the call then names that
+	// cause.
 	overloaded := caller.deadline > 0 && c.group.network.connections > 0 && errors.Is(err, backend.ErrUnavailable)
 	return cutOff || timedOut || refused || overloaded
 }

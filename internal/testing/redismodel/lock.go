@@ -1,8 +1,10 @@
 // Package redismodel is a model of one lock on a Redis server, for tests in virtual time: what the
 // server stores, and what the scripts acquire, renew, park and release do with it
-// (doc/dev/formats/wire.md). A test of package redis compares it with those scripts on real servers.
+// (doc/dev/formats/wire.md). A test of package redis compares it with those scripts on real
+// servers.
 //
-// It has no clock and no mutex. All times are readings of the server's clock, since any moment.
+// It has no clock and no mutex. All times are readings of the server's clock, counted from an
+// arbitrary origin.
 package redismodel
 
 import (
@@ -15,21 +17,21 @@ import (
 // Lock is what a server stores for one key, whose owners are of type O. The zero value is a free
 // lock, and a copy is a snapshot.
 type Lock[O comparable] struct {
-	Holder O             // zero: the lock is free, or readers have it
+	Holder O             // zero if the lock is free, or readers have it
 	Ends   time.Duration // with readers, the latest end of their terms
 
-	ReadersToken backend.Token // zero: there are no readers
+	ReadersToken backend.Token // zero if there are no readers
 	readers      []entry[O]
 
-	Park Park // zero: the lock is not parked
+	Park Park // zero if the lock is not parked
 
-	Counter     backend.Token // the last token owned; zero: there is no counter
+	Counter     backend.Token // the last token given out; zero if there is no counter
 	CounterEnds time.Duration
 
 	tombstones []entry[O]
 }
 
-// Park is the record of a parked lock. The lock's Ends covers both of its times.
+// Park is the record of a parked lock. Lock.Ends is no earlier than the park's Ends and TermEnds.
 type Park struct {
 	Token    backend.Token
 	Ends     time.Duration
@@ -84,13 +86,15 @@ func (l *Lock[O]) Delete() {
 	l.ReadersToken, l.readers = 0, nil
 }
 
-// Refuses reports whether an acquire of the owner fails. If it does not, Grant is its effect.
+// Refuses reports whether an acquire by the owner fails. If it does not, call Grant to apply the
+// acquire.
 func (l *Lock[O]) Refuses(o O, now time.Duration) bool {
 	return l.checkHolder(o) == Taken || l.HasTombstone(o, now)
 }
 
 // Grant gives the lock to the owner, and returns the last and the first of the tokens that belong
-// to it. The proposed token counts only for a new grant, and has been through Clamp.
+// to it. The proposed token counts only for a new grant, and the caller must have applied Clamp to
+// it.
 func (l *Lock[O]) Grant(o O, t Term, floor, proposed backend.Token) (token, first backend.Token) {
 	token = max(l.Counter, floor)
 	if l.IsFree() || l.Counter == 0 {
@@ -152,8 +156,9 @@ func (l *Lock[O]) Release(o O) Outcome {
 	return outcome
 }
 
-// ShortenCounter lets the counter end keep after the clock has reached its token, unless it ends
-// earlier. The clock is now as a token. Only a Release that has freed the lock is followed by it.
+// ShortenCounter makes the counter expire when the server's clock has passed the counter's token by
+// keep, unless it expires earlier. clock is the current time as a token. Call it only after a
+// Release that has freed the lock.
 func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep time.Duration) {
 	ahead := time.Duration(max(l.Counter-clock, 0)) * time.Microsecond
 	l.CounterEnds = min(l.CounterEnds, now+ahead+keep)
@@ -161,7 +166,7 @@ func (l *Lock[O]) ShortenCounter(now time.Duration, clock backend.Token, keep ti
 
 // AddTombstone makes acquires of the owner fail until the given time.
 func (l *Lock[O]) AddTombstone(o O, until time.Duration) {
-	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until}) // snapshots keep theirs
+	l.tombstones = append(slices.Clip(l.tombstones), entry[O]{o, until}) // Clip keeps snapshots unchanged
 }
 
 // HasTombstone reports whether acquires of the owner are refused since it was released.

@@ -23,15 +23,16 @@ func (l *Lock[O]) ReadsUntil(o O) time.Duration {
 	return 0
 }
 
-// RefusesReader reports whether an acquire of the reader fails, whoever waits. If it does not,
-// GrantShared is its effect. The twins are the reader's owners on the other nodes of a quorum.
+// RefusesReader reports whether an acquire by the reader fails, ignoring any waiters. If it does
+// not, call GrantShared to apply the acquire. The twins are the reader's owners on the other nodes
+// of a quorum.
 func (l *Lock[O]) RefusesReader(o O, now time.Duration, twins ...O) bool {
 	return l.checkReader(o) == Taken || l.HasTombstone(o, now) ||
 		slices.ContainsFunc(twins, func(twin O) bool { return l.ReadsUntil(twin) != 0 })
 }
 
-// GrantShared lets the owner read, and returns the token of all readers. The first of them draws it
-// as Grant does.
+// GrantShared adds the owner as a reader, and returns the token that all readers share. For the
+// first reader, the token is chosen as in Grant.
 func (l *Lock[O]) GrantShared(o O, t Term, floor, proposed backend.Token) backend.Token {
 	if l.IsFree() {
 		l.ReadersToken = max(l.Counter+1, proposed, floor)
@@ -56,10 +57,12 @@ func (l *Lock[O]) ReleaseShared(o O) Outcome {
 	return outcome
 }
 
-// ReplaceReaders gives the lock to an owner for the rest of the readers' terms, as a revocation does.
+// ReplaceReaders gives the lock to an owner for the rest of the readers' terms, as a revocation
+// does.
 func (l *Lock[O]) ReplaceReaders(by O) { l.Holder, l.ReadersToken, l.readers = by, 0, nil }
 
-// checkReader is check for a reader, to which the lock of other readers looks free.
+// checkReader is like checkHolder, but for a reader. A lock that only other readers hold counts as
+// Free.
 func (l *Lock[O]) checkReader(o O) Outcome {
 	switch {
 	case l.ReadsUntil(o) != 0:
@@ -90,7 +93,8 @@ func (l *Lock[O]) dropReaders(is func(entry[O]) bool) {
 	}
 }
 
-// readersExcept returns a copy, since snapshots keep theirs.
+// readersExcept returns the readers for which is reports false. It makes a copy, so that snapshots
+// stay unchanged.
 func (l *Lock[O]) readersExcept(is func(entry[O]) bool) []entry[O] {
 	return slices.DeleteFunc(slices.Clone(l.readers), is)
 }

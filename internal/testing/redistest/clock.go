@@ -34,11 +34,11 @@ func StartClocked(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	return servers
 }
 
-// FixedClock says why the server's clock can't be set; nil if it can.
+// FixedClock returns the reason why the server's clock can't be set, or nil if it can be set.
 func (s *Server) FixedClock() error { return s.fixedClockErr }
 
-// SetClock sets the server's clock ahead of the machine's, or behind it, and
-// leaves the clocks by which the machine measures durations alone.
+// SetClock sets the server's wall clock ahead of the machine's clock, or behind it if ahead is
+// negative. Monotonic clocks are not affected.
 func (s *Server) SetClock(ahead time.Duration) {
 	s.tb.Helper()
 	s.clockMu.Lock()
@@ -74,7 +74,7 @@ func (s *Server) setClock(ahead time.Duration) (err error) {
 	return err
 }
 
-// checkClockMoves says why the clock does not move though it should.
+// checkClockMoves sets the server's clock for a moment, and returns an error if that has no effect.
 func (s *Server) checkClockMoves() error {
 	s.clockMu.Lock()
 	defer s.clockMu.Unlock()
@@ -93,10 +93,11 @@ func (s *Server) checkClockMoves() error {
 }
 
 const (
-	clockFile = "clock" // in a process's folder
+	clockFile = "clock" // the file in a process's folder that has its clock offset
 
-	// A server may tell the time by what it read up to a millisecond ago and a clock
-	// that only measures durations (Valkey 9.1, valkey-io/valkey#3193).
+	// clockCacheTime is how long a server may take to notice a new time. It may compute the time
+	// from a reading that is up to a millisecond old and a monotonic clock (Valkey 9.1,
+	// valkey-io/valkey#3193).
 	clockCacheTime = 2 * time.Millisecond
 )
 
@@ -115,8 +116,8 @@ func (p *process) setClock(ahead time.Duration) error {
 //go:embed shim/clock.c
 var shimSource []byte
 
-// builtShim is the library that sets a process's clock. It is kept in the user's
-// cache, under a name of its own for each source.
+// builtShim returns the path of the library that sets a process's clock, and builds it if
+// necessary. The library is kept in the user's cache, under a name that depends on its source.
 var builtShim = sync.OnceValues(func() (path string, err error) {
 	defer func() {
 		if err != nil {
@@ -135,7 +136,8 @@ var builtShim = sync.OnceValues(func() (path string, err error) {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
-	building, err := os.MkdirTemp(dir, "clock") // and renamed whole: others may build it too
+	// Build in a temporary folder and then rename, since other processes may be building too.
+	building, err := os.MkdirTemp(dir, "clock")
 	if err != nil {
 		return "", err
 	}

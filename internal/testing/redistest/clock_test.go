@@ -37,7 +37,7 @@ func TestClockIsSetAndMoved(t *testing.T) {
 	})
 }
 
-// A key ends by the server's clock, whoever moves it.
+// Keys expire by the server's clock, even if that clock is moved.
 func TestMovedClockEndsKeys(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.StartClocked(t, f, 1)[0]

@@ -16,20 +16,20 @@ import (
 // clusterSlots is the number of slots in a cluster.
 const clusterSlots = 16384
 
-// immediateSyncArgs makes a replica's first copy begin at once.
+// immediateSyncArgs are server arguments that make a replica's first sync begin at once.
 var immediateSyncArgs = []string{"--repl-diskless-sync-delay", "0"}
 
 // Cluster is a set of servers that share the slots of a Redis Cluster. They suspect each other only
 // after minutes, so that a busy machine causes no failover; see [Cluster.Hurry].
 type Cluster struct {
 	Masters  []*Server
-	Replicas []*Server // the i-th is of the i-th master, and has caught up
+	Replicas []*Server // Replicas[i] replicates Masters[i], and has caught up
 
 	tb testing.TB
 }
 
-// StartCluster starts a cluster of so many masters, of which the first have a
-// replica each, and waits until every server knows all.
+// StartCluster starts a cluster with the given numbers of masters and replicas, and waits until all
+// servers know each other. The first masters get one replica each.
 func StartCluster(tb testing.TB, f Flavour, masters, replicas int, args ...string) *Cluster {
 	tb.Helper()
 	NeedsControl(tb, f)
@@ -122,7 +122,8 @@ func (c *Cluster) FailOver(i int) {
 	})
 	c.Masters[i], c.Replicas[i] = next, old
 	awaitReplicaSync(c.tb, old)
-	follows := " " + c.id(next) + " " // in the line of its replica, after the flags
+	// In CLUSTER NODES, a replica's line has its master's ID after the flags.
+	follows := " " + c.id(next) + " "
 	c.await("all masters know of the failover", c.Masters, func(s *Server) bool {
 		return strings.Contains(mustRunCommand(c.tb, s, "cluster", "nodes"), follows)
 	})
@@ -136,7 +137,7 @@ func awaitReplicaSync(tb testing.TB, s *Server) {
 	})
 }
 
-// Owner is the master that has a key's slot, as the first running server sees it.
+// Owner returns the master that has a key's slot, as the first running server sees it.
 func (c *Cluster) Owner(key string) *Server {
 	c.tb.Helper()
 	return c.OwnerBy(c.running()[0], key)
@@ -190,7 +191,8 @@ func (c *Cluster) Migrate(key string) *Migration {
 	return m
 }
 
-// Keys moves the keys that are in the slot now, or only those that pick names.
+// Keys moves the keys that are in the slot now. If pick is not nil, it moves only the keys that
+// pick accepts.
 func (m *Migration) Keys(pick func(key string) bool) {
 	m.c.tb.Helper()
 	keys, err := m.From.Client().ClusterGetKeysInSlot(m.c.tb.Context(), m.slot, 1000).Result()
@@ -214,8 +216,8 @@ func (m *Migration) End() {
 	}
 }
 
-// MigrateAtonce has the servers themselves move a key's slot to another master,
-// and returns that when all masters know. It takes Redis 8.4 or Valkey 9.
+// MigrateAtonce makes the servers themselves move a key's slot to another master. It returns that
+// master when all masters know of the move. It needs Redis 8.4 or Valkey 9.
 func (c *Cluster) MigrateAtonce(key string) *Server {
 	c.tb.Helper()
 	from, slot := c.Owner(key), c.slot(key)
@@ -258,7 +260,7 @@ func (c *Cluster) await(what string, servers []*Server, ok func(*Server) bool) {
 	}
 }
 
-// mustRunCommand sends one command on a connection of its own. Its answer is text.
+// mustRunCommand sends one command on a new connection, and returns the answer as text.
 func mustRunCommand(tb testing.TB, s *Server, args ...any) string {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)
@@ -272,7 +274,7 @@ func mustRunCommand(tb testing.TB, s *Server, args ...any) string {
 	return fmt.Sprint(v)
 }
 
-// mustWaitUntil waits for the servers to agree on something.
+// mustWaitUntil polls until ok reports true, and fails the test after serverTimeout.
 func mustWaitUntil(tb testing.TB, what string, ok func() bool) {
 	tb.Helper()
 	for deadline := time.Now().Add(serverTimeout); !ok(); time.Sleep(20 * time.Millisecond) {

@@ -28,8 +28,8 @@ const (
 // inventory lists the servers that were found. The search runs once per process.
 type inventory struct {
 	bins    map[Flavour]string          // executables
-	running map[Flavour][]*sharedServer // servers of serversEnv
-	notes   []string                    // what was looked at and does not serve
+	running map[Flavour][]*sharedServer // the servers listed in serversEnv
+	notes   []string                    // why other candidates can't be used
 }
 
 var foundServers = sync.OnceValue(func() *inventory {
@@ -63,11 +63,11 @@ func (inv *inventory) String() string {
 	return s + "; scripts/servers.sh fetches all where Debian's packages can be had"
 }
 
-// scanDir identifies the executables in a folder by the version that they report. One that was found
-// earlier wins.
+// scanDir identifies the executables in a folder by the version that they report. One that was
+// found earlier wins.
 func (inv *inventory) scanDir(dir string) {
 	for _, pattern := range []string{"redis*-server", "valkey*-server"} {
-		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // a folder with a bad pattern in its name has none
+		paths, _ := filepath.Glob(filepath.Join(dir, pattern)) // Glob fails only if dir is a bad pattern; treat it as empty
 		for _, path := range paths {
 			f, err := flavourOfBinary(path)
 			if err != nil {
@@ -96,7 +96,7 @@ func flavourOfBinary(path string) (Flavour, error) {
 	return f, nil
 }
 
-// flavourOf names the flavour of a product and its version; empty if none fits.
+// flavourOf returns the flavour of a product and its version, or "" if none fits.
 func flavourOf(product, version string) Flavour {
 	parts := strings.SplitN(version+".0", ".", 3)
 	major, _ := strconv.Atoi(parts[0])

@@ -14,7 +14,7 @@ import (
 // sharedServer is an already running server that tests borrow in turn.
 type sharedServer struct {
 	addr     string
-	borrower string // the test that has it; empty: nobody
+	borrower string // the name of the test that has the server; empty if it is free
 }
 
 var (
@@ -22,7 +22,7 @@ var (
 	serverReturned = sync.NewCond(&lendMu)
 )
 
-// addRunningServers finds out what runs at addresses.
+// addRunningServers adds the servers at addrs to the inventory, by the flavour that each reports.
 func (inv *inventory) addRunningServers(addrs []string) {
 	for _, addr := range addrs {
 		addr = strings.TrimSpace(addr)
@@ -60,7 +60,7 @@ func flavourAt(addr string) (Flavour, error) {
 	}
 }
 
-// infoField reads one line of INFO.
+// infoField returns the value of one field in the output of INFO.
 func infoField(info, name string) string {
 	for line := range strings.Lines(info) {
 		if v, ok := strings.CutPrefix(line, name+":"); ok {
@@ -83,7 +83,8 @@ func borrow(tb testing.TB, f Flavour, n int) []*Server {
 			if l.borrower == "" {
 				free = append(free, l)
 			}
-			// What an enclosing test has will not come back while this one waits.
+			// Don't count servers that an enclosing test has borrowed, since they won't come back
+			// while this test waits.
 			if !strings.HasPrefix(tb.Name()+"/", l.borrower+"/") {
 				usable++
 			}

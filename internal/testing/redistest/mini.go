@@ -27,19 +27,19 @@ func startMini(tb testing.TB, n int) []*Server {
 	return all
 }
 
-// ExpiryHook makes all keys as old as they are before each command, by a clock that the
-// server shows too. A key then ages from no earlier than the arrival of the
-// command that sets it, so however the machine stalls, it never expires before
-// its term has passed for the sender. A ticker instead would charge a key that was
-// set during a stall for all of it.
+// ExpiryHook returns a hook that, before each command, sets the server's time from clock and ages
+// all keys by the time that has passed. A key then ages from no earlier than the arrival of the
+// command that sets it, so however the machine stalls, it never expires before its term has passed
+// for the sender. With a ticker instead, a key that was set during a stall would age by the whole
+// stall.
 func ExpiryHook(m *miniredis.Miniredis, clock func() time.Time) server.Hook {
 	var mu sync.Mutex
-	var conns sync.Map // of *server.Peer
+	var conns sync.Map // the keys are *server.Peer
 	last := clock()
 	return func(c *server.Peer, _ string, _ ...string) bool {
 		if _, known := conns.Load(c); !known {
-			// A script's calls come here too, while miniredis is locked, from a
-			// peer of their own that has a context from the start.
+			// Skip the commands of a script, which arrive while miniredis is locked. They come from
+			// a new peer that already has a context.
 			if c.Ctx != nil {
 				return false
 			}

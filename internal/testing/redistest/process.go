@@ -19,21 +19,22 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// serverTimeout is generous: the machine may be busy with other tests.
+// serverTimeout limits each wait for a server. It is generous, since the machine may be busy with
+// other tests.
 const serverTimeout = 30 * time.Second
 
-// process is one server's process and, over its restarts, its port and folder.
+// process is one server's process. Its port and folder stay the same across restarts.
 type process struct {
 	bin  string
 	conf string // a file of settings, if any
 	args []string
 	dir  string
-	shim string // sets its clock; empty: none does
+	shim string // the path of the library that sets the clock, if any
 	log  logBuffer
 
 	mu     sync.Mutex
-	port   *net.UDPConn // keeps the number ours, also while the server is down
-	cmd    *exec.Cmd    // nil: down
+	port   *net.UDPConn // reserves the port number, even while the server is down
+	cmd    *exec.Cmd    // nil while the server is down
 	exited chan struct{}
 }
 
@@ -92,7 +93,7 @@ func (p *process) start() error {
 	p.cmd, p.exited = cmd, make(chan struct{})
 	go func(exited chan struct{}) {
 		defer close(exited)
-		cmd.Wait() // its log says more than its status
+		cmd.Wait() // ignore the exit status, since the log says more
 	}(p.exited)
 	err := p.awaitReady(addr.String())
 	if err == nil {
@@ -105,7 +106,8 @@ func (p *process) start() error {
 	return fmt.Errorf("%w; its log:\n%s", err, p.log.from(mark))
 }
 
-// awaitReady waits until the process, and no other at its port, answers.
+// awaitReady waits until the process answers at addr. An answer from another process does not
+// count.
 func (p *process) awaitReady(addr string) error {
 	deadline := time.Now().Add(serverTimeout)
 	wait := time.Millisecond
@@ -142,7 +144,7 @@ func (p *process) answers(addr string, deadline time.Time) bool {
 	}
 	var n int
 	if _, err := fmt.Fscanf(r, "$%d\r\n", &n); err != nil {
-		return true // it answered, but tells strangers nothing: a password is set
+		return true // the server is up, but INFO needs a password
 	}
 	info := make([]byte, n)
 	_, err = io.ReadFull(r, info)
@@ -246,5 +248,5 @@ func (l *logBuffer) from(mark int) string {
 	return string(l.buf.Bytes()[mark:])
 }
 
-// tail is the end of the log: what happened before a test failed.
+// tail returns the end of the log, which shows what happened before a test failed.
 func (l *logBuffer) tail() string { return l.from(max(0, l.len()-4000)) }

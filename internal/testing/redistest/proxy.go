@@ -10,7 +10,8 @@ import (
 // Proxy is a faulty network in front of a server.
 type Proxy = network.Proxy
 
-// Unused returns an address on loopback at which nobody listens, and reserves it until the test ends.
+// Unused returns an address on loopback at which nobody listens, and reserves it until the test
+// ends.
 func Unused(tb testing.TB) string {
 	tb.Helper()
 	claim, err := network.Reserve()
@@ -21,8 +22,9 @@ func Unused(tb testing.TB) string {
 	return claim.LocalAddr().String()
 }
 
-// HideServers makes a client learn the addresses of proxies in place of those of the servers, whose
-// order is the same. Otherwise a client of sentinels or a cluster would get around its proxies.
+// HideServers makes the proxies replace each server's address in replies with its proxy's address.
+// proxies[i] belongs to servers[i]. Otherwise a client of sentinels or a cluster would get around
+// its proxies.
 func HideServers(servers []string, proxies []*Proxy) {
 	var pairs []string
 	for i, addr := range servers {

@@ -9,7 +9,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// startProxiedServer gives a client through a proxy and one that goes straight.
+// startProxiedServer starts a server, and returns a proxy for it, a client that uses the proxy, and
+// a direct client.
 func startProxiedServer(t *testing.T, f redistest.Flavour) (*redistest.Proxy, *goredis.Client, *goredis.Client) {
 	s := redistest.Start(t, f, 1)[0]
 	p := redistest.NewProxy(t, s.Addr)
@@ -50,7 +51,7 @@ func TestProxyBlackHoleDeliversLate(t *testing.T) {
 		p.BlackHole(true)
 		done := make(chan error, 1)
 		go func() { done <- c.Set(t.Context(), "k", "v", 0).Err() }()
-		wantNoAnswer(t, c) // a new connection, for the other is in use
+		wantNoAnswer(t, c) // uses a new connection, since the first is busy
 		if got := mustGet(t, direct, "k"); got != "" {
 			t.Errorf("a request passed the black hole: %q", got)
 		}
@@ -68,7 +69,7 @@ func TestProxyCutsAndRefuses(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		p, c, _ := startProxiedServer(t, f)
 		p.Refuse(true)
-		mustSet(t, c, "k", "v") // what is open stays
+		mustSet(t, c, "k", "v") // open connections keep working
 		p.Cut()
 		for range 2 { // the pool may find out by using the connection
 			if err := c.Ping(t.Context()).Err(); err == nil {
@@ -90,7 +91,7 @@ func TestProxyLosesOneReply(t *testing.T) {
 			if err := c.Incr(t.Context(), "n").Err(); (err == nil) != ok {
 				t.Errorf("request %d: %v", i+1, err)
 			}
-			mustGet(t, c, "n") // does not count
+			mustGet(t, c, "n") // a GET does not match, so it is not counted
 		}
 		<-lost
 		if got := mustGet(t, direct, "n"); got != "3" {

@@ -55,18 +55,18 @@ func Flavours() []Flavour {
 	return all
 }
 
-// Each runs test as a subtest for one flavour, which depends on the test's name, and in
-// make long for each known flavour. A flavour that is not here is a
-// skipped subtest, or a failed one if DISTMUTEX_REQUIRE_SERVERS is 1. If none is
-// here, test runs on Miniredis instead; one that needs more than a simulation begins
-// with [NeedsReal] or [NeedsControl].
+// Each runs test as a subtest for one flavour, which is chosen by the test's name. In `make long`
+// it runs test for each known flavour. A flavour that is not installed is a skipped subtest, or a
+// failed subtest if DISTMUTEX_REQUIRE_SERVERS is 1. If no flavour is installed, test runs on
+// Miniredis instead. A test that needs more than a simulation begins with [NeedsReal] or
+// [NeedsControl].
 func Each(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
 	runOnFlavours(t, flavoursOf(t), test)
 }
 
-// Every is [Each] for a test of what differs between the flavours: make full adds those that Each
-// leaves out.
+// Every is like [Each], for a test of behaviour that differs between the flavours. In `make full`
+// it also runs the flavours that Each leaves out.
 func Every(t *testing.T, test func(t *testing.T, f Flavour)) {
 	t.Helper()
 	chosen := flavoursOf(t)
@@ -136,8 +136,8 @@ func NeedsReal(tb testing.TB, f Flavour) {
 	requireFlavour(tb, f)
 }
 
-// NeedsControl skips a test that kills, freezes or restarts servers where they
-// are not this process's own.
+// NeedsControl skips the test unless this process starts the servers itself. A test needs that to
+// kill, freeze or restart them.
 func NeedsControl(tb testing.TB, f Flavour) {
 	tb.Helper()
 	NeedsReal(tb, f)
@@ -146,6 +146,7 @@ func NeedsControl(tb testing.TB, f Flavour) {
 	}
 }
 
-// The resolver of package net makes a channel at its first look-up. One that is made
-// in a synctest bubble ends the process when anybody outside looks up a name.
+// Do the first name look-up outside any synctest bubble. The resolver of package net makes a
+// channel at its first look-up. If that channel belongs to a bubble, a look-up outside the bubble
+// crashes the process.
 func init() { _, _ = net.LookupHost("localhost") }

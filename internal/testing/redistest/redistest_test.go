@@ -94,7 +94,7 @@ func TestKillAndRestartAtTheSameAddress(t *testing.T) {
 			c := tt.s.Client()
 			mustSet(t, c, "k", "v")
 			tt.s.Kill()
-			tt.s.Kill() // of one that is down: nothing
+			tt.s.Kill() // killing a dead server does nothing
 			if err := c.Ping(t.Context()).Err(); err == nil {
 				t.Error("a killed server answers")
 			}
@@ -185,8 +185,8 @@ func mustGet(t *testing.T, c *goredis.Client, key string) string {
 	return v
 }
 
-// wantNoAnswer checks that a request gets no answer. It waits a moment; a machine that
-// is slow makes it pass, never fail.
+// wantNoAnswer checks that a request gets no answer within a short time. A slow machine can make it
+// pass, but never fail.
 func wantNoAnswer(t *testing.T, c *goredis.Client) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
@@ -231,8 +231,8 @@ func TestScriptsRunBesideOtherCommands(t *testing.T) {
 	})
 }
 
-// A stalled machine must not make keys expire before their time, which a server
-// counts in whole milliseconds: its cleaning takes a key in the one it ends in.
+// A stalled machine must not make keys expire early. A server counts whole milliseconds, so it may
+// remove a key during the key's last millisecond.
 func TestKeysLastTheirWholeTerm(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]

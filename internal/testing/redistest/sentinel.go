@@ -92,7 +92,7 @@ func (s *Sentinels) AwaitPromotion() {
 	}
 }
 
-// Promoted is the address of the primary that the first sentinel knows.
+// Promoted returns the address of the primary that the first sentinel knows.
 func (s *Sentinels) Promoted() string {
 	s.tb.Helper()
 	return primaryKnownTo(s.tb, s.Sentinels[0])

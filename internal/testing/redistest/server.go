@@ -17,19 +17,19 @@ type Server struct {
 	Flavour Flavour
 
 	tb        testing.TB
-	proc      *process      // nil: not ours to control
-	miniAhead *atomic.Int64 // of a simulation: nanoseconds
+	proc      *process      // nil if this test did not start the process
+	miniAhead *atomic.Int64 // the clock offset of a miniredis, in nanoseconds
 
 	sharedClientOnce sync.Once
 	sharedClient     *goredis.Client
 
 	fixedClockErr error // why the clock can't be set
 	clockMu       sync.Mutex
-	clockAhead    time.Duration // of the machine's clock
+	clockAhead    time.Duration // the offset from the machine's clock
 }
 
-// Durable is for Start: each write is on disk before it is answered, so Restart
-// brings the data back.
+// Durable returns arguments for Start with which each write is on disk before it is answered, so
+// that Restart keeps the data.
 func Durable() []string { return []string{"--appendonly", "yes", "--appendfsync", "always"} }
 
 // Start starts n empty servers, which end with the test. Each server gets args, and stores nothing
@@ -39,7 +39,7 @@ func Start(tb testing.TB, f Flavour, n int, args ...string) []*Server {
 	return startServers(tb, f, n, "", args)
 }
 
-// startServers loads the shim, if any, into each process that it starts.
+// startServers implements Start. It loads the clock shim, if any, into each process that it starts.
 func startServers(tb testing.TB, f Flavour, n int, shim string, args []string) []*Server {
 	tb.Helper()
 	requireFlavour(tb, f)
@@ -76,7 +76,7 @@ func startProcesses(tb testing.TB, f Flavour, ps []*process) []*Server {
 			if err := p.open(); err != nil {
 				tb.Errorf("start %s: %v", f, err)
 			}
-			p.log.reset() // what every start prints would bury a test's failure
+			p.log.reset() // the start-up messages would bury a test's failure
 			all[i] = &Server{Addr: p.addr(), Flavour: f, tb: tb, proc: p}
 		})
 	}
@@ -102,8 +102,8 @@ func (s *Server) Kill() { s.control("kill", (*process).kill) }
 // Stop asks the server to end (SIGTERM) and waits for it.
 func (s *Server) Stop() { s.control("stop", (*process).stop) }
 
-// Restart starts the server again at the same address, after Kill if it runs.
-// It is empty then, unless it was started with [Durable].
+// Restart starts the server again at the same address, and first kills it if it is running. The
+// server is then empty, unless it was started with [Durable].
 func (s *Server) Restart() { s.control("restart", (*process).restart) }
 
 // Freeze stops the server where it is (SIGSTOP): connections stay open, new ones
@@ -134,7 +134,7 @@ func (s *Server) Wipe() {
 	}
 }
 
-// Client is a new client of the server, as NewClient makes it.
+// Client returns a new client of the server, made by NewClient.
 func (s *Server) Client() *goredis.Client { return NewClient(s.tb, s.Addr) }
 
 // Look returns a shared client, for state that a test reads repeatedly.

@@ -24,13 +24,13 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// CA is a certificate authority of one test, and one certificate of it, for
-// localhost and 127.0.0.1.
+// CA is a certificate authority for one test, with one certificate that it has issued for localhost
+// and 127.0.0.1.
 type CA struct {
 	Pool *x509.CertPool
 	File string // the authority's certificate in PEM
 
-	cert, key string // the server's, in PEM
+	cert, key string // the server's PEM files
 }
 
 // NewCA makes an authority that nobody trusts.
@@ -98,20 +98,22 @@ func writePEM(tb testing.TB, file, kind string, der []byte) {
 	}
 }
 
-// StartTLS starts a server with a certificate of ca. Its Addr is without TLS, for
-// the test's own use; port is the one with TLS, at localhost and 127.0.0.1. It
-// skips the test where the server was built without TLS.
+// StartTLS starts a server with a certificate from ca. The server's Addr has no TLS, and is for the
+// test's own use. The returned port has TLS, at localhost and 127.0.0.1. StartTLS skips the test if
+// the server was built without TLS.
 func StartTLS(tb testing.TB, f Flavour, ca *CA, args ...string) (s *Server, port string) {
 	tb.Helper()
 	NeedsControl(tb, f)
 	needsTLS(tb, f)
 	tlsArgs, port := ca.args(tb)
-	bus := reservePort(tb) // by itself it is 10000 above the port, where outgoing connections are
+	// The default cluster bus port is 10000 above the server's port, in the range of outgoing
+	// connections.
+	bus := reservePort(tb)
 	return Start(tb, f, 1, slices.Concat(tlsArgs, []string{"--cluster-port", bus}, args)...)[0], port
 }
 
-// StartTLSSentinel starts a sentinel that watches a primary at a port with TLS,
-// and answers at another.
+// StartTLSSentinel starts a sentinel that watches the primary at the given TLS port. It returns the
+// sentinel's own TLS port.
 func StartTLSSentinel(tb testing.TB, f Flavour, ca *CA, primary string) (port string) {
 	tb.Helper()
 	NeedsControl(tb, f)
@@ -140,8 +142,8 @@ func (ca *CA) args(tb testing.TB) (args []string, port string) {
 	}, port
 }
 
-// needsTLS skips the test where the server was built without TLS. One that is
-// told to listen nowhere ends at once, and says why.
+// needsTLS skips the test if the server was built without TLS. To find out, it starts a server with
+// no port, which exits at once and says why.
 func needsTLS(tb testing.TB, f Flavour) {
 	tb.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), serverTimeout)

@@ -24,7 +24,7 @@ func TestClusterMovesSlots(t *testing.T) {
 			t.Errorf("the slot is at %s, came from %s and was to go to %s", to.Addr, from.Addr, m.To.Addr)
 		}
 		if f == redistest.Redis7 {
-			return // it moves slots key by key only
+			return // Redis 7 moves slots only key by key
 		}
 		if to := c.MigrateAtonce("k"); to == m.To || mustGet(t, to.Client(), "k") != "v" {
 			t.Errorf("the slot is at %s, and was to leave it", to.Addr)

@@ -33,8 +33,8 @@ func Dir(t *testing.T, name string) string {
 	return dir
 }
 
-// durationAndSeed matches the end of a report's line of totals. It describes one run and not the store, so the
-// manual leaves it out.
+// durationAndSeed matches the end of a report's line of totals. It describes one run and not the
+// store, so the manual leaves it out.
 var durationAndSeed = regexp.MustCompile(`; [\d.]+ s, seed \d+`)
 
 // copyIfKept copies the page from.txt if from.json says that the contract is kept.

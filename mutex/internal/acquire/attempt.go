@@ -12,11 +12,13 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/lease"
 )
 
-// Attempt is what the store may know of a Call: an owner, a queue entry, perhaps a lease. Its methods make sure
-// that nothing stays behind in the store. One goroutine at a time uses it.
+// Attempt tracks the state that a Call may have in the store: an owner, a queue entry, perhaps a
+// lease. Its methods make sure that nothing stays behind in the store. One goroutine at a time uses
+// it.
 //
-// A Call usually begins its own Attempt. It can also continue one that a Batch has begun, or that an earlier
-// caller has left. Whoever has an Attempt outside a Call has to give it to a Run, or call Abandon.
+// A Call usually begins its own Attempt. It can also continue an Attempt that a Batch has begun, or
+// that an earlier caller has left. Code that has an Attempt outside a Call has to pass it to Run,
+// or call Abandon.
 type Attempt struct {
 	client *Client
 	key    string
@@ -25,17 +27,17 @@ type Attempt struct {
 
 	state       state          // see state.go
 	want        lease.Term     // the current request; it has no owner before the first request
-	fromBatch   *batchAnswer   // set in the state batched
-	unusedLease *lease.Manager // set in the state leased; the lease is released before the next Acquire
+	fromBatch   *batchAnswer   // set in stateBatched
+	unusedLease *lease.Manager // set in stateLeased; the lease is released before the next Acquire
 	inFlight    *asyncRequest  // a request whose answer no caller has taken yet; or nil
 
 	seen observations
 }
 
-// observations are what the backend's answers have said about the key. They guide the waiting, and never decide
-// what is released.
+// observations are what the backend's answers have said about the key. They guide the waiting, and
+// never decide what is released.
 type observations struct {
-	holder        backend.Token // of the hold that has refused the last Acquire; zero if unknown
+	holder        backend.Token // the token of the hold that has refused the last Acquire; zero if unknown
 	rank          int64         // see backend.RankTicket; or zero
 	shared        bool          // the last grant was a shared lease, or readers have refused the last Acquire
 	contended     bool          // another owner was seen to hold the key
@@ -68,14 +70,15 @@ func (a *Attempt) startTerm() {
 // age returns the time since startTerm.
 func (a *Attempt) age() time.Duration { return time.Since(a.want.Lease.Start) }
 
-// prepare sets what the next Acquire asks for. It fails if an earlier lease has to be released first, and
-// that release gets no answer.
+// prepare sets what the next Acquire asks for. It fails if an earlier lease has to be released
+// first, and that release gets no answer.
 func (a *Attempt) prepare(ctx context.Context) error {
 	if a.state.unanswered() {
 		if a.worthResending() {
 			return nil
 		}
-		// Release the request however old it is. A server counts the term from the request's arrival.
+		// Release the request however old it is. A server counts the term from the request's
+		// arrival.
 		a.abandon()
 	}
 	if a.state == stateLeased {
@@ -85,7 +88,7 @@ func (a *Attempt) prepare(ctx context.Context) error {
 		a.takeUnused()
 		a.startOver()
 	}
-	if a.owner() == "" { // otherwise the Acquire follows a Wait, and has its owner
+	if a.owner() == "" { // otherwise the Acquire follows a Wait, and keeps that Wait's owner
 		a.drawOwner()
 	}
 	a.startTerm()
@@ -105,7 +108,8 @@ func (a *Attempt) noteAcquireFailure(got backend.Lease, err error) {
 		a.enter(a.state.afterRefusal())
 		a.seen.holder = got.Token
 	case fail.IsInvalid(err), backend.Unsent(err):
-		// Keep the state. This request has changed nothing, but an earlier copy of it may still be in doubt.
+		// Keep the state. This request has changed nothing, but an earlier copy of it may still be
+		// in doubt.
 	default:
 		a.enter(a.state.afterNoAnswer())
 	}
@@ -120,7 +124,8 @@ func (a *Attempt) termOfAcquire(got backend.Lease) lease.Term {
 	return a.termOfGrant(got)
 }
 
-// termOfGrant returns the term of any grant of want. It counts from got.Start, if the backend has set that.
+// termOfGrant returns the term of any grant of want. It counts from got.Start, if the backend has
+// set that.
 func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 	a.seen.shared = got.Shared
 
@@ -139,9 +144,9 @@ func (a *Attempt) termOfGrant(got backend.Lease) lease.Term {
 	return t
 }
 
-// waitAnswer names what the fields of a Lease mean when Wait returns it.
+// waitAnswer is the decoded meaning of the Lease that Wait returns.
 type waitAnswer struct {
-	granted     bool // otherwise it is only a hint that an Acquire may succeed
+	granted     bool // if false, the answer is only a hint that an Acquire may succeed
 	sawOthers   bool // without a grant: the waiter has been behind another owner
 	readersPass bool // with a hint: the queue does not stop new readers
 }
@@ -150,7 +155,8 @@ func waitAnswerOf(got backend.Lease) waitAnswer {
 	return waitAnswer{granted: got.TTL > 0, sawOthers: got.Key != "", readersPass: got.Shared}
 }
 
-// noteWaitAnswer notes the answer of a Wait. Without an error or a grant, it is time for an Acquire.
+// noteWaitAnswer notes the answer of a Wait. Without an error or a grant, it is time for an
+// Acquire.
 func (a *Attempt) noteWaitAnswer(got backend.Lease, err error) (_ lease.Term, granted bool) {
 	if err == nil || !backend.Unsent(err) {
 		a.enter(stateQueued)
@@ -185,8 +191,8 @@ func (a *Attempt) nextVerb() verb {
 	return acquireVerb
 }
 
-// finishAsync cancels the request in flight, with the error of ctx if ctx has ended. It waits for the backend to
-// return, and returns the request with its answer.
+// finishAsync cancels the request in flight, with the error of ctx if ctx has ended. It waits for
+// the backend to return, and returns the request with its answer.
 func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	req := a.inFlight
 	a.inFlight = nil
@@ -195,8 +201,8 @@ func (a *Attempt) finishAsync(ctx context.Context) *asyncRequest {
 	return req
 }
 
-// settle notes an answer that no caller is left to take. If the request is still in flight, settle ends it first.
-// A grant counts as a lost reply, so abandon releases it.
+// settle notes an answer that no caller is left to take. If the request is still in flight, settle
+// ends it first. A grant counts as a lost reply, so abandon releases it.
 func (a *Attempt) settle() {
 	if a.state == stateBatched {
 		answer := a.takeBatchAnswer()
@@ -217,14 +223,16 @@ func (a *Attempt) settle() {
 	}
 }
 
-// mayStarve reports, after a refusal, whether this is a writer that new readers could pass for ever.
+// mayStarve reports, after a refusal, whether this is a writer that new readers could pass for
+// ever.
 func (a *Attempt) mayStarve() bool {
 	hasNoTicket := a.client.waiter == nil || a.seen.readersPass
 	behindReaders := a.seen.shared && !a.policy.Reader
 	return behindReaders && hasNoTicket
 }
 
-// keepAsUnused gives a lease to a new manager, whose release also removes the attempt's queue entry. No hold uses the lease yet.
+// keepAsUnused gives a lease to a new manager, whose release also removes the attempt's queue
+// entry. No hold uses the lease yet.
 func (a *Attempt) keepAsUnused(t lease.Term) {
 	a.setUnused(a.client.cfg.Pool.Keep(t, a.policy))
 }
@@ -235,7 +243,8 @@ func (a *Attempt) setUnused(m *lease.Manager) {
 	a.unusedLease = m
 }
 
-// takeUnused ends the attempt's responsibility for its unused lease. It returns the lease, or nil if there is none.
+// takeUnused ends the attempt's responsibility for its unused lease. It returns the lease, or nil
+// if there is none.
 func (a *Attempt) takeUnused() *lease.Manager {
 	if a.state != stateLeased {
 		return nil
@@ -246,7 +255,8 @@ func (a *Attempt) takeUnused() *lease.Manager {
 	return m
 }
 
-// abandon turns a request that may have been granted or queued into an unused lease, which the caller then releases.
+// abandon turns a request that may have been granted or queued into an unused lease, which the
+// caller then releases.
 func (a *Attempt) abandon() {
 	a.settle()
 	if a.state.unanswered() || a.state.inQueue() {

@@ -16,7 +16,7 @@ import (
 // fixedBatcher gives each lease of a batch the same answer, and does not store a grant.
 type fixedBatcher struct {
 	backend.Backend
-	backend.Batcher // nil: no test probes
+	backend.Batcher // nil, since no test calls Probe
 	answer          error
 }
 
@@ -42,7 +42,8 @@ func (r *rig) sendBatch(answer error) *acquire.Attempt {
 	return attempt
 }
 
-// The calls are those that follow the batch, if a Run continues the attempt and if the attempt is abandoned.
+// Each row lists the backend calls that follow the batch: first if a Run continues the attempt, and
+// then if the attempt is abandoned.
 func TestBatchAnswerDecidesTheNextCalls(t *testing.T) {
 	for name, c := range map[string]struct {
 		answer, wantErr      error

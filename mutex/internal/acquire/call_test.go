@@ -110,7 +110,7 @@ func TestLateGrantIsRetriedOnce(t *testing.T) {
 func TestInheritedLeaseIsReusedOrReleased(t *testing.T) {
 	for name, c := range map[string]struct {
 		reject error
-		want   string // after the Acquire of the last holder
+		want   string // the calls that follow the last holder's Acquire
 	}{
 		"is taken over":   {nil, ""},
 		"needs tokens":    {lease.ErrNoToken, ", acquire A"},

@@ -7,12 +7,14 @@ import (
 )
 
 const (
-	// maxReleaseGap is the longest time from a confirmed release to a call that begins with Wait. Only an
-	// Acquire reports an outage at once and keeps to Config.Patience. So a call skips the Acquire only if a release
-	// has just shown that the server is up. A later outage is like an outage that begins while a call waits.
+	// maxReleaseGap is the longest time from a confirmed release to a call that begins with Wait.
+	// Only an Acquire reports an outage at once and keeps to Config.Patience. So a call skips the
+	// Acquire only if a release has just shown that the server is up. A later outage is like an
+	// outage that begins while a call waits.
 	maxReleaseGap = time.Millisecond
 
-	// callsPerStreakCheck is the distance between the calls of a long streak that begin with an Acquire.
+	// callsPerStreakCheck says how often a call of a long streak still begins with an Acquire: once
+	// in this many calls.
 	callsPerStreakCheck = 32
 
 	// maxStreaks bounds the keys that a Client remembers.
@@ -26,13 +28,13 @@ const (
 // A grant does not say whether Wait found the key free. So some calls of a streak still begin with
 // an Acquire, and the streak ends if that succeeds.
 type contentionTable struct {
-	enabled bool // by backend.Stack.MayWaitFirst
+	enabled bool // the result of backend.Stack.MayWaitFirst
 
 	mu      sync.Mutex
 	streaks map[string]waitStreak
 }
 
-// waitStreak counts the calls of a key that got it from the queue, one after the other.
+// waitStreak counts the consecutive calls that got a key only after waiting in the queue.
 type waitStreak struct {
 	length     uint
 	releasedAt time.Time // when the backend confirmed the release of the last grant; zero before that
@@ -71,8 +73,8 @@ func (c *contentionTable) put(key string, length uint) {
 	c.streaks[key] = waitStreak{length: length}
 }
 
-// skipsAcquire reports whether the call after a streak of this length begins with Wait. It does not
-// after 0, 1, 2, 4, 8 and so on, so a short contention costs few needless Waits.
+// skipsAcquire reports whether the call after a streak of this length begins with Wait. It reports
+// false for the lengths 0, 1, 2, 4, 8 and so on, so a short contention costs few needless Waits.
 func skipsAcquire(length uint) bool {
 	zeroOrPowerOfTwo := bits.OnesCount(length) <= 1
 	return !zeroOrPowerOfTwo && length%callsPerStreakCheck != 0

@@ -8,19 +8,20 @@ import (
 // longestOutagePause is the longest pause between attempts at a server that refuses calls.
 const longestOutagePause = time.Second
 
-// Outage is a time in which the backend is unavailable. A Client has one Outage for all keys. Each key also
-// has its own, since one part of a cluster can be unavailable while the others answer.
+// Outage is a time in which the backend is unavailable. A Client has one Outage for all keys. Each
+// key also has its own, since one part of a cluster can be unavailable while the others answer.
 //
 // The zero value is no outage. It may be used concurrently.
 type Outage struct {
-	lastErr     atomic.Pointer[error] // of the last call that failed; nil if there is no outage
-	since       atomic.Int64          // the time at which it began
-	lastWaitEnd atomic.Int64          // the end of the last wait for the backend
+	lastErr     atomic.Pointer[error] // nil if there is no outage
+	since       atomic.Int64          // when the outage began
+	lastWaitEnd atomic.Int64          // when the last caller's wait for the backend ends
 
 	backlogged atomic.Bool
 }
 
-// Backlogged reports whether the key's last Acquire has got no slot so far, and no holder was seen.
+// Backlogged reports whether the key's last Acquire has not got a slot of the request limiter so
+// far, and no holder was seen.
 func (o *Outage) Backlogged() bool { return o.backlogged.Load() }
 
 // Failure returns the last error, or nil if there is no outage.
@@ -50,8 +51,8 @@ func (o *Outage) end() {
 	}
 }
 
-// startedAt returns the time at which the current outage began, or now if there is none. Time in which
-// nobody was waiting does not count, since the backend may have been healthy then.
+// startedAt returns the time at which the current outage began, or now if there is none. Time in
+// which nobody was waiting does not count, since the backend may have been healthy then.
 func (o *Outage) startedAt(now, patience time.Duration) time.Duration {
 	since := time.Duration(o.since.Load())
 	unwatched := now - time.Duration(o.lastWaitEnd.Load())

@@ -19,7 +19,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// lastCallTimeout limits one call when all of Config.Patience is over.
+// lastCallTimeout limits a call that begins when Config.Patience is already used up.
 const lastCallTimeout = 5 * time.Second
 
 // deadlineLag limits the wait for a context whose deadline has passed, and whose timer is late.
@@ -30,16 +30,18 @@ const deadlineLag = 100 * time.Millisecond
 const knownOutagePause = 2 * time.Second
 
 var (
-	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // calls are refused
-	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // calls time out
+	outageBackOff   = fail.BackOff{First: 40 * time.Millisecond, Longest: longestOutagePause} // used while the server refuses calls
+	overloadBackOff = fail.BackOff{First: time.Second, Longest: 16 * time.Second}             // used while calls time out
 
-	// spreadBackOff spreads the attempts in an outage of known length, since callers that ask at once
-	// split a quorum's vote. It grows if the outage goes on after each end that the backend has named.
+	// spreadBackOff spreads the attempts in an outage of known length, since callers that ask at
+	// once split a quorum's vote. It grows if the outage goes on after each end that the backend
+	// has named.
 	spreadBackOff = fail.BackOff{First: fail.ResendPause, Longest: longestOutagePause}
 )
 
-// defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which the caller has
-// waited for the same hold, up to maxSlowDown. A pause is then at most a second in all.
+// defaultWait draws the pauses if Config.Wait is nil. nextPause adds a tenth of the time for which
+// the caller has waited for the same hold, up to maxSlowDown. A pause is then at most a second in
+// all.
 var defaultWait = retry.FullJitter(5*time.Millisecond, 250*time.Millisecond)
 
 const maxSlowDown = 750 * time.Millisecond
@@ -50,7 +52,7 @@ var errPatienceOver = errors.New("the lock server did not answer in time")
 // patience decides how long one caller goes on, and how long it pauses between its attempts.
 type patience struct {
 	client    *Client
-	ctx       context.Context // the caller's
+	ctx       context.Context // the caller's context
 	key       string
 	waits     WaitFor
 	isJob     bool // see Request
@@ -66,9 +68,9 @@ type patience struct {
 
 	splits     int             // split votes that were retried
 	lateGrants int             // grants that came after their term
-	backOff    backoff.BackOff // from Config.Wait; made by the first pause
-	holder     backend.Token   // at the last pause
-	heldSince  time.Time       // the first pause for that holder
+	backOff    backoff.BackOff // made from Config.Wait by the first pause
+	holder     backend.Token   // the holder's token at the last pause
+	heldSince  time.Time       // when the caller first paused for that holder
 }
 
 // checkCancelled returns an error if nothing more may be sent for the caller.
@@ -87,8 +89,9 @@ func (p *patience) hasDeadline() bool {
 	return ok
 }
 
-// outages returns the outages that use up the caller's patience. An outage of one shard counts only for the key,
-// and so does an outage of known length: the backend answers, and the outages of other keys have their own ends.
+// outages returns the outages that use up the caller's patience. An outage of one shard counts only
+// for the key, and so does an outage of known length: the backend answers, and the outages of other
+// keys have their own ends.
 func (p *patience) outages() []*Outage {
 	if isPartial(p.unavailable) || backend.UnavailableFor(p.unavailable) > 0 {
 		return []*Outage{p.keyOutage}
@@ -96,8 +99,8 @@ func (p *patience) outages() []*Outage {
 	return []*Outage{p.keyOutage, &p.client.outage}
 }
 
-// isPartial reports whether err says that other shards of the store are in service. It does not look into the
-// errors of a quorum's nodes, which say nothing of the quorum.
+// isPartial reports whether err says that other shards of the store are in service. It does not
+// look into the errors of a quorum's nodes, which say nothing of the quorum.
 func isPartial(err error) bool {
 	for ; err != nil; err = errors.Unwrap(err) {
 		if e, ok := err.(*backend.Error); ok && e.Partial {
@@ -141,9 +144,9 @@ func (p *patience) noteAnswer() {
 	}
 }
 
-// waitOut decides whether to try again after a call has failed with err, which is no refusal. If the backend may
-// come back in time, it pauses and returns nil. Otherwise it returns the error with which the caller gives up.
-// The pauses are drawn from seed.
+// waitOut decides whether to try again after a call has failed with err, which is no refusal. If
+// the backend may come back in time, it pauses and returns nil. Otherwise it returns the error with
+// which the caller gives up. The pauses are drawn from seed.
 func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	if !backend.Unsent(err) {
 		p.sent = true
@@ -184,8 +187,8 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	}
 	outOfTime := timedOut || left <= 0 || left < backend.UnavailableFor(err)
 	if !temporary || outOfTime {
-		// Tell the callers behind this one if Config.Patience is over, since it ends for them too. A deadline
-		// concerns only this caller.
+		// Tell the callers behind this one if Config.Patience is over, since it ends for them too.
+		// A deadline concerns only this caller.
 		if !p.hasDeadline() && (temporary || left <= 0) {
 			p.gaveUp = err
 		}
@@ -197,8 +200,8 @@ func (p *patience) waitOut(ctx context.Context, err error, seed string) error {
 	return nil
 }
 
-// timeOutError returns the error of a call that the timer of watchCall has ended with err. It names the
-// server's last error if there is one, and does not look like the end of the caller's context.
+// timeOutError returns the error of a call that the timer of watchCall has ended with err. It names
+// the server's last error if there is one, and does not look like the end of the caller's context.
 func (p *patience) timeOutError(err error) error {
 	cause := errmask.Context(cmp.Or(p.unavailable, err))
 	if !p.sent && errors.Is(err, limit.ErrBusy) {
@@ -238,8 +241,8 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	pause := max(jitter.Of(seed, p.failures, longest), time.Millisecond)
 	switch {
 	case lasts > 0 && p.isJob:
-		// Try again just when the outage ends, as all hosts of the job do. A later host could find the job done and
-		// the key free.
+		// Try again just when the outage ends, as all hosts of the job do. A later host could find
+		// the job done and the key free.
 		pause = min(pause, max(lasts, fail.ResendPause))
 	case lasts > 0:
 		spread := jitter.Of(seed, p.failures, spreadBackOff.Limit(p.endsAwaited+1))
@@ -257,9 +260,10 @@ func (p *patience) pauseForServer(ctx context.Context, seed string, now, left ti
 	return sleep.For(ctx, pause)
 }
 
-// pauseLimit bounds the random pause after the nth failure, whose call lasted for took. A refusal
-// is quick and cheap. A time-out may come from overload, which lasts for as long as all clients
-// keep connecting anew, so its pauses grow longer. They leave time for further attempts.
+// pauseLimit bounds the random pause after the nth failure. took is the duration of the failed
+// call. A refusal is quick and cheap. A time-out may come from overload, which lasts for as long as
+// all clients keep reconnecting, so the pauses after time-outs grow longer. They still leave time
+// for further attempts.
 func pauseLimit(n int, took, left time.Duration) time.Duration {
 	limit := outageBackOff.Limit(n)
 	if took < fail.SlowCall || n == 1 { // a first time-out may only have met a dead connection
@@ -300,16 +304,17 @@ func (p *patience) nextPause(holder backend.Token) time.Duration {
 	return p.backOff.NextBackOff() + slowDown
 }
 
-// allowLateGrant counts a grant that came after its term, and reports whether it is worth another attempt.
-// The first late grant is worth it, since the process or the server may have stalled. A second late grant means
-// that the term is too short.
+// allowLateGrant counts a grant that came after its term, and reports whether it is worth another
+// attempt. The first late grant is worth it, since the process or the server may have stalled. A
+// second late grant means that the term is too short.
 func (p *patience) allowLateGrant() bool {
 	p.lateGrants++
 	waitsForServer := p.limit() >= 0 && p.waits != ForNothing
 	return p.lateGrants == 1 && waitsForServer
 }
 
-// maxSplitRetries limits the retries after a split vote. A caller that waits for the server makes twice as many.
+// maxSplitRetries limits the retries after a split vote. A caller that waits for the server makes
+// twice as many.
 const maxSplitRetries = 4
 
 // allowSplit counts a split vote, and reports whether it is worth another attempt.

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// silenceRetention is the time without a request after which a key's silence is forgotten, since the
-// store may be back.
+// silenceRetention is the time without a request after which a key's silence is forgotten, since
+// the store may be back.
 const silenceRetention = time.Second
 
 // silenceTable measures for each key how long its requests have gone without a grant or a refusal.
@@ -28,7 +28,7 @@ type silenceTable struct {
 
 // keySilence describes the requests for one key since its last answer.
 type keySilence struct {
-	waited    time.Duration // the durations of the requests that have ended
+	waited    time.Duration // the total duration of the requests that have ended
 	asking    bool          // a request is in flight
 	changedAt time.Duration // when the last request began or ended
 	lastErr   error         // the last failure that was not the end of a context; may be nil
@@ -88,9 +88,10 @@ func (c *Client) endRequest(key string, err error) {
 	}
 }
 
-// Silence returns an error if the requests for key have waited in vain for fail.SlowCall in all,
-// or are held up by requests that have. It matches only backend.ErrUnavailable, since it describes
-// the requests of other calls too. outage is the key's.
+// Silence returns an error if the requests for key have gone unanswered for a total of
+// fail.SlowCall, or are held up by other requests that have. The error matches only
+// backend.ErrUnavailable, since it describes the requests of other calls too. outage is the key's
+// Outage.
 func (c *Client) Silence(key string, outage *Outage) error {
 	c.silences.mu.Lock()
 	s := c.silences.byKey[key].at(c.cfg.Clock.Elapsed())

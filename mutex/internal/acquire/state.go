@@ -5,22 +5,41 @@ import (
 	"slices"
 )
 
-// state says what the store may have of an Attempt, and so what has to be released if the caller gets no hold.
-// Only Attempt.enter changes it. A request in flight changes the state when a caller takes its answer, or gives up on it.
+// state says which entries an Attempt may have in the store, and so what has to be released if the
+// caller gets no hold. Only Attempt.enter changes it. A request in flight changes the state when a
+// caller takes its answer, or gives up on it.
 type state uint8
 
 const (
-	stateBlank         state = iota // nothing but a request in flight: the store has refused any earlier request
-	stateBatched                    // a batch has sent the Acquire, and no call has taken the answer yet
-	stateInDoubt                    // perhaps a lease: an Acquire got no answer, and can be repeated
-	stateQueued                     // perhaps a queue entry or a lease, from a Wait; one release removes both
-	stateQueuedInDoubt              // as queued, and the Acquire that followed the Wait got no answer
-	stateQueuedRefused              // as queued, but that Acquire was refused, so the next Wait needs a new owner
-	stateLeased                     // a manager has the lease, Attempt.unused, and no hold has begun on it
+	// stateBlank means that the store has nothing, except through a request in flight. It has
+	// refused any earlier request.
+	stateBlank state = iota
+
+	// stateBatched means that a batch has sent the Acquire, and no call has taken the answer yet.
+	stateBatched
+
+	// stateInDoubt means that the store may have a lease: an Acquire got no answer, and can be
+	// repeated.
+	stateInDoubt
+
+	// stateQueued means that a Wait may have left a queue entry or a lease. One release removes
+	// both.
+	stateQueued
+
+	// stateQueuedInDoubt is like stateQueued, but the Acquire that followed the Wait got no answer.
+	stateQueuedInDoubt
+
+	// stateQueuedRefused is like stateQueued, but the Acquire that followed the Wait was refused.
+	// The next Wait needs a new owner.
+	stateQueuedRefused
+
+	// stateLeased means that a manager has the lease, Attempt.unusedLease, and no hold has begun on
+	// it.
+	stateLeased
 )
 
-// stateTransitions is the whole state machine: the states that may follow each state, and their causes.
-// A Lock of a free key goes from blank to leased, and back to blank.
+// stateTransitions is the whole state machine: the states that may follow each state, and their
+// causes. A Lock of a free key goes from stateBlank to stateLeased, and back.
 var stateTransitions = [...][]state{
 	stateBlank: {
 		stateLeased,  // the store has granted the key, or the call has inherited the last holder's lease
@@ -70,7 +89,8 @@ func (s state) inQueue() bool {
 	return s == stateQueued || s == stateQueuedInDoubt || s == stateQueuedRefused
 }
 
-// unanswered reports whether the last Acquire or Transfer may have been granted, although no grant has arrived.
+// unanswered reports whether the last Acquire or Transfer may have been granted, although no grant
+// has arrived.
 func (s state) unanswered() bool { return s == stateInDoubt || s == stateQueuedInDoubt }
 
 // afterRefusal returns the state that follows s when the store refuses an Acquire.

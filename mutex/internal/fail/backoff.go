@@ -10,10 +10,10 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// BackOff is the curve of all pauses after failures: it doubles from First up to Longest.
+// BackOff describes the pauses after failures. Their limit doubles from First up to Longest.
 //
-// It does what retry.FullJitter does, but has no state and draws from the owner of the attempt
-// (package jitter), so that a simulation can replay a run.
+// It works like retry.FullJitter, but has no state, and uses the owner of the attempt as its random
+// seed (package jitter), so that a simulation can replay a run.
 type BackOff struct{ First, Longest time.Duration }
 
 // Limit returns the longest pause after the nth failure, counted from 1.
@@ -25,8 +25,9 @@ func (b BackOff) Limit(n int) time.Duration {
 // Pause returns a random pause after the nth failure.
 func (b BackOff) Pause(owner string, n int) time.Duration { return jitter.Of(owner, n, b.Limit(n)) }
 
-// SplitBackOff returns the pauses for callers that got in each other's way. took is the duration of the attempt. An
-// attempt of more than 50 ms has waited for a silent node, and says nothing about the others.
+// SplitBackOff returns the pauses for callers that got in each other's way. took is the duration of
+// the attempt. It is capped at 50 ms, since a longer attempt has waited for a silent node, and says
+// nothing about the other nodes.
 func SplitBackOff(took time.Duration) BackOff {
 	took = min(took, 50*time.Millisecond)
 	return BackOff{First: 2 * took, Longest: 16 * took}
@@ -43,9 +44,10 @@ const (
 	maxResends = 2
 )
 
-// PauseBeforeResend reports whether a call that has failed for the nth time, after the duration took, may be sent
-// again. If so, it pauses for a moment first. It is for callers that do not wait for a server, such as TryLock and
-// Unlock. Those callers still send a call again, since only the call's connection may have been dead.
+// PauseBeforeResend reports whether a call that has failed for the nth time, after the duration
+// took, may be sent again. If so, it pauses for a moment first. It is for callers that do not wait
+// for a server, such as TryLock and Unlock. Those callers still send a call again, since only the
+// call's connection may have been dead.
 func PauseBeforeResend(ctx context.Context, err error, n int, owner string, took time.Duration) bool {
 	gotNoAnswer := errors.Is(err, backend.ErrUnavailable) || errors.Is(err, ErrUnknown)
 	knownToLast := backend.UnavailableFor(err) > 0

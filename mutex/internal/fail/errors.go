@@ -1,5 +1,5 @@
-// Package fail has what all parts of package mutex need when a call of the backend fails: the errors
-// that they make of it, and the pauses before they try again.
+// Package fail helps all parts of package mutex to handle a failed call of the backend. It builds
+// their errors, and chooses the pauses before they try again.
 package fail
 
 import (
@@ -33,7 +33,7 @@ func WithKey(op, key string, err error) error {
 	return &backend.Error{Op: op, Key: key, Err: err}
 }
 
-// WithText returns an error that matches all that err matches, and has another text.
+// WithText returns an error that wraps err, but has the given text.
 func WithText(text string, err error) error { return &rewordedError{text, err} }
 
 type rewordedError struct {
@@ -44,10 +44,12 @@ type rewordedError struct {
 func (e *rewordedError) Error() string { return e.text }
 func (e *rewordedError) Unwrap() error { return e.err }
 
-// IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can help.
+// IsInvalid reports whether err is about bad input. Nothing was sent then, and no repetition can
+// help.
 func IsInvalid(err error) bool { return hasType[*backend.InvalidError](err) }
 
-// IsTemporary reports whether work that runs unattended should wait for the end of an error.
+// IsTemporary reports whether err may end by itself, so that unattended work should wait and try
+// again.
 func IsTemporary(err error) bool {
 	return errors.Is(err, backend.ErrUnavailable) || errors.Is(err, backend.ErrFull)
 }
@@ -57,8 +59,8 @@ func hasType[T error](err error) bool {
 	return ok
 }
 
-// Unanswered returns the error of a call that one of our own time-outs has ended with err. It wraps a
-// context's error only if ctx, which is the caller's, has ended too.
+// Unanswered returns the error of a call that one of our own time-outs has ended with err. It wraps
+// a context's error only if ctx, which is the caller's, has ended too.
 func Unanswered(ctx context.Context, op, key string, err error) error {
 	if ctx.Err() != nil {
 		return &backend.Error{Op: op, Key: key, Err: fmt.Errorf("%w: %w", ErrUnknown, ctx.Err())}

@@ -6,7 +6,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// PanicHeadline is the headline for a panic that no caller is left to get.
+// PanicHeadline is the log message for a panic that happens after the caller has left.
 const PanicHeadline = "distmutex: the backend has panicked"
 
 // HeadlinedError is an error for Options.Report, with the message under which it is logged by
@@ -22,7 +22,8 @@ func WithHeadline(headline string, err error) error { return &HeadlinedError{hea
 func (e *HeadlinedError) Error() string { return e.Err.Error() }
 func (e *HeadlinedError) Unwrap() error { return e.Err }
 
-// WithReleaseHeadline gives the error of a release its headline, unless the release has found the lock lost.
+// WithReleaseHeadline gives the error of a release its headline, unless the release has found the
+// lock lost.
 func WithReleaseHeadline(err error) error {
 	if errors.Is(err, backend.ErrLost) {
 		return err

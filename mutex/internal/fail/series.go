@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// Series is a series of failures, of which only the beginning and the end are reported. The zero value
-// has seen no failure.
+// Series is a series of failures, of which only the beginning and the end are reported. The zero
+// value has seen no failure.
 type Series struct {
 	first error // nil if the last try has succeeded
 	since time.Time
 }
 
-// Note takes the outcome of one try, and returns what has to be reported, or nil. The end of a series
-// is reported by an error that wraps recovered.
+// Note takes the outcome of one try, and returns what has to be reported, or nil. The end of a
+// series is reported by an error that wraps recovered.
 func (s *Series) Note(err, recovered error) error {
 	first := s.first
 	switch {

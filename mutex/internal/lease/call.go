@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// awaitCallEnd waits until no call is in progress, so that a release never overtakes a renewal. It fails only
-// if ctx ends first.
+// awaitCallEnd waits until no call is in progress, so that a release never overtakes a renewal. It
+// fails only if ctx ends first.
 func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	for m.calling {
 		if m.callReturned == nil {
@@ -31,8 +31,8 @@ func (m *Manager) awaitCallEnd(ctx context.Context) error {
 	return nil
 }
 
-// call runs send as the only call in progress, with the context bound and with mu unlocked. If the
-// observer knows h, which may be nil, it gets an event for the call.
+// call runs send as the only call in progress, with mu unlocked. send gets the context named bound.
+// If h, which may be nil, was announced to the observer, the observer gets an event for the call.
 func (m *Manager) call(ctx, bound context.Context, op Op, h *Hold, send func(context.Context) error) (err error) {
 	var e Event
 	observed := h != nil && h.link != nil
@@ -73,8 +73,8 @@ func (m *Manager) endCall() {
 	}
 }
 
-// withResends makes an attempt for a caller who waits for the result, and repeats it once or twice if
-// it got no answer.
+// withResends makes an attempt for a caller who waits for the result, and repeats it once or twice
+// if it got no answer.
 func (m *Manager) withResends(ctx context.Context, attempt func() error) error {
 	owner := m.term.Lease.Owner
 	for n := 1; ; n++ {

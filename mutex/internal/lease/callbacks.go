@@ -2,8 +2,8 @@ package lease
 
 import "time"
 
-// HoldCallbacks tell the local lock what happens to a hold. The local lock stays locked until the holder
-// unlocks, whatever becomes of the lease.
+// HoldCallbacks tell the local lock what happens to a hold. The local lock stays locked until the
+// holder unlocks, whatever becomes of the lease.
 //
 // The manager calls Attach first. During Hold.Unlock it calls Unlock, unless an Offer was accepted.
 type HoldCallbacks interface {
@@ -16,23 +16,23 @@ type HoldCallbacks interface {
 	// Offer proposes the lease of the hold, which was just unlocked, for the next hold.
 	Offer(Offer) Answer
 
-	// Unlock says that a Hold.Unlock is about to return, and whether it can be repeated because its release
-	// got no answer. It is called for each repetition too.
+	// Unlock says that a Hold.Unlock is about to return, and whether it can be repeated because its
+	// release got no answer. It is called for each repetition too.
 	Unlock(repeatable bool)
 
 	// Forget says that a repeated Unlock has nothing to do any more.
 	Forget()
 }
 
-// Offer is a lease that is good enough for another hold. The goroutine that gets it from the local lock has
-// to begin a hold on it, or give it up.
+// Offer is a lease that is good enough for another hold. The goroutine that gets it from the local
+// lock has to begin a hold on it, or give it up.
 type Offer struct {
 	Lease  *Manager
-	Policy *Policy // of the hold that has ended: see Policy.CanFollow
+	Policy *Policy // the policy of the hold that has ended: see Policy.CanFollow
 	Now    time.Duration
 
-	// TurnIsOver says that Policy.HandOver has passed, so the local lock has to decline. It learns from such an
-	// offer that other processes should have the key next.
+	// TurnIsOver says that Policy.HandOver has passed, so the local lock has to decline. It learns
+	// from such an offer that other processes should have the key next.
 	TurnIsOver bool
 
 	WouldLinger bool // the hold's policy asks that the lease wait if nobody wants it yet
@@ -44,6 +44,6 @@ type Answer uint8
 
 const (
 	Declined Answer = iota // the manager releases the lease
-	Awaited                // a goroutine that waits will take it
-	Lingers                // it stays in the free local lock, until Config.EndLinger takes it back
+	Awaited                // a waiting goroutine will take the lease
+	Lingers                // the lease stays in the free local lock, until Config.EndLinger takes it back
 )

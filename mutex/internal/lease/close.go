@@ -20,10 +20,11 @@ const maxMinHoldWait = 10 * time.Second
 
 var errStrayPark = errors.New("an Export that failed may keep the key locked for longer than MinHold")
 
-// Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them locked
-// for the rest of MinHold. It waits for that and for Config.Work, until ctx has ended and UnlockTimeout has
-// passed, until every term has ended, or until it finds the backend's client closed. It returns the unknown
-// outcomes, and can be called again.
+// Close closes Config.Work, and ends every hold as lost. It releases the leases, or leaves them
+// locked for the rest of MinHold. It waits for those calls and for Config.Work. It stops waiting
+// when ctx has ended and UnlockTimeout has passed, when every term has ended, or when it finds the
+// backend's client closed. It returns the errors of the calls whose outcome is unknown, and can be
+// called again.
 func (p *Pool) Close(ctx context.Context) error {
 	defer p.stopBackground()
 	begun := time.Now()
@@ -45,8 +46,9 @@ func (p *Pool) Close(ctx context.Context) error {
 	return err
 }
 
-// closeAll closes the managers, and returns the outcome for each. A manager that waits for the end of MinHold
-// is closed again at that time, from a separate queue, so that the waits and the other releases don't delay each other.
+// closeAll closes the managers, and returns the outcome for each. A manager that waits for the end
+// of MinHold is closed again at that time, from a separate queue, so that the waits and the other
+// releases don't delay each other.
 func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait time.Duration) []error {
 	if deadline, ok := ctx.Deadline(); ok {
 		mayWait = min(mayWait, time.Until(deadline))
@@ -88,8 +90,8 @@ func (p *Pool) closeAll(ctx, bound context.Context, managers []*Manager, mayWait
 	return errs
 }
 
-// checkClient returns an error if the backend's client is closed. It finds that out by inspecting key, which
-// changes nothing.
+// checkClient returns an error if the backend's client is closed. It finds that out by inspecting
+// key, which changes nothing.
 func (p *Pool) checkClient(ctx context.Context, key string, deadline time.Time) error {
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
@@ -99,8 +101,9 @@ func (p *Pool) checkClient(ctx context.Context, key string, deadline time.Time) 
 	return nil
 }
 
-// close releases the lease, or leaves it locked for the rest of MinHold. If MinHold ends within mayWait and
-// the key would stay locked for longer, close returns the time at which it has to be called again.
+// close releases the lease, or leaves it locked for the rest of MinHold. If MinHold ends within
+// mayWait and the key would stay locked for longer, close returns the time at which it has to be
+// called again.
 func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (again time.Time, err error) {
 	m.loseByClose()
 
@@ -121,8 +124,8 @@ func (m *Manager) close(ctx, bound context.Context, mayWait time.Duration) (agai
 	return again, err
 }
 
-// loseByClose ends the hold. It is a step of its own, so that the holder and the observer learn of the
-// end before the release.
+// loseByClose ends the hold. It is a step of its own, so that the holder and the observer learn of
+// the end before the release.
 func (m *Manager) loseByClose() {
 	m.mu.Lock()
 	h := m.hold
@@ -153,7 +156,8 @@ func (m *Manager) closeMinHold(ctx, bound context.Context, mayWait time.Duration
 		return time.Time{}, err
 	}
 	if err == nil && m.outlastsMinHold(m.purpose()) {
-		// Wait for the end of MinHold if that is near, since only a release would free the key on time.
+		// Wait for the end of MinHold if that is near, since only a release would free the key on
+		// time.
 		end := m.hold.minHoldEnd
 		if end-m.elapsed() < mayWait {
 			return m.pool.cfg.Clock.Time(end), nil

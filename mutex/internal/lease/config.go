@@ -10,14 +10,14 @@ import (
 	"github.com/distmutex/distmutex/internal/limit"
 )
 
-// Config is all that a Pool knows of its surroundings. Only InFlight and Observe may be nil.
+// Config has the dependencies and the options of a Pool. Only InFlight and Observe may be nil.
 type Config struct {
 	Backend backend.Backend
-	Stack   *backend.Stack // of Backend, for the optional calls
+	Stack   *backend.Stack // provides the optional calls of Backend
 	Clock   *clock.Clock
 
-	// Work counts what Pool.Close waits for. The user counts its own calls there, from before Pool.Keep
-	// until the lease has a hold or is discarded.
+	// Work counts the jobs that Pool.Close waits for. The user of this package counts its own calls
+	// there too, from before Pool.Keep until the lease has a hold or is discarded.
 	Work *inflight.Counter
 
 	UsualTTL    time.Duration // the term of most leases
@@ -36,19 +36,22 @@ type Config struct {
 	// gets the outcome.
 	Observe func(ctx context.Context, e Event) (context.Context, func(error))
 
-	// The rest is called with a manager's mutex locked.
+	// The functions below are called with a manager's mutex locked.
 
 	// Renewed is told that the server has confirmed a renewal.
 	Renewed func()
 
-	// Released is told that the backend has confirmed a release for which Unlock or Close has waited.
+	// Released is told that the backend has confirmed a release for which Unlock or Close has
+	// waited.
 	Released func(key string)
 
-	// EndLinger takes a lease that lingers back from the local lock. It reports false if a goroutine has come for it.
+	// EndLinger takes a lingering lease back from the local lock. It reports false if a goroutine
+	// has taken the lease or is waiting for it.
 	EndLinger func(key string, m *Manager) bool
 }
 
-// Errors are the errors that programs test for. Package mutex declares them, and this package returns them.
+// Errors are the errors that programs test for. Package mutex declares them, and this package
+// returns them.
 type Errors struct {
 	Closed      error // no hold can begin, since the pool is closed
 	NotLocked   error // the hold was unlocked before

@@ -14,14 +14,19 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// A hold that lasts tells the backend who holds the lock, for Inspect. The description is a call of its own.
-// As a part of Acquire it would slow short locks down. As a part of Renew, a missing right to describe would end the hold.
+// A long hold tells the backend who holds the lock, for Inspect. The description is a call of its
+// own. As a part of Acquire it would slow short locks down. As a part of Renew, a missing
+// permission to describe would end the hold.
 
 const (
-	describeDelay         = time.Second              // a hold describes itself at this age; most holds end sooner
-	handOverDescribeDelay = 20 * time.Millisecond    // that age for the last hold of a lease that was handed over
-	describeInterval      = backend.DescribedFor / 2 // often enough that one call may fail
-	describeTimeout       = 5 * time.Second
+	describeDelay = time.Second // a hold describes itself at this age; most holds end sooner
+
+	// handOverDescribeDelay replaces describeDelay for the last hold of a lease that was handed
+	// over.
+	handOverDescribeDelay = 20 * time.Millisecond
+
+	describeInterval = backend.DescribedFor / 2 // often enough that one call may fail
+	describeTimeout  = 5 * time.Second
 )
 
 // processDescription describes this process to the backend.
@@ -30,7 +35,7 @@ var processDescription = sync.OnceValue(func() backend.Holder {
 	return backend.Holder{Host: host, PID: os.Getpid(), Process: filepath.Base(os.Args[0])}
 })
 
-// Anonymous reports whether the backend has turned out to take no descriptions.
+// Anonymous reports whether the backend has turned out not to support Describe.
 func (p *Pool) Anonymous() bool { return p.anonymous.Load() }
 
 // planDescription sets the time at which a new hold describes itself.
@@ -40,15 +45,16 @@ func (m *Manager) planDescription(now clock.Moment) {
 	}
 	wait := describeDelay
 	if m.tokenReservations > 0 {
-		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows only the last
-		// token of the reserved range, and Revoke needs the hold's own token.
+		// Describe the hold as soon as no other hold can follow it on this lease. The backend knows
+		// only the last token of the reserved range, and Revoke needs the hold's own token.
 		wait = min(wait, max(m.turnLeft(now), handOverDescribeDelay))
 	}
 	m.describeAt = now.At + wait
 }
 
-// planMinHoldDescription plans a description if the key is kept for MinHold without a park. An operator has to
-// find the process, since the key may stay locked until the process ends. A park carries its own description.
+// planMinHoldDescription plans a description if the key is kept for MinHold without a park. An
+// operator has to find the process, since the key may stay locked until the process ends. A park
+// carries its own description.
 func (m *Manager) planMinHoldDescription() {
 	if m.pool.Anonymous() || !m.keepsUnparked() {
 		return
@@ -61,12 +67,14 @@ func (m *Manager) planMinHoldDescription() {
 // keepsUnparked reports whether the key is kept for MinHold without a park.
 func (m *Manager) keepsUnparked() bool { return m.state == stateMinHolding && !m.wasParked() }
 
-// isHolder reports whether the key is locked for h without a park. A park carries its own description.
+// isHolder reports whether the key is locked for h without a park. A park carries its own
+// description.
 func (m *Manager) isHolder(h *Hold) bool {
 	return m.hold == h && (h.lasts(m.now()) || m.keepsUnparked())
 }
 
-// stopDescription drops the description that is planned, and ends one in progress without waiting for it.
+// stopDescription drops the description that is planned, and ends one in progress without waiting
+// for it.
 func (m *Manager) stopDescription() {
 	m.describeAt = 0
 	if m.cancelDescription != nil {
@@ -87,8 +95,9 @@ func (m *Manager) startDescription() {
 	})
 }
 
-// Describe tells the backend now who has the hold. h must not be a reader's hold. If the call fails, only the
-// description is missing. It is the one call that may overlap others, so it delays no renewal or release.
+// Describe tells the backend now who has the hold. h must not be a reader's hold. If the call
+// fails, only the description is missing. It is the one call that may overlap others, so it delays
+// no renewal or release.
 func (h *Hold) Describe(ctx context.Context) {
 	m := h.manager
 	p := m.pool
@@ -119,7 +128,7 @@ func (h *Hold) Describe(ctx context.Context) {
 		return
 	}
 
-	nextIsPlanned := m.describeAt != 0 // as by an Unlock that has stopped this description
+	nextIsPlanned := m.describeAt != 0 // for example by an Unlock that has stopped this description
 	if nextIsPlanned || !m.isHolder(h) {
 		return
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Op is what an Event is about, and the name of a call in errors. Programs see it as a mutex.Op.
+// Op is the kind of an Event, and the name of a call in errors. Programs see it as a mutex.Op.
 type Op string
 
 const (
@@ -25,11 +25,12 @@ type Event struct {
 	Reader bool
 	Link   context.Context // has the values of the context of Hold.Announce
 
-	LeaseToken backend.Token // at the beginning: the token that the store has; zero for a reader
+	LeaseToken backend.Token // opAcquired: the token that the store has; zero for a reader
 
-	Held time.Duration // at the end: how long the hold has lasted
-	Why  Reason        // at the end: empty if it was not lost
+	Held time.Duration // opEnded: how long the hold has lasted
+	Why  Reason        // opEnded: why the hold was lost, or empty
 
-	// In a renewal on which a hold relies: the validity that is left, and that of the whole term.
+	// Left is the remaining validity, and Term is the validity of the whole term. They are set only
+	// for a renewal on which a hold relies.
 	Left, Term time.Duration
 }

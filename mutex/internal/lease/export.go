@@ -9,9 +9,10 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Export ends the hold, which must not be a reader's, and leaves the key locked for another process: for the
-// time of travel if the backend allows it, and at least for a term. The key is certain to stay locked
-// before until. Unlock still has to be called, for the local lock. After an error the hold goes on.
+// Export ends the hold, which must not be a reader's, and leaves the key locked for another
+// process: for the travel time if the backend allows it, and at least for a term. The result until
+// is the time up to which the key is certain to stay locked. Unlock still has to be called, to free
+// the local lock. After an error the hold goes on.
 func (h *Hold) Export(ctx context.Context, travel time.Duration) (_ backend.Lease, until time.Time, err error) {
 	m := h.manager
 	m.mu.Lock()

@@ -6,45 +6,47 @@ import (
 	"weak"
 )
 
-// A missing Unlock shows in two ways. While the hold lasts, its handle is garbage collected. After it
-// has ended, time passes. The manager only reports either sign: the program may still be at work, so the lease is
-// renewed as before, and the local lock stays locked.
+// There are two signs of a missing Unlock: the handle of a live hold is garbage collected, or a
+// hold has ended and no Unlock follows in time. The manager only reports them. The program may
+// still be at work, so the lease is renewed as before, and the local lock stays locked.
 
 // missingUnlockDelay is the time in which a holder is expected to unlock a hold that has ended.
 const missingUnlockDelay = time.Minute
 
-// Handle is a field of the value that a program needs to unlock a hold. Only the program may refer to
-// that value.
+// Handle lets Watch notice that a program has dropped a hold. It is a field of the value with which
+// the program unlocks the hold. Only the program may refer to that value.
 type Handle struct {
 	_ byte // a field without a size may have the address of another value
 }
 
 // unlockWatch looks for a missing Unlock of one hold.
 type unlockWatch struct {
-	// weakHandle replaces handle when the manager's timer first fires. A weak pointer is too expensive for short holds.
+	// weakHandle replaces handle when the manager's timer first fires. A weak pointer is too
+	// expensive for short holds.
 	handle     *Handle
 	weakHandle weak.Pointer[Handle]
 
-	overdue *time.Timer // runs from the end of the hold
+	overdue *time.Timer // starts when the hold ends
 }
 
-// Watch tells Config.Report if the program drops handle while the hold lasts. The caller of Unlock has
-// to keep handle alive during that call.
+// Watch tells Config.Report if the program drops handle while the hold lasts. The caller of Unlock
+// has to keep handle alive during that call.
 func (h *Hold) Watch(handle *Handle) {
 	h.manager.mu.Lock()
 	defer h.manager.mu.Unlock()
 	h.watch.handle = handle
 }
 
-// Mute leaves the reports of MaxHold and of a missing Unlock to another hold, with which h ends.
+// Mute stops h from reporting MaxHold and a missing Unlock. Another hold, which ends together with
+// h, reports them.
 func (h *Hold) Mute() {
 	h.manager.mu.Lock()
 	defer h.manager.mu.Unlock()
 	h.muted = true
 }
 
-// checkHandles looks for dropped handles of a held lease. It polls, since runtime.AddCleanup would call
-// Config.Report from outside a program's synctest bubble.
+// checkHandles looks for dropped handles of a held lease. It polls, since runtime.AddCleanup would
+// call Config.Report from outside a program's synctest bubble.
 func (m *Manager) checkHandles() {
 	m.hold.checkHandle()
 	if m.group != nil {
@@ -66,8 +68,8 @@ func (h *Hold) checkHandle() {
 	}
 }
 
-// expectUnlock reports a missing Unlock after missingUnlockDelay. It is called when the hold has ended in another
-// way than by Unlock.
+// expectUnlock reports a missing Unlock after missingUnlockDelay. It is called when the hold has
+// ended in another way than by Unlock.
 func (h *Hold) expectUnlock() {
 	m := h.manager
 	work := m.pool.cfg.Work

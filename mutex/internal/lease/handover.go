@@ -10,10 +10,11 @@ import (
 )
 
 // Holds can have one lease in turn, without a request to the server (Dice, Marathe, Shavit, "Lock
-// Cohorting", PPoPP 2012). Each hold still needs its own token, so the manager reserves a range of tokens.
+// Cohorting", PPoPP 2012). Each hold still needs its own token, so the manager reserves a range of
+// tokens.
 
-// handOver leaves the lease in the local lock for another goroutine: for the first waiter, or for a goroutine that
-// comes within Policy.Linger. It reports whether it did so.
+// handOver leaves the lease in the local lock for another goroutine: for the first waiter, or for a
+// goroutine that comes within Policy.Linger. It reports whether it did so.
 func (m *Manager) handOver(h *Hold, now clock.Moment) bool {
 	if !m.mayHandOver(now) {
 		return false
@@ -62,8 +63,8 @@ func (m *Manager) turnLeft(now clock.Moment) time.Duration {
 	return m.policy.HandOver - (now.At - m.grantedAt)
 }
 
-// ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor. The lease gains no
-// validity from it. The error is the backend's, or else ErrNoToken.
+// ReserveTokens gets the idle lease a range of unused tokens, by an Acquire with a larger floor.
+// The lease gains no validity from it. The error is the backend's, or else ErrNoToken.
 func (m *Manager) ReserveTokens(ctx context.Context) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -78,8 +79,9 @@ func (m *Manager) ReserveTokens(ctx context.Context) error {
 	}
 	m.tokenReservations++
 
-	// Skip the tokens below the grant's first token. If the key was lost, the call has acquired it anew, and lower
-	// tokens may be another holder's. That can happen within the old validity, if somebody deleted the key by hand.
+	// Skip the tokens below the grant's first token. If the key was lost, the call has acquired it
+	// anew, and lower tokens may be another holder's. That can happen within the old validity, if
+	// somebody deleted the key by hand.
 	lowestSafe := cmp.Or(got.First, got.Token)
 	m.nextToken = max(m.nextToken, lowestSafe)
 	m.term.Lease.Token = got.Token

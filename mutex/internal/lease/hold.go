@@ -10,20 +10,20 @@ import (
 )
 
 // Hold is one critical section under a lease. Its user allocates it, so that it can be a part of a
-// larger value, and Manager.Begin or a ReaderGroup starts it. From then on its methods may be called
-// concurrently, and also after it has ended.
+// larger value, and Manager.Begin or a ReaderGroup starts it. From then on its methods may be
+// called concurrently, and also after it has ended.
 type Hold struct {
 	manager   *Manager
 	token     backend.Token
 	callbacks HoldCallbacks // nil for a member of a reader group
-	group     *ReaderGroup  // nil for any other hold
+	group     *ReaderGroup  // nil unless the hold is a member of a reader group
 
-	// The rest is guarded by manager.mu.
+	// The fields below are guarded by manager.mu.
 
 	since      time.Duration // when the caller got the hold
 	maxHoldEnd time.Duration
 	minHoldEnd time.Duration
-	endedAt    time.Duration // set when it is over
+	endedAt    time.Duration // set when the hold is over
 
 	loss      *lossRecord   // nil unless it was lost
 	lostCh    chan struct{} // made by the first call of Lost
@@ -31,11 +31,11 @@ type Hold struct {
 	watch     unlockWatch
 
 	link        context.Context // the context of the hold's Lock, for the observer; nil if the observer does not know the hold
-	activeCalls int32           // calls in progress; the observer learns of the end only after them
-	endObserved bool            // the observer knows of the end
+	activeCalls int32           // the observer learns of the hold's end only when this is zero
+	endObserved bool            // the observer has been told of the end
 
 	provisional bool // see Claim.Provisional
-	over        bool // it was unlocked, lost or exported
+	over        bool // the hold was unlocked, lost or exported
 	unwatched   bool // no caller looks for a loss, so Config.Report is told
 	muted       bool // see Mute
 	watchEnded  bool // Unlock was called, or was reported as missing
@@ -44,7 +44,8 @@ type Hold struct {
 // Key returns the key that is locked.
 func (h *Hold) Key() string { return h.manager.key }
 
-// Token returns the hold's own token. It is zero for a member of a reader group, and if the backend has none.
+// Token returns the hold's own token. It is zero for a member of a reader group, and if the backend
+// has none.
 func (h *Hold) Token() backend.Token { return h.token }
 
 // Status is a snapshot of a Hold.
@@ -53,12 +54,12 @@ type Status struct {
 	Loss  error     // from Errors.Lost; nil while the hold lasts, and after an Unlock in time
 	Until time.Time // the end of validity, or the time at which the hold has ended
 
-	// These two are by Config.Clock.
-	Since time.Duration // when it began
-	Limit time.Duration // it ends by then, however well its renewals go
+	// Since and Limit are times on Config.Clock.
+	Since time.Duration // when the hold began
+	Limit time.Duration // the latest end of the hold, even if all renewals succeed
 }
 
-// Status returns the state of the hold. If its time is over, it ends now.
+// Status returns the state of the hold. If the hold's time is over, Status ends it first.
 func (h *Hold) Status() Status {
 	m := h.manager
 	m.mu.Lock()
@@ -156,8 +157,9 @@ func (h *Hold) backgroundContext() context.Context {
 	return h.manager.backgroundContext()
 }
 
-// backgroundContext is Hold.background for a lease without a hold that the observer knows, such as an auxiliary lock or a
-// lease that lingers. Its calls count as the work of the last Lock, so they are traced only if that Lock is.
+// backgroundContext is like Hold.backgroundContext, for a lease without an announced hold, such as
+// an auxiliary lock or a lingering lease. The lease's calls count as the work of the last Lock, so
+// they are traced only if that Lock is.
 func (m *Manager) backgroundContext() context.Context {
 	if m.lockCtx == nil {
 		return context.Background()

@@ -20,8 +20,8 @@ func (r *rig) wantCallbacks(want ...string) {
 	}
 }
 
-// The renewal has arrived, and its reply has not. Unlock cancels it, waits until it has returned, and
-// releases the lease although another goroutine waits for it.
+// The renewal has arrived, and its reply has not. Unlock cancels it, waits until it has returned,
+// and releases the lease although another goroutine waits for it.
 func TestUnlockCancelsAnUnansweredRenewalAndReleases(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRig(t, Policy{HandOver: time.Hour})

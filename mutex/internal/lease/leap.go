@@ -13,8 +13,9 @@ const (
 )
 
 // leapWatch notices when the wall clock leaps ahead. That is the only sign that a virtual machine
-// was paused by its host: all of its clocks stood still, and the wall clock is set afterwards.
-// A leap may also be a mere correction, so it ends no hold. A renewal finds out whether the lease is still good.
+// was paused by its host: all of its clocks stood still, and the wall clock is set afterwards. A
+// leap may also be a mere correction, so it ends no hold. A renewal finds out whether the lease is
+// still good.
 //
 // Its timer runs only while there are holds, so a pool that is not used needs no Close.
 type leapWatch struct {
@@ -22,8 +23,8 @@ type leapWatch struct {
 	interval time.Duration
 	onLeap   func()
 
-	liveHolds atomic.Int64 // that have not ended
-	timerSet  atomic.Bool  // the timer is set
+	liveHolds atomic.Int64
+	timerSet  atomic.Bool
 	ahead     atomic.Int64 // Clock.WallAhead at the last check
 }
 

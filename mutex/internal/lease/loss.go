@@ -13,8 +13,8 @@ type lossRecord struct {
 	err   error // made of why and cause, and only once, so that every caller gets the same value
 }
 
-// Lost returns a channel that is closed when the hold is lost, LossMargin before its validity ends at
-// the latest. An Unlock in time does not close it.
+// Lost returns a channel that is closed when the hold is lost, LossMargin before its validity ends
+// at the latest. An Unlock in time does not close it.
 func (h *Hold) Lost() <-chan struct{} {
 	m := h.manager
 	m.mu.Lock()
@@ -40,7 +40,8 @@ func (h *Hold) ReportLoss() {
 	h.unwatched = true
 }
 
-// Lose ends the hold as lost, unless it has ended. A reader takes its whole reader group with it.
+// Lose ends the hold as lost, unless it has ended. If h is a reader, its whole reader group is
+// lost.
 func (h *Hold) Lose(why Reason, cause error) {
 	m := h.manager
 	m.mu.Lock()
@@ -95,8 +96,8 @@ func (m *Manager) lose(at time.Duration, why Reason, cause error) {
 	m.enter(stateReleasePending)
 }
 
-// noteLoss records the first loss. It does not end the hold: a hold that was unlocked can still turn out
-// to have been lost, by the answer to its release.
+// noteLoss records the first loss. It does not end the hold: a hold that was unlocked can still
+// turn out to have been lost, by the answer to its release.
 func (h *Hold) noteLoss(why Reason, cause error) {
 	if h.loss != nil {
 		return
@@ -111,8 +112,8 @@ func (h *Hold) noteLoss(why Reason, cause error) {
 	}
 }
 
-// reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there even if
-// a caller could get the error, since that caller probably hangs.
+// reportsLoss reports whether the hold's loss goes to Config.Report. A loss by MaxHold goes there
+// even if a caller could get the error, since that caller probably hangs.
 func (h *Hold) reportsLoss() bool {
 	reportsMaxHold := h.loss.why == reasonMaxHold && !h.muted
 	return h.unwatched || reportsMaxHold

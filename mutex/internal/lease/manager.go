@@ -15,27 +15,28 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Manager owns one lease from its grant to its end. Its exported methods are for the goroutine that has
-// the idle lease, from Pool.Keep or from an Offer. Once a hold has begun, the Hold is the handle.
+// Manager owns one lease from its grant to its end. Its exported methods are for the goroutine that
+// has the idle lease, from Pool.Keep or from an Offer. Once a hold has begun, the Hold is the
+// handle.
 type Manager struct {
 	pool *Pool
 	key  string
 
-	mu           sync.Mutex // guards the rest, and the holds of the lease
+	mu           sync.Mutex // guards the fields below, and the holds of the lease
 	state        state
 	afterClose   bool           // the manager was made after Close began, so Close does not know it
 	handedOver   bool           // an earlier hold has had the lease
 	described    bool           // the backend may know who the holder is
 	hold         *Hold          // the latest hold; nil while the lease is idle
-	group        *ReaderGroup   // nil unless that hold carries readers
-	policy       *Policy        // of the latest hold
+	group        *ReaderGroup   // nil unless a reader group shares that hold
+	policy       *Policy        // the policy of the latest hold
 	renewalState                // the term, and the plan for its renewal (plan.go)
 	demand       *renewalDemand // nil unless Renew has asked for a renewal that has not begun
 
 	// Hand-overs (handover.go).
 	grantedAt         time.Duration // when the grant came; Policy.HandOver counts from it
 	nextToken         backend.Token // the first token that no hold has had; zero if the backend has no tokens
-	tokenReservations int           // the number of token reservations
+	tokenReservations int
 
 	// The timer (timer.go). A time is zero if nothing is planned.
 	timer      *time.Timer
@@ -44,7 +45,7 @@ type Manager struct {
 	lingerEnd  time.Duration
 
 	// The call of the backend that is in progress (call.go).
-	callReturned  chan struct{}      // closed when it returns; made by the first goroutine that waits for that
+	callReturned  chan struct{}      // made by the first goroutine that waits; closed when the call returns
 	cancelRenewal context.CancelFunc // cancels the call if it is a renewal
 	calling       bool
 
@@ -54,12 +55,14 @@ type Manager struct {
 	// The release (release.go).
 	releaseSent      bool            // a Release may have arrived; only the call in progress uses this, without mu
 	firstReceipt     receipt.Receipt // see newReceipt
-	releaseUnawaited bool            // Unlock has not waited for it, so Config.Report learns of a failure
+	releaseUnawaited bool            // Unlock has not waited, so a failure goes to Config.Report
 
-	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It may be nil.
+	// unlockBudget is the budget of spans of the last Unlock, for a release that comes later. It
+	// may be nil.
 	unlockBudget *spanbudget.Budget
 
-	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer. See background.
+	// lockCtx is the context of the Lock that began the last hold. It is nil without an observer.
+	// See backgroundContext.
 	lockCtx context.Context
 
 	// Reports and events that have to wait until mu is unlocked (report.go).
@@ -85,7 +88,8 @@ func (m *Manager) enter(next state) {
 	if m.cancelRenewal != nil {
 		m.cancelRenewal()
 	}
-	// Leave the timer running from one hold to the next. Setting it again would be half the cost of a hand-over.
+	// Leave the timer running from one hold to the next. Setting it again would be half the cost of
+	// a hand-over.
 	if next != stateIdle && next != stateHeld {
 		m.stopTimer()
 	}
@@ -95,25 +99,26 @@ func (m *Manager) enter(next state) {
 	}
 }
 
-// Claim asks for a hold.
+// Claim has the parameters of a new hold, for Manager.Begin.
 type Claim struct {
 	Callbacks HoldCallbacks
 	Policy    *Policy
 
-	// Provisional says that no caller gets the hold yet, as while more keys are being locked. MaxHold,
-	// MinHold and Linger do not apply before Hold.Deliver.
+	// Provisional says that no caller gets the hold yet, as while more keys are being locked.
+	// MaxHold, MinHold and Linger do not apply before Hold.Deliver.
 	Provisional bool
 }
 
 var (
-	// ErrNoToken says that a lease that was handed over has no unused token: see Manager.ReserveTokens.
+	// ErrNoToken says that a lease that was handed over has no unused token: see
+	// Manager.ReserveTokens.
 	ErrNoToken = errors.New("no token is left")
 
 	errOtherPolicy = errors.New("the lease was granted for other options")
 )
 
-// Begin starts the hold h, which must be new, on the idle lease. It calls the backend, with ctx, only
-// if the term of a new grant is too short for MinHold.
+// Begin starts the hold h, which must be new, on the idle lease. It calls the backend, with ctx,
+// only if the term of a new grant is too short for MinHold.
 //
 // After an error the caller still has the lease. The error is fail.ErrLate if no validity is left.
 func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
@@ -122,7 +127,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	if m.handedOver && !c.Policy.CanFollow(m.policy) {
 		return errOtherPolicy
 	}
-	maxHoldFrom := m.term.Start.At // before topUp moves it
+	maxHoldFrom := m.term.Start.At // read this before topUp moves the start
 	if c.Policy.MinHold > 0 {
 		if err := m.topUp(ctx); err != nil {
 			return err
@@ -166,7 +171,7 @@ func (m *Manager) Begin(ctx context.Context, h *Hold, c Claim) error {
 	return nil
 }
 
-// purpose returns what the lease is kept for at present.
+// purpose returns why, and until when, the lease is being kept.
 func (m *Manager) purpose() leasePurpose {
 	n := leasePurpose{state: m.state, policy: m.policy}
 	if m.hold != nil {

@@ -10,18 +10,19 @@ import (
 	"github.com/distmutex/distmutex/mutex/internal/fail"
 )
 
-// Policy.MinHold keeps a key locked after its hold has ended. If the term is too short for that, the
-// manager parks the lease for the rest of MinHold, so that the process may end. Usually it then forgets
-// the lease; afterRenewal has the exceptions.
+// Policy.MinHold keeps a key locked after its hold has ended. If the term is too short for that,
+// the manager parks the lease for the rest of MinHold, so that the process may end. Usually it then
+// forgets the lease; afterRenewal has the exceptions.
 
-// maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its term.
+// maxTopUps limits the renewals of topUp. If renewals are slow, none of them leaves enough of its
+// term.
 const maxTopUps = 3
 
 // minHoldDoubtHeadline is the headline of the reports that MinHold is not certain.
 const minHoldDoubtHeadline = "distmutex: a job's lock may end early"
 
-// topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so the errors
-// are those of an Acquire.
+// topUp renews a new grant until its term covers MinHold. No caller knows of the grant yet, so
+// topUp returns the errors that an Acquire would return.
 func (m *Manager) topUp(ctx context.Context) error {
 	for range maxTopUps {
 		if m.state != stateIdle || m.policy.CoversMinHold(m.term, m.now()) {
@@ -40,8 +41,8 @@ func (m *Manager) topUp(ctx context.Context) error {
 	return nil
 }
 
-// beginMinHold keeps the key locked after an Unlock, by secureMinHold. It returns only a loss, since the timer goes on trying after
-// any other failure.
+// beginMinHold keeps the key locked after an Unlock, by secureMinHold. It returns only a loss,
+// since the timer goes on trying after any other failure.
 func (m *Manager) beginMinHold(ctx, bound context.Context) error {
 	err := m.secureMinHold(ctx, bound)
 	if errors.Is(err, backend.ErrLost) {
@@ -90,8 +91,8 @@ func (m *Manager) renewMinHold(now clock.Moment) {
 	}
 }
 
-// endMinHold releases the lease in the background if MinHold has passed. Otherwise the server may have freed the key early, and
-// endMinHold reports that.
+// endMinHold releases the lease in the background if MinHold has passed. Otherwise the server may
+// have freed the key early, and endMinHold reports that.
 func (m *Manager) endMinHold(now clock.Moment) {
 	if now.At >= m.hold.minHoldEnd {
 		m.discard(m.hold.backgroundContext())
@@ -101,8 +102,8 @@ func (m *Manager) endMinHold(now clock.Moment) {
 	m.reportMinHold(m.pool.cfg.Errors.Lost(m.key, reasonExpired, m.renewErr))
 }
 
-// reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt, when it
-// is safe again, and when it has ended early.
+// reportMinHold takes the outcome of an attempt. It tells Config.Report when MinHold is in doubt,
+// when it is safe again, and when it has ended early.
 func (m *Manager) reportMinHold(err error) {
 	if errors.Is(err, backend.ErrLost) {
 		err = fmt.Errorf("MinHold has ended early, so the job may run again: %w", err)
@@ -119,8 +120,8 @@ func (m *Manager) reportMinHold(err error) {
 	}
 }
 
-// warnIfUnparked tells Config.Report, once for the pool, if the successful attempt r shows that MinHold
-// lasts only while the process renews it.
+// warnIfUnparked tells Config.Report if the successful attempt r could not park, so that MinHold
+// lasts only while the process renews the lease. It does so once for the whole pool.
 func (m *Manager) warnIfUnparked(r renewal) {
 	maxTTL := m.pool.cfg.MaxTTL
 	if m.state != stateMinHolding || r.parked || r.park <= maxTTL {

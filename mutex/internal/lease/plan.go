@@ -13,7 +13,8 @@ import (
 
 // This file decides when a lease is renewed. It reads no clock, locks nothing and sends nothing.
 
-// renewalState is what a manager knows of its lease on the server, and its plan for the next renewal.
+// renewalState is what a manager knows of its lease on the server, and its plan for the next
+// renewal.
 type renewalState struct {
 	term    Term         // the confirmed term that ends last
 	parkEnd clock.Moment // the end of the last confirmed park; zero if there was none
@@ -24,22 +25,22 @@ type renewalState struct {
 
 	renewAt      time.Duration // zero if no renewal is planned, or the planned one has started
 	failures     int           // renewals that failed in a row
-	renewErr     error         // the failure that explains them: see recordFailure
+	renewErr     error         // the error that best explains those failures: see recordFailure
 	renewErrTook time.Duration // the duration of the attempt that failed with renewErr
-	jitterDraws  int           // random times drawn so far
+	jitterDraws  int           // the number of calls of jitter so far
 }
 
-// leasePurpose says what a lease is kept for.
+// leasePurpose says why, and until when, a lease is being kept.
 type leasePurpose struct {
-	state                  state // idle, held or stateMinHolding
+	state                  state // stateIdle, stateHeld or stateMinHolding
 	policy                 *Policy
-	minHoldEnd, maxHoldEnd time.Duration // of the hold; zero while the lease is idle
+	minHoldEnd, maxHoldEnd time.Duration // the hold's limits; zero while the lease is idle
 }
 
 // renewal is one attempt to keep the key locked, by a Park or a Renew or both, and its outcome.
 type renewal struct {
-	term Term          // for Renew; a park counts from its Start too
-	park time.Duration // for Park; zero in an ordinary renewal
+	term Term          // the term that Renew asks for; a park counts from its Start too
+	park time.Duration // the time that Park asks for; zero in an ordinary renewal
 
 	unplanned bool // the holder has asked for it, by Renew or Export
 
@@ -48,7 +49,8 @@ type renewal struct {
 	renewed bool          // Renew has succeeded; err is still set if a Park failed before it
 	longest time.Duration // the longest term or park among the requests that may have arrived
 
-	// The backend can ask for more care of a park (see backend.RepeatPark).
+	// The backend can ask the manager to repeat a park, or to release it on time (see
+	// backend.RepeatPark).
 	repeatAfter   time.Duration // zero if the park need not be repeated
 	releaseOnTime bool          // the park may end late
 }
@@ -106,7 +108,7 @@ func afterRenewal(s renewalState, n leasePurpose, r renewal, now clock.Moment) (
 	return s, setTimer
 }
 
-// record counts a failure, and takes over what the server has confirmed.
+// record counts a failure, and stores the term or the park that the server has confirmed.
 func (s *renewalState) record(r renewal, now clock.Moment) {
 	if r.err != nil {
 		s.recordFailure(r.err, now.At-r.term.Start.At)
@@ -137,8 +139,8 @@ func (s *renewalState) recordFailure(err error, took time.Duration) {
 
 // recordSent notes how long the requests of r may keep the key locked, whatever their outcome was.
 func (s *renewalState) recordSent(r renewal, now time.Duration) {
-	// Assume that the request has arrived as late as now, since the server counts from the arrival. A delay within
-	// the drift of the server's clock makes no difference.
+	// Assume that the request has arrived as late as now, since the server counts from the arrival.
+	// A delay within the drift of the server's clock makes no difference.
 	ifPrompt := r.term.Start.At + r.longest
 	ifLate := now + validityOf(r.longest)
 	s.lastEnd = max(s.lastEnd, ifPrompt, ifLate)
@@ -157,8 +159,9 @@ func (s *renewalState) planRenewal(n leasePurpose, now clock.Moment) {
 		every = validity / 3
 	}
 
-	// Renew up to a tenth early, so that processes that began together do not stay together. Also put the time
-	// on a grid that the leases of a pool share, so that a backend can send several renewals as one.
+	// Renew up to a tenth early, so that processes that began together do not stay together. Also
+	// put the time on a grid that the leases of a pool share, so that a backend can send several
+	// renewals as one.
 	grid := every / 128
 	early := s.jitter(every/10 - grid)
 	at := (s.term.Start.At + every - early).Truncate(grid)
@@ -199,13 +202,15 @@ func (s *renewalState) wasParked() bool { return s.parkEnd.At != 0 }
 // parkedUntil returns parkEnd, less the time for which the machine was suspended since the park.
 func (s *renewalState) parkedUntil(now clock.Moment) time.Duration { return s.parkEnd.After(0, now) }
 
-// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A park
-// never shortens a term or an earlier park, since a late copy of the park could cut a live term short.
+// outlastsMinHold reports whether the key may stay locked after MinHold unless it is released. A
+// park never shortens a term or an earlier park, since a late copy of the park could cut a live
+// term short.
 func (s *renewalState) outlastsMinHold(n leasePurpose) bool {
 	return s.lastEnd > n.minHoldEnd+backend.Drift(n.policy.TTL)
 }
 
-// jitter returns the next random time below most. The owner is random, so its first bytes are seed enough.
+// jitter returns the next random duration below most. The owner is random, so its first bytes
+// suffice as the seed.
 func (s *renewalState) jitter(most time.Duration) time.Duration {
 	s.jitterDraws++
 	return jitter.Of(s.term.Lease.Owner[:8], s.jitterDraws, most)

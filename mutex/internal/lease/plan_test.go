@@ -8,7 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// In each row a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is known at 4 s.
+// In each row a lease was granted at 0 s for 10 s. A renewal began at 3 s, and its outcome is known
+// at 4 s.
 func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 	const s = time.Second
 	termAt := func(start, ttl time.Duration) Term {
@@ -22,17 +23,17 @@ func TestAfterRenewalPlansTheNextStep(t *testing.T) {
 		starting = leasePurpose{state: stateIdle, policy: policy}
 	)
 	const (
-		rest       = 57 * s // of MinHold
+		rest       = 57 * s // the rest of MinHold
 		firstRetry = 4*s + validity/64
 	)
 	for name, c := range map[string]struct {
 		need            leasePurpose
 		renewal         renewal
-		slept           time.Duration // since the renewal began
+		slept           time.Duration // how long the machine was suspended since the renewal began
 		lastEnd         time.Duration
 		want            renewalVerdict
 		wantLockedUntil time.Duration // the key is certain to be locked until then
-		from, to        time.Duration // the next renewal lies in between; zero if there is none
+		from, to        time.Duration // the range for the next renewal's time; zero if there is none
 		failures        int
 	}{
 		"renewed": {need: holding, renewal: renewal{renewed: true},

@@ -10,7 +10,8 @@ import (
 // Unbounded is the largest MaxHold and MinHold. It leaves room to add times to it.
 const Unbounded time.Duration = math.MaxInt64 / 2
 
-// Policy says how a hold uses its lease. It has been checked, has its defaults, and never changes.
+// Policy says how a hold uses its lease. It has been validated, its defaults are filled in, and it
+// never changes.
 type Policy struct {
 	TTL        time.Duration // the term that is asked for
 	RenewEvery time.Duration // zero means a third of the validity, and negative means never
@@ -36,16 +37,16 @@ func (p *Policy) minValidity(t Term) time.Duration {
 	return validityOf(t.Lease.TTL) / 4
 }
 
-// CoversMinHold reports whether enough of t is left to keep MinHold even if the process crashes: all of
-// MinHold, or else most of a new term.
+// CoversMinHold reports whether enough of t is left to keep MinHold even if the process crashes:
+// all of MinHold, or else most of a new term.
 func (p *Policy) CoversMinHold(t Term, now clock.Moment) bool {
 	left := t.endsAt(now) - now.At
 	return left >= min(p.MinHold, p.TTL/8*7)
 }
 
-// CanFollow reports whether a hold with this policy may take over a lease from a hold with the previous
-// policy. A renewal for a shorter term would cut the lease short, MinHold needs a lease of its own, and a
-// reader under a writer's lease would keep other readers out.
+// CanFollow reports whether a hold with this policy may take over a lease from a hold with the
+// previous policy. A renewal for a shorter term would cut the lease short, MinHold needs a lease of
+// its own, and a reader under a writer's lease would keep other readers out.
 func (p *Policy) CanFollow(previous *Policy) bool {
 	return p.TTL == previous.TTL && p.MinHold == 0 && !p.Reader
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// ReaderGroup is the readers that share one lease. To the manager they are a single hold without a MaxHold:
-// sharedLease. Each reader has a Hold and a MaxHold of its own, and ends with sharedLease at the latest.
-// The last reader to unlock unlocks sharedLease.
+// ReaderGroup is the readers that share one lease. To the manager they are a single hold without a
+// MaxHold: sharedLease. Each reader has a Hold and a MaxHold of its own, and ends with sharedLease
+// at the latest. The last reader to unlock unlocks sharedLease.
 //
 // Like a Hold, a ReaderGroup is allocated by its user, and Begin starts it.
 type ReaderGroup struct {
@@ -20,8 +20,8 @@ type ReaderGroup struct {
 	sharedLease *Hold
 	callbacks   ReaderCallbacks
 
-	// The rest is guarded by manager.mu.
-	readers map[*Hold]*time.Timer // those that have not unlocked, each with the timer of its MaxHold
+	// The fields below are guarded by manager.mu.
+	readers map[*Hold]*time.Timer // the readers that have not unlocked, each with its MaxHold timer
 	live    int                   // the number of those readers that have not ended
 	last    *Hold                 // the reader that unlocked last; nil until all have
 	pinned  bool                  // the lease stays even without readers
@@ -38,17 +38,20 @@ type ReaderCallbacks interface {
 	// AdmitWaiters calls add for each reader that waits for the local lock and may join now.
 	AdmitWaiters(add func(Reader))
 
-	// Overdue says that a reader has ended without an Unlock, and Returned that it has unlocked at last.
+	// Overdue says that a reader has ended without an Unlock, and Returned that it has unlocked at
+	// last.
 	Overdue(reader *Hold)
 	Returned(reader *Hold)
 
-	// Emptied says that all readers have unlocked. Gone follows when the last one has tried the release.
+	// Emptied says that all readers have unlocked. Gone follows when the last one has tried the
+	// release.
 	Emptied()
 	Gone()
 }
 
-// Begin starts the group on sharedLease, a provisional hold, with the first reader and those that wait for the
-// local lock. If the lease is lost already, so is the first reader. ctx is as for Hold.Announce.
+// Begin starts the group on sharedLease, a provisional hold. It adds the first reader, and the
+// readers that wait for the local lock. If the lease is lost already, so is the first reader. ctx
+// is used as in Hold.Announce.
 func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks ReaderCallbacks, first Reader) {
 	m := sharedLease.manager
 	m.mu.Lock()
@@ -58,7 +61,8 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	sharedLease.muted = true        // each reader reports for itself
 	sharedLease.provisional = false // so its Unlock returns the result of the release
 	if m.pool.cfg.Observe != nil {
-		// The observer sees the shared lease's renewals and its release, but the ends of the readers only.
+		// The observer sees the renewals and the release of the shared lease, but not its end. It
+		// sees the end of each reader instead.
 		sharedLease.link = newLink(ctx)
 		sharedLease.endObserved = true
 	}
@@ -72,8 +76,8 @@ func (g *ReaderGroup) Begin(ctx context.Context, sharedLease *Hold, callbacks Re
 	callbacks.AdmitWaiters(g.add)
 }
 
-// Admit adds r and the readers that wait for the local lock. It reports false, and adds nobody, if the lease is
-// not good enough for new readers.
+// Admit adds r and the readers that wait for the local lock. It reports false, and adds nobody, if
+// the lease is not good enough for new readers.
 func (g *ReaderGroup) Admit(r Reader) bool {
 	m := g.manager
 	m.mu.Lock()
@@ -90,8 +94,9 @@ func (g *ReaderGroup) Admit(r Reader) bool {
 	return true
 }
 
-// Pin keeps the lease for a caller that has to ask the backend before Admit, even if all readers unlock
-// meanwhile. It reports false if the lease has ended. Otherwise Unpin has to follow, before the next Pin.
+// Pin keeps the lease for a caller that has to ask the backend before Admit, even if all readers
+// unlock meanwhile. It reports false if the lease has ended. Otherwise Unpin has to follow, before
+// the next Pin.
 func (g *ReaderGroup) Pin() bool {
 	m := g.manager
 	m.mu.Lock()
@@ -100,7 +105,8 @@ func (g *ReaderGroup) Pin() bool {
 	return g.pinned
 }
 
-// Unpin releases the lease if it has no readers. When ctx ends, the release goes on in the background.
+// Unpin releases the lease if it has no readers. When ctx ends, the release goes on in the
+// background.
 func (g *ReaderGroup) Unpin(ctx context.Context) {
 	m := g.manager
 	m.mu.Lock()
@@ -128,8 +134,8 @@ func (g *ReaderGroup) HasReaderSince(t time.Duration) bool {
 	return false
 }
 
-// Nest adds r alone to the group of the reader h, within whose hold it runs. It reports false if h has
-// ended.
+// Nest adds r, which runs within the hold of the reader h, to the group of h. It admits no waiters.
+// It reports false if h has ended.
 func (h *Hold) Nest(r Reader) bool {
 	m := h.manager
 	m.mu.Lock()
@@ -150,8 +156,8 @@ func (g *ReaderGroup) add(r Reader) {
 	h.setLimits(now, now, r.Policy)
 	m.pool.leaps.holdBegins()
 
-	// Give the reader its own timer for MaxHold, since the manager's timer knows only the shared lease. Status ends
-	// a hold whose time is over.
+	// Give the reader its own timer for MaxHold, since the manager's timer knows only the shared
+	// lease. Status ends a hold whose time is over.
 	g.readers[h] = time.AfterFunc(r.Policy.MaxHold-LossMargin, func() { h.Status() })
 	g.live++
 }
@@ -167,7 +173,7 @@ func (g *ReaderGroup) unlock(ctx context.Context, h *Hold, begun time.Time) erro
 	}
 
 	if firstUnlock {
-		defer g.callbacks.Gone() // also if the backend panics
+		defer g.callbacks.Gone() // runs even if the backend panics
 	}
 	var err error
 	g.manager.withoutLock(func() { err = g.sharedLease.Unlock(ctx, begun) })
@@ -206,15 +212,16 @@ func (g *ReaderGroup) endIfDue(h *Hold, now clock.Moment) {
 	g.stopIfAllOverdue(now)
 }
 
-// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. The lease is not
-// released before those readers unlock, since they may still be at work.
+// stopIfAllOverdue lets the lease run out if only readers past their MaxHold are left. The lease is
+// not released before those readers unlock, since they may still be at work.
 func (g *ReaderGroup) stopIfAllOverdue(now clock.Moment) {
 	if g.live == 0 && len(g.readers) > 0 && g.sharedLease.lasts(now) {
 		g.manager.lose(now.At, reasonMaxHold, nil)
 	}
 }
 
-// loseAll ends the readers when the shared lease has ended. If any readers are left then, the lease was lost.
+// loseAll ends the readers when the shared lease has ended. If any readers are left then, the lease
+// was lost.
 func (g *ReaderGroup) loseAll() {
 	for h := range g.readers {
 		if !h.over {

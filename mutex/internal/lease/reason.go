@@ -1,10 +1,11 @@
 package lease
 
-// Reason says why a hold was lost. Programs see it as a mutex.Reason, so each one needs a constant with
-// the same text there.
+// Reason says why a hold was lost. Programs see it as a mutex.Reason, so each one needs a constant
+// with the same text there.
 //
-// This package finds the reasons below, and acts on them by Manager.lose, by ReaderGroup.lose for one reader, or
-// by Hold.noteLoss during Unlock. Its user can end a hold for any other reason by Hold.Lose.
+// This package finds the reasons below, and acts on them by Manager.lose, by ReaderGroup.lose for
+// one reader, or by Hold.noteLoss during Unlock. Its user can end a hold for any other reason by
+// Hold.Lose.
 type Reason string
 
 const (

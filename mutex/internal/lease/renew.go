@@ -55,13 +55,14 @@ type renewalDemand struct {
 	done chan struct{} // closed when err is set
 	err  error
 
-	budget *spanbudget.Budget // of the first caller; may be nil
+	budget *spanbudget.Budget // the first caller's span budget; may be nil
 }
 
-// Renew waits for a renewal that begins after the call. After an error that is no loss, the hold goes on.
+// Renew waits for a renewal that begins after the call. After an error that is no loss, the hold
+// goes on.
 //
-// The manager renews in the background, once for all callers. If their deadlines could end the renewal, a series of
-// impatient calls would leave no room for a renewal that succeeds.
+// The manager renews in the background, once for all callers. If their deadlines could end the
+// renewal, a series of impatient calls would leave no room for a renewal that succeeds.
 func (h *Hold) Renew(ctx context.Context) error {
 	m := h.manager
 	m.mu.Lock()
@@ -75,7 +76,8 @@ func (h *Hold) Renew(ctx context.Context) error {
 	return cmp.Or(h.checkLasts("renew"), err)
 }
 
-// awaitRenewal waits for a renewal on demand. It shares one that has not begun yet, or else asks for a new one.
+// awaitRenewal waits for a renewal on demand. It joins a requested renewal that has not begun yet,
+// or else requests a new renewal.
 func (m *Manager) awaitRenewal(ctx context.Context) (err error) {
 	if err := ctx.Err(); err != nil {
 		return fail.WithKey("renew", m.key, err)
@@ -110,7 +112,7 @@ func (m *Manager) renewOnDemand() (confirmed bool) {
 	}
 	r := m.newRenewal(noPark)
 	r.unplanned = true
-	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown) // if the backend does not return
+	d.err = fail.WithKey("renew", m.key, fail.ErrUnknown) // the result if the backend does not return
 	_, d.err = m.extend(context.Background(), spanbudget.With(h.backgroundContext(), d.budget), r)
 	return d.err == nil
 }
@@ -124,12 +126,12 @@ func (h *Hold) checkLasts(verb string) error {
 	return cmp.Or(h.lossError(), fail.WithKey(verb, m.key, m.pool.cfg.Errors.NotLocked))
 }
 
-// extend makes one attempt to keep the key locked, and plans the next one. It is the only way to renew or
-// park a lease, and no call may be in progress.
+// extend makes one attempt to keep the key locked, and plans the next attempt. It is the only way
+// to renew or park a lease, and no call may be in progress.
 //
-// Without r.park it renews the lease for the policy's TTL. Otherwise it parks the lease for that long, or
-// renews it for as much of that time as the backend allows. After a success, the key is certain to stay
-// locked before until.
+// Without r.park it renews the lease for the policy's TTL. Otherwise it parks the lease for that
+// long, or renews it for as much of that time as the backend allows. After a success, the result
+// until is the time up to which the key is certain to stay locked.
 func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time, err error) {
 	before := m.purpose()
 	start := r.term.Start
@@ -137,8 +139,9 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	send := func(ctx context.Context) error { return m.pool.sendRenew(ctx, &r) }
 	if r.park > 0 {
 		by := m.description()
-		// If the park fails, renew for an ordinary term, which bridges the time to the next try. MinHold needs no
-		// park while the process lives. A renewal for all of MinHold would make a Revoke wait for as long.
+		// If the park fails, renew for an ordinary term, which bridges the time to the next try.
+		// MinHold needs no park while the process lives. A renewal for all of MinHold would make a
+		// Revoke wait for as long.
 		termWouldHelp := m.lockedUntil(start) < min(before.minHoldEnd, start.At+m.policy.TTL)
 		bridge := m.state == stateMinHolding && termWouldHelp
 		send = func(ctx context.Context) error { return m.pool.sendPark(ctx, &r, by, bridge) }
@@ -150,12 +153,12 @@ func (m *Manager) extend(ctx, bound context.Context, r renewal) (until time.Time
 	defer cancel()
 	m.cancelRenewal = cancel
 
-	defer func() { // also if the backend panics
+	defer func() { // runs even if the backend panics
 		m.cancelRenewal = nil
 		m.recordSent(r, m.elapsed())
-		// Drop the outcome, even ErrLost, if the state has changed meanwhile, as by Unlock. Nobody relies on
-		// this renewal any more. A release or a park that follows gets its own answer. If the
-		// term covers MinHold, no park follows, and such a loss goes unreported.
+		// Drop the outcome, even ErrLost, if the state has changed meanwhile, as by Unlock. Nobody
+		// relies on this renewal any more. A release or a park that follows gets its own answer. If
+		// the term covers MinHold, no park follows, and such a loss goes unreported.
 		if m.state == before.state {
 			m.applyRenewal(r)
 		}
@@ -210,8 +213,8 @@ func (p *Pool) sendRenew(ctx context.Context, r *renewal) error {
 	return err
 }
 
-// sendPark calls Park, and notes the outcome in r. It falls back on Renew if the backend can't park, or if the park fails
-// and bridge is set.
+// sendPark calls Park, and notes the outcome in r. It falls back on Renew if the backend can't
+// park, or if the park fails and bridge is set.
 func (p *Pool) sendPark(ctx context.Context, r *renewal, by backend.Holder, bridge bool) error {
 	var asked repair.Request
 	parkCtx := asked.Context(bypass.WithReport(ctx, p.cfg.Report))

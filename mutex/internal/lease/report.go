@@ -6,8 +6,8 @@ import (
 	"github.com/distmutex/distmutex/internal/spanbudget"
 )
 
-// Announce tells the observer, if there is one, that the hold has begun. The observer sees the calls and
-// the end only of a hold that was announced.
+// Announce tells the observer, if there is one, that the hold has begun. The observer sees a hold's
+// calls and its end only if the hold was announced.
 func (h *Hold) Announce(ctx context.Context) {
 	m := h.manager
 	if m.pool.cfg.Observe == nil {
@@ -24,8 +24,8 @@ func (h *Hold) Announce(ctx context.Context) {
 	m.withoutLock(func() { m.pool.observeMoment(ctx, e, nil) })
 }
 
-// newLink returns the context that a hold keeps of its Lock. Later work is no part of that Lock, so the
-// context lacks the Lock's budget of spans.
+// newLink derives the context that a hold keeps from the context of its Lock. Later work is not
+// part of that Lock, so the result has no span budget.
 func newLink(ctx context.Context) context.Context {
 	return spanbudget.With(context.WithoutCancel(ctx), nil)
 }
@@ -58,11 +58,12 @@ func (p *Pool) observeMoment(ctx context.Context, e Event, err error) {
 	end(err)
 }
 
-// report leaves an error for unlockAndReport.
+// report queues an error, which unlockAndReport passes to Config.Report.
 func (m *Manager) report(err error) { m.reports = append(m.reports, err) }
 
-// unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if h, which may be nil,
-// or any readers have ended. Report and the observer may take their time, and may call back.
+// unlockAndReport unlocks mu. Then it calls Config.Report, and tells the observer if h, which may
+// be nil, or any readers have ended. Report and the observer may take their time, and may call
+// back.
 func (m *Manager) unlockAndReport(h *Hold) {
 	reports := m.reports
 	m.reports = nil

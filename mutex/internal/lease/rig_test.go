@@ -31,14 +31,14 @@ type lostError struct{ why Reason }
 func (e lostError) Error() string { return "lost: " + string(e.why) }
 func (e lostError) Unwrap() error { return backend.ErrLost }
 
-// rig is a pool with one granted lease, of the key "m". It has to be made in a bubble.
+// rig is a pool with one granted lease, for the key "k". It has to be made in a bubble.
 type rig struct {
 	*testing.T
 	server    *backendtest.Double
 	pool      *Pool
 	policy    *Policy
 	manager   *Manager
-	hold      *Hold // the latest
+	hold      *Hold // the latest hold
 	callbacks callbackRecorder
 }
 
@@ -71,7 +71,8 @@ func newRig(t *testing.T, policy Policy) *rig {
 	return r
 }
 
-// mustGrant acquires a key behind the back of the double, and gives the lease to the pool.
+// mustGrant acquires a key directly from the store, unseen by the double, and gives the lease to
+// the pool.
 func (r *rig) mustGrant(key string) *Manager {
 	r.Helper()
 	got, err := r.server.Inner.Acquire(r.Context(), backend.Lease{Key: key, Owner: "owner of " + key, TTL: ttl, Start: time.Now()})
@@ -101,7 +102,7 @@ func (r *rig) failAllCalls(err error) {
 	r.server.OnRequest(func(context.Context, backendtest.Call) error { return err })
 }
 
-// state returns the manager's state when the background has come to rest.
+// state waits until all background work is blocked, and returns the manager's state.
 func (r *rig) state() state {
 	synctest.Wait()
 	r.manager.mu.Lock()

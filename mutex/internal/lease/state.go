@@ -4,16 +4,17 @@ package lease
 type state uint8
 
 const (
-	stateIdle           state = iota // no hold has it: one is about to begin, or it waits for the next caller
-	stateHeld                        // a hold has it, and it is renewed
-	stateReleasePending              // its hold has ended, and Unlock or Close has to release it
+	stateIdle           state = iota // a hold is about to begin, or the lease waits for the next caller
+	stateHeld                        // a hold has the lease, which is being renewed
+	stateReleasePending              // the hold has ended, and Unlock or Close has to release the lease
 	stateUnconfirmed                 // the release of an Unlock got no answer; Unlock or Close may repeat it
-	stateMinHolding                  // its hold has ended, and MinHold keeps the key locked
-	stateDiscarded                   // the pool releases it in the background
-	stateDone                        // it is released, taken or exported, or left to end on the server
+	stateMinHolding                  // the hold has ended, and MinHold keeps the key locked
+	stateDiscarded                   // the pool releases the lease in the background
+	stateDone                        // the lease is released, taken or exported, or left to expire
 )
 
-// stateTransitions is the whole state machine: the states that may follow each state, and their causes.
+// stateTransitions is the whole state machine: the states that may follow each state, and their
+// causes.
 var stateTransitions = [...][]state{
 	stateIdle: {
 		stateHeld,           // Begin
@@ -29,7 +30,7 @@ var stateTransitions = [...][]state{
 	},
 	stateReleasePending: {
 		stateDone,        // the release was answered
-		stateUnconfirmed, // it was not
+		stateUnconfirmed, // the release got no answer
 		stateDiscarded,   // Unlock does not wait: the hold was lost or provisional, or AsyncUnlock applies
 		stateMinHolding,  // Close comes before the end of MinHold
 	},
@@ -40,7 +41,7 @@ var stateTransitions = [...][]state{
 	},
 	stateMinHolding: {
 		stateDiscarded,      // MinHold has passed
-		stateReleasePending, // the same, but Close has noticed it first
+		stateReleasePending, // MinHold has passed, and Close has noticed that first
 		stateDone,           // a park will end by itself, the key was lost, or Close leaves it locked
 	},
 	stateDiscarded: {

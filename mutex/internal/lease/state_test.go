@@ -18,7 +18,8 @@ func (r *rig) retryRelease()        { r.hold.RetryRelease(r.Context()) }
 
 func sleepEvent(d time.Duration) func(*rig) { return func(*rig) { time.Sleep(d) } }
 
-// Each row is a life of a lease: events, the state after each, and the verbs that reach the backend.
+// Each row is a life of a lease: events, the state after each, and the verbs that reach the
+// backend.
 func TestManagerFollowsItsStateMachine(t *testing.T) {
 	type step struct {
 		event func(*rig)
@@ -34,7 +35,7 @@ func TestManagerFollowsItsStateMachine(t *testing.T) {
 	for name, c := range map[string]struct {
 		policy Policy
 		steps  []step
-		verbs  []string // each once, in the order of their first calls
+		verbs  []string // without duplicates, in the order of their first calls
 	}{
 		"unlocked":           {Policy{}, []step{{begin, stateHeld}, {sleepEvent(time.Minute), stateHeld}, {unlock, stateDone}}, []string{"renew", "release"}},
 		"never held":         {Policy{}, []step{{cutOff, stateIdle}, {giveUp, stateDiscarded}, {restore, stateDiscarded}, {sleepEvent(second), stateDone}}, []string{"release"}},

@@ -7,7 +7,8 @@ import (
 	"github.com/distmutex/distmutex/internal/clock"
 )
 
-// LossMargin ends a hold shortly before its validity, so that its listeners learn of the loss in time.
+// LossMargin is how long before the end of its validity a hold ends, so that its listeners learn of
+// the loss in time.
 const LossMargin = time.Millisecond
 
 // Term is a lease that was granted or renewed, and the moment from which it counts.
@@ -27,7 +28,8 @@ func (t *Term) validUntil(now clock.Moment) time.Duration {
 // validFor returns the validity that is left. It is negative after the end.
 func (t *Term) validFor(now clock.Moment) time.Duration { return t.validUntil(now) - now.At }
 
-// endsAt returns the end of the term itself, which a suspension brings forward too.
+// endsAt returns the end of the term, without the margin for drift. It is earlier if the machine
+// was suspended.
 func (t *Term) endsAt(now clock.Moment) time.Duration { return t.Start.After(t.Lease.TTL, now) }
 
 // validityOf returns the part of a term that is safe even if the server's clock runs fast.

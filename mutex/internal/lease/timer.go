@@ -33,7 +33,8 @@ func (m *Manager) schedule(now clock.Moment) {
 	}
 }
 
-// stateEnd returns the time at which the present state runs out. ok is false if the state has no end.
+// stateEnd returns the time at which the present state runs out. ok is false if the state has no
+// end.
 func (m *Manager) stateEnd(now clock.Moment) (at time.Duration, ok bool) {
 	switch m.state {
 	case stateIdle:

@@ -15,12 +15,13 @@ import (
 // UnlockTimeout is the time that a release may take although the caller's context has ended.
 const UnlockTimeout = time.Second
 
-// Unlock ends the hold, and then hands the lease over, keeps it for MinHold or releases it. It waits
-// for the backend until ctx has ended and UnlockTimeout has passed since begun, but not past validity.
+// Unlock ends the hold, and then hands the lease over, keeps it for MinHold or releases it. It
+// waits for the backend until ctx has ended and UnlockTimeout has passed since begun, but not past
+// validity.
 //
 // It returns the error of the loss if the hold was lost. After any other error the release is not
-// confirmed, and Unlock or RetryRelease can repeat it. Once the release goes on in the background, a
-// further Unlock returns nil without waiting for it.
+// confirmed, and Unlock or RetryRelease can repeat it. Once the release goes on in the background,
+// a further Unlock returns nil without waiting for it.
 func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	m := h.manager
 	m.mu.Lock()
@@ -36,7 +37,7 @@ func (h *Hold) Unlock(ctx context.Context, begun time.Time) error {
 	return m.unlock(ctx, h, begun)
 }
 
-// unlock is Unlock of a hold that has, or had, the lease to itself.
+// unlock implements Unlock for a hold that is not a member of a reader group.
 func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err error) {
 	if m.hold == h {
 		m.unlockBudget = spanbudget.From(ctx)
@@ -51,7 +52,7 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 		return nil // the lease was handed over
 	}
 
-	defer func() { // also if the backend panics
+	defer func() { // runs even if the backend panics
 		repeatable := err != nil && m.state == stateUnconfirmed
 		h.callbacks.Unlock(repeatable)
 	}()
@@ -72,7 +73,7 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 
 	left := m.term.validFor(now)
 	if left <= 0 {
-		left = UnlockTimeout // a repeated Unlock
+		left = UnlockTimeout // only a repeated Unlock comes this late
 	}
 	bound, stop := withUnlockTimeout(ctx, begun, m.pool.cfg.Clock.Time(now.At+left))
 	defer bound.Cancel(nil)
@@ -92,8 +93,8 @@ func (m *Manager) unlock(ctx context.Context, h *Hold, begun time.Time) (err err
 	return cmp.Or(h.lossError(), err)
 }
 
-// afterHold decides what becomes of the lease when its holder has unlocked it in time. The lease leaves
-// the state held in each case, which cancels a renewal in progress.
+// afterHold decides what becomes of the lease when its holder has unlocked it in time. The lease
+// always leaves stateHeld, which cancels a renewal in progress.
 func (m *Manager) afterHold(h *Hold, now clock.Moment) {
 	if now.At < h.minHoldEnd {
 		m.enter(stateMinHolding)
@@ -104,13 +105,14 @@ func (m *Manager) afterHold(h *Hold, now clock.Moment) {
 	}
 }
 
-// withUnlockTimeout returns a context for work that has to be done even if ctx has ended, as in a process
-// that got SIGTERM. It has the values of ctx. It ends when ctx has ended and UnlockTimeout has passed since
-// begun, or else at the deadline.
+// withUnlockTimeout returns a context for work that has to be done even if ctx has ended, as in a
+// process that got SIGTERM. It has the values of ctx. It ends when ctx has ended and UnlockTimeout
+// has passed since begun, or else at the deadline.
 //
-// The caller must cancel it and call stop. One function for both would cost each Unlock an allocation.
+// The caller must cancel it and call stop. One function for both would cost each Unlock an
+// allocation.
 func withUnlockTimeout(ctx context.Context, begun, deadline time.Time) (_ *lazy.Context, stop func() bool) {
-	if ctx.Done() == nil { // it never ends
+	if ctx.Done() == nil { // ctx never ends
 		return lazy.WithDeadline(ctx, deadline), func() bool { return true }
 	}
 	bound := lazy.WithDeadline(context.WithoutCancel(ctx), deadline)

@@ -15,8 +15,9 @@ var errGoexit = errors.New("runtime.Goexit was called")
 
 // Each calls f for 0 to n-1, at most Limit at a time, and waits for all of them.
 //
-// If a call panics or calls runtime.Goexit, the context of the other calls ends. All calls still run. Then Each
-// repeats the panic or the Goexit on the caller's goroutine, whose deferred calls can clean up.
+// If a call panics or calls runtime.Goexit, the context of the other calls ends. All calls still
+// run. Then Each repeats the panic or the Goexit on the caller's goroutine, whose deferred calls
+// can clean up.
 func Each(ctx context.Context, n int, f func(ctx context.Context, i int)) {
 	if n == 1 {
 		f(ctx, 0)
@@ -65,7 +66,7 @@ func Catch(f func(), ended func(aborted error)) {
 	returned = true
 }
 
-// Raise repeats on the caller's goroutine what Catch has caught.
+// Raise repeats the panic or the Goexit that Catch has caught, on the caller's goroutine.
 func Raise(aborted error) {
 	if aborted == errGoexit {
 		runtime.Goexit()

@@ -11,7 +11,7 @@ const Limit = 256
 
 // Queue runs jobs in order, a bounded number at a time. Jobs that wait have no goroutine.
 type Queue struct {
-	Max int // the bound; zero means Limit
+	Max int // the most jobs at a time; zero means Limit
 
 	mu      sync.Mutex
 	active  int

@@ -27,7 +27,7 @@ import (
 
 // certStorage is where the servers share certificates.
 type certStorage struct {
-	*certmagiclock.Locker // its methods hide those of shared
+	*certmagiclock.Locker // overrides the lock methods of sharedStorage
 	sharedStorage
 }
 
@@ -39,7 +39,7 @@ var (
 	_ certmagic.LockLeaseRenewer = certStorage{}
 )
 
-// fakeIssuer signs whatever it is asked to.
+// fakeIssuer signs every certificate request.
 type fakeIssuer struct{ onIssue func() }
 
 func (i *fakeIssuer) IssuerKey() string { return "test" }
@@ -76,7 +76,7 @@ func manageCert(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) e
 	return withConfig(s, ca, func(c *certmagic.Config) error { return c.ManageSync(ctx, []string{domain}) })
 }
 
-// obtainCert is like manage, but retries as certmagic does in the background.
+// obtainCert is like manageCert, but retries as certmagic does in the background.
 func obtainCert(ctx context.Context, s certmagic.Storage, ca certmagic.Issuer) error {
 	return withConfig(s, ca, func(c *certmagic.Config) error { return c.ObtainCertAsync(ctx, domain) })
 }
@@ -116,7 +116,7 @@ func TestCertmagicRenewFailsButUnlockSucceedsAfterALoss(t *testing.T) {
 	if err := l.RenewLockLease(ctx, "b", time.Minute); !errors.Is(err, mutex.ErrNotLocked) {
 		t.Errorf("RenewLockLease of what is not locked: %v", err)
 	}
-	_ = s.Close(ctx) // which ends all holds
+	_ = s.Close(ctx) // Close ends all holds
 	if err := l.RenewLockLease(ctx, "a", time.Minute); !errors.Is(err, mutex.ErrLost) {
 		t.Errorf("RenewLockLease after a loss: %v", err)
 	}
@@ -150,7 +150,9 @@ func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 				}
 				serve(first, &busyIssuer{fakeIssuer: fakeIssuer{func() { issued.Add(1) }}})
 				time.Sleep(time.Second)
-				if second { // it still has the lock at the first server's next attempt
+				// The second server still holds the lock when the first server makes its next
+				// attempt.
+				if second {
 					serve(other, &fakeIssuer{func() { issued.Add(1); time.Sleep(5 * time.Minute) }})
 				}
 				b.down.Store(true)
@@ -167,8 +169,8 @@ func TestCertmagicGetsItsCertificateAfterALoss(t *testing.T) {
 	}
 }
 
-// Unlock has only a name. If another goroutine could lock it after a failed RenewLockLease, the
-// first one's Unlock would release that lock.
+// Unlock receives only the lock's name. If a second goroutine could lock that name after a failed
+// RenewLockLease, the first goroutine's Unlock would release the second goroutine's lock.
 func TestCertmagicKeepsGoroutinesOutUntilUnlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, b := t.Context(), newFlakyBackend(memory.New(nil))
@@ -203,7 +205,7 @@ func Example_certmagic() {
 		panic(err)
 	}
 	defer locks.Close(ctx)
-	dir, err := os.MkdirTemp("", "certificates") // or what the servers share
+	dir, err := os.MkdirTemp("", "certificates") // or a directory that the servers share
 	if err != nil {
 		panic(err)
 	}

@@ -47,7 +47,7 @@ func TestCronLogsALossAndARunThatWasSkipped(t *testing.T) {
 	s := newSession(t, memory.New(nil), nil)
 	var log reportLog
 	job := cronlock.Wrapper[cron.Job](t.Context(), s.Mutex("report"), &log)(cron.FuncJob(func() {
-		_ = s.Close(t.Context()) // which ends all holds
+		_ = s.Close(t.Context()) // Close ends all holds
 	}))
 	job.Run()
 	job.Run()

@@ -37,7 +37,8 @@ func scheduleEachMinute(t testing.TB, job func(), o gocron.SchedulerOption) gocr
 	return s
 }
 
-// Three hosts have the same job, and clocks that are two seconds apart. Each run is done by one.
+// Three hosts have the same job, and clocks that are two seconds apart. Exactly one host does each
+// run.
 func TestGocronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -68,7 +69,7 @@ func TestGocronRunsAJobOnOneOfThreeHosts(t *testing.T) {
 	})
 }
 
-// The leader runs all jobs. When its host is shut down, another does.
+// The leader runs all jobs. When the leader is shut down, another host takes over.
 func TestGocronRunsJobsOnTheLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := memory.New(nil)
@@ -106,7 +107,8 @@ func TestGocronRunsJobsOnTheLeader(t *testing.T) {
 	})
 }
 
-// A MaxHold that the user has set ends the leader's hold just before a tick, and its lease is still on the server.
+// A MaxHold that the user has set ends the leader's hold just before a tick, and its lease is still
+// on the server.
 func TestGocronLeaderMissesNoTickAfterMaxHold(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := backendtest.New(memory.New(nil))
@@ -149,7 +151,8 @@ func TestGocronRunsADurationJobOnceAnInterval(t *testing.T) {
 	})
 }
 
-// gocron drops the errors, so the adapter reports an outage: once, and once when it is over.
+// gocron drops errors, so the adapter reports an outage itself: once when it begins, and once when
+// it ends.
 func TestGocronReportsAnOutage(t *testing.T) {
 	for name, tc := range map[string]struct {
 		option func(*mutex.Session) gocron.SchedulerOption
@@ -219,7 +222,7 @@ func TestGocronReportsAFailedRelease(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.down.Store(true)
-		_ = lock.Unlock(t.Context()) // as gocron does
+		_ = lock.Unlock(t.Context()) // gocron ignores the error too
 		r.want(t, "after the job", backend.ErrUnavailable)
 	})
 }
@@ -243,7 +246,7 @@ func Example_gocron() {
 			fmt.Println("this host has the job, with a token:", locks.Mutex("nightly").Current().Token() > 0)
 			close(done)
 		}),
-		gocron.WithName("nightly"), // the lock, so the same on each host
+		gocron.WithName("nightly"), // the lock's key: use the same on each host
 	)
 	if err != nil {
 		panic(err)

@@ -32,19 +32,19 @@ var gooseFiles = fstest.MapFS{
 	"2_orders.sql": {Data: []byte("-- +goose Up\nCREATE TABLE orders;")},
 }
 
-// gooseDB is a database without locks, and its table of versions. Migrations at the same time are
-// a race, which the detector finds.
+// gooseDB is a fake database that has a version table but no locks. Concurrent migrations are a
+// data race, which the race detector reports.
 type gooseDB struct {
 	executed        []string
-	duringMigration func() // a migration
+	duringMigration func()
 
-	readVersions  func() []int64 // reads the table of versions
+	readVersions  func() []int64
 	insertVersion func(version int64) error
 }
 
 // newGooseDB keeps the versions in memory.
 func newGooseDB(during func()) *gooseDB {
-	var mu sync.Mutex // goose reads them before it locks
+	var mu sync.Mutex // goose reads the versions before it locks
 	var versions []int64
 	return &gooseDB{
 		duringMigration: during,
@@ -56,7 +56,8 @@ func newGooseDB(during func()) *gooseDB {
 		insertVersion: func(version int64) error {
 			mu.Lock()
 			defer mu.Unlock()
-			// goose creates the table with version 0 before it locks, and relies on the database to refuse a second.
+			// goose creates the table with version 0 before it locks, and relies on the database to
+			// refuse a second creation.
 			if version == 0 && len(versions) > 0 {
 				return errors.New("the table exists")
 			}
@@ -157,7 +158,7 @@ func TestGooseRunsEachMigrationOnce(t *testing.T) {
 func TestGooseReturnsErrLostAfterALoss(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)
-	db := newGooseDB(func() { _ = s.Close(t.Context()) }) // which ends all holds
+	db := newGooseDB(func() { _ = s.Close(t.Context()) }) // Close ends all holds
 	_, err := newGooseProvider(t, db, goose.WithLocker(gooselock.New(s.Mutex("migrations")))).Up(t.Context())
 	if !errors.Is(err, mutex.ErrLost) || len(db.executed) != 2 {
 		t.Errorf("Up with a Locker did %v, and returned %v", db.executed, err)
@@ -184,7 +185,7 @@ func Example_goose() {
 	store := newGooseDB(func() {})
 	db := sql.OpenDB(store)                         // or sql.Open
 	p, err := goose.NewProvider("", db, gooseFiles, // or goose.DialectSQLite3
-		goose.WithStore(store), // not needed for a dialect of goose
+		goose.WithStore(store), // not needed with a built-in dialect
 		goose.WithLocker(gooselock.New(locks.Mutex("migrations"))))
 	if err != nil {
 		panic(err)

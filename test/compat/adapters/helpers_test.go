@@ -59,7 +59,7 @@ func (f *flakyBackend) Release(ctx context.Context, l backend.Lease) error {
 	return f.Backend.Release(ctx, l)
 }
 
-// reportLog collects what mutex.Options.Report or a cron.Logger gets.
+// reportLog collects the errors that are passed to mutex.Options.Report or to a cron.Logger.
 type reportLog struct {
 	mu   sync.Mutex
 	errs []error

@@ -20,7 +20,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// These adapters outlast the default MaxHold, but keep to one that the user has set.
+// These adapters may hold a lock for longer than the default MaxHold, but obey a MaxHold that the
+// user has set.
 func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	const key = "k"
 	named := mutex.LockOptions{Label: "a second With keeps what the first has set"}
@@ -45,7 +46,7 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 	for name, lock := range adapters {
 		for _, tc := range []struct {
 			session, lock time.Duration
-			want          error // of another process after 70 minutes
+			want          error // the result of another process's TryLock after 70 minutes
 		}{{0, 0, mutex.ErrHeld}, {time.Hour, 0, nil}, {0, time.Hour, nil}} {
 			t.Run(fmt.Sprintf("%s/session=%v,lock=%v", name, tc.session, tc.lock), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {

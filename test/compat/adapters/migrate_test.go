@@ -30,13 +30,13 @@ var migrateFiles = fstest.MapFS{
 	"2_orders.up.sql": {Data: []byte("CREATE TABLE orders")},
 }
 
-// migrateDB is a database without locks. Concurrent calls are a data race, which the detector
-// finds.
+// migrateDB is a fake database without locks. Concurrent calls are a data race, which the race
+// detector reports.
 type migrateDB struct {
 	version         int
 	dirty           bool
 	executed        []string
-	duringMigration func() // a migration; may be nil
+	duringMigration func() // may be nil
 }
 
 func (s *migrateDB) Open(string) (database.Driver, error) { return nil, errors.ErrUnsupported }
@@ -126,7 +126,7 @@ func TestNothingIsMigratedAfterALoss(t *testing.T) {
 	if err := errors.Join(d.SetVersion(1, true), d.Run(strings.NewReader("one"))); err != nil {
 		t.Fatal(err)
 	}
-	_ = s.Close(t.Context()) // which ends all holds
+	_ = s.Close(t.Context()) // Close ends all holds
 	for name, err := range map[string]error{"Run": d.Run(strings.NewReader("two")), "Drop": d.Drop(), "SetVersion(dirty)": d.SetVersion(2, true), "SetVersion": d.SetVersion(1, false)} {
 		if !errors.Is(err, mutex.ErrLost) {
 			t.Errorf("%s after a loss: %v", name, err)
@@ -150,8 +150,8 @@ func (f *forgetfulBackend) Renew(ctx context.Context, l backend.Lease) error {
 	return f.Backend.Renew(ctx, l)
 }
 
-// Up returns the loss, whichever migration it strikes, and works when it is called again. This
-// test can't run in a bubble, since Migrate leaks a goroutine after an error.
+// Up returns ErrLost if the lock is lost during any migration, and succeeds when it is called
+// again. This test can't run in a synctest bubble, since Migrate leaks a goroutine after an error.
 func TestMigrateGoesOnAfterALoss(t *testing.T) {
 	t.Parallel()
 	for version := 1; version <= len(migrateFiles); version++ {
@@ -167,7 +167,8 @@ func TestMigrateGoesOnAfterALoss(t *testing.T) {
 		db.duringMigration = func() {
 			if db.version == version {
 				b.forget.Store(true)
-				for d.Drop() == errors.ErrUnsupported { // the store's answer, until the driver knows of the loss
+				// Drop returns the database's ErrUnsupported until the driver notices the loss.
+				for d.Drop() == errors.ErrUnsupported {
 					time.Sleep(time.Millisecond)
 				}
 			}

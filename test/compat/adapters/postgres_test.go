@@ -56,8 +56,9 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 		t.Run(name+" runs each migration once", func(t *testing.T) {
 			reset(t)
 			b := memory.New(nil)
-			// The first deployment also races to create the table of versions. goose retries that a
-			// second later, which keeps the processes apart, so only the second depends on the lock.
+			// In the first deployment, the processes also race to create the version table. goose
+			// retries the creation a second later, which keeps the processes apart. So only the
+			// second deployment depends on the lock.
 			for _, d := range []struct {
 				migrations int
 				want       string

@@ -24,15 +24,15 @@ import (
 	"github.com/distmutex/distmutex/adapters/gooselock"
 )
 
-// work is done under a lock. It takes long enough for the other hosts to begin it too, if the lock
-// does not keep them out.
+// work is the job that a host does under the lock. It takes long enough for the other hosts to
+// begin it too, if the lock does not keep them out.
 func (h host) work() {
 	h.note("runs", h.number)
 	time.Sleep(200 * time.Millisecond)
 }
 
-// wantOneRunPerTick wants one run of the job for each tick. The job lasts until all hosts have tried, so
-// the speed of the machine does not matter.
+// wantOneRunPerTick checks that the job runs once for each tick. The job lasts until all hosts have
+// tried to lock, so the speed of the machine does not matter.
 func (h host) wantOneRunPerTick(tick func(job func())) {
 	for n := 1; n <= 3; n++ {
 		tried := sync.OnceFunc(func() { h.awaitBarrier(fmt.Sprint("tried", n)) })
@@ -94,7 +94,7 @@ func TestCertmagicInThreeProcesses(t *testing.T) {
 	})
 }
 
-// versions are the migrations that the hosts have noted as done.
+// versions returns the migrations that the hosts have recorded as done.
 func (h host) versions() (all []int64) {
 	for _, word := range h.notes("versions") {
 		v, err := strconv.ParseInt(word, 10, 64)
@@ -106,7 +106,8 @@ func (h host) versions() (all []int64) {
 	return all
 }
 
-// sharedMigrateDB is a database of golang-migrate in the folder of the hosts.
+// sharedMigrateDB is a fake database for golang-migrate that keeps its state in the hosts' shared
+// folder.
 type sharedMigrateDB struct {
 	*migrateDB
 	h host

@@ -45,8 +45,8 @@ func startTusd(t *testing.T, dir string, s *mutex.Session, wait time.Duration) (
 	return server.URL
 }
 
-// sendTusRequest makes a request of a tus client, and returns the answer when its body has been read. The
-// body of the request is not sent before the server reads it.
+// sendTusRequest sends a request as a tus client would, and returns the response and its body. The
+// request's body is not sent until the server starts to read it.
 func sendTusRequest(method, url string, body io.Reader, header ...string) (*http.Response, string, error) {
 	r, err := http.NewRequest(method, url, body)
 	if err != nil {
@@ -72,7 +72,8 @@ func sendTusRequest(method, url string, body io.Reader, header ...string) (*http
 
 const uploadContent = "hello, world"
 
-// startStalledUpload begins an upload on a server, of which only the first bytes arrive. Done gets the answer.
+// startStalledUpload begins an upload and sends only its first bytes. The channel done receives the
+// server's response.
 func startStalledUpload(t *testing.T, server string) (id string, done <-chan string) {
 	t.Helper()
 	created, text, err := sendTusRequest(http.MethodPost, server, nil, "Upload-Length", fmt.Sprint(len(uploadContent)))
@@ -87,7 +88,8 @@ func startStalledUpload(t *testing.T, server string) (id string, done <-chan str
 		_, text, err := sendTusRequest(http.MethodPatch, server+"/"+id, body, "Upload-Offset", "0")
 		answers <- fmt.Sprint(text, err)
 	}()
-	if _, err := io.WriteString(client, uploadContent[:5]); err != nil { // the server reads, so it has the lock
+	// Once the server reads the body, it holds the lock.
+	if _, err := io.WriteString(client, uploadContent[:5]); err != nil {
 		t.Fatal(err)
 	}
 	return id, answers
@@ -116,7 +118,8 @@ func TestTusdResumesOnAnotherServer(t *testing.T) {
 	})
 }
 
-// A client resumes its upload on another server, while the first still waits for the rest of it.
+// checkResumeWithBackend checks that a client can resume its upload on another server while the
+// first server still waits for the rest of the data.
 func checkResumeWithBackend(t *testing.T, b backend.Backend) {
 	dir := t.TempDir()
 	var servers [3]string
@@ -154,7 +157,7 @@ func TestTusdStopsAnUploadAfterALoss(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)
 	_, answer := startStalledUpload(t, startTusd(t, t.TempDir(), s, time.Minute))
-	_ = s.Close(t.Context()) // which ends all holds
+	_ = s.Close(t.Context()) // Close ends all holds
 	if got := <-answer; !strings.Contains(got, handler.ErrUploadInterrupted.ErrorCode) {
 		t.Errorf("the server answered %s", got)
 	}
@@ -198,7 +201,7 @@ func TestTusdIDsDoNotCollideWithOtherLocks(t *testing.T) {
 	}
 }
 
-// Released servers lock the bare ID.
+// Servers that run a released version use the ID as the key, without a prefix.
 func TestTusdNewLocksTheIDWithoutAPrefix(t *testing.T) {
 	t.Parallel()
 	s := newSession(t, memory.New(nil), nil)
@@ -253,7 +256,7 @@ func Example_tusd() {
 		panic(err)
 	}
 	defer locks.Close(ctx)
-	dir, err := os.MkdirTemp("", "uploads") // or what the servers share, such as an s3store
+	dir, err := os.MkdirTemp("", "uploads") // or shared storage, such as an s3store
 	if err != nil {
 		panic(err)
 	}

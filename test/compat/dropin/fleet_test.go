@@ -37,7 +37,8 @@ func newRedsync(servers []*redistest.Server) *redsync.Redsync {
 	return redsync.New(pools...)
 }
 
-// lockedRunner calls work under the lock, unless it gives up waiting. It returns the error of the release.
+// lockedRunner calls work under the lock, unless it gives up waiting. It returns the error of the
+// release.
 type lockedRunner func(ctx context.Context, work func()) error
 
 type anyMutex interface {
@@ -100,7 +101,8 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 	}
 }
 
-// takeTurns lets four old and four new processes contend, so that some of each always wait.
+// takeTurns lets four processes with the original library and four with our adapter contend for one
+// lock, so that some of each kind always wait.
 func takeTurns(t *testing.T, pair func() (old, changed lockedRunner)) {
 	const total = 200
 	ctx, stop := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -122,7 +124,8 @@ func takeTurns(t *testing.T, pair func() (old, changed lockedRunner)) {
 			if oldTurns.Load()+newTurns.Load() >= total {
 				stop()
 			}
-			time.Sleep(50 * time.Millisecond) // or it would take the lock again before anybody polls
+			// Without a pause, this process would take the lock again before any other polls.
+			time.Sleep(50 * time.Millisecond)
 		}
 	}
 	var all sync.WaitGroup

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// refusalHook is a hook of go-redis that signals each try which finds the lock held.
+// refusalHook is a go-redis hook that sends a signal whenever an attempt finds the lock held.
 type refusalHook chan struct{}
 
 func (refusalHook) DialHook(next goredis.DialHook) goredis.DialHook { return next }
@@ -150,7 +150,8 @@ func TestUserWithoutChannelsStillWaitsAndReleases(t *testing.T) {
 	})
 }
 
-// A cluster forwards each message to all nodes. A wrapper or an AutoPipeliner may lead to one too.
+// A cluster forwards each published message to all nodes. The client behind a wrapper or an
+// AutoPipeliner may be a cluster client too.
 func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 	t.Parallel()
 	type wrapper struct{ goredis.UniversalClient }
@@ -185,7 +186,7 @@ func TestNothingIsPublishedOrSubscribedOnACluster(t *testing.T) {
 	})
 }
 
-// The original reports a lock for which it has sent nothing.
+// Given a pipeline, the original library reports success although it has sent nothing.
 func TestPipelineObtainsNoLock(t *testing.T) {
 	pipeline := redistest.NewClient(t, redistest.Unused(t)).Pipeline()
 	_, err := redislock.Obtain(t.Context(), pipeline, "k", time.Hour, nil)

@@ -12,13 +12,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// pollingClient hides its client in an unexported field, so the adapter makes no early tries.
+// pollingClient hides its client in an unexported field, so that the adapter only polls and never
+// retries early.
 type pollingClient struct{ hiddenClient }
 
 type hiddenClient interface{ goredis.UniversalClient }
 
-// lockBehindProxy keeps back the first request of a Lock that contains match. Another holds the key for the
-// first try. After that try the key is freed, and afterFirstTry gets the function that delivers the request.
+// lockBehindProxy calls Lock through a proxy that holds back the first request that contains match.
+// Another mutex holds the key during the first try. After that try the key is freed, and
+// afterFirstTry is called with a function that delivers the held-back request.
 func lockBehindProxy(t *testing.T, s *redistest.Server, match string, afterFirstTry func(deliver func() bool)) *redsync.Mutex {
 	t.Helper()
 	holder := newRedsync([]*redistest.Server{s}).NewMutex("k", redsync.WithExpiry(time.Hour))
@@ -55,7 +57,7 @@ func TestLateUndoSparesALaterTry(t *testing.T) {
 	})
 }
 
-// Otherwise the Lock would be refused by its own key until the expiry.
+// If the late grant stayed, it would block the Lock's own later tries until it expired.
 func TestUndoRemovesTheLateGrantOfAnEarlierTry(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]
@@ -70,7 +72,8 @@ func TestUndoRemovesTheLateGrantOfAnEarlierTry(t *testing.T) {
 	})
 }
 
-// On a quorum, a minority may have granted an earlier try. One server stands for it here.
+// On a quorum, a minority of the servers may have granted an earlier try. A single server
+// represents that minority here.
 func TestExtendReplacesTheValueOfAnEarlierTry(t *testing.T) {
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
 		s := redistest.Start(t, f, 1)[0]

@@ -23,7 +23,7 @@ import (
 	pool "github.com/distmutex/distmutex/adapters/redsync/redis/goredis/v9"
 )
 
-// A burst keeps the client's pool busy, and polling can still serve all of its callers.
+// With these values, a burst keeps the client's pool busy, but polling can still serve all callers.
 const (
 	burstCallers     = 100
 	burstConnections = 4
@@ -35,7 +35,7 @@ const (
 func TestBurstIsNoWorseThanWithTheOriginals(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
-		refusal      string // of its scripts, on the wire
+		refusal      string // the raw reply of the library's scripts if the key is held
 		old, changed func(*goredis.Client) lockedRunner
 	}{
 		"redsync": {
@@ -78,7 +78,8 @@ func (r burstResult) String() string {
 
 // runBurst lets the goroutines of one process ask for one lock at the same moment.
 func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) lockedRunner) burstResult {
-	defer time.Sleep(time.Minute) // for the subscription and requests in the background
+	// Let the subscription and the background requests end.
+	defer time.Sleep(time.Minute)
 	server := miniredis.NewMiniRedis()
 	defer server.Close()
 	must(server.Dial()).Close() // starts the server
@@ -112,8 +113,8 @@ func runBurst(t *testing.T, refusal string, newCaller func(*goredis.Client) lock
 	return burstResult{failures: burstCallers - served.Load(), requests: requests.Load()}
 }
 
-// refuseWithoutLua answers the scripts of all callers but the holder while the key is held. miniredis
-// would start an interpreter for each, which takes most of the test's time.
+// refuseWithoutLua answers the scripts of all callers but the holder while the key is held.
+// miniredis would start an interpreter for each, which takes most of the test's time.
 func refuseWithoutLua(server *miniredis.Miniredis, refusal string) {
 	server.Server().SetPreHook(func(peer *resp.Peer, command string, args ...string) bool {
 		if command != "EVALSHA" {
@@ -128,8 +129,9 @@ func refuseWithoutLua(server *miniredis.Miniredis, refusal string) {
 	})
 }
 
-// slowLinkHook is a hook of go-redis that counts and delays the requests for the lock. It also limits them in place
-// of the client's pool, whose waits share their timers among all bubbles of the process.
+// slowLinkHook is a go-redis hook that counts and delays the requests for the lock. It also limits
+// how many run at once. The client's pool can't do that here, because it shares its timers among
+// all synctest bubbles of the process.
 type slowLinkHook struct {
 	connections chan struct{}
 	requests    *atomic.Int64

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// changeImports is all that doc/migrating.md asks of a program.
+// changeImports rewrites import paths, which is the only change that doc/migrating.md requires of a
+// program.
 var changeImports = strings.NewReplacer(
 	"github.com/go-redsync/redsync/v4/redis/goredis/v8", "github.com/distmutex/distmutex/adapters/redsync/redis/goredisv8",
 	"github.com/go-redsync/redsync/v4", "github.com/distmutex/distmutex/adapters/redsync",
@@ -45,7 +46,7 @@ func commandOutput(t *testing.T, command string, args ...string) string {
 	return string(out)
 }
 
-// raceFlag makes the go command build as it has built this test.
+// raceFlag returns the -race flag with which this test was built.
 func raceFlag() string {
 	info, ok := debug.ReadBuildInfo()
 	if ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The scripts for many locks and the clients of each release exclude each other, use one counter,
+// Batch calls and the clients of each released version exclude each other, share one token counter,
 // and pass the lock on to a waiter.
 func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
@@ -37,7 +37,7 @@ func TestBatchesAmongReleasedAndTodaysClients(t *testing.T) {
 func alternateWithBatches(t *testing.T, side, program string, servers []*redistest.Server) {
 	ctx := t.Context()
 	raiseTokensAboveClocks(t, servers)
-	// With CounterLife no release is a native command, so concurrent ones share a script.
+	// With CounterLife, Release never uses a native command, so concurrent releases share a script.
 	b, err := driver.Open(ctx, &driver.Options{Unsharded: true, CounterLife: time.Hour, Quorum: quorum.Options{NodeTimeout: 10 * time.Second}}, serverURLs(servers)...)
 	if err != nil {
 		t.Fatal(err)

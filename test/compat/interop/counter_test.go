@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A released client continues a counter that today's has shortened, and gives it its full life
-// again, by which Inspect recognizes the token.
+// A released client continues a token counter whose expiry the current client has shortened. It
+// also restores the full expiry, by which Inspect recognizes the token.
 func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	f := redistest.Flavours()[0]
@@ -26,7 +26,8 @@ func TestReleasedClientContinuesAShortenedCounter(t *testing.T) {
 	life := func() time.Duration {
 		return servers[0].Client().PTTL(t.Context(), "distmutex:1:token\x00{"+lockKey+"}\x00").Val().Round(time.Hour)
 	}
-	floor := backend.Token(time.Now().Add(time.Hour).UnixMicro()) // which no clock reaches in this test
+	// No clock reaches this floor during the test.
+	floor := backend.Token(time.Now().Add(time.Hour).UnixMicro())
 	for side, program := range buildClients(t) {
 		held, err := b.Acquire(t.Context(), backend.Lease{Key: lockKey, Owner: side, TTL: lockTTL, Token: floor, Start: time.Now()})
 		if err == nil {

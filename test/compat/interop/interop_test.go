@@ -64,7 +64,7 @@ func startServers(t testing.TB, f redistest.Flavour, n int) []*redistest.Server 
 	return servers
 }
 
-// distmutexLocker is distmutex.
+// distmutexLocker locks with distmutex.
 type distmutexLocker struct{ *mutex.Leased }
 
 func (o distmutexLocker) lock(ctx context.Context) error   { return o.Lock(ctx) }
@@ -87,7 +87,7 @@ func newDistmutexLocker(t testing.TB, servers []*redistest.Server) locker {
 	return distmutexLocker{m}
 }
 
-// redsyncLocker is go-redsync/redsync, patient.
+// redsyncLocker locks with go-redsync/redsync, which is set to retry for a long time.
 type redsyncLocker struct{ *redsync.Mutex }
 
 func (o redsyncLocker) lock(ctx context.Context) error { return o.LockContext(ctx) }
@@ -105,8 +105,8 @@ func newRedsyncLocker(t testing.TB, servers []*redistest.Server) locker {
 	return redsyncLocker{redsync.New(pools...).NewMutex(lockKey, redsync.WithExpiry(lockTTL), redsync.WithTries(100_000))}
 }
 
-// redlockLocker is Redlock as the Redis page has it: SET NX PX everywhere, a majority,
-// a script that compares and deletes.
+// redlockLocker implements Redlock as the Redis documentation describes it. It sends SET NX PX to
+// every node, needs a majority, and unlocks with a script that compares and deletes.
 type redlockLocker struct {
 	nodes []redisv9.UniversalClient
 	value string

@@ -47,7 +47,9 @@ func TestReleasedClientOperatesOnAParkedLock(t *testing.T) {
 				return commandOutput(t, ".", program, verb, held.Key, held.Owner, fmt.Sprint(int64(held.Token)), serverURLs(servers)[0])
 			}
 			released(verb)
-			if verb == "revoke" { // which leaves it locked for the whole park, until today's client repeats it
+			// The released client's Revoke leaves the key locked for the whole park, until the
+			// current client repeats the Revoke.
+			if verb == "revoke" {
 				if _, err := backend.Resolve(b).Revoke(t.Context(), held.Key, held.Token); err != nil {
 					t.Error(err)
 				}
@@ -96,7 +98,7 @@ func TestReleasedAndTodaysClientsWaitForAPark(t *testing.T) {
 						startClient(t, answers, side, program, "brief", servers)[0].tell("lock")
 					}
 					if how == "revoked" {
-						time.Sleep(time.Second) // in which they begin to wait
+						time.Sleep(time.Second) // let the clients begin to wait
 						if _, err := backend.Resolve(b).Revoke(t.Context(), lockKey, held.Token); err != nil {
 							t.Fatal(err)
 						}

@@ -18,8 +18,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A released writer waits for readers, stops new ones, and gets its turn. The readers that wait for
-// it then enter together. The long level has every released commit, and the others the first and the last.
+// A writer of a released version waits for readers, stops new readers, and gets its turn. The
+// readers that wait for it then enter together. The long effort level tests every released commit;
+// the other levels test only the first and the last.
 func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)
@@ -131,7 +132,8 @@ func writeAmongReaders(t *testing.T, side, program, mode string, servers []*redi
 	}
 }
 
-// A client of dd2b8bc, the last release without readers, sees them as one holder. Its Revoke ends them all.
+// A client of dd2b8bc, the last release without read locks, sees all readers as one holder. Its
+// Revoke ends all of their holds.
 func TestReleasedOperatorRevokesReaders(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	program := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "dd2b8bc"), "verb")

@@ -11,14 +11,16 @@ import (
 // referee watches two or more sides contend for one lock. It knows which holders were told to
 // unlock, so it detects a violation without relying on clocks.
 type referee struct {
-	fenced   bool // tokens have to rise
-	gapLimit int  // how many holds the others may have between two of one side
+	fenced bool // tokens have to rise
+
+	// gapLimit is how many holds the other sides may have between two holds of one side.
+	gapLimit int
 
 	holder         string
 	token          int64
 	holds          int
-	holdsBySide    map[string]int // holds of each side
-	lastHoldBySide map[string]int // its last one
+	holdsBySide    map[string]int
+	lastHoldBySide map[string]int
 	longestGap     int
 }
 
@@ -30,7 +32,8 @@ func newReferee(fenced bool, gapLimit int, sides ...string) *referee {
 	return r
 }
 
-// recordHold is called when a worker reports that it has the lock. It returns the violation, if any.
+// recordHold is called when a worker reports that it has the lock. It returns the violation, if
+// any.
 func (r *referee) recordHold(side string, token int64) error {
 	if r.holder != "" {
 		return fmt.Errorf("%s has the lock, and so has %s", side, r.holder)

@@ -23,8 +23,8 @@ import (
 
 var turnsPerSide = flag.Int("turns", max(effort.Rounds(40), 10), "how often released clients, and today's, have each lock of TestReleasedAndTodaysClients")
 
-// Clients of released commits and of today's contend for one lock, each a process
-// of its own: no two hold it at once, tokens rise, and neither side starves.
+// Clients of released commits and of the current code contend for one lock, each in its own
+// process. No two clients hold the lock at once, tokens rise, and no side starves.
 func TestReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	programs := buildClients(t)
@@ -36,7 +36,8 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 		} {
 			for _, mode := range modes {
 				t.Run(fmt.Sprintf("%d/%s", nodes, mode), func(t *testing.T) {
-					// Not in parallel: all modes at once keep the tests of other packages from the CPU for seconds.
+					// The modes don't run in parallel, because together they would starve the tests
+					// of other packages of CPU for seconds.
 					servers := startServers(t, f, nodes)
 					raiseTokensAboveClocks(t, servers)
 					contend(t, programs, mode, serverURLs(servers)...)
@@ -44,7 +45,7 @@ func TestReleasedAndTodaysClients(t *testing.T) {
 			}
 		}
 
-		// Only today's clients queue here.
+		// With Sentinel and Cluster, only clients of the current code queue.
 		const patient = "?dial_timeout=1m&read_timeout=1m"
 		t.Run("sentinels", func(t *testing.T) {
 			contend(t, programs, "default", redistest.StartSentinels(t, f, 0, 1).URL()+patient)
@@ -71,7 +72,8 @@ func buildClients(t *testing.T) map[string]string {
 	return programs
 }
 
-// programCache has the programs that the tests share, by tree and folder. They are in dir.
+// programCache holds the compiled programs that the tests share, keyed by source tree and folder.
+// The executables are in dir.
 var programCache = struct {
 	sync.Mutex
 	dir      string
@@ -87,7 +89,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// compile builds the command in a folder of this package with the distmutex in tree, once.
+// compile builds the command in the given subfolder against the distmutex source in tree. It builds
+// each combination only once.
 func compile(t *testing.T, tree, folder string) string {
 	programCache.Lock()
 	defer programCache.Unlock()
@@ -115,8 +118,8 @@ func commandOutput(t *testing.T, dir, name string, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// raiseTokensAboveClocks raises the tokens above the servers' clocks, which order them too: so
-// they only rise if all clients use one counter.
+// raiseTokensAboveClocks raises the lock's token far above the servers' clocks. The clocks then no
+// longer order the tokens, so tokens rise only if all clients use the same counter.
 func raiseTokensAboveClocks(t *testing.T, servers []*redistest.Server) {
 	b, err := driver.NewQuorum(newClients(t, servers), longTimeoutOptions())
 	if err != nil {
@@ -144,9 +147,9 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 	for _, w := range all {
 		w.tell("lock")
 	}
-	gapLimit := 1000                                                 // the fastest gets the lock
+	gapLimit := 1000                                                 // without a queue, the fastest client gets the lock
 	if mode == "default" && strings.HasPrefix(urls[0], "redis://") { // all sides queue
-		gapLimit = 200 // a process has it for 20 ms when its turn comes
+		gapLimit = 200 // a process keeps the lock for 20 ms on each turn
 	}
 	r := newReferee(mode != "plain", gapLimit, slices.Collect(maps.Keys(programs))...)
 	var holder *worker
@@ -177,7 +180,8 @@ func contend(t *testing.T, programs map[string]string, mode string, urls ...stri
 	t.Logf("holds: %v most %d of %d", r.holdsBySide, r.longestGap, r.holds)
 }
 
-// holdDuration is how long a hold lasts: some are renewed.
+// holdDuration returns how long the hold with the given number lasts. Every tenth hold lasts long
+// enough to be renewed.
 func holdDuration(hold int) time.Duration {
 	if hold%10 == 0 {
 		return 25 * time.Millisecond

@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// An operator revokes the hold of a released client, and of today's, while clients of both
-// wait. The holder is told, and has the lock for itself until its term is over. Then each
+// An operator revokes the hold of a released or a current client, while clients of both kinds wait.
+// The holder learns of the loss, but nobody else gets the lock until its term is over. Then each
 // waiter gets its turn.
 func TestRevokeAmongReleasedAndTodaysClients(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
@@ -33,8 +33,8 @@ func TestRevokeAmongReleasedAndTodaysClients(t *testing.T) {
 	})
 }
 
-// wantAnswer returns the next answer other than "free", which may arrive after the next holder has the
-// lock.
+// wantAnswer returns the next answer, and fails unless it has the given verb. It skips "free",
+// which may arrive after the next holder has the lock.
 func wantAnswer(t *testing.T, answers <-chan workerAnswer, verb string) (a workerAnswer, at time.Time) {
 	t.Helper()
 	for a.verb == "" || a.verb == "free" {
@@ -93,7 +93,7 @@ func checkRevoke(t *testing.T, programs map[string]string, side string, servers 
 	next("failed")
 }
 
-// newSession is an operator's.
+// newSession returns a session in the test's own process, such as an operator would use.
 func newSession(t *testing.T, servers []*redistest.Server) *mutex.Session {
 	b, err := driver.Open(t.Context(), longTimeoutOptions(), serverURLs(servers)...)
 	if err != nil {

@@ -13,8 +13,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Today's client takes groups and finds slots by batches, and the released one key by key. They
-// exclude each other, don't deadlock, and both get their turns.
+// The current client locks groups and finds semaphore slots in batches, while the released client
+// goes key by key. They exclude each other, don't deadlock, and both get their turns.
 func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released, today := compile(t, commandOutput(t, ".", "../../../scripts/released.sh", "last"), "several"), compile(t, "../../..", "several")
@@ -50,7 +50,7 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 					}
 				}
 				await(1)
-				old.Store(0) // only jobs count that were done while both were running
+				old.Store(0) // count only jobs done while both clients run
 				fresh.Store(0)
 				await(c.turns)
 				t.Logf("the released client did %d jobs and today's %d", old.Load(), fresh.Load())
@@ -59,7 +59,7 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 	})
 }
 
-// doJobs runs the command several until the test ends, and counts its jobs.
+// doJobs runs the program built from ./several until the test ends, and counts its jobs.
 func doJobs(t *testing.T, program, job string, servers []*redistest.Server) *atomic.Int64 {
 	cmd := exec.Command(program, append([]string{job}, serverURLs(servers)...)...)
 	cmd.Stderr = t.Output()

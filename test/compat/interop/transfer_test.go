@@ -57,7 +57,7 @@ func checkTransfer(t *testing.T, programs map[string]string, servers []*redistes
 	select {
 	case a := <-answers:
 		t.Fatalf("%s client, while another has the lock: %s", a.from.side, a.line)
-	case <-time.After(3 * time.Second): // in which all have polled
+	case <-time.After(3 * time.Second): // long enough for all clients to poll
 	}
 	last := int64(h.Token())
 	if err := h.Unlock(t.Context()); err != nil {

@@ -18,8 +18,9 @@ var unseenWriterSetups = map[string]unseenWriterSetup{
 	"plain polling":        {"plain polling", "gaps", "+pubsub"},
 }
 
-// These released writers write nothing while they wait. They get turns among the readers of 8b9103b, so they
-// have to get them among today's. Those that only poll need Options.Gaps for that.
+// These released writers store nothing while they wait. They get turns among readers of commit
+// 8b9103b, so they must also get turns among current readers. Writers that only poll need
+// Options.Gaps for that.
 func TestReleasedWritersGetTurnsThoughReadersCannotSeeThem(t *testing.T) {
 	effort.Full(t, "released clients beside today's")
 	released := func(commit string) string { return commandOutput(t, ".", "../../../scripts/released.sh", commit) }
@@ -57,8 +58,8 @@ func checkUnseenWriter(t *testing.T, f redistest.Flavour, readerProgram, writerP
 	writer := startClient(t, writes, "writing", writerProgram, setup.writerMode, servers)[0]
 	writer.tell("lock")
 
-	// The server's clock runs fast while readers get in, and at its own pace while they make way. A poll may
-	// miss a gap, so there is time for many.
+	// The test advances the server's clock while readers are admitted, and lets it run normally
+	// while they leave a gap for writers. A poll may miss a gap, so the limit allows for many gaps.
 	for read := time.Duration(0); len(writes) == 0; {
 		if read > 30*time.Minute {
 			t.Fatalf("the writer has no turn in %v of reading", read)

@@ -19,7 +19,7 @@ type worker struct {
 
 func (w *worker) tell(verb string) { fmt.Fprintln(w.in, w.id, verb) }
 
-// workerAnswer is what a worker says: held with a token, free, or what went wrong.
+// workerAnswer is a line that a worker prints: "held" with a token, "free", or a failure.
 type workerAnswer struct {
 	from  *worker
 	line  string
@@ -39,7 +39,7 @@ func startClient(t *testing.T, answers chan<- workerAnswer, side, program, mode 
 	return startClientAt(t, answers, side, program, mode, serverURLs(servers))
 }
 
-// startClientAt is launch for any URLs.
+// startClientAt is like startClient, but takes URLs.
 func startClientAt(t *testing.T, answers chan<- workerAnswer, side, program, mode string, urls []string) []*worker {
 	cmd := exec.Command(program, append([]string{mode, lockKey}, urls...)...)
 	cmd.Stderr = t.Output()

@@ -29,8 +29,10 @@ import (
 // directCaller calls a backend without a session.
 type directCaller struct {
 	request
-	b    *backend.Stack
-	held backend.Lease // of key, with strings of its own
+	b *backend.Stack
+
+	// held is the lease of key. Its strings don't point into the lent buffers.
+	held backend.Lease
 }
 
 func newDirectCaller(b backend.Backend) *directCaller {
@@ -47,7 +49,8 @@ func readerOf(key string) backend.Lease {
 	return l
 }
 
-// backendCalls has each call of a backend, in an order in which they give the answers in want.
+// backendCalls lists each call of a backend. When they are made in this order, each returns the
+// error in its field want.
 var backendCalls = []struct {
 	name string
 	want error
@@ -138,7 +141,8 @@ func callAll(t *testing.T, b backend.Backend) {
 	}
 }
 
-// delayLayer delays each call, so that a quorum's request is still on its way when the other nodes have decided.
+// delayLayer delays each call, so that a quorum's request is still on its way when the other nodes
+// have decided.
 var delayLayer = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	time.Sleep(200 * time.Millisecond)
 	return c.Next(ctx)
@@ -259,7 +263,7 @@ func TestAbandonedRequestKeepsNoBuffer(t *testing.T) {
 			defer servers[0].Thaw()
 			ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 			defer cancel()
-			_ = v.call(ctx, d) // some verbs hide the deadline in their results
+			_ = v.call(ctx, d) // some calls report the deadline in their results, not as an error
 			d.wantBuffersFree(t, v.name)
 			runtime.KeepAlive(d)
 		})

@@ -1,6 +1,7 @@
-// Package buffers checks that what a caller passes in is the caller's again when the call is over. Each call gets
-// strings that are views of buffers, as the strings of a request in Fiber and fasthttp are. The test then overwrites
-// those buffers, and asks the garbage collector whether anything still refers to them.
+// Package buffers checks that a caller may reuse the memory of its arguments once a call has
+// returned. Each call gets strings that are views of buffers, like the strings of a request in
+// Fiber and fasthttp. The test then overwrites those buffers, and asks the garbage collector
+// whether anything still refers to them.
 package buffers
 
 import (
@@ -35,7 +36,7 @@ func (r *request) lendString(s string) string {
 	return unsafe.String(&buffer[0], len(buffer))
 }
 
-// lendStrings returns a new slice with views of all.
+// lendStrings applies lendString to each argument, and returns the results in a new slice.
 func (r *request) lendStrings(all ...string) []string {
 	list := make([]string, len(all))
 	for i, s := range all {
@@ -56,7 +57,7 @@ func (r *request) lendHolder() backend.Holder {
 	return backend.Holder{Host: r.lendString("host"), Process: r.lendString("program"), Label: r.lendString(label)}
 }
 
-// overwrite uses all buffers for another request, and gives them up.
+// overwrite overwrites all buffers, as the next request would, and drops its references to them.
 func (r *request) overwrite() (loans []lentBuffer) {
 	for _, list := range r.lists {
 		first := weak.Make(&list[0])

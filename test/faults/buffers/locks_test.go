@@ -21,7 +21,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// caller is a request to a program with a session.
+// caller is a request whose handler takes locks through a session.
 type caller struct {
 	request
 	t     *testing.T
@@ -45,7 +45,7 @@ func (c *caller) newSession(b backend.Backend, o *mutex.Options) *mutex.Session 
 
 func (c *caller) options() mutex.LockOptions { return mutex.LockOptions{Label: c.lendString(label)} }
 
-// unlockFunc ends what a row has locked.
+// unlockFunc unlocks what a test case has locked.
 type unlockFunc func(context.Context) error
 
 func (c *caller) mustLock(m mutex.Mutex) unlockFunc {
@@ -71,8 +71,8 @@ func (c *caller) mustObtain(l *redislock.Lock, err error) unlockFunc {
 	return l.Release
 }
 
-// lockCases has each call that takes a key or a label for a lock of a session. The adapters that are missing
-// take a mutex, and no string.
+// lockCases lists each call that takes a key or a label for a lock of a session. Adapters that take
+// a mutex and no string are left out.
 var lockCases = []struct {
 	name   string
 	locked []string // the keys in the store
@@ -159,7 +159,7 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 				unlock := row.lock(c)
 				c.wantBuffersFree(t, row.name)
 
-				time.Sleep(time.Minute) // several terms
+				time.Sleep(time.Minute) // several TTLs
 				for _, key := range row.locked {
 					seen, err := c.s.Inspect(c.ctx, key)
 					if err != nil || !seen.Held {
@@ -170,7 +170,7 @@ func TestLockOutlastsTheCallersBuffers(t *testing.T) {
 					}
 				}
 				must(t, unlock(c.ctx))
-				time.Sleep(5 * time.Second) // a semaphore gives up its marker
+				time.Sleep(5 * time.Second) // time for a semaphore to release its marker
 				if left, err := c.s.List(c.ctx, ""); err != nil || len(left) > 0 {
 					t.Errorf("after the unlock: got %+v, %v; want no lock", left, err)
 				}
@@ -240,7 +240,7 @@ func TestLockOnRedisOutlastsTheCallersBuffers(t *testing.T) {
 		"ObtainMulti": func(c *caller) unlockFunc {
 			l, err := redislock.ObtainMulti(c.ctx, client, c.lendStrings(key, "order-2"), time.Hour, nil)
 			must(c.t, err)
-			slices.Reverse(l.Keys()) // the result is the caller's too
+			slices.Reverse(l.Keys()) // the caller may also change the result
 			if l.Key() != key {
 				c.t.Errorf("got the key %q, want %q", l.Key(), key)
 			}

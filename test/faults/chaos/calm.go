@@ -14,8 +14,8 @@ import (
 // minCalmTurns is how many turns each worker must get after the faults have ended.
 const minCalmTurns = 3
 
-// checkProgress checks that every key is acquired again soon after the faults and the quarantines have
-// ended. Except on a quorum, it also checks that every waiter gets its turns.
+// checkProgress checks that every key is acquired again soon after the faults and the quarantines
+// have ended. Except on a quorum, it also checks that every waiter gets its turns.
 func (w *world) checkProgress(calm int64) (problems []string) {
 	before := w.resource.turnsByWorker()
 	if w.hasQueue() {
@@ -69,7 +69,8 @@ func (w *world) starvingWorkers(before map[string]int) (waiting []string) {
 // queueLife is how long a queue outlasts the last request of a waiter.
 const queueLife = time.Minute
 
-// isPermanent reports whether a key need not expire. A server has only a few such keys, of a bounded size.
+// isPermanent reports whether a key need not expire. A server has only a few such keys, of a
+// bounded size.
 func isPermanent(key string) bool {
 	return key == "distmutex:1:node\x00" || strings.HasPrefix(key, "distmutex:1:tenures\x00")
 }
@@ -82,7 +83,7 @@ func (w *world) checkResidue(calm int64) (problems []string) {
 	}
 	longer := time.Duration(0)
 	if w.Nodes == 1 && w.Mode == modeBeyond {
-		longer = 8 * w.TTL // for which a clock that was set back prolongs what is there
+		longer = 8 * w.TTL // a clock that was set back prolongs existing keys by up to this time
 	}
 	// A late message to a node that has since lost or replaced its data creates a lock that nobody
 	// releases.
@@ -96,7 +97,7 @@ func (w *world) checkResidue(calm int64) (problems []string) {
 		since := time.Duration(w.clock.Now() - calm)
 		for key, life := range left {
 			switch {
-			case life == -2: // it has gone
+			case life == -2: // the key is gone
 			case !strings.Contains(key, "\x00"):
 				problems = append(problems, fmt.Sprintf("node %d still has the lock %q, for %v", i, key, life))
 			case life == -1 && !isPermanent(key):

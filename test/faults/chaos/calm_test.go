@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// A control: the check tolerates the legal remains of a queue, and nothing else.
+// This tests the harness: checkResidue tolerates the legal remains of a queue, and nothing else.
 func TestResidueIsFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
@@ -43,7 +43,7 @@ func TestResidueIsFound(t *testing.T) {
 	}
 }
 
-// A control: the check names a worker that gets no turn.
+// This tests the harness: starvingWorkers names a worker that gets too few turns.
 func TestStarvingIsFound(t *testing.T) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
@@ -54,7 +54,7 @@ func TestStarvingIsFound(t *testing.T) {
 		for _, hold := range []string{"c0.0/0.", "c0.0/1."} {
 			key := "k0"
 			if hold == "c0.0/1." && n == 0 {
-				key = uncontendedPrefix + "c0.0.1" // nobody else wants it
+				key = uncontendedPrefix + "c0.0.1" // an uncontended key does not count as a turn
 			}
 			w.resource.access("read", key, hold+string(rune('0'+n)), int64(n+1), 0)
 		}

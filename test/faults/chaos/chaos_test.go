@@ -25,7 +25,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// smallConfig is a run that fits into a test.
+// smallConfig configures a run that is short enough for a test.
 func smallConfig(t *testing.T, f redistest.Flavour) config {
 	redistest.NeedsControl(t, f)
 	return config{
@@ -54,7 +54,8 @@ func TestLawsHoldUnderFaults(t *testing.T) {
 	})
 }
 
-// The options for failovers keep all laws among the other faults too, such as lost and repeated messages.
+// The options for failovers keep all laws among the other faults too, such as lost and repeated
+// messages.
 func TestLawsHoldWithFailoverOptions(t *testing.T) {
 	effort.Long(t, "chaos")
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/machine"
 )
 
-// clientEnv has a client process's configuration, in JSON.
+// clientEnv names the environment variable that holds a client process's configuration, in JSON.
 const clientEnv = "DISTMUTEX_CHAOS_CLIENT"
 
 // clientConfig configures a client process.
@@ -26,15 +26,15 @@ type clientConfig struct {
 	ID       string // unique to the process
 	Make     string
 	Topology topology
-	Nodes    []string // its proxies to the primaries, or to the sentinels
+	Nodes    []string // addresses of the client's proxies to the primaries or sentinels
 	Resource string
-	Log      string // the file it appends to
+	Log      string // the file that the client appends its events to
 	Keys     int
 	Workers  int
-	Long     int  // how many of a hundred holds are long
-	Sleeps   bool // it is on a machine of its own, which can be suspended
+	Long     int  // the percentage of holds that are long
+	Sleeps   bool // whether the client has its own machine, which can be suspended
 	TTL      time.Duration
-	Hold     time.Duration // see config
+	Hold     time.Duration // see config.Hold
 	Seed     uint64
 }
 
@@ -137,13 +137,15 @@ func (w *worker) work(ctx context.Context) {
 	}
 }
 
-// waitLimit returns how long a worker waits for a lock.
+// waitLimit returns a context that limits how long the worker waits for a lock.
 func (w *worker) waitLimit(ctx context.Context) (context.Context, context.CancelFunc) {
 	if w.isCalm() {
 		return context.WithCancel(ctx)
 	}
 	if w.c.Hold > 0 && w.rng.IntN(8) > 0 {
-		return context.WithTimeout(ctx, w.c.TTL/8) // or all would be waiting, and none would try a forgotten lock
+		// Give up early, or all workers would be waiting, and none would try a lock that the store
+		// has forgotten.
+		return context.WithTimeout(ctx, w.c.TTL/8)
 	}
 	return context.WithTimeout(ctx, 4*w.c.TTL)
 }
@@ -187,15 +189,15 @@ func (w *worker) hold(id, key string, h hold) {
 	}
 }
 
-// pickHoldTime chooses how long a lock is held: usually for a moment, sometimes for most of a term, and
-// for longer if the lock renews itself.
+// pickHoldTime chooses how long a lock is held: usually for a moment, sometimes for most of a term,
+// and for longer if the lock renews itself.
 func (w *worker) pickHoldTime() time.Duration {
 	longest := time.Millisecond
 	switch at := w.rng.IntN(100); {
 	case w.c.Hold > 0 && !w.isCalm():
 		longest = w.c.Hold
 	case at < w.c.Long && isOurs(w.c.Make) && w.rng.IntN(20) == 0:
-		longest = 15 * w.c.TTL // some dozens of renewals, while nodes forget it
+		longest = 15 * w.c.TTL // dozens of renewals, during which nodes forget the lock
 	case at < w.c.Long && isOurs(w.c.Make):
 		longest = 2 * w.c.TTL
 	case at < w.c.Long:
@@ -206,8 +208,8 @@ func (w *worker) pickHoldTime() time.Duration {
 	return time.Duration(w.rng.Int64N(int64(longest)))
 }
 
-// useResource checks that the lock is held, reads, pauses and writes. Like most programs, it does not
-// notice a loss between these steps. It returns false if the hold should end.
+// useResource checks that the lock is held, reads, pauses and writes. Like most programs, it does
+// not notice a loss between these steps. It returns false if the hold should end.
 func (w *worker) useResource(id, key string, h hold) bool {
 	now := w.log.Now()
 	if !h.isValid() {

@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/machine"
 )
 
-// clientSlot is one client: its networks, which persist, and its process, which is killed and restarted.
+// clientSlot is one client: its proxies, which persist, and its process, which is killed and
+// restarted.
 type clientSlot struct {
 	number  int
 	config  clientConfig
@@ -25,14 +26,14 @@ type clientSlot struct {
 	clock   history.Clock
 
 	mu          sync.Mutex
-	cmd         *exec.Cmd        // nil: it does not run
-	machine     *machine.Machine // where it can be suspended
+	cmd         *exec.Cmd        // nil if no process is running
+	machine     *machine.Machine // nil unless the process can be suspended
 	stdin       io.WriteCloser
 	exited      chan error
 	incarnation int
-	logs        []string         // of all incarnations
+	logs        []string         // the log files of all incarnations
 	killedAt    map[string]int64 // when a killed incarnation had certainly ended
-	lastReport  *exitReport      // of the last incarnation
+	lastReport  *exitReport
 }
 
 // id is the name of the process that runs, or ran last.
@@ -118,8 +119,8 @@ func (s *clientSlot) signal(sig syscall.Signal) {
 	}
 }
 
-// announceCalm tells the process that the faults are over, so that its workers wait for each lock until
-// they get it.
+// announceCalm tells the process that the faults are over, so that its workers wait for each lock
+// until they get it.
 func (s *clientSlot) announceCalm() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,25 +144,25 @@ func (s *clientSlot) stop(limit time.Duration) error {
 	}
 	select {
 	case err := <-exited:
-		exited <- err // for kill
+		exited <- err // put the result back for kill
 		s.mu.Lock()
 		s.cmd = nil
 		s.mu.Unlock()
 		return err
 	case <-time.After(limit):
-		cmd.Process.Signal(syscall.SIGQUIT) // it prints what its goroutines do
+		cmd.Process.Signal(syscall.SIGQUIT) // makes the process print its goroutines
 		time.Sleep(time.Second)
 		s.kill()
 		return fmt.Errorf("client %d does not end", s.number)
 	}
 }
 
-// readHolds reads what all incarnations saw.
+// readHolds reads the holds from the logs of all incarnations.
 func (s *clientSlot) readHolds() (all []history.Hold, err error) {
 	for _, name := range s.logs {
 		file, err := os.Open(name)
 		if errors.Is(err, os.ErrNotExist) {
-			continue // it was killed before it began
+			continue // the process was killed before it opened its log
 		}
 		if err != nil {
 			return nil, err

@@ -14,9 +14,9 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// A control for one node. A waiter learns late that it was passed the lock, and can't reach the
-// server. If its term counts from that message, the next waiter holds the lock at the same time,
-// and the harness must find that. With the real backend it must find nothing.
+// This tests the harness on one node. A waiter learns late that it was passed the lock, and can't
+// reach the server. If its term counts from that message, the next waiter holds the lock at the
+// same time, and the harness must find that. With the real backend it must find nothing.
 func TestLateGrantMessageIsFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
@@ -45,10 +45,10 @@ func TestLateGrantMessageIsFound(t *testing.T) {
 	}
 }
 
-// delayGrantMessage delays the message of a grant until much of its term is over, and blocks all other
-// messages. It reports whether the waiter became a holder, whether the history has two holders at
-// once, and how many updates the resource lost. A waiter whose own request is in progress at that
-// moment does not get the message.
+// delayGrantMessage delays the message of a grant until much of its term is over, and blocks all
+// other messages. It reports whether the waiter became a holder, whether the history has two
+// holders at once, and how many updates the resource lost. A waiter whose own request is in
+// progress at that moment does not get the message.
 func delayGrantMessage(t *testing.T, w *world) (heard, found bool, lost int) {
 	name := filepath.Join(w.Dir, "control.log")
 	file, err := os.Create(name)
@@ -84,7 +84,7 @@ func delayGrantMessage(t *testing.T, w *world) (heard, found bool, lost int) {
 			now, _, _ := c.r.do("read", "k", "c2.1/0.1", next.token(), 0)
 			c.r.do("write", "k", "c2.1/0.1", next.token(), now)
 		}
-		b.r.do("write", "k", "c1.1/0.1", h.token(), old) // it checked the lock earlier, and was slow
+		b.r.do("write", "k", "c1.1/0.1", h.token(), old) // a slow holder that checked its lock earlier
 	}
 	return heard, hasTwoHolders(t, name), w.resource.count().Lost
 }

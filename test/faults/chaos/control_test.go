@@ -11,9 +11,9 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// Controls. The two sides of a partition share one node, which forgets a lock of one side. Without
-// quarantine the other side gets the lock, and the harness must find that. With quarantine it must
-// find nothing.
+// This tests the harness. The two sides of a partition share one node, which forgets a lock of one
+// side. Without quarantine the other side gets the lock, and the harness must find that. With
+// quarantine it must find nothing.
 func TestTwoHoldersAreFound(t *testing.T) {
 	effort.Long(t, "chaos")
 	f := redistest.Flavours()[0]
@@ -45,7 +45,7 @@ func TestTwoHoldersAreFound(t *testing.T) {
 	}
 }
 
-// controlClient is one client of a control.
+// controlClient is a client that a test of the harness drives step by step.
 type controlClient struct {
 	l    locker
 	r    *resourceConn
@@ -69,7 +69,7 @@ func newControlClient(t *testing.T, w *world, s *clientSlot, log *history.Log) c
 	return controlClient{l, r, log, s}
 }
 
-// cut disconnects a side from two nodes.
+// cut disconnects the client from the given nodes.
 func (s controlClient) cut(nodes ...int) {
 	for _, n := range nodes {
 		s.slot.proxies[n].Hold(true, true)
@@ -98,7 +98,7 @@ func flushSharedNode(t *testing.T, w *world) (found bool, lost int) {
 	var text bytes.Buffer
 	log := history.NewLog(&text, w.clock)
 	a, b := newControlClient(t, w, w.clients[0], log), newControlClient(t, w, w.clients[1], log)
-	for _, s := range []controlClient{a, b} { // each has seen all nodes
+	for _, s := range []controlClient{a, b} { // let each client see all nodes first
 		if h := s.lock("c9.1/0.0", "warm", time.Now().Add(w.TTL)); h != nil {
 			h.unlock(context.Background())
 		}
@@ -120,7 +120,7 @@ func flushSharedNode(t *testing.T, w *world) (found bool, lost int) {
 		now, _, _ := b.r.do("read", "k", "c1.1/0.1", other.token(), 0)
 		b.r.do("write", "k", "c1.1/0.1", other.token(), now)
 	}
-	a.r.do("write", "k", "c0.1/0.1", h.token(), old) // it checked the lock earlier, and was slow
+	a.r.do("write", "k", "c0.1/0.1", h.token(), old) // a slow holder that checked its lock earlier
 	holds, err := history.Read(&text)
 	if err != nil {
 		t.Fatal(err)

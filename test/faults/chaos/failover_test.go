@@ -12,7 +12,7 @@ import (
 // incident is something that happens to a primary under load.
 type incident struct {
 	name    string
-	servers string // as for the flag -nodes
+	servers string // a value of the flag -nodes
 	do      func(*world)
 	unsafe  []string // the makes that must show two holders; they prove that the incident does harm
 	safe    []string // the makes that must keep all laws
@@ -60,7 +60,8 @@ func (in incident) wantLaws(t *testing.T, f redistest.Flavour, make string) {
 	}
 }
 
-// wantTwoHolders also tries longer terms, since on a slow machine all holds may end before the failover does.
+// wantTwoHolders fails the test unless the incident leads to two holders. It also tries longer
+// TTLs, since on a slow machine all holds may end before the failover does.
 func (in incident) wantTwoHolders(t *testing.T, f redistest.Flavour, make string) {
 	for ttl := incidentTTL; ttl <= 4*incidentTTL; ttl *= 2 {
 		if r := in.run(t, f, make, ttl); len(r.overlaps) > 0 {
@@ -120,8 +121,8 @@ func (w *world) silenceHalf(nodes []int) (heal func()) {
 	return func() { set(false) }
 }
 
-// hideDataLoss hides a loss of data from half of the clients. No renewal tells them, so they rely on
-// their locks for the whole term.
+// hideDataLoss hides a loss of data from half of the clients. No renewal tells them, so they rely
+// on their locks for the whole term.
 func (w *world) hideDataLoss(lose func()) {
 	heal := w.silenceHalf(w.nodesIn(anyRole))
 	lose()
@@ -129,7 +130,8 @@ func (w *world) hideDataLoss(lose func()) {
 	heal()
 }
 
-// waitUntilStale lets a copy of the data become stale: it lacks some locks, and has others that have ended.
+// waitUntilStale lets a copy of the data become stale: it lacks some locks, and has others that
+// have ended.
 func (w *world) waitUntilStale() { time.Sleep(3 * w.TTL / 4) }
 
 // makeReplicasLag disconnects replicas from their primaries, by a login that fails.
@@ -161,7 +163,7 @@ func restartFromOlderLog(w *world) {
 	})
 }
 
-// moveAddress is the failover of a managed service.
+// moveAddress imitates the failover of a managed service: the address moves to a lagging replica.
 func moveAddress(w *world) {
 	w.must(w.spare.follow(w.host(0)))
 	w.makeReplicasLag(w.spare)
@@ -172,8 +174,8 @@ func moveAddress(w *world) {
 	})
 }
 
-// restartFromOlderSnapshot is too quick for the sentinels, so the replicas copy the loss. Unlike a log,
-// a snapshot has the old replication ID.
+// restartFromOlderSnapshot restarts the primary before the sentinels notice, so the replicas copy
+// its older data. Unlike a log, a snapshot has the old replication ID.
 func restartFromOlderSnapshot(w *world) {
 	h := w.hostsIn(primary)[0]
 	w.await("a snapshot is saved", func() bool { return h.do("save") == nil })
@@ -193,7 +195,7 @@ func crashPrimary(w *world) {
 	})
 }
 
-// crashShards takes two of the three shards, so that most locks are affected.
+// crashShards crashes two of the three shards, so that most locks are affected.
 func crashShards(w *world) {
 	old := w.hostsIn(primary)[:2]
 	lagging := w.hostsIn(replica)[:2]
@@ -207,8 +209,9 @@ func crashShards(w *world) {
 	})
 }
 
-// cutOffPrimary leaves half of the clients alone with the old primary, for longer than a quarantine.
-// The servers have no proxies between them, so the primary refuses its replicas and its demotion instead.
+// cutOffPrimary leaves half of the clients alone with the old primary, for longer than a
+// quarantine. The servers have no proxies between them, so the primary refuses its replicas and its
+// demotion instead.
 func cutOffPrimary(w *world) {
 	old := w.hostsIn(primary)[0]
 	heal := w.silenceHalf(slices.Concat(w.nodesIn(replica), w.nodesIn(sentinel)))
@@ -234,8 +237,9 @@ func pauseThenFailOver(w *world) {
 	w.failOverBySentinels()
 }
 
-// failOverBySentinels sends SENTINEL FAILOVER and nothing else. The leading sentinel tells its clients
-// seconds after the others do. A client picks its sentinel by chance, so half of them are made late here.
+// failOverBySentinels sends SENTINEL FAILOVER and nothing else. The leading sentinel tells its
+// clients seconds after the others do. A client picks its sentinel by chance, so half of them are
+// made late here.
 func (w *world) failOverBySentinels() {
 	const late = 6 * time.Second
 	old := w.hostsIn(primary)[0]
@@ -246,7 +250,8 @@ func (w *world) failOverBySentinels() {
 	w.awaitDemotion(old, next)
 }
 
-// useDefaultPeriods undoes the settings with which package redistest changes the pace of a failover.
+// useDefaultPeriods undoes the settings with which package redistest changes the pace of a
+// failover.
 func (w *world) useDefaultPeriods() {
 	for _, h := range w.hostsIn(sentinel) {
 		w.must(h.do("sentinel", "debug", "publish-period", 2000, "info-period", 10_000))

@@ -1,7 +1,7 @@
 package main
 
-// commonFaults lists the faults that apply to a number of nodes. Faults of single messages happen all
-// the time at a low rate, which "bad line" raises for a while.
+// commonFaults lists the faults that apply to a number of nodes. Faults of single messages happen
+// all the time at a low rate, which "bad line" raises for a while.
 func commonFaults(nodes int) []fault {
 	majority := nodes/2 + 1
 	return []fault{

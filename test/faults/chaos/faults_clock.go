@@ -2,8 +2,8 @@ package main
 
 import "time"
 
-// clockAhead lasts longer than any lease, because a jump that is undone earlier may go unnoticed.
-// When a node's clock is set back, its locks last that much longer.
+// clockAhead sets clocks ahead for longer than any lease, because a jump that is undone earlier may
+// go unnoticed. When a node's clock is set back, its locks last that much longer.
 func clockAhead(n *nemesis, s *injection) {
 	by := n.TTL + time.Duration(s.rng.Int64N(int64(5*n.TTL)))
 	if n.Mode == modeBeyond && n.Nodes > 1 && s.rng.IntN(2) == 0 {
@@ -20,8 +20,8 @@ func clockBack(n *nemesis, s *injection) {
 	n.setClocks(s, 0)
 }
 
-// driftClocks makes clocks run too fast and then too slow, or the other way round, by a fraction of the
-// elapsed time.
+// driftClocks makes clocks run too fast and then too slow, or the other way round, by a fraction of
+// the elapsed time.
 func driftClocks(share float64) func(*nemesis, *injection) {
 	return func(n *nemesis, s *injection) {
 		rate := share

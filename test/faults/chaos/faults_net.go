@@ -19,7 +19,7 @@ func (n *nemesis) setMessageFaultRate(share float64) {
 }
 
 func messageFaultRates(share float64) network.Rates {
-	pushes := min(20*share, 0.25) // which end no connection
+	pushes := min(20*share, 0.25) // faults of pushes close no connection, so they can be more frequent
 	return network.Rates{
 		LoseRequest: share, LoseReply: share, Late: share, Twice: share,
 		LosePush: pushes, LatePush: pushes, TwicePush: pushes,
@@ -90,8 +90,8 @@ func cutClient(n *nemesis, s *injection) {
 	n.silence(s, true, true, proxies)
 }
 
-// partitionProxies are the networks that a partition cuts: every other client reaches the
-// middle node and two others, the rest the middle and the other two.
+// partitionProxies returns the proxies that a partition cuts. Half of the clients still reach the
+// middle node and two others. The rest reach the middle node and the remaining two.
 func (n *nemesis) partitionProxies(middle int) (proxies []*network.Proxy) {
 	for i, c := range n.world.clients {
 		for far := range 2 {
@@ -107,8 +107,8 @@ func bridgePartition(n *nemesis, s *injection) {
 	n.silence(s, true, true, n.partitionProxies(s.rng.IntN(n.Nodes)))
 }
 
-// bridgeAnd wipes the one node that both sides of a partition share, once a holder has its lock
-// there.
+// bridgeAnd returns a fault that partitions the nodes. Once a holder has its lock on the one node
+// that both sides share, the fault calls forget to wipe that node.
 func bridgeAnd(forget func(*nemesis, *injection)) func(*nemesis, *injection) {
 	return func(n *nemesis, s *injection) {
 		s.Client = -1
@@ -132,8 +132,8 @@ func pauseClient(n *nemesis, s *injection) {
 	c.signal(syscall.SIGCONT)
 }
 
-// atRandomMessage acts just after a request, a reply or a push has been forwarded, or after a while if there
-// is none.
+// atRandomMessage calls act just after a request, a reply or a push has been forwarded, or after
+// one TTL if no such message comes.
 func (n *nemesis) atRandomMessage(s *injection, act func()) {
 	hit := make(chan struct{})
 	primaries := n.nodesIn(primary)

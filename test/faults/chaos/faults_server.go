@@ -44,8 +44,8 @@ func restartWithOlderData(n *nemesis, s *injection) {
 	h.Restart()
 }
 
-// rollingRestart restarts one node after the other, with or without its data, before or after the previous
-// node's quarantine has ended.
+// rollingRestart restarts one node after the other, with or without its data, before or after the
+// previous node's quarantine has ended.
 func rollingRestart(n *nemesis, s *injection) {
 	forgets, space := s.rng.IntN(2) == 0, 300*ms
 	if s.rng.IntN(2) == 0 {
@@ -72,14 +72,15 @@ func wipeAll(n *nemesis, s *injection) {
 	}
 }
 
-// flushNodes empties running servers. If the first client to use such a server has never seen it, the
-// client trusts it. That is outside the guarantees, and the marker that the client leaves shows it.
+// flushNodes empties running servers. If the first client to use such a server has never seen it,
+// the client trusts it. That is outside the guarantees, and the marker that the client leaves shows
+// it.
 func flushNodes(n *nemesis, s *injection) {
 	for _, node := range s.Nodes {
 		s.failed(n.host(node).do("flushall"))
 	}
 	if n.Nodes == 1 {
-		return // nobody guards it
+		return // a single server has no guard, and so no marker
 	}
 	for _, node := range s.Nodes {
 		for range 100 {
@@ -110,7 +111,7 @@ func promoteLaggingReplica(n *nemesis, s *injection) {
 	n.spare.Restart()
 }
 
-// resyncFromOther replaces the data of a server by that of another.
+// resyncFromOther replaces a server's data with a copy from another server.
 func resyncFromOther(n *nemesis, s *injection) {
 	h, other := n.host(s.Nodes[0]), n.spare
 	if n.Nodes > 1 {
@@ -118,7 +119,7 @@ func resyncFromOther(n *nemesis, s *injection) {
 	}
 	err := h.follow(other)
 	if s.failed(h.becomePrimary()) {
-		h.Restart() // it must not stay a replica
+		h.Restart() // the server must not stay a replica
 	}
 	s.failed(err)
 }
@@ -148,7 +149,8 @@ func outOfMemory(n *nemesis, s *injection) {
 	h.doUntilOK("config", "set", "maxmemory", 0)
 }
 
-// exhaustConnections lets a server accept no more connections. It keeps one open to undo that.
+// exhaustConnections makes a server refuse new connections for a while. It keeps one connection
+// open to undo that.
 func exhaustConnections(n *nemesis, s *injection) {
 	_, err := withClient(n.host(s.Nodes[0]), func(ctx context.Context, c *goredis.Client) (any, error) {
 		if err := c.ConfigSet(ctx, "maxclients", "1").Err(); err != nil {

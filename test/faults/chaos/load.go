@@ -147,8 +147,8 @@ func printLoadStats(limit time.Duration, q *renewalCounter, all []*mutex.Hold) {
 	}
 }
 
-// countLost counts the lost holds, and returns the reason of the first. After the session is closed,
-// it counts those that were lost before.
+// countLost counts the lost holds, and returns the error of the first. If closed is set, it ignores
+// holds that ended only because the session was closed.
 func countLost(all []*mutex.Hold, closed bool) (n int, why error) {
 	for _, h := range all {
 		err := h.Err()

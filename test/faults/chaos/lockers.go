@@ -32,18 +32,18 @@ type locker interface {
 type hold interface {
 	token() int64
 	validUntil() time.Time
-	lost() <-chan struct{} // nil: it does not say
+	lost() <-chan struct{} // nil if the implementation does not report losses
 	isValid() bool
 	unlock(ctx context.Context) error
 }
 
-// The makes.
+// The makes: the implementations of a lock that a run can test.
 const (
 	makeOurs       = "ours"
 	makeQuarantine = "quarantine" // distmutex with Options.Quarantine
 	makeReplicas   = "replicas"   // distmutex with Options.Replicas of 1
 	makeUnguarded  = "unguarded"  // a quorum of distmutex without its quarantine
-	makeEager      = "eager"      // distmutex with the mistake that hurry plants
+	makeEager      = "eager"      // distmutex with the bug that lateStartBackend plants
 	makeRedlock    = "redlock"
 	makeRedsync    = "redsync"
 )
@@ -98,7 +98,7 @@ func clientsOf(c clientConfig, set func(*goredis.UniversalOptions)) []goredis.Un
 	return all
 }
 
-// urlsOf is clientsOf for redis.Open.
+// urlsOf is like clientsOf, but returns URLs for redis.Open.
 func urlsOf(c clientConfig, query string) (urls []string) {
 	switch c.Topology {
 	case sentinels:
@@ -128,9 +128,9 @@ func serverOptions(ttl time.Duration) *redis.Options {
 	return &redis.Options{MaxTTL: ttl, Logger: slog.New(slog.DiscardHandler), Quorum: quorum.Options{NodeTimeout: ttl / 2}}
 }
 
-// newOurLocker creates a session. Half of the processes use package retry, half use RESP2, and half let
-// leases linger. Except on one server, client 5 does not use the queue, like a client of an earlier
-// release.
+// newOurLocker creates a session. Half of the processes use package retry, half use RESP2, and half
+// let leases linger. Except on one server, client 5 does not use the queue, like a client of an
+// earlier release.
 func newOurLocker(c clientConfig) (locker, error) {
 	o := serverOptions(c.TTL)
 	o.Unguarded, o.Unordered = c.Make == makeUnguarded, len(c.Nodes) > 1 && c.Seed/100%10 == 5
@@ -214,7 +214,7 @@ func (h ourHold) lost() <-chan struct{}            { return h.Lost() }
 func (h ourHold) isValid() bool                    { return h.Err() == nil }
 func (h ourHold) unlock(ctx context.Context) error { return h.Unlock(ctx) }
 
-// redsyncLocker is go-redsync/redsync.
+// redsyncLocker is the locker that uses go-redsync/redsync.
 type redsyncLocker struct {
 	*redsync.Redsync
 	ttl time.Duration

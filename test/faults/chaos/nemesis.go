@@ -16,42 +16,46 @@ const (
 
 // fault is one kind of fault.
 type fault struct {
-	name     string // with its number in the catalogue of faults
+	name     string // the name that reports and the flag -only use
 	weight   int
 	nodes    int  // how many nodes it affects at once
-	role     role // that they have
-	minNodes int  // how many independent nodes there have to be
+	role     role // the role of the affected nodes
+	minNodes int  // how many independent nodes the fault needs
 
-	unhealthy          bool // they count towards the limit of unhealthy nodes
-	mayLoseLocks       bool // they may have forgotten locks, so they are unhealthy until those have ended
-	keepsData          bool // they have forgotten nothing, but a quorum can't know that
-	newTenure          bool // they restart or are promoted, which Options.Quarantine notices
+	unhealthy bool // the affected nodes count towards maxUnhealthy
+
+	// mayLoseLocks means that the nodes may have forgotten locks, so they are unhealthy until those
+	// locks have expired.
+	mayLoseLocks bool
+
+	keepsData          bool // the nodes have forgotten nothing, but a quorum can't know that
+	newTenure          bool // the nodes restart or are promoted, which Options.Quarantine notices
 	needsOthersHealthy bool // all other nodes must be healthy
-	hitsClients        bool // it befalls clients
-	needsSteadyClients bool // it needs clients that were running before, and keep running
-	setsClock          bool // it sets a server's clock
-	suspendsClient     bool // it needs a client that can be suspended
-	beyondGuarantees   bool // it is outside the promise
+	hitsClients        bool
+	needsSteadyClients bool // the clients must have been running before, and keep running
+	setsClock          bool // the fault sets a server's clock
+	suspendsClient     bool
+	beyondGuarantees   bool
 
 	inject func(*nemesis, *injection)
 }
 
-// injection is one fault that happened.
+// injection is one occurrence of a fault.
 type injection struct {
 	Fault  string
 	Nodes  []int
-	Client int // −1: none, or all
+	Client int // −1 if the fault affects no client, or all clients
 	From   int64
 	To     int64
 
 	kind               fault
 	rng                *rand.Rand
 	ctx                context.Context
-	exceededGuarantees bool // it turned out to exceed the guarantees
-	aborted            bool // it did not come about
+	exceededGuarantees bool
+	aborted            bool // the fault could not be injected
 }
 
-// pause takes a random time, mostly a short one, or until the run ends.
+// pause sleeps for a random time, usually a short one. It returns early if the run ends.
 func (s *injection) pause(shortest, longest time.Duration) {
 	share := s.rng.Float64()
 	select {
@@ -66,13 +70,13 @@ type nemesis struct {
 	faults  []fault
 	rng     *rand.Rand
 	wg      sync.WaitGroup
-	spareMu sync.Mutex // one promotion at a time: there is one spare
+	spareMu sync.Mutex // allows one promotion at a time, since there is only one spare server
 
 	lock           sync.Mutex
-	nodeReserved   []bool // a fault affects the node
+	nodeReserved   []bool // for each node, whether a fault affects it now
 	unhealthyNodes int
-	steadyFaults   int // strikes in progress that need steady clients
-	clientFaults   int // strikes in progress that affect clients
+	steadyFaults   int // injections in progress that need steady clients
+	clientFaults   int // injections in progress that affect clients
 	started        []*injection
 }
 
@@ -105,10 +109,11 @@ func (w *world) supports(f fault) bool {
 	return w.Nodes >= f.minNodes && (!f.setsClock || w.canSetClocks) && (!f.suspendsClient || len(w.suspendableClients()) > 0)
 }
 
-// fitsMode reports whether a fault belongs to the mode. Nothing is guaranteed for a single node that
-// loses data or whose clock is set, except for what Options.Quarantine covers. Beyond the guarantees
-// tokens still rise, unless a clock far ahead has pushed the counters and they are then lost. A run
-// therefore has only one of these two faults.
+// fitsMode reports whether a fault belongs to the run's mode. Nothing is guaranteed for a single
+// node that loses data or whose clock is set, except for what Options.Quarantine covers.
+//
+// In modeBeyond tokens still rise, unless a clock that is far ahead has raised the counters and the
+// counters are then lost. So such a run either sets clocks or loses data, never both.
 func (n *nemesis) fitsMode(f fault) bool {
 	one := n.Nodes == 1
 	forgets := f.mayLoseLocks && !(one && f.keepsData)
@@ -123,8 +128,8 @@ func (n *nemesis) fitsMode(f fault) bool {
 	return !f.setsClock
 }
 
-// maxUnhealthy returns how many nodes may be unhealthy at once. A single node may be: it has no majority
-// to lose, and is just unavailable.
+// maxUnhealthy returns how many nodes may be unhealthy at once. The only node of a run may be
+// unhealthy too: it has no majority to lose, and is just unavailable.
 func (n *nemesis) maxUnhealthy() int {
 	if n.Mode == modeMinority && n.Nodes > 1 {
 		return n.Nodes - (n.Nodes/2 + 1)
@@ -154,7 +159,8 @@ func (n *nemesis) run(ctx context.Context) {
 	n.setMessageFaultRate(0)
 }
 
-// pickFault chooses a fault by weight. It prefers a missing one, so that a short run does not depend on luck.
+// pickFault chooses a fault by weight. It prefers the faults in missingFaults, so that a short run
+// does not depend on luck.
 func (n *nemesis) pickFault() fault {
 	if missing := n.missingFaults(); len(missing) > 0 && n.rng.IntN(4) == 0 {
 		return missing[n.rng.IntN(len(missing))]
@@ -198,7 +204,7 @@ func (n *nemesis) begin(ctx context.Context, f fault, seed uint64) *injection {
 	return s
 }
 
-// reserve reserves or frees what a strike needs.
+// reserve reserves what an injection needs if by is 1, and frees it if by is -1.
 func (n *nemesis) reserve(f fault, s *injection, by int) {
 	for _, node := range s.Nodes {
 		n.nodeReserved[node] = by > 0
@@ -235,8 +241,8 @@ func (n *nemesis) inject(s *injection) {
 	n.reserve(f, s, -1)
 }
 
-// failed records that a fault could not be injected, for example because another fault kept its
-// server from answering.
+// failed reports whether err is not nil, and if so marks the injection as aborted. That happens,
+// for example, if another fault keeps the server from answering.
 func (s *injection) failed(err error) bool {
 	s.aborted = s.aborted || err != nil
 	return err != nil
@@ -256,7 +262,7 @@ func (n *nemesis) missingFaults() (faults []fault) {
 	return faults
 }
 
-// injections lists what happened.
+// injections returns the injections that were not aborted.
 func (n *nemesis) injections() []*injection {
 	n.lock.Lock()
 	defer n.lock.Unlock()

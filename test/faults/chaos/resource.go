@@ -22,25 +22,25 @@ type resource struct {
 
 	mu        sync.Mutex
 	rows      map[string]*row
-	seenHolds map[string]bool // that came
-	turns     map[string]int  // of each worker, at contended keys
+	seenHolds map[string]bool // the IDs of the holds that have accessed the resource
+	turns     map[string]int  // each worker's number of holds of contended keys
 	counts    accessCounts
 }
 
 // row is the counter of one key.
 type row struct {
 	version    int
-	token      int64  // the largest seen
-	owner      string // the hold that has it
-	lastHoldAt int64  // when a new hold last came, in the machine's nanoseconds
+	token      int64  // the largest token seen
+	owner      string // the ID of the hold that has that token
+	lastHoldAt int64  // when the newest hold first accessed the row, in the machine's nanoseconds
 }
 
-// accessCounts is what the resource counts.
+// accessCounts holds the resource's statistics.
 type accessCounts struct {
-	Holds  int // that read at least once
+	Holds  int // holds that read at least once
 	Reads  int
 	Writes int
-	Stale  int // accesses refused for their token
+	Stale  int // accesses refused because of a stale token
 	Lost   int // writes that overwrote what they had not read
 	Mixed  int // accesses by two holds with one token
 }
@@ -55,7 +55,7 @@ func newResource(log *history.Log) (*resource, error) {
 		for {
 			c, err := ln.Accept()
 			if err != nil {
-				return // closed
+				return // the listener is closed
 			}
 			r.wg.Go(func() { r.serve(c) })
 		}
@@ -71,7 +71,8 @@ func (r *resource) close() {
 	r.wg.Wait()
 }
 
-// serve answers lines of: read or write, key, hold, token, version read.
+// serve answers requests. Each is a line with "read" or "write", the key, the hold's ID, the token,
+// and the version that the holder has read.
 func (r *resource) serve(c net.Conn) {
 	defer c.Close()
 	in := bufio.NewScanner(c)

@@ -20,20 +20,20 @@ type result struct {
 	config
 	took            time.Duration
 	accesses        accessCounts
-	faults          map[string]int // how often each came about
+	faults          map[string]int // how often each fault happened
 	attempts        int
 	granted         int
 	refused         map[string]int
 	maxLossDelay    time.Duration // the longest delay of a loss notice after the end of validity
 	latency         []time.Duration
-	faultsEndedAt   int64         // when the faults were over
-	longestWait     time.Duration // wait of the callers that got the lock
-	longestCalmWait time.Duration // the same, after the faults had ended
+	faultsEndedAt   int64
+	longestWait     time.Duration // only callers that got the lock count
+	longestCalmWait time.Duration // like longestWait, for calls that began after the faults
 	windows         int
 
 	overlaps        []history.Violation
 	allowedOverlaps []history.Violation // two holders where the guarantees allow that
-	otherViolations []history.Violation // other laws
+	otherViolations []history.Violation
 	problems        []string
 	injections      []*injection
 	holds           []history.Hold
@@ -53,7 +53,7 @@ func (r *result) judge(w *world, injections []*injection, all []history.Hold) {
 	var linear []history.Violation
 	linear, r.windows = history.CheckLinearizable(all, r.usesDistmutex())
 	if len(r.overlaps)+len(r.allowedOverlaps) == 0 {
-		r.otherViolations = append(r.otherViolations, linear...) // otherwise they report the same violation twice
+		r.otherViolations = append(r.otherViolations, linear...) // after an overlap, these would report the same violation again
 	}
 	r.otherViolations = append(r.otherViolations, history.CheckValidity(all)...)
 	if !r.usesDistmutex() {
@@ -103,7 +103,7 @@ func (r *result) fairness() float64 {
 	if len(turns) == 0 {
 		return 0
 	}
-	all := r.Clients * r.Workers // with those who had none
+	all := r.Clients * r.Workers // includes the workers that had no turn
 	return fairness.Jain(slices.AppendSeq(make([]float64, 0, all), maps.Values(turns))[:all])
 }
 
@@ -121,8 +121,8 @@ func (r *result) countFaults(w *world) {
 	r.faults["push twice"] = int(w.counts.TwicePushes.Load())
 }
 
-// exclusionPromised reports whether exclusion was guaranteed at the time of a violation: the mode must
-// guarantee it, and no fault shortly before may have exceeded the guarantees.
+// exclusionPromised reports whether exclusion was guaranteed at the time of a violation: the mode
+// must guarantee it, and no fault shortly before may have exceeded the guarantees.
 func (w *world) exclusionPromised(injections []*injection, v history.Violation) bool {
 	if w.Mode != modeMinority {
 		return false
@@ -132,7 +132,8 @@ func (w *world) exclusionPromised(injections []*injection, v history.Violation) 
 	})
 }
 
-// wasPaused reports whether the holder's process was stopped when it should have been told.
+// wasPaused reports whether the holder's process was stopped when it should have learned of its
+// loss.
 func wasPaused(injections []*injection, h history.Hold) bool {
 	return slices.ContainsFunc(injections, func(s *injection) bool {
 		return s.kind.hitsClients && s.Client >= 0 && s.From <= h.Lost && h.Until <= s.To && strings.HasPrefix(h.ID, fmt.Sprintf("c%d.", s.Client))
@@ -155,7 +156,7 @@ func (r *result) failures() (all []string) {
 	return append(all, r.problems...)
 }
 
-// summary is what is kept of a result.
+// summary is the part of a result that is saved and printed.
 type summary struct {
 	Flavour, Make, Mode           string
 	Topology                      topology `json:",omitempty"`

@@ -43,7 +43,7 @@ func (w *world) finish(begun time.Time, injections []*injection) result {
 	tb := w.tb
 	tb.Helper()
 	r := result{config: w.config, took: time.Since(begun)}
-	time.Sleep(network.MaxHoldBack) // what was held back has arrived, or is lost
+	time.Sleep(network.MaxHoldBack) // wait until each delayed message has arrived or is lost
 	r.faultsEndedAt = w.clock.Now()
 	r.problems = append(r.problems, w.checkProgress(r.faultsEndedAt)...)
 	r.problems = append(r.problems, w.stopClients()...)
@@ -64,7 +64,8 @@ func (w *world) finish(begun time.Time, injections []*injection) result {
 	return r
 }
 
-// runNemesis lets the nemesis work until there are enough acquisitions and faults, or the time is up.
+// runNemesis lets the nemesis work until there are enough acquisitions and faults, or the time is
+// up.
 func (w *world) runNemesis(n *nemesis) {
 	ctx, cancel := context.WithTimeout(context.Background(), w.Limit)
 	defer cancel()

@@ -18,8 +18,8 @@ import (
 // host is a server and its folder.
 type host struct {
 	*redistest.Server
-	dir  string // only of an independent server
-	role role   // under world.mu
+	dir  string // set only for an independent server
+	role role   // guarded by world.mu
 }
 
 // newHost starts a server with an append-only file, so that it keeps its data when it is killed. It
@@ -64,7 +64,7 @@ func (h *host) copyData() error {
 	return os.CopyFS(filepath.Join(h.dir, backupDir), os.DirFS(filepath.Join(h.dir, dataDir)))
 }
 
-// restoreData replaces the data of a server that is down with what was kept.
+// restoreData replaces the data of a stopped server with the copy that copyData made.
 func (h *host) restoreData() error {
 	return errors.Join(h.wipe(), os.Rename(filepath.Join(h.dir, backupDir), filepath.Join(h.dir, dataDir)))
 }

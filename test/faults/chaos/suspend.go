@@ -6,8 +6,8 @@ import (
 	"time"
 )
 
-// isSuspendable reports whether a client has its own machine, which can be suspended. Most don't, because
-// reading a clock is much slower there.
+// isSuspendable reports whether a client has its own machine, which can be suspended. Most don't,
+// because reading a clock is much slower there.
 func isSuspendable(number int) bool { return number%5 == 1 }
 
 // suspendableClients are the clients that can be suspended.
@@ -52,7 +52,7 @@ func (s *clientSlot) suspend() (resume func(), err error) {
 	}, m.Suspend()
 }
 
-// pickSuspendable is one of the clients that can be suspended.
+// pickSuspendable picks a client that can be suspended, and records it in s.
 func (n *nemesis) pickSuspendable(s *injection) *clientSlot {
 	able := n.suspendableClients()
 	c := able[s.rng.IntN(len(able))]

@@ -22,17 +22,17 @@ const (
 	cluster     topology = "cluster"   // three primaries with a replica each
 )
 
-// role is what a node does. A node keeps its number and its networks when its role changes.
+// role is what a node does. A node keeps its number and its proxies when its role changes.
 type role int
 
 const (
-	primary role = iota // also each independent server
+	primary role = iota // each independent server is a primary too
 	replica
 	sentinel
-	anyRole // for a fault that does not choose
+	anyRole // for a fault that may affect nodes of any role
 )
 
-// setServers takes one value of the flag -nodes.
+// setServers sets Topology and Nodes from one value of the flag -nodes.
 func (c *config) setServers(name string) error {
 	c.Topology = independent
 	c.Nodes = map[string]int{"1": 1, "3": 3, "5": 5}[name]
@@ -81,14 +81,14 @@ func (w *world) startIndependent() {
 	}
 }
 
-// addNodes makes nodes of running servers.
+// addNodes adds running servers to the world, as nodes with role r.
 func (w *world) addNodes(r role, servers ...*redistest.Server) {
 	for _, s := range servers {
 		w.hosts = append(w.hosts, &host{Server: s, role: r})
 	}
 }
 
-// nodesIn returns the nodes that have a role now.
+// nodesIn returns the nodes that currently have role r.
 func (w *world) nodesIn(r role) (nodes []int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -100,7 +100,7 @@ func (w *world) nodesIn(r role) (nodes []int) {
 	return nodes
 }
 
-// hostsIn returns the servers of nodesIn.
+// hostsIn returns the servers that currently have role r.
 func (w *world) hostsIn(r role) (hosts []*host) {
 	for _, node := range w.nodesIn(r) {
 		hosts = append(hosts, w.host(node))
@@ -139,8 +139,8 @@ func (w *world) hideServers(s *clientSlot) {
 	redistest.HideServers(servers, s.proxies)
 }
 
-// await waits for a step of a change of the topology. If it does not come, the run fails: nobody
-// knows any more what is promised.
+// await polls done, to wait for one step of a change of the topology. On a timeout it fails the
+// run, since it is then unknown which guarantees apply.
 func (w *world) await(what string, done func() bool) {
 	const limit = time.Minute // the machine may be busy
 	for deadline := time.Now().Add(limit); !done(); time.Sleep(20 * ms) {
@@ -150,7 +150,7 @@ func (w *world) await(what string, done func() bool) {
 	}
 }
 
-// awaitEach is await for each server in a role.
+// awaitEach calls await for each server that has role r.
 func (w *world) awaitEach(r role, what string, done func(*host) bool) {
 	for _, h := range w.hostsIn(r) {
 		w.await(what, func() bool { return done(h) })

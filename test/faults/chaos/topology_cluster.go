@@ -8,10 +8,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// nodeTimeout is the cluster's. A shard can fail over only once in twice that time, even on request.
+// nodeTimeout is the setting cluster-node-timeout. A shard can fail over only once in twice that
+// time, even on request.
 const nodeTimeout = 5 * time.Second
 
-// clusterFaults changes a cluster. Each of its faults takes all nodes, so only one runs at a time.
+// clusterFaults implements the faults that change a cluster. Each of them reserves all nodes, so
+// only one runs at a time.
 type clusterFaults struct {
 	*redistest.Cluster
 	lastFailover map[int]time.Time // by shard
@@ -73,12 +75,14 @@ func (c *clusterFaults) moveAtomically(n *nemesis, s *injection) {
 	c.awaitOwner(n, key, c.MigrateAtonce(key))
 }
 
-// awaitOwner also waits for the replicas. One that was promoted too early would not claim the slot.
+// awaitOwner waits until all servers know the new owner of key's slot. That includes the replicas:
+// a replica that is promoted before it knows would not claim the slot.
 func (c *clusterFaults) awaitOwner(n *nemesis, key string, owner *redistest.Server) {
 	n.awaitEach(anyRole, "a server knows the slot's new owner", func(h *host) bool { return c.OwnerBy(h.Server, key) == owner })
 }
 
-// awaitAgreement waits until a cluster has got over earlier faults, as an operator does before a change.
+// awaitAgreement waits until a cluster has got over earlier faults, as an operator does before a
+// change.
 func (w *world) awaitAgreement() {
 	epoch := func(h *host) string { return h.infoField("cluster_current_epoch", "cluster", "info") }
 	w.awaitEach(replica, "a replica is linked", (*host).linked)

@@ -22,8 +22,9 @@ func (w *world) startSentinels() {
 	}
 }
 
-// failOverPaused loses no data: the primary takes no write from before the promotion until it is a
-// replica. SENTINEL FAILOVER alone would leave two primaries for some seconds.
+// failOverPaused causes a failover that loses no data: it pauses the primary's writes from before
+// the promotion until the primary is a replica. SENTINEL FAILOVER alone would leave two primaries
+// for some seconds.
 func failOverPaused(n *nemesis, _ *injection) {
 	old := n.hostsIn(primary)[0]
 	n.awaitEach(replica, "a replica is linked", (*host).linked)
@@ -34,7 +35,8 @@ func failOverPaused(n *nemesis, _ *injection) {
 	})
 	next := n.promoteReplica()
 
-	// The sentinels can't demote it: the pause blocks their connections at the next PUBLISH.
+	// The sentinels can't demote the old primary: the pause blocks their connections at the next
+	// PUBLISH.
 	ip, port, _ := strings.Cut(next.Addr, ":")
 	old.doUntilOK("replicaof", ip, port)
 	old.doUntilOK("client", "unpause")

@@ -17,25 +17,32 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// config is one run.
+// config describes one run.
 type config struct {
-	Flavour      redistest.Flavour
-	Topology     topology
-	Nodes        int // servers: a quorum of five or three, or one; other topologies set it themselves
+	Flavour  redistest.Flavour
+	Topology topology
+
+	// Nodes is the number of servers: one, or a quorum of three or five. Sentinels and clusters set
+	// it themselves.
+	Nodes int
+
 	Make         string
 	Mode         string
 	Seed         uint64
-	Acquisitions int           // the run ends after so many
-	Least        time.Duration // but not before
-	Limit        time.Duration // and not later
+	Acquisitions int           // the number of acquisitions after which the run ends
+	Least        time.Duration // the minimum duration of the run
+	Limit        time.Duration // the maximum duration of the run
 	Clients      int
-	Workers      int // in each client
+	Workers      int // workers per client
 	Keys         int
-	Long         int           // how many of a hundred holds are long
-	Hold         time.Duration // if set, it replaces Long during the faults: each hold lasts up to this time
-	TTL          time.Duration
-	Dir          string   // what was seen is kept here
-	Only         []string // names of faults; empty: all that the mode has
+	Long         int // the percentage of holds that are long
+
+	// Hold, if set, replaces Long during the faults: each hold lasts up to this time.
+	Hold time.Duration
+
+	TTL  time.Duration
+	Dir  string   // the folder for histories and results
+	Only []string // the names of the faults to inject; if empty, all faults of the mode
 }
 
 // world is everything that takes part in a run.
@@ -46,8 +53,8 @@ type world struct {
 	counts         network.Counts
 	resource       *resource
 	clients        []*clientSlot
-	canSetClocks   bool    // the servers' clocks can be set
-	topologyFaults []fault // of the topology; a run goes on until each has happened
+	canSetClocks   bool
+	topologyFaults []fault // a run goes on until each of these has happened
 
 	mu    sync.Mutex
 	hosts []*host
@@ -119,11 +126,11 @@ func (w *world) newSlot(number int) *clientSlot {
 	if w.Topology != independent {
 		w.hideServers(s)
 	}
-	w.tb.Cleanup(s.kill) // before its networks and the resource close
+	w.tb.Cleanup(s.kill) // runs before the client's proxies and the resource close
 	return s
 }
 
-// host returns the server that currently is a node.
+// host returns the server that currently acts as the given node.
 func (w *world) host(node int) *host {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -142,7 +149,7 @@ func (w *world) swapWithSpare(node int) {
 	}
 }
 
-// eachProxyTo calls f for the networks between all clients and one node.
+// eachProxyTo calls f for each client's proxy to a node.
 func (w *world) eachProxyTo(node int, f func(*network.Proxy)) {
 	for _, s := range w.clients {
 		f(s.proxies[node])

@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The first error on new servers, and the warning beside it, give two remedies. This test follows both.
+// The first error on new servers, and the warning beside it, give two remedies. This test follows
+// both.
 func TestAdviceOnNewServersWorks(t *testing.T) {
 	const advice = "wait for that; next time you set up new servers, call DeclareNew before their first use"
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
@@ -38,7 +39,8 @@ func TestAdviceOnNewServersWorks(t *testing.T) {
 	})
 }
 
-// A server that was in use needs its quarantine, so nothing may make its operator think of DeclareNew.
+// A server that was in use needs its quarantine, so nothing may make its operator think of
+// DeclareNew.
 func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
 	for name, c := range map[string]struct {
 		declared  bool
@@ -77,7 +79,7 @@ func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
 						t.Errorf("%s: got %v, want only the advice to wait", query, refusal)
 					}
 					if !c.declared {
-						continue // the log rightly has the advice of the first quarantine
+						continue // the log rightly still has the advice from the first quarantine
 					}
 					eventually(t, "the warning has the advice", func() bool { return strings.Contains(p.logged(t), "wait for that") })
 					if strings.Contains(p.logged(t), "DeclareNew") {
@@ -89,7 +91,7 @@ func TestNoAdviceToDeclareAUsedServerNew(t *testing.T) {
 	}
 }
 
-// loggingClient is a program on servers that have never held a lock.
+// loggingClient is a client with one lock, whose log the test can read.
 type loggingClient struct {
 	backend interface{ DeclareNew(context.Context) error }
 	lock    mutex.Mutex

@@ -107,7 +107,8 @@ func TestPromotedServerWithACopyKeepsItsTenureWhenAReplicaConnects(t *testing.T)
 	})
 }
 
-// A primary without replicas frees its backlog, and forgets with it the replication ID of its predecessor.
+// A primary without replicas frees its backlog, and forgets with it the replication ID of its
+// predecessor.
 func TestPromotedShardWithoutABacklogIsQuarantined(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c := redistest.StartCluster(t, f, 1, 1)

@@ -34,7 +34,7 @@ func TestRestartFromAnOlderFileBeginsAQuarantine(t *testing.T) {
 		if err := b.DeclareNew(t.Context()); !errors.Is(err, redis.ErrNotNew) {
 			t.Errorf("DeclareNew: got %v, want ErrNotNew", err)
 		}
-		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // a second holder
+		must(t, tryAcquire(t, mustOpen(t, urlOf(s)+"?quarantine=false"), forgotten.Key)) // without the option, there is a second holder
 	})
 }
 
@@ -68,12 +68,13 @@ func TestUptimeCountsOnlyWithoutAPromotion(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		must(t, tryAcquire(t, mustOpen(t, urlOf(s[0])+shortQuarantine), "k"))
 		promote(t, s[1])
-		attachReplicas(t, s[1], s[0]) // which erases the second replication ID
+		attachReplicas(t, s[1], s[0]) // this erases the second replication ID
 		wantQuarantine(t, "Acquire", tryAcquire(t, mustOpen(t, urlOf(s[1])+shortQuarantine), "k"))
 	})
 }
 
-// Sentinels may elect a primary that they replaced while it was frozen. It keeps its replication ID.
+// Sentinels may elect a primary that they replaced while it was frozen. It keeps its replication
+// ID.
 func TestPrimaryThatIsElectedAgainIsQuarantined(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		for _, command := range []string{"slaveof", "replicaof"} {
@@ -101,14 +102,14 @@ func TestOnlyANewElectionBeginsAQuarantine(t *testing.T) {
 		b := openAndDeclareNew(t, urlOf(s)+longQuarantine)
 		must(t, tryAcquire(t, b, "after DeclareNew"))
 
-		endQuarantine(t, s) // as an earlier release records a tenure, without its elections
+		endQuarantine(t, s) // records the tenure as earlier releases do, without its elections
 		b = mustOpen(t, urlOf(s)+longQuarantine)
 		must(t, tryAcquire(t, b, "after an upgrade"))
 
 		mustDo(t, s, "config", "resetstat")
 		must(t, tryAcquire(t, b, "after the count was reset"))
 
-		promote(t, s) // the count is what it was at first
+		promote(t, s) // the count of elections is back at its first value
 		wantQuarantine(t, "Acquire", tryAcquire(t, b, "after an election"))
 	})
 }
@@ -126,7 +127,7 @@ func TestReleaseInAQuarantineGrantsNothing(t *testing.T) {
 		eventually(t, "the waiter is in the queue", func() bool {
 			return len(s.Look().Keys(t.Context(), "distmutex:1:line*").Val()) > 0
 		})
-		attachReplicas(t, s, startServers(t, f, 1)...) // a first replica changes the ID, and connections stay
+		attachReplicas(t, s, startServers(t, f, 1)...) // the first replica changes the replication ID, but closes no connection
 		must(t, b.Release(t.Context(), held))
 		wantQuarantine(t, "Wait", <-waited)
 	})

@@ -18,7 +18,7 @@ func TestCutOffPrimaryPromisesNothing(t *testing.T) {
 		s, ctx := startServers(t, f, 3), t.Context()
 		attachReplicas(t, s[0], s[1], s[2])
 		b := openAndDeclareNew(t, urlOf(s[0])+oneReplicaQuery)
-		s[2].Freeze() // one may be down
+		s[2].Freeze() // one replica may be down
 		held := mustAcquire(t, b, newLease(b, "k"))
 		reader := newLease(b, "shared")
 		reader.Reader = true
@@ -26,7 +26,8 @@ func TestCutOffPrimaryPromisesNothing(t *testing.T) {
 		s[1].Freeze()
 
 		again := held
-		again.TTL = time.Second // it extends nothing, and its connection has not written
+		// This repeated Wait extends nothing, and its new connection has written nothing.
+		again.TTL = time.Second
 		_, repeated := mustOpen(t, urlOf(s[0])+oneReplicaQuery).Wait(ctx, again)
 		errs := map[string]error{
 			"a repeated Wait":   repeated,
@@ -80,7 +81,8 @@ func TestReplicasAreRefusedWhereTheyCannotWork(t *testing.T) {
 	})
 }
 
-// announcePortOf lets a replica appear in its primary's list with the port of another, as behind one gateway.
+// announcePortOf makes a replica report another replica's port to its primary, as if both were
+// behind one gateway.
 func announcePortOf(t *testing.T, replica, as *redistest.Server) {
 	_, port, _ := strings.Cut(as.Addr, ":")
 	mustDo(t, replica, "config", "set", "replica-announce-port", port)
@@ -101,7 +103,7 @@ func TestThirdReplicaIsAnOutage(t *testing.T) {
 			}
 			wantError(t, err, "set replicas=2")
 		}
-		s[3].Freeze() // its connection stays in the list
+		s[3].Freeze() // its connection stays in the primary's list of replicas
 		mustAcquire(t, b, newLease(b, "k"))
 		if info := s[0].Look().Info(t.Context(), "replication").Val(); strings.Count(info, "state=online") != 3 {
 			t.Errorf("the lock came only when the dead connection had gone: %s", info)

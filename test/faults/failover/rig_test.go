@@ -1,4 +1,5 @@
-// Package failover_test has a short case for each safeguard against restarts and failovers of Redis.
+// Package failover_test has a short case for each safeguard against restarts and failovers of
+// Redis.
 package failover_test
 
 import (
@@ -18,7 +19,7 @@ import (
 )
 
 const (
-	longQuarantine  = "?quarantine=true&max_ttl=10m" // outlasts a test
+	longQuarantine  = "?quarantine=true&max_ttl=10m" // this quarantine outlasts a test
 	shortQuarantine = "?quarantine=true&max_ttl=1s"
 
 	tenuresKey = "distmutex:1:tenures\x00"
@@ -66,7 +67,7 @@ func eventually(t *testing.T, what string, done func() bool) {
 
 func urlOf(s *redistest.Server) string { return "redis://" + s.Addr }
 
-// mustOpen takes a URL that has a query.
+// mustOpen opens a backend. The URL must already have a query.
 func mustOpen(t testing.TB, url string) *redis.Backend { return mustOpenWith(t, redis.Options{}, url) }
 
 func mustOpenWith(t testing.TB, o redis.Options, url string) *redis.Backend {
@@ -107,7 +108,8 @@ func mustAcquire(t *testing.T, b *redis.Backend, want backend.Lease) (held backe
 	return held
 }
 
-// tryEachAcquisition tries each way to begin a hold, and returns the errors by their names.
+// tryEachAcquisition tries each call that begins a hold, and returns the errors by the name of the
+// call.
 func tryEachAcquisition(t *testing.T, b *redis.Backend, held backend.Lease) map[string]error {
 	ctx := t.Context()
 	reader := newLease(b, "read")
@@ -139,7 +141,8 @@ func replicaOf(t *testing.T, replica *redistest.Server, addr string) {
 
 func promote(t *testing.T, s *redistest.Server) { mustDo(t, s, "replicaof", "no", "one") }
 
-// attachReplicas returns when the primary has exactly these replicas.
+// attachReplicas connects the replicas to the primary, and waits until it has exactly these
+// replicas.
 func attachReplicas(t *testing.T, primary *redistest.Server, replicas ...*redistest.Server) {
 	t.Helper()
 	for _, r := range replicas {

@@ -22,7 +22,7 @@ func newSession(t *testing.T, b backend.Backend, o mutex.Options) *mutex.Session
 	return s
 }
 
-// tryEachLockKind takes a lock of each kind, and returns the errors by their names.
+// tryEachLockKind takes a lock of each kind, and returns the errors by the name of the call.
 func tryEachLockKind(ctx context.Context, s *mutex.Session) map[string]error {
 	errs := map[string]error{}
 	errs["Lock"] = s.Mutex("mutex").Lock(ctx)

@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// startTwoShards starts a cluster with replicas. It returns the primary that has the common record of tenures, and
-// a key of the other shard. That shard goes on while the first is down.
+// startTwoShards starts a cluster with replicas. It returns the primary that has the common record
+// of tenures, and a key of the other shard. That shard goes on while the first is down.
 func startTwoShards(t *testing.T, f redistest.Flavour) (c *redistest.Cluster, common *redistest.Server, key string) {
 	c = redistest.StartCluster(t, f, 2, 2, "--cluster-require-full-coverage", "no")
 	common = c.Owner(tenuresKey)
@@ -36,7 +36,8 @@ func ownRecordKey(t *testing.T, s *redistest.Server) string {
 	return keys[0]
 }
 
-// recordInOldFormat declares a primary new as release 945bb77c does: in the common record, without elections.
+// recordInOldFormat declares a primary new as release 945bb77c does: in the common record, without
+// elections.
 func recordInOldFormat(t *testing.T, common, primary *redistest.Server) {
 	mustDo(t, common, "set", tenuresKey, infoField(t, primary, "Replication", "master_replid")+"/0 0\n")
 }
@@ -50,8 +51,9 @@ func awaitCommonRecord(t *testing.T, c *redistest.Cluster, primary *redistest.Se
 	})
 }
 
-// tryWithCommonRecord is try for a new client that depends on the common record. It makes up to three attempts,
-// since each waits only a second for that record, which may be too short on a busy machine.
+// tryWithCommonRecord calls tryAcquire on a new client that depends on the common record. It makes
+// up to three attempts, since each waits only a second for that record, which may be too short on a
+// busy machine.
 func tryWithCommonRecord(t *testing.T, url, key string) (err error) {
 	b := mustOpen(t, url)
 	for range 3 {
@@ -108,7 +110,8 @@ func TestReshardingBeginsNoQuarantine(t *testing.T) {
 	})
 }
 
-// Each shard's record names the tenure that was declared new, and the promoted replica has a copy of it.
+// Each shard's record names the tenure that was declared new, and the promoted replica has a copy
+// of it.
 func TestRecordOfAShardDoesNotCoverItsNextPrimary(t *testing.T) {
 	onServers(t, func(t *testing.T, f redistest.Flavour) {
 		c, _, key := startTwoShards(t, f)
@@ -157,14 +160,15 @@ func TestNewClientRefillsTheCommonRecord(t *testing.T) {
 	})
 }
 
-// On Redis 8 a slot that moves at once leaves the traces of a promotion on both shards, and gives its source a new ID.
+// On Redis 8, an atomic move of a slot leaves the traces of a promotion on both shards, and gives
+// the source shard a new replication ID.
 func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 	effort.Full(t, "resharding of Redis")
 	t.Parallel()
 	c := redistest.StartCluster(t, redistest.Redis8, 2, 0)
 	const firstRecord = tenuresKey + "{0}"
 	source := c.Owner(firstRecord)
-	keys := map[bool]string{} // by whether the source has them
+	keys := map[bool]string{} // keys[true] is on the source shard, and keys[false] on the other
 	for i := 0; len(keys) < 2; i++ {
 		key := "lock" + strconv.Itoa(i)
 		keys[c.Owner(key) == source] = key

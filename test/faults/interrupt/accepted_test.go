@@ -9,26 +9,26 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// acceptedGap accepts that a key stays taken for a term in one kind of run. It covers no other
-// finding. It goes by what has happened, and not by the number of a request, since jitter and the order
-// of goroutines vary.
+// An acceptedGap describes a kind of run in which an unused key may stay locked for a term. It
+// excuses no other finding. It matches on what has happened, and not on the number of a request,
+// since jitter and the order of goroutines vary.
 type acceptedGap struct {
 	name    string
 	applies func(*run) bool
 }
 
-// acceptedGaps is tried in order, and the comments give the reasons. make long fails if an entry no longer
-// occurs.
+// acceptedGaps are tried in order, and their comments give the reasons. "make long" fails if an
+// entry no longer occurs.
 var acceptedGaps = []acceptedGap{
-	// The caller gets the error, and may call Unlock again. The session does not repeat the release,
-	// since it sends nothing for a hold after its Unlock (law 7), and nothing after Close. It happens on
-	// cas and wherever else the client gives up a request at its deadline.
+	// The caller gets the error, and may call Unlock again. The session does not repeat the
+	// release, since it sends nothing for a hold after its Unlock (law 7), and nothing after Close.
+	// It happens on cas and wherever else the client gives up a request at its deadline.
 	{"an Unlock or Close returns an error", func(r *run) bool {
 		return slices.Contains(r.unconfirmed, "Unlock") || slices.Contains(r.unconfirmed, "Close")
 	}},
 
-	// Redis can't refuse an owner for ever. A tombstone ends, and a lease that ends with its term or its
-	// park leaves none. The late grant is like that of a holder that has died.
+	// Redis can't refuse an owner for ever: tombstones expire, and a lease whose term or park runs
+	// out leaves no tombstone. The late grant then blocks the key as a dead holder would.
 	{"an acquire arrives over a term late", func(r *run) bool {
 		late := r.wire.slowestArrival()
 		return r.sc.store.onRedis() && strings.HasSuffix(late.duringCall, "Hold") && late.delay > ttl
@@ -41,22 +41,23 @@ var acceptedGaps = []acceptedGap{
 		return parks && r.sc.store.onRedis() && r.longestGap <= r.wire.slowestArrival().delay+2*clientTimeout
 	}},
 
-	// These keep the stored format of redsync and redislock, which has no tombstones. Like the originals,
-	// they make no requests after a call has returned an error.
+	// These adapters keep the stored format of redsync and redislock, which has no tombstones. Like
+	// the original libraries, they make no requests after a call has returned an error.
 	{"an adapter talks to Redis itself", func(r *run) bool { return strings.Contains(r.row.name, ".New") }},
 
 	// Without scripts, no command can check a tombstone and set the key in one step.
 	{"a late SET on Plain", func(r *run) bool { return r.sc.store.plain && r.wire.slowestArrival().arrives }},
 
-	// A session takes a repetition that times out for a sign of overload, and pauses for seconds. It may
-	// have a grant meanwhile of which it does not know, and gets that grant with its next request.
+	// If a retry times out, the session assumes overload and pauses for seconds. Meanwhile it may
+	// have a grant that it does not know of. Its next request returns that grant.
 	{"the caller backs off after two faults", func(r *run) bool {
 		timesOut := slices.ContainsFunc(r.wire.plan, func(f wireFault) bool { return f.mishap == silentTimeout })
 		return len(r.wire.plan) == 2 && timesOut && r.holderAfterGap == "the program"
 	}},
 
-	// A request has failed, and the one that was to repeat or undo it has timed out. The lease then ends
-	// with its term at the latest (law 10), also one that was kept for the session's next goroutine.
+	// A request has failed, and the request that was to repeat or undo it has timed out. The lease
+	// then ends with its term at the latest (law 10). That includes a lease that was kept for the
+	// session's next goroutine.
 	{"a request and its repetition both fail", func(r *run) bool {
 		p := r.wire.plan
 		firstFails := len(p) == 2 && slices.Contains([]mishap{brokenConnection, silentTimeout, abandonedRequest}, p[0].mishap)
@@ -65,16 +66,18 @@ var acceptedGaps = []acceptedGap{
 	}},
 }
 
-// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. That is an outage of
-// over two seconds, and the first lease after a hand-over tolerates only one: see doc/stores/redis.md.
+// expiredInAnOutage reports whether a hold has expired while two requests in a row timed out. That
+// is an outage of over two seconds, and the first lease after a hand-over tolerates only one: see
+// doc/stores/redis.md.
 func (r *run) expiredInAnOutage(err error) bool {
 	lost, ok := errors.AsType[*mutex.LostError](err)
 	p := r.wire.plan
 	return ok && lost.Reason == mutex.Expired && len(p) == 2 && p[0].mishap == silentTimeout && p[1].mishap == silentTimeout
 }
 
-// importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If one has
-// missed the Export and another fails during the Import, no majority is left: see doc/dev/parts/quorum.md.
+// importLostTwoNodes reports whether an Import has failed after faults on two nodes of a quorum. If
+// one has missed the Export and another fails during the Import, no majority is left: see
+// doc/dev/parts/quorum.md.
 func (r *run) importLostTwoNodes(call string, err error) bool {
 	_, onQuorum := errors.AsType[*backend.QuorumError](err)
 	if r.wire == nil || call != "Import" || !onQuorum || !errors.Is(err, mutex.ErrLost) {

@@ -27,14 +27,16 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The stores of the adapters' rows. Those that talk to Redis themselves contend with a session there.
+// The stores on which the adapters' rows run. An adapter that talks to Redis directly contends with
+// a session on that store.
 var (
 	sessionStores        = []string{"redis-resending"}
 	plainStores          = []string{"plain", "plain-resending"}
 	plainAndQuorumStores = []string{"plain", "plain-resending", "quorum", "quorum-resending"}
 )
 
-// adapterRows have the calls that follow another library, or package sync. They are for the search alone.
+// adapterRows cover the calls that imitate another library or package sync. Only TestSearch plays
+// them.
 var adapterRows = []row{
 	{name: "Locker", lock: singleLock, onlyStores: sessionStores, program: func(r *run) {
 		l := mutex.Locker(context.Background(), r.s.Mutex(key))
@@ -148,7 +150,7 @@ type migrateDriver interface {
 	Drop() error
 }
 
-// workUnderLock works between two calls that return no handle.
+// workUnderLock calls lock, works briefly, and calls unlock. It is for calls that return no handle.
 func (r *run) workUnderLock(lock, unlock func() error) {
 	if r.call("Lock", uncheckedResult, lock) == nil {
 		r.workBriefly()
@@ -214,7 +216,8 @@ func (r *run) playRedsync(rs *redsync.Redsync, options ...redsync.Option) {
 	r.call("Unlock", uncheckedResult, func() error { return errorUnless(m.UnlockContext(r.ctx)) })
 }
 
-// playRedislock obtains the row's keys, works, refreshes them for a longer term, works again and releases them.
+// playRedislock obtains the row's keys, works, refreshes them for a longer term, works again and
+// releases them.
 func (r *run) playRedislock(client *redislock.Client) {
 	const first = ttl * 3 / 4
 	keys := r.row.lock.keys
@@ -249,7 +252,8 @@ func (r *run) playRedislock(client *redislock.Client) {
 	r.call("Unlock", uncheckedResult, func() error { return l.Release(r.ctx) })
 }
 
-// knownExpiry is the end of a lock as its caller knows it. The checks read it from other goroutines.
+// A knownExpiry is the end of a lock as its caller knows it. The checks read it from other
+// goroutines.
 type knownExpiry struct {
 	mu    sync.Mutex
 	until time.Time

@@ -24,7 +24,8 @@ const modulePrefix = "github.com/distmutex/distmutex/"
 // rowFiles are the files with rows and stores. An entry point has a row if one of them names it.
 var rowFiles = []string{"calls_test.go", "readers_test.go", "locks_test.go", "sequences_test.go", "adapters_test.go", "stores_test.go", "run_test.go"}
 
-// withoutRow has a reason for each entry point that needs no row. The patterns are those of path.Match.
+// withoutRow has a reason for each entry point that needs no row. The patterns are those of
+// path.Match.
 var withoutRow = map[string][]string{
 	"it only sets options": {
 		"mutex.*.WithDefaults", "adapters/*.Locker.With", "adapters/redsync.With*", "adapters/redsync.*.Apply",
@@ -104,7 +105,7 @@ func receiverOf(f *types.Func) *types.Named {
 	return named
 }
 
-// publicAPI is what the compiler knows of our public packages.
+// publicAPI holds the type information of our public packages.
 type publicAPI struct {
 	files    *token.FileSet
 	importer types.Importer
@@ -190,7 +191,8 @@ func exportedFuncs(p *types.Package) (all []*types.Func) {
 	return slices.DeleteFunc(all, func(f *types.Func) bool { return !f.Exported() })
 }
 
-// isGetter reports whether f is a method without arguments that returns something, but not how a request went.
+// isGetter reports whether f is a method without arguments whose last result is neither an error
+// nor a bool, and so is not the outcome of a request.
 func isGetter(f *types.Func) bool {
 	s := f.Signature()
 	if s.Recv() == nil || s.Params().Len() > 0 || s.Results().Len() == 0 {
@@ -210,8 +212,9 @@ func (a publicAPI) makesBackend(f *types.Func) bool {
 	return types.Implements(first, a.backend) || first.String() == modulePrefix+"backend.Middleware"
 }
 
-// usedIn returns a function that reports whether some files of this package name a function. A method
-// of a hold also counts if it belongs to the interface handle, through which the rows call it.
+// usedIn returns a predicate that reports whether any of the named files refers to a function. A
+// method of a hold also counts if it belongs to the interface handle, through which the rows call
+// it.
 func (a publicAPI) usedIn(t *testing.T, names []string) func(*types.Func) bool {
 	var files []*ast.File
 	for _, name := range must(filepath.Glob("*_test.go")) {

@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// probedSemaphoreSize is the n of a semaphore that is large enough for probes.
+// probedSemaphoreSize is a number of slots that is large enough for a semaphore to use Probe.
 const probedSemaphoreSize = 34
 
 // batchingTap is a tap that offers Park and batches.
@@ -22,7 +22,7 @@ func (t batchingTap) Batches(self backend.Backend) bool {
 	return self == t && backend.Resolve(t.b).CanBatch()
 }
 
-// AcquireBatch is one step. A fault of the network hits it by its first lease.
+// AcquireBatch counts as one step. A fault of the network recognizes the batch by its first lease.
 func (t batchingTap) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]backend.Result, error) {
 	if ctx.Value(contenderKey{}) != nil {
 		return backend.Resolve(t.b).AcquireBatch(ctx, wants)

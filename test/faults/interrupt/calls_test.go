@@ -12,21 +12,32 @@ import (
 // A row is a short program around one public call. It makes each public call through run.call,
 // or through run.hold or run.do, which also check what the call grants.
 type row struct {
-	name        string
-	lock        lockSpec
-	program     func(*run)
-	prepare     func(*run) (program func(*run)) // instead of program, for a set-up that no fault strikes
-	options     mutex.Options                   // of the session under test
-	onlyStores  []string                        // the stores on which the search plays it, if they are not the usual ones
-	contentions []contention                    // likewise for its contenders
+	name    string
+	lock    lockSpec
+	program func(*run)
 
-	collectsKeys bool // it waits for some keys while it has others, so it also runs behind a hung goroutine
-	usesBatches  bool // it uses batches if the backend offers them
-	usesPark     bool // it uses Park even without MinHold
-	leads        bool // MinHold counts from the grant, since the leader describes itself before its function runs
-	ownOptions   bool // its MinHold comes from With, not from the session
-	noHold       bool // it holds nothing, so MinHold makes no difference
-	imports      bool // another process gives it the lock
+	// prepare is an alternative to program. It does a set-up without faults, and returns the
+	// program.
+	prepare func(*run) (program func(*run))
+
+	options     mutex.Options // the options of the session under test
+	onlyStores  []string      // if set, the search plays the row on exactly these stores
+	contentions []contention  // if set, the search uses these instead of its default contentions
+
+	// collectsKeys means that the call waits for some keys while it holds others. Such a row also
+	// runs behind a hung goroutine.
+	collectsKeys bool
+
+	usesBatches bool // the call uses batches if the backend offers them
+	usesPark    bool // the call uses Park even without MinHold
+
+	// leads means that MinHold counts from the grant, since a leader describes itself before its
+	// function runs.
+	leads bool
+
+	ownOptions bool // MinHold comes from With, not from the session
+	noHold     bool // the call holds nothing, so MinHold makes no difference
+	imports    bool // the program imports the lock from another process
 }
 
 // rows has at least one row for each public call of package mutex that reaches the backend.
@@ -133,12 +144,12 @@ func (r *run) ownOptions() mutex.LockOptions {
 	return o
 }
 
-// prepareInspection prepares a program that looks at a lock which another process holds all the time. look
-// makes the call, and reports whether its result is true.
+// prepareInspection prepares a program that inspects a lock which another process holds all the
+// time. The function look makes the call, and reports whether its result is correct.
 func prepareInspection(look func(*run, backend.Token) (bool, error)) func(*run) func(*run) {
 	return func(r *run) func(*run) {
 		h := must(r.row.lock.takeAll(r.ctx, r.otherProcess(), mutex.LockOptions{}))
-		time.Sleep(time.Second + timingSlack) // the holder has described itself
+		time.Sleep(time.Second + timingSlack) // time for the holder to describe itself
 		return func(r *run) {
 			defer h.Unlock(context.Background())
 			r.call(r.row.name, 0, func() error {
@@ -152,7 +163,7 @@ func prepareInspection(look func(*run, backend.Token) (bool, error)) func(*run) 
 	}
 }
 
-// prepareFollow prepares a program that follows a leader until that resigns.
+// prepareFollow prepares a program that follows a leader until the leader resigns.
 func prepareFollow(r *run) func(*run) {
 	leader := must(r.otherProcess().Mutex(key).Hold(r.ctx))
 	return func(r *run) {
@@ -229,8 +240,8 @@ func untilRenewal(r *run) {
 	}
 }
 
-// untilRenewalIsNear returns so shortly before the first renewal that this is due while the next
-// call waits for a lost message.
+// untilRenewalIsNear sleeps until just before the first renewal, so that the renewal becomes due
+// while the next call waits for a lost message.
 func untilRenewalIsNear(*run) { time.Sleep(ttl/3 - readTimeout + shortWork) }
 
 func leaveAndUnlock(r *run, h *mutex.Hold, c *claim) {
@@ -322,7 +333,7 @@ func prepareRevoke(r *run) func(*run) {
 		if err == nil && victim.Err() == nil {
 			r.failf("Revoke returned nil, but the victim still relies on its hold")
 		}
-		if err != nil { // it may be revoked all the same, for the rest of its term
+		if err != nil { // the key may have been revoked anyway, for the rest of its term
 			r.allowKeeping(time.Now().Add(ttl))
 		}
 		r.forget(c)

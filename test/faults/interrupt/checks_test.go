@@ -15,17 +15,21 @@ const timingSlack = 500 * time.Millisecond
 
 // checkState is what the checks remember. run.mu guards it.
 type checkState struct {
-	callByOwner    map[string]string        // by owner: the verb in progress
-	claims         []*claim                 // the critical sections in progress
-	lastGrantAt    time.Time                // the program's latest grant
-	mayKeepUntil   time.Time                // until when MinHold or Export was asked to keep the lock
-	mustKeep       map[string]func() bool   // by key: whether MinHold still has to keep it
-	entered        bool                     // the program has had the lock
-	maxTokenByKey  map[string]backend.Token // by key: the largest so far
-	inUseUntil     time.Time                // until when somebody had a reason to keep the lock
-	unconfirmed    []string                 // the public calls whose error has left the outcome unknown
-	longestGap     time.Duration            // the longest for which a key stayed taken although nobody used it; zero unless over longGap
-	holderAfterGap string                   // who got the lock at the end of that gap
+	callByOwner   map[string]string      // the name of each owner's call in progress
+	claims        []*claim               // the critical sections in progress
+	lastGrantAt   time.Time              // when the program last got a grant
+	mayKeepUntil  time.Time              // until when MinHold or Export was asked to keep the lock
+	mustKeep      map[string]func() bool // reports for each key whether MinHold still has to keep it
+	entered       bool                   // the program has had the lock
+	maxTokenByKey map[string]backend.Token
+	inUseUntil    time.Time // until when somebody had a reason to keep the lock
+	unconfirmed   []string  // the public calls whose error has left the outcome unknown
+
+	// longestGap is the longest time for which a key stayed locked although nobody used it. Only
+	// gaps over longGap count.
+	longestGap time.Duration
+
+	holderAfterGap string // who got the lock at the end of that gap
 }
 
 func newCheckState() checkState {
@@ -52,9 +56,12 @@ func (r *run) beginOwnerCall(verb string, l backend.Lease) (done func()) {
 type callKind int
 
 const (
-	failsIfHeld     callKind = 1 << iota // it returns ErrHeld if another has the lock
-	waitsForBackend                      // it waits for the backend until it has the lock
-	uncheckedResult                      // its errors and its time are not checked: they follow another library, or another context
+	failsIfHeld     callKind = 1 << iota // the call returns ErrHeld if somebody else has the lock
+	waitsForBackend                      // the call waits for the backend until it has the lock
+
+	// uncheckedResult turns off the checks of errors and timing, for a call that imitates another
+	// library or uses another context.
+	uncheckedResult
 )
 
 // call makes a public call, and checks that its error names the right cause and comes in time.
@@ -75,7 +82,7 @@ func (r *run) call(name string, m callKind, f func() error) (err error) {
 		switch {
 		case p != nil && p != error(errPanic):
 			r.failf("%s panics: %v", name, p)
-		case !returned: // it has passed the panic or the Goexit on
+		case !returned: // the call has passed the panic or the Goexit on
 		case !panicked && r.happened(&r.panicked):
 			r.failf("%s swallowed a panic, and returned %v", name, err)
 		case m&uncheckedResult == 0:
@@ -131,7 +138,7 @@ func (r *run) wrongCause(m callKind, err error) string {
 		return "but nobody else wants the lock"
 	case held && m&failsIfHeld == 0 && !cancelled && !closed:
 		return "but it should wait for the lock"
-	case lost && !r.doubled.IsZero(): // its client can't know that a copy of the release has freed the key
+	case lost && !r.doubled.IsZero(): // the client can't know that a copy of its release has freed the key
 	case lost && r.cut.IsZero() && r.panicked.IsZero():
 		return "but the backend was never unavailable for a term"
 	case errors.Is(err, context.DeadlineExceeded):
@@ -168,17 +175,21 @@ func (r *run) checkPrompt(name string, m callKind, began time.Time) {
 // A claim is what a caller believes after a call has returned nil.
 type claim struct {
 	who        string
-	keysWanted int                      // how many keys it asked for
-	tokens     map[string]backend.Token // of the keys that it has
+	keysWanted int
+	tokens     map[string]backend.Token // the token of each key that the caller holds
 	err        func() error             // not nil once the caller has been told of a loss
 	until      func() time.Time         // the end of its validity
 
 	shared   bool // the caller is a reader
-	oneSided bool // in a move, it may have the keys in only one of the stores
-	renewed  bool // a session renews it in secret, so the store need not keep it until the end of its validity
+	oneSided bool // in a move, the caller may hold the keys in only one of the stores
+
+	// renewed means that a session renews the lease unknown to the caller, so the stored lease may
+	// be shorter than the caller's validity.
+	renewed bool
 }
 
-// claimUntil is the claim of a caller that nobody tells of a loss, so that it goes by the clock alone.
+// claimUntil returns the claim of a caller that is never told of a loss, and so relies on the clock
+// alone.
 func claimUntil(until func() time.Time, tokens map[string]backend.Token) claim {
 	err := func() error {
 		if time.Now().Before(until()) {
@@ -346,10 +357,12 @@ func (r *run) checkOthersGetIn() {
 	_ = h.Unlock(ctx)
 }
 
-// longGap is more than a time-out, a repetition and a dead waiter's turn explain.
+// longGap is how long an unused key may stay locked. It is more than a timeout, a retry and a dead
+// waiter's turn can explain.
 const longGap = ttl / 2
 
-// noteUse says that the lock is kept on purpose until the given time, although no caller is inside.
+// noteUse records that the lock is kept on purpose until the given time, although no caller is in a
+// critical section.
 func (r *run) noteUse(until time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -374,8 +387,8 @@ func (r *run) checkNoLongGap(who string) {
 	}
 }
 
-// checkNextCallerGetsIn lets the last late requests arrive when all is quiet. A new process then has
-// to get the whole lock, with larger tokens.
+// checkNextCallerGetsIn lets the last late requests arrive when all is quiet. A new process then
+// has to get the whole lock, with larger tokens.
 func (r *run) checkNextCallerGetsIn() {
 	if !r.finishes("a contender", r.others.Wait) {
 		return
@@ -383,7 +396,7 @@ func (r *run) checkNextCallerGetsIn() {
 	r.mu.Lock()
 	kept := r.mayKeepUntil
 	r.mu.Unlock()
-	time.Sleep(max(time.Until(kept), 0) + 3*clientTimeout) // for repetitions in the background
+	time.Sleep(max(time.Until(kept), 0) + 3*clientTimeout) // time for retries in the background
 	r.stopFaults()
 	r.wire.flush()
 	if len(r.lockedKeys(r.row.lock.keys)) == 0 {
@@ -431,7 +444,8 @@ func (r *run) wasInjected() bool {
 	return r.injected
 }
 
-// freeDeadline is when all keys must be free, given that all callers are done and the backend answers.
+// freeDeadline is when all keys must be free, given that all callers are done and the backend
+// answers.
 func (r *run) freeDeadline() time.Time {
 	deadline := time.Now()
 	// After Close, nobody releases the contender's lease when its short MinHold ends.
@@ -466,7 +480,7 @@ func (r *run) storesWhere(key string, ok func(backend.Inspection) bool) (n int) 
 	return n
 }
 
-// storeView looks directly at the nodes of one store.
+// A storeView inspects the nodes of one store directly.
 type storeView []backend.Inspector
 
 // majority reports whether ok is true of key on most nodes.

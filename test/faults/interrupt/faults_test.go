@@ -14,11 +14,11 @@ import (
 
 // A step is a point of a run at which a fault can strike.
 type step struct {
-	verb string // a method of the backend, function or pause
-	n    int    // it is the nth of this verb
+	verb string // a method of the backend, functionStep or pauseStep
+	n    int    // the step's number among the steps with this verb
 
-	begin, end time.Duration // since the program began
-	onCaller   bool          // it runs on the goroutine that made the public call
+	begin, end time.Duration // offsets from the start of the program
+	onCaller   bool          // the step runs on the goroutine that made the public call
 	background bool          // the program has already ended
 }
 
@@ -43,9 +43,9 @@ const (
 type fault struct {
 	name    string
 	when    faultTiming
-	inject  func(*run)      // nil if the fault is only a fate
-	fate    messageFate     // of the step's own messages
-	applies func(step) bool // to which steps
+	inject  func(*run)      // nil if the fault only affects the step's messages
+	fate    messageFate     // what happens to the step's own messages
+	applies func(step) bool // reports whether the fault applies to a step
 }
 
 var stepFaults = []fault{
@@ -73,9 +73,9 @@ func inProgram(s step) bool { return !s.background }
 func isPause(s step) bool   { return s.verb == pauseStep }
 func isRequest(s step) bool { return s.verb != pauseStep && s.verb != functionStep }
 
-// A panic in background work ends the process, as in any Go program, and its leases end with their
-// terms. So panics strike only the caller's goroutine. On the others, runtime.Goexit unwinds the
-// stack in the same way.
+// isOnCallerGoroutine selects the steps into which panics are injected. A panic in background work
+// ends the process, as in any Go program, and its leases end with their terms. So the other
+// goroutines get runtime.Goexit instead, which unwinds the stack in the same way.
 func isOnCallerGoroutine(s step) bool { return s.onCaller }
 func isBackgroundRequest(s step) bool { return isRequest(s) && !s.onCaller }
 
@@ -195,7 +195,7 @@ func (r *run) injectInPause() {
 	r.fault.inject(r)
 }
 
-// findPauses returns the waits of a program that took this long: the gaps between the beginnings and
+// findPauses returns the waits of a program that ran for took: the gaps between the beginnings and
 // ends of its steps that are longer than a few round trips.
 func findPauses(steps []step, took time.Duration) []step {
 	events := []time.Duration{0, took}

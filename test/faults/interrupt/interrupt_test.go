@@ -17,8 +17,8 @@ import (
 
 var allScenarios = flag.Bool("all", false, "inject faults in all scenarios, which takes minutes under -race")
 
-// defaultScenarios are the scenarios that get faults without -all. Outside make long, only the first does. All
-// others still run once without a fault.
+// defaultScenarios get faults without -all. Outside "make long", only the first of them does. All
+// other scenarios still run once without a fault.
 var defaultScenarios = []scenario{
 	{nodes: 1, contention: otherProcessContends, minHold: true, park: true},
 	{nodes: 1, contention: noContender, park: true},
@@ -79,7 +79,7 @@ func scenariosFor(row row) (list []scenario) {
 			}
 		}
 	}
-	if len(row.lock.keys) == probedSemaphoreSize { // the others would show nothing new, with a step for each slot
+	if len(row.lock.keys) == probedSemaphoreSize { // other scenarios would cost a step for each slot, and show nothing new
 		list = slices.DeleteFunc(list, func(sc scenario) bool {
 			return !sc.batch || sc.contention != noContender && (sc.contention != otherProcessContends || sc.nodes > 1)
 		})
@@ -108,8 +108,8 @@ func interruptEachStep(t *testing.T, row row, sc scenario) {
 	}
 }
 
-// runWithFault runs a row with one fault. Random pauses and the order of goroutines vary the steps a
-// little, so it may take several runs to reach the step.
+// runWithFault runs a row with one fault. Random pauses and the order of goroutines vary the steps
+// a little, so it may take several runs to reach the step.
 func runWithFault(t *testing.T, row row, sc scenario, s step, f fault) {
 	const attempts = 5
 	for range attempts {

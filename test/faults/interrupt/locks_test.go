@@ -19,16 +19,16 @@ type handle interface {
 	Unlock(context.Context) error
 }
 
-// lockSpec describes what a row locks: a key, a group or a semaphore.
+// A lockSpec describes what a row locks: a key, a group or a semaphore.
 type lockSpec struct {
-	keys         []string // that a caller can have
-	internalKeys []string // that package mutex locks for itself
-	markers      []string // that it keeps for up to markerLife after their last use
+	keys         []string // the keys that a caller can hold
+	internalKeys []string // the keys that package mutex locks for itself
+	markers      []string // the keys that package mutex keeps for up to markerLife after their last use
 	keysWanted   int      // how many of keys the program asks for
-	reader       party    // who of the two only reads
+	reader       party    // which party, if any, only reads
 
-	takePart takeFunc // takes enough to block the program
-	takeAll  takeFunc // takes all keys
+	takePart takeFunc // takes enough keys to block the program
+	takeAll  takeFunc
 }
 
 type party int
@@ -64,7 +64,7 @@ func holdKey(key string) takeFunc {
 	}
 }
 
-// semaphoreLock is the lock of a program that wants weight of n slots.
+// semaphoreLock describes a semaphore with n slots, of which the program wants weight.
 func semaphoreLock(weight, n int) lockSpec {
 	acquire := func(weight int) takeFunc {
 		return func(ctx context.Context, s *mutex.Session, o mutex.LockOptions) (handle, error) {
@@ -81,7 +81,7 @@ func semaphoreLock(weight, n int) lockSpec {
 // storedKeys returns all keys that may be locked during a run.
 func (l lockSpec) storedKeys() []string { return slices.Concat(l.keys, l.internalKeys) }
 
-// claim returns what h says that its caller has.
+// claim returns the keys, tokens and validity that h reports.
 func (l lockSpec) claim(h handle) claim {
 	c := claim{err: h.Err, until: h.Until, tokens: map[string]backend.Token{}}
 	switch h := h.(type) {
@@ -98,7 +98,7 @@ func (l lockSpec) claim(h handle) claim {
 	return c
 }
 
-// claimOf is lock.claim for the row's lock, also on a store without tokens.
+// claimOf is like lockSpec.claim for the row's lock, but also works on a store without tokens.
 func (r *run) claimOf(h handle) claim {
 	c := r.row.lock.claim(h)
 	if r.wire != nil && r.sc.store.plain && len(c.tokens) == 0 { // a group, which has all of its keys

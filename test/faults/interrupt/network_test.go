@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	oneWayLatency = 200 * time.Microsecond // one way
+	oneWayLatency = 200 * time.Microsecond
 	readTimeout   = 500 * time.Millisecond // how long a client waits for a reply that never comes
 )
 
@@ -26,7 +26,7 @@ const (
 	delivered messageFate = iota
 	requestLost
 	replyLost
-	requestLate // it arrives when the outage ends
+	requestLate // the request arrives when the outage ends
 )
 
 // network connects one process to the nodes. Its zero value is healthy.
@@ -37,8 +37,8 @@ type network struct {
 	late []func()
 }
 
-// fateRule selects the messages of one backend call. A quorum sends one to each node, and may add
-// a suffix to the owner.
+// fateRule gives a fate to the messages of one backend call. A quorum sends a message to each node,
+// and may add a suffix to the owner.
 type fateRule struct {
 	key, owner string
 	fate       messageFate
@@ -100,8 +100,8 @@ func (n *network) isDown() bool {
 	return n.down
 }
 
-// remoteNode is a memory node behind a network. Like Redis, it limits terms, and counts the term of a
-// late request from its arrival.
+// remoteNode is a memory node behind a network. Like Redis, it limits terms, and counts the term of
+// a late request from its arrival.
 type remoteNode struct {
 	net  *network
 	node *memory.Backend

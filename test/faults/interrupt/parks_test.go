@@ -59,8 +59,8 @@ func onEachStore(t *testing.T, f func(t *testing.T, store jobStore, replicated b
 	}
 }
 
-// startJobHost starts a process. Each call of its backend passes before, which may be nil and may fail
-// it. The test ends the process unless it has called exit.
+// startJobHost starts a simulated process. If before is not nil, it is called before each call of
+// the backend, and can fail that call. The process ends with the test, or when exit is called.
 func startJobHost(t *testing.T, b backend.Backend, o mutex.Options, before func(backend.Call) error) (s *mutex.Session, exit func()) {
 	if before != nil {
 		b = backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
@@ -90,7 +90,8 @@ func runJob(s *mutex.Session, key string, minHold, d time.Duration) error {
 	})
 }
 
-// However long the job takes, its program exits, a late host skips it, and the next run finds the key free.
+// However long the job takes, its program exits, a late host skips it, and the next run finds the
+// key free.
 func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, _ bool) {
 		const minHold = 55 * time.Second
@@ -119,7 +120,8 @@ func TestKeyIsFreeWhenMinHoldEnds(t *testing.T) {
 	})
 }
 
-// The store serves only 64 calls at a time, so repeating all these parks takes far longer than a term.
+// The store serves only 64 calls at a time, so repeating all these parks takes far longer than a
+// term.
 func TestParksDelayNoRenewal(t *testing.T) {
 	onEachStore(t, func(t *testing.T, store jobStore, replicated bool) {
 		const parks = 2000
@@ -180,7 +182,7 @@ func TestRevokeIsQuickAfterParksHaveFailed(t *testing.T) {
 				if err := runJob(operator, key, 0, 0); err != nil {
 					t.Errorf("after Revoke: %v", err)
 				}
-				time.Sleep(ttl) // the session learns of it
+				time.Sleep(ttl) // time for the session to learn of the revocation
 			})
 		})
 	}
@@ -200,7 +202,8 @@ func TestNextLeaderFollowsAtOnceDespiteMinHold(t *testing.T) {
 	})
 }
 
-// statelessBackend grants everything and stores nothing, so that only the session's memory is measured.
+// statelessBackend grants everything and stores nothing, so that only the session's memory is
+// measured.
 type statelessBackend struct{ requests *atomic.Int64 }
 
 func (f statelessBackend) count() error { f.requests.Add(1); return nil }

@@ -14,10 +14,10 @@ import (
 // rootDir is the directory of the root module.
 const rootDir = "../../.."
 
-// A plantedFault takes out the mend of a fault that once allowed two holders.
+// A plantedFault undoes the fix of a bug that once allowed two holders.
 type plantedFault struct {
 	name string
-	cell string // of the search, which finds it with one fault on the wire
+	cell string // the cell of TestSearch that finds the bug with one fault on the wire
 	edit plant.Edit
 }
 
@@ -28,7 +28,8 @@ var plantedFaults = []plantedFault{
 		edit: plant.Edit{Dir: rootDir + "/adapters/redislock", InString: true, Old: "left > tonumber(ARGV[3])", New: "false"},
 	},
 	{
-		// A client of Redis or cas would hide this one, since it guards against its own late release.
+		// A client of Redis or cas would hide this one, since it guards against its own late
+		// release.
 		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
 		cell: "move-from-careless/Hold/ahead-in-a-race",
 		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.spent.add(l, f)"},
@@ -45,7 +46,8 @@ var plantedFaults = []plantedFault{
 	},
 }
 
-// Only make long runs the planted faults, so this tells at once that a change has left one without its text.
+// Only "make long" runs the planted faults. This quick test fails as soon as a change removes the
+// code that one of them edits.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range plantedFaults {
 		t.Run(f.name, func(t *testing.T) { plant.Overlay(t, f.edit) })
@@ -72,7 +74,8 @@ func TestPlantedFaultsAreFound(t *testing.T) {
 	}
 }
 
-// breaksExclusion reports whether a fault has left a caller relying on a key that another has, or can get.
+// breaksExclusion reports whether a fault has left a caller relying on a key that another has, or
+// can get.
 func breaksExclusion(f failure) bool {
 	return f.Plan != "" && slices.ContainsFunc(f.Problems, func(problem string) bool {
 		return strings.Contains(problem, "both have") || strings.Contains(problem, "does not keep it that long")

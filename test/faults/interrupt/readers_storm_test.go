@@ -19,7 +19,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// A transport takes one request of a process to its store, and returns the error that the process sees.
+// A transport takes one request of a process to its store, and returns the error that the process
+// sees.
 type transport func(ctx context.Context, request func() error) error
 
 // stormStores return a function that connects one more process.
@@ -48,7 +49,7 @@ func stormNode(node backend.Backend) func(transport) backend.Backend {
 	}
 }
 
-// exclusiveOnlyBackend knows no readers, and no Wait.
+// exclusiveOnlyBackend supports neither readers nor Wait.
 type exclusiveOnlyBackend struct{ backend.Backend }
 
 func (e exclusiveOnlyBackend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
@@ -80,21 +81,22 @@ func (f remoteTable) Swap(ctx context.Context, key, version string, data []byte)
 	return next, err
 }
 
-// storm is the weather and the referee of one run.
+// storm injects the faults of one run, and checks its holds.
 type storm struct {
 	t    *testing.T
 	calm atomic.Bool
 	down atomic.Bool // the store restarts
 
 	mu          sync.Mutex
-	activeHolds map[*mutex.Hold]bool // whether it writes
+	activeHolds map[*mutex.Hold]bool // true for a writer's hold
 	token       backend.Token
 	sawOverlap  bool
 }
 
 const stormTTL = 2 * time.Second
 
-// transport loses requests and replies, and pauses its process for longer than a term.
+// transport returns a transport that loses some requests and replies, and sometimes pauses its
+// process for longer than a term.
 func (s *storm) transport(dead *atomic.Bool) transport {
 	var resumes atomic.Int64
 	return func(ctx context.Context, request func() error) error {
@@ -152,8 +154,8 @@ func (s *storm) enter(h *mutex.Hold, writes bool) (leave func()) {
 	}
 }
 
-// process has two readers, and a writer if it writes. It ends with ctx, or once the storm is over and each of them has had
-// three more turns.
+// process runs three callers: two readers, and a third that is a writer if writes is set. It
+// returns when ctx ends, or once the storm is over and each caller has had three more turns.
 func (s *storm) process(ctx context.Context, connect func(transport) backend.Backend, writes bool) {
 	var dead atomic.Bool
 	defer context.AfterFunc(ctx, func() { dead.Store(true) })()
@@ -188,8 +190,8 @@ func (s *storm) process(ctx context.Context, connect func(transport) backend.Bac
 	_ = backend.Close(context.Background(), b)
 }
 
-// Processes read and write while messages are lost, processes pause and are killed, and the store restarts with its data.
-// No writer ever overlaps another hold, and afterwards all get their turns.
+// Processes read and write while messages are lost, processes pause and are killed, and the store
+// restarts with its data. No writer ever overlaps another hold, and afterwards all get their turns.
 func TestReadersAndWritersInAStorm(t *testing.T) {
 	runs := 1
 	if effort.IsLong() {
@@ -233,5 +235,5 @@ func runStorm(t *testing.T, connect func(transport) backend.Backend) {
 	if !s.sawOverlap {
 		t.Error("no two readers were ever inside together")
 	}
-	time.Sleep(time.Minute) // for the last requests
+	time.Sleep(time.Minute) // time for the last requests to end
 }

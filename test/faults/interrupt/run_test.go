@@ -18,8 +18,8 @@ const (
 	ttl          = 10 * time.Second
 	maxTTL       = 15 * time.Second
 	minHold      = 22 * time.Second // more than maxTTL, so it takes a park or several renewals
-	exportTime   = 22 * time.Second // of an exported hold; likewise
-	maxHold      = 12 * time.Second // only where a goroutine hangs
+	exportTime   = 22 * time.Second // how long an exported hold is kept; also more than maxTTL
+	maxHold      = 12 * time.Second // used only in scenarios in which a goroutine hangs
 	outageLength = 15 * time.Second // longer than a term, and well within Options.Patience
 
 	shortWork = 50 * time.Millisecond
@@ -33,10 +33,11 @@ type contention string
 const (
 	noContender            contention = "free"
 	otherProcessContends   contention = "other-process"
-	otherGoroutineContends contention = "other-goroutine" // of the same session
-	contenderHangs         contention = "hung-goroutine"  // of the same session; it holds a part past MaxHold
+	otherGoroutineContends contention = "other-goroutine" // the goroutine uses the same session
+	contenderHangs         contention = "hung-goroutine"  // a goroutine of the same session holds a part of the lock past MaxHold
 
-	// Another process asks at the same moment. The program is nearer to most servers, or farther.
+	// In a race, another process asks at the same moment. The program is ahead if it is nearer to
+	// most servers, and behind otherwise.
 	aheadInRace   contention = "ahead-in-a-race"
 	behindInRace  contention = "behind-in-a-race"
 	twoContenders contention = "crowd" // a goroutine of the same session, and another process
@@ -44,7 +45,7 @@ const (
 
 // A scenario is the setting in which a row runs.
 type scenario struct {
-	store      *store // in the search; nil for nodes in memory
+	store      *store // set only in the search; nil for nodes in memory
 	nodes      int    // 1 is the memory backend, and more are a quorum
 	contention contention
 	minHold    bool
@@ -72,8 +73,8 @@ func (sc scenario) String() string {
 	return strings.Join(parts, ",")
 }
 
-// A run is one execution of a row in a scenario. On nodes in memory, it has at most one fault, which
-// strikes a step. In the search, its faults strike requests on a wire.
+// A run is one execution of a row in a scenario. On nodes in memory, it has at most one fault,
+// which strikes a step. In the search, its faults strike requests on a wire.
 type run struct {
 	row    row
 	sc     scenario
@@ -84,9 +85,9 @@ type run struct {
 
 	nodes    []*memory.Backend
 	views    []storeView     // one for each store in which the program's locks are kept
-	net      network         // of the session under test; other processes have healthy ones
-	s        *mutex.Session  // under test
-	b        backend.Backend // below s, in the search
+	net      network         // the network of the session under test; other processes have healthy networks
+	s        *mutex.Session  // the session under test
+	b        backend.Backend // the backend of s; set only in the search
 	ctx      context.Context
 	cancel   context.CancelFunc
 	renewing chan struct{}  // receives when the session starts a renewal
@@ -94,9 +95,9 @@ type run struct {
 	closers  []func(context.Context) error
 
 	mu                          sync.Mutex
-	runStart, programStart      time.Time     // the run, and its program
-	programDuration             time.Duration // the program
-	programEnded, faultsStopped bool          // the program, and the checks
+	runStart, programStart      time.Time
+	programDuration             time.Duration
+	programEnded, faultsStopped bool
 	stepsByVerb                 map[string]int
 	steps                       []step
 	injected                    bool
@@ -232,7 +233,7 @@ func (r *run) otherProcess() *mutex.Session {
 		if r.sc.park {
 			return b
 		}
-		return tap{&run{checkState: newCheckState()}, b} // a run that never begins only hides Park
+		return tap{&run{checkState: newCheckState()}, b} // this run never begins, so the tap only hides Park
 	})
 }
 
@@ -253,7 +254,7 @@ func (r *run) newSession(net *network, o mutex.Options, layer backend.Middleware
 		return r.sessionOn(layer(links[0]), o)
 	}
 	q := must(quorum.New(links, nil))
-	defer r.atEnd(q.Close) // after the session
+	defer r.atEnd(q.Close) // deferred, so that the quorum is closed after the session
 	return r.sessionOn(layer(q), o)
 }
 
@@ -276,7 +277,8 @@ func (r *run) atEnd(closeIt func(context.Context) error) {
 // contenderKey is the key that marks the context of the contender.
 type contenderKey struct{}
 
-// startContenders returns when the contenders hold the lock or wait for it. In a race it returns at once.
+// startContenders returns when the contenders hold the lock or wait for it. In a race it returns at
+// once.
 func (r *run) startContenders() {
 	start := func(s *mutex.Session) { r.others.Go(func() { r.contend(s) }) }
 	rival := r.oneSidedProcess
@@ -304,7 +306,7 @@ func (r *run) contend(s *mutex.Session) {
 	ctx := context.WithValue(context.Background(), contenderKey{}, true)
 	var o mutex.LockOptions
 	if r.sc.minHold {
-		o.MinHold = 4 * shortWork // the session's would add only a long wait
+		o.MinHold = 4 * shortWork // the session's MinHold would only add a long wait
 	}
 	h, err := r.row.lock.takePart(ctx, s, o)
 	if err != nil {
@@ -388,7 +390,7 @@ func (r *run) report() string {
 	return b.String()
 }
 
-// must is for set-up, which no fault strikes.
+// must panics if err is not nil. It is for set-up, which gets no faults.
 func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)

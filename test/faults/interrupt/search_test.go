@@ -27,11 +27,12 @@ var (
 	isWorker    = flag.Bool("worker", false, "the search runs in this process, and prints its results for another")
 )
 
-// searchRows are the rows of TestInterrupt, and those that need a wire or whose errors it can't check.
+// searchRows are the rows of TestInterrupt, and those that need a wire or whose errors it can't
+// check.
 var searchRows = slices.Concat(rows, readerRows, sequenceRows, adapterRows)
 
-// TestSearch plays rows on stores with real clients, and gives each request each mishap. A subtest is
-// named store/row/scenario.
+// TestSearch plays rows on stores with real clients, and gives each request each mishap. A subtest
+// is named store/row/scenario.
 func TestSearch(t *testing.T) {
 	effort.Full(t, "the search for late and repeated requests")
 	if *maxFaults < 0 || *maxFaults > 2 || *sampleOneIn < 1 {
@@ -92,8 +93,8 @@ func scenariosOnWire(s *store, row row) []scenario {
 	return []scenario{with(aheadInRace), with(behindInRace)}
 }
 
-// searchCell searches one row in one scenario. Runs fix the random numbers of the whole process, so a
-// search with faults gets a process of its own, and several of those run at a time.
+// searchCell searches one row in one scenario. Runs fix the random numbers of the whole process, so
+// a search with faults gets a process of its own, and several of those run at a time.
 func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
 	if *replayPlan != "" {
 		p, err := parsePlan(*replayPlan)
@@ -124,12 +125,12 @@ func searchCell(t *testing.T, row row, sc scenario, all *searchSummary) {
 	}
 }
 
-// cellResult is what the search of one cell has found.
+// A cellResult is what the search has found in one cell: one row in one scenario.
 type cellResult struct {
-	Runs     [3]int         // by the number of their faults
-	Accepted map[string]int // runs, by the name of their entry in accepted
+	Runs     [3]int         // indexed by the number of faults in the run
+	Accepted map[string]int // the number of runs for each name in acceptedGaps
 	Failures []failure
-	CPU      time.Duration // of a child
+	CPU      time.Duration // the CPU time of the child process
 }
 
 type failure struct {
@@ -138,8 +139,9 @@ type failure struct {
 	Report   string
 }
 
-// maxFailures limits the failures of each of the two kinds in a cell, since further ones mostly repeat
-// the first. The search goes on after keys that stay taken, which might hide something worse.
+// maxFailures limits how many failures a cell reports, since further failures mostly repeat the
+// first. Failed checks and long gaps are counted separately. The search goes on after long gaps,
+// which might hide something worse.
 const maxFailures = 3
 
 // resultMark begins the line with a child's result.
@@ -169,13 +171,14 @@ func play(t *testing.T, row row, sc scenario, p plan) *run {
 	return r
 }
 
-// A searcher makes every run of a cell, depth first. Each run shows the choices from which the next ones differ.
+// A searcher makes every run of a cell, depth first. Each run records its choices, and the next
+// runs branch off at those choices.
 type searcher struct {
 	t          *testing.T
 	row        row
 	sc         scenario
 	failedRuns int // runs that have failed a check
-	gapRuns    int // runs in which a key stayed taken without an excuse
+	gapRuns    int // runs with a gap that acceptedGaps does not cover
 	cellResult
 }
 
@@ -185,7 +188,8 @@ func search(t *testing.T, row row, sc scenario) cellResult {
 	return s.cellResult
 }
 
-// visit makes the run of a plan, and all runs that differ from it at its choices from the given one on.
+// visit runs plan p, and then all plans that differ from it at a choice whose index is at least
+// from.
 func (s *searcher) visit(p plan, from int) {
 	if s.failedRuns >= maxFailures {
 		return
@@ -214,8 +218,8 @@ func (s *searcher) visit(p plan, from int) {
 	}
 }
 
-// mishapsAfter returns what may happen to a request after the faults of p. A second fault is always a
-// late request, which halves the number of pairs.
+// mishapsAfter returns what may happen to a request after the faults of p. A second fault is always
+// a late request, which halves the number of pairs.
 func mishapsAfter(p plan) []mishap {
 	if len(p) > 0 {
 		return []mishap{brokenConnection, silentTimeout}
@@ -235,7 +239,7 @@ func isNear(p plan, choices []choice) bool {
 	return isNext || sent[len(sent)-1].request == requestID{last.server, last.n + 1}
 }
 
-// judge records what a run has found, and reports whether that is nothing.
+// judge records the findings of a run, and reports whether there were none.
 func (s *searcher) judge(r *run) (clean bool) {
 	var count *int
 	switch name, excused := acceptedGapFor(r); {
@@ -258,7 +262,7 @@ func (s *searcher) judge(r *run) (clean bool) {
 
 // searchSummary adds up the results of all cells.
 type searchSummary struct {
-	totalCells int // in the whole search
+	totalCells int
 
 	mu       sync.Mutex
 	searched int
@@ -283,7 +287,8 @@ func (s *searchSummary) add(found cellResult) {
 	}
 }
 
-// check prints the figures. After a complete search with pairs, each accepted finding must have occurred.
+// check prints the figures. After a complete search with pairs, each accepted finding must have
+// occurred.
 func (s *searchSummary) check(t *testing.T) {
 	if *isWorker || *maxFaults == 0 {
 		return

@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// sequenceRows are for the search alone. In most, a late request meets a later state of its own caller.
+// sequenceRows are played only by TestSearch. In most of them, a late request arrives after its own
+// caller has gone on to another call.
 var sequenceRows = []row{
 	{name: "Hold-twice", lock: singleLock, program: holdTwice},
 	{name: "Hold-twice-lingering", lock: singleLock, options: mutex.Options{Linger: 10 * time.Millisecond}, program: holdTwice},
@@ -68,8 +69,8 @@ func renewAndUnlockLate(r *run, h *mutex.Hold, c *claim) {
 	r.call("Unlock", uncheckedResult, func() error { return h.Unlock(r.ctx) })
 }
 
-// acquireAfterRelease does what a layer does that has undone a grant and then gets the same Acquire again.
-// The backend may refuse, but a late copy of the release must not free the new grant.
+// acquireAfterRelease imitates a layer that has undone a grant and then gets the same Acquire
+// again. The backend may refuse, but a late copy of the release must not free the new grant.
 func acquireAfterRelease(r *run) {
 	want := backend.Lease{Key: key, Owner: rand.Text(), TTL: ttl, Start: time.Now()}
 	acquire := func() (got backend.Lease, err error) {

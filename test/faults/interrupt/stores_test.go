@@ -21,24 +21,28 @@ import (
 
 // A store is a backend with its layers, on which the search plays rows.
 type store struct {
-	name    string
-	open    opener
-	oneSide opener // of a move: the backend of a process that uses only one of the two stores
-	layout  layout
+	name string
+	open opener
+
+	// oneSide is set only for a move. It opens the backend of a process that uses only one of the
+	// two stores.
+	oneSide opener
+
+	layout layout
 
 	resends bool // go-redis sends requests again and ignores deadlines, as it does by default
 	redis7  bool // the servers have no DELEX
-	plain   bool // it uses redis.Options.Plain, so it can't park, transfer or revoke
+	plain   bool // the backend uses redis.Options.Plain, so it can't park, transfer or revoke
 
-	allRows         bool     // it gets every row, and not only the essential ones
-	rows            []string // if set, it gets only these
-	unsupportedRows []string // rows that it does not support
+	allRows         bool     // the search plays every row, not only essentialRows
+	rows            []string // if set, the search plays only these rows
+	unsupportedRows []string
 }
 
 // An opener makes the backend of a process.
 type opener func(*host) backend.Backend
 
-// stores has a row for each backend and each layer.
+// stores has an entry for each backend and each layer.
 var stores = []*store{
 	{name: "redis", open: redisAt(0), layout: oneRedis},
 	{name: "redis-resending", open: redisAt(0), layout: oneRedis, resends: true, allRows: true},
@@ -70,7 +74,8 @@ var stores = []*store{
 		unsupportedRows: []string{"Export", "Import", "Revoke"}},
 }
 
-// essentialRows are played on every store. Between them, they lock, wait, renew, park, transfer and revoke.
+// essentialRows are played on every store. Between them, they lock, wait, renew, park, transfer and
+// revoke.
 var essentialRows = []string{
 	"Hold", "TryHold", "Hold-twice", "Hold-to-its-end", "Renew", "RHold", "Hold-behind-reader", "All.Hold",
 	"Export", "Import", "Revoke",
@@ -83,7 +88,7 @@ func (s *store) plays(row row) bool {
 		return slices.Contains(row.onlyStores, s.name)
 	case s.rows != nil:
 		return slices.Contains(s.rows, row.name)
-	case len(row.lock.keys) == probedSemaphoreSize: // a request for each slot, of the kinds that smaller semaphores send too
+	case len(row.lock.keys) == probedSemaphoreSize: // such a row sends a request for each slot, but no new kind of request
 		return false
 	case slices.Contains(s.unsupportedRows, row.name), s.plain && (row.usesPark || row.name == "Revoke"):
 		return false
@@ -96,9 +101,9 @@ func (s *store) onRedis() bool { return len(s.layout.redis) > 0 }
 // A layout tells the checks where the locks of a store are.
 type layout struct {
 	redis  [][]int // the servers of each store on Redis
-	prefix string  // of the keys there
+	prefix string  // the prefix of the keys on Redis
 	table  bool    // the table is one of the stores
-	memory bool    // so is the node in memory
+	memory bool    // the node in memory is one of the stores
 }
 
 var (
@@ -149,7 +154,7 @@ func redisQuorum(o redis.Options) opener {
 
 func casOnTable(h *host) backend.Backend { return casOn(h.table(tableServer)) }
 
-// casOn leaves out the self-test, whose requests would only multiply the runs.
+// casOn returns a cas backend without the self-test, whose requests would only multiply the runs.
 func casOn(s cas.Store) *cas.Backend {
 	return must(cas.New(s, &cas.Options{Check: func(context.Context) error { return nil }}))
 }
@@ -158,7 +163,7 @@ func openMove(from, to opener) opener {
 	return func(h *host) backend.Backend { return must(move.New(from(h), to(h))) }
 }
 
-// withRetry gives up each call before its client would, and repeats it.
+// withRetry adds layers that give up each call before the client would, and repeat it.
 func withRetry(open opener) opener {
 	impatient := backend.NewLayer(backend.Hooks{Around: func(ctx context.Context, c backend.Call) (backend.Reply, error) {
 		limited, cancel := context.WithTimeout(ctx, clientTimeout/4)
@@ -180,7 +185,7 @@ func withFencing(open opener) opener {
 	}
 }
 
-// withTelemetryAndPrefix has our layers that pass each call on once.
+// withTelemetryAndPrefix adds those of our layers that pass each call on exactly once.
 func withTelemetryAndPrefix(open opener) opener {
 	return func(h *host) backend.Backend {
 		measure := must(telemetry.New(nil))
@@ -188,7 +193,7 @@ func withTelemetryAndPrefix(open opener) opener {
 	}
 }
 
-// rememberingLayer is written by hand, and renews only the leases that it has seen asked for. Wait
+// rememberingLayer is a hand-written layer that renews only leases whose Acquire it has seen. Wait
 // bypasses it.
 type rememberingLayer struct {
 	backend.Backend

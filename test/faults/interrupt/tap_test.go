@@ -18,7 +18,7 @@ type tap struct {
 // a grant (backend.Resolve).
 type parkingTap struct{ tap }
 
-// intercept makes call a step.
+// intercept runs call as a step of the run.
 func intercept[T any](ctx context.Context, t tap, verb string, l backend.Lease, call func() (T, error)) (reply T, err error) {
 	if l.Owner != "" && verb != "describe" { // Describe may overlap other calls
 		defer t.r.beginOwnerCall(verb, l)()
@@ -78,7 +78,7 @@ func (t parkingTap) Park(ctx context.Context, l backend.Lease, d time.Duration, 
 
 func (t tap) Transfer(ctx context.Context, from, to backend.Lease) (backend.Lease, error) {
 	if err := backend.ValidateTransfer(from, to); err != nil {
-		return backend.Lease{}, err // CanTransfer is no step
+		return backend.Lease{}, err // CanTransfer does not count as a step
 	}
 	return intercept(ctx, t, "transfer", to, func() (backend.Lease, error) { return backend.Resolve(t.b).Transfer(ctx, from, to) })
 }

@@ -18,9 +18,9 @@ import (
 // guards it, and a process has one wire at a time.
 type luaInterpreter struct {
 	vm      *lua.LState
-	scripts sync.Map          // of *lua.LFunction, by hash
-	hashes  map[string]string // by text
-	server  *resp.Server      // on which the current script runs
+	scripts sync.Map          // maps a script's hash to its *lua.LFunction
+	hashes  map[string]string // maps a script's text to its hash
+	server  *resp.Server      // the server on which the current script runs
 
 	// A script's commands are dispatched like a client's, and their replies are read back.
 	peer    *resp.Peer
@@ -80,8 +80,8 @@ func (in *luaInterpreter) serve(server *resp.Server, client *resp.Peer, command 
 	return true
 }
 
-// run returns the result of a script. args are the number of keys, the keys, and the other arguments.
-// No script of ours may fail, so an error ends the process.
+// run returns the result of a script. args are the number of keys, the keys, and the other
+// arguments. No script of ours may fail, so an error ends the process.
 func (in *luaInterpreter) run(server *resp.Server, hash string, args []string) lua.LValue {
 	firstArg := 1 + must(strconv.Atoi(args[0]))
 	in.setList("KEYS", args[1:firstArg])
@@ -107,7 +107,7 @@ func (in *luaInterpreter) pcall(l *lua.LState) int {
 	for i := range command {
 		command[i] = l.ToString(i + 1)
 	}
-	in.peer.Ctx = nil // it belongs to the last server
+	in.peer.Ctx = nil // the old Ctx belongs to the previous server
 	in.server.Dispatch(in.peer, command)
 	in.peer.Flush()
 	reply, err := resp.ParseReply(in.replies)

@@ -23,14 +23,15 @@ func (n memoryNode) snapshot() string {
 	return fmt.Sprint(seen.Token, time.Now().Add(seen.Left).UnixNano())
 }
 
-// carelessClient lets a Release arrive after later calls of its owner. Our own clients prevent that,
-// and would hide whether a layer above them relies on it. Its other requests keep their order.
+// carelessClient lets a Release arrive after later calls of its owner. Our own clients prevent
+// that, and would hide whether a layer above them relies on it. Its other requests keep their
+// order.
 type carelessClient struct {
 	host *host
 	node memoryNode
 
 	mu    sync.Mutex
-	calls map[string]int // by owner
+	calls map[string]int // the number of calls of each owner
 }
 
 func openCareless(h *host) backend.Backend {

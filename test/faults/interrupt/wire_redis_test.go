@@ -28,7 +28,7 @@ func (w *wire) redisServer(i int) redisServer {
 	return storageAt(w, i, func() redisServer {
 		m := miniredis.NewMiniRedis()
 		m.ClockTTL(true)
-		_ = must(m.Dial()).Close() // this starts it
+		_ = must(m.Dial()).Close() // the first Dial starts the server
 		info := fmt.Sprintf("redis_version:8.4.0\r\nrun_id:%040d\r\nuptime_in_seconds:1000\r\nrole:master\r\n"+
 			"master_replid:%040[1]d\r\nsecond_repl_offset:-1\r\n", i+1)
 		commands := m.Server()
@@ -70,7 +70,8 @@ func (s redisServer) snapshot() string {
 	return b.String()
 }
 
-// redisKeys looks at the keys of a server whose names have a prefix. It knows nothing of our protocol.
+// redisKeys looks at the keys of a server whose names have a prefix. It knows nothing of our
+// protocol.
 type redisKeys struct {
 	server redisServer
 	prefix string
@@ -80,7 +81,8 @@ func (k redisKeys) Inspect(_ context.Context, key string) (backend.Inspection, e
 	return backend.Inspection{Held: k.server.Exists(k.prefix + key), Left: k.server.TTL(k.prefix + key)}, nil
 }
 
-// redis returns a go-redis client of server i. It has the settings of redis.Open, or go-redis's retries.
+// redis returns a go-redis client of server i. The client has the settings of redis.Open, but keeps
+// go-redis's retries if store.resends is set.
 func (h *host) redis(i int) *goredis.Client {
 	o := &goredis.Options{
 		Addr:            addressOf(i),
@@ -106,7 +108,8 @@ func (h *host) redis(i int) *goredis.Client {
 	return c
 }
 
-// addressOf tells the servers apart. Clients reach them only through dialer.
+// addressOf returns a dummy address that tells the servers apart. Clients reach them only through
+// dialer.
 func addressOf(server int) string { return fmt.Sprintf("127.0.0.%d:0", server+1) }
 
 // dialer returns a function that connects the host to server i, in memory.
@@ -128,8 +131,9 @@ func (h *host) dialer(i int) func(ctx context.Context, network, address string) 
 	}
 }
 
-// A connection is the server's end of one. A pipe has no buffers, so it reads and writes on goroutines
-// of their own: a client may hold a mutex while it writes, and a bubble can't wait for that.
+// A connection is the server's end of a client's connection. A pipe has no buffers, so reads and
+// writes have their own goroutines: a client may hold a mutex while it writes, and a synctest
+// bubble can't wait for that.
 type connection struct {
 	host     *host
 	server   int
@@ -161,7 +165,7 @@ func (c *connection) writeReplies(served <-chan struct{}) {
 	}
 }
 
-// readRequests takes all commands that come together for one request.
+// readRequests reads the client's commands. Commands that arrive together form one request.
 func (c *connection) readRequests(requests chan<- pipeline) {
 	defer close(requests)
 	in := bufio.NewReaderSize(c.end, 2048)
@@ -182,7 +186,8 @@ func (c *connection) readRequests(requests chan<- pipeline) {
 	}
 }
 
-// serve carries out requests until the client closes the connection. Behind a late one, all are lost.
+// serve carries out requests until the client closes the connection. All requests that follow a
+// late request are lost.
 func (c *connection) serve(requests <-chan pipeline) {
 	lost := false
 	for p := range requests {
@@ -220,8 +225,8 @@ type pipeline [][]string
 // keylessCommands are the commands that name no key.
 var keylessCommands = []string{"hello", "client", "ping", "info", "time", "script", "command", "subscribe", "unsubscribe"}
 
-// concernsLocks reports whether a request can have faults. One with a script that the server has yet to
-// learn can't, since only the first run of a process has that request.
+// concernsLocks reports whether a request can get faults. A request for a script that the server
+// has yet to learn gets none, since only the first run of a process sends it.
 func (p pipeline) concernsLocks() bool {
 	concerns := false
 	for _, command := range p {

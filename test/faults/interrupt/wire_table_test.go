@@ -58,7 +58,8 @@ func (t tableOnWire) Get(ctx context.Context, key string) (cas.Entry, error) {
 	return roundTrip(ctx, t.host, t.server, "get "+key, func() (cas.Entry, error) { return t.table.Get(ctx, key) })
 }
 
-// Swap reports a conflict with its own copy as package cas asks of a client that sends requests again.
+// Swap reports a conflict with its own copy as package cas asks of a client that sends requests
+// again.
 func (t tableOnWire) Swap(ctx context.Context, key, version string, data []byte) (string, error) {
 	copies := 0
 	return roundTrip(ctx, t.host, t.server, "swap "+key, func() (string, error) {

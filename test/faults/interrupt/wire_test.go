@@ -10,22 +10,22 @@ import (
 	"time"
 )
 
-// clientTimeout is how long a client on the wire waits for a reply. As with the usual settings of real
-// clients, that is longer than the second for which an Unlock outlasts its context.
+// clientTimeout is how long a client on the wire waits for a reply. As with the usual settings of
+// real clients, that is longer than the second for which an Unlock outlasts its context.
 const clientTimeout = 1200 * time.Millisecond
 
 // A mishap is what the wire does to a request.
 type mishap string
 
 const (
-	slowRequest       mishap = "slow"  // others overtake it, but it is answered in time
+	slowRequest       mishap = "slow"  // other requests overtake this one, but it is answered in time
 	duplicatedRequest mishap = "twice" // the server carries it out twice, and the client gets the second reply
 
-	// After the others, the request is late. It arrives at once, which is a lost reply, or after any
-	// later request to its server, or never, which is a lost request.
+	// The following mishaps make the request late. It may arrive at once (a lost reply), after any
+	// later request to its server, or never (a lost request).
 	brokenConnection mishap = "broken"    // the connection breaks
 	silentTimeout    mishap = "silent"    // the client waits until its time-out
-	abandonedRequest mishap = "abandoned" // it is silent, and the program's context ends
+	abandonedRequest mishap = "abandoned" // like silentTimeout, and the program's context ends
 )
 
 var mishaps = []mishap{slowRequest, duplicatedRequest, brokenConnection, silentTimeout, abandonedRequest}
@@ -43,7 +43,7 @@ func (id requestID) String() string { return fmt.Sprintf("%d.%d", id.server, id.
 type wireFault struct {
 	request       requestID
 	mishap        mishap
-	minOvertakers int // a late request lets at least so many others reach its server first
+	minOvertakers int // how many other requests, at least, reach the server before a late request
 }
 
 // A plan is all faults of a run in the search.
@@ -75,13 +75,14 @@ func (p plan) index(id requestID) int {
 	return slices.IndexFunc(p, func(f wireFault) bool { return f.request == id })
 }
 
-// A choice is a point of a run at which another run can differ: a request is sent, or a late one arrives.
+// A choice is a point of a run at which another run can differ: a request is sent, or a late one
+// arrives.
 type choice struct {
 	request    requestID
-	duringCall string // the public call in which the program sent it, if any
+	duringCall string // the public call in which the program sent the request, if any
 	arrives    bool
-	overtakers int           // to so many requests, if it arrives
-	delay      time.Duration // likewise
+	overtakers int           // for an arrival, how many requests have overtaken the late request
+	delay      time.Duration // for an arrival, how late the request is
 }
 
 // A wire connects the processes of a run to its servers. It gives the requests of the process under
@@ -92,7 +93,7 @@ type wire struct {
 
 	mu             sync.Mutex // a server holds it while it carries out a request
 	servers        [4]*server
-	otherProcesses int // besides the one under test
+	otherProcesses int
 	choices        []choice
 	closers        []io.Closer
 }
@@ -100,7 +101,7 @@ type wire struct {
 // A server is what the wire knows of a Redis server or a table.
 type server struct {
 	storage
-	sent int // by the process under test
+	sent int // the number of requests from the process under test
 	late []*lateRequest
 }
 
@@ -112,32 +113,33 @@ type storage interface {
 // A request is one message to a server.
 type request struct {
 	name string // for the log
-	// carryOut has the server act. The client gets the reply only if answer is true.
+	// carryOut executes the request on the server. The client gets the reply only if answer is
+	// true.
 	carryOut func(answer bool)
-	once     bool // it uses up a state of its connection, so it can't be tried again
+	once     bool // the request uses up a state of its connection, so it can't be tried again
 }
 
 type lateRequest struct {
 	request
 	fault   wireFault
 	sent    time.Time
-	chances int // to arrive, so far
+	chances int // how many chances to arrive the request has had
 
-	snapshot    string // of the server, at the last chance
-	polls       int    // chances with that snapshot
-	hasNoEffect bool   // the request has no effect on it
+	snapshot    string // the server's snapshot at the last chance
+	polls       int    // how many chances in a row have had that snapshot
+	hasNoEffect bool   // the request does not change that snapshot
 }
 
 // A host is the place of one process on the wire.
 type host struct {
 	*wire
 	name      string
-	latencies [4]time.Duration // by server
+	latencies [4]time.Duration // indexed by server
 	faulty    bool
 }
 
-// Of two processes that race, each is nearer to some servers, so they split the votes of a quorum and
-// the stores of a move. No two latencies are equal, so that few events fall on one instant.
+// Of two processes that race, each is nearer to some servers, so they split the votes of a quorum
+// and the stores of a move. No two latencies are equal, so that few events fall on one instant.
 var (
 	nearLatencies   = [4]time.Duration{1000e3, 1103e3, 2011e3, 1207e3}
 	farLatencies    = [4]time.Duration{1499e3, 1601e3, 1213e3, 1709e3}
@@ -167,7 +169,7 @@ func (w *wire) otherHost() *host {
 	return h
 }
 
-// storageAt returns what server i stores in, which start makes on the first call.
+// storageAt returns the storage of server i. The first call creates it with start.
 func storageAt[S storage](w *wire, i int, start func() S) S {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -241,8 +243,8 @@ func roundTrip[T any](ctx context.Context, h *host, server int, name string, do 
 	}
 }
 
-// faultOfNext counts a request to server i, and returns its fault. Only the requests that faults can
-// strike have a number.
+// faultOfNext counts a request to server i, and returns its fault. Only the requests that faults
+// can strike have a number.
 func (h *host) faultOfNext(i int) wireFault {
 	h.r.mu.Lock()
 	exposed := h.faulty && !h.r.programStart.IsZero() && !h.r.faultsStopped
@@ -264,8 +266,9 @@ func (h *host) faultOfNext(i int) wireFault {
 	return wireFault{request: id}
 }
 
-// deliverLate delivers the late requests whose turn has come. One that changes nothing counts as not yet
-// delivered. So a request costs a run only for each place at which it has an effect. w.mu is held.
+// deliverLate delivers the late requests whose turn has come. A request that changes nothing counts
+// as not yet delivered, so the search spends a run only on each point at which the request has an
+// effect. The caller must hold w.mu.
 func (w *wire) deliverLate(s *server) {
 	s.late = slices.DeleteFunc(s.late, func(late *lateRequest) bool {
 		before := s.snapshot()
@@ -285,8 +288,8 @@ func (w *wire) deliverLate(s *server) {
 	})
 }
 
-// maxPolls is how many requests in a row that change nothing are each a place for a late one. Further
-// ones are a waiter's polls, of which there can be hundreds.
+// maxPolls limits a late request's chances to arrive while the server's data stays the same.
+// Further requests that change nothing are a waiter's polls, of which there can be hundreds.
 const maxPolls = 6
 
 // isDue counts a chance to arrive at a server with this snapshot, and reports whether to take it.
@@ -311,7 +314,8 @@ func (w *wire) flush() {
 	}
 }
 
-// slowestArrival returns the arrival with the longest delay, or zero if no late request has had an effect.
+// slowestArrival returns the arrival with the longest delay, or zero if no late request has had an
+// effect.
 func (w *wire) slowestArrival() (c choice) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

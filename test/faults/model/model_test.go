@@ -1,4 +1,5 @@
-// Package model_test checks the rules of the quorum and of failovers with the model checker Spin. See README.md.
+// Package model_test checks the rules of the quorum and of failovers with the model checker Spin.
+// See README.md.
 package model_test
 
 import (
@@ -25,9 +26,10 @@ const (
 	tokensRise     property = "tokensRise"
 	tokensDiffer   property = "tokensDiffer"
 
-	// A counterexample to this one is good: a hold has outlived quick restarts.
+	// A counterexample to this property is wanted: it shows a hold that outlives quick restarts.
 	noRenewalByQuarantinedMajority property = "noRenewalByQuarantinedMajority"
-	// So is one to this: a promoted server grants locks in the end.
+	// A counterexample to this property is wanted too: it shows that a promoted server grants locks
+	// in the end.
 	noHoldAfterPromotion property = "noHoldAfterPromotion"
 )
 
@@ -103,7 +105,8 @@ var settings = []setting{
 		{"a node above the token counts", "LARGER_TOKEN_COUNTS", tokensDiffer},
 	}},
 
-	// A token often falls before two holds overlap. IGNORE_TOKENS lets the search go on to the overlap.
+	// A token often falls before two holds overlap. IGNORE_TOKENS lets the search go on to the
+	// overlap.
 	{"failover of one server", "failover.pml", "SERVERS=1", []variant{
 		{"restarts from older files", "OLDER_FILES", noViolation},
 		{"a restart is not noticed", "RESTART_UNNOTICED IGNORE_TOKENS", exclusion},
@@ -138,7 +141,7 @@ var settings = []setting{
 	}},
 }
 
-// memoryLimitMB is the limit of a search, in MB. The searches run one at a time.
+// memoryLimitMB applies to each search. The searches run one at a time.
 const memoryLimitMB = "2000"
 
 func TestModel(t *testing.T) {

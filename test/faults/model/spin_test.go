@@ -22,7 +22,7 @@ type checker struct {
 	dir   string
 	model string
 	flags []string
-	cpu   time.Duration // of all its programs so far
+	cpu   time.Duration // the CPU time of all programs that the checker has run
 }
 
 // findSpin returns the program that scripts/servers.sh has fetched, or the one on PATH.
@@ -76,8 +76,8 @@ func (c *checker) mustRun(program string, args ...string) string {
 	return out
 }
 
-// search returns the report of a search by breadth, which finds a shortest counterexample. It stores
-// whole states, so it misses none. The limit on its memory is in MB.
+// search returns the report of a breadth-first search, which finds a shortest counterexample. It
+// stores whole states, so it misses none. The limit on its memory is in MB.
 func (c *checker) search(memory string, args ...string) string {
 	c.t.Helper()
 	c.mustRun(c.spin, append(c.flags, "-a", c.model)...)
@@ -87,7 +87,7 @@ func (c *checker) search(memory string, args ...string) string {
 
 // trace returns the steps of the counterexample that search has found with the switch TRACE.
 func (c *checker) trace() string {
-	out, _ := c.run(c.spin, append(c.flags, "-T", "-t", c.model)...) // it ends at the violation
+	out, _ := c.run(c.spin, append(c.flags, "-T", "-t", c.model)...) // Spin stops at the violation
 	return strings.Join(stepLine.FindAllString(out, -1), "\n")
 }
 
@@ -101,8 +101,8 @@ var (
 
 var errIncomplete = errors.New("the search is incomplete, and proves nothing")
 
-// violatedProperty returns the property that a report shows to be violated. It returns none only if the search
-// has visited every state. The exit code of the search says nothing about that.
+// violatedProperty returns the property that a report shows to be violated. It returns noViolation
+// only if the search has visited every state. The exit code of the search says nothing about that.
 func violatedProperty(report string) (property, error) {
 	if m := violationLine.FindStringSubmatch(report); m != nil {
 		return property(m[1]), nil

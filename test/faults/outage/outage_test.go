@@ -1,5 +1,5 @@
-// Package outage_test keeps in a golden file what a program is told when its store is in trouble.
-// Somebody who reads only one of those texts must not be led to a wrong cause.
+// Package outage_test records in a golden file the errors and log messages that a program gets when
+// its store fails. No message, read on its own, may suggest a wrong cause.
 package outage_test
 
 import (
@@ -90,7 +90,7 @@ func mustSucceed(t *testing.T, err error) {
 
 func doNothing(context.Context) error { return nil }
 
-// fixture is one program on a store that is about to get a fault.
+// fixture is one program's session on a store into which the test injects a fault.
 type fixture struct {
 	t       *testing.T
 	session *mutex.Session
@@ -126,8 +126,8 @@ func newFixture(t *testing.T, open storeOpener, f fault) *fixture {
 	return s
 }
 
-// beginFault gives the store its fault. In an overload, the program's next call has many others
-// before it and behind it.
+// beginFault injects the fault into the store. For an overload, it also queues many other calls
+// before and after the program's next call.
 func (s *fixture) beginFault() {
 	time.Sleep(100 * time.Millisecond) // lets the slowest node answer
 	s.inject(s.fault)
@@ -172,7 +172,7 @@ func (s *fixture) holdInDo() {
 func (s *fixture) lockLocker() {
 	s.beginFault()
 	go func() {
-		defer func() { _ = recover() }() // Lock panics when the scene ends
+		defer func() { _ = recover() }() // Lock panics when the test ends
 		mutex.Locker(s.t.Context(), s.lock).Lock()
 	}()
 	time.Sleep(jobTime)
@@ -186,7 +186,7 @@ func (s *fixture) holdLocker() {
 	time.Sleep(jobTime)
 }
 
-// noteResult notes the text of a call's error, and what a program can test it for.
+// noteResult records the text of a call's error, and which sentinel errors it matches.
 func (s *fixture) noteResult(err error) {
 	if err == nil {
 		return

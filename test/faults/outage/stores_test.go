@@ -37,10 +37,12 @@ const (
 	refusesPassword    fault = "refuses the password"
 )
 
-// faultSwitch has the fault of one server. Its zero value is healthy.
+// faultSwitch holds the current fault of one server. The zero value means healthy.
 type faultSwitch struct {
-	current   atomic.Value
-	headStart time.Duration // shortens the round trip, so that the nodes of a quorum answer in a fixed order
+	current atomic.Value
+
+	// headStart shortens the round trip, so that the nodes of a quorum answer in a fixed order.
+	headStart time.Duration
 }
 
 func (s *faultSwitch) has(f fault) bool { return s.current.Load() == f }
@@ -66,8 +68,8 @@ func openRedis(t *testing.T) (backend.Backend, func(fault)) {
 	return b, s.inject
 }
 
-// openQuorum gives the fault to two servers of three. A call does not wait for a third failure, so
-// with three its error would name any two.
+// openQuorum returns a quorum of three servers, of which only two get the fault. A call does not
+// wait for a third failure, so if all three failed, its error would name an arbitrary two.
 func openQuorum(t *testing.T) (backend.Backend, func(fault)) {
 	first, second, third := startRedis(t, 1), startRedis(t, 2), startRedis(t, 3)
 	b, err := redis.NewQuorum([]goredis.UniversalClient{first.newClient(), second.newClient(), third.newClient()}, nil)
@@ -101,7 +103,7 @@ func (s *redisServer) startProcess(startedAt time.Time) {
 	s.t.Cleanup(s.process.Close)
 	s.process.ClockTTL(true)
 	s.process.RequireAuth("secret")
-	first, err := s.process.Dial() // this starts it
+	first, err := s.process.Dial() // the first Dial starts the server
 	mustSucceed(s.t, err)
 	first.Close()
 
@@ -121,7 +123,7 @@ func (s *redisServer) inject(f fault) {
 	s.current.Store(f)
 	switch f {
 	case isFrozen, isOverloaded:
-		return // the connections stay
+		return // keep the connections open
 	case hasRestarted:
 		s.startProcess(time.Now())
 	case refusesPassword:

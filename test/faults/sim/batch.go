@@ -29,7 +29,7 @@ func (d *driver) AcquireBatch(ctx context.Context, wants []backend.Lease) ([]bac
 
 // sendBatch sends one message, and fills in the results.
 func (d *driver) sendBatch(ctx context.Context, wants []backend.Lease, results []backend.Result) {
-	var at []int // of the leases that are sent
+	var at []int // the indexes in wants of the leases that are sent
 	var owners []owner
 	var leases []backend.Lease
 	for i, want := range wants {
@@ -67,8 +67,9 @@ func (d *driver) Probe(context.Context, []string) ([]backend.Stamp, error) {
 	return nil, errors.ErrUnsupported
 }
 
-// staggerByKey separates what the keys of a batch would do at the same time. Without a key, it lets
-// the quorum finish with a node's answer before it asks whether that node is quarantined.
+// staggerByKey sleeps for a time that depends on the key, so that the keys of a batch don't act in
+// the same instant. With an empty key, the sleep lets the quorum finish with a node's answer before
+// it asks whether that node is quarantined.
 func (c *client) staggerByKey(key string) {
 	switch k := keyOf(key); {
 	case key == "":

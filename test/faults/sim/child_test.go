@@ -20,7 +20,7 @@ import (
 // tallyMark begins the line with a child's result.
 const tallyMark = "tally "
 
-// binaryDir is where children's binaries are, once there is one.
+// binaryDir returns the folder for the binaries of child processes. The first call creates it.
 var binaryDir = sync.OnceValues(func() (string, error) { return os.MkdirTemp("", "sim") })
 
 func TestMain(m *testing.M) {
@@ -40,7 +40,7 @@ var unchangedBuild struct {
 	binary string
 }
 
-// unchangedBinary is the binary of the code as it is.
+// unchangedBinary returns a test binary without planted faults.
 func unchangedBinary(t *testing.T) string {
 	t.Helper()
 	unchangedBuild.once.Do(func() { unchangedBuild.binary = buildTestBinary(t, "plain", "", simDir) })
@@ -50,8 +50,8 @@ func unchangedBinary(t *testing.T) string {
 	return unchangedBuild.binary
 }
 
-// buildTestBinary compiles a package's tests without the race detector, which slows the
-// simulation down, over the files of an overlay, if there is one.
+// buildTestBinary compiles a package's tests, with the overlay if there is one. It leaves out the
+// race detector, which slows the simulation down.
 func buildTestBinary(t *testing.T, name, overlay, pkg string) string {
 	t.Helper()
 	dir, err := binaryDir()
@@ -72,8 +72,8 @@ func buildTestBinary(t *testing.T, name, overlay, pkg string) string {
 	return binary
 }
 
-// runInChild runs schedules in a process of its own, on one core, where nothing decides
-// an order but the schedule.
+// runInChild runs schedules in a child process on one core, so that only the schedule decides the
+// order of events.
 func runInChild(ctx context.Context, binary string, flags ...string) (tally, error) {
 	cmd := exec.CommandContext(ctx, binary, append([]string{"-test.run=^TestSchedules$", "-test.timeout=0", "-tally", fmt.Sprint("-former=", *useFormerPlans), fmt.Sprint("-duels=", *useDuels)}, flags...)...)
 	cmd.Env = append(os.Environ(), "GOMAXPROCS=1")
@@ -87,8 +87,8 @@ func runInChild(ctx context.Context, binary string, flags ...string) (tally, err
 	return all, fmt.Errorf("no result: %w\n%s", err, out[max(0, len(out)-4000):])
 }
 
-// runOnAllCores runs seeds from first on in batches, on all cores, until next says that
-// it is enough.
+// runOnAllCores runs batches of seeds in child processes. The function next returns the first seed
+// of each batch, or false to stop.
 func runOnAllCores(t *testing.T, binary string, batch int64, flag string, next func() (first int64, ok bool)) tally {
 	t.Helper()
 	var (
@@ -120,7 +120,7 @@ func runOnAllCores(t *testing.T, binary string, batch int64, flag string, next f
 	return all
 }
 
-// batchesUpTo gives batches of n seeds in all.
+// batchesUpTo returns a function for runOnAllCores that stops after n seeds.
 func batchesUpTo(first, n, batch int64) func() (int64, bool) {
 	from := first
 	return func() (int64, bool) {
@@ -129,7 +129,7 @@ func batchesUpTo(first, n, batch int64) func() (int64, bool) {
 	}
 }
 
-// batchesDuring gives batches until the time is over.
+// batchesDuring returns a function for runOnAllCores that stops after the time d.
 func batchesDuring(first, batch int64, d time.Duration) func() (int64, bool) {
 	from, begun := first, time.Now()
 	return func() (int64, bool) {

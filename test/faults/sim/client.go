@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// client is a process: sessions, one after the other, over one quorum.
+// client is a simulated process. It opens one session after the other on the same quorum.
 type client struct {
 	w    *world
 	id   int
@@ -26,9 +26,9 @@ type client struct {
 
 	mu          sync.Mutex
 	session     *mutex.Session
-	jobSession  *mutex.Session // keeps its key for as long as the plan says
+	jobSession  *mutex.Session // its MinHold is Plan.Every
 	suspensions []suspension
-	ownersDrawn [numLocks]int // how many were drawn for each key
+	ownersDrawn [numLocks]int // indexed by key
 }
 
 func newClient(w *world, id int) (*client, error) {
@@ -89,7 +89,8 @@ func (c *client) openSession() error {
 	return nil
 }
 
-// ignoreReport keeps the errors of background work out of the test's output. The checks see their causes.
+// ignoreReport keeps the errors of background work out of the test's output. The checks see their
+// causes.
 func (c *client) ignoreReport(string, error) {}
 
 func (c *client) ttl() time.Duration { return cmp.Or(c.plan.TTL, c.w.plan.TTL) }
@@ -115,7 +116,7 @@ func (c *client) newBackOff() backoff.BackOff {
 	return &seededBackOff{rng: newRandStream(c.w.plan.Seed, 4, c.id, int(c.w.now())), maxDelay: 5 * ms}
 }
 
-// seededBackOff waits a random time that grows.
+// seededBackOff returns random delays with a growing upper bound.
 type seededBackOff struct {
 	rng      randStream
 	maxDelay time.Duration
@@ -128,8 +129,8 @@ func (p *seededBackOff) NextBackOff() time.Duration {
 	return ms + p.rng.below(p.maxDelay)
 }
 
-// sleepWhenRunning blocks while the client is stopped. It also sleeps for a moment, which separates events that
-// would fall into one instant.
+// sleepWhenRunning blocks while the client is stopped, and then sleeps for moment. The sleep
+// separates events that would fall into the same instant.
 func (c *client) sleepWhenRunning(moment time.Duration) {
 	for now := c.w.now(); ; now = c.w.now() {
 		wake := c.w.stoppedUntil(c.id, now)
@@ -141,13 +142,14 @@ func (c *client) sleepWhenRunning(moment time.Duration) {
 	time.Sleep(moment)
 }
 
-// schedulePoint is a rest with a moment drawn from where it is.
+// schedulePoint is a point at which the client can be stopped. It calls sleepWhenRunning with a
+// short time that depends only on the seed, the client and ids.
 func (c *client) schedulePoint(ids ...int) {
 	r := newRandStream(c.w.plan.Seed, append([]int{5, c.id}, ids...)...)
 	c.sleepWhenRunning(1 + r.below(200*time.Microsecond))
 }
 
-// owner is the name of l's owner.
+// owner returns the simulation's name for l.Owner.
 func (c *client) owner(l backend.Lease) owner {
 	return c.w.owner(c.id, keyOf(l.Key), l.Owner, l.Reader)
 }

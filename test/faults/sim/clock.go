@@ -6,18 +6,18 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// clockEstimate is what a driver knows of its node's clock: by how much it is ahead of the
-// client's, between two bounds.
+// clockEstimate is what a driver knows of its node's clock: it is ahead of the client's clock by
+// between low and high.
 type clockEstimate struct {
 	low, high      time.Duration
-	measuredAt     time.Duration // when that was seen
+	measuredAt     time.Duration
 	known          bool
-	uncountedUntil time.Duration // it ran ahead: the node does not count until then
+	uncountedUntil time.Duration // set when the node's clock has jumped ahead
 }
 
-// observeClock notes the clock that came with an answer, and says whether the node ran
-// ahead of what it was before by more than the drift allowance, over a term and
-// over the time since.
+// observeClock records the clock reading in a reply, and reports whether the node must not count
+// because its clock has jumped ahead. A jump is a gain since the last reading that exceeds the
+// drift allowance for a term and for the time in between.
 func (d *driver) observeClock(r reply, sent time.Duration) bool {
 	got := d.w.now()
 	d.mu.Lock()
@@ -32,14 +32,15 @@ func (d *driver) observeClock(r reply, sent time.Duration) bool {
 	return d.w.plan.Mode == Jump && got < d.watch.uncountedUntil
 }
 
-// Clock is for the quorum, which compares the nodes' clocks.
+// Clock returns the estimate of the node's clock, so that the quorum can compare the nodes' clocks.
 func (d *driver) Clock() (ahead, within time.Duration, ok bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	w := &d.watch
 	ahead = (w.low + w.high) / 2
-	// The quorum adds this to the bubble's clock, not the client's, so tickets would be off by the
-	// client's offset. Only plans with readers check the order; the others keep their schedules.
+	// The quorum adds ahead to the bubble's clock, not the client's, so tickets would be off by the
+	// client's offset. Only plans with readers check the order of tickets and need this correction.
+	// The other plans keep their schedules without it.
 	if d.w.plan.Readers {
 		ahead += d.c.plan.Offset
 	}

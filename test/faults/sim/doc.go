@@ -1,21 +1,21 @@
-// Package sim runs the real mutex, quorum, fencing and retry code on simulated
-// nodes, in a bubble of testing/synctest, under every fault that a network,
-// servers, clocks and processes have, and judges what came of it.
+// Package sim runs the real mutex, quorum, fencing and retry code on simulated nodes, in a bubble
+// of testing/synctest. It injects faults of the network, servers, clocks and processes, and checks
+// the results against a set of laws.
 //
-// One seed makes one schedule, and always the same one. That needs an order of
-// events that no scheduler decides:
+// A seed always produces the same schedule. For that, the order of events must not depend on Go's
+// scheduler:
 //
-//   - what befalls a message is drawn from the seed and from what the message is,
-//     not from a stream that many goroutines share;
-//   - delays have nanoseconds, and one that would end in an instant that is taken
-//     lasts longer; where the library does several things in one instant, each
-//     takes a moment of its own on its way to the next layer;
-//   - the library's own randomness comes from its owners. Those of attempts are drawn
-//     from the seed and the key, and the others from crypto/rand, which
-//     testing/cryptotest makes repeatable.
+//   - The fate of a message is drawn from the seed and the message's identity, not from a stream
+//     that many goroutines share.
+//   - Delays are exact to the nanosecond, and a delay is extended if it would end in an instant
+//     that is already in use. Where the library does several things in one instant, each gets a
+//     different small delay on its way to the next layer.
+//   - The library's own randomness comes from its owners. The owners of attempts are drawn from the
+//     seed and the key. Other owners come from crypto/rand, which testing/cryptotest makes
+//     repeatable.
 //
-// The bubble's clock is every client's. A client whose clock runs fast or slow is
-// one whose terms the nodes count longer or shorter, which is the same thing seen
-// from the other side; one whose machine is suspended is one whose terms all end so
-// much earlier. Nodes have clocks of their own.
+// All clients use the bubble's clock, and each node has its own clock. To simulate a client whose
+// clock runs fast or slow, the nodes count its terms as longer or shorter, which has the same
+// effect. To simulate a suspended machine, all of the client's terms end earlier by the length of
+// the suspension.
 package sim

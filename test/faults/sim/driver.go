@@ -22,13 +22,13 @@ type driver struct {
 
 	mu       sync.Mutex
 	sent     map[callKey]int
-	inDoubt  map[owner]bool // an acquire of it may still arrive
+	inDoubt  map[owner]bool // owners for which an acquire may still arrive at the node
 	released map[owner]bool
-	spent    map[owner]bool // refused for good
+	spent    map[owner]bool // owners that are refused for good
 	watch    clockEstimate
 
-	identityCalls singleflight.Group // by instant
-	guardCalls    singleflight.Group // likewise
+	identityCalls singleflight.Group // merges the calls of Identity in one instant
+	guardCalls    singleflight.Group // merges the calls of Quarantined in one instant
 }
 
 type callKey struct {
@@ -40,10 +40,11 @@ func newDriver(c *client, n *node) *driver {
 	return &driver{w: c.w, c: c, n: n, sent: make(map[callKey]int), inDoubt: make(map[owner]bool), released: make(map[owner]bool), spent: make(map[owner]bool)}
 }
 
-// Name is for quorum's errors.
+// Name returns the node's name, for the quorum's errors.
 func (d *driver) Name() string { return fmt.Sprint("n", d.n.id) }
 
-// MaxTTL implements backend.TTLLimiter: after a longer term, a node that forgot it would count.
+// MaxTTL implements backend.TTLLimiter. A longer term could outlast the quarantine of a node that
+// forgot it.
 func (d *driver) MaxTTL() time.Duration { return maxTTL }
 
 // countMessage counts a message, and returns how many like it were sent before.
@@ -76,7 +77,8 @@ func (d *driver) doubts(o owner) bool {
 	return d.inDoubt[o]
 }
 
-// termOnNode is a client's term as the node counts it.
+// termOnNode converts a client's term to the length that the node counts, which simulates the drift
+// of the client's clock.
 func (d *driver) termOnNode(ttl time.Duration) time.Duration {
 	return ttl + time.Duration(int64(ttl)/1000*int64(d.c.plan.Rate)/1000)
 }
@@ -103,7 +105,7 @@ func (d *driver) acquireOnNode(ctx context.Context, o owner, want backend.Lease)
 	return r
 }
 
-// acquireResult turns what carry returned into the result of Acquire.
+// acquireResult turns the results of roundTrip into the results of Acquire.
 func (d *driver) acquireResult(o owner, want backend.Lease, sent time.Duration, r reply, settled bool, err error) (backend.Lease, error) {
 	if !settled {
 		d.markInDoubt(o)
@@ -149,7 +151,8 @@ func (d *driver) sweep(o owner) {
 func (d *driver) Renew(ctx context.Context, held backend.Lease) error {
 	o := d.owner(held)
 	if d.isSpent(o) {
-		return d.wrapError(opRenew, held, backend.ErrLost) // what is on its way may bring the lock, and takes it
+		// A request in flight may still grant the lock, and the sweep then removes it.
+		return d.wrapError(opRenew, held, backend.ErrLost)
 	}
 	r, _, err := d.roundTrip(ctx, opRenew, o, func() reply {
 		r := d.n.renew(o, held.Token, d.termOnNode(held.TTL))
@@ -178,13 +181,14 @@ func (d *driver) Release(ctx context.Context, held backend.Lease) error {
 	return d.wrapError(opRelease, held, backend.ErrLost)
 }
 
-// identifyingDriver is a driver whose node says who it is.
+// identifyingDriver is a driver whose node reports its identity.
 type identifyingDriver struct {
 	_ bypass.Safe
 	*driver
 }
 
-// owner is the name of a lease's owner, which a quorum marks for nodes that say who they are.
+// owner returns the simulation's name for l.Owner. It strips the suffix that a quorum adds for
+// nodes that report their identity.
 func (d *driver) owner(l backend.Lease) owner {
 	if d.w.plan.Identify {
 		l.Owner, _, _ = strings.Cut(l.Owner, "/")
@@ -192,8 +196,8 @@ func (d *driver) owner(l backend.Lease) owner {
 	return d.c.owner(l)
 }
 
-// Identity sends one message for all calls of an instant. It names no owner, so only the scheduler
-// would decide which call gets which fate.
+// Identity sends one message for all calls of an instant. The calls have no owner to tell them
+// apart, so with separate messages the scheduler would decide which call gets which fate.
 func (d identifyingDriver) Identity(ctx context.Context) (string, error) {
 	_, err, _ := d.identityCalls.Do(d.w.now().String(), func() (any, error) {
 		_, _, err := d.roundTrip(ctx, opIdentity, noOwner, func() reply { return reply{} })

@@ -2,8 +2,8 @@ package sim
 
 import "time"
 
-// Duel draws a short plan in which two unlike clients want one lock, and something is wrong nearly
-// all the time.
+// Duel draws a short plan in which two clients with different terms want one lock, and some fault
+// is active nearly all the time.
 //
 // Make spreads a few faults over many locks and terms, so it seldom finds a mistake that takes
 // three or four faults in one hold. Its clients also have equal terms, so an attempt can't outlast
@@ -20,9 +20,10 @@ func Duel(seed int64) Plan {
 		Source:  r.percent(15),
 	}
 
-	// The shorter term is the unit of time. Several of them fit into reach, as on a real server. A
-	// request that is later than reach gets another token, so the other nodes are asked again, and
-	// that would hide a grant that is out of date.
+	// beat is the shorter of the two terms, and the duel's unit of time. Several beats fit into the
+	// constant reach, as on a real server. A request that is delayed by more than reach gets
+	// another token, so the other nodes are asked again, and that would hide a grant that is out of
+	// date.
 	beat := r.between(12*ms, 30*ms).Truncate(ms)
 	for i := range []int{3, 3, 3, 3, 3, 3, 4, 5}[r.intN(8)] {
 		p.Nodes = append(p.Nodes, NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000), Shares: true})
@@ -30,17 +31,18 @@ func Duel(seed int64) Plan {
 	}
 	for i, ttl := range []time.Duration{beat, r.between(beat, maxTTL).Truncate(ms)} {
 		p.Clients = append(p.Clients, p.drawDuelist(&r, ttl, beat))
-		for range len(p.Nodes) - p.majority() { // as many as a client should survive
+		for range len(p.Nodes) - p.majority() { // as many faulty links as a client should survive
 			p.Faults = append(p.Faults, p.wanderingFault(&r, i, beat)...)
 		}
 	}
 	return p
 }
 
-// duelBeats is the length of a duel, in the shorter of its two terms.
+// duelBeats is the length of a duel, as a multiple of the shorter of its two terms.
 const duelBeats = 6
 
-// drawDuelist draws a client that asks for the lock at the beginning, and keeps it for most of the duel.
+// drawDuelist draws a client that asks for the lock at the beginning, and keeps it for most of the
+// duel.
 func (p *Plan) drawDuelist(r *randStream, ttl, beat time.Duration) ClientPlan {
 	const writes = 4
 	length := duelBeats * beat

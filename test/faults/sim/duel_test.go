@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// duelsInFull is the number of duels that make full runs.
+// duelsInFull is the number of duels in "make full".
 const duelsInFull = 1000
 
 // faultsForDuels are the faults that the plans of sim.Make don't show.

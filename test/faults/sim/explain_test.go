@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/test/faults/sim"
 )
 
-// replaySeed runs one seed and shows all of it.
+// replaySeed runs one seed, and logs its plan and its whole timeline.
 func replaySeed(t *testing.T, seed int64) {
 	p := planOf(seed)
 	r := sim.Run(t, p, true)

@@ -2,7 +2,7 @@ package sim
 
 import "time"
 
-// FaultKind is what goes wrong.
+// FaultKind says what a Fault does.
 type FaultKind int
 
 const (
@@ -10,13 +10,13 @@ const (
 	Lag                     // a node, or the way to it, is slow
 	Refuse                  // a client's connections to a node fail at once
 	Detour                  // messages between a client and a node take longer
-	Freeze                  // a node does nothing, and then all that came meanwhile
+	Freeze                  // a node pauses, and then handles all requests that came meanwhile
 	Stop                    // a client process does nothing for a while
 	Die                     // a client process ends
 	Sleep                   // a client's machine is suspended: see suspend
 	Crash                   // a node ends and comes back with its data
-	Wipe                    // it comes back without
-	Rewind                  // it comes back as it was a little earlier
+	Wipe                    // a node ends and comes back without its data
+	Rewind                  // a node ends and comes back with slightly older data
 	Flush                   // a node forgets all it has while it runs
 	Leap                    // a node's clock jumps
 	Steal                   // somebody deletes a lock by hand
@@ -32,24 +32,24 @@ const (
 	Replies
 )
 
-// Fault is one thing that goes wrong at a time.
+// Fault is one scheduled fault of a plan.
 type Fault struct {
 	Kind    FaultKind
 	At, For time.Duration
 	Node    int
 	Client  int
-	Clients uint          // of a Cut, as a set
-	Nodes   uint          // of a Cut
-	Way     Way           // of a Cut or a Detour
-	By      time.Duration // of a Lag, a Detour, a Sleep, a Rewind or a Leap
-	Key     int           // of a Steal
+	Clients uint          // for a Cut, the bit set of the affected clients
+	Nodes   uint          // for a Cut, the bit set of the affected nodes
+	Way     Way           // for a Cut or a Detour, the affected direction
+	By      time.Duration // the amount of a Lag, a Detour, a Sleep, a Rewind or a Leap
+	Key     int           // the lock that a Steal deletes
 
 	// Lurks makes the fault of a node wait, from At on, for a moment at which it is likely to
 	// matter: the node has just granted a lock that another node keeps for another client.
 	Lurks bool
 }
 
-// drawFault draws one that any plan may have.
+// drawFault draws a fault that is allowed in every mode.
 func (p *Plan) drawFault(r *randStream) Fault {
 	f := Fault{
 		Kind:   []FaultKind{Cut, Cut, Cut, Lag, Freeze, Stop, Stop, Crash, Crash, Die}[r.intN(10)],
@@ -66,7 +66,7 @@ func (p *Plan) drawFault(r *randStream) Fault {
 		f.By = r.below(p.TTL / 2)
 	case Die:
 		if f.Client == 0 || r.percent(50) {
-			f.Kind = Stop // somebody must be left
+			f.Kind = Stop // at least one client must stay alive
 		}
 	}
 	if f.Kind == Stop && r.percent(40) {
@@ -76,7 +76,7 @@ func (p *Plan) drawFault(r *randStream) Fault {
 	return f
 }
 
-// drawModeFaults draws the faults that are the point of the plan's mode.
+// drawModeFaults draws the faults that are specific to the plan's mode.
 func (p *Plan) drawModeFaults(r *randStream) (all []Fault) {
 	for range 1 + r.intN(4) {
 		f := Fault{At: r.below(faultsEnd * 3 / 4), For: r.below(100 * ms), Node: r.intN(len(p.Nodes))}

@@ -73,7 +73,7 @@ var tokenFaults = []plantedFault{
 	{"clocks of clients are believed", sim.Tokens, 300, skipClamp},
 }
 
-// releaseFaults are faults in how what is not needed is given back.
+// releaseFaults are faults in how leases that are no longer needed are released.
 var releaseFaults = []plantedFault{
 	{"released by name", sim.Exclusion, 100, []edit{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},

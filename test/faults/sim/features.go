@@ -5,9 +5,9 @@ import (
 	"time"
 )
 
-// drawSleepsAndCounters draws suspensions and short-lived counters. Like the other features in this file, it has a
-// random stream of its own, so the seeds of regression tests keep their schedules when the feature
-// is left out (see Former).
+// drawSleepsAndCounters draws suspensions and short-lived counters. Like the other features in this
+// file, it has a random stream of its own, so the seeds of regression tests keep their schedules
+// when the feature is left out (see Former).
 func (p *Plan) drawSleepsAndCounters() {
 	r := newRandStream(p.Seed, 10)
 	if r.percent(35) {
@@ -15,11 +15,13 @@ func (p *Plan) drawSleepsAndCounters() {
 			p.Faults = append(p.Faults, p.drawSleep(&r))
 		}
 	}
-	// A clock that leapt by hours leaves tokens behind that only a counter remembers.
+	// A clock that has jumped by hours produces large tokens, which only a counter remembers.
 	leaps := p.Mode == Jump || p.Wild == Jumping
 	p.Fresh = r.percent(60) && p.Life < day && !leaps
 	if p.Wild == Jumping {
-		p.Life = day // such a clock may count here, and tokens rise only if the counter outlives its lead
+		// In this mode a node whose clock has jumped may count. Tokens then rise only if the
+		// counter lives until the other clocks have caught up.
+		p.Life = day
 	}
 }
 
@@ -127,8 +129,8 @@ func (p *Plan) drawShortens() {
 	p.Shortens = r.percent(40)
 }
 
-// Single returns the plan with only the programs that take one lock at a time, without parks, and
-// with counters that no release shortens.
+// Single returns a copy of the plan with only the programs that take one lock at a time, without
+// parks, and with counters that no release shortens.
 func (p Plan) Single() Plan {
 	q := p.clone()
 	q.Several, q.Every, q.Gifts, q.Revokes, q.Parks = false, 0, false, false, false
@@ -141,7 +143,7 @@ func (p Plan) Single() Plan {
 	return q
 }
 
-// Hinting returns Single without queues.
+// Hinting is like Single, and also turns off the queues.
 func (p Plan) Hinting() Plan {
 	q := p.Single()
 	q.Queues = false
@@ -163,7 +165,7 @@ func (p *Plan) drawLinger() {
 	}
 }
 
-// Prompt returns Hinting without Linger.
+// Prompt is like Hinting, and also turns off Linger.
 func (p Plan) Prompt() Plan {
 	q := p.Hinting()
 	for i := range q.Clients {
@@ -172,7 +174,7 @@ func (p Plan) Prompt() Plan {
 	return q
 }
 
-// Former returns Prompt without suspensions and short-lived counters.
+// Former is like Prompt, and also removes suspensions and short-lived counters.
 func (p Plan) Former() Plan {
 	q := p.Prompt()
 	q.Faults = slices.DeleteFunc(q.Faults, func(f Fault) bool { return f.Kind == Sleep })

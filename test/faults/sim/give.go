@@ -6,8 +6,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// exportHold gives a hold to another client, which uses it. Then the giver, which knows of
-// nothing, writes once more.
+// exportHold passes a hold to another client, which uses it. Then the exporter writes once more, as
+// if it still held the lock.
 func (u *stepRun) exportHold(ctx context.Context, h *mutex.Hold) error {
 	c, w := u.c, u.c.w
 	rec := w.log.begin(c, exportKey, h.Token())
@@ -15,7 +15,8 @@ func (u *stepRun) exportHold(ctx context.Context, h *mutex.Hold) error {
 	w.resources[exportKey].write(rec)
 	text, _, err := h.Export(ctx, w.plan.exportTime())
 	if err != nil {
-		// A renewal that has waited for the park begins in this instant, and would race with Unlock.
+		// A renewal that has waited for the park begins in this instant, and would race with
+		// Unlock.
 		c.schedulePoint(int(opApp), 6, u.name[0], u.name[1])
 	}
 	rec.end(h.Until(), h.Err() == nil)
@@ -51,7 +52,7 @@ func (c *client) importHold(ctx context.Context, from *stepRun, text mutex.Crede
 	return nil
 }
 
-// nextLiveClient is another client that lives, if there is one.
+// nextLiveClient returns the next client after c that is alive, or c if there is none.
 func (w *world) nextLiveClient(c *client) *client {
 	for i := range w.clients {
 		if other := w.clients[(c.id+1+i)%len(w.clients)]; !other.isDead() {
@@ -61,7 +62,7 @@ func (w *world) nextLiveClient(c *client) *client {
 	return c
 }
 
-// checkExport has one client give a hold to another when the faults are over.
+// checkExport checks that one client can pass a hold to another after the faults.
 func (w *world) checkExport() {
 	if !w.plan.Gifts || !w.plan.promisesProgress() {
 		return

@@ -7,7 +7,8 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// quarantineEnds returns the time from which the node counts again, or zero if it counts now. n.mu is held.
+// quarantineEnds returns the time from which the node counts again, or zero if it counts now. n.mu
+// is held.
 func (n *node) quarantineEnds() time.Duration {
 	until := n.dataLostAt + quarantineTime
 	if n.w.plan.Wild == Forgetful || n.w.now() >= until {
@@ -16,7 +17,8 @@ func (n *node) quarantineEnds() time.Duration {
 	return until
 }
 
-// Quarantined implements quorum.Guard. Like Identity, it sends one message for all calls of an instant.
+// Quarantined implements quorum.Guard. Like Identity, it sends one message for all calls of an
+// instant.
 func (d *driver) Quarantined(ctx context.Context) error {
 	sent := d.w.now()
 	_, err, _ := d.guardCalls.Do(sent.String(), func() (any, error) {

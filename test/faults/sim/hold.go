@@ -17,13 +17,13 @@ type hold struct {
 	*attempt
 	w             *world
 	token         backend.Token
-	askedAt       time.Duration // when nobody had been told of it for certain
-	grantedAt     time.Duration // when the holder had it
-	endedAt       time.Duration // when it unlocked, was told of the loss, or died
-	lostAt        time.Duration // when its context ended by itself
-	maxHoldEnd    time.Duration // by MaxHold
-	keptFor       time.Duration // by MinHold, if it was unlocked in time
-	validAtUnlock bool          // its term had not ended when it was unlocked
+	askedAt       time.Duration // a time at which the hold had certainly not been granted yet
+	grantedAt     time.Duration // when the holder learned of the grant
+	endedAt       time.Duration // when the holder unlocked, was told of the loss, or died
+	lostAt        time.Duration // when the hold's context ended by itself
+	maxHoldEnd    time.Duration
+	keptFor       time.Duration // how long MinHold keeps the key, if the hold was unlocked in time
+	validAtUnlock bool
 
 	reader      bool
 	session     *mutex.Session // nil if it is not known
@@ -41,14 +41,15 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 		a = &attempt{owner: owner{c.id, key, 0}, firstToken: token, token: token}
 	}
 	h := &hold{attempt: a, w: l.w, token: token, askedAt: a.askedAt, grantedAt: l.w.now(), maxHoldEnd: a.start + c.maxHold()}
-	if a.lastHold != nil { // its lease was left to this one
+	if a.lastHold != nil { // an earlier hold has handed its lease over
 		h.maxHoldEnd = h.grantedAt + c.maxHold()
-		if l.w.plan.Excludes() { // else another may have come between
+		if l.w.plan.Excludes() { // otherwise another client may have held the key in between
 			h.askedAt = a.lastHold.endedAt
 		}
 		l.handOvers++
 	}
-	if isMultiKeyPart(key) || key == leaderKey { // MaxHold counts from when the caller has all keys, or the leader has its name
+	// MaxHold counts from when the caller has all keys, or the leader has described itself.
+	if isMultiKeyPart(key) || key == leaderKey {
 		h.maxHoldEnd = h.grantedAt + c.maxHold()
 	}
 	h.endedAt = h.grantedAt
@@ -63,7 +64,7 @@ func (l *ledger) begin(c *client, key int, token backend.Token) *hold {
 	return h
 }
 
-// grantOf is the attempt that was granted the token; l.mu is held.
+// grantOf returns the attempt that was granted the token. l.mu is held.
 func (l *ledger) grantOf(client, key int, token backend.Token) *attempt {
 	for _, a := range l.attempts {
 		if a.client == client && a.key == key && a.firstToken <= token && token <= a.token {
@@ -73,7 +74,7 @@ func (l *ledger) grantOf(client, key int, token backend.Token) *attempt {
 	return nil
 }
 
-// validUntil is the end of the hold's validity, as the answers of the quorum have it.
+// validUntil returns the end of the hold's validity, computed from the quorum's answers.
 func (h *hold) validUntil() time.Duration {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
@@ -81,8 +82,8 @@ func (h *hold) validUntil() time.Duration {
 	return min(until, h.maxHoldEnd)
 }
 
-// check asks the hold whether it lasts, and says so. It must not last longer, nor
-// say so, than its validity does.
+// check reports whether m says that it is still valid. It records a breach if m outlasts its true
+// validity, or reports a later end.
 func (h *hold) check(m *mutex.Hold, ctx context.Context) bool {
 	now := h.w.now()
 	lasts := m.Err() == nil
@@ -105,20 +106,20 @@ func (h *hold) noteLoss() {
 	_, alarm := h.leaseEnds()
 	valid := min(alarm, h.maxHoldEnd) // no timer runs while a machine sleeps
 	h.w.log.mu.Unlock()
-	due := max(valid, h.grantedAt+ms/10) // it may be over when it is told of
+	due := max(valid, h.grantedAt+ms/10) // the hold may be over already when the holder gets it
 	if wake := h.w.resumesAt(h.client, h.grantedAt); wake > h.grantedAt {
-		due = max(due, wake+ms) // by a call that was stopped on its way back
+		due = max(due, wake+ms) // the granting call was stopped on its way back
 	}
 	if h.w.wasStopped(h.client, h.start, h.grantedAt) {
-		due = max(due, h.grantedAt+ms) // both come as soon as the process goes on, in either order
+		due = max(due, h.grantedAt+ms) // the grant and the loss both come when the process resumes, in either order
 	}
 	if now > due {
 		h.w.log.breach(Told, "%v ended at %v, and its holder was told at %v", h.owner, roundToMicros(valid), roundToMicros(now))
 	}
 }
 
-// end notes that the holder is about to unlock, or has ended. Until is what the
-// hold says.
+// end records that the holder is about to unlock, or has died. The arguments are what the hold
+// itself reports.
 func (h *hold) end(until time.Time, lasts bool) {
 	now := h.w.now()
 	valid := h.validUntil()
@@ -132,27 +133,27 @@ func (h *hold) end(until time.Time, lasts bool) {
 	h.w.log.event("client", h.client, "ends "+h.owner.String())
 }
 
-// checkUnlock judges the answer to Unlock.
+// checkUnlock checks the result of Unlock.
 func (h *hold) checkUnlock(err error, kept time.Duration) {
 	switch {
 	case err == nil && !h.validAtUnlock:
 		h.w.log.breach(Truth, "%v was unlocked without an error after its end", h.owner)
-	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt): // else some of it had gone
+	case err == nil && !h.w.wasStopped(h.client, h.start, h.grantedAt): // a stop would have used up a part of MinHold
 		h.keep(kept)
 	case errors.Is(err, mutex.ErrNotLocked):
 		h.w.log.breach(Truth, "%v is said not to be locked", h.owner)
 	}
 }
 
-// keep notes how long the key is to be kept, from when the lock was had.
+// keep records how long MinHold has to keep the key, counted from the grant.
 func (h *hold) keep(d time.Duration) {
 	h.w.log.mu.Lock()
 	defer h.w.log.mu.Unlock()
 	h.keptFor = d - h.w.clients[h.client].suspendedSince(h.grantedAt)
 }
 
-// resource is what a lock protects. It takes no token smaller than the largest it
-// has seen, and remembers who wrote.
+// resource is what a lock protects. It refuses tokens below the largest that it has seen, and
+// remembers who wrote.
 type resource struct {
 	w       *world
 	mu      sync.Mutex
@@ -160,7 +161,7 @@ type resource struct {
 	writers []*hold
 }
 
-// write is one use of the resource by a holder, which may be one no more.
+// write uses the resource once for h, which may have lost its lock.
 func (r *resource) write(h *hold) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

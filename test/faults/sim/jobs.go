@@ -23,8 +23,8 @@ func (c *client) openJobs() (err error) {
 	return err
 }
 
-// keptUntil is until when MinHold keeps the key. That of a job can be longer than a term,
-// and then faults may prevent its renewal.
+// keptUntil returns the time until which MinHold keeps the key. A job's MinHold can be longer than
+// a term, and then faults may prevent its renewal.
 func (h *hold) keptUntil() time.Duration {
 	end := h.grantedAt + h.keptFor*99/100
 	if h.key == jobKey && h.grantedAt < faultsEnd {
@@ -59,7 +59,8 @@ func (u *stepRun) lead(ctx context.Context, s *mutex.Session) error {
 	return err
 }
 
-// checkJobRunsOnce has all clients start their job within MinHold when the faults are over: one runs it.
+// checkJobRunsOnce has all clients start their job within one MinHold after the faults, and checks
+// that exactly one client runs it.
 func (w *world) checkJobRunsOnce() {
 	if w.plan.Every == 0 {
 		return
@@ -92,8 +93,9 @@ func (w *world) checkJobRunsOnce() {
 	}
 }
 
-// jobRuns is how often the job ran since then. A later run does not count if its client tried again
-// after a split vote: that can take longer than MinHold. The law of exclusion checks that MinHold was kept.
+// jobRuns returns how often the job has run since the given time. A later run does not count if its
+// client tried again after a split vote: that can take longer than MinHold. The law of exclusion
+// checks that MinHold was kept.
 func (l *ledger) jobRuns(then time.Duration) (n int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -5,24 +5,24 @@ import (
 	"time"
 )
 
-// Law is what must hold.
+// Law is an invariant that the simulation checks.
 type Law string
 
 const (
 	Exclusion Law = "exclusion" // no two holds of a lock overlap, as far as their validity goes
-	Apart     Law = "apart"     // nor do a reader and a writer; in one session not even after a loss
-	Limit     Law = "limit"     // a semaphore lets in no more than it is for
+	Apart     Law = "apart"     // a reader and a writer never overlap; within one session, not even after a loss
+	Limit     Law = "limit"     // a semaphore never has more slots in use than its size
 	Tokens    Law = "tokens"    // a later hold has the larger token, and no two share one
-	Fence     Law = "fence"     // the resource never takes a write of a hold that a later one has overtaken
-	Validity  Law = "validity"  // what a holder was told is so on a majority of the nodes
+	Fence     Law = "fence"     // the resource never accepts a hold's write after a later hold has written
+	Validity  Law = "validity"  // a majority of the nodes keeps a lock for as long as its holder was told
 	Told      Law = "told"      // a holder is told by the end of validity that it lost the lock
-	Truth     Law = "truth"     // an error, or its absence, says what is so
-	Protocol  Law = "protocol"  // nothing of an owner is sent after its release
+	Truth     Law = "truth"     // the result of a call matches what has happened
+	Protocol  Law = "protocol"  // no request for an owner is sent after its release
 	Progress  Law = "progress"  // with the faults over, everybody gets the lock
 	Quiet     Law = "quiet"     // when all is done, no key, no waiter and no goroutine is left
 )
 
-// Breach is a law that did not hold.
+// Breach is a violation of a law.
 type Breach struct {
 	Law  Law
 	Text string
@@ -30,7 +30,7 @@ type Breach struct {
 
 func (b Breach) String() string { return string(b.Law) + ": " + b.Text }
 
-// checkAllHolds looks at all holds together.
+// checkAllHolds checks the laws that concern several holds.
 func (l *ledger) checkAllHolds() {
 	for i, b := range l.holds {
 		l.checkSemaphoreLimit(b)
@@ -43,7 +43,7 @@ func (l *ledger) checkAllHolds() {
 	}
 }
 
-// checkPair judges a before b.
+// checkPair checks two holds of one key, for the case that a came before b.
 func (l *ledger) checkPair(a, b *hold) {
 	p := l.w.plan
 	switch {
@@ -60,7 +60,7 @@ func (l *ledger) checkPair(a, b *hold) {
 	}
 }
 
-// checkNothingLeft looks for what is left.
+// checkNothingLeft records a breach for each lock or waiter that is still on a node.
 func (w *world) checkNothingLeft() {
 	for _, n := range w.nodes {
 		n.mu.Lock()

@@ -19,41 +19,41 @@ type ledger struct {
 	mu             sync.Mutex
 	attempts       map[owner]*attempt
 	holds          []*hold
-	jobSplit       map[int]time.Duration // by client: when its job last met a split vote
+	jobSplit       map[int]time.Duration // when each client's job last met a split vote
 	writes         int
 	staleWrites    int
-	handOvers      int // holds of a lease that another had before
+	handOvers      int // holds that took over the lease of an earlier hold
 	reads          int // holds of readers
-	readerOverlaps int // pairs of them that overlapped, of different clients
+	readerOverlaps int // pairs of overlapping readers of different clients
 	net            MessageCounts
 	breaches       []Breach
 	hash           uint64
-	lines          []timelineEvent // if they are wanted
+	lines          []timelineEvent // the timeline; empty unless world.trace is set
 }
 
 // attempt is one owner, as the layer below package mutex saw it.
 type attempt struct {
 	owner
 	calls         [numOps]int
-	askedAt       time.Duration // when it was first acquired
-	start         time.Duration // of its first term
+	askedAt       time.Duration // when the first Acquire was called
+	start         time.Duration // the start of the first term
 	until         time.Duration // the end of its validity
 	parkedUntil   time.Duration // the end of its last confirmed park
-	timerDeadline time.Duration // the same by a clock that stands still in a sleep, as timers go by
-	firstToken    backend.Token // of its first grant
-	token         backend.Token // of the last; all between belong to it
-	lastHold      *hold         // the one of its holds that began last
-	answered      uint          // nodes that granted or refused, as a set
+	timerDeadline time.Duration // like until, by the clock of timers, which stops during a suspension
+	firstToken    backend.Token
+	token         backend.Token // the latest token; the attempt owns all tokens from firstToken to this one
+	lastHold      *hold
+	answered      uint // the bit set of the nodes that granted or refused
 	refusals      uint
-	losses        uint // nodes that answered a renewal that it is lost
-	releaseCalled bool // its release was asked for
+	losses        uint // the bit set of the nodes that reported the lease as lost
+	releaseCalled bool
 }
 
 func newLedger(w *world) *ledger {
 	return &ledger{w: w, attempts: make(map[owner]*attempt), jobSplit: make(map[int]time.Duration)}
 }
 
-// attemptOf is the attempt of an owner; l.mu is held.
+// attemptOf returns the attempt of an owner, and creates it if necessary. l.mu is held.
 func (l *ledger) attemptOf(o owner) *attempt {
 	a := l.attempts[o]
 	if a == nil {
@@ -71,7 +71,8 @@ func (l *ledger) breach(law Law, format string, args ...any) {
 	l.record("breach", -1, -1, opApp, noOwner, 0, text)
 }
 
-// countCall notes a call of the library to its backend, and how many there were.
+// countCall records a call of the library to its backend, and returns the number of such calls for
+// this owner so far.
 func (l *ledger) countCall(op op, o owner) int {
 	l.mu.Lock()
 	a := l.attemptOf(o)
@@ -117,7 +118,7 @@ func (l *ledger) renewed(o owner, held backend.Lease) {
 	l.checkKept(o, until)
 }
 
-// extend takes a term that began then, and says when its validity ends.
+// extend records a term that began at start, and returns the end of that term's validity.
 func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 	end := start + validPartOf(ttl)
 	until := end - w.clients[a.client].suspendedSince(start)
@@ -125,12 +126,12 @@ func (a *attempt) extend(w *world, start, ttl time.Duration) time.Duration {
 	return until
 }
 
-// validPartOf returns how much of a term a holder may rely on. It does not use the library's formula,
-// which it checks.
+// validPartOf returns how much of a term a holder may rely on. It does not use the library's
+// formula, which it checks.
 func validPartOf(ttl time.Duration) time.Duration { return ttl - ttl/100 - 2*ms }
 
-// checkKept checks that a majority keeps the owner's lock until then. A node that lost the lock by a
-// fault counts as keeping it.
+// checkKept checks that a majority keeps the owner's lock until then. A node that lost the lock by
+// a fault counts as keeping it.
 func (l *ledger) checkKept(o owner, until time.Duration) {
 	if !l.w.plan.promisesValidity() || l.w.now() >= until {
 		return
@@ -211,7 +212,7 @@ func (l *ledger) checkRelease(o owner) {
 	}
 }
 
-// errorClass returns the index of an error's kind in words.
+// errorClass returns the index of an error's kind in errorClassNames.
 func errorClass(err error) int {
 	switch {
 	case err == nil:

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// staggerLayer is a layer in which each call takes a moment of its own, so that calls
-// that a layer above makes in one instant come apart.
+// staggerLayer delays each call by a different short time. That separates the calls that the layer
+// above makes in one instant.
 type staggerLayer struct {
 	_ bypass.Safe
 	backend.Backend

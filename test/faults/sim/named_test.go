@@ -13,15 +13,15 @@ import (
 
 const simDir = "test/faults/sim"
 
-// namedSchedule is a trace by which an earlier wording of the design broke, as a test.
-// Planted with that wording, the test fails, and its output has the sign.
+// namedSchedule names a test that plays a sequence of events which breaks a flawed design. When
+// edits plant that flaw, the test must fail, and print wantOutput.
 type namedSchedule struct {
 	name, pkg, test, wantOutput string
 	edits                       []edit
 }
 
-// namedSchedules are those that doc/dev/background/cases.md explains. That nobody is raised but the owner is
-// up to the nodes, and has no wording here.
+// namedSchedules are the schedules that doc/dev/background/cases.md explains. The rule that only
+// the owner's token is raised has no entry here, since the nodes enforce it.
 var namedSchedules = []namedSchedule{
 	{"tokens without a raise", "backend/quorum", "TestTokenIsRaisedOnAMajority", "tokens 2, then", skipRaise},
 	{"a late grant counted low", "backend/quorum", "TestLateGrantAboveTheTokenDoesNotCount", "answered after", []edit{
@@ -94,7 +94,7 @@ var namedSchedules = []namedSchedule{
 	}},
 }
 
-// Wordings that more than one schedule is about.
+// Edits that several schedules share.
 var (
 	skipRaise = []edit{
 		{quorumPkg, "b.raise()", ""},
@@ -109,7 +109,7 @@ var (
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
 )
 
-// Each schedule notices the wording that broke.
+// The test of each named schedule fails when its flaw is planted.
 func TestNamedSchedules(t *testing.T) {
 	skipUnlessLong(t)
 	for _, s := range slices.Concat(namedSchedules, namedInMutex, unsimulatedFaults) {
@@ -119,9 +119,10 @@ func TestNamedSchedules(t *testing.T) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, "named-"+strings.ReplaceAll(s.name, " ", "-"), overlayWith(t, s.edits), s.pkg)
 			defer os.Remove(binary)
-			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a fault may hang it
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute) // a planted fault may hang the test
 			defer cancel()
-			// In some the order of goroutines hides the fault once in seventy times.
+			// Repeat the test: in some tests, the order of goroutines hides the fault once in
+			// seventy runs.
 			cmd := exec.CommandContext(ctx, binary, "-test.v", "-test.count=4", "-test.failfast", "-test.run", "^"+strings.ReplaceAll(s.test, "/", "$/^")+"$")
 			cmd.Dir = filepath.Join(rootDir, filepath.FromSlash(s.pkg))
 			out, err := cmd.CombinedOutput()
@@ -132,8 +133,8 @@ func TestNamedSchedules(t *testing.T) {
 	}
 }
 
-// scriptMutants are the same wordings in the scripts of a Redis server, and who plants
-// them there: TestMutantsOfTheScriptsAreNoticed does if they are in its table.
+// scriptMutants maps the same flaws to their mutants of the Redis scripts.
+// TestMutantsOfTheScriptsAreNoticed plants these mutants, provided that they are in its table.
 var scriptMutants = map[string]string{
 	"the last token of a range is not stored":  `a counter that is not stored"`,
 	"a client's clock is not clamped":          `a client's clock that is believed"`,

@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// op is what a message, or a call, is.
+// op is the kind of a message or a call.
 type op int
 
 const (
@@ -42,14 +42,14 @@ var (
 // messageFate is what happens to one message and its answer.
 type messageFate struct {
 	requestDelay, replyDelay time.Duration
-	duplicateDelay           time.Duration // the request arrives once more, this much earlier or later
-	requestLost, replyLost   bool          // the request, or its answer, is lost
-	refused                  bool          // if the node is down, that is said
-	jitter                   time.Duration // a moment of its own
+	duplicateDelay           time.Duration // if not zero, a copy of the request arrives this much later
+	requestLost, replyLost   bool
+	refused                  bool          // a node that is down refuses the connection instead of staying silent
+	jitter                   time.Duration // a short delay that gives the message an instant of its own
 }
 
-// drawFate draws what happens to a message from what it is: how often this client has sent this verb
-// for this owner to this node.
+// drawFate draws the fate of a message. The draw depends on the client, the node, the op, the
+// owner, and nth, the number of such messages before.
 func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 	p, now := d.w.plan, d.w.now()
 	r := newRandStream(p.Seed, 2, d.c.id, d.n.id, int(op), o.client, o.key, o.n, nth)
@@ -77,8 +77,8 @@ func (d *driver) drawFate(op op, o owner, nth int) messageFate {
 	return f
 }
 
-// roundTrip sends one request and waits for its answer. The request goes on after ctx has ended, as on
-// a real network. settled is false if a copy of it may still arrive.
+// roundTrip sends one request and waits for its answer. The request goes on after ctx has ended, as
+// on a real network. settled is false if a copy of it may still arrive.
 func (d *driver) roundTrip(ctx context.Context, op op, o owner, do func() reply) (r reply, settled bool, err error) {
 	nth := d.countMessage(op, o)
 	f := d.drawFate(op, o, nth)

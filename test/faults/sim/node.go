@@ -13,18 +13,18 @@ import (
 type node struct {
 	w         *world
 	id        int
-	clockRate float64 // of its clock
+	clockRate float64
 	shares    bool
 
 	mu            sync.Mutex
-	clockOffset   time.Duration // of its clock, jumps included
+	clockOffset   time.Duration // includes all jumps
 	data          nodeData
 	snapshots     []snapshot
-	dataLostAt    time.Duration // when it last lost data
+	dataLostAt    time.Duration
 	down          bool
 	lurking       []Fault                 // see Fault.Lurks
-	forgot        map[owner]bool          // locks that it lost before their terms ended
-	releasedUntil map[owner]time.Duration // owners that were released, and until when no grant may follow
+	forgot        map[owner]bool          // owners whose locks the node lost before their terms ended
+	releasedUntil map[owner]time.Duration // for each released owner, the time until which it must get no grant
 	waiting       []*listener
 	queues        [numLocks]queue
 }
@@ -55,10 +55,10 @@ type reply struct {
 	left          time.Duration
 	parked        bool
 	shared        bool // readers have the lock
-	queuePosition int  // in the queue
+	queuePosition int
 	clock         time.Duration
 	until         time.Duration // the end of the node's quarantine
-	parts         []reply       // of a batch, one for each key
+	parts         []reply       // for a batch, the reply for each key
 }
 
 func newNode(w *world, id int, p NodePlan) *node {
@@ -73,7 +73,7 @@ func newNode(w *world, id int, p NodePlan) *node {
 	return n
 }
 
-// clock is the node's clock, since the beginning.
+// clock returns the node's clock reading, counted from the start of the run.
 func (n *node) clock() time.Duration {
 	return time.Duration(float64(n.w.now())*n.clockRate) + n.clockOffset
 }
@@ -81,15 +81,15 @@ func (n *node) clock() time.Duration {
 // save notes the state for a Rewind.
 func (n *node) save() { n.snapshots = append(n.snapshots, snapshot{n.w.now(), n.data}) }
 
-// lock is what the node has for the key now.
+// lock returns the current state of the key on this node.
 func (n *node) lock(key int) *redismodel.Lock[owner] { return n.data[key].At(n.clock()) }
 
-// term is one that begins now.
+// term returns a term that begins now.
 func (n *node) term(ttl time.Duration) redismodel.Term {
 	return redismodel.Term{Now: n.clock(), TTL: ttl, CounterLife: n.w.plan.Life}
 }
 
-// acquire is one attempt. Its hint is the client's clock in microseconds.
+// acquire handles one acquire request. The hint is the client's clock in microseconds.
 func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term time.Duration, isRepair bool) reply {
 	now := n.clock()
 	r := reply{status: statusYes, clock: now, until: n.quarantineEnds()}
@@ -117,14 +117,15 @@ func (n *node) acquire(o owner, want backend.Lease, hint backend.Token, term tim
 	return r
 }
 
-// checkNotReleased is called before a grant.
+// checkNotReleased records a breach if the owner has been released on this node. It is called
+// before a grant.
 func (n *node) checkNotReleased(o owner) {
 	if until, ok := n.releasedUntil[o]; ok && n.clock() < until {
 		n.w.log.breach(Quiet, "node %d grants lock %d to %v, which was released there", n.id, o.key, o)
 	}
 }
 
-// statusOf is the answer to a renewal or a release.
+// statusOf maps the outcome of a renewal or a release to the status of its reply.
 var statusOf = map[redismodel.Outcome]status{redismodel.Done: statusYes, redismodel.Free: statusFree, redismodel.Taken: statusNo}
 
 func (n *node) renew(o owner, token backend.Token, term time.Duration) reply {
@@ -159,7 +160,7 @@ func (n *node) release(o owner, tombstone, granted bool, ticket string) reply {
 	case freed:
 		n.notifyWaiters(o.key, wakeUp{})
 	}
-	n.releasedUntil[o] = 1000 * day // whoever sends no tombstone knows that nothing follows
+	n.releasedUntil[o] = 1000 * day // a client asks for no tombstone only if no acquire can follow
 	if tombstone {
 		n.addTombstone(o)
 	}
@@ -174,11 +175,11 @@ func (n *node) addTombstone(o owner) {
 	n.data[o.key].AddTombstone(o, until)
 }
 
-// Stamp is a clock as a token.
+// Stamp converts a clock reading to a token.
 func Stamp(clock time.Duration) backend.Token { return backend.Token((epoch + clock).Microseconds()) }
 
-// keepsUntil returns until when the node keeps the owner's lock, or zero if it does not, and whether a
-// fault ever took away the lock or a part of its term.
+// keepsUntil returns until when the node keeps the owner's lock, or zero if it does not, and
+// whether a fault ever took away the lock or a part of its term.
 func (n *node) keepsUntil(o owner) (until time.Duration, forgot bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -5,14 +5,15 @@ import (
 	"time"
 )
 
-// addLurkingFault keeps a fault for ambush.
+// addLurkingFault keeps a fault for triggerLurkingFault.
 func (n *node) addLurkingFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lurking = append(n.lurking, f)
 }
 
-// triggerLurkingFault is called after a grant. If the lock is disputed, it sets off the next fault that lurks.
+// triggerLurkingFault is called after a grant. If a node keeps the same lock for another client, it
+// applies the next lurking fault.
 func (n *node) triggerLurkingFault(granted owner) {
 	n.mu.Lock()
 	armed := len(n.lurking) > 0 && n.w.now()+n.lurking[0].For < faultsEnd
@@ -41,7 +42,7 @@ func (n *node) hasRivalOf(o owner) bool {
 	return false
 }
 
-// applyFault does to the node what f says; for a crash, the end of it comes later.
+// applyFault applies f to the node. After a crash, it schedules the restart.
 func (n *node) applyFault(f Fault) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -83,7 +84,7 @@ func (n *node) restart(f Fault) {
 	n.w.log.event("node", n.id, "is back")
 }
 
-// dataAt is the state as it was then.
+// dataAt returns the node's data as it was at the given time.
 func (n *node) dataAt(at time.Duration) (d nodeData) {
 	for _, s := range n.snapshots {
 		if s.at <= at {
@@ -93,10 +94,9 @@ func (n *node) dataAt(at time.Duration) (d nodeData) {
 	return d
 }
 
-// replaceData puts an older state in place of the present one, which the node will not
-// remember for as long as the delay lasts.
+// replaceData replaces the node's data with an older state, and starts its quarantine.
 func (n *node) replaceData(d nodeData) {
-	for key := range n.data { // what it has now, and what comes back
+	for key := range n.data { // mark the holders in both the current and the older state
 		for _, state := range []*nodeData{&n.data, &d} {
 			for o := range holdersOf(&state[key]) {
 				n.forgot[o] = true
@@ -108,7 +108,7 @@ func (n *node) replaceData(d nodeData) {
 	n.save()
 }
 
-// jumpClock moves the node's clock. What ends by it ends earlier.
+// jumpClock moves the node's clock ahead, so that its locks expire earlier.
 func (n *node) jumpClock(by time.Duration) {
 	n.clockOffset += by
 	now := n.clock()

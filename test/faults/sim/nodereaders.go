@@ -8,15 +8,17 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redismodel"
 )
 
-// This file has what a node does for readers, by the rules of doc/dev/parts/quorum.md. n.mu is held.
+// This file has what a node does for readers, by the rules of doc/dev/parts/quorum.md. n.mu is
+// held.
 
-// revokedReaders is the client of the owner that keeps a lock after its readers were revoked.
+// revokedReaders is the client number of the placeholder owner that keeps a lock after its readers
+// were revoked.
 const revokedReaders = -1
 
 // treatsAsReader reports whether the node treats the owner as a reader.
 func (n *node) treatsAsReader(o owner) bool { return n.shares && n.w.isReader(o) }
 
-// acquireShared is the rest of acquire for a reader.
+// acquireShared finishes an acquire request of a reader.
 func (n *node) acquireShared(o owner, want backend.Lease, hint backend.Token, term time.Duration, r reply) reply {
 	l, q := n.lock(o.key), n.queue(o.key)
 	repair := want.Token > 0 && want.Ticket == ""
@@ -45,7 +47,8 @@ func (q *queue) writerAhead(ticket string) bool {
 	return before(q.turn) || slices.ContainsFunc(q.tickets, before)
 }
 
-// mayRead notes that the ticket is a reader's, and reports whether that need not wait.
+// mayRead records that the ticket belongs to a reader, and reports whether that reader can go ahead
+// without waiting.
 func (n *node) mayRead(key int, ticket string) bool {
 	q := n.queue(key)
 	if q.readers == nil {
@@ -69,7 +72,7 @@ func (n *node) wakeReaders(key int) {
 	}
 }
 
-// revokeReaders is revoke for a lock that readers have.
+// revokeReaders revokes a lock that readers hold.
 func (n *node) revokeReaders(key int, token backend.Token) reply {
 	l, now := n.lock(key), n.clock()
 	if l.ReadersToken != token {
@@ -84,7 +87,7 @@ func (n *node) revokeReaders(key int, token backend.Token) reply {
 	return reply{status: statusYes, clock: now, left: l.Ends - now}
 }
 
-// shortenReaders ends the terms of a client's readers so much earlier.
+// shortenReaders shortens the terms of a client's readers by the given time.
 func shortenReaders(l *redismodel.Lock[owner], client int, by time.Duration) {
 	for _, o := range l.Readers() {
 		if o.client == client {

@@ -2,19 +2,19 @@ package sim
 
 import "fmt"
 
-// owner is a lease's owner by a name that does not depend on its random bytes: the
-// nth one that a client was seen to use for a key.
+// owner identifies a lease's owner independently of its random bytes: it is the nth owner that a
+// client has used for a key.
 type owner struct{ client, key, n int }
 
-// noOwner is no owner; real ones begin with 1.
+// noOwner is the zero owner. Real owners have an n of at least 1.
 var noOwner owner
 
 func (o owner) String() string {
 	return fmt.Sprintf("%c%d.%d", 'A'+rune(o.client), o.key, o.n)
 }
 
-// owner is the name of a lease's owner. Two leases with the same bytes have the
-// same, whoever's they are.
+// owner returns the simulation's name for the bytes of an owner. The same bytes get the same name,
+// whichever client uses them.
 func (w *world) owner(client, key int, bytes string, reader bool) owner {
 	w.mu.Lock()
 	defer w.mu.Unlock()

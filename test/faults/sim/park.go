@@ -61,8 +61,8 @@ func (d *driver) Park(ctx context.Context, held backend.Lease, park time.Duratio
 	return nil
 }
 
-// Inspect implements backend.Inspector, in plans with parks and for readers. The quorum needs it to recognize
-// leftovers, and to decide between two transfers.
+// Inspect implements backend.Inspector, in plans with parks and for readers. The quorum needs it to
+// recognize leftovers, and to decide between two transfers.
 func (d *driver) Inspect(ctx context.Context, key string) (backend.Inspection, error) {
 	if !d.w.plan.Parks && keyOf(key) != SharedKey {
 		return backend.Inspection{}, errors.ErrUnsupported
@@ -103,8 +103,8 @@ func (t *tap) Park(ctx context.Context, held backend.Lease, d time.Duration, by 
 	return err
 }
 
-// parked checks that a majority keeps a lock that the quorum has parked. The holder's validity stays
-// as it is, so the checks of a hold fail if package mutex adds a park to it.
+// parked checks that a majority keeps a lock that the quorum has parked. The holder's validity
+// stays as it is, so the checks of a hold fail if package mutex adds a park to it.
 func (l *ledger) parked(o owner, start, d time.Duration) {
 	until := start + validPartOf(d) - l.w.clients[o.client].suspendedSince(start)
 	l.mu.Lock()
@@ -114,11 +114,12 @@ func (l *ledger) parked(o owner, start, d time.Duration) {
 	l.checkKept(o, until)
 }
 
-// checkNightlyJob plays a job that is parked for much longer than any term, when the faults are over. Each
-// run is a session of its own, which ends at once.
+// checkNightlyJob runs, after the faults, a job that is parked for much longer than any term. Each
+// run of the job has its own short-lived session.
 //
-// The park has to outlast the restarts of a minority. If its session lives, it has to outlast those
-// of all nodes. At last an operator revokes it, while one node is down, and removes the leftover.
+// The park has to outlast the restarts of a minority. If its session stays open, the park has to
+// outlast the restarts of all nodes. Finally an operator revokes the park while one node is down,
+// and removes that node's leftover.
 func (w *world) checkNightlyJob() {
 	if p := w.plan; !p.Parks || !p.promisesValidity() || p.Source || len(w.nodes) < 3 {
 		return // nodes don't know the tokens of a Source
@@ -148,7 +149,8 @@ func (w *world) checkNightlyJob() {
 	w.settle()
 }
 
-// runNightly runs the job in a new session, and returns that if it did.
+// runNightly runs the job in a new session. If the job ran, it returns the session, which is still
+// open.
 func (c *client) runNightly() (s *mutex.Session, token backend.Token, err error) {
 	s, err = mutex.NewSession(c.layers, &mutex.Options{TTL: c.w.plan.TTL, Wait: c.newBackOff, MinHold: time.Minute, MaxHold: c.maxHold(), Report: c.ignoreReport})
 	if err != nil {
@@ -176,7 +178,8 @@ func (c *client) closeNightly(s *mutex.Session) {
 	c.schedulePoint(int(opApp), 19)
 }
 
-// meetLeftover tries the job while so many nodes are down that it needs the one with the leftover.
+// meetLeftover tries the job while so many nodes are down that a majority needs the node with the
+// leftover.
 func (c *client) meetLeftover(leftover *node) {
 	w, crash := c.w, Fault{Kind: Crash, For: time.Hour}
 	var down []*node
@@ -190,11 +193,11 @@ func (c *client) meetLeftover(leftover *node) {
 	for _, n := range down {
 		n.restart(crash)
 	}
-	time.Sleep(3 * w.plan.NodeTimeout) // for the releases that these nodes missed
+	time.Sleep(3 * w.plan.NodeTimeout) // time for the releases that these nodes missed
 }
 
-// revokeNightly revokes the parked job. If all nodes have it, one of them misses that, and a second
-// call removes its leftover.
+// revokeNightly revokes the parked job. If all nodes have the park, the node missed is down during
+// the revocation, and a second call removes its leftover.
 func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 	w := c.w
 	revoke := func() error {
@@ -210,7 +213,7 @@ func (c *client) revokeNightly(token backend.Token, onAll bool, missed *node) {
 		w.log.breach(Progress, "client %d did not revoke the parked job: %v", c.id, err)
 	}
 	if onAll {
-		time.Sleep(2 * w.plan.NodeTimeout) // until no request is on its way there
+		time.Sleep(2 * w.plan.NodeTimeout) // wait until no request to that node is in flight
 		missed.restart(crash)
 		c.meetLeftover(missed)
 		// The error is ErrLost if that node answers late. Anything that is left breaks Quiet.

@@ -9,33 +9,33 @@ import (
 const (
 	ms             = time.Millisecond
 	maxTTL         = 400 * ms   // the longest term of any client
-	reach          = maxTTL / 4 // how far from its own clock a node lets a client's floor be
-	maxClockOffset = 25 * ms    // how far a sane node's clock is off at most
-	numSingleKeys  = 2          // locks that are taken one by one
-	faultsEnd      = 1500 * ms  // when the faults end
+	reach          = maxTTL / 4 // the largest distance that a node allows between a client's floor and its own clock
+	maxClockOffset = 25 * ms    // the largest error of a healthy node's clock
+	numSingleKeys  = 2          // the number of locks that are taken one at a time
+	faultsEnd      = 1500 * ms  // counted from the start of the run
 	day            = 24 * time.Hour
 )
 
-// quarantineTime is how long a node that may have forgotten something does not count. It
-// covers the longest term, and the counters that were lost: 2 reach + 2 sway.
+// quarantineTime is how long a node that may have lost data does not count. It covers the longest
+// term, and also the lost counters, which need 2*reach + 2*maxClockOffset.
 const quarantineTime = maxTTL + maxTTL/100 + 2*ms + 4*maxClockOffset
 
-// MinCounterLife is the shortest Life of a counter that does not end while a node which
-// forgot it may be away.
+// MinCounterLife is the shortest Plan.Life with which a counter outlasts the absence of a node that
+// forgot it.
 const MinCounterLife = 2*quarantineTime + maxTTL
 
 // keepCounter is how long a shortened counter outlives its token. No clock is set back here, so the
-// CounterLife in it is next to nothing.
+// part that stands for CounterLife is only a millisecond.
 const keepCounter = reach + ms
 
 // Mode says which kinds of faults a plan has, and so which laws apply.
 type Mode int
 
 const (
-	Rough   Mode = iota // the network, crashes with all data kept, freezes, clients
-	Amnesia             // and nodes that forget, under delayed restart
-	Jump                // and one node whose clock jumps far ahead
-	Beyond              // and what no lease survives: see Wild
+	Rough   Mode = iota // faults of the network and of clients, freezes, and crashes that keep all data
+	Amnesia             // like Rough, and nodes lose data and are quarantined
+	Jump                // like Rough, and one node's clock jumps far ahead
+	Beyond              // like Rough, with faults that no lease survives: see Wild
 )
 
 // Wild is a fault that breaks the assumptions of exclusion.
@@ -43,7 +43,7 @@ type Wild int
 
 const (
 	Tame      Wild = iota
-	Forgetful      // nodes forget and count at once
+	Forgetful      // nodes lose data and are not quarantined
 	Racing         // clocks at rates beyond the drift allowance
 	Jumping        // any clocks jump ahead by any time
 	Stealing       // locks are deleted by hand
@@ -62,43 +62,43 @@ type Plan struct {
 
 	TTL         time.Duration
 	NodeTimeout time.Duration
-	Latency     time.Duration // the most that a usual message takes one way
-	Slow        int           // per cent of the messages that take up to two terms
-	Twice       int           // per cent that are sent twice
+	Latency     time.Duration // the longest one-way delay of a normal message
+	Slow        int           // the percentage of messages that take up to two terms
+	Twice       int           // the percentage of messages that are sent twice
 	Life        time.Duration // how long a counter outlives its last use
-	Fresh       bool          // so do those that were there at first; else they stay for a day
+	Fresh       bool          // the initial counters also expire after Life, instead of after a day
 	Shortens    bool          // a release shortens the counter, as with redis.Options.CounterLife
-	Waiters     bool          // nodes tell of releases
-	Queues      bool          // and keep a queue, if the clocks are known
-	Identify    bool          // nodes say who they are
+	Waiters     bool          // nodes notify waiters of releases
+	Queues      bool          // nodes keep a queue of waiters, if Waiters and Clocks are set too
+	Identify    bool          // nodes report their identity
 	Clocks      bool          // nodes that are ahead of the others do not count
-	Several     bool          // everybody takes several locks at once, at the end too
-	Every       time.Duration // MinHold of the clients' job; zero: they have none
-	Gifts       bool          // clients give a hold to each other, at the end too
-	Revokes     bool          // and take holds from each other
+	Several     bool          // all clients take several locks at once, during and after the faults
+	Every       time.Duration // the MinHold of the clients' job; zero if they have no job
+	Gifts       bool          // clients export holds to each other, during and after the faults
+	Revokes     bool          // clients revoke each other's holds
 	Parks       bool          // nodes can park, so MinHold and Export do not renew
 	Batches     bool          // nodes take several keys in one message
-	Readers     bool          // clients read and write one key, at the end too
+	Readers     bool          // clients read and write one key, during and after the faults
 	Brief       bool          // the run ends with the programs, without the checks of progress
 	Source      bool          // tokens come from elsewhere, through fencing.Middleware
 }
 
-// NodePlan is a node as it begins.
+// NodePlan is the initial state of a node.
 type NodePlan struct {
-	Offset  time.Duration // of its clock
-	Rate    int           // of its clock, in parts per million too fast
-	Counter backend.Token // of each lock
-	Shares  bool          // it lets readers share a lock
+	Offset  time.Duration // how far the node's clock is ahead
+	Rate    int           // how much too fast the node's clock runs, in parts per million
+	Counter backend.Token // the initial counter of each lock
+	Shares  bool          // the node lets readers share a lock
 }
 
 // ClientPlan is one client process.
 type ClientPlan struct {
-	Offset      time.Duration // of its wall clock
-	Rate        int           // of its clock, in parts per million too fast
-	Loss        int           // per cent of its messages, each way
-	TTL         time.Duration // if zero, the plan's
-	NodeTimeout time.Duration // likewise
-	Retry       bool          // it repeats what was not answered
+	Offset      time.Duration // how far the client's wall clock is ahead
+	Rate        int           // how much too fast the client's clock runs, in parts per million
+	Loss        int           // the percentage of the client's messages that are lost, in each direction
+	TTL         time.Duration // if zero, Plan.TTL applies
+	NodeTimeout time.Duration // if zero, Plan.NodeTimeout applies
+	Retry       bool          // the client repeats calls that got no answer
 	MinHold     time.Duration
 	MaxHold     time.Duration
 	RenewEvery  time.Duration
@@ -116,7 +116,7 @@ func (p *Plan) promisesValidity() bool { return p.Wild == Tame && p.Mode != Jump
 // promisesProgress reports whether a majority of the nodes is healthy at the end.
 func (p *Plan) promisesProgress() bool { return !p.Clocks || p.Wild != Racing && p.Wild != Jumping }
 
-// exportTime is for how long a client exports a hold.
+// exportTime returns the duration that a client passes to Export.
 func (p *Plan) exportTime() time.Duration {
 	if p.Parks {
 		return 2 * maxTTL
@@ -132,7 +132,7 @@ func (p *Plan) longestPark() time.Duration {
 	return 0
 }
 
-// majority is a majority.
+// majority returns how many nodes make a majority.
 func (p *Plan) majority() int { return len(p.Nodes)/2 + 1 }
 
 // Make draws the plan of a seed.
@@ -178,20 +178,20 @@ func Make(seed int64) Plan {
 	return p
 }
 
-// drawNode draws a node's clock: with the clients' it stays within the drift allowance
-// of 1 %, unless they are Racing.
+// drawNode draws a node's initial state. Unless the plan is Racing, the rates of its clock and of a
+// client's clock differ by less than the drift allowance of 1 %.
 func (p *Plan) drawNode(r *randStream) NodePlan {
 	n := NodePlan{Offset: r.between(-maxClockOffset, maxClockOffset), Rate: r.around(4000)}
 	if p.Wild == Racing {
 		n.Rate = r.around(60_000)
 	}
 	if r.percent(40) {
-		// Ahead of the clock, so that nodes differ and are raised: by no more than
-		// a client can bring about, unless it is never forgotten.
+		// Start the counter ahead of the clock, so that the nodes' tokens differ and have to be
+		// raised. The lead is no more than a client could cause, unless the counter is never lost.
 		ahead := reach
 		switch {
 		case p.Wild == Forgetful:
-			ahead = time.Microsecond // else who comes after the wipe gets less
+			ahead = time.Microsecond // otherwise a holder after the wipe would get a smaller token
 		case p.Life == day && p.Mode != Amnesia:
 			ahead = 2 * faultsEnd
 		}
@@ -204,7 +204,8 @@ func (p *Plan) drawClient(r *randStream) ClientPlan {
 	c := ClientPlan{Rate: r.around(4000), Loss: []int{0, 1, 3, 6}[r.intN(4)], Retry: r.percent(50)}
 	switch {
 	case p.Wild == Forgetful || p.Mode == Jump:
-		// Then tokens, or the median of the clocks, rest on the clients' too.
+		// No offset: in these modes the tokens, or the median of the clocks, depend on the clients'
+		// clocks too.
 	case r.percent(30):
 		c.Offset = []time.Duration{-time.Hour, -10 * time.Second, 150 * ms, 10 * time.Second, time.Hour}[r.intN(5)]
 	default:

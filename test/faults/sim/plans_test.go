@@ -13,7 +13,7 @@ const (
 	day = 24 * time.Hour
 )
 
-// faultlessPlan is a plan in which nothing goes wrong yet. Nodes that are not cut off answer
+// faultlessPlan returns a plan to which a test adds its faults. Nodes that are not cut off answer
 // within 4 ms.
 func faultlessPlan(nodes int, clients ...sim.ClientPlan) sim.Plan {
 	return sim.Plan{
@@ -22,15 +22,15 @@ func faultlessPlan(nodes int, clients ...sim.ClientPlan) sim.Plan {
 	}
 }
 
-// holdOnce is a program that takes lock 0 once, after a pause, and keeps it for a
-// while in which it uses the resource n times.
+// holdOnce returns a program that takes lock 0 after a pause, and holds it for the time work, in
+// which it uses the resource n times.
 func holdOnce(pause, work time.Duration, n int) []sim.Step {
 	return []sim.Step{{Verb: sim.Hold, Pause: pause, Timeout: 500 * ms, Writes: n, Work: work / time.Duration(n)}}
 }
 
 func clientWith(programs ...[]sim.Step) sim.ClientPlan { return sim.ClientPlan{Programs: programs} }
 
-// cutFault keeps a client from some nodes, as a set.
+// cutFault returns a fault that cuts a client off from a bit set of nodes.
 func cutFault(client int, nodes uint, from, to time.Duration) sim.Fault {
 	return sim.Fault{Kind: sim.Cut, Clients: 1 << client, Nodes: nodes, At: from, For: to - from}
 }
@@ -38,11 +38,11 @@ func cutFault(client int, nodes uint, from, to time.Duration) sim.Fault {
 // farAheadCounter is a counter that no clock reaches while the plan runs.
 var farAheadCounter = sim.Stamp(10 * time.Second)
 
-// regressionPlans are traces by which an earlier wording of the design broke. A letter is a
-// client, from A, which is client 0.
+// regressionPlans are sequences of events that each break a flawed design. Letters stand for
+// clients, with A for client 0, and numbers stand for nodes.
 var regressionPlans = map[string]func() sim.Plan{
-	// {0,1,3} stood above the clock. A is granted the next token by {0,1} and less
-	// by 2, which is out of reach before it is raised; B reaches {2,3,4}.
+	// The counters of {0,1,3} are ahead of the clock. A gets the next token from {0,1}, and a
+	// smaller token from node 2, which is cut off before A can raise it. B reaches {2,3,4}.
 	"majority of the granting": func() sim.Plan {
 		p := faultlessPlan(5, clientWith(holdOnce(ms, ms, 1)), clientWith(holdOnce(80*ms, ms, 1)))
 		for _, i := range []int{0, 1, 3} {
@@ -52,8 +52,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults[2].Way = sim.Requests
 		return p
 	},
-	// Two goroutines of A own tokens up to 16 above the one that was granted to
-	// them. B reaches one of their nodes, and its clock helps it to nothing.
+	// Two goroutines of A own up to 16 tokens above the granted token. B reaches only one of A's
+	// nodes, and B's clock is too low to raise its token.
 	"range of tokens": func() sim.Plan {
 		p := faultlessPlan(5, clientWith(holdOnce(ms, 10*ms, 1), holdOnce(5*ms, 10*ms, 1)), clientWith(holdOnce(80*ms, ms, 1)))
 		for i := range p.Nodes {
@@ -62,8 +62,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{cutFault(0, 0b11000, 0, 200*ms), cutFault(1, 0b00011, 0, 200*ms)}
 		return p
 	},
-	// A, an hour ahead, has {0,1,2}. Node 2 forgets it and waits its time out; B
-	// has {2,3,4}.
+	// A, whose clock is an hour ahead, holds {0,1,2}. Node 2 loses its data and sits out its
+	// quarantine. Then B gets {2,3,4}.
 	"fast clock and a wipe": func() sim.Plan {
 		a := clientWith(holdOnce(ms, 5*ms, 1))
 		a.Offset = time.Hour
@@ -75,8 +75,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		}
 		return p
 	},
-	// B, an hour ahead, has the lock once, and its counters end, though no node is
-	// sick. A takes it when the faults are over.
+	// B, whose clock is an hour ahead, holds the lock once. The counters then expire, though all
+	// nodes are healthy. A takes the lock when the faults are over.
 	"fast clock and ended counters": func() sim.Plan {
 		b := clientWith(holdOnce(ms, 5*ms, 1))
 		b.Offset = time.Hour
@@ -101,8 +101,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Shortens = true
 		return p
 	},
-	// A is stopped between its grants, which differ, and its raise. Meanwhile its
-	// term ends and B has the lock.
+	// A gets different tokens from the nodes, and is stopped before it can raise them. Meanwhile
+	// its term ends and B gets the lock.
 	"pause before the raise": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, ms, 3)), clientWith(holdOnce(202*ms, 5*ms, 1)))
 		p.NodeTimeout = 400 * ms
@@ -110,9 +110,8 @@ var regressionPlans = map[string]func() sim.Plan{
 		p.Faults = []sim.Fault{{Kind: sim.Stop, Client: 0, At: 1500 * time.Microsecond, For: 250 * ms}}
 		return p
 	},
-	// A, which repeats what is not answered, is refused by {0,1,2} while B has
-	// them. Its release of node 3 is slow. Then it is granted {2,3,4}; C reaches
-	// {0,1,3}.
+	// A, which retries unanswered calls, is refused by {0,1,2} while B holds them. A's release on
+	// node 3 is slow. Then A is granted {2,3,4}, and C reaches {0,1,3}.
 	"slow release": func() sim.Plan {
 		a := clientWith(holdOnce(10*ms, 100*ms, 1))
 		a.Retry = true
@@ -123,7 +122,7 @@ var regressionPlans = map[string]func() sim.Plan{
 		}
 		return p
 	},
-	// A's acquire of node 2 arrives when its release has been there.
+	// A's acquire arrives at node 2 after A's release.
 	"late acquire": func() sim.Plan {
 		p := faultlessPlan(3, clientWith(holdOnce(ms, ms, 1)))
 		p.Faults = []sim.Fault{{Kind: sim.Lag, Node: 2, For: 4 * ms, By: 700 * ms}}
@@ -138,7 +137,7 @@ var regressionPlans = map[string]func() sim.Plan{
 	},
 }
 
-// All laws hold on the traces by which earlier wordings broke.
+// All laws hold on regressionPlans.
 func TestPlans(t *testing.T) {
 	skipIfSingleSeed(t)
 	for name, plan := range regressionPlans {

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// makeFirstContact makes the client's first contact, if its nodes say who they are: all who
-// call meanwhile wait for that, and would go on in one instant.
+// makeFirstContact makes one call before the programs start, if nodes report their identity.
+// Otherwise all early calls would wait for the identities, and then resume in the same instant.
 func (c *client) makeFirstContact() {
 	if !c.w.plan.Identify {
 		return
@@ -33,7 +33,7 @@ func (c *client) run(id int) {
 	}
 }
 
-// stepRun is one step of a program.
+// stepRun is the execution of one step of a program.
 type stepRun struct {
 	c    *client
 	step Step
@@ -69,7 +69,7 @@ func (u *stepRun) run() {
 	case Read, TryRead, ReadDo:
 		err = u.read(ctx, s.RWMutex(keyName(u.step.Key)))
 	case RevokeReaders:
-		_ = revokeReaders(ctx, s) // likewise
+		_ = revokeReaders(ctx, s) // often nobody has the lock
 	case Lead:
 		err = u.lead(ctx, s)
 	case Do:
@@ -120,7 +120,7 @@ func (u *stepRun) do(ctx context.Context, key int, run func(context.Context, fun
 	return err
 }
 
-// close ends the session, for all who use it, and begins another.
+// close closes the session, even if other goroutines are using it, and opens a new one.
 func (u *stepRun) close(ctx context.Context, s *mutex.Session) {
 	if err := s.Close(ctx); err != nil {
 		u.c.w.log.event("client", u.c.id, "close: unknown outcome")
@@ -130,8 +130,8 @@ func (u *stepRun) close(ctx context.Context, s *mutex.Session) {
 	}
 }
 
-// checkLockError judges the error of a Lock: that of the context is told at once and as
-// what it is.
+// checkLockError checks the error of a Lock. The call must return promptly when its context ends,
+// and must not report a deadline before then.
 func (u *stepRun) checkLockError(ctx context.Context, begun time.Duration, err error) {
 	w := u.c.w
 	ended := ctx.Err() != nil
@@ -151,7 +151,7 @@ func (u *stepRun) hold(h *mutex.Hold, unlock func(context.Context) error) {
 	u.holdAs(u.c.w.log.begin(u.c, u.step.Key, h.Token()), h, unlock)
 }
 
-// holdAs is hold for one that the ledger knows already. A reader writes nothing.
+// holdAs is like hold, for a hold that the ledger has already recorded. A reader writes nothing.
 func (u *stepRun) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) error) {
 	c := u.c
 	rec.session = u.session
@@ -193,14 +193,14 @@ func (u *stepRun) holdAs(rec *hold, h *mutex.Hold, unlock func(context.Context) 
 	rec.checkUnlock(unlock(uctx), kept)
 }
 
-// lockAndCancel cancels a Lock somewhere on the way. It leaves nothing behind.
+// lockAndCancel starts a Lock and cancels it at a random moment. That must leave nothing behind.
 func (c *client) lockAndCancel(key int) {
 	r := newRandStream(c.w.plan.Seed, 8, c.id, key)
 	u := &stepRun{c: c, step: Step{Verb: Hold, Key: key, Timeout: 1 + r.below(5*c.w.plan.Latency), Writes: 1}, name: [2]int{8, key}}
 	u.run()
 }
 
-// checkGetsLock takes a lock when the faults are over, in good time.
+// checkGetsLock checks that the client gets a lock in good time after the faults.
 func (c *client) checkGetsLock(key int) {
 	w := c.w
 	time.Sleep(time.Duration(1 + 100*c.id + key))
@@ -211,11 +211,13 @@ func (c *client) checkGetsLock(key int) {
 	m := c.currentSession().Mutex(keyName(key))
 	h, err := m.Hold(ctx)
 	if err != nil && w.plan.Mode == Jump {
-		h, err = m.Hold(ctx) // the first may have found out only now whose clock is ahead
+		h, err = m.Hold(ctx) // the first call may only just have found out whose clock is ahead
 	}
 	switch {
 	case err != nil && !w.plan.promisesProgress():
-		time.Sleep(250 * ms) // longer than any grace, for which the session keeps its place after missed deadlines
+		// Outlast the grace period for which the session keeps its place in the queue after missed
+		// deadlines.
+		time.Sleep(250 * ms)
 		return
 	case err != nil:
 		w.log.breach(Progress, "client %d did not get lock %d in %v: %v", c.id, key, patience, err)

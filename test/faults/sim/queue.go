@@ -7,19 +7,20 @@ import (
 	"time"
 )
 
-// turnLife is how long a node keeps a lock for the one whose turn it is.
+// turnLife is how long a node reserves a lock for the waiter whose turn it is.
 const turnLife = 100 * ms
 
-// queue is who waits for a lock, by their tickets, and for whom it is kept.
+// queue holds the tickets of a lock's waiters, and the ticket for which the lock is reserved.
 type queue struct {
 	tickets  []string // the first is next
 	turn     string
-	turnEnds time.Duration   // of the turn, by the node's clock
-	readers  map[string]bool // the tickets that are readers'
+	turnEnds time.Duration   // by the node's clock
+	readers  map[string]bool // the tickets that belong to readers
 }
 
-// wakeUp is what a node tells those who wait for a key: that it is free, or whose
-// turn it is, or who has become the first.
+// wakeUp is a node's message to the waiters for a key. Without a ticket, it says that the key is
+// free. Otherwise it is that ticket's turn or, with lookAgain, the ticket has become the first in
+// the queue.
 type wakeUp struct {
 	ticket    string
 	lookAgain bool
@@ -32,7 +33,8 @@ type listener struct {
 	notify func(wakeUp)
 }
 
-// notifyWaiters passes news on to those who wait for it. n.mu is held, as below.
+// notifyWaiters sends x to the listeners that it concerns. n.mu is held, as in the queue's methods
+// below.
 func (n *node) notifyWaiters(key int, x wakeUp) {
 	for _, l := range n.waiting {
 		if l.key == key && (l.ticket == "" || x.ticket == "" || l.ticket == x.ticket) {
@@ -49,7 +51,7 @@ func (n *node) removeListener(l *listener) {
 	}
 }
 
-// compareTickets orders tickets, the empty one last.
+// ahead compares two tickets, and is negative if a comes first. The empty ticket comes last.
 func compareTickets(a, b string) int {
 	if a == "" || b == "" {
 		return strings.Compare(b, a)
@@ -67,7 +69,7 @@ func ticketTime(ticket string) int64 {
 	return n
 }
 
-// Queues is for package quorum.
+// Queues tells package quorum whether the node keeps queues.
 func (d *driver) Queues() bool { return d.w.plan.Queues }
 
 func (n *node) queue(key int) *queue {
@@ -78,7 +80,8 @@ func (n *node) queue(key int) *queue {
 	return q
 }
 
-// admit reports whether a free lock is not kept for somebody who is ahead.
+// admit reports whether the ticket may take a free lock. It may unless the lock is reserved for an
+// earlier ticket.
 func (n *node) admit(key int, ticket string) bool {
 	q := n.queue(key)
 	if q.turn != "" && compareTickets(q.turn, ticket) < 0 {
@@ -93,7 +96,8 @@ func (q *queue) drop(ticket string) {
 	q.tickets = slices.DeleteFunc(q.tickets, func(s string) bool { return s == ticket })
 }
 
-// offerTurn keeps the lock for the first in the queue, and says so.
+// offerTurn reserves the lock for the first waiter in the queue, and notifies that waiter. It
+// returns false if the queue is empty.
 func (n *node) offerTurn(key int) bool {
 	q := n.queue(key)
 	if len(q.tickets) == 0 {
@@ -134,7 +138,7 @@ func (n *node) wait(o owner, ticket string) reply {
 	return r
 }
 
-// leaveQueue takes a ticket out of the queue, and tells the next.
+// leaveQueue takes a ticket out of the queue, and notifies the next waiter.
 func (n *node) leaveQueue(key int, ticket string, released bool) {
 	q := n.queue(key)
 	led := len(q.tickets) > 0 && q.tickets[0] == ticket

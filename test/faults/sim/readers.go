@@ -43,7 +43,7 @@ func (p *Plan) drawReaders() {
 	}
 }
 
-// read has the lock as a reader for one step.
+// read holds the lock as a reader for one step.
 func (u *stepRun) read(ctx context.Context, m *mutex.RWMutex) error {
 	get := m.RHold
 	switch u.step.Verb {
@@ -59,7 +59,7 @@ func (u *stepRun) read(ctx context.Context, m *mutex.RWMutex) error {
 	return err
 }
 
-// readDo reads within RDo, where it also locks once more.
+// readDo reads within RDo, and makes a nested call of RDo there.
 func (u *stepRun) readDo(ctx context.Context, m *mutex.RWMutex) error {
 	var rec *hold
 	err := m.RDo(ctx, func(hctx context.Context) error {
@@ -93,8 +93,8 @@ func revokeReaders(ctx context.Context, s *mutex.Session) error {
 	return s.Revoke(ctx, keyName(SharedKey), seen.Token)
 }
 
-// beginRead notes that a goroutine of the client reads now. It has no token that would show under
-// which lease, so it may rely on the longest of its client's.
+// beginRead records that a goroutine of the client starts to read. A reader has no token that
+// identifies its lease, so it may rely on the longest of its client's read leases.
 func (l *ledger) beginRead(c *client, maxHold time.Duration) *hold {
 	now := l.w.now()
 	h := &hold{attempt: &attempt{owner: owner{c.id, SharedKey, 0}}, w: l.w, reader: true, askedAt: now, grantedAt: now, endedAt: now, maxHoldEnd: now + maxHold}
@@ -124,7 +124,7 @@ func (l *ledger) readLeases(client int) func(func(*attempt) bool) {
 	}
 }
 
-// leaseEnds returns the end of the validity of the hold's lease, and its alarm; l.mu is held.
+// leaseEnds returns the end of validity and the timerDeadline of the hold's lease. l.mu is held.
 func (h *hold) leaseEnds() (until, alarm time.Duration) {
 	if !h.reader {
 		return h.until, h.timerDeadline
@@ -135,7 +135,7 @@ func (h *hold) leaseEnds() (until, alarm time.Duration) {
 	return until, alarm
 }
 
-// checkPairWithReader judges a before b, one of which reads.
+// checkPairWithReader is the part of checkPair for holds of which at least one is a reader's.
 func (l *ledger) checkPairWithReader(a, b *hold) {
 	overlap := a.grantedAt <= b.grantedAt && b.grantedAt < a.endedAt && b.grantedAt < b.endedAt
 	switch {
@@ -168,7 +168,9 @@ func (w *world) checkReaders() {
 		w.readTogether(live, patience)
 	}
 	if p.Clocks && (p.Waiters && p.Queues && sharing == 0 || (p.Queues || !p.Waiters) && sharing == len(p.Nodes)) {
-		if p.Source && !p.Waiters { // each reader may have another token, so it looks at the turnstile only after 32 leases
+		// Each reader may get a different token, and then looks at the turnstile only after 32
+		// leases.
+		if p.Source && !p.Waiters {
 			patience += 32 * p.TTL / 6
 		}
 		w.writeAmongReaders(live, patience)
@@ -213,10 +215,11 @@ func (w *world) readTogether(clients []*client, patience time.Duration) {
 	} else if slices.ContainsFunc(holds, func(h *mutex.Hold) bool { return h.Err() == nil }) {
 		w.log.breach(Apart, "a reader goes on after it was revoked")
 	}
-	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node that was not needed for it keeps the lock for so long
+	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
 }
 
-// writeAmongReaders has one client write while the readers of all overlap without end.
+// writeAmongReaders checks that one client can write although all clients keep starting overlapping
+// reads.
 func (w *world) writeAmongReaders(clients []*client, patience time.Duration) {
 	reading, stop := context.WithCancel(context.Background())
 	var all sync.WaitGroup

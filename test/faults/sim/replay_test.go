@@ -16,11 +16,11 @@ var (
 	soakTime        = flag.Duration("soak", 0, "how long TestSoak runs; zero: not at all")
 )
 
-const seedsPerChild = 100 // seeds that a child runs
+const seedsPerChild = 100
 
-// The same seed makes the same events in the same instants. The children run this binary:
-// under the race detector the scheduler shuffles what it could run next, so whatever
-// depends on that shows.
+// The same seed produces the same events in the same instants. The children run this test binary,
+// since the race detector shuffles the runnable goroutines, which exposes any dependence on their
+// order.
 func TestReplay(t *testing.T) {
 	skipUnlessLong(t)
 	self, err := os.Executable()
@@ -37,7 +37,8 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// checkReplay runs a plan once more and compares. r needs its timeline, since a rare difference may not come again.
+// checkReplay runs a plan once more, and compares the result with r. The report r must have its
+// timeline, since a rare difference may not occur again.
 func (s *tally) checkReplay(t *testing.T, p sim.Plan, r sim.Report) {
 	if second := sim.Run(t, p, true); second.Hash != r.Hash {
 		s.Broken = append(s.Broken, seedBreach{p.Seed, "replay", "two runs differ" + sim.Difference(r, second)})
@@ -52,7 +53,7 @@ func TestManySchedules(t *testing.T) {
 	wantNoBreaches(t, all)
 }
 
-// As many schedules as there is time for, on all cores: make soak.
+// TestSoak runs schedules on all cores for as long as -soak says. "make soak" uses it.
 func TestSoak(t *testing.T) {
 	if *soakTime == 0 {
 		t.Skip("not a test of its own: make soak uses it to run more seeds of TestSchedules")
@@ -63,14 +64,14 @@ func TestSoak(t *testing.T) {
 	wantNoBreaches(t, all)
 }
 
-// skipUnlessLong skips a test that takes minutes outside make long.
+// skipUnlessLong skips a test that takes minutes, except in "make long".
 func skipUnlessLong(t *testing.T) {
 	t.Helper()
 	skipIfSingleSeed(t)
 	effort.Long(t, "long simulations, and planted faults")
 }
 
-// skipIfSingleSeed skips a test that is none of one seed's.
+// skipIfSingleSeed skips the test if the flag -seed is set.
 func skipIfSingleSeed(t *testing.T) {
 	t.Helper()
 	if *singleSeed != 0 {

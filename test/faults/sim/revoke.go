@@ -10,14 +10,15 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// revoke makes a lock nobody's for the rest of its term, if the hold with this token has it.
+// revoke gives the lock to a placeholder owner for the rest of its term, if the holder has this
+// token.
 func (n *node) revoke(key int, token backend.Token) reply {
 	l, now := n.lock(key), n.clock()
 	if len(l.Readers()) > 0 {
 		return n.revokeReaders(key, token)
 	}
 	r := reply{status: statusYes, clock: now}
-	nobody := owner{l.Holder.client, key, -int(token)} // whose sleep still shortens the term
+	nobody := owner{l.Holder.client, key, -int(token)} // keeps the client, so that its suspension still shortens the term
 	switch {
 	case l.Holder == noOwner, l.Holder != nobody && n.tokenOf(key) != token:
 		r.status = statusFree
@@ -73,7 +74,7 @@ func (u *stepRun) revoke(ctx context.Context, s *mutex.Session) error {
 	return err
 }
 
-// holder is the last who got the lock, if it has not ended.
+// holder returns the latest hold of the key, or nil if that hold has ended.
 func (l *ledger) holder(key int) *hold {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -88,8 +89,8 @@ func (l *ledger) holder(key int) *hold {
 	return nil
 }
 
-// checkRevoke has a lock taken from a client that never unlocks when the faults are over, while
-// another waits for it.
+// checkRevoke checks, after the faults, that a lock can be revoked from a client that never
+// unlocks, while another client waits for it.
 func (w *world) checkRevoke() {
 	if !w.plan.Revokes || !w.plan.promisesProgress() {
 		return
@@ -117,6 +118,6 @@ func (w *world) checkRevoke() {
 		w.log.breach(Progress, "client %d did not revoke the hold of client %d: %v", b.id, a.id, err)
 	}
 	all.Wait()
-	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node that was not needed for it keeps the lock for so long
+	time.Sleep(w.plan.TTL + w.plan.TTL/50) // a node outside the revocation's majority keeps the lock this long
 	w.settle()
 }

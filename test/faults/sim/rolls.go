@@ -2,8 +2,8 @@ package sim
 
 import "time"
 
-// randStream is a stream of numbers that depends on nothing but what it was made of
-// (splitmix64).
+// randStream is a stream of random numbers (splitmix64) that depends only on the seed and IDs that
+// it was created with.
 type randStream struct{ x uint64 }
 
 func newRandStream(seed int64, ids ...int) randStream {
@@ -26,13 +26,13 @@ func mix(z uint64) uint64 {
 	return z ^ z>>31
 }
 
-// intN is a number below n.
+// intN returns a number in [0, n).
 func (r *randStream) intN(n int) int { return int(r.next() >> 1 % uint64(n)) }
 
-// percent is true p times in a hundred.
+// percent returns true with a probability of p per cent.
 func (r *randStream) percent(p int) bool { return r.intN(100) < p }
 
-// below is a time below d, to the nanosecond.
+// below returns a duration below d, exact to the nanosecond.
 func (r *randStream) below(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0
@@ -42,10 +42,10 @@ func (r *randStream) below(d time.Duration) time.Duration {
 
 func (r *randStream) between(lo, hi time.Duration) time.Duration { return lo + r.below(hi-lo) }
 
-// around is a number from -most to most.
+// around returns a number from -most to most.
 func (r *randStream) around(most int) int { return r.intN(2*most+1) - most }
 
-// subset is a set of numbers below n, each in it p times in a hundred.
+// subset returns a bit set that contains each number below n with a probability of p per cent.
 func (r *randStream) subset(n, p int) (set uint) {
 	for i := range n {
 		if r.percent(p) {

@@ -16,8 +16,8 @@ import (
 // plantedFault is a mistake in the algorithm, planted into a copy of the source.
 type plantedFault struct {
 	name     string
-	law      sim.Law // that catches it
-	maxSeeds int64   // within so many seeds
+	law      sim.Law // the law that catches the fault
+	maxSeeds int64   // the fault must be found within this many seeds
 	edits    []edit
 }
 
@@ -37,7 +37,7 @@ var (
 // rootDir is the module's directory.
 const rootDir = "../../.."
 
-// buildSlots is how many faults are compiled and run at a time.
+// buildSlots limits how many faults are compiled and run at a time.
 var buildSlots = make(chan struct{}, runtime.NumCPU())
 
 // Each fault is found, by the law that it breaks.
@@ -59,7 +59,7 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 			defer func() { <-buildSlots }()
 			binary := buildTestBinary(t, t.Name()[strings.Index(t.Name(), "/")+1:], overlayWith(t, f.edits), simDir)
 			defer os.Remove(binary)
-			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a fault may hang it
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute) // a planted fault may hang the child
 			defer cancel()
 			all, err := runInChild(ctx, binary, plans, "-until="+string(f.law), fmt.Sprint("-schedules=", f.maxSeeds))
 			if err != nil {
@@ -74,8 +74,8 @@ func findFaults(t *testing.T, faults []plantedFault, plans string) {
 	}
 }
 
-// Only make long runs the planted faults, so this tells at once that a change has left one without
-// its text.
+// Only "make long" runs the planted faults. This quick test fails as soon as a change removes the
+// code that one of them edits.
 func TestPlantedFaultsHaveTheirPlace(t *testing.T) {
 	for _, f := range slices.Concat(plantedFaults, faultsForDuels) {
 		t.Run(f.name, func(t *testing.T) { overlayWith(t, f.edits) })

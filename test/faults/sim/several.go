@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// group is the keys of a group, in an order that depends on the step.
+// group returns the keys of the group, in an order that depends on the step.
 func (s *Step) group() []string {
 	all := []string{"a", "b", "c"}
 	n := s.Key % len(all)
@@ -73,7 +73,7 @@ func (l *ledger) beginAll(c *client, hs *mutex.Holds) (all []*hold) {
 	return all
 }
 
-// checkSemaphoreLimit judges how many slots of the semaphore were in use when b was had.
+// checkSemaphoreLimit checks how many slots of the semaphore were in use when b was granted.
 func (l *ledger) checkSemaphoreLimit(b *hold) {
 	n := 0
 	for _, a := range l.holds {
@@ -86,8 +86,8 @@ func (l *ledger) checkSemaphoreLimit(b *hold) {
 	}
 }
 
-// checkMultiKeyProgress has everybody who is left take several locks at once when the faults are over:
-// they must not wait for each other for ever.
+// checkMultiKeyProgress has all live clients take several locks at once after the faults. They must
+// not deadlock.
 func (w *world) checkMultiKeyProgress() {
 	if !w.plan.Several || !w.plan.promisesProgress() {
 		return

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// Shrink leaves out of a plan what can be left out, one thing after the other,
-// while fails says that it still fails.
+// Shrink removes one part of a plan after the other, for as long as fails reports that the smaller
+// plan still fails.
 func Shrink(p Plan, fails func(Plan) bool) Plan {
 	for again := true; again; {
 		again = false
@@ -22,8 +22,8 @@ func Shrink(p Plan, fails func(Plan) bool) Plan {
 	return p
 }
 
-// smallerPlans is the plan without one of its parts, for each of them; the largest
-// come first.
+// smallerPlans returns copies of the plan that each lack one part. The copies that lack the largest
+// parts come first.
 func (p *Plan) smallerPlans() (all []Plan) {
 	with := func(change func(*Plan)) {
 		q := p.clone()

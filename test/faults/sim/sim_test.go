@@ -23,7 +23,7 @@ var (
 	useFormerPlans = flag.Bool("former", false, "run plans as Plan.Former returns them: single locks, and no suspended machines")
 )
 
-// planOf is a seed's plan, as the flags have it.
+// planOf returns the plan of a seed, of the kind that the flags select.
 func planOf(seed int64) sim.Plan {
 	if *useDuels {
 		return sim.Duel(seed)
@@ -39,7 +39,7 @@ func planOf(seed int64) sim.Plan {
 type tally struct {
 	Schedules, Attempts, Holds, Turns, Reads, Together, Writes, Stale int
 
-	Hash   uint64 // of all events; a change that keeps the behaviour keeps it too
+	Hash   uint64 // a hash of all events; it stays the same if a change keeps the behaviour
 	Net    sim.MessageCounts
 	Faults map[string]int
 	Broken []seedBreach `json:",omitempty"`
@@ -101,7 +101,7 @@ func (s *tally) String() string {
 		s.Schedules, s.Attempts, s.Holds, s.Turns, s.Reads, s.Writes, s.Stale, s.Net.Messages, s.Net.Lost, s.Net.Mute, s.Net.Twice, s.Faults)
 }
 
-// firstBreach is the first breach of a law.
+// firstBreach returns the first breach of a law, or nil.
 func (s *tally) firstBreach(law sim.Law) *seedBreach {
 	for i := range s.Broken {
 		if s.Broken[i].Law == law {
@@ -111,9 +111,8 @@ func (s *tally) firstBreach(law sim.Law) *seedBreach {
 	return nil
 }
 
-// All laws hold on every schedule, under the race detector if that is on, which
-// makes it slow: TestReplay and TestManySchedules run more without it. With -seed it
-// runs one again.
+// All laws hold on every schedule. This test is slow under the race detector, so TestReplay and
+// TestManySchedules run more schedules in child processes. With -seed, it replays one schedule.
 func TestSchedules(t *testing.T) {
 	if *singleSeed != 0 {
 		replaySeed(t, *singleSeed)
@@ -162,33 +161,33 @@ func TestIdentityRequestsOfOneInstantReplay(t *testing.T) {
 func TestSeedsThatBrokeALaw(t *testing.T) {
 	skipIfSingleSeed(t)
 	for _, s := range []int64{
-		100000293, 100000752, 100059936, 100189880, // acquired behind a refill that was undone
+		100000293, 100000752, 100059936, 100189880, // an acquire followed a refill that had been undone
 		100074268, 100189612, 100371180, // MinHold of a grant that came late
-		100020348, 100365712, 100029991, 100345424, // misjudged
+		100020348, 100365712, 100029991, 100345424, // a false alarm of the checks
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Former(), false).Breaches {
 			t.Errorf("former seed %d: %v", s, b)
 		}
 	}
 	for _, s := range []int64{
-		7030036039,             // a raise took tokens that were another's for its own
-		7110012488, 7110141747, // renewed what a clean-up was on its way to
-		7090016184, // misjudged
+		7030036039,             // a raise claimed tokens that belonged to another owner
+		7110012488, 7110141747, // a lease was renewed while its clean-up was in flight
+		7090016184, // a false alarm of the checks
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Prompt(), false).Breaches {
 			t.Errorf("seed %d: %v", s, b)
 		}
 	}
 	for _, s := range []int64{
-		8800003683, // misjudged, with queues
-		1011433,    // misjudged: stopped between a grant and its holder's knowing
+		8800003683, // a false alarm of the checks, with queues
+		1011433,    // a false alarm: the client was stopped before it learned of its grant
 	} {
 		for _, b := range sim.Run(t, sim.Make(s).Single(), false).Breaches {
 			t.Errorf("seed %d: %v", s, b)
 		}
 	}
 	for _, s := range []int64{
-		7259, // MinHold took a longer term than a node that forgot stays away for
+		7259, // MinHold asked for a term longer than a node's quarantine
 	} {
 		for _, b := range sim.Run(t, sim.Make(s), false).Breaches {
 			t.Errorf("seed %d: %v", s, b)
@@ -196,7 +195,7 @@ func TestSeedsThatBrokeALaw(t *testing.T) {
 	}
 }
 
-// wantNoBreaches fails the test if a law was broken, and shows the schedule of the first.
+// wantNoBreaches fails the test if a law was broken, and shows the schedule of the first breach.
 func wantNoBreaches(t *testing.T, all tally) {
 	t.Helper()
 	narrow := all.Stale == 0 || all.Turns == 0 || all.Together == 0

@@ -10,13 +10,13 @@ const (
 	Lock
 	TryLock
 	Do
-	Close // the session, and go on with another
-	Slots // of a semaphore
-	Group // several keys at once
-	Job   // by TryDo with MinHold: for one of all clients
+	Close // closes the session, and opens another
+	Slots // takes slots of a semaphore
+	Group // takes several keys at once
+	Job   // calls TryDo with MinHold, so that only one client runs the job
 	Lead
-	Give   // the hold to another client
-	Revoke // the hold of another client
+	Give   // exports the hold to another client
+	Revoke // revokes the hold of another client
 	Read
 	TryRead
 	ReadDo
@@ -26,15 +26,19 @@ const (
 
 // Step is one thing that a client does.
 type Step struct {
-	Verb    Verb
-	Key     int           // of Slots: how many; of Group: with which key it begins; of a Job or Lead: none
-	Pause   time.Duration // before
-	Timeout time.Duration // after which it gives up; so it also cancels at any moment
-	Writes  int           // how often it uses the resource
-	Work    time.Duration // before each write
-	Stop    time.Duration // between the check and the use of the last write
-	Keep    bool          // it does not unlock: the hold ends as it may
-	Hasty   bool          // it unlocks with a context that has ended
+	Verb Verb
+
+	// Key is the lock's number. For Slots it is the number of slots, and for Group it selects the
+	// first key. Job and Lead ignore it.
+	Key int
+
+	Pause   time.Duration // the wait before the step
+	Timeout time.Duration // the limit for getting the lock; this also tests cancellation at any moment
+	Writes  int           // how often the step writes to the resource
+	Work    time.Duration // the wait before each write
+	Stop    time.Duration // the wait between the last check of the hold and the last write
+	Keep    bool          // the step keeps the lock until the hold ends by itself
+	Hasty   bool          // the step unlocks with a context that has ended
 }
 
 func (p *Plan) drawProgram(r *randStream) []Step {

@@ -12,14 +12,14 @@ import (
 // suspension is a time for which a client's machine was suspended.
 type suspension struct{ at, by time.Duration }
 
-// suspend lets the client's machine sleep. Its monotonic clock, by which all of
-// the library's timers go, stands still meanwhile, but the nodes' clocks go on.
+// suspend simulates a suspension of the client's machine. Its monotonic clock, which drives all of
+// the library's timers, stops meanwhile, but the nodes' clocks go on.
 //
-// The bubble has one clock, which can't do that, so it is seen from that machine:
-// no time passes, what the nodes keep for it ends so much earlier, and its kernel
-// says how long it slept. That is all that exclusion rests on, by the client's own
-// clock: how others' clocks go is of no importance to it. A Sleep's For is the
-// time in which others go on: the process is stopped for it as by a Stop.
+// The bubble has only one clock, so the suspension is simulated from that machine's point of view:
+// no time passes, its locks on the nodes end earlier by the given time, and its kernel reports how
+// long it slept. Measured by the client's own clock, exclusion depends on nothing else, so the
+// other clocks don't matter to it. The field For of a Sleep is the time in which the others go on:
+// the process is stopped for that time, as by a Stop.
 func (c *client) suspend(by time.Duration) {
 	c.mu.Lock()
 	c.suspensions = append(c.suspensions, suspension{c.w.now(), by})
@@ -30,7 +30,7 @@ func (c *client) suspend(by time.Duration) {
 	c.w.log.deductSuspension(c.id, by)
 }
 
-// suspendedSince is how long the machine has been suspended since an instant.
+// suspendedSince returns how long the machine has been suspended since an instant.
 func (c *client) suspendedSince(since time.Duration) (d time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -67,8 +67,8 @@ func (c *client) separateKeys() {
 	*(*func(string))(unexportedField(reflect.ValueOf(c.nodes), "beforeRequest").Addr().UnsafePointer()) = c.staggerByKey
 }
 
-// unexportedField returns an unexported field of the struct that v points to. The compiler does not notice
-// when that is renamed, so the panic says what to do.
+// unexportedField returns an unexported field of the struct that v points to. The compiler does not
+// notice when that is renamed, so the panic says what to do.
 func unexportedField(v reflect.Value, name string) reflect.Value {
 	f := v.Elem().FieldByName(name)
 	if !f.IsValid() {
@@ -77,7 +77,7 @@ func unexportedField(v reflect.Value, name string) reflect.Value {
 	return f
 }
 
-// shorten ends a client's locks so much earlier.
+// shorten makes a client's locks end earlier by the given time.
 func (n *node) shorten(client int, by time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -94,7 +94,7 @@ func (n *node) shorten(client int, by time.Duration) {
 	n.save()
 }
 
-// deductSuspension takes what a client's machine slept from what it may rely on.
+// deductSuspension subtracts the length of a suspension from all times that the client may rely on.
 func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.mu.Lock()
 	for _, a := range l.attempts {
@@ -112,8 +112,8 @@ func (l *ledger) deductSuspension(client int, by time.Duration) {
 	l.event("client", client, "slept for "+roundToMicros(by).String())
 }
 
-// reliableUntil is until when a holder that looks at nothing but its context may rely
-// on the hold, as of now: after a sleep, less long than the context lasts.
+// reliableUntil returns the time, now at the latest, until which a holder that watches only its
+// context could rely on the hold. After a suspension, that can be before the context ends.
 func (h *hold) reliableUntil() time.Time {
 	now := h.w.now()
 	if h.w.clients[h.client].suspendedSince(h.start) > 0 {

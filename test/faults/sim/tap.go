@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// tap is the layer right below package mutex: where a client may be stopped, and
-// where the laws see what was asked for and what was told. It is a mutex.Observer.
+// tap is the layer right below package mutex. A client can be stopped there, and the ledger learns
+// of each call and its result. It is a mutex.Observer.
 type tap struct {
 	c     *client
 	inner backend.Backend
@@ -24,7 +24,7 @@ func newTap(c *client, inner backend.Backend) *tap {
 
 func (t *tap) Unwrap() backend.Backend { return t.inner }
 
-// begin is the client's way down with one call.
+// begin records the start of a call, and passes a schedulePoint.
 func (t *tap) begin(op op, l backend.Lease) (owner, int) {
 	o := t.c.owner(l)
 	nth := t.c.w.log.countCall(op, o)
@@ -33,7 +33,7 @@ func (t *tap) begin(op op, l backend.Lease) (owner, int) {
 	return o, nth
 }
 
-// end is the way back.
+// end records the result of a call, and passes a schedulePoint.
 func (t *tap) end(op op, o owner, nth int, err error) {
 	t.c.w.log.recordReturn(t.c.id, op, o, err)
 	t.c.schedulePoint(int(op), o.client, o.key, o.n, nth, 1)
@@ -88,11 +88,12 @@ func (t *tap) Wait(ctx context.Context, want backend.Lease) (backend.Lease, erro
 	return got, err
 }
 
-// Observe stops a stopped client wherever package mutex calls its observer.
+// Observe adds a schedulePoint wherever package mutex calls its observer, so that a client can be
+// stopped there.
 func (t *tap) Observe(ctx context.Context, e mutex.Event) (context.Context, func(error)) {
-	key, op := keyOf(e.Key), len(e.Op) // lengths differ enough
+	key, op := keyOf(e.Key), len(e.Op) // the lengths of the names tell the ops apart well enough
 	if e.Op == mutex.OpEnded && (isMultiKeyPart(key) || e.Reader) {
-		return ctx, func(error) {} // the scheduler chooses who tells of it, so that takes no time
+		return ctx, func(error) {} // the scheduler chooses which goroutine reports this, so it must take no time
 	}
 	t.c.schedulePoint(9, key, op)
 	return ctx, func(error) { t.c.schedulePoint(9, key, op, 1) }

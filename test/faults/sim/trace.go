@@ -13,7 +13,7 @@ import (
 type timelineEvent struct {
 	at           time.Duration
 	kind         string
-	client, node int // -1: none
+	client, node int // -1 if there is none
 	op           op
 	owner        owner
 	result       int
@@ -48,7 +48,7 @@ func (l *ledger) event(kind string, id int, text string) {
 	l.record(kind, client, node, opApp, noOwner, 0, text)
 }
 
-// recordCall and ret are the library's calls of its backend, and their returns.
+// recordCall and recordReturn record the library's calls of its backend, and their returns.
 func (l *ledger) recordCall(client int, op op, o owner) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -61,7 +61,7 @@ func (l *ledger) recordReturn(client int, op op, o owner, err error) {
 	l.record("return", client, -1, op, o, errorClass(err), "")
 }
 
-// sent is a message that a client has sent.
+// sent records a message that a client has sent.
 func (l *ledger) sent(client, node int, op op, o owner, f messageFate) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,7 +81,7 @@ func (l *ledger) sent(client, node int, op op, o owner, f messageFate) {
 	l.record("sends", client, node, op, o, 0, text)
 }
 
-// arrived is a message that a node has acted on.
+// arrived records a message that a node has acted on.
 func (l *ledger) arrived(client, node int, op op, o owner, r reply) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -120,7 +120,7 @@ func (e timelineEvent) String() string {
 	return at + fmt.Sprintf("%s        %s", who, e.text)
 }
 
-// timeline is the events in order.
+// timeline returns the events in order, as text.
 func (l *ledger) timeline() (all []string) {
 	slices.SortStableFunc(l.lines, func(a, b timelineEvent) int {
 		return cmp.Or(cmp.Compare(a.at, b.at), cmp.Compare(a.client, b.client), cmp.Compare(a.node, b.node), cmp.Compare(a.String(), b.String()))
@@ -131,7 +131,7 @@ func (l *ledger) timeline() (all []string) {
 	return all
 }
 
-// Difference shows where the timelines of two runs part.
+// Difference shows where the timelines of two runs diverge.
 func Difference(a, b Report) string {
 	n := min(len(a.Timeline), len(b.Timeline))
 	i := 0

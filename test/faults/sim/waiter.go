@@ -7,13 +7,13 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// waitingDriver is a driver whose node tells of releases.
+// waitingDriver is a driver whose node notifies waiters of releases.
 type waitingDriver struct{ backend.Backend }
 
 func (w waitingDriver) Unwrap() backend.Backend { return w.Backend }
 
-// Wait returns when the lock is free or was released, or its term has ended, and
-// after a while in any case; with a ticket, when it is its turn.
+// Wait returns when the lock is free, was released or has expired, and after a while in any case.
+// With a ticket, it returns when it is that ticket's turn.
 func (w waitingDriver) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	d, _ := backend.As[*driver](w.Backend)
 	o := d.owner(want)
@@ -40,7 +40,7 @@ func (w waitingDriver) Wait(ctx context.Context, want backend.Lease) (backend.Le
 	}
 }
 
-// pollLock reports whether it is worth trying.
+// pollLock replies whether an acquire has a chance now.
 func (n *node) pollLock(o owner, ticket string) reply {
 	if ticket != "" {
 		return n.wait(o, ticket)
@@ -52,7 +52,8 @@ func (n *node) pollLock(o owner, ticket string) reply {
 	return reply{status: statusNo, clock: now, left: l.Ends - now}
 }
 
-// await reports whether it is the caller's turn, or is time to look again.
+// await waits for a wake-up or a timer. It returns true if it is the caller's turn, and false if
+// the caller should poll again.
 func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket string, woken <-chan wakeUp) (bool, error) {
 	rolls := newRandStream(d.w.plan.Seed, 3, d.c.id, d.n.id, o.key, o.n, nth)
 	poll := time.NewTimer(min(rolls.between(200*ms, 400*ms), r.left+ms+time.Duration(r.queuePosition)*10*ms+rolls.below(10*ms)))
@@ -75,8 +76,8 @@ func (d *driver) await(ctx context.Context, o owner, nth int, r reply, ticket st
 	}
 }
 
-// listen subscribes to the news of the owner's key. That takes no message: a
-// subscription stands once for all waiters.
+// listen subscribes to the wake-ups of the owner's key. It sends no message, since all waiters
+// share one standing subscription.
 func (d *driver) listen(o owner, ticket string, woken chan<- wakeUp) *listener {
 	l := &listener{key: o.key, ticket: ticket}
 	nth := 0

@@ -2,8 +2,8 @@ package sim
 
 import "time"
 
-// isCut reports whether messages of one way between a client and a node get lost now.
-// Those of a dead client always do.
+// isCut reports whether messages in one direction between a client and a node get lost now. A dead
+// client's messages always get lost.
 func (w *world) isCut(client, node int, way Way, now time.Duration) bool {
 	if now >= w.diesAt(client) {
 		return true
@@ -24,7 +24,8 @@ func (f *Fault) stops(client int) bool {
 
 func (f *Fault) activeAt(now time.Duration) bool { return f.At <= now && now < f.At+f.For }
 
-// faultEnd is the end of the longest fault of this kind that lasts now.
+// faultEnd returns the latest end of the active faults that match the predicate, or zero if there
+// are none.
 func (w *world) faultEnd(now time.Duration, is func(*Fault) bool) (end time.Duration) {
 	for i := range w.plan.Faults {
 		if f := &w.plan.Faults[i]; is(f) && f.activeAt(now) {
@@ -34,17 +35,17 @@ func (w *world) faultEnd(now time.Duration, is func(*Fault) bool) (end time.Dura
 	return end
 }
 
-// frozenUntil is when the node thaws, if it is frozen now.
+// frozenUntil returns when the node thaws, or zero if it is not frozen now.
 func (w *world) frozenUntil(node int, now time.Duration) time.Duration {
 	return w.faultEnd(now, func(f *Fault) bool { return f.Kind == Freeze && f.Node == node })
 }
 
-// stoppedUntil is when the client goes on, if it is stopped now.
+// stoppedUntil returns when the client's current stop ends, or zero if it is not stopped now.
 func (w *world) stoppedUntil(client int, now time.Duration) time.Duration {
 	return w.faultEnd(now, func(f *Fault) bool { return f.stops(client) })
 }
 
-// resumesAt is when the client goes on, if one stop follows upon the other.
+// resumesAt returns when the client runs again, even if several stops follow each other.
 func (w *world) resumesAt(client int, now time.Duration) time.Duration {
 	for {
 		wake := w.stoppedUntil(client, now)
@@ -55,7 +56,7 @@ func (w *world) resumesAt(client int, now time.Duration) time.Duration {
 	}
 }
 
-// lag is how much longer messages of the node take now.
+// lag returns the extra time that the node's messages take now.
 func (w *world) lag(node int, now time.Duration) (by time.Duration) {
 	for _, f := range w.plan.Faults {
 		if f.Kind == Lag && f.Node == node && f.activeAt(now) {
@@ -84,7 +85,7 @@ func (f *Fault) isOnLink(client, node int) bool { return f.Client == client && f
 
 func (f *Fault) affects(way Way) bool { return f.Way == Both || f.Way == way }
 
-// diesAt is when the client dies, or never.
+// diesAt returns when the client dies, or a time far in the future if it never does.
 func (w *world) diesAt(client int) time.Duration {
 	at := 1000 * day
 	for _, f := range w.plan.Faults {

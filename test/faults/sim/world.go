@@ -31,19 +31,19 @@ type world struct {
 	owners       map[string]owner
 	readers      map[owner]bool
 	ownerCounts  [][numLocks]int
-	sourceTokens [numLocks]backend.Token // of the Source
-	sourceCalls  []int                   // draws from the Source, by client
+	sourceTokens [numLocks]backend.Token // the Source's last token for each key
+	sourceCalls  []int                   // how often each client has called the Source
 }
 
-// Report is what came of a run.
+// Report is the result of a run.
 type Report struct {
 	Breaches []Breach
-	Hash     uint64 // of all events and their instants
+	Hash     uint64 // a hash of all events and their instants
 	Attempts int
 	Holds    int
 	Turns    int // holds of a lease that another goroutine had before
 	Reads    int // holds of readers
-	Together int // pairs of them that overlapped, of different clients
+	Together int // pairs of overlapping readers of different clients
 	Writes   int
 	Stale    int // writes that the resource refused
 	Net      MessageCounts
@@ -53,9 +53,9 @@ type Report struct {
 // MessageCounts counts messages from clients to nodes.
 type MessageCounts struct {
 	Messages int
-	Lost     int // that never arrived
-	Mute     int // whose answer never did
-	Twice    int // that arrived twice
+	Lost     int // requests that never arrived
+	Mute     int // requests whose answer never arrived
+	Twice    int // requests that arrived twice
 }
 
 // Run runs a plan in a bubble of its own. A bubble that can't end, because some
@@ -174,7 +174,7 @@ func (w *world) checkRecovery() {
 	w.settle()
 }
 
-// settle waits until what was unlocked is released, and looks for what is left.
+// settle waits until all unlocked keys are released, and checks that nothing is left.
 func (w *world) settle() {
 	settle := 6*w.plan.Latency + 10*ms
 	for _, c := range w.plan.Clients {
@@ -213,7 +213,7 @@ func (w *world) report() Report {
 	}
 }
 
-// countSourceCall counts what a client asked the Source for.
+// countSourceCall counts a client's call of the Source, and returns the new count.
 func (w *world) countSourceCall(client int) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -221,7 +221,7 @@ func (w *world) countSourceCall(client int) int {
 	return w.sourceCalls[client]
 }
 
-// nextSourceToken draws a token.
+// nextSourceToken returns the Source's next token for a key.
 func (w *world) nextSourceToken(key int, floor backend.Token) backend.Token {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -239,7 +239,7 @@ func (r *Report) Broke(law Law) bool {
 	return false
 }
 
-// Add adds another's counts.
+// Add adds the counts of o to n.
 func (n *MessageCounts) Add(o MessageCounts) {
 	n.Messages += o.Messages
 	n.Lost += o.Lost

@@ -1,5 +1,6 @@
 // Package etcdtest starts real etcd clusters for a test. Each member is a process that listens on
-// loopback, has a folder of its own, and ends with the test. A test that fails shows the end of its log.
+// loopback, has a folder of its own, and ends with the test. A test that fails shows the end of its
+// log.
 //
 // Under -short the test is skipped. If the program etcd is missing, the test is skipped too, or
 // fails if DISTMUTEX_REQUIRE_SERVERS is set. DISTMUTEX_ETCD names another program, such as an older
@@ -35,18 +36,23 @@ import (
 type Options struct {
 	Members int
 	Flags   []string // more flags for each member
-	Fsync   bool     // wait for the disk, as in production; without it, members still survive Kill
 
-	// Separable allows CutOff. The members then talk through proxies in the test's process, and have
-	// no leader while that is too busy to pass votes on within an election timeout. So the timeout
-	// is longer, and with it the shortest lease, and the test should not run in parallel.
+	// Fsync makes members sync their writes to disk, as in production. Their data survives Kill
+	// even without it.
+	Fsync bool
+
+	// Separable allows CutOff. The members then talk through proxies in the test's process. If that
+	// process is too busy to forward votes within an election timeout, the cluster has no leader.
+	// So a separable cluster has a longer election timeout, and therefore a longer minimum lease,
+	// and the test should not run in parallel.
 	Separable bool
 }
 
-// Cluster is a running cluster without data. Its shortest lease is one second, or five if it is Separable.
+// Cluster is a running cluster without data. Its shortest lease is one second, or five if it is
+// Separable.
 type Cluster struct {
 	Members []*Member
-	Version string // as "etcd 3.7.4"
+	Version string // for example "etcd 3.7.4"
 
 	program string
 	options Options
@@ -60,11 +66,14 @@ type Member struct {
 	cluster        *Cluster
 	name           string
 	dir            string
-	peerListenAddr string // where it listens for its peers
-	peerURL        string // where they reach it: a proxy, if there are any
-	process        *os.Process
-	started        time.Time
-	exited         chan struct{}
+	peerListenAddr string
+
+	// peerURL is where peers reach the member. In a separable cluster, it leads to a proxy.
+	peerURL string
+
+	process *os.Process
+	started time.Time
+	exited  chan struct{}
 }
 
 // Start starts a cluster, and waits until each member serves requests.
@@ -162,8 +171,8 @@ func Connect(t testing.TB, config clientv3.Config) *clientv3.Client {
 	return client
 }
 
-// retryAfterStall repeats a request about a lease that etcd has refused because it was stalled for a
-// second. That limit has no flag, and such a request has done nothing.
+// retryAfterStall repeats a lease request that etcd has refused after stalling for a second. etcd
+// has no flag to raise that limit, and the refused request has had no effect.
 func retryAfterStall(ctx context.Context, method string, req, reply any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	for {
 		if err := invoke(ctx, method, req, reply, conn, opts...); !errors.Is(err, rpctypes.ErrGRPCTimeoutWaitAppliedIndex) {
@@ -223,8 +232,8 @@ func (c *Cluster) Follower(t testing.TB) *Member {
 
 const waitLimit = time.Minute
 
-// attemptTimeout limits one request of a wait. It is short at first, since a frozen member never answers,
-// and grows, since on a busy machine every answer is slow.
+// attemptTimeout returns the time limit for one request in a polling loop. The limit starts short,
+// since a frozen member never answers, and grows, since on a busy machine every answer is slow.
 func attemptTimeout(began time.Time) time.Duration { return time.Second + time.Since(began)/2 }
 
 func (m *Member) launch(t testing.TB, state string) {
@@ -234,7 +243,7 @@ func (m *Member) launch(t testing.TB, state string) {
 	for _, peer := range c.Members {
 		peers = append(peers, peer.name+"="+peer.peerURL)
 	}
-	election := "650" // etcd's shortest lease is half as long again
+	election := "650" // etcd's minimum lease is 1.5 election timeouts
 	if c.options.Separable {
 		election = "3000"
 	}
@@ -273,8 +282,8 @@ func (m *Member) killOnCleanup(t testing.TB) {
 	})
 }
 
-// lastLines returns the last lines of a log and those of Raft, which warnings of slow requests
-// would push out.
+// lastLines returns the last lines of a log. It also includes Raft's last lines, which warnings
+// about slow requests would otherwise push out.
 func lastLines(log string) string {
 	const most = 15
 	var kept []string
@@ -292,7 +301,8 @@ func lastLines(log string) string {
 	return strings.Join(kept, "\n")
 }
 
-// checkServing makes a linearizable read through m. A refusal for lack of a user is an answer too.
+// checkServing makes a linearizable read through m. If m refuses the read because the client has no
+// user name, that also counts as success.
 func (m *Member) checkServing(t testing.TB, limit time.Duration) error {
 	client := Connect(t, clientv3.Config{Endpoints: []string{m.Addr}})
 	defer client.Close()
@@ -382,7 +392,8 @@ func (m *Member) Replace(t testing.TB) {
 		}
 	}
 	if err == nil {
-		time.Sleep(time.Until(m.started.Add(time.Second))) // a member's ID comes from its URL and the second
+		// etcd derives a member's ID from its URL and the time in seconds.
+		time.Sleep(time.Until(m.started.Add(time.Second)))
 		_, err = client.MemberAdd(ctx, []string{m.peerURL})
 	}
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// peerNetwork is a proxy in front of each member's port for peers. A member names itself in the first
-// request of each connection for Raft, so the proxies can also break those that it makes.
+// peerNetwork puts a proxy in front of each member's peer port. A member names itself in the first
+// request of each Raft connection, so the proxies can also break a member's outgoing connections.
 type peerNetwork struct {
 	wg sync.WaitGroup
 
@@ -20,8 +20,8 @@ type peerNetwork struct {
 
 // peerLink is a connection between two members.
 type peerLink struct {
-	targetURL    string // a URL
-	firstRequest []byte // the first
+	targetURL    string
+	firstRequest []byte
 	conn         net.Conn
 }
 
@@ -31,7 +31,7 @@ func (l *peerLink) involves(url string) bool {
 
 func newPeerNetwork(t testing.TB) *peerNetwork {
 	n := &peerNetwork{links: make(map[*peerLink]bool)}
-	t.Cleanup(n.wg.Wait) // after the members have ended
+	t.Cleanup(n.wg.Wait) // runs after the members have exited
 	return n
 }
 

@@ -32,7 +32,8 @@ func (m *Member) Freeze(t testing.TB) (thaw func()) {
 	if err := process.Signal(syscall.SIGSTOP); err != nil {
 		t.Fatal(err)
 	}
-	for { // until one of its threads has taken the signal, the others go on answering
+	// The process keeps answering until one of its threads has received the signal.
+	for {
 		status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", process.Pid))
 		if err != nil {
 			t.Fatal(err)

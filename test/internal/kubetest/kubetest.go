@@ -31,16 +31,16 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
-const waitLimit = 4 * time.Minute // the machine may be loaded
+const waitLimit = 4 * time.Minute // generous, since the machine may be busy
 
 // Cluster is a running API server with RBAC, and a first namespace for locks.
 type Cluster struct {
 	*Namespace
-	Addr    string       // of the API server
-	Version string       // as "Kubernetes v1.34.1"
-	Admin   *rest.Config // has all rights
+	Addr    string       // the API server's address
+	Version string       // for example "Kubernetes v1.34.1"
+	Admin   *rest.Config // a client configuration with all rights
 
-	AdminKubeconfig string // the path of a file for Admin
+	AdminKubeconfig string // the path of a kubeconfig file for Admin
 
 	Etcd, APIServer *Process
 	EtcdURL         string
@@ -48,15 +48,17 @@ type Cluster struct {
 	dir, kubectl string
 }
 
-// Namespace has the shipped Role, and a service account with only that Role.
+// Namespace is a Kubernetes namespace with the Role from backend/kubernetes/deploy, and a service
+// account that has only that Role.
 type Namespace struct {
 	Name   string
-	Config *rest.Config // of the service account
+	Config *rest.Config // the service account's client configuration
 
 	// Kubeconfig is the path of a file for the service account, with this namespace as its default.
 	Kubeconfig string
 
-	// URL and Env are what dmutex needs. Env also hides a cluster that the test itself runs in.
+	// URL and Env are the backend URL and the environment variables for dmutex. If the test itself
+	// runs in a cluster, Env hides that cluster.
 	URL string
 	Env []string
 }

@@ -61,7 +61,8 @@ func (p *Process) Restart(t testing.TB) {
 	}
 }
 
-// findProgram returns the path of a program that scripts/servers-heavy.sh has fetched, or that is on PATH.
+// findProgram returns the path of a program that scripts/servers-heavy.sh has fetched, or that is
+// on PATH.
 func findProgram(t testing.TB, program string) string {
 	t.Helper()
 	cache, _ := os.UserCacheDir()

@@ -17,21 +17,22 @@ import (
 	"testing"
 )
 
-// An Edit replaces a piece of code that occurs exactly once in a package, counting the packages in its
-// internal directory and no tests. Code is compared token by token, so an edit still applies after its
-// code has got new comments or line breaks, or has moved to another file. Quote as little as possible.
+// An Edit replaces a piece of code that occurs exactly once in a package. The search includes the
+// packages in its internal directory, and excludes tests. Code is compared token by token, so an
+// edit still applies after its code has got new comments or line breaks, or has moved to another
+// file. Quote as little as possible.
 type Edit struct {
-	Dir      string // of the package, relative to the working directory
-	Function string // if set, only functions and methods of this name count
+	Dir      string // the package's directory, relative to the working directory
+	Function string // if set, only functions and methods of this name are searched
 	Old, New string
 
-	// InString says that Old is a part of a string literal, such as a Lua script. It is then compared
-	// byte by byte.
+	// InString says that Old is a part of a string literal, such as a Lua script. It is then
+	// compared byte by byte.
 	InString bool
 }
 
-// Overlay writes the edited files, and returns an overlay for go build that puts them in place. It fails
-// the test if an edit does not apply.
+// Overlay writes the edited files, and returns an overlay for go build that puts them in place. It
+// fails the test if an edit does not apply.
 func Overlay(t *testing.T, edits ...Edit) string {
 	t.Helper()
 	edited := make(map[string]*sourceFile)
@@ -112,7 +113,8 @@ type sourceFile struct {
 	lexemes    []lexeme
 }
 
-// sourceCache maps a directory to its []*source, since a hundred edits look at the same few packages.
+// sourceCache maps a directory to its []*sourceFile, since a hundred edits look at the same few
+// packages.
 var sourceCache sync.Map
 
 // sourcesOf returns the files of an edit's directory, in a slice that the caller may change.

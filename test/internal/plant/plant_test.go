@@ -14,7 +14,7 @@ func TestEditFindsCodeByItsTokens(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		edit Edit
-		want string // empty for an error
+		want string // empty if the edit has to fail
 	}{
 		"another layout":             {Edit{Old: "f(1, 2)", New: "h()"}, strings.Replace(text, call, "h()", 1)},
 		"in one function":            {Edit{Function: "b", Old: "n++", New: "n--"}, strings.Replace(text, "n++; gg", "n--; gg", 1)},

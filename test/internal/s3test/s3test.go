@@ -32,7 +32,7 @@ const (
 // Server is a running server with the empty bucket [Bucket], and a user who has all rights to it.
 type Server struct {
 	Addr    string
-	Version string // as "MinIO 2025-01-20"
+	Version string // for example "MinIO 2025-01-20"
 
 	dir        string
 	command    func() *exec.Cmd
@@ -134,7 +134,7 @@ func (s *Server) start(cmd *exec.Cmd) error {
 	started, exited := make(chan error), make(chan struct{})
 	go func() {
 		defer close(exited)
-		runtime.LockOSThread() // for endWithParent
+		runtime.LockOSThread() // endWithParent ties the server to this thread
 		defer runtime.UnlockOSThread()
 		started <- cmd.Start()
 		_ = cmd.Wait()

@@ -7,7 +7,8 @@ import (
 	"syscall"
 )
 
-// nobodyID runs PostgreSQL and PgBouncer if the tests run as root, which both refuse.
+// nobodyID is the user and group under which PostgreSQL and PgBouncer run if the tests run as root.
+// Both servers refuse to run as root.
 const nobodyID = 65534
 
 func giveAway(dir string) error {

@@ -23,8 +23,9 @@ func formatVersion(name, output string) string {
 	return name
 }
 
-// PostgreSQL starts a server that trusts every user. Settings are as "name=value". By default it
-// does not sync its writes to disk, which matters only if the whole machine crashes.
+// PostgreSQL starts a server that trusts every user. Settings have the form "name=value". By
+// default the server does not sync its writes to disk, which matters only if the whole machine
+// crashes.
 func PostgreSQL(t testing.TB, settings ...string) *Server {
 	t.Helper()
 	installed, _ := filepath.Glob("/usr/lib/postgresql/*/bin/initdb")
@@ -35,7 +36,7 @@ func PostgreSQL(t testing.TB, settings ...string) *Server {
 	postgres := filepath.Join(filepath.Dir(initdb), "postgres")
 	s.Version = formatVersion("PostgreSQL", s.commandOutput(t, exec.Command(postgres, "--version")))
 	s.commandOutput(t, unprivileged(initdb, "-D", "data", "-U", "postgres", "-A", "trust", "-N", "--no-locale", "-E", "UTF8"))
-	s.stopSignal = syscall.SIGQUIT // it removes its shared memory then
+	s.stopSignal = syscall.SIGQUIT // lets PostgreSQL remove its shared memory
 	s.command = func(port string) *exec.Cmd {
 		args := []string{"-D", "data", "-h", "127.0.0.1", "-p", port, "-k", ""}
 		for _, setting := range append([]string{"fsync=off", "max_connections=300"}, settings...) {
@@ -47,8 +48,9 @@ func PostgreSQL(t testing.TB, settings ...string) *Server {
 	return s
 }
 
-// PgBouncer starts a pooler in transaction mode in front of pg, with four connections to it.
-// Settings are lines of its configuration. Its DSN has pgx prepare no statements.
+// PgBouncer starts a pooler in transaction mode in front of pg, with four connections to pg.
+// Settings are lines of the pooler's configuration file. The DSN tells pgx not to prepare
+// statements.
 func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 	t.Helper()
 	program := findProgram(t, "DISTMUTEX_PGBOUNCER", "", filepath.Join(unpackedDir("pgbouncer"), "server"), "pgbouncer")
@@ -71,8 +73,8 @@ func PgBouncer(t testing.TB, pg *Server, settings ...string) *Server {
 	return s
 }
 
-// MySQL starts MariaDB, or whichever mysqld DISTMUTEX_MYSQLD names. Options are as "--name=value".
-// By default it does not sync its writes to disk.
+// MySQL starts MariaDB, or whichever mysqld DISTMUTEX_MYSQLD names. Options have the form
+// "--name=value". By default the server does not sync its writes to disk.
 func MySQL(t testing.TB, options ...string) *Server {
 	t.Helper()
 	program := findProgram(t, "DISTMUTEX_MYSQLD", "", filepath.Join(unpackedDir("mariadb"), "server"), "mariadbd", "mysqld")

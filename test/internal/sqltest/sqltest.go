@@ -2,7 +2,8 @@
 // Each listens on loopback, has a folder of its own, and ends with the test. The package registers
 // the drivers "pgx", "postgres" (lib/pq) and "mysql".
 //
-// If a server's program is missing, the test is skipped, or fails if DISTMUTEX_REQUIRE_SERVERS is 1.
+// If a server's program is missing, the test is skipped, or fails if DISTMUTEX_REQUIRE_SERVERS is
+// 1.
 package sqltest
 
 import (
@@ -24,15 +25,15 @@ import (
 	"github.com/distmutex/distmutex/test/internal/ports"
 )
 
-func init() { _ = mysql.SetLogger(&mysql.NopLogger{}) } // it logs every broken connection
+func init() { _ = mysql.SetLogger(&mysql.NopLogger{}) } // the driver logs every broken connection
 
 // Server is a running server with an empty database, and a user who has all rights.
 type Server struct {
-	Driver  string // for sql.Open
+	Driver  string // the driver name for sql.Open
 	Addr    string
-	Version string // as "PostgreSQL 15.4"
+	Version string // for example "PostgreSQL 15.4"
 
-	dsnFormat  string // with %s for the address
+	dsnFormat  string // %s stands for the address
 	dir        string
 	command    func(port string) *exec.Cmd
 	stopSignal os.Signal
@@ -98,8 +99,8 @@ func newServer(t testing.TB, driver, dsn string) *Server {
 	return s
 }
 
-// launch starts the server, and waits until it answers. A start fails while the children of a
-// killed PostgreSQL are ending.
+// launch starts the server, and waits until it answers. It retries, because a start fails while the
+// child processes of a killed PostgreSQL are still exiting.
 func (s *Server) launch(t testing.TB) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
@@ -155,8 +156,8 @@ func unpackedDir(name string) string {
 	return filepath.Join(cache, "distmutex", "servers-1", name)
 }
 
-// findProgram returns the first of the programs that exists. If the variable env is set, it returns its
-// value joined with suffix instead.
+// findProgram returns the path of the first of the programs that exists. If the environment
+// variable env is set, it returns that variable's value joined with suffix instead.
 func findProgram(t testing.TB, env, suffix string, programs ...string) string {
 	t.Helper()
 	if value := os.Getenv(env); value != "" {

@@ -53,7 +53,8 @@ func newMeteredRedis(b *testing.B, f redistest.Flavour) *meteredRedis {
 
 var commandCalls = regexp.MustCompile(`cmdstat_(\S+):calls=(\d+)`)
 
-// reportCost runs f, and reports what it has cost for each of n units. Commands include those of scripts.
+// reportCost runs f, and reports its round trips and commands, divided by n. Commands that scripts
+// run count too.
 func (r *meteredRedis) reportCost(b *testing.B, n float64, unit string, f func()) {
 	r.admin.ConfigResetStat(b.Context())
 	r.writes.Store(0)
@@ -118,7 +119,7 @@ func BenchmarkCosts(b *testing.B) {
 		}},
 		{name: "1000 holds", options: mutex.Options{RenewEvery: time.Second}, run: func(b *testing.B, r *meteredRedis, s *mutex.Session) {
 			lock(b, func() (*mutex.Holds, error) { return s.All(slotKeys(1000)...).Hold(b.Context()) })
-			time.Sleep(2500 * time.Millisecond)                             // until all have described themselves
+			time.Sleep(2500 * time.Millisecond)                             // until every hold has stored its description
 			r.reportCost(b, 3, "s", func() { time.Sleep(3 * time.Second) }) // about 1,000 renewals a second
 		}},
 	} {
@@ -127,7 +128,7 @@ func BenchmarkCosts(b *testing.B) {
 				r := newMeteredRedis(b, flavour)
 				var client backend.Backend = r.Backend
 				if how != "batches" {
-					client = r // it embeds the backend, so it offers none
+					client = r // a wrapper that embeds the backend offers no batches
 				}
 				s, err := mutex.NewSession(client, &c.options)
 				if err != nil {

@@ -5,16 +5,16 @@ import (
 	"testing"
 )
 
-// fixedBound is a figure that today's code has to reach, whatever the last release did. Unlike a price, it does not
-// lapse, so a loss can't become the norm by being released.
+// fixedBound is a value that the current code has to reach, whatever the last release did. Unlike
+// an acceptedRegression it does not lapse, so a regression can't become the norm by being released.
 type fixedBound struct {
 	kinds        kindPattern
 	figure       figure
-	worstAllowed float64 // the worst value that is accepted
+	worstAllowed float64
 }
 
 var fixedBounds = []fixedBound{
-	// These stores have room for every call that counts.
+	// In these loads, the store has enough capacity for every call that is counted.
 	{"silent/*", failedCalls, 2},
 	{"silent/*", lostLocks, 0},
 	{"hanging/*", failedCalls, 2},
@@ -23,8 +23,10 @@ var fixedBounds = []fixedBound{
 	{"slow-keys/*", lostLocks, 0},
 	{"spell/*", lostLocks, 0},
 
-	// A caller that backs off keeps no place in the store, since such places kept the lock idle: see crowd. On cas its
-	// rank ends when a later waiter is called, and a quorum in memory has no order. So it is due no share on those two.
+	// A caller that backs off keeps no place in the store's queue, since such places keep the lock
+	// idle, as the load "crowd" shows. On cas the caller loses its rank when a later waiter gets
+	// its turn, and a quorum in memory keeps no order. So those two stores have no bound on the
+	// share.
 	{"pausing-loop/*", failedCalls, 2},
 	{"pausing-loop/*", lostLocks, 0},
 	{"pausing-loop/memory", smallestShare, 50},

@@ -1,5 +1,6 @@
-// Package compare_test runs seeded loads on today's code and on released commits. It fails if a kind of load is
-// clearly worse than on the last release, or misses a bound. README.md in this folder explains it.
+// Package compare_test runs seeded loads on today's code and on released commits. It fails if a
+// kind of load is clearly worse than on the last release, or misses a bound. README.md in this
+// folder explains it.
 package compare_test
 
 import (
@@ -15,10 +16,11 @@ import (
 )
 
 const (
-	// baselineCommit has no limiter, and keeps no place without a caller. Its figures show what those cost.
+	// baselineCommit, called "the mark" in the output, has no limiter, and keeps no place in a
+	// queue for a caller that has left. Its figures show what those two features cost.
 	baselineCommit = "8b9103b"
 
-	// regressedCommit is known to be worse than mark.
+	// regressedCommit is known to be worse than baselineCommit.
 	regressedCommit = "6083a70f"
 )
 
@@ -51,8 +53,11 @@ func TestReleases(t *testing.T) {
 
 type comparison struct {
 	today, last *builtVersion
-	baseline    *builtVersion // It is nil outside make long, since no verdict on today's code needs it.
-	lastCommit  string
+
+	// baseline is nil outside make long, since no verdict on the current code needs it.
+	baseline *builtVersion
+
+	lastCommit string
 }
 
 func (c comparison) run(t *testing.T) {
@@ -91,13 +96,14 @@ func (c comparison) run(t *testing.T) {
 	}
 }
 
-// findKnownRegressions shows that the loads and the margins are sharp enough.
+// findKnownRegressions shows that the loads and the margins are sensitive enough to detect known
+// regressions.
 func findKnownRegressions(t *testing.T, bad, good *builtVersion) {
 	for kind, f := range map[string]figure{
-		"slowdown/cas":     lostLocks,   // the limiter takes uneven answers for overload
-		"hiccup/memory":    failedCalls, // and does not recover
-		"crowd/memory":     utilization, // places without a caller keep the lock idle
-		"long-read/memory": failedCalls, // and stop readers
+		"slowdown/cas":     lostLocks,   // the limiter mistakes uneven latency for overload
+		"hiccup/memory":    failedCalls, // the limiter does not recover
+		"crowd/memory":     utilization, // abandoned places in the queue keep the lock idle
+		"long-read/memory": failedCalls, // abandoned places in the queue block readers
 	} {
 		t.Run(kind, func(t *testing.T) {
 			t.Parallel()

@@ -10,10 +10,10 @@ import (
 type figure string
 
 const (
-	lostLocks     figure = "lost"   // of the locks that were held
-	failedCalls   figure = "failed" // of the calls that should succeed
-	utilization   figure = "use"    // of the time, a contended lock was worked under
-	smallestShare figure = "share"  // the turns of the contender with the fewest, in percent of the mean
+	lostLocks     figure = "lost"   // held locks that were lost
+	failedCalls   figure = "failed" // calls that failed but should have succeeded
+	utilization   figure = "use"    // time that was spent working under a contended lock
+	smallestShare figure = "share"  // the fewest turns of any contender, relative to the mean
 )
 
 var figures = []figure{lostLocks, failedCalls, utilization, smallestShare}
@@ -26,7 +26,7 @@ func (f figure) badness(value float64) float64 {
 	return value
 }
 
-// margin returns the points by which a figure may be worse than the released value.
+// margin returns the percentage points by which a figure may be worse than the released value.
 func (f figure) margin(released float64) float64 {
 	switch f {
 	case lostLocks:
@@ -37,18 +37,20 @@ func (f figure) margin(released float64) float64 {
 	return 5
 }
 
-// maxRuns bounds the runs of each version. If two versions are equal, all runs of one are worse than all of the
-// other in one of 3,432 trials, whatever the distribution. The margin comes on top.
+// maxRuns limits the runs of each version. If two versions are equally good, the chance that every
+// run of the first is worse than every run of the second is 1 in 3,432, whatever the distribution.
+// The margin makes a false alarm rarer still.
 const maxRuns = 7
 
-// clearlyWorse returns the figures in which the candidate's best run misses the release's worst run by more than the
-// margin, and also the accepted value if there is one. It maps them to their value in that best run.
+// clearlyWorse returns the figures in which the candidate has regressed, each with its value in the
+// candidate's best run. A figure has regressed if that value is worse than the release's worst run
+// by more than the margin, and also worse than the accepted value, if there is one.
 //
-// A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both versions
-// run again for as long as a figure is under suspicion.
+// A seed fixes a load, but neither the order of goroutines nor the product's jitter. So both
+// versions run again for as long as a figure seems to have regressed.
 func clearlyWorse(candidate, release func(n int) loadRun, accepted map[figure]float64) map[figure]float64 {
 	best := make(map[figure]float64)
-	tolerated := make(map[figure]float64) // as a harm
+	tolerated := make(map[figure]float64) // the highest tolerated badness
 	for _, f := range figures {
 		best[f], _ = candidate(0).mean(f)
 		tolerated[f] = math.Inf(-1)

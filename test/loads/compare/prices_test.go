@@ -5,14 +5,16 @@ import (
 	"strings"
 )
 
-// acceptedAgainstCommit is the release with which the prices compare. They lapse with the next release, whose figures include them.
+// acceptedAgainstCommit is the release to which acceptedRegressions refer. They lapse with the next
+// release, whose figures include them.
 const acceptedAgainstCommit = "f4833718"
 
-// acceptedRegression is a figure that we have chosen to make worse.
+// acceptedRegression is a figure that we have chosen to make worse. The output and README.md call
+// it a price.
 type acceptedRegression struct {
 	kinds        kindPattern
 	figure       figure
-	worstAllowed float64 // the worst value that is accepted
+	worstAllowed float64
 	reason       string
 }
 
@@ -26,7 +28,8 @@ func (p kindPattern) matches(kind string) bool {
 	return matches
 }
 
-// acceptedFor returns the worst values that the prices allow a kind of load beside a release.
+// acceptedFor returns the worst values that acceptedRegressions allow for a kind of load, when it
+// is compared with the given release.
 func acceptedFor(kind, release string) map[figure]float64 {
 	accepted := make(map[figure]float64)
 	for _, p := range acceptedRegressions {

@@ -38,13 +38,15 @@ func (r loadRun) mean(f figure) (mean float64, applies bool) {
 	return mean, applies
 }
 
-// unpackRelease returns a folder with the source of a released commit. Its name is the commit's hash.
+// unpackRelease returns a folder with the source of a released commit. Its name is the commit's
+// hash.
 func unpackRelease(t *testing.T, commit string) string {
 	t.Helper()
 	return strings.TrimSpace(commandOutput(t, "../../../scripts/released.sh", commit))
 }
 
-// buildMeasure compiles without the race detector, which would make the loads too slow.
+// buildMeasure builds ./measure against the module in root. It does not use the race detector,
+// which would make the loads too slow.
 func buildMeasure(t *testing.T, root string, seeds int) *builtVersion {
 	t.Helper()
 	pattern, err := filepath.Abs("measure/*.go")
@@ -66,7 +68,8 @@ func (v *builtVersion) kinds(t *testing.T) []string {
 	return strings.Fields(commandOutput(t, v.program))
 }
 
-// runsOf returns a function that returns the nth run of a kind of load, and makes it if necessary.
+// runsOf returns a function that returns the nth run of a kind of load, and measures that run first
+// if necessary.
 func (v *builtVersion) runsOf(t *testing.T, kind string) func(n int) loadRun {
 	return func(n int) loadRun {
 		v.mu.Lock()

@@ -8,8 +8,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
-// knownMisses are the cells that miss a bound for a reason that can't be mended. The other
-// figures of these cells are checked as usual. doc/limits.md names each reason.
+// knownMisses lists the pairs of a system and a load that miss a bound for a reason that can't be
+// fixed. The other figures of these pairs are checked as usual. doc/limits.md names each reason.
 var knownMisses = []knownMiss{{
 	`.`, `deadlines for two (keys|slots)`, figures{progress.Share},
 	"a call that fails has to give back the locks that it has collected, or a deadline could not end a deadlock",

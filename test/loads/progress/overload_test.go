@@ -22,8 +22,8 @@ import (
 // overload is a load in which several processes ask more of a store than it can serve.
 type overload struct {
 	name              string
-	requestsPerSecond int // requests that the store serves
-	processes         int // that use the store during the overload
+	requestsPerSecond int // the store's capacity
+	processes         int // how many processes use the store during the overload
 	newStore          func(*serialServer) func() (backend.Backend, error)
 	runLoad           func(*overloadRun) []*mutex.Hold // returns the holds that should have lasted
 }
@@ -56,9 +56,9 @@ func TestRuleForMaxInFlightKeepsLocks(t *testing.T) {
 	}
 }
 
-// A holder can't tell an overload from a frozen store, so its error says what it has seen. The rows of
-// troubleshooting.md for those words lead to MaxInFlight.
-// This test also shows that the load is an overload.
+// A holder can't tell an overload from a frozen store, so its error only says that no answer came.
+// The entries of troubleshooting.md for those words point to MaxInFlight. This test also shows that
+// the load really overloads the store.
 func TestLossInAnOverloadSaysThatNoAnswerCame(t *testing.T) {
 	effort.Full(t, "an overload that several processes share")
 	losses := batchJobOverload.run(t, 10*time.Second, func(int) int { return 0 })
@@ -75,7 +75,7 @@ func TestLossInAnOverloadSaysThatNoAnswerCame(t *testing.T) {
 // run returns the errors of the holds that were lost.
 func (o overload) run(t *testing.T, ttl time.Duration, maxInFlight func(heldLocks int) int) (losses []error) {
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // for what the backends have sent last
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let the backends' last requests end
 		w := &serialServer{busy: make(chan struct{}, 1)}
 		f := &overloadRun{overload: o, t: t, server: w, open: o.newStore(w), ttl: ttl, maxInFlight: maxInFlight}
 		for _, h := range o.runLoad(f) {
@@ -88,14 +88,15 @@ func (o overload) run(t *testing.T, ttl time.Duration, maxInFlight func(heldLock
 	return losses
 }
 
-// serialServer is the part of a store that serves one request at a time, in order. It skips those whose caller has left.
+// serialServer is the part of a store that serves one request at a time, in order. It skips
+// requests whose caller has given up.
 type serialServer struct {
 	busy        chan struct{}
-	serviceTime atomic.Int64 // of a request, as a time.Duration
+	serviceTime atomic.Int64 // the time.Duration that one request takes
 }
 
 func (w *serialServer) serve(ctx context.Context) error {
-	time.Sleep(time.Millisecond) // the network
+	time.Sleep(time.Millisecond) // network latency
 	select {
 	case w.busy <- struct{}{}:
 		time.Sleep(time.Duration(w.serviceTime.Load()))
@@ -156,7 +157,8 @@ type overloadRun struct {
 	maxInFlight func(heldLocks int) int
 }
 
-// newSession returns a session with a backend of its own, for a process that holds so many locks for long.
+// newSession returns a session with its own backend, for a process that keeps heldLocks locks for a
+// long time.
 func (f *overloadRun) newSession(heldLocks int) *mutex.Session {
 	b, err := f.open()
 	if err != nil {
@@ -167,7 +169,7 @@ func (f *overloadRun) newSession(heldLocks int) *mutex.Session {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() {
-		_ = s.Close(context.Background()) // it reports the locks that were lost
+		_ = s.Close(context.Background()) // Close fails if locks were lost
 		shutDown(b)
 	})
 	return s
@@ -185,12 +187,13 @@ func (f *overloadRun) mustLockKeys(s *mutex.Session, prefix string, n int, ttl t
 	return holds
 }
 
-// keysHeldElsewhere returns holds of a further process, which sends nothing during the overload.
+// keysHeldElsewhere locks n keys in an extra process, which sends nothing during the overload.
 func (f *overloadRun) keysHeldElsewhere(n int) []*mutex.Hold {
 	return f.mustLockKeys(f.newSession(0), "taken/", n, time.Hour)
 }
 
-// beginOverload limits the store, which had room until now. The overload lasts until the context ends.
+// beginOverload limits the store's capacity, which was unlimited until now. The overload lasts
+// until the returned context ends.
 func (f *overloadRun) beginOverload() context.Context {
 	f.server.serviceTime.Store(int64(time.Second) / int64(f.requestsPerSecond))
 	ctx, cancel := context.WithTimeout(f.t.Context(), 40*time.Second)
@@ -210,7 +213,8 @@ func (f *overloadRun) waitForHeldKeys(sessions []*mutex.Session, taken []*mutex.
 	waiters.Wait()
 }
 
-// flood lets each session lock and unlock so many free keys at a time.
+// flood makes each session lock and unlock the given number of free keys concurrently, until the
+// overload ends.
 func (f *overloadRun) flood(sessions []*mutex.Session, keys int) {
 	ctx := f.beginOverload()
 	var workers sync.WaitGroup
@@ -228,14 +232,16 @@ func (f *overloadRun) flood(sessions []*mutex.Session, keys int) {
 	workers.Wait()
 }
 
-// The job's locks are too short for a renewal, so it has no sign of the harm that it does.
+// batchJobAndLeader floods the store with a batch job while a leader holds locks. The job's holds
+// are too short for a renewal, so the job does not notice the harm that it does.
 func (f *overloadRun) batchJobAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(20), "own/", 20, f.ttl)
 	f.flood([]*mutex.Session{f.newSession(0)}, 500)
 	return own
 }
 
-// The job also holds 900 locks with ten times the TTL, which count as 90.
+// jobWithLongLocksAndLeader is like batchJobAndLeader, but the job also holds 900 locks with ten
+// times the TTL, which count as 90.
 func (f *overloadRun) jobWithLongLocksAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(5), "own/", 5, f.ttl)
 	job := f.newSession(90)
@@ -244,7 +250,8 @@ func (f *overloadRun) jobWithLongLocksAndLeader() []*mutex.Hold {
 	return append(own, long...)
 }
 
-// With a TTL of 3 s, the share of each process is less than one call.
+// smallJobsAndLeader runs many small jobs beside a leader. With a TTL of 3 s, each process's share
+// of the store is less than one call in flight.
 func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	own := f.mustLockKeys(f.newSession(2), "own/", 2, f.ttl)
 	var jobs []*mutex.Session
@@ -255,7 +262,8 @@ func (f *overloadRun) smallJobsAndLeader() []*mutex.Hold {
 	return own
 }
 
-// Each process holds locks and waits for others. The store stays slow if only one of them sends less.
+// peers makes each process hold some locks and wait for others. The store stays slow if only one of
+// the processes sends less.
 func (f *overloadRun) peers() (own []*mutex.Hold) {
 	taken := f.keysHeldElsewhere(500)
 	var peers []*mutex.Session
@@ -268,7 +276,8 @@ func (f *overloadRun) peers() (own []*mutex.Hold) {
 	return own
 }
 
-// standbysFor is a leader beside processes that hold nothing, so that none of their renewals can come late.
+// standbysFor returns a load with one leader, and standbys that wait for the given number of keys.
+// The standbys hold nothing, so they have no renewals that could come late.
 func standbysFor(keys int) func(*overloadRun) []*mutex.Hold {
 	return func(f *overloadRun) []*mutex.Hold {
 		taken := f.keysHeldElsewhere(keys)
@@ -282,8 +291,9 @@ func standbysFor(keys int) func(*overloadRun) []*mutex.Hold {
 	}
 }
 
-// The leader takes at once so many locks that their renewals need half of the store: 1,000 with a TTL of 10 s.
-// The standby holds ten locks, and waits for the leader's.
+// leaderOfMany has a leader take so many locks at once that their renewals need half of the store's
+// capacity: 1,000 with a TTL of 10 s. The standby holds ten locks, and waits for the leader's
+// locks.
 func (f *overloadRun) leaderOfMany() []*mutex.Hold {
 	many := make([]*mutex.Hold, f.requestsPerSecond*int(f.ttl.Seconds())/12)
 	leader, standby := f.newSession(len(many)), f.newSession(10)

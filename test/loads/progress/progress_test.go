@@ -1,5 +1,5 @@
-// Package progress puts each load of internal/testing/progress on each kind of backend, in virtual time.
-// With -v it prints the figures of every cell.
+// Package progress runs each load of internal/testing/progress on each kind of backend, in virtual
+// time. Each such pair is called a cell. With -v it prints the figures of every cell.
 package progress
 
 import (
@@ -28,8 +28,9 @@ func TestProgress(t *testing.T) {
 	}
 }
 
-// checkCell fails for a miss that is not known. A cell with a known one is skipped, even if it was
-// lucky in this run, so that it never counts as passed.
+// checkCell runs a load on a system, and fails if it misses a bound that knownMisses does not list.
+// A cell with a known miss is skipped even if it was lucky in this run, so that it never counts as
+// passed.
 func checkCell(t *testing.T, s system, load progress.Load) {
 	if load.Heavy {
 		effort.Long(t, "progress under heavy loads")
@@ -57,7 +58,7 @@ func checkCell(t *testing.T, s system, load progress.Load) {
 
 func measure(t *testing.T, s system, load progress.Load) (got progress.Figures) {
 	synctest.Test(t, func(t *testing.T) {
-		t.Cleanup(func() { time.Sleep(time.Minute) }) // for what the backends have sent last
+		t.Cleanup(func() { time.Sleep(time.Minute) }) // let the backends' last requests end
 		open := s.start(t)
 		var err error
 		got, err = progress.Run(t.Context(), load, func(p *progress.Process) (backend.Backend, error) {
@@ -77,5 +78,5 @@ func measure(t *testing.T, s system, load progress.Load) (got progress.Figures) 
 func shutDown(b backend.Backend) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_ = backend.Close(ctx, b) // it fails in a process that was killed
+	_ = backend.Close(ctx, b) // Close fails in a process that was killed
 }

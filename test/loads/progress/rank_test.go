@@ -27,7 +27,7 @@ func TestCallerThatComesBackKeepsItsRank(t *testing.T) {
 
 func checkRank(t *testing.T, s system) {
 	const step = 200 * time.Millisecond
-	t.Cleanup(func() { time.Sleep(time.Minute) }) // for what the backends have sent last
+	t.Cleanup(func() { time.Sleep(time.Minute) }) // let the backends' last requests end
 	open := s.start(t)
 	holder := newMutex(t, open)
 	early := newMutex(t, open)
@@ -65,7 +65,8 @@ func checkRank(t *testing.T, s system) {
 	}
 }
 
-// newMutex returns the lock of a new process. In a move, that uses both stores.
+// newMutex returns the lock of a new process. During a move between stores, that process uses both
+// stores.
 func newMutex(t *testing.T, open progress.Open) *mutex.Leased {
 	b, err := open(progress.NewProcess(1))
 	if err != nil {

@@ -18,10 +18,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// All readers of a cas store write one record, so they get in each other's way unless they write rarely.
-// The tests here have figures that the table of loads lacks: throughput and latency.
+// All readers of a cas store write one record, so they get in each other's way unless they write
+// rarely. The tests here have figures that the table of loads lacks: throughput and latency.
 
-// distantTable is a table at a round trip of about a millisecond.
+// distantTable is a memoryTable with a round trip of about a millisecond.
 type distantTable struct{ *memoryTable }
 
 func sleepOneWay() { time.Sleep(400*time.Microsecond + rand.N(200*time.Microsecond)) }
@@ -55,8 +55,9 @@ func (d distantTable) newProcess(t *testing.T, layers ...backend.Middleware) *mu
 	return s.RWMutex("catalogue")
 }
 
-// startReaders has goroutines of each process read in a loop, each time for about length, until the test ends.
-// It tells done what the lock has cost each read.
+// startReaders starts goroutines in each process that take read locks in a loop until the test
+// ends. Each read lasts about length. After each read, done receives the time spent on locking and
+// unlocking.
 func startReaders(t *testing.T, open func() *mutex.RWMutex, processes, goroutines int, length time.Duration, done func(cost time.Duration)) {
 	var all sync.WaitGroup
 	for range processes {

@@ -32,7 +32,7 @@ func onRedis(o redis.Options) storeStarter {
 	}
 }
 
-// redisQuorum does the same with three guarded servers, each of which keeps a queue.
+// redisQuorum is like onRedis, but uses three guarded servers, each of which keeps a queue.
 func redisQuorum(t *testing.T) progress.Open {
 	servers := []*miniredis.Miniredis{startRedis(t), startRedis(t), startRedis(t)}
 	return func(p *progress.Process) (backend.Backend, error) {
@@ -53,7 +53,8 @@ func startRedis(t *testing.T) *miniredis.Miniredis {
 	}
 	first.Close()
 
-	// Without a run_id a node is not guarded, and its Acquire ignores the queue. The uptime spares it the quarantine.
+	// Without a run_id a node is not guarded, and its Acquire ignores the queue. The uptime spares
+	// it the quarantine.
 	info := "run_id:" + rand.Text() + "\r\nuptime_in_seconds:86400\r\nrole:master\r\nmaster_replid:1\r\n"
 	age := redistest.ExpiryHook(m, time.Now)
 	m.Server().SetPreHook(func(c *server.Peer, command string, args ...string) (handled bool) {

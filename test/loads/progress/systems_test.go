@@ -18,12 +18,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/progress"
 )
 
-// system is a column of the table.
+// system is a backend configuration on which every load runs.
 type system struct {
 	name          string
 	start         storeStarter
 	traits        progress.Traits
-	requireEffort func(testing.TB, string) // of package effort
+	requireEffort func(testing.TB, string) // effort.Full or effort.Long
 }
 
 // storeStarter makes empty stores, which end with the test.
@@ -31,7 +31,7 @@ type storeStarter func(*testing.T) progress.Open
 
 const orderedAndSharing = progress.Ordered | progress.Sharing
 
-// baseSystems run alone, and behind fencing.
+// baseSystems are each tested twice: alone, and behind the fencing layer.
 var baseSystems = []system{
 	{"memory", inMemory, orderedAndSharing, effort.Full},
 	{"basic", basicStore, 0, effort.Full},
@@ -86,7 +86,7 @@ func (e exclusiveOnlyBackend) Acquire(ctx context.Context, want backend.Lease) (
 	return e.Backend.Acquire(ctx, want)
 }
 
-// quorumOfThree has no order, since its nodes are no quorum.Queuers.
+// quorumOfThree does not order its waiters, since its nodes don't implement quorum.Queuer.
 var quorumOfThree = quorumWith(inMemory)
 
 // quorumWith is a quorum of the given node and two in memory.
@@ -156,7 +156,8 @@ const (
 	newStore
 )
 
-// moveBetween is a fleet in which the processes with an even index use one store alone.
+// moveBetween simulates a move between two stores. Processes with an even index use only the store
+// that alone selects, and the others use both.
 func moveBetween(from, to storeStarter, alone int) storeStarter {
 	return func(t *testing.T) progress.Open {
 		open := [2]progress.Open{from(t), to(t)}

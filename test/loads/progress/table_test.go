@@ -11,7 +11,7 @@ import (
 
 // memoryTable is a cas.Store and a cas.Watcher in memory.
 type memoryTable struct {
-	clockResolution time.Duration // of its clock
+	clockResolution time.Duration
 
 	mu     sync.Mutex
 	rows   map[string]tableRow

@@ -13,7 +13,7 @@ type callBudget struct {
 	requests requestsByStore
 }
 
-// requestsByStore has a number for each store.
+// requestsByStore holds the number of requests that a call may send on each store.
 type requestsByStore struct{ oneServer, sentinels, cluster, quorum, postgreSQL, etcd float64 }
 
 func (r requestsByStore) on(s storeKind) float64 {
@@ -22,7 +22,8 @@ func (r requestsByStore) on(s storeKind) float64 {
 	}[s]
 }
 
-// allowance is a limit that grows with the work and the time, so that it does not depend on the machine's speed.
+// allowance is a limit that grows with the work and the time, so that it does not depend on the
+// machine's speed.
 type allowance struct {
 	perCall   float64
 	perSecond float64 // for each client
@@ -33,7 +34,7 @@ func (r allowance) limit(u usage) int64 {
 	return int64(r.perCall*float64(u.calls) + clientsPerProcess*(r.perSecond*u.took.Seconds()+r.fixed))
 }
 
-// budget limits a usage.
+// budget holds an allowance for each count in a usage.
 type budget struct {
 	stderr, slog       allowance // lines
 	opened, replaced   allowance // connections
@@ -51,7 +52,7 @@ type usage struct {
 	opened, closed     int64    // connections
 	requests           int64
 	spans, failedSpans int64
-	lastFailure        string // of a span
+	lastFailure        string // the name and error of the last failed span
 }
 
 func (u usage) String() string {

@@ -61,14 +61,17 @@ const (
 	requestTimeout = time.Minute
 )
 
-// childTotals is a child's totals.
+// childTotals holds the counts of a child process since its start.
 type childTotals struct {
 	Calls, Spans, FailedSpans int64
-	Requests                  int64  // to PostgreSQL and etcd; the proxies count those to Redis
-	LastFailure               string // of a span
+
+	// Requests counts requests to PostgreSQL and etcd. The proxies count requests to Redis.
+	Requests int64
+
+	LastFailure string // the name and error of the last failed span
 }
 
-// A child's line on stderr is a tally or a record of slog if it has one of these prefixes.
+// These prefixes mark the lines on a child's stderr that hold its totals, or a record of slog.
 const (
 	totalsPrefix = "tally "
 	slogPrefix   = "time="
@@ -99,7 +102,8 @@ func (c *child) totals() childTotals {
 	return now
 }
 
-// run starts the clients, and answers each line of its input with a tally. It returns when the input ends.
+// run starts the clients, and prints the current totals for each line of its input. It returns when
+// the input ends.
 func (c *child) run(text string) error {
 	var j childJob
 	if err := json.Unmarshal([]byte(text), &j); err != nil {
@@ -126,7 +130,7 @@ func (c *child) run(text string) error {
 	return nil
 }
 
-// openSession builds the README's stack.
+// openSession opens a session with the same layers as in the README.
 func (c *child) openSession(ctx context.Context, j childJob) (*mutex.Session, error) {
 	b, err := c.openBackend(ctx, j)
 	if err != nil {

@@ -19,7 +19,7 @@ type childProcess struct {
 	proxies []*network.Proxy
 	input   io.Writer
 	stderr  *bufio.Scanner
-	lines   []string // all that it has written, without the tallies
+	lines   []string // the child's stderr so far, without the totals
 }
 
 func startProcess(t *testing.T, j childJob, proxies []*network.Proxy) *childProcess {
@@ -28,13 +28,14 @@ func startProcess(t *testing.T, j childJob, proxies []*network.Proxy) *childProc
 	self, err := os.Executable()
 	mustSucceed(t, err)
 	cmd := exec.CommandContext(t.Context(), self)
-	cmd.Env = append(os.Environ(), jobEnv+"="+string(text), "GOMAXPROCS=2") // go-redis sizes its pools by that
+	// go-redis sizes its pools by GOMAXPROCS.
+	cmd.Env = append(os.Environ(), jobEnv+"="+string(text), "GOMAXPROCS=2")
 	input, err := cmd.StdinPipe()
 	mustSucceed(t, err)
 	stderr, err := cmd.StderrPipe()
 	mustSucceed(t, err)
 	mustSucceed(t, cmd.Start())
-	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test has killed it
+	t.Cleanup(func() { _ = cmd.Wait() }) // the end of the test has killed the child
 	return &childProcess{t: t, proxies: proxies, input: input, stderr: bufio.NewScanner(stderr)}
 }
 
@@ -75,7 +76,8 @@ func (p *childProcess) nextTotals() (next childTotals) {
 // waitLimit limits each wait for calls.
 const waitLimit = 3 * time.Minute
 
-// pollUntil reads the totals until done accepts them. It also returns the longest time by which a reading was late.
+// pollUntil takes snapshots until done returns true. It also returns the longest time by which a
+// snapshot was late.
 func (p *childProcess) pollUntil(from snapshot, done func(snapshot) bool) (to snapshot, stall time.Duration) {
 	const pause = 50 * time.Millisecond
 	for to = from; !done(to); {
@@ -95,7 +97,8 @@ func (p *childProcess) awaitCalls(n int64) {
 	p.pollUntil(p.takeSnapshot(), func(r snapshot) bool { return r.Calls >= n })
 }
 
-// measureUsage returns the usage from now until the time has passed and so many calls have ended.
+// measureUsage returns the usage from now until atLeast has passed and the given number of calls
+// have ended.
 func (p *childProcess) measureUsage(atLeast time.Duration, calls int64) usage {
 	from := p.takeSnapshot()
 	to, stall := p.pollUntil(from, func(r snapshot) bool { return r.at.Sub(from.at) >= atLeast && r.Calls-from.Calls >= calls })

@@ -28,7 +28,7 @@ const (
 func (p program) contends() bool { return p != idleProgram && p != leaderProgram }
 
 const (
-	clientsPerProcess = 3 // in each process, each with connections and a session of its own
+	clientsPerProcess = 3 // each has its own connections and session
 
 	// holdTime is long enough to leave most of the machine to other tests.
 	holdTime = 20 * time.Millisecond
@@ -36,10 +36,12 @@ const (
 
 // client is one of the contenders for a key.
 type client struct {
-	locks   *mutex.Session
-	key     string
-	calls   *atomic.Int64 // that have ended, of all clients
-	holders *atomic.Int64 // the clients that hold the lock exclusively, or a slot of the semaphore
+	locks *mutex.Session
+	key   string
+	calls *atomic.Int64 // the completed calls of all clients
+
+	// holders counts the clients that hold the lock exclusively, or hold a slot of the semaphore.
+	holders *atomic.Int64
 }
 
 // run runs the program until the process ends. It logs each error, as an ordinary program does.
@@ -82,7 +84,8 @@ func (c client) lead(ctx context.Context) error {
 	return nil
 }
 
-// lockOrGiveUp has a deadline that comes at any point of a Lock, and often before its turn.
+// lockOrGiveUp locks with a random deadline, which may expire at any point of Lock, and often does
+// before the caller's turn.
 func (c client) lockOrGiveUp(ctx context.Context) error {
 	m := c.locks.Mutex(c.key)
 	limited, cancel := context.WithTimeout(ctx, rand.N(3*holdTime))
@@ -99,7 +102,8 @@ func (c client) lockOrGiveUp(ctx context.Context) error {
 	return errors.Join(c.write(ctx), m.Unlock(ctx))
 }
 
-// A client that took the reply to one request for that of the next would sooner or later cause errOverlap.
+// errOverlap reports a violation of exclusion. A client that mistook one request's reply for the
+// next request's would cause it sooner or later.
 var errOverlap = errors.New("the lock has too many holders")
 
 func (c client) write(context.Context) error { return c.work(1) }

@@ -1,5 +1,5 @@
-// Package quiet_test runs ordinary programs on real servers, and checks what they cost in their steady
-// state: lines of logs, connections, requests and spans.
+// Package quiet_test runs ordinary programs on real servers, and checks what they cost in their
+// steady state: lines of logs, connections, requests and spans.
 package quiet_test
 
 import (
@@ -11,14 +11,15 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// callBudgets has what one call of a program may cost, beside the upkeep. A call is a lock with its unlock, or a
-// Lock that gives up. Nearly every call has to wait. Requests are commands to all servers together.
+// callBudgets says what one call of each program may cost, on top of the background traffic. A call
+// is a lock with its unlock, or a Lock that gives up. Nearly every call has to wait. Requests are
+// counted over all servers together.
 var callBudgets = []callBudget{
 	{program: idleProgram},
 	{program: leaderProgram},
 
-	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL and etcd.
-	// Waiters on PostgreSQL poll, up to ten times in a hold.
+	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL
+	// and etcd. Waiters on PostgreSQL poll, up to ten times in a hold.
 	{mutexProgram, 7, requestsByStore{3, 6, 6, 18, 22, 7}},
 	{rwMutexProgram, 7, requestsByStore{4, 6, 6, 20, 22, 7}},
 	{semaphoreProgram, 7, requestsByStore{11, 12, 12, 36, 26, 14}},
@@ -26,9 +27,11 @@ var callBudgets = []callBudget{
 	{givingUpProgram, 7, requestsByStore{4, 6, 6, 18, 22, 9}},
 }
 
-// budgetOf returns what a program may use in its steady state. What is not named here has a budget of zero.
+// budgetOf returns what a program may use in its steady state. What is not named here has a budget
+// of zero.
 func budgetOf(c callBudget, s storeKind, h health) budget {
-	// The upkeep is renewals, the checks of waiters and subscriptions, and pools that grow.
+	// The background traffic comes from renewals, the checks of waiters and subscriptions, and
+	// pools that grow.
 	b := budget{
 		requests: allowance{perCall: c.requests.on(s), perSecond: 3 * s.voters(), fixed: 3 * s.voters()},
 		spans:    allowance{perCall: c.spans, perSecond: 1, fixed: 1},
@@ -39,12 +42,14 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 		b.requests.perSecond = 1
 		b.spans = allowance{}
 	case givingUpProgram:
-		b.failedSpans = allowance{perCall: 3} // of the Lock, its wait, and the request that it was in
-		b.opened.fixed *= 2                   // requests that are left to finish keep their connections meanwhile
+		// The spans of the Lock, its wait and its current request fail.
+		b.failedSpans = allowance{perCall: 3}
+		b.opened.fixed *= 2 // requests that are left to finish keep their connections meanwhile
 	}
 	switch {
 	case h == nodeDown && s == sentinels:
-		// go-redis misses its sentinel only at its next dial. It then asks all others, keeps one, and logs those steps.
+		// go-redis notices that its sentinel is down only at its next dial. It then asks all other
+		// sentinels, keeps one, and logs those steps.
 		b.stderr = allowance{perSecond: 1, fixed: 7}
 		b.opened.fixed += 4
 		b.replaced.fixed = 2
@@ -64,9 +69,12 @@ func budgetOf(c callBudget, s storeKind, h health) budget {
 type health string
 
 const (
-	healthy   health = "healthy"
-	nodeDown  health = "one node down" // a sentinel, a node of a quorum, or a primary that has none of the keys
-	storeDown health = "down"          // the only server
+	healthy health = "healthy"
+
+	// nodeDown takes down a sentinel, a node of a quorum, or a primary that has none of the keys.
+	nodeDown health = "one node down"
+
+	storeDown health = "down" // the only server is down
 )
 
 func TestQuiet(t *testing.T) {
@@ -98,15 +106,16 @@ func TestQuiet(t *testing.T) {
 }
 
 const (
-	// A window is the time for which the steady state is watched. It lasts until minWindowCalls calls have ended, too.
+	// The steady state is measured in windows. A window lasts at least minWindow, and until
+	// minWindowCalls calls have ended.
 	minWindow      = 2500 * time.Millisecond
 	minWindowCalls = 40
 
 	// settlingTime is the time that a program gets to notice that a node is down, and to say so.
 	settlingTime = 4 * time.Second
 
-	// A store that is silent for half a second is not healthy, and a client may say so. stall is the longest
-	// pause of the machine that can't add up to that.
+	// harmlessStallLimit is the longest pause of the machine that can't make a store seem silent
+	// for half a second. After such a silence, a client may report the store as unhealthy.
 	harmlessStallLimit = 150 * time.Millisecond
 )
 
@@ -130,7 +139,8 @@ func checkProgram(t *testing.T, d deployment, p program, h health, b budget) {
 	if h != healthy {
 		victim := d.pickVictim(proxies)
 		victim.Refuse(true)
-		victim.Lead(redistest.Unused(t)) // for a connection that it has just accepted
+		// Also break a connection that the proxy has just accepted.
+		victim.Lead(redistest.Unused(t))
 		victim.Cut()
 		before = process.measureUsage(settlingTime, 0)
 	}

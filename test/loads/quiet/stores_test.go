@@ -33,19 +33,21 @@ func (s storeKind) voters() float64 {
 	return 1
 }
 
-// deployment is the running servers of a store. All programs share them, each with its own key and proxies.
+// deployment is the running servers of a store. All programs share them, each with its own key and
+// proxies.
 type deployment struct {
 	client  clientKind
-	servers []string // their addresses
+	servers []string // the servers' addresses
 
-	// addrs returns job.Addrs, given the address of each server's proxy.
+	// addrs returns childJob.Addrs, given the address of each server's proxy.
 	addrs func(proxies []string) []string
 
 	// pickVictim returns the proxy of the node that goes down. It is nil if none does.
 	pickVictim func(proxies []*network.Proxy) *network.Proxy
 }
 
-// singleShardTag is a hash tag. A cluster has to keep a program's keys away from the primary that goes down.
+// singleShardTag is a hash tag. A cluster has to keep a program's keys away from the primary that
+// goes down.
 const singleShardTag = "{quiet}"
 
 func (s storeKind) start(t *testing.T) deployment {
@@ -115,8 +117,9 @@ func startQuorum(t *testing.T, f redistest.Flavour) deployment {
 	return deployment{client: redisClient, servers: servers, addrs: urlsOf, pickVictim: firstProxy}
 }
 
-// connect puts a proxy in front of each server, and returns them with job.Addrs. One reply in ten is
-// late, since a quiet loopback hides the races between nodes, and between a request and its caller.
+// connect puts a proxy in front of each server, and returns the proxies and childJob.Addrs. One
+// reply in ten is late, since a quiet loopback hides the races between nodes, and between a request
+// and its caller.
 func (d deployment) connect(t *testing.T) (proxies []*network.Proxy, addrs []string) {
 	for i, server := range d.servers {
 		p, err := d.newProxy(server, uint64(i))

@@ -13,8 +13,8 @@ import (
 
 const budgetFile = "doc/dependencies.txt"
 
-// The test fails for a dependency that is not listed with a reason, for one that is listed but
-// unused, and for one that has spread from our tests into users' programs.
+// The test fails if a dependency is not listed with a reason, is listed but unused, or has spread
+// from our tests into users' programs.
 func TestBuildsHoldOnlyListedModules(t *testing.T) {
 	effort.Full(t, "the modules in each build")
 	text, err := os.ReadFile("../../../" + budgetFile)
@@ -30,9 +30,9 @@ func TestBuildsHoldOnlyListedModules(t *testing.T) {
 	}
 }
 
-// moduleScopes returns the modules in our builds, each with its widest scope: build if a program that
-// imports us gets it, root for the rest of the root module, or the folder of another of our
-// modules.
+// moduleScopes maps each module that our builds contain to its widest scope. The scope is "build"
+// if a program that imports us gets the module, "root" if only the rest of the root module needs
+// it, and otherwise the folder of our module that needs it.
 func moduleScopes(t *testing.T) map[string]string {
 	scopes := map[string]string{}
 	add := func(scope string, pkgs []listedPackage) {
@@ -90,7 +90,7 @@ func parseBudget(text string) (map[string]string, error) {
 	return scopes, nil
 }
 
-// budgetDifferences compares the list with what the builds hold.
+// budgetDifferences compares the listed dependencies with the modules that the builds contain.
 func budgetDifferences(want, got map[string]string) []string {
 	var all []string
 	for _, m := range slices.Sorted(maps.Keys(got)) {

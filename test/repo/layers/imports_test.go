@@ -63,7 +63,7 @@ func unwantedLibraries(name string, p listedPackage) (paths []string) {
 		}
 	}
 	if p.Module.Path != rootModule {
-		return paths // it is a module so that it can have libraries of its own
+		return paths // a separate module may have its own dependencies
 	}
 	known := []string{rootModule}
 	if !slices.Contains(stdlibOnlyPackages, name) {
@@ -83,7 +83,7 @@ func isStandard(path string) bool {
 	return !strings.Contains(first, ".")
 }
 
-// ourPackages returns our packages, by their paths below root.
+// ourPackages picks our own packages from paths, and returns their paths relative to rootModule.
 func ourPackages(paths ...[]string) (names []string) {
 	for _, path := range slices.Concat(paths...) {
 		if name, ours := relativePath(path); ours {

@@ -26,7 +26,7 @@ const (
 	unknownLayer    layer = "unknown"
 )
 
-// layerOf takes a package's path below root.
+// layerOf returns the layer of a package, given its path relative to rootModule.
 func layerOf(name string) layer {
 	switch {
 	case isWithin(name, "test"):
@@ -56,7 +56,8 @@ func layerOf(name string) layer {
 // isLibrary reports whether users' programs can link a package of this layer.
 func (l layer) isLibrary() bool { return l != programLayer && l != rigLayer && l != testLayer }
 
-// layersBelow has what a package may import from outside its own component.
+// layersBelow maps each layer to the layers that its packages may import from outside their own
+// component.
 var layersBelow = map[layer][]layer{
 	helperLayer:     {helperLayer},
 	contractLayer:   {helperLayer},
@@ -69,8 +70,8 @@ var layersBelow = map[layer][]layer{
 	rigLayer:        {helperLayer, contractLayer, rigLayer},
 }
 
-// componentOf returns the folder that groups a package with its parts. Each store, helper and rig has
-// its own. For other packages it is the top-level folder.
+// componentOf returns the folder that groups a package with its parts. Each store, helper and rig
+// has its own. For other packages it is the top-level folder.
 func componentOf(name string) string {
 	depth := 1
 	switch {
@@ -89,11 +90,12 @@ var storeBases = []string{"backend/cas", "backend/quorum"}
 // redsyncPools declares the interface of a pool, and has a folder for each client.
 const redsyncPools = "adapters/redsync/redis"
 
-// frozenHelpers are the helpers that released modules import. A user may upgrade the root module alone, so
-// these can't move, and our other library modules may import no further helper.
+// frozenHelpers are the helpers that released modules import. A user may upgrade the root module
+// alone, so these can't move, and our other library modules may import no further helper.
 var frozenHelpers = []string{"internal/bypass", "internal/inflight", "internal/limit", "internal/receipt", "internal/repair", "internal/sleep"}
 
-// mayImport applies to the code of a package, and not to its tests.
+// mayImport reports whether the package name may import the package imported. The rule does not
+// apply to tests.
 func mayImport(name, imported string) bool {
 	from := layerOf(name)
 	to := layerOf(imported)
@@ -104,7 +106,7 @@ func mayImport(name, imported string) bool {
 		return to == contractLayer
 	case isWithin(name, redsyncPools): // a program links only the client of its pool
 		return imported == redsyncPools
-	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"): // independent parts
+	case isWithin(name, "backend/redis/internal") && isWithin(imported, "backend/redis"): // These parts have to stay independent.
 		return false
 	case from == storeLayer && isWithin(imported, storeBases...):
 		return !isWithin(name, storeBases...)
@@ -120,8 +122,9 @@ var stdlibOnlyPackages = []string{"backend", "backend/memory", redsyncPools}
 // commonLibraries are so small that every other package may import them.
 var commonLibraries = []string{"golang.org/x/sync", "github.com/cenkalti/backoff/v4"}
 
-// confinedLibraries has the only folders that may link each other library of the root module. So a
-// program gets no client that it does not use, and an adapter does not import its framework.
+// confinedLibraries maps each remaining dependency of the root module to the only folders that may
+// link it. So a program gets no client that it does not use, and an adapter does not import its
+// framework.
 var confinedLibraries = map[string][]string{
 	"github.com/redis/go-redis/v9":      {"backend/redis", "internal/redisclient", "internal/wake", "adapters/redsync", "adapters/redislock", "adapters/internal/plainlock"},
 	"go.opentelemetry.io/otel":          {"telemetry"},
@@ -135,7 +138,7 @@ var packagesWithoutHTTP = []string{"backend", "backend/cas", "backend/memory", "
 // clientsetPath links every API group of Kubernetes.
 const clientsetPath = "k8s.io/client-go/kubernetes"
 
-// relativePath is a package's path below root, if it is ours.
+// relativePath returns a package's path relative to rootModule, and whether the package is ours.
 func relativePath(path string) (string, bool) {
 	if path == rootModule {
 		return "", true

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// listedModule and listed are the output of go list for modules and packages.
+// listedModule and listedPackage hold the output of go list.
 type listedModule struct {
 	Path string
 	Dir  string
@@ -25,7 +25,8 @@ type listedPackage struct {
 	Module       *listedModule
 }
 
-// listModules are those of the workspace, or the root alone.
+// listModules returns the modules of the workspace, or only the root module if there is no
+// workspace.
 func listModules(t *testing.T) []listedModule {
 	return runGoAndDecode[listedModule](t, "../../..", "list", "-m", "-json=Path,Dir,Main")
 }

@@ -14,7 +14,8 @@ import (
 	"testing"
 )
 
-const knownFailureCount = 55 // failures of other locks in the catalogue
+// knownFailureCount is the number of failures of other locks that the catalogue lists.
+const knownFailureCount = 55
 
 // catalogueRow is one line of a table of doc/dev/background/cases.md.
 type catalogueRow struct {
@@ -55,7 +56,7 @@ func TestCatalogueNamesATestForEveryKnownFailure(t *testing.T) {
 	}
 }
 
-// The laws have the same names in the same order in the suite's report.
+// doc/dev/design.md and the suite's report give the laws the same names, in the same order.
 func TestDesignPageAndSuiteListTheSameLaws(t *testing.T) {
 	source, err := os.ReadFile(filepath.Join(repoRoot, "conformance", "internal", "report", "laws.go"))
 	if err != nil {
@@ -76,7 +77,7 @@ func TestNamedTestsExist(t *testing.T) {
 	for name, page := range readPages(t) {
 		for _, m := range regexp.MustCompile("`([a-z/]+\\.(?:Test|Fuzz|Example)\\w+|[a-z]+/[a-z-]+)`").FindAllStringSubmatch(page, -1) {
 			if isID := !strings.Contains(m[1], "."); isID && name != "doc/dev/background/cases.md" {
-				continue // a package
+				continue // on other pages, such a name is a package path
 			}
 			found++
 			if !testExists(t, m[1], ids) {
@@ -136,7 +137,7 @@ func readCatalogue(t *testing.T) (all []catalogueRow) {
 	return all
 }
 
-// conformanceIDs are those of the suite's tables.
+// conformanceIDs returns the IDs of the conformance suite's cases, read from its source.
 func conformanceIDs(t *testing.T) (ids []string) {
 	t.Helper()
 	inTest := regexp.MustCompile(`^[a-z]+/[a-z-]+$`)
@@ -158,11 +159,11 @@ func conformanceIDs(t *testing.T) (ids []string) {
 	return ids
 }
 
-// testFuncsByFolder are the functions of each folder's test files, as far as they were asked for.
+// testFuncsByFolder caches the names of the functions in each folder's test files.
 var testFuncsByFolder = make(map[string]map[string]bool)
 
-// testExists says whether name is an id of the suite or, behind the folder of its
-// package and a dot, a test.
+// testExists reports whether name is one of the conformance case IDs in ids, or names an existing
+// test in the form "folder.TestName".
 func testExists(t *testing.T, name string, ids []string) bool {
 	t.Helper()
 	folder, function, ok := strings.Cut(name, ".")
@@ -182,7 +183,8 @@ func testExists(t *testing.T, name string, ids []string) bool {
 	return testFuncsByFolder[folder][function] && regexp.MustCompile("^(Test|Fuzz|Example)").MatchString(function)
 }
 
-// parseGoFiles returns some files of a folder, which may not be there.
+// parseGoFiles parses the Go files in folder whose names satisfy want. A missing folder has no
+// files.
 func parseGoFiles(t *testing.T, folder string, want func(name string) bool) (files []*ast.File) {
 	t.Helper()
 	entries, _ := os.ReadDir(filepath.Join(repoRoot, folder))
@@ -199,7 +201,7 @@ func parseGoFiles(t *testing.T, folder string, want func(name string) bool) (fil
 	return files
 }
 
-// designLaws are the names of the laws in doc/dev/design.md, in order.
+// designLaws returns the names of the laws in doc/dev/design.md, in order.
 func designLaws(t *testing.T) (names []string) {
 	t.Helper()
 	text, err := os.ReadFile(filepath.Join(repoRoot, "doc", "dev", "design.md"))

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/fencing"
 )
 
-// object is the content of a stored object. The token is part of it, so a new token changes the ETag.
+// object is the content of a stored object. The token is part of it, so a new token changes the
+// ETag.
 type object struct {
 	Token fencing.Token
 	Body  []byte
@@ -98,7 +99,8 @@ func (b bucket) putIf(ctx context.Context, name string, o object, version string
 	return fmt.Errorf("put %s: %s", name, resp.Status)
 }
 
-// fakeS3 stores one object with the conditional writes of S3: the ETag is a hash of the content alone.
+// fakeS3 stores one object with the conditional writes of S3: the ETag is a hash of the content
+// alone.
 type fakeS3 struct {
 	mu        sync.Mutex
 	content   []byte
@@ -133,7 +135,7 @@ func startBucket(t *testing.T, s *fakeS3) bucket {
 	return bucket{server.Client(), server.URL}
 }
 
-// pausingTransport is a transport that calls during before it sends a PUT.
+// pausingTransport calls beforePut before it sends a PUT.
 type pausingTransport struct{ beforePut func() }
 
 func (p pausingTransport) RoundTrip(r *http.Request) (*http.Response, error) {

@@ -44,7 +44,8 @@ func TestSharedTokenSourceRisesAcrossBackends(t *testing.T) {
 	}
 }
 
-// The table in doc/fencing.md says where each way of locking gets its token, and which calls give 0.
+// The table in doc/fencing.md says where each way of locking gets its token, and which calls give
+// 0.
 func TestEachWayOfLockingGivesItsTokenAsDocumented(t *testing.T) {
 	ctx := t.Context()
 	s, err := mutex.NewSession(memory.New(nil), nil)

@@ -12,7 +12,8 @@ import (
 	"unicode"
 )
 
-// Every relative link of a page leads to a file and, behind a #, to a heading in it.
+// Every relative link of a page leads to an existing file. If the link has a #fragment, the file
+// has that heading.
 func TestRelativeLinksResolve(t *testing.T) {
 	all, found := readPages(t), 0
 	for name, page := range all {
@@ -46,7 +47,7 @@ func TestBrokenLinksAreFound(t *testing.T) {
 	}
 }
 
-// relativeLinks are the relative ones of a page, outside of code.
+// relativeLinks returns the relative links of a page, except for those inside code.
 func relativeLinks(page string) (all []string) {
 	page = regexp.MustCompile("`[^`\n]*`").ReplaceAllString(codeBlockPattern.ReplaceAllString(page, ""), "")
 	for _, m := range regexp.MustCompile(`\]\(([^)\s]+)\)`).FindAllStringSubmatch(page, -1) {
@@ -57,7 +58,7 @@ func relativeLinks(page string) (all []string) {
 	return all
 }
 
-// checkLink says what is wrong with a link in the page called from.
+// checkLink returns an error if link, which appears in the page named from, is broken.
 func checkLink(all map[string]string, from, link string) error {
 	file, heading, inside := strings.Cut(link, "#")
 	target := from
@@ -73,7 +74,7 @@ func checkLink(all map[string]string, from, link string) error {
 	return nil
 }
 
-// headingAnchors are the names that GitHub gives to the headings of a page.
+// headingAnchors returns the anchors that GitHub generates for the headings of a page.
 func headingAnchors(page string) map[string]bool {
 	all := map[string]bool{}
 	for _, m := range regexp.MustCompile(`(?m)^#+ +(.+)$`).FindAllStringSubmatch(codeBlockPattern.ReplaceAllString(page, ""), -1) {
@@ -95,7 +96,7 @@ func headingAnchors(page string) map[string]bool {
 	return all
 }
 
-// A page of doc/ that code, comments or scripts name exists.
+// Every page of doc/ that is mentioned in code, comments or scripts exists.
 func TestPagesThatCodeNamesExist(t *testing.T) {
 	named := regexp.MustCompile(`\bdoc/[\w/]+\.(md|svg|txt)\b`)
 	err := filepath.WalkDir(repoRoot, func(file string, d fs.DirEntry, err error) error {

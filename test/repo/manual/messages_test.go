@@ -10,12 +10,13 @@ import (
 	"testing"
 )
 
-// messagePattern finds the beginning of each error and each line of the log.
+// messagePattern matches the beginning of each error text and log message in source code.
 var messagePattern = regexp.MustCompile(`(?:errors\.New|fmt\.Errorf)\("([a-z][^"]+)|"(distmutex: [a-z][^"]+)`)
 
-// needNoRow are the beginnings of the messages that the page leaves out, by the reason.
+// needNoRow lists the beginnings of the messages that need no row in doc/troubleshooting.md,
+// grouped by reason.
 var needNoRow = []string{
-	// They only stand before another error.
+	// These are only prefixes of another error.
 	"identify %s", "declare %s new", "mutex: ", "no token was drawn", "another goroutine is waiting for the server",
 	"a Renew through all layers", "distmutex: lock not ", "distmutex: lock lost", "distmutex: a lock can't be acquired",
 	"distmutex: the lock servers were not declared new",
@@ -35,7 +36,7 @@ var needNoRow = []string{
 	"the server hangs up (if", "the server does not answer (if", "the server wants a password", "the lock's keys arrive in different slots",
 	"the server is a sentinel", "the server is a node of a cluster", "the server is a replica", "the server is too old",
 	"too few nodes answer to tell whether the token", "a proxy closes the connection at HELLO", "a statement that was given up may go on",
-	// They name a cause whose cure is plain.
+	// They name a cause whose remedy is obvious.
 	"distmutex: can't reach the lock server", "the server was replaced or emptied each time", "the ListenFunc returned", "no table",
 	"the file of the database was deleted", "the server is read-only", "the API server does not accept the credentials",
 	"all servers of the Ring are down", "the test has stopped the store", "nobody holds it", "runtime.Goexit was called",
@@ -47,16 +48,17 @@ var needNoRow = []string{
 	// They say that a call came after Close, or that the context of Close ended.
 	"session closed", "the backend is closed", "the quorum is closed",
 	"close session", "closing a quorum", "close %s: calls are still in progress",
-	// They say what is wrong with a backend, a store or a source of tokens of one's own.
+	// They say what is wrong with a backend, store or token source that the user has written.
 	"a Swap with a wrong version must return", "the store returned a ", "it does not keep tokens", "the number of its results is wrong",
 	"the two stores don't agree on a token", "the source gave", "the lease was not valid any more when its token",
-	// All is well.
+	// They report no problem.
 	"recovered", "distmutex: a fault is over", "distmutex: node in use again", "distmutex: a lock server is in use again",
 	"distmutex: waiters get notifications again", "distmutex: the server lets scripts publish again",
 	"distmutex: hold ended", "distmutex: lock acquired", "distmutex: lock renewed", "distmutex: lock released", "distmutex: lock revoked",
 }
 
-// Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason to have none.
+// Each row of doc/troubleshooting.md quotes the code, and each message has either a row or a reason
+// to have none.
 func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	page := readPages(t)["doc/troubleshooting.md"]
 	var rows []string
@@ -93,7 +95,7 @@ func TestTroubleshootingHasTheMessagesOfTheCode(t *testing.T) {
 	}
 }
 
-// readSourceText is the text of a folder's programs and scripts, without tests.
+// readSourceText returns the text of all Go and Lua files below folder, except tests.
 func readSourceText(t *testing.T, folder string) string {
 	var all strings.Builder
 	err := filepath.WalkDir(filepath.Join(repoRoot, folder), func(path string, d fs.DirEntry, err error) error {

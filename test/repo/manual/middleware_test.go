@@ -85,7 +85,8 @@ func TestFencingLayerNeedsItsSourceAndDisablesRevoke(t *testing.T) {
 	})
 }
 
-// Time is virtual, so the calls take only as long as their pauses. With -v, the test prints what it measures.
+// Time is virtual, so the calls take only as long as their pauses. With -v, the test prints what it
+// measures.
 func TestRetryTimesInAnOutageMatchTheManual(t *testing.T) {
 	const runs = 100
 	page := readPages(t)["doc/dev/parts/contract.md"]

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/mutex/mutextest"
 )
 
-// index is what a program does under a lock, until it is done or ctx ends.
+// index simulates a job under a lock. It works until takes has passed or ctx ends.
 func index(ctx context.Context, s *mutex.Session, takes time.Duration) error {
 	return s.Mutex("index").Do(ctx, func(ctx context.Context) error {
 		select {
@@ -42,7 +42,7 @@ func TestHostsIndexOneAfterTheOther(t *testing.T) {
 		b, began := memory.New(nil), time.Now()
 		var hosts errgroup.Group
 		for range 2 {
-			s, err := mutex.NewSession(b, nil) // each host has one
+			s, err := mutex.NewSession(b, nil) // each host has its own session
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -18,9 +18,12 @@ var redraw = flag.Bool("redraw", false, "rewrite the plot of the retry policies"
 
 const (
 	plotFile        = repoRoot + "/doc/retry-pauses.svg"
-	pausesPerSeries = 10     // of each series
-	seriesPerPolicy = 20_000 // of each policy
-	plotSlackPx     = 4      // by which a height may differ, since two of the policies are random
+	pausesPerSeries = 10
+	seriesPerPolicy = 20_000
+
+	// plotSlackPx is how far a height may differ from the stored plot, since two of the policies
+	// are random.
+	plotSlackPx = 4
 )
 
 func TestPlotShowsThePolicies(t *testing.T) {
@@ -49,7 +52,8 @@ func TestPlotShowsThePolicies(t *testing.T) {
 	}
 }
 
-// plotPolicies draws a panel for each policy, with a bar from the shortest to the longest of each pause.
+// plotPolicies draws a panel for each policy, with a bar from the shortest to the longest of each
+// pause.
 func plotPolicies() string {
 	const first, longest = 20 * time.Millisecond, time.Second
 	var svg strings.Builder

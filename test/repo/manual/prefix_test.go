@@ -9,7 +9,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Two applications lock the same name on one server, and don't meet.
+// Two applications lock the same name on one server, and don't block each other.
 func TestPrefixSeparatesApplications(t *testing.T) {
 	b := memory.New(nil)
 	billing := backend.Wrap(b, backend.Prefix("billing/"))

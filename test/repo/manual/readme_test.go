@@ -12,7 +12,8 @@ import (
 
 const repoRoot = "../../.."
 
-// readPages are the texts of all Markdown files of the repository, by their paths from the root.
+// readPages returns the texts of all Markdown files of the repository, keyed by their paths from
+// the root.
 func readPages(t *testing.T) map[string]string {
 	t.Helper()
 	all := map[string]string{}
@@ -71,8 +72,8 @@ func readGoFiles(t *testing.T) map[string]string {
 	return all
 }
 
-// A block is whole lines of one file, from the left margin or out of a function;
-// one with a package clause is a whole file.
+// Each Go block of a page has to match whole lines of one file here, either as it is or indented by
+// one tab. A block with a package clause has to match a whole file.
 func TestEveryGoBlockIsCompiledAndRun(t *testing.T) {
 	files := readGoFiles(t)
 	find := func(block string) bool {
@@ -120,7 +121,7 @@ func TestCommandsPrintWhatThePagesShow(t *testing.T) {
 		}
 		ran++
 		var out string
-		for range 3 { // a machine that stalls for a second changes the story
+		for range 3 { // retry, since a stall of a second changes the output
 			if out = goRun(t, path); matchesWithEllipses(stripVaryingParts(out), stripVaryingParts(want)) {
 				break
 			}
@@ -146,11 +147,12 @@ func goRun(t *testing.T, args ...string) string {
 }
 
 func stripVaryingParts(out string) string {
-	out = regexp.MustCompile(` +\d+\.\d ms  `).ReplaceAllString(out, ": ") // of a span
+	out = regexp.MustCompile(` +\d+\.\d ms  `).ReplaceAllString(out, ": ") // a span's duration
 	return regexp.MustCompile(`(?m)^ *\d+ ms  (token \d+)  (ann|bob|cid) `).ReplaceAllString(out, "$1 ")
 }
 
-// matchesWithEllipses says whether want is out, where a line "…" of want may be any lines.
+// matchesWithEllipses reports whether out equals want, where a line "…" in want stands for any
+// number of lines.
 func matchesWithEllipses(out, want string) bool {
 	pattern := "\n" + regexp.QuoteMeta(want)
 	pattern = strings.ReplaceAll(pattern, "\n…\n", "\n(?:.*\n)*?")

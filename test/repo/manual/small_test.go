@@ -7,7 +7,8 @@ import (
 	"testing"
 )
 
-// The suite runs on the manual's copy of the small backend, so the example must not differ from that copy.
+// The suite runs on the manual's copy of the small backend, so the example must not differ from
+// that copy.
 func TestExampleOfPackageBackendIsTheManualsBackend(t *testing.T) {
 	example, err := os.ReadFile(filepath.Join(repoRoot, "backend", "example_small_test.go"))
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// This file has the README's code after its first program.
+// This file has the code that follows the first program in the README.
 
 func underLocker(locks *mutex.Session, work func()) {
 	var mu sync.Locker = mutex.Locker(context.Background(), locks.Mutex("counter")) // was: var mu sync.Mutex

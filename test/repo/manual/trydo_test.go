@@ -12,7 +12,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// countingReport is what a nightly job writes.
+// countingReport counts how often a nightly job writes it.
 type countingReport struct{ writes int }
 
 func (p *countingReport) write(context.Context, fencing.Token, string) error {

@@ -9,12 +9,13 @@ import (
 	"testing"
 )
 
-// methodsWithoutExamples are the methods that need no example: those of errors, getters, and what only the framework
-// calls.
+// methodsWithoutExamples are the methods that need no example: those of errors, getters, and what
+// only the framework calls.
 var methodsWithoutExamples = []string{"Error", "String", "GoString", "LogValue", "Unwrap", "Is", "ErrorType", "MaxTTL", "Name", "Identity", "Clock", "Queues", "Shares", "Batches", "Quarantined", "Deployment"}
 
-// sharedExamples names the one example of a constructor with several, of a type whose methods all
-// pass a call on or read a field, or of a method that the example of another one shows or mirrors.
+// sharedExamples maps a name to the example that covers it, where the two differ. It lists
+// constructors that have several examples, types whose methods only pass a call on or read a field,
+// and methods that another method's example shows or mirrors.
 var sharedExamples = map[string]string{
 	"Stack": "Resolve", "NewLayer": "NewLayer_log", "Call": "NewLayer_refuse", "Reply": "NewLayer_log",
 	"SyncRWMutex": "RWLocker", "RWMutex_RDo": "Session_RWMutex", "RWMutex_RUnlock": "RWMutex_RLock",
@@ -56,8 +57,8 @@ func TestEveryExportedFunctionHasAnExample(t *testing.T) {
 	}
 }
 
-// functionNames are the names of a file's functions and, behind that of their type, exported methods. It leaves
-// out what is deprecated, since an example would invite its use.
+// functionNames returns the names of a file's functions, and of its exported methods in the form
+// Type_Method. It leaves out what is deprecated, since an example would invite its use.
 func functionNames(f *ast.File) (names []string) {
 	deprecatedTypes := map[string]bool{}
 	for _, d := range f.Decls {

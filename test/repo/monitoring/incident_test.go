@@ -18,7 +18,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// Curves of the dashboard.
+// These name curves of the dashboard, as "title/legend".
 const (
 	blockedCallsCurve     = "Blocked by a holder/gave up"
 	stallTimeCurve        = "Time behind the same holder/99 %"
@@ -29,7 +29,7 @@ const (
 	storeLatencyCurve     = "Latency of the store, 99 %/releases"
 )
 
-// expectedReading is what a curve shows at a time.
+// expectedReading is a comparison that a curve's value has to pass at a given time.
 type expectedReading struct{ curve, at, comparison string }
 
 var (
@@ -37,7 +37,8 @@ var (
 	outageReadings = []expectedReading{{unavailableCallsCurve, "20m", "> 0"}, {blockedCallsCurve, "20m", "== 0"}, {failedRenewalsCurve, "11m", "> 0"}}
 )
 
-// incidents happen to a fleet. Each has all the alerts that fire in it.
+// incidents lists events that can happen to a fleet. Each lists exactly the alerts that it has to
+// fire.
 var incidents = []struct {
 	name     string
 	alerts   []string
@@ -126,10 +127,10 @@ func TestIncidentsFireTheirAlertsAndShowOnTheDashboard(t *testing.T) {
 type fleet struct {
 	processes    []*program
 	storeDown    atomic.Bool
-	requestDelay atomic.Int64 // of each request
+	requestDelay atomic.Int64 // a time.Duration
 }
 
-// simulateNetwork is the way to the store.
+// simulateNetwork fails or delays each call on its way to the store.
 func (f *fleet) simulateNetwork(ctx context.Context, c backend.Call) (backend.Reply, error) {
 	if f.storeDown.Load() {
 		return backend.Reply{}, backend.ErrUnavailable
@@ -140,7 +141,7 @@ func (f *fleet) simulateNetwork(ctx context.Context, c backend.Call) (backend.Re
 	return c.Next(ctx)
 }
 
-// recordFleetMetrics is record for a fleet.
+// recordFleetMetrics is like recordMetrics, but runs a fleet.
 func recordFleetMetrics(t *testing.T, inTrouble func(*testing.T, *fleet)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		var f fleet

@@ -21,14 +21,14 @@ const (
 	dashboardFile = "../../../telemetry/deploy/dashboard.json"
 )
 
-// situation has all the alerts that fire in it.
+// situation is an event that happens to one program, with exactly the alerts that it has to fire.
 type situation struct {
 	name    string
 	alerts  []string
 	trigger func(*program)
 }
 
-// situations are those of a program that runs a job each minute.
+// situations happen to a program that runs a job each minute.
 var situations = []situation{
 	{"a leader, a standby, and tries that are refused", nil, func(p *program) {
 		p.every(20*time.Second, func() { _ = p.Mutex("leader").TryLock(p.ctx) })
@@ -50,7 +50,8 @@ var situations = []situation{
 	{"a lock is stuck", []string{"DistmutexWaitersPileUp"}, func(p *program) { p.runJob(p.Mutex("usual"), time.Hour) }},
 }
 
-// nightlySituations are those of a program that has taken no lock before, so its series begin with the trouble.
+// nightlySituations happen to a program that has taken no lock before, so its time series begin
+// only when the trouble does.
 var nightlySituations = []situation{
 	{"a nightly job runs", nil, func(p *program) { p.runJob(p.Mutex("job"), time.Minute) }},
 	{"a nightly job nearly loses its lock", []string{"DistmutexLockNearlyLost"}, func(p *program) {
@@ -122,7 +123,7 @@ func TestEachAlertFiresInItsSituationAlone(t *testing.T) {
 	}
 }
 
-// firedAlertsQuery wants that these alerts have fired at some time, and no others.
+// firedAlertsQuery returns a query that expects exactly these alerts to have fired at some time.
 func firedAlertsQuery(alerts []string) query {
 	ever := query{Expr: `group by (alertname) (max_over_time(ALERTS{alertstate="firing"}[1h]))`}
 	for _, alert := range alerts {
@@ -150,7 +151,8 @@ func dashboardQueries(t *testing.T) map[string]string {
 	return all
 }
 
-// maxValueQuery wants that the largest value of expr passes a comparison, which NaN never does.
+// maxValueQuery returns a query that expects the largest value of expr to pass a comparison. NaN
+// never passes.
 func maxValueQuery(expr, comparison string) query {
 	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{"{}", 1}}}
 }
@@ -167,7 +169,8 @@ func TestEachQueryOfTheDashboardHasData(t *testing.T) {
 	checkWithPromtool(t, promtool, recordMetrics(t, true, exerciseAllMetrics), all...)
 }
 
-// query is an expression, and its result. The default time is the last scrape.
+// query is a PromQL expression and its expected result. By default it is evaluated at the time of
+// the last scrape.
 type query struct {
 	Expr string   `json:"expr"`
 	At   string   `json:"eval_time"`
@@ -179,7 +182,8 @@ type sample struct {
 	Value  int    `json:"value"`
 }
 
-// checkWithPromtool lets promtool test rules apply the rules to the input, and check the queries.
+// checkWithPromtool runs "promtool test rules", which applies the alert rules to the input and
+// checks the queries.
 func checkWithPromtool(t *testing.T, promtool string, input []series, queries ...query) {
 	t.Helper()
 	for i := range queries {

@@ -43,7 +43,7 @@ func (n *node) Name() string { return n.name }
 // program is a process that takes locks with the default options.
 type program struct {
 	*mutex.Session
-	nodes      []*node // of its quorum, if it has one
+	nodes      []*node // the nodes of the program's quorum, if it has one
 	ctx        context.Context
 	goroutines sync.WaitGroup
 }
@@ -68,7 +68,7 @@ func (p *program) sleep(d time.Duration) bool {
 // runJob works under a lock for d, or until it loses the lock.
 func (p *program) runJob(m *mutex.Leased, d time.Duration) { _ = m.Do(p.ctx, workFor(d)) }
 
-// runRequest is a job with a deadline of two seconds.
+// runRequest is like runJob, but has a deadline of two seconds.
 func (p *program) runRequest(key string, d time.Duration) {
 	ctx, cancel := context.WithTimeout(p.ctx, 2*time.Second)
 	defer cancel()
@@ -98,8 +98,8 @@ type series struct {
 	Values string `json:"values"`
 }
 
-// recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped from it. A
-// busy program runs a job each minute, so its counters exist before the trouble.
+// recordMetrics runs a program on a quorum of three, and returns what Prometheus would have scraped
+// from it. A busy program runs a job each minute, so its counters exist before the trouble.
 func recordMetrics(t *testing.T, busy bool, inTrouble func(*program)) (all []series) {
 	synctest.Test(t, func(t *testing.T) {
 		tel, registry := newTelemetry(t)
@@ -147,7 +147,7 @@ func newTelemetry(t *testing.T) (*telemetry.Instrumentation, *prometheus.Registr
 	return tel, registry
 }
 
-// scrapeAll makes all scrapes of some processes.
+// scrapeAll scrapes the processes once a minute, scrapeCount times, and returns their time series.
 func scrapeAll(t *testing.T, processes ...*prometheus.Registry) (all []series) {
 	values := map[string][]string{}
 	time.Sleep(50 * time.Second)
@@ -168,7 +168,8 @@ func scrapeAll(t *testing.T, processes ...*prometheus.Registry) (all []series) {
 	return all
 }
 
-// scrape asks as Prometheus 3 does, which would also accept names with dots.
+// scrape fetches the metrics as Prometheus 3 does, with a request that would also accept names with
+// dots.
 func scrape(t *testing.T, registry *prometheus.Registry, instance int) map[string]string {
 	request, reply := httptest.NewRequest(http.MethodGet, "/metrics", nil), httptest.NewRecorder()
 	request.Header.Set("Accept", "text/plain;version=0.0.4;escaping=allow-utf-8")

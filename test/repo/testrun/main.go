@@ -1,6 +1,7 @@
-// Command testrun runs go test, and prints its progress at least every 15 seconds. It shows a
-// failure when it happens, and no output of other tests. It ends with what is left to other
-// targets, what could not be checked here, the command that repeats each failure, and the counts.
+// Command testrun runs go test, and prints its progress at least every 15 seconds. It shows each
+// failure when it happens, and hides the output of other tests. Its final summary gives the tests
+// that are left to other make targets, the tests that could not be checked here, a command that
+// repeats each failure, and the counts.
 //
 //	testrun [-skips] [-left-out FILE] -- ARGUMENTS OF GO TEST
 package main
@@ -21,7 +22,8 @@ func main() {
 	skips := flag.Bool("skips", false, "name each skipped test and case, with its reason")
 	leftOut := flag.String("left-out", "", "write to this `file` which tests were left to make full")
 	flag.Parse()
-	signal.Notify(make(chan os.Signal, 1), os.Interrupt) // go test gets it too, and ends
+	// Survive an interrupt. go test receives it too, and exits.
+	signal.Notify(make(chan os.Signal, 1), os.Interrupt)
 
 	r := newReport(os.Stdout)
 	err := run(r, flag.Args())

@@ -17,7 +17,7 @@ type event struct {
 	Package    string
 	Test       string
 	Output     string
-	ImportPath string // of what is built
+	ImportPath string // the package that is being built
 }
 
 // report is the state of a run.
@@ -41,14 +41,17 @@ type testID struct {
 
 // packageRun is a package whose tests run.
 type packageRun struct {
-	running          map[string]*runningTest
-	printed          strings.Builder // by no test
-	lastPassedOutput string          // output of the last test that passed; go test puts the stacks after SIGQUIT there
+	running map[string]*runningTest
+	printed strings.Builder // output that belongs to no test
+
+	// lastPassedOutput is the output of the last test that passed. After SIGQUIT, go test puts the
+	// stacks there.
+	lastPassedOutput string
 }
 
 type runningTest struct {
 	begun   time.Time
-	paused  bool // for its turn
+	paused  bool // the test is waiting for its turn
 	printed strings.Builder
 }
 
@@ -79,7 +82,7 @@ func (r *report) add(e event) {
 	}
 	s := r.packages[e.Package]
 	switch {
-	case s == nil: // it could not be built, or there is nothing to run
+	case s == nil: // the package could not be built, or has nothing to run
 		if e.Action == "fail" {
 			r.failPackage(e.Package)
 		}
@@ -112,8 +115,9 @@ func (r *report) handlePackageEvent(s *packageRun, e event) {
 	}
 }
 
-// handleEarlyExit handles a package that has crashed or timed out while tests were running. None of them need be
-// the cause, which may be a goroutine of an earlier test. So the failure is that of the whole package.
+// handleEarlyExit handles a package that has crashed or timed out while tests were running. None of
+// them need be the cause, which may be a goroutine of an earlier test. So the failure is that of
+// the whole package.
 func (r *report) handleEarlyExit(pkg string, s *packageRun) {
 	for _, name := range slices.Sorted(maps.Keys(s.running)) {
 		r.skip(testID{pkg, name}, notCheckedPrefix+": its package has ended early")
@@ -168,7 +172,8 @@ func (r *report) handleTestEvent(s *packageRun, e event) {
 			r.passed++
 			r.passedCases[id.caseID()] = true
 		}
-		if s.lastPassedOutput = t.printed.String(); strings.Contains(s.lastPassedOutput, "WARNING: DATA RACE") { // of whatever test ran then
+		// A race is reported under whichever test was running at the time.
+		if s.lastPassedOutput = t.printed.String(); strings.Contains(s.lastPassedOutput, "WARNING: DATA RACE") {
 			r.showFailure(e.Package+", a race while "+e.Test+" passed", s.lastPassedOutput)
 		}
 	case "skip":
@@ -202,7 +207,7 @@ func skipReason(printed string) string {
 	return why
 }
 
-// printProgress says what runs now, the longest first.
+// printProgress prints the counts so far, and the longest-running test of each running package.
 func (r *report) printProgress() {
 	var now []string
 	for _, name := range slices.Sorted(maps.Keys(r.packages)) {

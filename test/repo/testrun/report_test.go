@@ -137,7 +137,8 @@ func TestHangIsShownWithItsStacks(t *testing.T) {
 	}
 }
 
-// The panic may come from a goroutine of an earlier test, so only the whole package is sure to repeat it.
+// The panic may come from a goroutine of an earlier test, so only the whole package is sure to
+// repeat it.
 func TestCrashIsOneFailureOfThePackage(t *testing.T) {
 	got := outputFor(t,
 		`{"Action":"start","Package":"a"}`,

@@ -9,19 +9,21 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// skipKind says what a skip means for the reader of the summary. The kinds are in the order of the summary.
+// skipKind says what a skip means for the reader of the summary. The kinds are in the order of the
+// summary.
 type skipKind int
 
 const (
-	leftToFull     skipKind = iota // by effort.Full
-	leftToLong                     // by effort.Long
-	leftToFaults                   // a case of the suite that no harness of this run has the means for
-	ranElsewhere                   // a case of the suite that only some harnesses of this run have the means for
+	leftToFull     skipKind = iota // skipped by effort.Full
+	leftToLong                     // skipped by effort.Long
+	leftToFaults                   // a conformance case that no harness of this run supports
+	ranElsewhere                   // a conformance case that only some harnesses support
 	nothingToCheck                 // such as a case for a call that the backend does not offer
 	uncheckedHere                  // the test should have run, and this machine or this run did not let it
 )
 
-// skipGroup is a skipped test, or a case of the conformance suite with all the runs that skipped it.
+// skipGroup is a skipped test, or a case of the conformance suite together with all the runs that
+// skipped it.
 type skipGroup struct {
 	name  string
 	kind  skipKind
@@ -29,11 +31,13 @@ type skipGroup struct {
 	skips int
 }
 
-// needsHarnessPrefix begins the reason with which the suite skips a case that needs another field of the harness.
+// needsHarnessPrefix begins the reason with which the suite skips a case that needs another field
+// of the harness.
 const needsHarnessPrefix = notCheckedPrefix + ": set "
 
-// classifySkip returns the kind of a reason, and whether the reason is one of the suite's for a whole
-// harness. A reason that it does not know counts as a missing check.
+// classifySkip returns the kind of a skip's reason. It also reports whether the conformance suite
+// gives that reason because of what a harness or its backend lacks. An unknown reason counts as
+// uncheckedHere.
 func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	begins := func(prefix string) bool { return strings.HasPrefix(why, prefix) }
 	switch {
@@ -51,8 +55,8 @@ func classifySkip(why string) (kind skipKind, ofSuite bool) {
 	return uncheckedHere, false
 }
 
-// caseID returns the last two parts of the test's name, which for a case of the suite are its id in
-// every run. It returns "" if the name is too short for a case.
+// caseID returns the last two parts of the test's name. For a conformance case, they are its ID,
+// which is the same in every run. It returns "" if the name is too short for a case.
 func (id testID) caseID() string {
 	parts := strings.Split(id.name, "/")
 	if len(parts) < 3 {
@@ -61,8 +65,8 @@ func (id testID) caseID() string {
 	return strings.Join(parts[len(parts)-2:], "/")
 }
 
-// skipGroups returns what was skipped, sorted by kind and name. A case of the suite is there once. If its runs
-// had different kinds of reasons, it has the first kind.
+// skipGroups returns what was skipped, sorted by kind and name. Each conformance case appears once.
+// If its runs had different kinds of reasons, it gets the kind that sorts first.
 func (r *report) skipGroups() []skipGroup {
 	byName := make(map[string]skipGroup)
 	for _, why := range slices.Sorted(maps.Keys(r.skipped)) {
@@ -93,7 +97,8 @@ func (r *report) skipGroupOf(id testID, why string) skipGroup {
 	return skipGroup{name: id.caseID(), kind: kind, why: why}
 }
 
-// summarySections are the lines of the summary for all kinds but uncheckedHere, below their headings.
+// summarySections are the lines of the summary for all kinds but uncheckedHere, below their
+// headings.
 var summarySections = []struct {
 	heading string
 	lines   map[skipKind]string
@@ -109,8 +114,8 @@ var summarySections = []struct {
 	}},
 }
 
-// summarizeSkips prints how many tests and cases were skipped for each kind of reason, and what could
-// not be checked here. If listAll is set, it also names each of them.
+// summarizeSkips prints how many tests and cases were skipped for each kind of reason, and what
+// could not be checked here. If listAll is set, it also names each of them.
 func (r *report) summarizeSkips(listAll bool) {
 	gaps := r.skipGroups()
 	byKind := make(map[skipKind][]skipGroup)
@@ -135,7 +140,7 @@ func (r *report) summarizeSkips(listAll bool) {
 	}
 }
 
-// printUnchecked prints a line for each reason, since the reader may be able to remove it.
+// printUnchecked prints a line for each reason, since the user may be able to fix its cause.
 func (r *report) printUnchecked(gaps []skipGroup, listAll bool) {
 	if len(gaps) == 0 {
 		return
@@ -150,7 +155,8 @@ func (r *report) printUnchecked(gaps []skipGroup, listAll bool) {
 	}
 }
 
-// printSkipGroups prints the number of gaps before a text, and the number of their skips if that is larger.
+// printSkipGroups prints the number of groups followed by text, and the total number of skips if
+// that is larger.
 func (r *report) printSkipGroups(gaps []skipGroup, text string, listAll bool) {
 	skips := 0
 	for _, g := range gaps {

@@ -20,7 +20,7 @@ func (r *report) summarize(repeat string, listSkips bool) {
 		r.printf("To repeat what failed:\n")
 	}
 	for _, id := range r.failed {
-		// A test fails with its subtest, whose command is the shorter run.
+		// Leave out a test that has a failed subtest, since the subtest is quicker to repeat.
 		if !slices.ContainsFunc(r.failed, id.isParentOf) {
 			r.printf("  %s %s\n", repeat, id.arguments())
 		}
@@ -33,7 +33,7 @@ func (r *report) summarize(repeat string, listSkips bool) {
 	r.printf("%d passed, %d failed, %d skipped\n", r.passed, len(r.failed), skipped)
 }
 
-// repeatCommand returns a go test command for the level of a run with these arguments.
+// repeatCommand returns a go test command with the same effort level as a run with these arguments.
 func repeatCommand(args []string) string {
 	command := "go test -count=1"
 	if effort.IsLong() {
@@ -48,8 +48,8 @@ func repeatCommand(args []string) string {
 	return command
 }
 
-// patternsLeftToFull returns a line for each package in which effort.Full has skipped tests: the package,
-// a space, and a pattern for go test -run that selects them.
+// patternsLeftToFull returns a line for each package in which effort.Full has skipped tests: the
+// package, a space, and a pattern for go test -run that selects them.
 func (r *report) patternsLeftToFull() string {
 	patterns := make(map[string][]string)
 	for why, tests := range r.skipped {

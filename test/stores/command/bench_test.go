@@ -35,9 +35,9 @@ type backendOpener func() (backend.Backend, error)
 //
 // make bench runs it for doc/performance.md, and relies on the names of the stores and units.
 //
-// cycle-ms is the median time of Lock and Unlock of a free key. hand-over-ms is the median time from
-// the start of an Unlock until a waiter on another backend has the lock, after a hold of about 100 ms.
-// A waiter that polls is slower after a longer hold.
+// cycle-ms is the median time of Lock and Unlock of a free key. hand-over-ms is the median time
+// from the start of an Unlock until a waiter on another backend has the lock, after a hold of about
+// 100 ms. A waiter that polls is slower after a longer hold.
 //
 // Each store runs as its page recommends. Redis keeps its locks in memory, and SQLite syncs only at
 // checkpoints. The others sync each write to disk.
@@ -118,8 +118,9 @@ func newBenchSession(b *testing.B, open backendOpener) *mutex.Session {
 	return s
 }
 
-// measureHandOvers passes a lock back and forth. It leaves out the first two times, in which the waiters
-// connect and subscribe. The holds differ in length, so that they end at all phases of a poll.
+// measureHandOvers passes a lock back and forth, and returns how long each hand-over took. It
+// leaves out the first two, in which the waiters connect and subscribe. The holds differ in length,
+// so that they end at all phases of a polling interval.
 func measureHandOvers(b *testing.B, holder, waiter mutex.Mutex) (took []time.Duration) {
 	const warmUp, rounds = 2, 15
 	must(b, holder.Lock(b.Context()))

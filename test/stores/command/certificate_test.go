@@ -12,10 +12,12 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// certificates are PEM files: an authority, and its certificate for 127.0.0.1, which clients can use too.
+// certificates holds the paths of PEM files: a certificate authority, and a certificate and key
+// that it has issued for 127.0.0.1. Clients can use that certificate too.
 type certificates struct{ ca, cert, key string }
 
-// newCertificates makes files that PostgreSQL accepts, which runs as another user if the test runs as root.
+// newCertificates writes the files with an owner and a mode that PostgreSQL accepts. PostgreSQL
+// runs as another user if the test runs as root.
 func newCertificates(t *testing.T) certificates {
 	dir, err := os.MkdirTemp("", "distmutex-tls-")
 	must(t, err)

@@ -17,7 +17,7 @@ import (
 	"time"
 )
 
-// waitLimit is how long anything may take. The machine may be loaded.
+// waitLimit is how long any step may take. It is generous, since the machine may be busy.
 const waitLimit = 2 * time.Minute
 
 var buildDir string
@@ -31,8 +31,8 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// buildDmutex builds dmutex once. It uses the race detector if this test does, so that no package is
-// compiled a second time.
+// buildDmutex builds dmutex once. It uses the race detector if this test does, so that no package
+// is compiled a second time.
 var buildDmutex = sync.OnceValues(func() (string, error) {
 	path := filepath.Join(buildDir, "dmutex")
 	args := []string{"build", "-buildvcs=false", "-ldflags=-s -w", "-o", path}
@@ -53,11 +53,13 @@ type host struct {
 	env     []string
 }
 
-// testSecret is every password, token and key that a test makes up. No process may print it.
+// testSecret is part of every password, token and key that a test makes up. No process may print
+// it.
 const testSecret = "s3cr3t"
 
-// newHost returns a host that inherits no variable, and on which no client finds a default server.
-// It waits for the build, which can take minutes, so that no later step with a time limit has to.
+// newHost returns a host that inherits no environment variable, and on which no client finds a
+// default server. It waits until dmutex is built, which can take minutes, so that the build does
+// not count against a later time limit.
 func newHost(t *testing.T, url string, env ...string) host {
 	program, err := buildDmutex()
 	must(t, err)
@@ -128,17 +130,18 @@ func (h host) mustRun(args ...string) string {
 	return h.start(args...).wantExit(0, "")
 }
 
-// timeoutPattern matches what dmutex says about a server that is late.
+// timeoutPattern matches the messages that dmutex prints when a server does not answer in time.
 var timeoutPattern = regexp.MustCompile(`no answer (within|in time)|i/o timeout`)
 
-// mustQuery is ok for a command that may be repeated, and that fails if the server is late once. A node of
-// a quorum has only a second, which a loaded machine can use up.
+// mustQuery is like mustRun, but repeats the command after a server time-out, so the command must
+// be safe to repeat. A node of a quorum has only a second to answer, which a busy machine can
+// exceed.
 func (h host) mustQuery(args ...string) string {
 	h.t.Helper()
 	return h.mustQueryWithStderr("", args...)
 }
 
-// mustQueryWithStderr is ask for a command that has to say something on stderr.
+// mustQueryWithStderr is like mustQuery, but the command has to print wantStderr on stderr.
 func (h host) mustQueryWithStderr(wantStderr string, args ...string) string {
 	h.t.Helper()
 	var p *dmutexProcess
@@ -149,7 +152,8 @@ func (h host) mustQueryWithStderr(wantStderr string, args ...string) string {
 	return p.wantExit(0, wantStderr)
 }
 
-// startWatch starts dmutex watch, and waits for its first line. Until then a late server ends it.
+// startWatch starts dmutex watch, and waits for its first line. A server time-out before that line
+// makes dmutex exit, so startWatch then starts it again.
 func (h host) startWatch(args ...string) (p *dmutexProcess) {
 	h.t.Helper()
 	waitFor(h.t, "line from watch", func() bool {
@@ -168,7 +172,8 @@ func (h host) wantLockSucceeds(flags ...string) {
 	h.mustRun(slices.Concat([]string{"run"}, flags, []string{"a", "--", "true"})...)
 }
 
-// wantLockFails checks that dmutex run fails without waiting for a server, and does not run its command.
+// wantLockFails checks that dmutex run fails without waiting for a server, and does not run its
+// command.
 func (h host) wantLockFails(code int, wantStderr string, flags ...string) {
 	h.t.Helper()
 	if out := h.start(slices.Concat([]string{"run", "--patience", "1h"}, flags, []string{"a", "--", "echo", "ran"})...).wantExit(code, wantStderr); out != "" {
@@ -176,8 +181,8 @@ func (h host) wantLockFails(code int, wantStderr string, flags ...string) {
 	}
 }
 
-// wantDoctorReport checks the exit code of dmutex doctor, and that each pattern matches a verdict and its
-// text. If the code is not zero, exactly one finding has to be broken.
+// wantDoctorReport checks the exit code of dmutex doctor, and that each pattern matches a verdict
+// and its text. If the code is not zero, exactly one finding has to be broken.
 func (h host) wantDoctorReport(code int, patterns ...string) {
 	h.t.Helper()
 	var report string
@@ -230,7 +235,7 @@ func (p *dmutexProcess) awaitOutput(pattern string) {
 	})
 }
 
-// awaitExitCode waits for the end, and returns the exit code.
+// awaitExitCode waits for the process to exit, and returns its exit code.
 func (p *dmutexProcess) awaitExitCode() int {
 	p.t.Helper()
 	select {
@@ -241,8 +246,8 @@ func (p *dmutexProcess) awaitExitCode() int {
 	return p.ProcessState.ExitCode()
 }
 
-// wantExit checks the exit code, and that stderr is one line of dmutex that contains said. If said is
-// empty, stderr has to be too. It returns stdout.
+// wantExit checks the exit code, and that stderr is a single dmutex message that contains
+// wantStderr. If wantStderr is empty, stderr has to be empty. It returns stdout.
 func (p *dmutexProcess) wantExit(code int, wantStderr string) string {
 	p.t.Helper()
 	if got := p.awaitExitCode(); got != code {
@@ -256,8 +261,8 @@ func (p *dmutexProcess) wantExit(code int, wantStderr string) string {
 	return p.stdout.String()
 }
 
-// outputFile is what a process has printed so far. It is a file, since a job that outlives dmutex would
-// keep a pipe open, and a time limit on reading that loses output when the test stalls.
+// outputFile holds what a process has printed so far. A pipe would not do: a job that outlives
+// dmutex would keep it open, and a time limit on reading it would lose output when the test stalls.
 type outputFile struct{ path string }
 
 func (o *outputFile) create(t *testing.T) *os.File {

@@ -20,7 +20,9 @@ func TestDmutexBehavesAlikeOnEveryStore(t *testing.T) {
 			t.Parallel()
 			url, env := s.start(t)
 			newHost(t, url, env...).mustQuery("declare-new")
-			newHost(t, url, env...).wantLockSucceeds() // creates the table, whose absence status and watch would report
+			// The first lock creates the table. Otherwise status and watch would report it as
+			// missing.
+			newHost(t, url, env...).wantLockSucceeds()
 			for name, test := range map[string]func(*testing.T, host){
 				"exclusion and tokens": testExclusionAndTokens,
 				"killed holder":        testKilledHolder,
@@ -46,8 +48,8 @@ func mustParseInt(t *testing.T, text string) int64 {
 	return n
 }
 
-// startHolder starts a dmutex that has its lock when hold returns, and until the file NAME.end exists. The
-// file NAME has its token and the end of its first term.
+// startHolder starts a dmutex, and returns once it holds its lock. It keeps the lock until the file
+// NAME.end exists. The file NAME contains its token and the end of its first term.
 func (h host) startHolder(name string, args ...string) (p *dmutexProcess, token, expires int64) {
 	h.t.Helper()
 	job := `echo $DMUTEX_TOKEN $DMUTEX_EXPIRES >"$0"; while [ -e "$0" ] && [ ! -e "$0.end" ]; do sleep 0.2; done`
@@ -77,7 +79,8 @@ func testExclusionAndTokens(t *testing.T, h host) {
 	for _, p := range all {
 		p.wantExit(0, "")
 	}
-	h.start("run", "migrate", "--", "sh", "-c", job+"; exit 7").wantExit(7, "") // after the lock was free
+	// This job finds the lock free.
+	h.start("run", "migrate", "--", "sh", "-c", job+"; exit 7").wantExit(7, "")
 
 	log, last := h.readLines("log"), int64(0)
 	if len(log) != 2*(jobs+1) {
@@ -95,8 +98,8 @@ func testExclusionAndTokens(t *testing.T, h host) {
 	}
 }
 
-// The lock of a killed holder goes to a waiter, and to a process that tries only once, when its
-// term is over and not before.
+// After a holder is killed, both a waiter and a process that does not wait can get its lock, but
+// only once the term is over.
 func testKilledHolder(t *testing.T, h host) {
 	const job = `echo $DMUTEX_TOKEN $(date +%s)`
 	for name, take := range map[string]func(host, string) string{
@@ -113,7 +116,7 @@ func testKilledHolder(t *testing.T, h host) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			h := host{t, h.program, h.dir, h.env}
-			// The job has to start within the term, which a stall must not use up.
+			// The job has to start within the term, so the term is long enough to outlast a stall.
 			holder, token, expires := h.startHolder(name, "--ttl", "10s", "--kill-after", "50ms", "killed-"+name)
 			holder.kill()
 			next, at, _ := strings.Cut(take(h, "killed-"+name), " ")
@@ -134,7 +137,8 @@ func testCronJob(t *testing.T, h host) {
 		p.wantExit(p.awaitExitCode(), "")
 		codes = append(codes, p.awaitExitCode())
 	}
-	h.start(cron...).wantExit(75, "") // a host that is late, when all others have exited
+	// This host starts late, after all others have exited.
+	h.start(cron...).wantExit(75, "")
 	if slices.Sort(codes); !slices.Equal(codes, []int{0, 75, 75}) || len(h.readLines("log")) != 1 {
 		t.Errorf("got the exit codes %v and %d runs, want one run", codes, len(h.readLines("log")))
 	}
@@ -169,7 +173,7 @@ func (h host) status(name string) (s lockStatus) {
 }
 
 func testAcquireAndRelease(t *testing.T, h host) {
-	const name = `deploy/ü "x"` // no store may need a plain name
+	const name = `deploy/ü "x"` // every store must accept special characters
 	credential := h.mustRun("acquire", "--for", "2h", "--label", "pipeline 812", name)
 	if s := h.status(name); !s.Held || !s.Parked || s.Holder.Label != "pipeline 812" {
 		t.Errorf("got %+v, want a lock that pipeline 812 has parked", s)
@@ -197,8 +201,8 @@ func testWatchAndRevoke(t *testing.T, h host) {
 	}
 }
 
-// checkServerRestart checks that dmutex reports a server that is down with 69 and one line, and
-// that it waits for the server if it has patience.
+// checkServerRestart checks that dmutex reports a server that is down with exit code 69 and one
+// line, and that with --patience it waits for the server to restart.
 func checkServerRestart(h host, kill, restart func()) {
 	h.t.Helper()
 	kill()

@@ -47,7 +47,8 @@ func TestDmutexAuthenticatesToEtcd(t *testing.T) {
 	h.withURL("etcd://"+m.Addr+"/team").wantLockFails(69, "name a user in the URL or in ETCDCTL_USER")
 	checkServerRestart(h, m.Kill, func() { m.Restart(t) })
 
-	// The rig needs its own address without TLS, so this member gets a second one at its restart.
+	// Package etcdtest needs an address without TLS, so the member gets a second address with TLS
+	// when it restarts.
 	secure, flags := ports.Reserve(t), []string{"--log-level=warn", "--client-cert-auth",
 		"--trusted-ca-file=" + certs.ca, "--cert-file=" + certs.cert, "--key-file=" + certs.key}
 	m = etcdtest.Start(t, etcdtest.Options{Flags: flags}).Members[0]

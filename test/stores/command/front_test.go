@@ -13,8 +13,8 @@ import (
 	"testing"
 )
 
-// tlsProxy gives the servers of a site TLS, with certificates that a test can change while they run.
-// It demands a client certificate.
+// tlsProxy adds TLS in front of the servers of a deployment, with certificates that a test can
+// change while they run. It demands a client certificate.
 type tlsProxy struct {
 	t          *testing.T
 	deployment *deployment
@@ -24,7 +24,8 @@ type tlsProxy struct {
 	conns  []net.Conn
 }
 
-// useCertificates makes new connections use the certificate of own, and admits the clients of these authorities.
+// useCertificates makes the proxy present the certificate in own on new connections, and trust the
+// authorities in clients.
 func (f *tlsProxy) useCertificates(own certificates, clients ...certificates) {
 	pair, err := tls.LoadX509KeyPair(own.cert, own.key)
 	must(f.t, err)
@@ -49,7 +50,7 @@ func (f *tlsProxy) closeConnections() {
 	f.conns = nil
 }
 
-// listenFor returns the address of a new front for the server at addr.
+// listenFor starts a listener that forwards to the server at addr, and returns its address.
 func (f *tlsProxy) listenFor(addr string) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(f.t, err)
@@ -101,10 +102,11 @@ func (f *tlsProxy) serve(raw net.Conn, addr string) {
 	}
 }
 
-// relayMySQLLogin offers TLS in the greeting of a server that has none. The client's request for it
-// is one more packet, so the sides number the rest of the login differently.
+// relayMySQLLogin relays a login to a server without TLS, and adds an offer of TLS to the server's
+// greeting. The client's TLS request is an extra packet, so the remaining packets have to be
+// renumbered.
 func relayMySQLLogin(raw, client, server net.Conn) error {
-	const ssl = 0x08 // in the second byte of the capabilities
+	const ssl = 0x08 // the flag in the second byte of the capabilities
 	relay := func(to io.Writer, from io.Reader, change func(packet []byte)) error {
 		packet := make([]byte, 4)
 		if _, err := io.ReadFull(from, packet); err != nil {
@@ -119,7 +121,8 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 		return err
 	}
 	greeting := func(p []byte) {
-		end := 5 // of the server's version, which an ID, 8 bytes of a nonce and a filler follow
+		// Find the end of the server's version. An ID, 8 bytes of a nonce and a filler follow it.
+		end := 5
 		for p[end] != 0 {
 			end++
 		}
@@ -129,7 +132,8 @@ func relayMySQLLogin(raw, client, server net.Conn) error {
 		relay(raw, server, greeting),
 		relay(io.Discard, raw, func([]byte) {}),
 		relay(server, client, func(p []byte) { p[3], p[5] = p[3]-1, p[5]&^ssl }),
-		relay(client, server, func(p []byte) { p[3]++ }), // OK, since the user has the default plugin
+		// The reply is an OK packet, since the user has the default authentication plugin.
+		relay(client, server, func(p []byte) { p[3]++ }),
 	)
 }
 

@@ -14,7 +14,8 @@ func init() {
 	situations = append(situations, &situation{"a lease is gone at its release", 0, testGoneAtRelease})
 }
 
-// Another process removes the lease, takes the key and leaves. Only the holder's release can notice.
+// Another process removes the lease, then acquires and releases the key. The first holder can
+// notice that only when it releases.
 func testGoneAtRelease(t *testing.T, s *deployment) {
 	holder, other := s.connect(t, clientConfig{}), s.connect(t, clientConfig{})
 	acquire := func(b backend.Backend, owner string) (held backend.Lease) {
@@ -32,7 +33,7 @@ func testGoneAtRelease(t *testing.T, s *deployment) {
 	if foundGone(other, acquire(other, "second")) {
 		t.Error("the second lease is gone, want it released")
 	}
-	must(t, backend.Close(t.Context(), other)) // a quorum waits for its slow nodes
+	must(t, backend.Close(t.Context(), other)) // Close waits for a quorum's slow nodes
 	if !foundGone(holder, held) {
 		t.Error("the first lease is released, want it gone")
 	}

@@ -37,7 +37,8 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 
 	hostWithUser(`{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: echo, args: ["token: *`+testSecret+`"]}}`).wantLockFails(69, "did not print an ExecCredential")
 
-	// A plugin whose token has always expired runs for each request, also while the job does.
+	// The plugin's token has always expired, so the plugin runs for each request, even while the
+	// job runs.
 	plugin := h.writeFile("plugin", fmt.Sprintf(`echo >>calls; echo '{"apiVersion": "client.authentication.k8s.io/v1beta1", "kind": "ExecCredential",
 		"status": {"token": %q, "expirationTimestamp": "2001-01-01T00:00:00Z"}}'`, n.Config.BearerToken))
 	hostWithUser(fmt.Sprintf("{exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: sh, args: [%q]}}", plugin)).mustRun(
@@ -65,8 +66,8 @@ func testKubernetesCredentials(t *testing.T, c *kubetest.Cluster) {
 	})
 }
 
-// testShippedCronJob runs the command of the example as two Jobs of one night would. Kubernetes marks
-// a Job as failed unless its exit code is 0.
+// testShippedCronJob runs the command from cronjob.yaml twice, as two Jobs in one night would.
+// Kubernetes marks a Job as failed unless its exit code is 0.
 func testShippedCronJob(t *testing.T, c *kubetest.Cluster) {
 	n := c.NewNamespace(t, "cronjob")
 	command := c.Kubectl(t, "", "create", "-n", n.Name, "-f", kubetest.Manifest("cronjob.yaml"), "-o", "jsonpath={..containers[0].command[*]}")

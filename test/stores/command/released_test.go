@@ -16,11 +16,12 @@ import (
 	"testing"
 )
 
-// firstWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its waiters
-// queue in the lock's own record.
+// firstWithAllStores is the first released commit that has SQL, Kubernetes, etcd and S3. Its
+// waiters queue in the lock's own record.
 const firstWithAllStores = "dd2b8bc"
 
-// firstWithQueueRecord is the first released commit whose waiters on cas have a record of their own.
+// firstWithQueueRecord is the first released commit whose waiters on cas have a record of their
+// own.
 const firstWithQueueRecord = "8b9103b"
 
 func init() {
@@ -38,7 +39,8 @@ func releasedCheckout(t *testing.T) string {
 
 var unpackReleased = sync.OnceValues(exec.Command("../../../scripts/released.sh", firstWithAllStores).Output)
 
-// buildReleased uses the race detector if this test does, so that dependencies are compiled once.
+// buildReleased builds the released dmutex once. It uses the race detector if this test does, so
+// that dependencies are compiled once.
 var buildReleased = sync.OnceValues(func() (string, error) {
 	dir, _ := unpackReleased()
 	path := filepath.Join(buildDir, "released-dmutex")
@@ -67,7 +69,8 @@ func (h host) releasedStarter() func(args ...string) *dmutexProcess {
 func testBesideReleased(t *testing.T, s *deployment) {
 	h := newHost(t, s.url, s.env...)
 	versions := []func(...string) *dmutexProcess{h.releasedStarter(), h.start}
-	// awaitText waits until a command succeeds with this text. A loaded server may be late once.
+	// awaitText repeats a command until it succeeds and prints text, since a busy server may time
+	// out.
 	awaitText := func(start func(...string) *dmutexProcess, text string, args ...string) (out string) {
 		t.Helper()
 		waitFor(t, fmt.Sprintf("%q from dmutex %q", text, args), func() bool {
@@ -125,8 +128,8 @@ func testBesideReleased(t *testing.T, s *deployment) {
 	}
 }
 
-// A sweep takes only records that are many minutes old. So the released package cas runs beside
-// today's in virtual time, in the test of testdata/mixed.
+// A sweep deletes only records that are many minutes old. So the test in testdata/mixed runs the
+// released and the current package cas together in virtual time.
 func TestReleasedCasInVirtualTime(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-// The system accepts the connections of a listener, and nobody reads from them.
+// The kernel accepts the listener's connections, but nobody reads from them.
 func TestDoctorGivesUpOnASilentServer(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

@@ -39,8 +39,8 @@ func etcdRoot(t *testing.T, s *deployment) *clientv3.Client {
 	return root
 }
 
-// hostOnEmptyStore returns a host whose locks are where nothing has been yet, and a function that counts what
-// is stored there.
+// hostOnEmptyStore returns a host that keeps its locks in a place that has never been used, and a
+// function that counts the items stored there.
 func hostOnEmptyStore(t *testing.T, s *deployment) (host, func() int) {
 	h, ctx := s.host(t), t.Context()
 	switch {
@@ -98,12 +98,13 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 	}
 	const quarantine = 30 * time.Second // servers that have run for longer may be trusted
 	before := 0
-	if len(s.redisAddrs) > 1 { // new servers look as if they had lost their locks, so their "free" is no evidence
+	// New servers look as if they had lost their locks, so they can't prove that a key is free.
+	if len(s.redisAddrs) > 1 {
 		for _, args := range [][]string{{"status", "a"}, {"list"}} {
 			waitFor(t, "word of the quarantine", func() bool {
 				p := h.start(args...)
 				switch code := p.awaitExitCode(); {
-				case code == 0 && time.Since(began) > quarantine: // they are no longer new
+				case code == 0 && time.Since(began) > quarantine: // The quarantine is over, so start new servers.
 					began = time.Now()
 					h, stored = hostOnEmptyStore(t, s)
 					return false
@@ -138,8 +139,8 @@ func testInspectionCreatesNothing(t *testing.T, s *deployment) {
 	}
 }
 
-// hostBehindProxy returns a host that reaches its site through f, with the files ca.pem, cert.pem and key.pem
-// of its folder, and the flags that name them.
+// hostBehindProxy returns a host that reaches the store through f. It also returns the flags that
+// name the files ca.pem, cert.pem and key.pem in the host's folder.
 func hostBehindProxy(t *testing.T, f *tlsProxy) (h host, flags []string) {
 	s := f.deployment
 	h, flags = s.host(t), []string{"--cacert", "ca.pem", "--cert", "cert.pem", "--key", "key.pem"}
@@ -160,7 +161,8 @@ func hostBehindProxy(t *testing.T, f *tlsProxy) (h host, flags []string) {
 	return h.withURL(strings.Join(urls, " ")), flags
 }
 
-// The authority and both certificates are replaced, with the overlap that operators allow for.
+// The test replaces the authority and both certificates. Old and new are both trusted for a while,
+// as in a real rotation.
 func testRenewedCertificates(t *testing.T, s *deployment) {
 	old, renewed, f := newCertificates(t), newCertificates(t), &tlsProxy{t: t, deployment: s}
 	f.useCertificates(old, old, renewed)
@@ -176,7 +178,8 @@ func testRenewedCertificates(t *testing.T, s *deployment) {
 	install("key.pem", mustReadFile(t, renewed.key))
 	direct := s.host(t)
 	credential := direct.mustRun("acquire", "--for", "1h", "renewed")
-	watch.awaitOutput("renewed  held") // so no connection that began with the old files is still being made
+	// After this output, no connection is still being set up with the old files.
+	watch.awaitOutput("renewed  held")
 
 	if s.kube != nil { // client-go reads the authority on a schedule of its own
 		f.useCertificates(old, renewed)
@@ -243,7 +246,8 @@ func testRoleForOneLease(t *testing.T, s *deployment) {
 	wantMatch(t, h.mustQuery("doctor", "--lock", "nightly"), "healthy +a lock was taken")
 }
 
-// Hosts that use the old store, both or the new one work side by side. Each store has its own password.
+// Some hosts use the old store, some the new store, and some both, all at the same time. Each store
+// has its own password.
 func TestDmutexKeepsExclusionDuringAMoveBetweenStores(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

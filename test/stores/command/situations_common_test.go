@@ -64,7 +64,9 @@ func testSilentConnections(t *testing.T, s *deployment) {
 		})
 	})
 	w.silence()
-	wasted := 0 // tries that failed on a silent connection; others can fail because the machine stalls
+	// Count only the tries that failed on a silent connection. Others can fail because the machine
+	// stalls.
+	wasted := 0
 	must(t, retryWhileUnavailable(t, func() error {
 		before := w.droppedWrites.Load()
 		err := b.Renew(t.Context(), leases[0])
@@ -95,7 +97,8 @@ func testFailover(t *testing.T, s *deployment) {
 	must(t, held.Unlock(t.Context()))
 }
 
-// checkConnections fails the test if the connections of a client have grown with its locks.
+// checkConnections fails the test if the client has had more connections open at once than the
+// deployment allows. Their number must not grow with the number of locks.
 func (s *deployment) checkConnections(t *testing.T, w *faultDialer) {
 	t.Helper()
 	made, most := w.connectionCounts()
@@ -129,7 +132,7 @@ func testManyHolds(t *testing.T, s *deployment) {
 func testManyHoldsOfASession(t *testing.T, s *deployment) {
 	effort.Long(t, "that a session keeps up with the renewals of 1,000 holds")
 	w := new(faultDialer)
-	// New locks wait behind the renewals, on a busy machine for minutes.
+	// New acquisitions wait behind the renewals, which can take minutes on a busy machine.
 	locks := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{RenewEvery: 20 * time.Second, Patience: longTTL})
 	mustRunConcurrently(t, 1000, func(i int) error {
 		h, err := locks.Mutex(fmt.Sprint("renewed-", i)).Hold(t.Context())
@@ -144,7 +147,7 @@ func testManyHoldsOfASession(t *testing.T, s *deployment) {
 	s.checkConnections(t, w)
 }
 
-// Waiters for one key would wait for each other in the session, so each has its own.
+// Each waiter has its own key, because waiters for the same key would queue inside the session.
 func testManyWaiters(t *testing.T, s *deployment) {
 	const n = 300
 	key := func(i int) string { return fmt.Sprint("awaited-", i) }
@@ -192,11 +195,13 @@ func testManyWaiters(t *testing.T, s *deployment) {
 	s.checkConnections(t, w)
 }
 
-// What the server does for a cycle can't be seen here, so a store that keeps a history adds a cell.
+// This test can't see how much work the server does for a cycle, so a store that keeps a history
+// needs a storeTest too.
 func testLongUse(t *testing.T, s *deployment) {
 	w := new(faultDialer)
 	m := openSession(t, s.connect(t, clientConfig{dialer: w}), mutex.Options{}).Mutex("much-used")
-	cheapest := func(cycles int) (bytes int64) { // a slow cycle has further requests
+	// Take the minimum, since a slow cycle sends extra requests.
+	cheapest := func(cycles int) (bytes int64) {
 		for i := range cycles {
 			before := w.bytes.Load()
 			must(t, m.Do(t.Context(), func(context.Context) error { return nil }))
@@ -225,8 +230,9 @@ func testTokensFollowClock(t *testing.T, s *deployment) {
 	}
 }
 
-// wantStandbyLeadsAfter checks that a standby in Lead outlasts a disturbance, and leads when the lock is free.
-// disturb returns when the standby has met it, or when ended reports that Lead has returned.
+// wantStandbyLeadsAfter checks that a standby that waits in Lead survives a disturbance, and leads
+// once the lock is free. disturb must return when the standby has run into the disturbance, or when
+// ended reports that Lead has returned.
 func wantStandbyLeadsAfter(t *testing.T, leader, standby backend.Backend, key string, disturb func(ended func() bool)) {
 	t.Helper()
 	locks := openSession(t, leader, mutex.Options{})
@@ -245,7 +251,8 @@ func wantStandbyLeadsAfter(t *testing.T, leader, standby backend.Backend, key st
 	}
 }
 
-// wantAcquiredByPolling checks that a client which can't be woken gets a lock that another releases.
+// wantAcquiredByPolling checks that a client which can't be woken gets a lock that another
+// releases.
 func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key string) {
 	t.Helper()
 	held, err := openSession(t, holder, mutex.Options{}).Mutex(key).Hold(t.Context())
@@ -255,14 +262,14 @@ func wantAcquiredByPolling(t *testing.T, holder, waiter backend.Backend, key str
 	select {
 	case err := <-ended:
 		t.Fatalf("Do returned %v while the lock was held", err)
-	case <-time.After(time.Second): // after a stall it has not waited, which proves less and is no failure
+	case <-time.After(time.Second): // After a stall, the waiter may not be waiting yet. The test then proves less, but does not fail.
 	}
 	must(t, held.Unlock(t.Context()))
 	must(t, <-ended)
 }
 
-// wantGivesUpOnConflicts checks that a try gives up on a store that refuses each write as a conflict, although
-// the record does not change.
+// wantGivesUpOnConflicts checks that a try gives up on a store that refuses each write as a
+// conflict, although the record does not change.
 func wantGivesUpOnConflicts(t *testing.T, b backend.Backend, key string, writes *atomic.Int64) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), waitLimit)
@@ -277,7 +284,7 @@ type roundTripper func(*http.Request) (*http.Response, error)
 
 func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
-// fakeResponse is what a server that refuses r would send.
+// fakeResponse builds the response of a server that refuses r.
 func fakeResponse(r *http.Request, status int, contentType, body string) (*http.Response, error) {
 	if r.Body != nil {
 		r.Body.Close()

@@ -61,7 +61,8 @@ func deployEtcd(t *testing.T) *deployment {
 			user = newEtcdUser(t, s, "locks")
 		}
 		conn := etcdLogin(t, cluster.Endpoints(), user, grpcDialerOption(c.dialer))
-		if c.wrongPassword { // the client logs in when it is made, so the password has to go wrong afterwards
+		// The client logs in when it is created, so make its password wrong only afterwards.
+		if c.wrongPassword {
 			setEtcdPassword(t, s, user, "another")
 		}
 		return etcdBackend(t, conn.Client, etcd.Options{Timeout: c.timeout})
@@ -90,7 +91,7 @@ func newEtcdUser(t *testing.T, s *deployment, role string) string {
 	return name
 }
 
-// setEtcdPassword also ends the user's auth tokens.
+// setEtcdPassword sets the user's password, which also invalidates the user's auth tokens.
 func setEtcdPassword(t *testing.T, s *deployment, user, password string) {
 	etcdMust(t)(etcdAdmin(t, s).UserChangePassword(t.Context(), user, password))
 }
@@ -130,7 +131,7 @@ func etcdBackend(t *testing.T, client *clientv3.Client, o etcd.Options) *etcd.Ba
 	return b
 }
 
-// etcdFixture is a client of the site with a prefix of its own.
+// etcdFixture is an etcd client with a key prefix of its own.
 type etcdFixture struct {
 	*etcdClient
 	*testing.T
@@ -156,7 +157,8 @@ func (e etcdFixture) mustAcquire(b *etcd.Backend, key string) backend.Lease {
 	return held
 }
 
-// startWaiter returns when a waiter has joined the queue. turn waits for its grant.
+// startWaiter starts a waiter, and returns once it has joined the queue. The function turn waits
+// for its grant.
 func (e etcdFixture) startWaiter(b *etcd.Backend, want backend.Lease) (turn func() backend.Lease) {
 	e.Helper()
 	before, err := b.Inspect(e.Context(), want.Key)
@@ -192,7 +194,8 @@ func testEtcdInspectionCreatesNothing(t *testing.T, s *deployment) {
 	}
 }
 
-// This is the limit that Options.Prefix warns of.
+// Our keys block a concurrency.Mutex if our prefix lies below its name. The documentation of
+// Options.Prefix warns of this.
 func testEtcdOldMutex(t *testing.T, s *deployment) {
 	e := newEtcdFixture(t, s.etcd.Endpoints(), "app")
 	old, err := concurrency.NewSession(e.Client, concurrency.WithTTL(int(longTTL.Seconds())))
@@ -211,7 +214,8 @@ func testEtcdOldMutex(t *testing.T, s *deployment) {
 }
 
 func testEtcdTokensExpire(t *testing.T, _ *deployment) {
-	s, user := deployEtcd(t), "app" // a change of any user can cause a login
+	// Start a separate cluster, since another test's change to any user can cause a login.
+	s, user := deployEtcd(t), "app"
 	e, ctx := newEtcdFixture(t, s.etcd.Endpoints(), user), t.Context()
 	b, held := e.newBackend(), make([]backend.Lease, 300)
 	mustRunConcurrently(t, len(held), func(i int) (err error) {
@@ -267,7 +271,8 @@ func testEtcdSilentMembers(t *testing.T, s *deployment) {
 	})
 }
 
-// Both happen to a program that is idle for five minutes behind a NAT gateway.
+// The connection goes silent and the auth token expires. Both happen to a program that is idle for
+// five minutes behind a NAT gateway.
 func testEtcdSilentLogin(t *testing.T, s *deployment) {
 	w, user := new(faultDialer), newEtcdUser(t, s, "locks")
 	e := newEtcdFixture(t, s.etcd.Endpoints(), user, grpcDialerOption(w))
@@ -279,10 +284,12 @@ func testEtcdSilentLogin(t *testing.T, s *deployment) {
 }
 
 func testEtcdLoginsOfWaiters(t *testing.T, _ *deployment) {
-	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context() // a change of any user can cause a login
+	// Start a separate cluster, since another test's change to any user can cause a login.
+	e, ctx := newEtcdFixture(t, deployEtcd(t).etcd.Endpoints(), "app"), t.Context()
 	b := e.newBackend()
-	const depth = 10                    // more than the front of a queue
-	for _, keys := range []int{30, 1} { // the stream outlasts its waiters
+	const depth = 10 // more waiters than the front of a queue holds
+	// The second round shows that the watch stream outlives its waiters.
+	for _, keys := range []int{30, 1} {
 		var holders []backend.Lease
 		var waiters errgroup.Group
 		for i := range keys {
@@ -323,7 +330,8 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 	e := newEtcdFixture(t, []string{s.etcd.Proxy(t)}, "app", count)
 	b := e.newBackend()
 
-	// A call that waited for the proxy's own keep-alive would take a third of the term, and time out.
+	// A call that waited for the proxy's own keep-alive would take a third of the term, and time
+	// out.
 	want := etcdLease("key")
 	want.TTL = time.Hour
 	held, err := b.Acquire(ctx, want)
@@ -336,7 +344,7 @@ func testEtcdProxy(t *testing.T, s *deployment) {
 			t.Errorf("got %+v and %v after a renewal, want the whole term", seen, err)
 		}
 		must(t, b.Release(ctx, held))
-		time.Sleep(time.Second) // so the spare lease is an old one
+		time.Sleep(time.Second) // let the spare lease age
 		want.Owner = rand.Text()
 		held, err = b.Acquire(ctx, want)
 		must(t, err)
@@ -391,7 +399,7 @@ func testEtcdKeysAreReused(t *testing.T, s *deployment) {
 	}
 	b := e.newBackend()
 	for range 10 {
-		once := e.newBackend() // as each run of a command has
+		once := e.newBackend() // a new backend, as in each run of a command
 		held := e.mustAcquire(once, "key")
 		turns := []func() backend.Lease{e.startWaiter(b, etcdLease("key")), e.startWaiter(b, etcdLease("key"))}
 		note()
@@ -458,7 +466,7 @@ func testEtcdOffsetRises(t *testing.T, s *deployment) {
 		t.Errorf("with NoClockTokens: got token %d and the offset %q, want a revision and none", held.Token, offset())
 	}
 
-	// The first grant of a backend comes after a wait, while other waiters are before and behind it.
+	// Backend b gets its first grant after a wait, with other waiters ahead of it and behind it.
 	b, joined := e.newBackend(), time.Now()
 	var turns []func() backend.Lease
 	for _, waiter := range []*etcd.Backend{plain, b, plain} {

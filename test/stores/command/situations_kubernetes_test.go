@@ -75,7 +75,7 @@ func openKubernetes(t *testing.T, config *rest.Config, namespace string, o *kube
 	return b
 }
 
-// withInterceptor returns a copy of config whose requests pass f.
+// withInterceptor returns a copy of config that sends every request through f.
 func withInterceptor(config *rest.Config, f func(*http.Request, http.RoundTripper) (*http.Response, error)) *rest.Config {
 	config = rest.CopyConfig(config)
 	config.Wrap(func(next http.RoundTripper) http.RoundTripper {
@@ -84,8 +84,8 @@ func withInterceptor(config *rest.Config, f func(*http.Request, http.RoundTrippe
 	return config
 }
 
-// withRules returns a function that opens backends in a new namespace, whose Role has only rules.
-// None of those lets it list Leases.
+// withRules creates a namespace whose Role has only the given rules, and returns a function that
+// opens backends in it. The rules must not allow listing Leases.
 func (s *deployment) withRules(t *testing.T, namespace, rules string) (open func() *cas.Backend) {
 	return s.withRulesAndInterceptor(t, namespace, rules, func(r *http.Request, next http.RoundTripper) (*http.Response, error) { return next.RoundTrip(r) })
 }
@@ -122,7 +122,7 @@ func testLocksWithOneLease(t *testing.T, s *deployment) {
 	}
 }
 
-// These are the verbs that client-go's leader election uses.
+// The Role allows only create, get and update, the verbs that client-go's leader election uses.
 func testLocksByUpdate(t *testing.T, s *deployment) {
 	const namespace, name = "by-update", "leader"
 	kubectl := func(verb string, args ...string) string {
@@ -171,8 +171,9 @@ func testKubernetesWithoutWatch(t *testing.T, s *deployment) {
 	wantAcquiredByPolling(t, open(), open(), "a")
 }
 
-// Those candidates ignore leaseDurationSeconds, and take a Lease whose spec has been the same for
-// their own LeaseDuration. So the page's advice holds only if each renewal changes the spec.
+// Candidates of client-go before v0.27 ignore leaseDurationSeconds, and take a Lease whose spec has
+// not changed for their own LeaseDuration. So the manual's advice holds only if each renewal
+// changes the spec.
 func testOlderCandidate(t *testing.T, s *deployment) {
 	b := s.connect(t, clientConfig{})
 	held, err := b.Acquire(t.Context(), backend.Lease{Key: "older-candidate", Owner: "leader", TTL: longTTL})
@@ -187,7 +188,7 @@ func testOlderCandidate(t *testing.T, s *deployment) {
 	}
 }
 
-// The server refuses the plugin's token, and then the plugin fails some times.
+// The server refuses the plugin's token, and then the plugin fails several times.
 func testKubernetesTokenExpires(t *testing.T, s *deployment) {
 	h := newHost(t, "")
 	plugin := h.writeFile("plugin", fmt.Sprintf(`cd %q; [ ! -e broken ] || { echo >>failures; exit 1; }

@@ -32,7 +32,8 @@ func testMove(t *testing.T, s *deployment) {
 	last.stepDown()
 }
 
-// moveStep is a process of one step of a move. It leads, and has a cron job of its own.
+// moveStep is the process that runs during one step of a move between stores. It becomes the
+// leader, and has a cron job of its own.
 type moveStep struct {
 	t     *testing.T
 	name  string

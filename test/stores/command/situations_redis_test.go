@@ -80,7 +80,8 @@ func openRedis(t *testing.T, addrs []string, c clientConfig, login func(*goredis
 	return b
 }
 
-// The server ends the connections, and for a while the provider fails, and then has only the old token.
+// The server closes the connections. The credentials provider first fails, then returns the old
+// token, and only later the new token.
 func testRedisTokenExpires(t *testing.T, s *deployment) {
 	for _, addr := range s.redisAddrs {
 		redisDo(t, addr, "ACL", "SETUSER", "token", "on", ">old", "~*", "&*", "+@all")
@@ -110,7 +111,8 @@ func testRedisTokenExpires(t *testing.T, s *deployment) {
 	})
 }
 
-// On a cluster a request that fails in a shared pipeline is repeated on the node's main pool, which may be large.
+// On a cluster a request that fails in a shared pipeline is repeated on the node's main pool, which
+// may be large.
 func testRedisClusterGoesSilent(t *testing.T, s *deployment) {
 	const idle = 40
 	w, ctx := new(faultDialer), t.Context()
@@ -157,7 +159,8 @@ func testRedisWithoutChannels(t *testing.T, s *deployment) {
 	wantAcquiredByPolling(t, open(), open(), "no-channels")
 }
 
-// The name of the server leads to the new primary, and the former one keeps its connections.
+// After the switchover, the server's name resolves to the new primary, but the connections to the
+// former primary stay open.
 func testRedisSwitchover(t *testing.T, _ *deployment) {
 	urls := startRedis(t, 2)
 	former, next := strings.TrimPrefix(urls[0], "redis://"), strings.TrimPrefix(urls[1], "redis://")
@@ -178,7 +181,8 @@ func testRedisSwitchover(t *testing.T, _ *deployment) {
 	name.Store(&next)
 	must(t, retryWhileUnavailable(t, func() error {
 		err := acquire(64)
-		if err != nil && !strings.Contains(err.Error(), "LOADING") { // which passes, on any connection
+		// LOADING is temporary, and can occur on any connection.
+		if err != nil && !strings.Contains(err.Error(), "LOADING") {
 			t.Errorf("the first try after the switchover failed: %v", err)
 		}
 		return err

@@ -34,11 +34,13 @@ var s3Tests = []storeTest{
 func deployS3(t *testing.T) *deployment {
 	server := s3test.MinIO(t)
 	return &deployment{url: "s3://" + s3test.Bucket, env: server.Env(), s3: server, maxConnections: -1, open: func(t *testing.T, c clientConfig) backend.Backend {
-		transport := &http.Transport{DialContext: c.dialer.DialContext, MaxIdleConnsPerHost: 10} // as the SDK's default
+		// Ten idle connections are the SDK's default.
+		transport := &http.Transport{DialContext: c.dialer.DialContext, MaxIdleConnsPerHost: 10}
 		t.Cleanup(transport.CloseIdleConnections)
 		return openS3(t, &s3.Options{Timeout: c.timeout}, server.Client(t, func(o *awss3.Options) {
-			// The pool is the program's, and net/http may dial for a request that then gets another
-			// connection. What the backend limits is the number of connections in use.
+			// Count the requests in flight, which the backend limits, instead of open connections.
+			// The pool belongs to the program, and net/http may dial for a request that then gets
+			// another connection.
 			var inUse atomic.Int64
 			var tooMany sync.Once
 			o.HTTPClient = &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {

@@ -143,7 +143,7 @@ func wantTableInSchemas(t *testing.T, s *deployment, table, want string) {
 	}
 }
 
-// fillPool gives a pool all its connections.
+// fillPool makes db open all of its connections.
 func fillPool(t *testing.T, db *sql.DB) *sql.DB {
 	for range poolSize {
 		conn, err := db.Conn(t.Context())
@@ -173,7 +173,8 @@ func testLeakedSearchPath(t *testing.T, s *deployment) {
 		}
 	}
 
-	// A dump empties the path. That leaves no doubt while there is only one table.
+	// A dump's SQL empties search_path. The table's name is still unambiguous as long as only one
+	// schema has it.
 	for _, empty := range []string{"SET search_path = ''", "SELECT pg_catalog.set_config('search_path', '', false)"} {
 		mustExec(t, pooler.Open(t), empty)
 		must(t, creator.Renew(t.Context(), held))
@@ -184,7 +185,8 @@ func testLeakedSearchPath(t *testing.T, s *deployment) {
 	wantAcquireResult(t, process("leaked"), "k", sqldb.ErrSearchPath)
 	wantAcquireResult(t, process("public.leaked"), "k", backend.ErrHeld)
 
-	// A table outside the default path must not read as one without locks.
+	// If the table is outside the default search_path, Inspect must fail instead of reporting a
+	// free key.
 	wantAcquireResult(t, process("stranger.hidden"), "k", nil)
 	if seen, err := process("hidden").Inspect(t.Context(), "k"); !errors.Is(err, sqldb.ErrSearchPath) {
 		t.Errorf("Inspect: got Held %v and the error %v, want ErrSearchPath", seen.Held, err)
@@ -195,7 +197,7 @@ func testLeakedSearchPath(t *testing.T, s *deployment) {
 	wantTableInSchemas(t, s, "leaked", "public")
 }
 
-// A path from the URL is the default one, so a tenant gets its own table.
+// A search_path from the URL counts as the connection's default, so each tenant gets its own table.
 func testTenantsAndMoves(t *testing.T, s *deployment) {
 	const odd = `"A ""?$1'{table}"`
 	process := func(path string) *cas.Backend {
@@ -244,7 +246,8 @@ func pqConnector(t *testing.T, dsn string) *pq.Connector {
 	return connector
 }
 
-// The pooler takes its connections in turn, so it parts the two round trips of lib/pq at once.
+// The pooler uses its server connections in turn, so the two round trips of a lib/pq statement go
+// to different connections right away.
 func testPqThroughPooler(t *testing.T, s *deployment) {
 	pooler := sqltest.PgBouncer(t, s.sql, "server_round_robin = 1", "ignore_startup_parameters = extra_float_digits")
 	direct, dsn := s.sql.DSN(s.sql.Addr), s.sql.DSN(pooler.Addr)
@@ -261,8 +264,8 @@ func testPgxThroughPooler(t *testing.T, s *deployment) {
 	contendThrough(t, pooler, "pooled", pools...)
 }
 
-// contendThrough has a process for each pool take turns at one lock, and write through the pooler
-// while it holds it. The key and the label look like SQL.
+// contendThrough opens a session on each pool. The sessions take turns at one lock, and write
+// through the pooler while they hold it. The key and the label look like SQL.
 func contendThrough(t *testing.T, pooler *sqltest.Server, table string, pools ...*sql.DB) {
 	const label, turns = `é\'); DROP TABLE x; -- $1 ? {table}`, 5
 	const key = "\xff" + label
@@ -325,13 +328,13 @@ func testNotifyForbidden(t *testing.T, s *deployment) {
 	}
 }
 
-// pqDialer is a wire for lib/pq.
+// pqDialer adapts a faultDialer to lib/pq.
 type pqDialer struct {
-	pq.Dialer // unused beside DialContext
+	pq.Dialer // never called, since lib/pq prefers DialContext
 	*faultDialer
 }
 
-// lib/pq does not give up on a silent connection, which would keep the only place in this pool.
+// lib/pq never gives up on a silent connection, which would then occupy the pool's only slot.
 func testSilentPq(t *testing.T, s *deployment) {
 	t.Run("plain", func(t *testing.T) { silencePq(t, s, func(c driver.Connector) driver.Connector { return c }) })
 	t.Run("traced", func(t *testing.T) {
@@ -355,8 +358,8 @@ func silencePq(t *testing.T, s *deployment, wrap func(driver.Connector) driver.C
 	must(t, b.Renew(t.Context(), held))
 }
 
-// readOnlyRole creates a user whose new sessions are read-only until promote is called. Those that
-// have begun stay so, as connections to a former primary do.
+// readOnlyRole creates a user whose new sessions are read-only until promote is called. Existing
+// sessions stay read-only, like connections to a former primary.
 func readOnlyRole(t *testing.T, s *deployment, name string) (dsn string, promote func()) {
 	admin := s.sql.Open(t)
 	mustExec(t, admin, "CREATE USER "+name+" SUPERUSER PASSWORD '"+testPassword+"'", "ALTER ROLE "+name+" SET default_transaction_read_only = on")
@@ -403,7 +406,8 @@ func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	mustExec(t, replica, "CHANGE MASTER TO MASTER_HOST='127.0.0.1', MASTER_PORT="+port+", MASTER_USER='root', MASTER_SSL=0", "START SLAVE")
 	mustExec(t, primary, "CREATE USER app@localhost, app@'127.0.0.1'", "GRANT ALL ON app.* TO app@localhost, app@'127.0.0.1'")
 
-	var name atomic.Pointer[sqltest.Server] // of the database, as in DNS
+	// name is the server to which the database's host name resolves, as in DNS.
+	var name atomic.Pointer[sqltest.Server]
 	name.Store(first)
 	process := func(user string) *cas.Backend {
 		config, err := mysql.ParseDSN(first.DSN(first.Addr))
@@ -441,7 +445,7 @@ func testMySQLSwitchover(t *testing.T, _ *deployment) {
 	}
 }
 
-// Each connection gets its password from a hook, as with the tokens of a cloud.
+// Each connection gets its password from a hook, as it does with a cloud provider's auth tokens.
 func testSQLTokens(t *testing.T, s *deployment) {
 	var fetches atomic.Int32
 	var outage atomic.Bool

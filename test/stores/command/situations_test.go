@@ -16,26 +16,31 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// situation is a row of the table: something that happens around a store where people run it.
+// situation is something that happens to a store in production. TestSituations tests each situation
+// on each store on which it can occur.
 type situation struct {
-	name           string
-	requiredTraits storeTrait                    // it occurs on the stores that have all of these
-	commonTest     func(*testing.T, *deployment) // the same for all stores; if nil, each needs a cell
+	name string
+
+	// requiredTraits are the traits that a store must all have for the situation to occur.
+	requiredTraits storeTrait
+
+	// commonTest runs on all such stores. If it is nil, each store needs a storeTest.
+	commonTest func(*testing.T, *deployment)
 }
 
 // storeTrait is a property of a store that lets situations occur.
 type storeTrait uint
 
 const (
-	traitNetworked           storeTrait = 1 << iota // it is a server, with connections and credentials
+	traitNetworked           storeTrait = 1 << iota // the store is a server, with connections and credentials
 	traitPooler                                     // a pooler shares the server's connections among clients
-	traitProxy                                      // it has a proxy of its own
+	traitProxy                                      // the store has a proxy of its own
 	traitReplicas                                   // a former primary can stay up as a replica
-	traitExpiringCredentials                        // its credentials can expire
-	traitNativeLock                                 // its ecosystem has a lock that uses the same names
-	traitNotifications                              // it wakes waiters by a means that may be forbidden
-	traitConditionalWrites                          // a server between can refuse each conditional write
-	traitToolSettings                               // its own tools take parameters, files or headers
+	traitExpiringCredentials                        // the store's credentials can expire
+	traitNativeLock                                 // the store's ecosystem has a lock that uses the same names
+	traitNotifications                              // the store wakes waiters by a means that may be forbidden
+	traitConditionalWrites                          // an intermediate server can refuse each conditional write
+	traitToolSettings                               // the store's own tools take parameters, files or headers
 )
 
 var (
@@ -67,7 +72,7 @@ var situations = []*situation{
 	nativeToolSettings, tokensFollowClock, moveBetweenStores,
 }
 
-// storeKind is a store in the table.
+// storeKind is a kind of store on which the situations are tested.
 type storeKind struct {
 	name   string
 	traits storeTrait
@@ -85,13 +90,16 @@ var storeKinds = []storeKind{
 	{"S3", traitNetworked | traitExpiringCredentials | traitConditionalWrites | traitToolSettings, deployS3},
 }
 
-// storeTest is a test of a situation that only some stores can run. A situation may have several on one
-// store, beside its common test.
+// storeTest is a test of a situation that only some stores can run. A situation may have several on
+// one store, beside its common test.
 type storeTest struct {
-	situation  *situation
-	storeNames []string // the names of columns; nil for all on which the situation occurs
-	name       string
-	test       func(*testing.T, *deployment)
+	situation *situation
+
+	// storeNames selects entries of storeKinds. Nil means all stores on which the situation occurs.
+	storeNames []string
+
+	name string
+	test func(*testing.T, *deployment)
 }
 
 func (s *situation) occursOn(c storeKind) bool { return c.traits&s.requiredTraits == s.requiredTraits }
@@ -108,36 +116,42 @@ func (s *situation) testsOn(c storeKind) (found []storeTest) {
 	return found
 }
 
-// deployment is a running store with authentication on. All tests of a column share it and run in
-// parallel, so each uses keys of its own. A test that changes the server starts another.
+// deployment is a running store with authentication turned on. All tests of one storeKind share it
+// and run in parallel, so each test uses its own keys. A test that changes the server starts
+// another deployment.
 type deployment struct {
 	name string
-	url  string   // for dmutex
-	env  []string // for dmutex
+	url  string   // the backend URL for dmutex
+	env  []string // the environment variables for dmutex
 
 	// open returns a backend with connections of its own, set up as the store's page says. It is
 	// closed when the test ends.
 	open func(*testing.T, clientConfig) backend.Backend
 
-	maxConnections int                  // the most that a backend may have at one time; -1 if open checks that itself
-	countStreams   func(*testing.T) int // counts the server's open streams, if it has such
+	// maxConnections is how many connections a backend may have open at once, or -1 if open checks
+	// that itself.
+	maxConnections int
 
-	// The server, for the cells of its kind.
-	redisAddrs []string // the addresses
+	// countStreams returns the number of streams that are open on the server. It may be nil.
+	countStreams func(*testing.T) int
+
+	// These fields give store-specific tests their server. Only the field for this store is set.
+	redisAddrs []string
 	sql        *sqltest.Server
 	etcd       *etcdtest.Cluster
 	kube       *kubetest.Cluster
 	s3         *s3test.Server
 }
 
-// clientConfig describes a process that connects to a site.
+// clientConfig describes a process that connects to a deployment.
 type clientConfig struct {
-	dialer        *faultDialer  // carries all its connections; open needs one
-	timeout       time.Duration // of a request; open needs one
+	dialer        *faultDialer  // makes all of the client's connections; required by open
+	timeout       time.Duration // the time limit of a request; required by open
 	wrongPassword bool
 }
 
-// connect is open with defaults: a wire of its own, and a time-out that no stall reaches.
+// connect is like open, but fills in defaults: a new faultDialer, and a time-out that outlasts any
+// stall.
 func (s *deployment) connect(t *testing.T, c clientConfig) backend.Backend {
 	t.Helper()
 	if c.dialer == nil {
@@ -149,7 +163,7 @@ func (s *deployment) connect(t *testing.T, c clientConfig) backend.Backend {
 	return s.open(t, c)
 }
 
-// longTTL outlasts every stall.
+// longTTL is long enough to outlast any stall of the machine.
 const longTTL = 5 * time.Minute
 
 // openSession returns a session on b that is closed when the test ends.
@@ -194,7 +208,8 @@ func TestSituations(t *testing.T) {
 					})
 				}
 			}
-			// Their goroutines would starve every other test of this process, so they run first and alone.
+			// These situations start enough goroutines to starve every other test of this process,
+			// so they run first and alone.
 			crowds := []*situation{manyHolds, manyWaiters}
 			for _, row := range crowds {
 				run(row, false)

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// testPassword needs escapes in a URL.
+// testPassword contains characters that have to be escaped in a URL.
 const testPassword = testSecret + "/@ +%#"
 
 func mustExec(t *testing.T, db *sql.DB, statements ...string) {
@@ -28,7 +28,8 @@ func mustExec(t *testing.T, db *sql.DB, statements ...string) {
 	}
 }
 
-// doctorAdvice returns the recipe in the report of dmutex doctor: what the group of pattern matches.
+// doctorAdvice runs dmutex doctor, and returns the part of its report that the first group of
+// pattern matches.
 func (h host) doctorAdvice(pattern string) string {
 	h.t.Helper()
 	p := h.start("doctor")
@@ -40,7 +41,8 @@ func (h host) doctorAdvice(pattern string) string {
 	return found[1]
 }
 
-// The statements are those that dmutex doctor prints, and each removes its finding.
+// The test runs the statements that dmutex doctor prints. Each has to resolve the problem for which
+// it was printed.
 func TestAdviceOfDoctorOnSQLWorks(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -129,7 +131,8 @@ func TestDoctorDiagnosesPostgreSQL(t *testing.T) {
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?table=other.distmutex_locks").wantDoctorReport(0, "AT RISK .*ALTER TABLE other.distmutex_locks SET LOGGED")
 	h.withURL("postgres://postgres@"+pg.Addr+"/postgres?default_transaction_read_only=on").wantDoctorReport(69, "BROKEN +is read-only")
 
-	// The same server comes back as a standby. Of several hosts, dmutex uses the one that takes writes.
+	// The same server comes back as a standby. Of several hosts, dmutex uses the one that takes
+	// writes.
 	primary := sqltest.PostgreSQL(t)
 	mustExec(t, db, "COPY (SELECT 1) TO PROGRAM 'cat >standby.signal'", "CHECKPOINT")
 	pg.Kill()
@@ -147,7 +150,8 @@ func TestDmutexLocksThroughPgBouncer(t *testing.T) {
 	h.wantDoctorReport(0, "healthy +is behind a pooler, so waiters poll", "healthy +a lock was taken")
 }
 
-// A file of pg_dump empties search_path, and that stays on the pooler's connection.
+// The output of pg_dump empties search_path, and that setting stays on the pooler's server
+// connection.
 func TestDmutexNeedsASchemaToCreateItsTableWithAnEmptySearchPath(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()

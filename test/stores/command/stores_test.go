@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// storeStarters start their servers, and return the URL and the variables with which dmutex reaches them.
+// storeStarters has a function for each store that starts its servers, and returns the URL and the
+// environment variables with which dmutex reaches them.
 var storeStarters = []struct {
 	name  string
 	start func(*testing.T) (url string, env []string)
@@ -32,7 +33,8 @@ var storeStarters = []struct {
 	{"SQLite", func(t *testing.T) (string, []string) { return "sqlite:" + filepath.Join(t.TempDir(), "locks.db"), nil }},
 	{"Kubernetes", func(t *testing.T) (string, []string) {
 		c := kubetest.Start(t)
-		t.Run("credentials", func(t *testing.T) { testKubernetesCredentials(t, c) }) // a cluster takes long to start
+		// These tests run here to share the cluster, which is slow to start.
+		t.Run("credentials", func(t *testing.T) { testKubernetesCredentials(t, c) })
 		t.Run("cronjob.yaml", func(t *testing.T) { testShippedCronJob(t, c) })
 		return c.URL, c.Env
 	}},
@@ -45,7 +47,7 @@ var storeStarters = []struct {
 	}},
 }
 
-// startRedis starts n servers of the newest Redis that is here, and returns their URLs.
+// startRedis starts n servers of the newest installed Redis, and returns their URLs.
 func startRedis(t testing.TB, n int, args ...string) (urls []string) {
 	skipIfShort(t)
 	flavour := redistest.Flavours()[0]

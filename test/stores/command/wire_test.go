@@ -12,16 +12,18 @@ import (
 
 // faultDialer makes the connections of one client, counts them, and can break them.
 type faultDialer struct {
-	bytes         atomic.Int64 // sent and received
+	bytes         atomic.Int64 // bytes sent and received
 	droppedWrites atomic.Int64 // writes to connections that are silent
-	refusedDials  atomic.Int64 // attempts to connect while the wire is down
+	refusedDials  atomic.Int64 // attempts to connect while down is set
 
 	mu                    sync.Mutex
 	open                  map[*faultConn]struct{}
-	totalConns, peakConns int // connections in all, and at one time
+	totalConns, peakConns int
 	down                  bool
 
-	streams, peakStreams int // lasting requests now and at one time, if the store's column counts them here
+	// streams and peakStreams are the current and the highest number of long-running requests, for
+	// stores that call beginStream.
+	streams, peakStreams int
 }
 
 func (w *faultDialer) DialContext(ctx context.Context, network, address string) (net.Conn, error) {
@@ -45,14 +47,15 @@ func (w *faultDialer) DialContext(ctx context.Context, network, address string) 
 	return c, nil
 }
 
-// connectionCounts returns how many connections were made in all, and the most that were open at one time.
+// connectionCounts returns how many connections were made in all, and the most that were open at
+// one time.
 func (w *faultDialer) connectionCounts() (made, most int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.totalConns, w.peakConns
 }
 
-// beginStream counts a lasting request until end is called.
+// beginStream counts a long-running request as open until end is called.
 func (w *faultDialer) beginStream() (end func()) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -65,7 +68,7 @@ func (w *faultDialer) beginStream() (end func()) {
 	})
 }
 
-// peakStreamCount returns the most lasting requests that were open at one time.
+// peakStreamCount returns the highest number of long-running requests that were open at once.
 func (w *faultDialer) peakStreamCount() int {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -26,8 +26,8 @@ const (
 	unconfirmedMessage = "the release was not confirmed"
 )
 
-// Many processes connect to a quorum and lock at the same moment. If that
-// overloads the machine, their repeated calls and their polls must not keep it so.
+// Many processes connect to a quorum and lock at the same moment. If that overloads the machine,
+// their retries and polls must not keep it overloaded.
 func TestCrowd(t *testing.T) {
 	if key := os.Getenv("CROWD_KEY"); key != "" {
 		lockOnce(t, key, strings.Fields(os.Getenv("CROWD_URLS")))
@@ -74,7 +74,7 @@ func startCrowd(t *testing.T, key func(int) string) {
 // maxUnconfirmed is how many releases may stay unconfirmed.
 func maxUnconfirmed() int { return *crowdSize / 50 }
 
-// newServers starts five servers that count at once.
+// newServers starts five servers and declares them new, so that a quorum does not quarantine them.
 func newServers(t *testing.T) (urls []string) {
 	f := redistest.Flavours()[0]
 	redistest.NeedsControl(t, f)
@@ -96,7 +96,9 @@ func newServers(t *testing.T) (urls []string) {
 func lockOnce(t *testing.T, key string, urls []string) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 	var o redis.Options
-	if maxUnconfirmed() == 0 { // so few cause no overload, and a late answer is a stall of the machine
+	// So few processes cause no overload. A late answer then only means that the machine has
+	// stalled.
+	if maxUnconfirmed() == 0 {
 		o.Quorum.NodeTimeout = serverTimeout
 	}
 	b, err := redis.Open(t.Context(), &o, urls...)

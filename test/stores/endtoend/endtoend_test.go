@@ -20,12 +20,12 @@ import (
 	"github.com/distmutex/distmutex/retry"
 )
 
-// serverTimeout is how long a server may stay silent. A healthy one may need a few seconds on a busy
-// machine, and a call that waits for a frozen one is still easy to tell apart.
+// serverTimeout is how long a server may take to answer. A healthy server may need a few seconds on
+// a busy machine, which is still easy to tell from a call that waits for a frozen server.
 const serverTimeout = 20 * time.Second
 
-// openBackend creates the clients and the backend of one process. Apart from the time-outs, go-redis has
-// its defaults, and not the settings of Open.
+// openBackend creates the clients and the backend of one process. Apart from the time-outs,
+// go-redis has its defaults, and not the settings of Open.
 func openBackend(t testing.TB, servers []*redistest.Server) backend.Backend {
 	t.Helper()
 	return openBackendWith(t, servers, redis.Options{})
@@ -83,8 +83,8 @@ func newSession(t testing.TB, b backend.Backend, o *mutex.Options) *mutex.Sessio
 	return s
 }
 
-// A hold on five nodes, one of which is killed, comes back empty, freezes, thaws, and is killed
-// again: it is renewed after each of these, and nobody else gets in.
+// During a hold on five nodes, one node is killed, comes back empty, freezes, thaws, and is killed
+// again. The hold is renewed after each event, and nobody else gets the lock.
 func TestHoldOutlivesASickNode(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -119,7 +119,9 @@ func TestHoldOutlivesASickNode(t *testing.T) {
 		sick := servers[2]
 		for _, disturb := range []func(){sick.Kill, sick.Restart, sick.Freeze, sick.Thaw, sick.Kill, sick.Restart} {
 			disturb()
-			for range 3 { // the first renewal and the first try may have begun before
+			// Wait for several renewals and tries, since the first of each may have begun before
+			// the event.
+			for range 3 {
 				for until, tried := h.Until(), tries.Load(); !h.Until().After(until) || tries.Load() == tried; {
 					select {
 					case <-h.Lost():
@@ -203,8 +205,8 @@ func wantKeyGone(t testing.TB, servers []*redistest.Server, key string) {
 	}
 }
 
-// Clients with connections of their own never lose an update of a counter that
-// only the lock protects, while a node of five comes and goes.
+// Clients with connections of their own never lose an update of a counter that only the lock
+// protects, on one node and on five.
 func TestCounterLosesNoUpdate(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {
@@ -225,8 +227,8 @@ func TestCounterLosesNoUpdate(t *testing.T) {
 								counted = true
 								return nil
 							})
-							// On a busy machine a release may be answered too late, and its
-							// repetition find the next holder's lock.
+							// On a busy machine a release may time out, and its retry may find the
+							// next holder's lock.
 							if err != nil && !(counted && errors.Is(err, mutex.ErrLost)) {
 								t.Error(err)
 								return
@@ -255,7 +257,8 @@ func TestPlainClientIsExcluded(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, s := range servers {
-			// A majority has it when Lock returns, and all have it a moment later.
+			// A majority of the servers has the key when Lock returns, and all have it a moment
+			// later.
 			for end := time.Now().Add(10 * time.Second); s.Look().Exists(t.Context(), "shared").Val() == 0 && time.Now().Before(end); {
 				time.Sleep(time.Millisecond)
 			}
@@ -288,9 +291,10 @@ func BenchmarkCycle(b *testing.B) {
 				timeCycles(b, m, 100)
 				for _, s := range servers[:frozen] {
 					s.Freeze()
-					b.Cleanup(s.Thaw) // before the clients are closed, which waits for it
+					// Thaw before the clients are closed, since closing waits for the server.
+					b.Cleanup(s.Thaw)
 				}
-				timeCycles(b, m, 1000) // until they are set aside
+				timeCycles(b, m, 1000) // until the quorum sets the frozen nodes aside
 				b.ResetTimer()
 				took := timeCycles(b, m, b.N)
 				b.ReportMetric(float64(took[len(took)/2].Microseconds()), "µs/median")

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// The hosts start further apart than the largest term, so only a parked lock lasts that long.
+// nightlyMaxTTL is shorter than the time between the hosts' starts, so only a parked lock lasts
+// from one host to the next.
 const nightlyMaxTTL = 4 * time.Second
 
 var hostInterval = flag.Duration("apart", nightlyMaxTTL+time.Second, "the time between the hosts of TestNightlyJobRunsOnce")
@@ -55,7 +56,7 @@ func TestNightlyJobRunsOnce(t *testing.T) {
 	}
 }
 
-// runNightlyHost is one of those processes. It ends without closing anything.
+// runNightlyHost is one process of TestNightlyJobRunsOnce. It exits without closing anything.
 func runNightlyHost(t *testing.T, urls []string) {
 	o := redis.Options{MaxTTL: nightlyMaxTTL}
 	o.Quorum.NodeTimeout = serverTimeout // a host tries only once, so one late answer would fail the test

@@ -54,14 +54,15 @@ func TestGroupsAndSemaphoresLimitConcurrencyOnServers(t *testing.T) {
 	})
 }
 
-// lostInAStall reports whether a call lost its lock, and lasted long enough for that. A server passes
-// a lock on to a waiter with a first term of two seconds, whatever the TTL.
+// lostInAStall reports whether a call lost its lock, and took long enough for a stall to explain
+// the loss. A server passes a lock on to a waiter with a first term of two seconds, whatever the
+// TTL.
 func lostInAStall(err error, began time.Time) bool {
 	const passedTerm = 2 * time.Second
 	return errors.Is(err, mutex.ErrLost) && time.Since(began) >= passedTerm-backend.Drift(passedTerm)
 }
 
-// concurrencyChecker is how many are at work.
+// concurrencyChecker checks that the total weight of the running jobs stays within a limit.
 type concurrencyChecker struct {
 	current atomic.Int64
 	limit   int64

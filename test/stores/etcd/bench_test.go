@@ -39,9 +39,10 @@ var libraries = []struct {
 	}},
 }
 
-// compareLibraries runs a scenario for both libraries on one cluster, with the disk in use. They take turns
-// in short rounds, so that a change in the machine's load hits both. round returns a time, and the
-// benchmark reports each library's median and how many times as fast distmutex is.
+// compareLibraries runs a scenario for both libraries on one cluster that syncs to disk. The
+// libraries take turns in short rounds, so that a change in the machine's load affects both. round
+// returns the time that it has measured. The benchmark reports each library's median, and how many
+// times as fast distmutex is.
 func compareLibraries(b *testing.B, clients int, round func(locks []lockFunc) time.Duration) {
 	c := etcdtest.Start(b, etcdtest.Options{Members: 3, Fsync: true})
 	locks := make([][]lockFunc, len(libraries))
@@ -71,7 +72,8 @@ func compareLibraries(b *testing.B, clients int, round func(locks []lockFunc) ti
 	b.ReportMetric(0, "ns/op")
 }
 
-// meanCycleTime returns the mean time from one grant to the next, while all clients lock and unlock.
+// meanCycleTime returns the mean time from one grant to the next, while all clients lock and
+// unlock.
 func meanCycleTime(b *testing.B, locks []lockFunc, n int64) time.Duration {
 	var started, holders atomic.Int64
 	var wg sync.WaitGroup

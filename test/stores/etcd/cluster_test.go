@@ -35,7 +35,8 @@ func TestLocksSurviveAFailedMember(t *testing.T) {
 	t.Run("ElectionProlongsAPark", func(t *testing.T) { testElectionProlongsAPark(t, c) })
 }
 
-// TestLocksSurviveAPartitionedMember does not run in parallel, since this process carries the members' messages.
+// TestLocksSurviveAPartitionedMember does not run in parallel, since this process carries the
+// members' messages.
 func TestLocksSurviveAPartitionedMember(t *testing.T) {
 	effort.Long(t, "locks beside a member that is cut off")
 	c := etcdtest.Start(t, etcdtest.Options{Members: 3, Separable: true})
@@ -50,8 +51,8 @@ func clusterBackend(t *testing.T, c *etcdtest.Cluster) *etcd.Backend {
 	return newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name(), Timeout: 30 * time.Second})
 }
 
-// testLocksWorkDuring checks that during a fault of one member a holder and readers can renew, waiters
-// keep their places, and sessions go on taking turns with rising tokens.
+// testLocksWorkDuring checks that during a fault of one member a holder and readers can renew,
+// waiters keep their places, and sessions go on taking turns with rising tokens.
 func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(testing.TB) *etcdtest.Member, fault func(*etcdtest.Member) (end func())) {
 	ctx, b := t.Context(), clusterBackend(t, c)
 	held, reader := acquireInCluster(t, c, b, newLease("held", longTTL)), acquireInCluster(t, c, b, newReader())
@@ -109,7 +110,7 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 			if err := b.Release(ctx, l); !errors.Is(err, backend.ErrLost) || !again && !backend.SentAgain(err) {
 				return err
 			}
-			return nil // an earlier request has let the waiter in
+			return nil // an earlier copy of the request has freed the key for the waiter
 		})
 	}
 	for _, turn := range turns {
@@ -134,8 +135,9 @@ func testLocksWorkDuring(t *testing.T, c *etcdtest.Cluster, pickMember func(test
 	call(func(bool) error { return b.Renew(ctx, held) })
 }
 
-// electionRetrier returns a function that makes a call, and requires it to succeed. A leader that
-// stalls causes an election, so the call is repeated if one has taken place, and only then.
+// electionRetrier returns a function that makes a call and requires it to succeed. A stall of the
+// leader causes an election, so the function repeats a failed call if, and only if, an election has
+// taken place.
 func electionRetrier(t *testing.T, c *etcdtest.Cluster) func(call func(again bool) error) {
 	term := c.Term(t)
 	return func(call func(again bool) error) {
@@ -158,7 +160,8 @@ func acquireInCluster(t *testing.T, c *etcdtest.Cluster, b backend.Backend, want
 	return held
 }
 
-// A holder that reaches only a leader which is cut off learns of its loss before another has the lock.
+// The holder can reach only the leader, which is then cut off from its peers. The holder must learn
+// of its loss before another client gets the lock.
 func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 	ctx, leader := t.Context(), c.Leader(t)
 	alone := newBackend(t, etcdtest.Connect(t, clientv3.Config{Endpoints: []string{leader.Addr}}), etcd.Options{Prefix: t.Name()})
@@ -178,7 +181,7 @@ func testHolderWithTheMinority(t *testing.T, c *etcdtest.Cluster) {
 	wantError(t, "Check with the minority", alone.Check(ctx), backend.ErrUnavailable)
 }
 
-// This is the limit that doc/stores/etcd.md warns of.
+// An election restarts the time of a park. doc/stores/etcd.md warns of this.
 func testElectionProlongsAPark(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "that an election prolongs a park")
 	ctx, b := t.Context(), clusterBackend(t, c)

@@ -29,7 +29,8 @@ func TestHoldsSurviveDefragmentation(t *testing.T) {
 	t.Run("AtTheQuota", func(t *testing.T) { testDefragmentationAtTheQuota(t, c) })
 }
 
-// A writer, a reader and a waiter outlast the etcd leases that they had before.
+// While the leader is being defragmented, a writer, a reader and a waiter move to new etcd leases,
+// and survive the end of their old ones.
 func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	ctx := t.Context()
 	b := newBackend(t, c.Client(t), etcd.Options{Prefix: t.Name()})
@@ -70,7 +71,7 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 			}
 			return errors.New("the old one")
 		})
-		_, err := follower.Revoke(ctx, clientv3.LeaseID(old.Lease)) // as its expiry would
+		_, err := follower.Revoke(ctx, clientv3.LeaseID(old.Lease)) // simulate the lease's expiry
 		must(t, err)
 	}
 	finish()
@@ -87,7 +88,8 @@ func testDefragmentationOfTheLeader(t *testing.T, c *etcdtest.Cluster) {
 	}
 }
 
-// A full cluster grants no lease, so doc/stores/etcd.md has the leadership moved first.
+// A full cluster grants no lease, so doc/stores/etcd.md tells operators to move the leadership
+// before they defragment.
 func testDefragmentationAtTheQuota(t *testing.T, c *etcdtest.Cluster) {
 	effort.Long(t, "the defragmentation of a full cluster")
 	ctx := t.Context()
@@ -112,13 +114,13 @@ func testDefragmentationAtTheQuota(t *testing.T, c *etcdtest.Cluster) {
 	}
 }
 
-// memberClient returns a client of one member, whose streams buffer little.
+// memberClient returns a client that talks only to m, and has small stream buffers.
 func memberClient(t *testing.T, m *etcdtest.Member) *clientv3.Client {
 	return etcdtest.Connect(t, clientv3.Config{Endpoints: []string{m.Addr}, DialOptions: []grpc.DialOption{grpc.WithStaticStreamWindowSize(1 << 16)}})
 }
 
-// startDefragmentation begins a defragmentation that lasts until finish is called. It can't replace the
-// database while a snapshot of that is being downloaded.
+// startDefragmentation begins a defragmentation that lasts until finish is called. It keeps a
+// snapshot download open, during which etcd can't replace the database.
 func startDefragmentation(t *testing.T, m *etcdtest.Member) (finish func()) {
 	t.Helper()
 	client := memberClient(t, m)

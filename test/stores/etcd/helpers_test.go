@@ -60,7 +60,8 @@ func eventually(t testing.TB, what string, try func() error) {
 	}
 }
 
-// awaitTurns waits until turns has risen by n. Each turn has the whole patience, since machines differ.
+// awaitTurns waits until turns has risen by n. The time limit applies to each turn separately,
+// since machines differ in speed.
 func awaitTurns(t testing.TB, who string, turns *atomic.Int64, n int64) {
 	t.Helper()
 	before := turns.Load()
@@ -114,7 +115,7 @@ type waitResult struct {
 	err error
 }
 
-// startWaiter starts a Wait, and returns when that has joined the queue.
+// startWaiter calls Wait in a goroutine, and returns once the waiter has joined the queue.
 func startWaiter(ctx context.Context, t testing.TB, b *etcd.Backend, want backend.Lease) <-chan waitResult {
 	t.Helper()
 	var before backend.Inspection
@@ -148,7 +149,7 @@ func awaitGrant(t testing.TB, done <-chan waitResult) backend.Lease {
 	}
 }
 
-// storedKeys returns the keys below a prefix, without it, and their values.
+// storedKeys returns the keys below prefix, with the prefix removed, and their values.
 func storedKeys(t testing.TB, client *clientv3.Client, prefix string) map[string]string {
 	t.Helper()
 	resp, err := client.Get(t.Context(), prefix, clientv3.WithPrefix())

@@ -24,7 +24,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// fixture is two backends with a prefix of their own. Only b's client is tapped.
+// fixture has two backends that share a unique prefix. Only the requests of b go through the
+// interceptor.
 type fixture struct {
 	*interceptor
 	prefix  string
@@ -71,7 +72,7 @@ func TestBackendOnOneMember(t *testing.T) {
 	}
 }
 
-// withoutClock returns the scene with backends whose tokens are revisions.
+// withoutClock returns a copy of the fixture whose backends use etcd revisions as tokens.
 func (s fixture) withoutClock(t *testing.T) fixture {
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute, NoClockTokens: true}
 	s.b, s.peer = newBackend(t, s.client, o), newBackend(t, s.client, o)
@@ -88,7 +89,8 @@ func (s fixture) wantNoKeys(t *testing.T) {
 func testLateAcquire(t *testing.T, s fixture) {
 	for _, verb := range []func(context.Context, backend.Lease) (backend.Lease, error){s.b.Acquire, s.b.Wait} {
 		for _, end := range []string{"released", "granted", "refused"} {
-			must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL)))) // so the lease is a spare one
+			// Leave a spare etcd lease for the next call to reuse.
+			must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("key", longTTL))))
 			want := newLease("key", longTTL)
 			s.delayWrite.Store(true)
 			_, err := verb(t.Context(), want)
@@ -98,7 +100,7 @@ func testLateAcquire(t *testing.T, s fixture) {
 				must(t, s.b.Release(t.Context(), want))
 			case "granted":
 				must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, want)))
-			case "refused": // and no Release follows
+			case "refused": // no Release follows in this case
 				other := mustAcquire(t, s.peer, newLease("key", longTTL))
 				_, err := s.b.Acquire(t.Context(), want)
 				wantError(t, "the repeated call", err, backend.ErrHeld)
@@ -119,7 +121,8 @@ func testClientRepeats(t *testing.T, s fixture) {
 	s.wantNoKeys(t)
 }
 
-// An owner must not be granted a late entry whose etcd lease it has asked to revoke.
+// A delayed write creates an entry on an etcd lease that its owner has already asked to revoke.
+// That entry must not count as a grant.
 func testLateRevocation(t *testing.T, s fixture) {
 	ctx, want := t.Context(), newLease("key", longTTL)
 	other := mustAcquire(t, s.peer, newLease("key", longTTL))
@@ -138,13 +141,15 @@ func testLateRevocation(t *testing.T, s fixture) {
 	wantHeld(t, s.peer, "key")
 }
 
-// newResendingBackend returns a tapped backend that sends a request again, as it does with several members.
+// newResendingBackend returns a backend and its interceptor. The backend resends a failed request,
+// as it does on a cluster with several members.
 func (s fixture) newResendingBackend(t *testing.T, timeout time.Duration) (*etcd.Backend, *interceptor) {
 	p := newInterceptor(t, append(s.client.Endpoints(), s.client.Endpoints()...))
 	return newBackend(t, p.client, etcd.Options{Prefix: s.prefix, Timeout: timeout}), p
 }
 
-// If writes take more than a tenth of Timeout, each takes effect and only its second copy is answered.
+// If writes take more than a tenth of Timeout, each takes effect and only its second copy is
+// answered.
 func testSlowPark(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	held := mustAcquire(t, b, newLease("key", longTTL))
@@ -155,7 +160,7 @@ func testSlowPark(t *testing.T, s fixture) {
 	}
 }
 
-// The stream of all watches leads to a member that freezes.
+// All watches share one stream, and the member at its other end freezes.
 func testSilentStream(t *testing.T, s fixture) {
 	b := newBackend(t, s.client, etcd.Options{Prefix: s.prefix, Timeout: 4 * time.Second})
 	var confirmed atomic.Bool
@@ -183,7 +188,8 @@ func testSilentStream(t *testing.T, s fixture) {
 	})
 }
 
-// An entry that stayed on its park would end while the holder relies on its renewal.
+// If the entry stayed on the park's etcd lease, it would expire while the holder still relies on
+// its renewal.
 func testRenewalOutlastsPark(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
 	must(t, s.b.Park(t.Context(), held, 2*longTTL, backend.Holder{}))
@@ -194,7 +200,7 @@ func testRenewalOutlastsPark(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, held)
 }
 
-// The peer's lease stands for one that the backend has forgotten.
+// A lease granted through the peer simulates a lease that the backend has forgotten.
 func testHolderJoinsItsQueue(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	held := mustAcquire(t, s.peer, want)
@@ -220,8 +226,8 @@ func testSlotOfARevokedHolder(t *testing.T, s fixture) {
 	awaitGrant(t, turn)
 }
 
-// Behind a proxy a waiter renews its place by a write. One that arrives after the grant must not
-// move the entry back to an older lease.
+// Behind a proxy, a waiter renews its place in the queue with a write. If such a write arrives
+// after the grant, it must not move the entry back to an older etcd lease.
 func testLateRebind(t *testing.T, s fixture) {
 	s.imitateProxy.Store(true)
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
@@ -253,7 +259,8 @@ func testLateTransfer(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), from))
 }
 
-// The peer's lease stands for one that the backend has forgotten, as it does during a long park.
+// A lease granted through the peer simulates a lease that the backend has forgotten, as happens
+// during a long park.
 func testLateRelease(t *testing.T, s fixture) {
 	for key, granter := range map[string]*etcd.Backend{"known": s.b, "forgotten": s.peer} {
 		held := mustAcquire(t, granter, newLease(key, longTTL))
@@ -265,7 +272,8 @@ func testLateRelease(t *testing.T, s fixture) {
 	}
 }
 
-// Release may give up on a lock that it can't read only if the owner can't have an entry.
+// If Release can't read the lock, it may report success only if the owner can't have an entry
+// there.
 func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 	ctx, want := t.Context(), newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
@@ -279,7 +287,8 @@ func testReleaseOfAnUnknownOwner(t *testing.T, s fixture) {
 	must(t, s.b.Release(ctx, newLease("key", longTTL)))
 }
 
-// A repeated grant keeps its token, so the clock is the floor of the next one.
+// A repeated grant keeps its old token, so the next new grant still has to raise its token to the
+// clock.
 func testClockAfterAnOldGrant(t *testing.T, s fixture) {
 	began, want := backend.Token(time.Now().UnixMicro()), newLease("key", longTTL)
 	want.Token = 1 << 40
@@ -291,8 +300,8 @@ func testClockAfterAnOldGrant(t *testing.T, s fixture) {
 	}
 }
 
-// A Release whose first copy got no answer is ErrLost if another owner has the key. The error says
-// whether that copy can have freed the key.
+// If the first copy of a Release request gets no answer and another owner has the key, Release
+// returns ErrLost. The error says whether that copy may have freed the key.
 func testReleaseSentAgain(t *testing.T, s fixture) {
 	ctx := t.Context()
 	b, p := s.newResendingBackend(t, time.Minute)
@@ -324,7 +333,8 @@ func testReleaseSentAgain(t *testing.T, s fixture) {
 	}
 }
 
-// The first copy of the request lets the waiter in, and the second finds it. That is no loss.
+// The first copy of the release request frees the key for the waiter, and the second copy finds
+// that waiter holding it. Unlock must not report a loss.
 func testUnlockSentAgain(t *testing.T, s fixture) {
 	b, p := s.newResendingBackend(t, time.Minute)
 	h, err := newSession(t, b, &mutex.Options{TTL: longTTL}).Mutex("key").Hold(t.Context())
@@ -357,7 +367,8 @@ func testLostReplies(t *testing.T, s fixture) {
 	}
 }
 
-// The holder must not revoke its etcd lease, as it does otherwise after a lost reply.
+// After a lost reply, a holder normally revokes its etcd lease. A holder whose lock was revoked
+// must not.
 func testRevokedAfterLostReply(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	s.loseReply.Store(true)
@@ -374,7 +385,7 @@ func testRevokedAfterLostReply(t *testing.T, s fixture) {
 func testStaleLeader(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("held", longTTL))
 	must(t, s.b.Release(t.Context(), mustAcquire(t, s.b, newLease("free", longTTL))))
-	time.Sleep(time.Second) // so the spare lease has to be kept alive
+	time.Sleep(time.Second) // age the spare lease, so that it needs a keep-alive
 	s.onReceive(func(m any) {
 		if r, ok := m.(*pb.LeaseKeepAliveResponse); ok {
 			r.Header.RaftTerm--
@@ -387,7 +398,8 @@ func testStaleLeader(t *testing.T, s fixture) {
 	must(t, s.b.Renew(t.Context(), held))
 }
 
-// wantLockedForTerm checks that the cluster keeps the key locked for as long as its holder relies on it.
+// wantLockedForTerm checks that the cluster keeps the key locked for as long as its holder relies
+// on it.
 func (s fixture) wantLockedForTerm(t *testing.T, held backend.Lease) {
 	t.Helper()
 	seen, err := s.peer.Inspect(t.Context(), held.Key)
@@ -402,7 +414,8 @@ func testSpareLeaseIsRenewed(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// A spare lease that is not kept alive must not be counted twice.
+// If a spare etcd lease is reused without a keep-alive, the granted term must not include the time
+// that the lease has already run.
 func testFreshSpareLease(t *testing.T, s fixture) {
 	first := mustAcquire(t, s.b, newLease("key", longTTL))
 	ends := time.Now().Add(longTTL)
@@ -449,7 +462,8 @@ func testShorterTerm(t *testing.T, s fixture) {
 	}
 }
 
-// More wait than the front holds. Some give up, holders raise their tokens, and history is compacted.
+// There are more waiters than the front of the queue holds. Some give up, holders raise their
+// tokens, and etcd's history is compacted.
 func testWaitersAreServedInOrder(t *testing.T, s fixture) {
 	ctx := t.Context()
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
@@ -532,12 +546,13 @@ func testSilentWatch(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	turn := startWaiter(t.Context(), t, s.b, newLease("key", longTTL))
 	<-watching
-	time.Sleep(200 * time.Millisecond) // for the read that may follow
+	time.Sleep(200 * time.Millisecond) // allow for a read that may follow
 	must(t, s.peer.Release(t.Context(), held))
 	awaitGrant(t, turn)
 }
 
-// A waiter outlasts its own term. If the machine stalls for that long, it gets a longer one.
+// A waiter keeps its place for longer than its own term. If the machine stalls for a whole term,
+// the test tries again with a longer term.
 func testLongWait(t *testing.T, s fixture) {
 	for ttl := 4 * time.Second; ttl < time.Minute; ttl *= 3 {
 		held := mustAcquire(t, s.peer, newLease(ttl.String(), 2*longTTL))
@@ -604,7 +619,8 @@ func testRaiseOfAnotherKey(t *testing.T, s fixture) {
 	}
 }
 
-// A client that escapes names differently does not exclude the released ones.
+// Escaping is part of the stored format: a client that escaped names differently would not exclude
+// released clients.
 func testEscaping(t *testing.T, s fixture) {
 	mustAcquire(t, s.b, newLease("aZ9-._~$&+:=@ !\"#%'()*,/;<>?[\\]^`{|}\x7f\xffä", longTTL))
 	const want = "aZ9-._~$&+:=@%20%21%22%23%25%27%28%29%2A%2C%2F%3B%3C%3E%3F%5B%5C%5D%5E%60%7B%7C%7D%7F%FF%C3%A4/queue/"
@@ -700,7 +716,8 @@ func testListPages(t *testing.T, s fixture) {
 	for i := range n {
 		mustAcquire(t, s.b, newLease(fmt.Sprintf("%03d", i), 10*longTTL))
 	}
-	startWaiter(t.Context(), t, s.b, newLease("255", longTTL)) // its entries are on two pages
+	// The entries of this lock span two pages.
+	startWaiter(t.Context(), t, s.b, newLease("255", longTTL))
 	all, err := s.peer.List(t.Context(), "")
 	if must(t, err); len(all) != n || all[255].Key != "255" || all[255].Waiting != 1 || all[255].Left <= 2*longTTL {
 		t.Errorf("got %d keys with %+v, want %d, and the holder of 255 with one waiter", len(all), all[min(255, len(all)-1)], n)

@@ -58,7 +58,7 @@ func mustRunConcurrently(t *testing.T, n int, f func(i int) error) {
 	must(t, errors.Join(errs...))
 }
 
-// That is more than one page of a scan, and more than one transaction of Revoke.
+// A thousand readers fill more than one page of a scan, and more than one transaction of Revoke.
 func testThousandReaders(t *testing.T, s fixture) {
 	readers := make([]backend.Lease, 1000)
 	mustRunConcurrently(t, len(readers), func(i int) (err error) {
@@ -94,7 +94,7 @@ func testThousandReaders(t *testing.T, s fixture) {
 	awaitGrant(t, writer)
 }
 
-// A reader whose entry is gone must not take a later one in its slot for its grant.
+// A reader whose entry is gone must not mistake a later entry in the same slot for its grant.
 func testLostReaderWaitsAgain(t *testing.T, s fixture) {
 	reader := mustAcquire(t, s.b, newReader())
 	endReadersTerms(t, s)
@@ -109,7 +109,7 @@ func testLostReaderWaitsAgain(t *testing.T, s fixture) {
 	must(t, s.peer.Renew(t.Context(), writer))
 }
 
-// The mark stands for a Revoke that has failed halfway.
+// The test writes a spent mark to simulate a Revoke that has failed halfway.
 func testReaderFinishesARevoke(t *testing.T, s fixture) {
 	reader := mustAcquire(t, s.b, newReader())
 	_, err := s.client.Put(t.Context(), s.prefix+"locks/key/spent/another", "")
@@ -156,13 +156,14 @@ func testRevokedReadersKeepNewOnesOut(t *testing.T, s fixture) {
 	wantError(t, "Revoke with the token of earlier readers", err, backend.ErrLost)
 }
 
-// The queue is a reader, a writer, more readers than its front has places, a writer and a reader.
+// The queue holds, in order: a reader, a writer, more readers than fit into the queue's front, a
+// writer and a reader.
 func testReadersEnterTogether(t *testing.T, s fixture) {
 	early := mustAcquire(t, s.b, newReader())
 	gone := mustAcquire(t, s.b, newReader())
 	must(t, s.b.Release(t.Context(), gone))
 	writer := startWaiter(t.Context(), t, s.peer, newLease("key", longTTL))
-	must(t, s.b.Release(t.Context(), gone)) // the writer only waits
+	must(t, s.b.Release(t.Context(), gone)) // no ErrLost, since the writer is only waiting
 	var readers []<-chan waitResult
 	for range 12 {
 		readers = append(readers, startWaiter(t.Context(), t, s.b, newReader()))
@@ -313,7 +314,7 @@ func testRefusalSaysThatReadersHold(t *testing.T, s fixture) {
 	wantRefusal("a revoked reader", false)
 }
 
-// Only a Revoke during its own hold ends a reader.
+// A reader loses its lock only to a Revoke that happens during its own hold.
 func testEarlierRevokeEndsNoReader(t *testing.T, s fixture) {
 	ctx := t.Context()
 	writer := mustAcquire(t, s.peer, newLease("key", longTTL))
@@ -351,7 +352,8 @@ func testOldestReaderIsDescribed(t *testing.T, s fixture) {
 	}
 }
 
-// The released client's Revoke marks only the oldest reader. The others follow when they renew.
+// The released client's Revoke marks only the oldest reader. The other readers are revoked when
+// they renew.
 func testReleasedOperator(t *testing.T, s fixture, operate func(verb string) string) {
 	wantAnswer := func(verb, want string) {
 		t.Helper()
@@ -378,7 +380,7 @@ func testReleasedOperator(t *testing.T, s fixture, operate func(verb string) str
 	wantCounts(t, s.b, 0, 0)
 	_, err = s.client.Revoke(t.Context(), s.leaseOfOldest(t))
 	must(t, err)
-	wantAnswer("try", "held") // for the terms of the others
+	wantAnswer("try", "held") // the other readers' terms are still running
 	wantAnswer("list", fmt.Sprint("key ", second.Token, " revoked=true"))
 	endReadersTerms(t, s)
 	wantAnswer("try", "granted")

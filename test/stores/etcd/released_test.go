@@ -20,8 +20,9 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// testReleasedClients contends with the last release. It also has today's readers revoked by the last
-// release that knows nothing of readers. In each list, all but the first commit run only in make long.
+// testReleasedClients lets current clients contend with clients of the last release. It also has
+// the last release without read locks revoke current readers. In each list of commits, all but the
+// first run only in make long.
 func testReleasedClients(t *testing.T, s fixture) {
 	const withoutReaders = "dd2b8bc"
 	each := func(part string, commits []string, test func(t *testing.T, s fixture, program string)) {
@@ -46,7 +47,7 @@ func testReleasedClients(t *testing.T, s fixture) {
 	})
 }
 
-// withSubPrefix returns a scene with a longer prefix.
+// withSubPrefix returns a copy of the fixture with suffix appended to its prefix.
 func (s fixture) withSubPrefix(t *testing.T, suffix string) fixture {
 	s.prefix += suffix
 	o := etcd.Options{Prefix: s.prefix, Timeout: time.Minute}
@@ -69,8 +70,9 @@ func buildReleased(t *testing.T, commit string) string {
 	return program
 }
 
-// Released clients and today's share a queue that is longer than its front. Today's keep starting
-// anew, so the offset rises under holders and waiters of both kinds. Then readers join them.
+// Released and current clients share a queue that is longer than its front. The current clients
+// keep restarting, so the token offset rises while clients of both kinds hold and wait. Then
+// readers join them.
 func testContention(t *testing.T, s fixture, program string) {
 	var inside, reading, last, lastRead, releasedTurns, todaysTurns, readersTurns atomic.Int64
 	work := func(token int64, turns *atomic.Int64) {
@@ -107,7 +109,7 @@ func testContention(t *testing.T, s fixture, program string) {
 		awaitTurns(t, "released clients", &releasedTurns, n)
 		awaitTurns(t, "today's clients", &todaysTurns, todays+n-todaysTurns.Load())
 	}
-	awaitTurns(t, "released clients", &releasedTurns, 5) // with tokens that are revisions
+	awaitTurns(t, "released clients", &releasedTurns, 5) // so far, tokens are revisions
 
 	runProcess := func() error {
 		b, err := etcd.New(s.client, &etcd.Options{Prefix: s.prefix, Timeout: time.Minute})
@@ -120,7 +122,7 @@ func testContention(t *testing.T, s fixture, program string) {
 			return err
 		}
 		defer locks.Close(t.Context())
-		for range 3 { // in the same slot
+		for range 3 { // each hold reuses the same slot
 			h, err := locks.Mutex("key").Hold(ctx)
 			if err != nil {
 				return err

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// These tests change or count what is common to a whole server.
+// These tests change or count server-wide state, so each starts its own server.
 
 var longTimeoutOptions = etcd.Options{Timeout: time.Minute} // the machine may be loaded
 

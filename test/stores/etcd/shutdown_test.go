@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// The term is so long that a Close which waits for it ends only with its context.
+// The term is so long that, if Close waited for it, Close's context would expire first.
 func TestSessionClosesPromptlyAfterItsClient(t *testing.T) {
 	t.Parallel()
 	client := etcdtest.Connect(t, clientv3.Config{Endpoints: etcdtest.Start(t, etcdtest.Options{}).Endpoints()})

@@ -16,32 +16,45 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// interceptor counts and disturbs the messages of one client. Unlike faultnet it knows the protocol, so it
-// can hit one request exactly.
+// interceptor counts and disturbs the messages of one client. Unlike faultnet it knows the
+// protocol, so it can target one particular request.
 type interceptor struct {
 	client                *clientv3.Client
 	writes, otherRequests atomic.Int64
 
-	delayWrite atomic.Bool // the next transaction that writes fails, and is kept for deliver
-	loseReply  atomic.Bool // the next transaction that writes takes effect, and fails
+	// delayWrite makes the next write transaction fail, and saves it for deliverDelayed.
+	delayWrite atomic.Bool
 
-	cancelWrite atomic.Bool // as delayWrite, with the code Canceled, after which etcd's client sends it again by itself
+	// loseReply makes the next write transaction take effect but return an error.
+	loseReply atomic.Bool
 
-	loseFirstReplies atomic.Bool // as loseReply, for the first copy of every transaction that writes
-	lastLost         atomic.Pointer[pb.TxnRequest]
+	// cancelWrite is like delayWrite, but fails with the code Canceled, after which etcd's client
+	// resends the transaction by itself.
+	cancelWrite atomic.Bool
 
-	delayRevoke     atomic.Bool  // the next revocation of an etcd lease fails
-	delayedRevokeID atomic.Int64 // that lease
+	// loseFirstReplies is like loseReply, but applies to the first copy of every write transaction.
+	loseFirstReplies atomic.Bool
 
-	streams, silentStreams atomic.Int64 // how many were opened, and how many of the oldest drop what is sent
+	lastLost atomic.Pointer[pb.TxnRequest]
+
+	// delayRevoke makes the next revocation of an etcd lease fail, and saves the lease's ID in
+	// delayedRevokeID.
+	delayRevoke atomic.Bool
+
+	delayedRevokeID atomic.Int64
+
+	// streams counts the streams that were opened. The first silentStreams of them drop all that is
+	// sent.
+	streams, silentStreams atomic.Int64
 
 	dropKeepAlive atomic.Bool // the next keep-alive fails without reaching the server
 
-	imitateProxy atomic.Bool // keep-alives end as etcd's gRPC proxy ends them
+	// imitateProxy makes keep-alives end as they do behind etcd's gRPC proxy.
+	imitateProxy atomic.Bool
 
 	mu          sync.Mutex
 	delayed     []*pb.TxnRequest
-	receiveHook func(message any) // may change what has arrived
+	receiveHook func(message any) // may modify each received message
 }
 
 func newInterceptor(t testing.TB, endpoints []string) *interceptor {

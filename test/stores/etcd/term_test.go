@@ -44,22 +44,25 @@ func (s fixture) termAndParkLeases(t *testing.T) (term, park clientv3.LeaseID) {
 	return parse(record.Term), parse(record.Park)
 }
 
-// The peer's grant stands for one that the backend has forgotten. A repeated call then makes a new
-// etcd lease, and finds the entry on the old one. Keeping one of them alive does nothing for the other.
+// A grant through the peer simulates a grant that the backend has forgotten. A repeated call then
+// creates a new etcd lease, but finds the entry on the old lease. Keeping one lease alive does not
+// prolong the other.
 func testEntryOnAnotherLease(t *testing.T, s fixture) {
 	want := newLease("key", longTTL)
 	mustAcquire(t, s.peer, want)
-	time.Sleep(2100 * time.Millisecond) // more than Inspect rounds up
+	time.Sleep(2100 * time.Millisecond) // long enough to show despite Inspect's rounding
 	want.Start = time.Now()
 	held := mustAcquire(t, s.b, want)
 	s.wantLockedForTerm(t, held)
 
 	time.Sleep(2100 * time.Millisecond)
 	must(t, errors.Join(s.b.Renew(t.Context(), held), s.b.Release(t.Context(), held)))
-	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL))) // on the lease that was never kept alive
+	// This grant reuses the etcd lease that was never kept alive.
+	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// The etcd lease becomes a spare one, and is as old as its last keep-alive that was answered.
+// After the release, the etcd lease becomes a spare. Its age has to count from the last keep-alive
+// that was answered.
 func testSpareLeaseAfterFailedRenewal(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", longTTL))
 	time.Sleep(2100 * time.Millisecond)
@@ -69,8 +72,9 @@ func testSpareLeaseAfterFailedRenewal(t *testing.T, s fixture) {
 	s.wantLockedForTerm(t, mustAcquire(t, s.b, newLease("key", longTTL)))
 }
 
-// A waiter that has joined with a shorter term gets the one that it asks for last. That takes
-// requests after its turn has come, and its entry may end before them.
+// A waiter that joined the queue with a short term, and then asks for a longer term, gets the
+// longer term. That takes extra requests after its turn has come, and its entry may expire before
+// they arrive.
 func testWaitForLongerTerm(t *testing.T, s fixture) {
 	for _, ends := range []bool{false, true} {
 		held, want := mustAcquire(t, s.peer, newLease("key", longTTL)), newLease("key", longTTL)
@@ -109,21 +113,22 @@ func testWaitForLongerTerm(t *testing.T, s fixture) {
 	}
 }
 
-// Behind a proxy a waiter renews its place by a write. If an earlier one arrives just before it, the
-// entry is on the older lease, and the term of the grant has to count from that.
+// Behind a proxy, a waiter renews its place in the queue with a write. If a delayed write arrives
+// just before the next write, the entry ends up on the older etcd lease, and the granted term has
+// to count from that lease's start.
 func testOvertakenRebind(t *testing.T, s fixture) {
 	ctx := t.Context()
 	s.imitateProxy.Store(true)
 	held := mustAcquire(t, s.peer, newLease("key", longTTL))
 	other := pb.NewKVClient(newInterceptor(t, s.client.Endpoints()).client.ActiveConnection())
-	var made sync.Map // for each etcd lease, a time after it began
+	var made sync.Map // maps each etcd lease to a time just after its start
 	s.onReceive(func(m any) {
 		granted, ok := m.(*pb.LeaseGrantResponse)
 		if !ok {
 			return
 		}
 		made.Store(clientv3.LeaseID(granted.ID), time.Now())
-		for _, late := range s.delayed { // the tap is locked
+		for _, late := range s.delayed { // safe, since the hook runs under the interceptor's mutex
 			_, err := other.Txn(ctx, late)
 			if err := errors.Join(err, s.peer.Release(ctx, held)); err != nil {
 				t.Error(err)
@@ -140,13 +145,14 @@ func testOvertakenRebind(t *testing.T, s fixture) {
 	}
 }
 
-// A renewal of the place finds the entry gone, since the watch has reported nothing.
+// The watch reports nothing, so the waiter finds its entry gone only when it renews its place.
 func testWaiterDeletedUnseen(t *testing.T, s fixture) {
 	s.silentStreams.Store(1 << 30)
 	testDeletedWaiter(t, s)
 }
 
-// The entry stays on its term, so only its record shows which park counts.
+// If a park is shorter than the term, the entry stays on the term's etcd lease. Only the entry's
+// value then shows which park is in effect.
 func testParksWithinTheTerm(t *testing.T, s fixture) {
 	held := mustAcquire(t, s.b, newLease("key", 10*longTTL))
 	for _, c := range []struct{ park, want time.Duration }{{2 * longTTL, 2 * longTTL}, {longTTL, 2 * longTTL}, {3 * longTTL, 3 * longTTL}} {
@@ -211,7 +217,8 @@ func testRevokeOfAPark(t *testing.T, s fixture) {
 	}
 }
 
-// An owner may ask again until its term is over, and must not get an entry by that.
+// A revoked or transferred owner may repeat its request until its term is over, and must not get a
+// new entry.
 func testSpentMarksOutlastTheTerm(t *testing.T, s fixture) {
 	ctx := t.Context()
 	first := mustAcquire(t, s.b, newLease("other", 2*longTTL))
@@ -245,7 +252,8 @@ func testSpentMarksOutlastTheTerm(t *testing.T, s fixture) {
 	}
 }
 
-// A Revoke that has marked readers has succeeded, even if their terms end before it reads them again.
+// A Revoke that has marked readers has succeeded, even if their terms end before it reads them
+// again.
 func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	for _, unanswered := range []bool{false, true} {
 		b, p := s.newResendingBackend(t, time.Minute)
@@ -265,8 +273,8 @@ func testReadersEndDuringRevoke(t *testing.T, s fixture) {
 	}
 }
 
-// The mark of the revoked writer has the very revision of the reader's grant, if nobody else writes
-// to the server.
+// If nobody else writes to the server, the revoked writer's mark has exactly the same revision as
+// the reader's grant.
 func TestReaderGrantedByARevokeIsNotItselfRevoked(t *testing.T) {
 	t.Parallel()
 	s := newFixture(t, etcdtest.Start(t, etcdtest.Options{}))

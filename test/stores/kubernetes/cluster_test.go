@@ -40,7 +40,7 @@ func TestKubernetes(t *testing.T) {
 			})
 		}
 	})
-	// These stop the whole cluster.
+	// These subtests disrupt the whole cluster, so they run one at a time.
 	c.run(t, "etcd is full", testEtcdIsFull)
 	c.run(t, "conformance", testConformance)
 	c.run(t, "restart", testAPIServerRestarts)
@@ -49,14 +49,14 @@ func TestKubernetes(t *testing.T) {
 type testCluster struct {
 	*kubetest.Cluster
 	admin         *rest.RESTClient
-	candidatePath string // the path of the program
+	candidatePath string // the program built from ./candidate
 }
 
 func (c testCluster) run(t *testing.T, name string, test func(*testing.T, testCluster)) {
 	t.Run(name, func(t *testing.T) { test(t, c) })
 }
 
-// inNewNamespace returns the cluster with a new namespace in place of its first.
+// inNewNamespace creates a namespace, and returns a copy of c that uses it.
 func (c testCluster) inNewNamespace(t testing.TB, namespace string) testCluster {
 	other := *c.Cluster
 	other.Namespace = c.NewNamespace(t, namespace)
@@ -70,7 +70,8 @@ func (c testCluster) newBackend(t testing.TB, o kubernetes.Options) *cas.Backend
 	return openBackend(t, c.Config, c.Name, o)
 }
 
-// leaseRequest begins a request for Leases with all rights. The typed client would import every API group.
+// leaseRequest starts building an admin request for Leases. It avoids the typed client, which would
+// import every API group.
 func (c testCluster) leaseRequest(method string) *rest.Request {
 	return c.admin.Verb(method).Namespace(c.Name).Resource("leases")
 }
@@ -131,7 +132,7 @@ func (c testCluster) storedLease(t testing.TB, key string) *coordinationv1.Lease
 	return l
 }
 
-const waitLimit = time.Minute // the machine may be loaded
+const waitLimit = time.Minute // generous, since the machine may be busy
 
 func openBackend(t testing.TB, config *rest.Config, namespace string, o kubernetes.Options) *cas.Backend {
 	t.Helper()
@@ -169,7 +170,8 @@ func mustAcquire(t testing.TB, b backend.Backend, key, owner string) backend.Lea
 	return held
 }
 
-// startWaiter starts a waiter, and returns when it is the only one in the queue. served waits for its grant.
+// startWaiter starts a waiter, and returns when it is the only one in the queue. served waits for
+// its grant.
 func startWaiter(t testing.TB, b *cas.Backend, key, owner string) (served func() backend.Lease) {
 	t.Helper()
 	var got backend.Lease

@@ -42,7 +42,8 @@ func testConformance(t *testing.T, c testCluster) {
 	}
 	h.Faults.Forget = func(t testing.TB, _ backend.Backend) { c.deleteAllLeases(t) }
 	h.Faults.MoveClock = func(_ testing.TB, _ backend.Backend, by time.Duration) { ahead.Add(int64(by)) }
-	if effort.IsLong() { // the backend doubts a sudden denial for 30 s
+	// This case is slow, because the backend treats a sudden denial as temporary for 30 s.
+	if effort.IsLong() {
 		h.Faults.Deny = func(testing.TB, backend.Backend) func() {
 			anonymous.Store(true)
 			return func() { anonymous.Store(false) }
@@ -50,13 +51,14 @@ func testConformance(t *testing.T, c testCluster) {
 	}
 	h.Faults.NotApplicable = []string{"Minority"}
 	h.Server, h.Wakes = c.Version, true
-	h.Term, h.Late = time.Second, 2*time.Second // the Date header has whole seconds, and Skew is one more
+	// Late is one second for the resolution of the Date header, plus one second for Skew.
+	h.Term, h.Late = time.Second, 2*time.Second
 	h.Dir = storereport.Dir(t, "kubernetes")
 	conformance.Run(t, h)
 }
 
-// moveDate changes the Date header of replies. A Go program's clock can't be set from outside, and
-// that header is all that the backend sees of the server's.
+// moveDate shifts the Date header of replies. A Go server's clock can't be set from outside, and
+// that header is all that the backend sees of the server's clock.
 func moveDate(ahead *atomic.Int64) func(http.RoundTripper) http.RoundTripper {
 	return func(next http.RoundTripper) http.RoundTripper {
 		return roundTripper(func(r *http.Request) (*http.Response, error) {

@@ -23,10 +23,10 @@ const electionKey = "operator.example.com" // the key, and the name of the Lease
 // candidate is a process that runs the leader election of client-go.
 type candidate struct {
 	elected      chan time.Time
-	resign, kill func() // return when the process has ended
+	resign, kill func() // both wait until the process has exited
 }
 
-// buildCandidate returns the path of the program.
+// buildCandidate builds ./candidate, and returns the path of the program.
 func buildCandidate(t *testing.T) string {
 	program := filepath.Join(t.TempDir(), "candidate.exe")
 	if out, err := exec.Command("go", "build", "-tags=candidate", "-ldflags=-s -w", "-o", program, "./candidate").CombinedOutput(); err != nil {
@@ -108,8 +108,8 @@ func testWeKeepTheLeaderOut(t *testing.T, c testCluster) {
 	held := mustAcquire(t, b, electionKey, "new-pod")
 	rival := c.startCandidate(t, "old-pod", time.Hour)
 
-	// The holder renews for longer than its term and then dies. Its last two renewals are in one second,
-	// so that client-go does not notice the second.
+	// The holder renews for longer than its term and then dies. Its last two renewals fall within
+	// the same second, so client-go does not notice the last renewal.
 	second := time.Now().Truncate(time.Second)
 	for _, at := range []time.Duration{1050, 2050, 3050, 4050, 4800} {
 		time.Sleep(time.Until(second.Add(at * time.Millisecond)))
@@ -141,7 +141,8 @@ func newReaderLease(key, owner string) backend.Lease {
 	return l
 }
 
-// To leader election, readers are one holder, whose term lasts as long as the longest of theirs.
+// Leader election sees all readers as one holder, whose term lasts as long as the longest reader's
+// term.
 func testReadersKeepTheLeaderOut(t *testing.T, c testCluster) {
 	b := c.newBackend(t, kubernetes.Options{})
 	read := func(owner string, term time.Duration) backend.Lease {
@@ -159,7 +160,7 @@ func testReadersKeepTheLeaderOut(t *testing.T, c testCluster) {
 	}
 	rival := c.startCandidate(t, "old-pod", time.Hour)
 	must(t, b.Release(t.Context(), first))
-	read("dies", time.Second) // the last write is that of the shortest term
+	read("dies", time.Second) // the reader with the shortest term writes last
 	time.Sleep(4 * time.Second)
 	if seen, err := b.Inspect(t.Context(), electionKey); err != nil || !seen.Held || seen.Readers == 0 {
 		t.Errorf("Inspect: %+v, %v; want readers", seen, err)

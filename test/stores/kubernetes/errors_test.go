@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/backend/kubernetes"
 )
 
-// testEachRightIsNeeded takes one verb at a time from the shipped Role. The other tests show that
-// the Role is enough.
+// testEachRightIsNeeded removes one verb at a time from the shipped Role. The other tests show that
+// the complete Role is enough.
 func testEachRightIsNeeded(t *testing.T, c testCluster) {
 	var role struct {
 		Rules []struct{ APIGroups, Resources, Verbs []string }
@@ -32,7 +32,8 @@ func testEachRightIsNeeded(t *testing.T, c testCluster) {
 	}
 	shipped := role.Rules[0].Verbs
 
-	// use does all that a program does, and returns the first error that it gets or is reported.
+	// use makes every kind of request that a program makes, and returns the first error that a call
+	// returns or that the backend reports.
 	use := func(key string) error {
 		reported := make(chan error, 100)
 		o := kubernetes.Options{Report: func(err error) { reported <- err }}
@@ -42,7 +43,8 @@ func testEachRightIsNeeded(t *testing.T, c testCluster) {
 		mustAcquire(t, admin, key, "holder")
 		b := c.newBackend(t, o)
 		defer b.Close(t.Context())
-		if _, err := b.Acquire(t.Context(), newLease("free", "a")); err != nil { // it starts a sweep
+		// This call starts a sweep.
+		if _, err := b.Acquire(t.Context(), newLease("free", "a")); err != nil {
 			return err
 		}
 		go b.Wait(t.Context(), newLease(key, "waiter"))
@@ -121,7 +123,8 @@ func testThrottled(t *testing.T, c testCluster) {
     resourceRules: [{verbs: ["*"], apiGroups: ["*"], resources: ["*"], namespaces: ["*"]}]}]}}`
 	c.Kubectl(t, "---\n"+jail, "create", "-f", "-")
 
-	// Even a level without seats runs one request at a time. An unfinished upload takes that place.
+	// Even a priority level without seats runs one request at a time. Occupy that slot with an
+	// unfinished upload.
 	uploader := restClient(t, c.Config)
 	uploads, endUploads := context.WithCancel(t.Context())
 	defer endUploads()
@@ -176,7 +179,7 @@ func testEtcdIsFull(t *testing.T, c testCluster) {
 	must(t, b.Release(t.Context(), held))
 }
 
-// testAPIServerRestarts adds to the suite, whose crashes are those of etcd.
+// testAPIServerRestarts kills and restarts the API server. The conformance suite crashes only etcd.
 func testAPIServerRestarts(t *testing.T, c testCluster) {
 	b := c.newBackend(t, kubernetes.Options{})
 	held := mustAcquire(t, b, "restart", "a")

@@ -58,7 +58,8 @@ func testMetadataIsKept(t *testing.T, c testCluster) {
 			return m
 		}
 		want := others()
-		must(t, b.Release(t.Context(), held)) // its first write has the version from before the patch
+		// Release first tries to write with the resourceVersion from before the patch.
+		must(t, b.Release(t.Context(), held))
 		held = mustAcquire(t, b, key, "b")
 		must(t, b.Renew(t.Context(), held))
 		must(t, b.Park(t.Context(), held, time.Hour, backend.Holder{}))
@@ -116,7 +117,8 @@ func testRecreatedLease(t *testing.T, c testCluster) {
 	wantError(t, err, cas.ErrBadRecord)
 }
 
-// withClockADayAhead returns config with a server's clock that is a day ahead, when a sweep is due.
+// withClockADayAhead returns a copy of config with which the server's clock seems a day ahead, so
+// that a sweep is due.
 func withClockADayAhead(config *rest.Config) *rest.Config {
 	var ahead atomic.Int64
 	ahead.Store(int64(24 * time.Hour))
@@ -188,8 +190,9 @@ func receiveError(t *testing.T, reported <-chan error) error {
 	}
 }
 
-// testWatchWakes shows a wake-up without measuring its speed. A waiter that is not woken reads a
-// second after its last read, once it has settled down. So an earlier one after that is due to the watch.
+// testWatchWakes checks that the watch wakes a waiter, without measuring how fast. After a while, a
+// waiter that is not woken reads only once a second. From then on, a read that comes sooner must be
+// due to the watch.
 func testWatchWakes(t *testing.T, c testCluster) {
 	holder := c.newBackend(t, kubernetes.Options{})
 	for key, free := range map[string]func(backend.Lease){

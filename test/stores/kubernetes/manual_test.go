@@ -29,7 +29,8 @@ func testManual(t *testing.T, c testCluster) {
 	}
 }
 
-// testCronJob has the server validate the example, strictly and by the restricted standard for pods.
+// testCronJob has the server check cronjob.yaml, with strict validation and against the
+// "restricted" Pod Security Standard.
 func testCronJob(t *testing.T, c testCluster) {
 	c.Kubectl(t, "", "label", "namespace", c.Name, "pod-security.kubernetes.io/warn=restricted")
 	c.Kubectl(t, "", "apply", "-n", c.Name, "--server-side", "--validate=strict", "--warnings-as-errors",
@@ -39,7 +40,8 @@ func testCronJob(t *testing.T, c testCluster) {
 	}
 }
 
-// testAccountOfAnotherNamespace runs the page's command for locks in a namespace of their own.
+// testAccountOfAnotherNamespace runs the command from doc/stores/kubernetes.md that lets pods use
+// locks in another namespace.
 func testAccountOfAnotherNamespace(t *testing.T, c testCluster) {
 	pods := c.NewNamespace(t, c.Name+"-pods")
 	b := openBackend(t, pods.Config, c.Name, kubernetes.Options{})

@@ -28,7 +28,8 @@ func TestConformance(t *testing.T) {
 			o.HTTPClient = shiftedClockClient{unsignedClient{o.HTTPClient, &anonymous}, &offset}
 			o.DisableClockSkewCorrection = true // MinIO checks signatures by its real clock
 		})
-		// One machine answers, so there is no skew, which would only prolong the cases.
+		// Only one machine answers, so there is no clock skew. Allowing for skew would only make
+		// the cases slower.
 		o := &s3.Options{Timeout: 10 * time.Second, Skew: time.Nanosecond}
 		if strings.Contains(t.Name(), "/list") { // List may read every object, and the other cases leave many
 			o.Prefix = "lists"
@@ -66,8 +67,8 @@ func BenchmarkMinIO(b *testing.B) {
 	conformance.Benchmark(b, conformance.Harness{New: client, Peer: func(t testing.TB, _ backend.Backend) backend.Backend { return client(t) }})
 }
 
-// shiftedClockClient adds an offset to the Date of each reply, which is all that the backend knows of the
-// server's clock.
+// shiftedClockClient adds an offset to the Date of each reply, which is all that the backend knows
+// of the server's clock.
 type shiftedClockClient struct {
 	awss3.HTTPClient
 	offset *atomic.Int64
@@ -84,7 +85,7 @@ func (c shiftedClockClient) Do(req *http.Request) (*http.Response, error) {
 	return resp, nil
 }
 
-// unsignedClient removes the signature of each request while on is true.
+// unsignedClient removes the signature of each request while enabled is true.
 type unsignedClient struct {
 	awss3.HTTPClient
 	enabled *atomic.Bool

@@ -20,8 +20,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/s3test"
 )
 
-// jsonFromManual returns the JSON of the manual's page that contains word. Its bucket is my-bucket, and its
-// prefix is billing.
+// jsonFromManual returns the JSON block of doc/stores/s3.md that contains word. The manual uses the
+// bucket my-bucket and the prefix billing.
 func jsonFromManual(t *testing.T, word string) string {
 	t.Helper()
 	page, err := os.ReadFile("../../../doc/stores/s3.md")
@@ -35,7 +35,7 @@ func jsonFromManual(t *testing.T, word string) string {
 	return ""
 }
 
-// The page's policy is enough for every verb, and none of its rights can be left out.
+// The manual's policy is enough for every backend method, and none of its rights can be left out.
 func testPolicy(t *testing.T, server *s3test.Server) {
 	bucket, policy := newBucket(t, server, "my-bucket"), jsonFromManual(t, "Statement")
 	useAllVerbs := func(policy, prefix string) error {
@@ -79,8 +79,8 @@ func testPolicy(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// By the server's own account, the page's rule keeps an object for longer than the longest park.
-// A shorter rule is reported.
+// With the manual's lifecycle rule, the expiry date that the server reports lies beyond the longest
+// park. With a shorter rule, the backend reports a problem.
 func testLifecycle(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "expiring")
 	var config types.BucketLifecycleConfiguration

@@ -50,7 +50,8 @@ func TestMinIO(t *testing.T) {
 }
 
 func testNames(t *testing.T, server *s3test.Server) {
-	b := openBackend(t, server.Client(t), &s3.Options{Prefix: strings.Repeat("ä +%?#/", 64)}) // the longest
+	// This is the longest allowed prefix.
+	b := openBackend(t, server.Client(t), &s3.Options{Prefix: strings.Repeat("ä +%?#/", 64)})
 	keys := []string{
 		"a", "A", "a/", "a/b", "a//b", "a_b", "/", ".", "..", "../../a", `a\b`, "a b", "a+b", "a%2Fb", "a?b#c", "<&>", "a\r\nb",
 		"\xff", "\xfe", "\u00e4", "a\u0308", strings.Repeat("\xff", backend.MaxKey), strings.Repeat("\xff", backend.MaxKey-1),
@@ -117,8 +118,9 @@ func testVersionedBucket(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// A Release writes without a read, so its If-Match meets the deletion. Some versions of MinIO accept
-// that PUT and create the object again, which must neither free another holder nor lower a token.
+// Release writes without reading first, so it may send If-Match for a deleted object. Some versions
+// of MinIO accept that PUT and create the object again, which must neither free another holder's
+// lock nor lower a token.
 func testDeletedObject(t *testing.T, server *s3test.Server) {
 	client, bucket := server.Client(t), newBucket(t, server, "deleted")
 	one, err := s3.New(client, *bucket, withLongTimeout(nil))
@@ -151,7 +153,7 @@ func testDeletedObject(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// The clock of a bubble is in the year 2000, so the server refuses the first signature.
+// The clock of a synctest bubble is in the year 2000, so the server refuses the first signature.
 func testSkewedClient(t *testing.T, server *s3test.Server) {
 	o := &s3.Options{Prefix: "skewed"}
 	skewed := func(correct bool) *awss3.Client {
@@ -179,7 +181,7 @@ func testSkewedClient(t *testing.T, server *s3test.Server) {
 	}
 }
 
-// Lock must not wait for a mistake to pass.
+// A wrong configuration must not look like an outage, since Lock would wait for it to end.
 func testMisconfiguration(t *testing.T, server *s3test.Server) {
 	const secret = "a-wrong-secret"
 	for _, c := range []struct {
@@ -208,7 +210,8 @@ func openBackend(t testing.TB, client *awss3.Client, o *s3.Options) *cas.Backend
 	return b
 }
 
-// withLongTimeout returns o with a Timeout that a loaded machine can meet, unless it has one.
+// withLongTimeout returns a copy of o. If o has no Timeout, the copy has one that a busy machine
+// can meet.
 func withLongTimeout(o *s3.Options) *s3.Options {
 	own := *cmp.Or(o, &s3.Options{})
 	own.Timeout = cmp.Or(own.Timeout, time.Minute)

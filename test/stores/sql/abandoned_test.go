@@ -15,8 +15,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// testAbandonedStatements gives up a statement that waits for another client. It has to end on the server,
-// while the same statement of another process goes on.
+// testAbandonedStatements cancels a call whose statement is blocked by another client. That
+// statement has to end on the server, while the same statement of another process keeps waiting.
 func testAbandonedStatements(t *testing.T, d *database) {
 	const lockRows = "UPDATE {table} SET version = version"
 	if d.dialect == sqldb.PostgreSQL {
@@ -45,7 +45,8 @@ func sqlOpener(t *testing.T, driver, dsn string) func() *sql.DB {
 	return func() *sql.DB { return sqltest.Open(t, driver, dsn) }
 }
 
-// commentingOpener opens pools whose driver puts a comment before each statement, as those of monitors do.
+// commentingOpener returns a function that opens pools whose driver puts a comment before each
+// statement, as the drivers of monitoring tools do.
 func commentingOpener(t *testing.T, dsn, comment string) func() *sql.DB {
 	connector, err := mysql.MySQLDriver{}.OpenConnector(dsn)
 	must(t, err)

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// lockFunc is one client with connections of its own. lock returns the function that unlocks.
+// lockFunc locks a key through one client with its own connections, and returns the function that
+// unlocks.
 type lockFunc func(ctx context.Context, key string) (unlock func() error, err error)
 
 func (d *database) distmutexLocker(b *testing.B, c *statementCounter, o sqldb.Options) lockFunc {
@@ -103,13 +104,13 @@ func benchmarkCycles(b *testing.B, open func(*testing.B, *statementCounter) lock
 	}
 	wg.Wait()
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "cycles/s")
-	if n := statements.Load(); n > 0 { // only pgx counts
+	if n := statements.Load(); n > 0 { // statements are counted only with pgx
 		b.ReportMetric(float64(n)/float64(b.N), "statements/cycle")
 	}
 }
 
-// benchmarkHandOvers measures from the beginning of an Unlock until a waiter has the lock, after holds that
-// are long enough for polling to be at its slowest.
+// benchmarkHandOvers measures from the beginning of an Unlock until a waiter has the lock, after
+// holds that are long enough for polling to be at its slowest.
 func benchmarkHandOvers(b *testing.B, open func(*testing.B, *statementCounter) lockFunc) {
 	holder, waiter := open(b, new(statementCounter)), open(b, new(statementCounter))
 	var took []time.Duration

@@ -22,7 +22,8 @@ func testConformance(t *testing.T, d *database) {
 	client := func(t testing.TB, db *sql.DB) backend.Backend {
 		o := sqldb.Options{Table: table, Timeout: 10 * time.Second}
 		if listens {
-			o.Listen = listenTo(d.dsn) // not through the link, whose faults are for requests
+			// The listener bypasses the link, whose faults are meant for requests.
+			o.Listen = listenTo(d.dsn)
 		}
 		b := d.newBackend(t, db, o)
 		eventually(t, "the database answers", func() bool { return b.Check(context.Background()) == nil })
@@ -53,7 +54,8 @@ func testConformance(t *testing.T, d *database) {
 			return client(t, db)
 		}
 		h.Peer = func(t testing.TB, _ backend.Backend) backend.Backend { return h.New(t) }
-		// A lock on the file would not stop readers, so this occupies each client's only connection.
+		// A lock on the file would not stop readers, so this occupies each client's only
+		// connection.
 		h.Faults.Pause = func(t testing.TB, _ backend.Backend) func() {
 			var occupied []*sql.Conn
 			for db := range pools.Range {
@@ -85,7 +87,8 @@ func testConformance(t *testing.T, d *database) {
 		return func() { rename("renamed TO version") }
 	}
 	h.Server, h.Wakes = d.version, listens
-	if d.driver != "postgres" { // that is lib/pq, and the stored reports are those with pgx
+	// "postgres" is lib/pq. The stored reports come from the runs with pgx.
+	if d.driver != "postgres" {
 		product, _, _ := strings.Cut(d.version, " ")
 		h.Dir = storereport.Dir(t, strings.ToLower(product))
 	}

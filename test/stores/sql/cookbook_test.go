@@ -33,7 +33,7 @@ var buildPrograms = sync.OnceValue(func() (err error) {
 	}
 	args := []string{"build", "-overlay", overlay, "-ldflags=-s -w", "-o", programDir}
 	if info, _ := debug.ReadBuildInfo(); slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}) {
-		args = append(args, "-race") // or SQLite would be compiled a second time
+		args = append(args, "-race") // otherwise SQLite would be compiled a second time
 	}
 	for _, name := range []string{"cron", "leader", "pool"} {
 		args = append(args, "github.com/distmutex/distmutex/examples/"+name)
@@ -50,7 +50,7 @@ type outputLine struct {
 	text string
 }
 
-// Three processes run each program, and the first one that works is killed.
+// Three processes run each program. The first process that starts working is killed.
 func testCookbook(t *testing.T, d *database) {
 	must(t, buildPrograms())
 	t.Run("cron", func(t *testing.T) {
@@ -93,7 +93,8 @@ func testCookbook(t *testing.T, d *database) {
 			if !killed {
 				calls += strings.Count(l.text, "begins") - strings.Count(l.text, "ends")
 			}
-			if calls == 2 { // so the slot of the killed process is in use again
+			// Two calls at once show that the killed process's slot is in use again.
+			if calls == 2 {
 				full++
 			}
 			return full == 3
@@ -103,8 +104,9 @@ func testCookbook(t *testing.T, d *database) {
 
 var outputLinePattern = regexp.MustCompile(`^\S+ host (\d+): (.*)$`)
 
-// runAndKillOne passes the output of a program's processes to enough, until that returns true.
-// killed says that a line is of the process that was killed.
+// runAndKillOne starts three processes of program, and kills the first that prints a line. It
+// passes each output line to isDone until isDone returns true. The argument killed says whether the
+// line came from the killed process.
 func (d *database) runAndKillOne(t *testing.T, program string, isDone func(l outputLine, killed bool) bool) {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*waitLimit)
 	defer cancel()

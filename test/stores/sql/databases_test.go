@@ -40,8 +40,8 @@ type database struct {
 	dialect     sqldb.Dialect
 	driver, dsn string
 	version     string
-	server      *sqltest.Server // that clients connect to; nil for SQLite
-	primary     *sqltest.Server // that has the data
+	server      *sqltest.Server // the server that clients connect to; nil for SQLite
+	primary     *sqltest.Server // the server that stores the data
 }
 
 func newServerDatabase(d sqldb.Dialect, server, primary *sqltest.Server) *database {
@@ -85,7 +85,8 @@ func TestPgBouncer(t *testing.T) {
 	d.runIfLong(t, "conformance", testConformance)
 }
 
-// TestPq has lib/pq, which gets no parameters, behind a pooler.
+// TestPq tests lib/pq behind a pooler. With that driver, the backend sends statements without
+// parameters.
 func TestPq(t *testing.T) {
 	effort.Long(t, "every statement with lib/pq")
 	t.Parallel()
@@ -128,7 +129,7 @@ func TestSQLite(t *testing.T) {
 	d.runIfFull(t, "conformance", testConformance)
 }
 
-// runUnpooledTests has the tests that need a connection without a pooler.
+// runUnpooledTests runs the tests that need a connection without a pooler.
 func (d *database) runUnpooledTests(t *testing.T) {
 	d.run(t, "statements", testStatements)
 	d.run(t, "connection changes", testConnectionChanges)
@@ -163,7 +164,8 @@ func (d *database) runIfLong(t *testing.T, name string, test func(*testing.T, *d
 	})
 }
 
-// openPool returns a pool. params is empty, or parameters of the DSN that begin with "&".
+// openPool returns a connection pool. params holds extra DSN parameters, each beginning with "&",
+// and may be empty.
 func (d *database) openPool(t testing.TB, params string) *sql.DB {
 	return sqltest.Open(t, d.driver, d.dsn+params)
 }

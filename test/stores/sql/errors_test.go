@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// wantPermanentError checks that Lock would not wait for the end of err.
+// wantPermanentError checks that err contains words, and is an error that Lock would return instead
+// of waiting.
 func wantPermanentError(t *testing.T, err error, words string) {
 	t.Helper()
 	if err == nil || errors.Is(err, backend.ErrUnavailable) || backend.IsDefinite(err) || !strings.Contains(err.Error(), words) {
@@ -87,7 +88,7 @@ func testPostgreSQLErrors(t *testing.T, d *database) {
 	wantPermanentError(t, d.tryAcquire(t, app, o), "28000")
 	wantPermanentError(t, d.tryAcquire(t, strings.Replace(d.dsn, "/postgres?", "/other?", 1), o), "3D000")
 
-	// The first of two addresses refuses the connection, and the second the user.
+	// The first of two addresses resets the connection, and the second refuses the user.
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	must(t, err)
 	defer l.Close()

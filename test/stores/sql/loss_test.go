@@ -15,7 +15,7 @@ import (
 	"github.com/distmutex/distmutex/test/internal/sqltest"
 )
 
-// The server would keep its last commits in memory for ten seconds.
+// With these settings, the server would keep ordinary commits only in memory for up to ten seconds.
 func TestLocksSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	effort.Full(t, "a crash of PostgreSQL")
 	t.Parallel()
@@ -43,7 +43,7 @@ func TestLocksSurviveACrashWithSynchronousCommitOff(t *testing.T) {
 	d.wantLockAndListWork(t, strings.Replace(d.dsn, "postgres@", "app@", 1), o.Table)
 }
 
-// A write without a read must notice that commits have stopped waiting for the disk.
+// A write that is not preceded by a read must notice that synchronous_commit has been turned off.
 func testSwitchToAsyncCommit(t *testing.T, d *database) {
 	db := d.openPool(t, "")
 	db.SetMaxOpenConns(1)

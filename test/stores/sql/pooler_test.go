@@ -34,8 +34,8 @@ func (c tracedConnector) Connect(ctx context.Context) (driver.Conn, error) {
 	return tracedConn{conn, conn.(driver.ExecerContext), conn.(driver.QueryerContext), conn.(driver.NamedValueChecker)}, nil
 }
 
-// The pooler keeps no prepared statements, and takes its connections in turn. So it parts any two
-// round trips of a statement.
+// The pooler keeps no prepared statements, and uses its server connections in turn. So any two
+// round trips of a statement go to different connections.
 func testModesOfPgx(t *testing.T, d *database) {
 	admin := d.primary.Open(t)
 	mustExec(t, admin, "ALTER DATABASE postgres SET bytea_output = escape")
@@ -71,8 +71,8 @@ func testModesOfPgx(t *testing.T, d *database) {
 	}
 }
 
-// There is no table yet, and another client has left its role on the pooler's connection. That changes
-// what $user in the default path means.
+// There is no table yet, and another client has left its role on the pooler's connection. That
+// changes what $user in the default path means.
 func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	pooler := sqltest.PgBouncer(t, d.primary, "default_pool_size = 1")
 	stranger := pooler.Open(t)
@@ -90,7 +90,8 @@ func testFirstUseAfterALeakedRole(t *testing.T, d *database) {
 	wantError(t, try(d.primary.Open(t)), backend.ErrHeld)
 }
 
-// Each connection of the login has the role, so $user in the default path means that role.
+// Every connection of this login starts with its default role, so $user in the default search_path
+// means that role.
 func testLoginWithADefaultRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)
@@ -112,7 +113,8 @@ func testLoginWithADefaultRole(t *testing.T, d *database) {
 	must(t, try(uniqueName()))
 }
 
-// The table is in the schema of $user. Then the role or the path changes, and public would take a second table.
+// The table is in the schema of $user. Then the role or the search_path changes, so that a second
+// table could be created in the schema public.
 func testTableOfAnotherRole(t *testing.T, d *database) {
 	server := sqltest.PostgreSQL(t)
 	admin := server.Open(t)
@@ -159,7 +161,7 @@ func testFirstUseAfterALeakedSet(t *testing.T, d *database) {
 		must(t, try(sqltest.Open(t, driver, dsn(pooler))))
 		wantError(t, try(sqltest.Open(t, driver, dsn(d.primary))), backend.ErrHeld)
 
-		// Without a pooler, a SET is the program's own.
+		// Without a pooler, a SET can only come from the program itself, so the backend follows it.
 		table = uniqueName()
 		tenant := sqltest.Open(t, driver, dsn(d.primary))
 		tenant.SetMaxOpenConns(1)

@@ -15,7 +15,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/effort"
 )
 
-// mustHandOver has a waiter of b get a key that holder releases after before has returned.
+// mustHandOver acquires a key through holder, and waits for it through b. It calls beforeRelease,
+// releases the key, and checks that the wait succeeds.
 func mustHandOver(t *testing.T, holder, b *cas.Backend, beforeRelease func()) {
 	t.Helper()
 	key := uniqueName()
@@ -50,7 +51,8 @@ func testListen(t *testing.T, d *database) {
 			return false
 		}
 	}
-	const test, waiter = 26, 22 // the lengths of their payloads
+	// These are the payload lengths of the listener's self-test and of a waiter's notification.
+	const test, waiter = 26, 22
 	holder := d.newBackend(t, db, sqldb.Options{Table: table})
 	b := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(error) { reports.Add(1) },
 		Listen: func(ctx context.Context, channel string, notify func(string)) error {

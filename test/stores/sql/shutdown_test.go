@@ -27,8 +27,8 @@ func testClosedPgxPool(t *testing.T, d *database) {
 	closeSessionAfter(t, d.newBackend(t, db, sqldb.Options{Table: uniqueName(), Retain: -1}), pool.Close)
 }
 
-// closeSessionAfter closes the client during a hold. The term is so long that a Close which waits for it ends
-// only with its context.
+// closeSessionAfter closes the client during a hold, and then closes the session. The term is so
+// long that, if Close waited for it, Close's context would expire first.
 func closeSessionAfter(t *testing.T, b backend.Backend, closeClient func()) {
 	s, err := mutex.NewSession(b, &mutex.Options{TTL: 5 * time.Minute, Report: func(string, error) {}})
 	must(t, err)

@@ -35,8 +35,8 @@ func (c *statementCounter) open(t testing.TB, dsn string) *sql.DB {
 	return db
 }
 
-// counted is a connector for a driver without a tracer. Its connections can only prepare, so
-// database/sql does that once for each statement.
+// countingConnector counts statements for a driver that has no tracer. Its connections offer only
+// Prepare, so database/sql calls Prepare once for each statement.
 type (
 	countingConnector struct {
 		*statementCounter
@@ -72,13 +72,14 @@ func testStatements(t *testing.T, d *database) {
 	}
 	b, ctx := d.newBackend(t, db, sqldb.Options{Table: uniqueName()}), t.Context()
 	must(t, b.Check(ctx))
-	// Some calls take extra statements: a late request spoils the guess of the server's clock, a grant
-	// reads once a second, and MySQL is asked again whether it is writable. So expect waits until two
-	// calls in a row have had the exact count ten times. TestFreeKeyIsLockedAndReleasedWithoutARead in package cas
-	// counts all calls, in virtual time.
+	// Some calls take extra statements: a slow request invalidates the estimate of the server's
+	// clock, a grant reads once a second, and MySQL is asked again whether it is writable. So
+	// expect repeats f until it has seen ten pairs of consecutive calls with the exact count.
+	// TestFreeCycleWithoutARead in package cas counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
-		const slack = 50 * time.Millisecond // how late a request may be without spoiling the guess
+		// slack is how slow a request may be without invalidating the estimate.
+		const slack = 50 * time.Millisecond
 		var before, pairs, quick int64
 		for deadline := time.Now().Add(waitLimit); pairs < 10; {
 			began := time.Now()
@@ -100,7 +101,8 @@ func testStatements(t *testing.T, d *database) {
 		}
 	}
 	cycle, renewal := int64(2), int64(2)
-	if d.dialect == sqldb.MySQL { // a grant reads, and a question follows each write
+	// On MySQL a grant reads first, and a query follows each write.
+	if d.dialect == sqldb.MySQL {
 		cycle, renewal = 5, 3
 	}
 	expect("a cycle on a new key", cycle, func() { must(t, b.Release(ctx, mustAcquire(t, b, uniqueName(), "a"))) })
@@ -113,7 +115,8 @@ func testStatements(t *testing.T, d *database) {
 	})
 }
 
-// A client whose guesses were right gets no lock from a connection that stops writing or committing.
+// A client that has been writing without reading first must get no lock once its connection stops
+// writing or committing.
 func testConnectionChanges(t *testing.T, d *database) {
 	changes := map[sqldb.Dialect][][2]string{
 		sqldb.PostgreSQL: {{"SET default_transaction_read_only = on", "SELECT 1"}},
@@ -143,7 +146,8 @@ func testTokensAfterDeletions(t *testing.T, d *database) {
 	clients := []backend.Backend{d.newBackend(t, db, o), d.newBackend(t, db, o)}
 	var last backend.Token
 	for i := range 20 {
-		key := uniqueName() // a client reads a key that it has last seen taken
+		// Use a new key, since a client reads first if it last saw the key held.
+		key := uniqueName()
 		for _, b := range []backend.Backend{clients[i%2], clients[1-i%2]} {
 			held := mustAcquire(t, b, key, "a")
 			if held.Token <= last {

@@ -24,7 +24,8 @@ func testListAndSweep(t *testing.T, d *database) {
 	}
 	const old = `'{"format":1,"nonce":"N","token":1}'` // last locked in 1970
 	literal := map[bool]string{true: `'\x%x'`, false: "x'%x'"}[d.dialect == sqldb.PostgreSQL]
-	unused := effort.Rounds(21_000) // all of them are more than one statement filters
+	// The full number is more rows than one statement filters.
+	unused := effort.Rounds(21_000)
 	var rows []string
 	for i := range unused {
 		rows = append(rows, fmt.Sprintf("("+literal+", 'v%d', %s)", fmt.Sprint("unused \xff", i), i, old))
@@ -56,7 +57,8 @@ func testListAndSweep(t *testing.T, d *database) {
 	next := d.newBackend(t, db, sqldb.Options{Table: table, Report: func(err error) { t.Error(err) }})
 	mustAcquire(t, next, "new", "a")
 	used := len(keys) + 2
-	for left := unused; left > 0; left -= 1000 { // the time for all depends on the machine
+	// Wait in steps, since the time for the whole sweep depends on the machine.
+	for left := unused; left > 0; left -= 1000 {
 		eventually(t, "the sweep goes on", func() bool { return countRows(t, db, table) <= used+left })
 	}
 	eventually(t, "only used rows are left", func() bool { return countRows(t, db, table) == used })

@@ -127,7 +127,7 @@ func testClose(t *testing.T, d *database) {
 	waited := make(chan error)
 	go func() {
 		_, err := b.Wait(t.Context(), newLease("k", "b"))
-		if err == nil { // a hint that keeps the waiter's place
+		if err == nil { // Wait has returned a hint, which keeps the waiter's place
 			_, err = b.Acquire(t.Context(), newLease("k", "b"))
 		}
 		waited <- err
@@ -138,7 +138,7 @@ func testClose(t *testing.T, d *database) {
 	must(t, db.Ping())
 }
 
-// Another client sees how many read, since the count is in the row.
+// Another client can see the number of readers, since that number is stored in the row.
 func testInspectCountsReaders(t *testing.T, d *database) {
 	db, o := d.openPool(t, ""), sqldb.Options{Table: uniqueName()}
 	b, observer, ctx := d.newBackend(t, db, o), d.newBackend(t, db, o), t.Context()

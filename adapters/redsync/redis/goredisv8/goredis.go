@@ -1,5 +1,6 @@
-// Package goredis connects package redsync to go-redis 8. It is a module of its own, so that only its
-// users require that client. Its path does not end in /v8, which Go would take for the module's version.
+// Package goredis connects package redsync to go-redis 8. It is a module of its own, so that only
+// its users require that client. Its path does not end in /v8, which Go would take for the module's
+// version.
 package goredis
 
 import (

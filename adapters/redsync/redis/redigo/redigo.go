@@ -1,5 +1,5 @@
-// Package redigo connects package redsync to github.com/gomodule/redigo. It is a module of its own, so
-// that only its users require that client.
+// Package redigo connects package redsync to github.com/gomodule/redigo. It is a module of its own,
+// so that only its users require that client.
 package redigo
 
 import (
@@ -21,8 +21,8 @@ type Pool interface {
 
 // NewPool returns a pool that borrows a connection from lender for each request. Its waiters poll.
 //
-// As with the original, a context limits only the wait for a connection. The connection's own time-outs
-// limit the request.
+// As with the original, a context limits only the wait for a connection. The connection's own
+// time-outs limit the request.
 func NewPool(lender Pool) redis.Pool { return &pool{lender} }
 
 type pool struct{ lender Pool }

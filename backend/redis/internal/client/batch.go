@@ -18,16 +18,19 @@ type Part struct {
 	Keys  []string
 	Args  []any
 
-	// After the part was sent, it was number Index of the Size parts of Cmd.
+	// These fields are set when the part is sent. Cmd is the shared command, Size is the number of
+	// its parts, and Index is this part's position among them.
 	Cmd         goredis.Cmder
 	Index, Size int
 }
 
 const (
-	// maxParts bounds the time for which one command blocks the server, to about half a millisecond.
+	// maxParts bounds the time for which one command blocks the server, to about half a
+	// millisecond.
 	maxParts = 128
 
-	// minBatchedRequests is the number of concurrent requests from which batches cost less than single commands.
+	// minBatchedRequests is the smallest number of concurrent requests for which batches cost less
+	// than single commands.
 	minBatchedRequests = 4
 )
 
@@ -64,8 +67,9 @@ func (c *Client) Requests() int {
 	return c.pipelines.requests
 }
 
-// Busy reports whether a request with ctx would travel with so many others that [Client.Share] is
-// worth calling. With a client of several servers that is true only within [Client.Together].
+// Busy reports whether a request with ctx would share its pipeline with enough others that
+// [Client.Share] is worth calling. With a client of several servers that is true only within
+// [Client.Together].
 func (c *Client) Busy(ctx context.Context) bool {
 	return c.AlwaysBusy || c.memberOf(ctx) != nil || c.Requests() >= minBatchedRequests
 }

@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/stack"
 )
 
-// Begin counts a call until Done. After Drain it fails with goredis.ErrClosed.
+// Begin counts a call as in progress until Done is called. After Drain it fails with
+// goredis.ErrClosed.
 func (c *Client) Begin() error {
 	if !c.calls.Begin() {
 		return goredis.ErrClosed
@@ -92,8 +93,8 @@ type abandonedError struct {
 
 func (a *abandonedError) Unwrap() error { return a.error }
 
-// Abandoned returns the channel that is closed when the request of a call that failed with
-// err has ended; nil if the call left nothing in progress.
+// Abandoned takes the error of a call. If the call left a request in progress, Abandoned returns a
+// channel that is closed when that request ends. Otherwise it returns nil.
 func Abandoned(err error) <-chan struct{} {
 	if a, ok := errors.AsType[*abandonedError](err); ok {
 		return a.done

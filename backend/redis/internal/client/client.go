@@ -22,21 +22,25 @@ type Client struct {
 	Redis    goredis.UniversalClient
 	Name     string // the address, without a password, for errors and logs
 	Topology Topology
-	Wrapped  bool // New got another type around the client of go-redis, or FromURL a URL of sentinels
 
-	// Below is the topology of the client of go-redis that Redis is or wraps. Below decides only how waiters queue
-	// and where they subscribe. Requests go through the wrapper, which may change or redirect them.
+	// Wrapped is true if New got a type that wraps a go-redis client, or if FromURL got a sentinel
+	// URL.
+	Wrapped bool
+
+	// Below is the topology of the client of go-redis that Redis is or wraps. Below decides only
+	// how waiters queue and where they subscribe. Requests go through the wrapper, which may change
+	// or redirect them.
 	Below Topology
 
 	AlwaysBusy bool // for tests: Busy is true for any number of requests
 
 	// At most one of these is set, to the go-redis client with its concrete type.
-	single  *goredis.Client        // Redis itself
-	cluster *goredis.ClusterClient // is Redis, or below it
-	ring    *goredis.Ring          // is Redis, or below it
+	single  *goredis.Client        // the same client as Redis
+	cluster *goredis.ClusterClient // Redis, or the client that it wraps
+	ring    *goredis.Ring          // Redis, or the client that it wraps
 
 	soleNode  *Node      // nil unless there is one primary
-	pipelines *pipeliner // the pipeliner of that node
+	pipelines *pipeliner // the pipeliner of soleNode
 	shards    shardNodes
 	survey    shardSurvey
 	inCluster atomic.Bool
@@ -46,13 +50,15 @@ type Client struct {
 	lifetime   context.Context  // Close ends it
 	endLife    context.CancelFunc
 
-	dials               dialPacer // is in use only if Redis is owned and has one address
+	dials               dialPacer // used only if Redis is owned and has one address
 	owned               bool      // Close closes Redis
 	spare               spareClient
-	flushing            sync.Map    // has a pool for each flush in progress
+	flushing            sync.Map    // the set of connPools that are being flushed
 	credentialsAccepted atomic.Bool // a server has accepted the credentials once
 
-	probeServed atomic.Bool // the server has answered a probe of RefusesHello, so the client's TLS settings fit
+	// probeServed is set once the server has answered a probe of RefusesHello, which shows that the
+	// client's TLS settings are right.
+	probeServed atomic.Bool
 }
 
 // New returns a Client that sends through c, and leaves c open on Close.
@@ -99,13 +105,14 @@ func (c *Client) Do(ctx context.Context, cmds ...goredis.Cmder) (err error) {
 	return err
 }
 
-// CredentialsLapsed reports whether err says that credentials which have worked have expired, or that new ones
-// could not be fetched. Neither can happen with a fixed password.
+// CredentialsLapsed reports whether err says that credentials which have worked have expired, or
+// that new ones could not be fetched. Neither can happen with a fixed password.
 func (c *Client) CredentialsLapsed(err error) bool {
 	if !c.credentialsAccepted.Load() {
 		return false
 	}
-	// Match the error's text, since go-redis has no types for the failures of a credentials provider.
+	// Match the error's text, since go-redis has no types for the failures of a credentials
+	// provider.
 	unfetched := strings.Contains(err.Error(), "failed to resolve credentials") || strings.Contains(err.Error(), "streaming credentials")
 	expired := goredis.IsAuthError(err) && hasProvider(c.Redis)
 	return unfetched || expired
@@ -191,7 +198,8 @@ func openConns(c goredis.UniversalClient) int {
 	return int(open)
 }
 
-// closedConns counts the closed connections of both pools: go-redis has a separate pool for pipelines.
+// closedConns counts the closed connections of both pools: go-redis has a separate pool for
+// pipelines.
 func closedConns(c goredis.UniversalClient) uint32 {
 	stats := c.PoolStats()
 	if stats.PipelineStats != nil {

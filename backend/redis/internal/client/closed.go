@@ -7,23 +7,24 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// NodeRetired reports whether err is goredis.ErrClosed although the client is open. go-redis closes its
-// own client for a node that has left a cluster or a Ring, and for a sentinel that has failed. A call
-// that was about to use that node gets the error, and the next call finds another node.
+// NodeRetired reports whether err is goredis.ErrClosed although the client is open. go-redis closes
+// its own client for a node that has left a cluster or a Ring, and for a sentinel that has failed.
+// A call that was about to use that node gets the error, and the next call finds another node.
 func (c *Client) NodeRetired(err error) bool {
 	return errors.Is(err, goredis.ErrClosed) && c.isOpen()
 }
 
-// isOpen reports whether a client of several nodes is known to be open. go-redis has no method for that. So
-// isOpen begins a call whose context has ended: that sends nothing, and a closed client refuses it first.
+// isOpen reports whether a client of several nodes is known to be open. go-redis has no method for
+// that. So isOpen begins a call whose context has ended: that sends nothing, and a closed client
+// refuses it first.
 func (c *Client) isOpen() bool {
 	ended, cancel := context.WithCancel(context.Background())
 	cancel()
 	var err error
 	switch {
 	case c.Below == Cluster:
-		// A command would go to a node of the slot map, which may be the retired one. A subscription
-		// without channels takes one of the present nodes.
+		// A command would go to a node of the slot map, which may be the retired one. A
+		// subscription without channels takes one of the present nodes.
 		sub := c.cluster.Subscribe(ended)
 		defer sub.Close()
 		err = sub.Ping(ended)

@@ -8,17 +8,19 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// unsharedAfterRedirect is for how long a node's requests share no pipeline after it has refused a key whose
-// slot moves. go-redis pauses before it follows a redirection in a pipeline, which delays all other keys.
+// unsharedAfterRedirect is how long a node's requests stay out of shared pipelines after the node
+// has refused a key whose slot is moving. go-redis pauses before it follows a redirection in a
+// pipeline, which delays all other keys.
 const unsharedAfterRedirect = time.Second
 
-// SlotMoves reports whether a call has failed because its slot is between two nodes. Each node refuses a command
-// unless it has all of the command's keys, so only a command with a single key is sure to be served. A client with
-// one address follows no redirection, so for it the key is simply elsewhere.
+// SlotMoves reports whether a call has failed because its slot is between two nodes. Each node
+// refuses a command unless it has all of the command's keys, so only a command with a single key is
+// sure to be served. A client with one address follows no redirection, so for it the key is simply
+// elsewhere.
 func (c *Client) SlotMoves(err error) bool { return !c.Single() && IsRedirect(err) }
 
-// doInCluster implements Do for a node of a cluster. A command that is redirected or fails temporarily in the
-// shared pipeline is sent again alone, with the retries of go-redis.
+// doInCluster implements Do for a node of a cluster. A command that is redirected or fails
+// temporarily in the shared pipeline is sent again alone, with the retries of go-redis.
 func (c *Client) doInCluster(ctx context.Context, n *Node, cmds []goredis.Cmder) error {
 	if at := n.redirectedAt.Load(); at != nil && time.Since(*at) < unsharedAfterRedirect {
 		return c.doAlone(ctx, cmds...)
@@ -55,8 +57,9 @@ func (c *Client) executeShared(ctx context.Context, cmds []goredis.Cmder, pipeli
 	c.execute(ctx, cmds, pipelined)
 }
 
-// noRetryCmd is a command that go-redis redirects, but does not retry. If the first command of a cluster's pipeline
-// fails, go-redis would otherwise send all commands again, and a redirected command to two nodes at once.
+// noRetryCmd is a command that go-redis redirects, but does not retry. If the first command of a
+// cluster's pipeline fails, go-redis would otherwise send all commands again, and a redirected
+// command to two nodes at once.
 type noRetryCmd struct{ goredis.Cmder }
 
 func (noRetryCmd) NoRetry() bool { return true }

@@ -12,16 +12,16 @@ import (
 )
 
 // checkedConn is a connection of a client that FromURL makes. Before go-redis uses a connection
-// again, it checks whether the server has closed it. That is a system call, which takes a
-// sixteenth of the time of a short call. And go-redis does not check TLS connections, so
-// the first call after an idle time would fail.
+// again, it checks whether the server has closed it. That is a system call, which takes a sixteenth
+// of the time of a short call. And go-redis does not check TLS connections, so the first call after
+// an idle time would fail.
 //
-// So conn skips the check if the connection was used a moment ago, and always checks an idle one,
-// even with TLS. The exception is a connection from which nothing was read yet: with TLS, its
-// unread data are part of the handshake.
+// So checkedConn skips the check if the connection was used a moment ago, and always checks an idle
+// connection, even with TLS. The exception is a connection from which nothing was read yet: with
+// TLS, its unread data are part of the handshake.
 type checkedConn struct {
 	net.Conn
-	lastRead          time.Time // when the connection was last read; zero: never
+	lastRead          time.Time // zero if nothing was read yet
 	certificateWanted bool      // the server asked for a client certificate, and the client has none
 }
 
@@ -30,8 +30,9 @@ type checkedConn struct {
 // at any time, and a call after that must not fail.
 const skipCheckWindow = time.Millisecond
 
-// Dialer returns a function that connects as go-redis does by default. A time-out that is not positive means none.
-// With TLS, a certificate for any of hosts is accepted, as well as a certificate for the address.
+// Dialer returns a function that connects as go-redis does by default. A time-out that is not
+// positive means none. With TLS, a certificate for any of hosts is accepted, as well as a
+// certificate for the address.
 func Dialer(timeout time.Duration, c *tls.Config, hosts ...string) func(ctx context.Context, network, addr string) (net.Conn, error) {
 	timeout = max(timeout, 0)
 	dial := goredis.NewDialer(&goredis.Options{DialTimeout: timeout})
@@ -68,8 +69,8 @@ func (c *checkedConn) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// Write writes to the connection. If the server refused the connection after the handshake, and closed it before
-// anything was written, Write returns the server's reason as its error.
+// Write writes to the connection. If the server refused the connection after the handshake, and
+// closed it before anything was written, Write returns the server's reason as its error.
 func (c *checkedConn) Write(p []byte) (int, error) {
 	n, err := c.Conn.Write(p)
 	if err != nil && c.certificateWanted && c.lastRead.IsZero() {
@@ -81,8 +82,8 @@ func (c *checkedConn) Write(p []byte) (int, error) {
 	return n, err
 }
 
-// SyscallConn returns the raw connection on which go-redis checks whether the server has closed the connection. To
-// skip that check, it returns a stand-in that always passes.
+// SyscallConn returns the raw connection on which go-redis checks whether the server has closed the
+// connection. To skip that check, it returns a stand-in that always passes.
 func (c *checkedConn) SyscallConn() (syscall.RawConn, error) {
 	if time.Since(c.lastRead) < skipCheckWindow {
 		return healthyRawConn{}, nil
@@ -98,7 +99,8 @@ func (c *checkedConn) SyscallConn() (syscall.RawConn, error) {
 
 var errClosing = errors.New("unexpected data from the server, which is closing the connection")
 
-// healthyRawConn is a raw connection that passes the check of go-redis, since it has nothing to read.
+// healthyRawConn is a raw connection that passes the check of go-redis, since it has nothing to
+// read.
 type healthyRawConn struct{ syscall.RawConn }
 
 func (healthyRawConn) Read(func(fd uintptr) bool) error { return nil }

@@ -11,8 +11,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// With TLS 1.3 a server sends session tickets after the handshake. On a connection that was
-// dialed ahead they wait to be read, which is no farewell.
+// With TLS 1.3 a server sends session tickets after the handshake. On a connection that was dialed
+// in advance they stay unread, which must not be mistaken for the server closing it.
 func TestTLSConnectionsDialedAheadAreUsed(t *testing.T) {
 	t.Parallel()
 	redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

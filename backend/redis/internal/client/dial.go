@@ -13,13 +13,13 @@ import (
 
 const (
 	dialInterval       = time.Second           // the time between two dials of a dead server
-	holderDialInterval = 50 * time.Millisecond // the same, if a holder needs the server
+	holderDialInterval = 50 * time.Millisecond // the interval if a holder needs the server
 )
 
-// dialPacer is a hook that spaces the dials of a dead server, in place of go-redis's pool. Like the
-// pool, it dials once a second after as many failures as the pool has room for connections. But the
-// pool makes no exception for a holder, which would lose its lock if the server returned in the
-// last second of the term.
+// dialPacer is a hook that limits how often a dead server is dialed, which go-redis's pool would
+// otherwise do. Like the pool, it dials only once a second after PoolSize failures in a row. Unlike
+// the pool, it dials sooner for a holder, which would otherwise lose its lock if the server
+// returned in the last second of the term.
 type dialPacer struct {
 	unpacedFailures int // how many dials may fail in a row before the pacing begins
 

@@ -79,8 +79,8 @@ func IsRefusal(err error) bool {
 	return unverified || plain || isTLSAlert(err)
 }
 
-// IsReadOnly reports whether a replica refused a write. Redis 6 puts other words before READONLY if the
-// write is a script's.
+// IsReadOnly reports whether a replica refused a write. Redis 6 puts other words before READONLY if
+// the write is a script's.
 func IsReadOnly(err error) bool {
 	return IsReply(err) && goredis.IsReadOnlyError(err)
 }
@@ -100,7 +100,8 @@ func IsDial(err error) bool {
 	return ok && failed.Op == "dial"
 }
 
-// isNetwork reports whether err comes from the network, or from the client's own pool of connections.
+// isNetwork reports whether err comes from the network, or from the client's own pool of
+// connections.
 func isNetwork(err error) bool {
 	for _, known := range []error{
 		io.EOF, io.ErrUnexpectedEOF, syscall.ECONNREFUSED, syscall.ECONNRESET, syscall.EPIPE, goredis.ErrPoolTimeout, goredis.ErrPoolExhausted,

@@ -1,23 +1,26 @@
 package client
 
-// A request is left to finish when its context ends. Our own code ends contexts all the time while nothing is wrong:
-// a quorum stops waiting on its slowest node, a semaphore has got another slot, Unlock meets a renewal. Stopping
-// such a request would cost its connection, and go-redis logs each dial that is cancelled.
+// A request is allowed to finish after its context has ended. Our own code ends contexts all the
+// time while nothing is wrong: a quorum stops waiting for its slowest node, a semaphore has got
+// another slot, or Unlock interrupts a renewal. Stopping such a request would cost its connection,
+// and go-redis logs each dial that is cancelled.
 //
-// So the call returns at once, with an error that Abandoned recognizes, and the request goes on for finishGrace.
+// So the call returns at once, with an error that Abandoned recognizes, and the request goes on for
+// finishGrace.
 
 import (
 	"context"
 	"time"
 )
 
-// finishGrace is how long a request may go on after its context has ended. It covers a round trip to any healthy
-// server, and leaves a release that waits for the request half of its second.
+// finishGrace is how long a request may go on after its context has ended. It covers a round trip
+// to any healthy server. A release has one second, so half of that is left if it has to wait for
+// the request.
 const finishGrace = 500 * time.Millisecond
 
-// Outlast returns a context for go-redis that has the values of ctx and no deadline, and ends finishGrace after
-// ctx. go-redis then stops connecting and retrying; a read ends by the client's own time-out. The caller must
-// cancel the context.
+// Outlast returns a context for go-redis that has the values of ctx and no deadline, and ends
+// finishGrace after ctx. go-redis then stops connecting and retrying; a read ends by the client's
+// own time-out. The caller must cancel the context.
 func Outlast(ctx context.Context) (context.Context, context.CancelFunc) {
 	longer, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(finishGrace, cancel) })

@@ -62,7 +62,8 @@ func (s *slowServer) serve(conn net.Conn) {
 	}
 }
 
-// clientsByPath are the ways in which a request can travel.
+// clientsByPath makes a client for each path that a request can take: a shared pipeline, or a
+// pipeline of its own.
 var clientsByPath = map[string]func(*slowServer) *Client{
 	"pipeline": func(s *slowServer) *Client { return newOwning(goredis.NewClient(s.options())) },
 	"alone": func(s *slowServer) *Client {
@@ -75,7 +76,7 @@ func inBubble(t *testing.T, way string, test func(t *testing.T, s *slowServer, c
 		synctest.Test(t, func(t *testing.T) {
 			s := new(slowServer)
 			c := clientsByPath[way](s)
-			defer time.Sleep(2 * time.Hour) // until the server has sent its last replies
+			defer time.Sleep(2 * time.Hour) // let the server send its last replies
 			defer c.Close()
 			test(t, s, c)
 		})

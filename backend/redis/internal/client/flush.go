@@ -8,8 +8,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// suspectAfter is how long a request may lack a reply before the idle connections are flushed. It is less than the
-// second that one attempt of a renewal gets.
+// suspectAfter is how long a request may lack a reply before the idle connections are flushed. It
+// is less than the second that one attempt of a renewal gets.
 const suspectAfter = 750 * time.Millisecond
 
 // connPool names one of the two pools that go-redis has for a server.
@@ -18,10 +18,10 @@ type connPool struct {
 	pipelined bool // the pool serves pipelines; otherwise it is the main pool
 }
 
-// flushIdleConns sends TIME on up to maxConns idle connections of a pool, in the background. It is called
-// when a request has had no reply for long. If that request's connection has gone silent, the idle
-// connections probably have too, and go-redis can't be told to drop them. But while they are busy,
-// the next request gets a new connection, instead of trying the silent ones one by one.
+// flushIdleConns sends TIME on up to maxConns idle connections of a pool, in the background. It is
+// called when a request has had no reply for long. If that request's connection has gone silent,
+// the idle connections probably have too, and go-redis can't be told to drop them. But while they
+// are busy, the next request gets a new connection, instead of trying the silent ones one by one.
 func (c *Client) flushIdleConns(p connPool, maxConns uint32) {
 	stats := p.server.PoolStats()
 	if p.pipelined && stats.PipelineStats != nil {

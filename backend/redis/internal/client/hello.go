@@ -10,14 +10,14 @@ import (
 	"syscall"
 )
 
-// ErrNoHello is the error for a proxy, such as twemproxy, that closes the connection at HELLO. No option of
-// go-redis leaves HELLO out.
+// ErrNoHello is the error for a proxy, such as twemproxy, that closes the connection at HELLO. No
+// option of go-redis leaves HELLO out.
 var ErrNoHello = errors.New("a proxy closes the connection at HELLO, the client's first command: " +
 	"set the URL or Addr to the server itself, or to a proxy that answers HELLO")
 
-// RefusesHello reports whether a call failed with err because the address closes connections at HELLO,
-// although it serves other commands. A load balancer without a server closes them too, and so does a
-// restart. So another connection has to be served both before and after the HELLO.
+// RefusesHello reports whether a call failed with err because the address closes connections at
+// HELLO, although it serves other commands. A load balancer without a server closes them too, and
+// so does a restart. So another connection has to be served both before and after the HELLO.
 func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 	if !IsHangUp(err) || ctx.Err() != nil || c.credentialsAccepted.Load() || !c.Single() {
 		return false
@@ -46,8 +46,8 @@ func (c *Client) RefusesHello(ctx context.Context, err error) bool {
 	return refuses
 }
 
-// answersRead reports whether a read command is answered, or refused for lack of a password. It does not send PING,
-// since a proxy may answer PING without a server.
+// answersRead reports whether a read command is answered, or refused for lack of a password. It
+// does not send PING, since a proxy may answer PING without a server.
 func answersRead(nc net.Conn) bool {
 	reply, _ := exchange(nc, "*2\r\n$4\r\nPTTL\r\n$9\r\ndistmutex\r\n")
 	return strings.HasPrefix(reply, ":") || strings.HasPrefix(reply, "-NOAUTH")

@@ -7,12 +7,13 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// execute sends commands through the whole client, and so through the program's hooks. Hooks may change the
-// arguments in place, for example to put a prefix before each key. Such a change must happen once, however often a
-// command is sent. So execute leaves the arguments as it found them, and a caller may send the same commands again.
+// execute sends commands through the whole client, and so through the program's hooks. Hooks may
+// change the arguments in place, for example to put a prefix before each key. Such a change must
+// happen once, however often a command is sent. So execute leaves the arguments as it found them,
+// and a caller may send the same commands again.
 func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bool) {
 	defer c.reloadSlots(cmds)
-	if c.owned { // no hook of such a client changes commands
+	if c.owned { // an owned client has no hook that changes commands
 		execute(ctx, c.Redis, cmds, pipelined)
 		return
 	}
@@ -20,8 +21,9 @@ func (c *Client) execute(ctx context.Context, cmds []goredis.Cmder, pipelined bo
 	execute(ctx, c.Redis, c.pinAll(cmds), pipelined)
 }
 
-// pinAll pins each command that has a key (see pin), if go-redis itself may run the client's hooks again. Commands
-// without a key keep their types, which a cluster needs to combine the replies of its nodes.
+// pinAll pins each command that has a key (see pin), if go-redis itself may run the client's hooks
+// again. Commands without a key keep their types, which a cluster needs to combine the replies of
+// its nodes.
 func (c *Client) pinAll(cmds []goredis.Cmder) []goredis.Cmder {
 	if c.Below == Direct || c.Below == Sentinels { // such a client runs its hooks only once, even if it retries
 		return cmds
@@ -48,8 +50,9 @@ func saveArgs(cmds []goredis.Cmder) []any {
 	return saved
 }
 
-// restoreArgs gives the commands the arguments that saveArgs has saved. It writes only to commands that have
-// changed, since a hook may still be logging the others. All arguments of ours are comparable.
+// restoreArgs gives the commands the arguments that saveArgs has saved. It writes only to commands
+// that have changed, since a hook may still be logging the others. All arguments of ours are
+// comparable.
 func restoreArgs(cmds []goredis.Cmder, saved []any) {
 	for _, cmd := range cmds {
 		args := cmd.Args()

@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// Errors about a server of another kind than its URL says.
+// These errors report that a server is not of the kind that its URL says.
 var (
 	errTLS           = errors.New("the server speaks TLS: begin its URL with rediss")
 	errNoTLS         = errors.New("the server does not speak TLS: begin its URL with redis in place of rediss")
@@ -71,9 +71,9 @@ func sentinelsRefuseLogin(text string) bool {
 	return refused && strings.Contains(text, "all sentinels")
 }
 
-// transportMismatch finds out whether a server that gave no reply speaks TLS while the client does not, or the other
-// way round. It waits for the client's dial time-out, and at least for dialTimeout, which also limits the wait for
-// a client without a time-out.
+// transportMismatch finds out whether a server that gave no reply speaks TLS while the client does
+// not, or the other way round. It waits for the client's dial time-out, and at least for
+// dialTimeout, which also limits the wait for a client without a time-out.
 func transportMismatch(ctx context.Context, err error, addr string, timeout time.Duration, secured bool) error {
 	if IsReply(err) || IsDial(err) || ctx.Err() != nil {
 		return nil // the server answered as expected, or can't be reached

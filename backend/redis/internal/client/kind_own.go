@@ -1,7 +1,7 @@
 package client
 
-// This file explains the errors of a program's own go-redis client that does not fit its server. Open finds the same
-// mistakes in a URL. New sends nothing, so here they show at the first calls.
+// This file explains the errors of a program's own go-redis client that does not fit its server.
+// Open finds the same mistakes in a URL. New sends nothing, so here they show at the first calls.
 
 import (
 	"context"
@@ -25,9 +25,9 @@ var (
 	errMasterName       = errors.New("the sentinels know no primary of the client's MasterName")
 )
 
-// Misfit returns what the program has to change in its go-redis client, if a call has failed with err because that
-// client does not fit its server, or may not. Otherwise it returns nil. It may ask a server that has replied, through
-// that client and until ctx ends.
+// Misfit takes the error of a call. If the error shows or suggests that the program's go-redis
+// client does not fit its server, Misfit returns advice on what to change. Otherwise it returns
+// nil. If the server has replied, Misfit may send it a request through that client, until ctx ends.
 func (c *Client) Misfit(ctx context.Context, err error) error {
 	if c.owned || ctx.Err() != nil || c.CredentialsLapsed(err) {
 		return nil
@@ -43,7 +43,8 @@ func (c *Client) Misfit(ctx context.Context, err error) error {
 	return misfit
 }
 
-// misfitByText is Misfit for the errors that show their reason. go-redis has no types for them.
+// misfitByText implements Misfit for the errors whose text shows the reason. go-redis has no types
+// for them.
 func (c *Client) misfitByText(err error) error {
 	text := strings.ToLower(err.Error())
 	switch {
@@ -65,7 +66,8 @@ func (c *Client) misfitByText(err error) error {
 	return nil
 }
 
-// askKind finds out whether a server lacks a command because it is a sentinel, or is expected to be one.
+// askKind finds out whether a server lacks a command because it is a sentinel, or is expected to be
+// one.
 func (c *Client) askKind(ctx context.Context) error {
 	if c.Below != Direct && c.Below != Sentinels {
 		return nil
@@ -80,9 +82,10 @@ func (c *Client) askKind(ctx context.Context) error {
 	return nil
 }
 
-// transportHint returns advice for a client without a reply so far, if err is what a wrong TLSConfig would cause.
-// A server that is down can cause the same errors, so that advice is conditional. Only another connection could tell
-// the cases apart, and it would have to go around the program's Dialer.
+// transportHint returns advice for a client without a reply so far, if err is what a wrong
+// TLSConfig would cause. A server that is down can cause the same errors, so that advice is
+// conditional. Only another connection could tell the cases apart, and it would have to go around
+// the program's Dialer.
 func (c *Client) transportHint(err error) error {
 	var config *tls.Config
 	switch {

@@ -9,16 +9,17 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// pin returns cmd in a form whose keys don't get a hook's prefix again in a later attempt. The result
-// is for one call of Process or Exec, and the reply goes to cmd.
+// pin returns cmd in a form whose keys don't get a hook's prefix again in a later attempt. The
+// result is for one call of Process or Exec, and the reply goes to cmd.
 //
-// A cluster and a Ring run the hooks of their nodes again for each redirection and retry. If such a hook
-// leaves its prefix in the arguments, the key would get a second prefix, and the request would take another
-// lock than everybody else's.
+// A cluster and a Ring run the hooks of their nodes again for each redirection and retry. If such a
+// hook leaves its prefix in the arguments, the key would get a second prefix, and the request would
+// take another lock than everybody else's.
 //
-// Neither the first attempt's arguments nor the original ones are right for all hooks. A hook may remove its prefix
-// afterwards, or be skipped in an attempt, and the hooks of the whole client run only once. Nothing tells a command
-// which hook has changed it. So every change stands, except a repeated prefix.
+// Neither the first attempt's arguments nor the original ones are right for all hooks. A hook may
+// remove its prefix afterwards, or be skipped in an attempt, and the hooks of the whole client run
+// only once. Nothing tells a command which hook has changed it. So every change stands, except a
+// repeated prefix.
 func pin(cmd goredis.Cmder) goredis.Cmder {
 	p := &pinnedCmd{Cmder: cmd, lastArgs: slices.Clone(cmd.Args())}
 	if v, ok := cmd.(valueSetter); ok {
@@ -27,7 +28,8 @@ func pin(cmd goredis.Cmder) goredis.Cmder {
 	return p
 }
 
-// valueSetter is how a hook that sends a copy of a script's command passes the reply back.
+// valueSetter has the method with which a hook passes the reply back, if it has sent a copy of a
+// script's command.
 type valueSetter interface{ SetVal(any) }
 
 type settablePinnedCmd struct {
@@ -50,8 +52,8 @@ type prefixEdit struct {
 	prefix, result string
 }
 
-// SetErr records the end of an attempt. go-redis calls it after each attempt, even after a successful attempt in a
-// pipeline that it then repeats.
+// SetErr records the end of an attempt. go-redis calls it after each attempt, even after a
+// successful attempt in a pipeline that it then repeats.
 func (p *pinnedCmd) SetErr(err error) {
 	p.mu.Lock()
 	p.review()
@@ -60,8 +62,8 @@ func (p *pinnedCmd) SetErr(err error) {
 	p.Cmder.SetErr(err)
 }
 
-// Args undoes any repeated prefix, and returns the arguments. Each hook that changes the arguments calls Args, and
-// then go-redis calls it to write the request.
+// Args undoes any repeated prefix, and returns the arguments. Each hook that changes the arguments
+// calls Args, and then go-redis calls it to write the request.
 func (p *pinnedCmd) Args() []any {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -69,7 +71,8 @@ func (p *pinnedCmd) Args() []any {
 	return p.Cmder.Args()
 }
 
-// review notes the prefixes that were added since the last review, and undoes those that are repeated.
+// review notes the prefixes that were added since the last review, and undoes those that are
+// repeated.
 func (p *pinnedCmd) review() {
 	args := p.Cmder.Args()
 	for i := range min(len(args), len(p.lastArgs)) {
@@ -87,15 +90,15 @@ func (p *pinnedCmd) review() {
 	}
 }
 
-// repeats reports whether e adds a prefix that the argument still has from an earlier attempt. If the
-// hook has removed its prefix in between, the result is the same as before.
+// repeats reports whether e adds a prefix that the argument still has from an earlier attempt. If
+// the hook has removed its prefix in between, the result is the same as before.
 func (p *pinnedCmd) repeats(e prefixEdit) bool {
 	samePrefix := func(earlier prefixEdit) bool { return earlier.index == e.index && earlier.prefix == e.prefix }
 	return p.attempted && slices.ContainsFunc(p.edits, samePrefix) && !slices.Contains(p.edits, e)
 }
 
-// Pinning returns a Scripter that pins each Eval and EvalSha, if client is a cluster or a Ring. Any other
-// client is returned as it is, since a program's own type may override those methods.
+// Pinning returns a Scripter that pins each Eval and EvalSha, if client is a cluster or a Ring. Any
+// other client is returned as it is, since a program's own type may override those methods.
 func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	switch client.(type) {
 	case *goredis.ClusterClient, *goredis.Ring:
@@ -104,7 +107,8 @@ func Pinning(client goredis.UniversalClient) goredis.Scripter {
 	return client
 }
 
-// pinningScripter is a client that pins its scripts. It builds each command with a pipeline that is never sent.
+// pinningScripter is a client that pins its scripts. It builds each command with a pipeline that is
+// never sent.
 type pinningScripter struct {
 	goredis.Scripter
 	client goredis.UniversalClient // embedding its hundreds of methods would take seconds to compile

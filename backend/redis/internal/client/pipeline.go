@@ -13,11 +13,11 @@ import (
 	"github.com/distmutex/distmutex/internal/lazy"
 )
 
-// pipeline is one or more requests that are sent together. It is sent by another goroutine than its
-// callers', so that they can return when their contexts end, which go-redis does not allow.
+// pipeline is one or more requests that are sent together. A separate goroutine sends it, so that
+// the callers can return when their contexts end, which go-redis does not allow.
 type pipeline struct {
 	requests []request
-	inline   [1]request // saves a lone request the allocation of requests
+	inline   [1]request // backs requests, so that one request needs no allocation
 	sends    int        // how often send was called
 
 	mu   sync.Mutex
@@ -80,7 +80,7 @@ func (p *pipeline) wait(ctx context.Context) error {
 	return nil
 }
 
-// dropUser counts one user less. After the last one, the pipeline has finishGrace to finish.
+// dropUser decrements users. Once no user is left, the pipeline has finishGrace to finish.
 func (p *pipeline) dropUser() {
 	if p.users.Add(-1) == 0 {
 		time.AfterFunc(finishGrace, func() { close(p.expired) })
@@ -146,8 +146,8 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// request is either some commands that are sent in order, or a Part of a shared command. It is not sent
-// if ctx ends first.
+// request is either some commands that are sent in order, or a Part of a shared command. It is not
+// sent if ctx ends first.
 type request struct {
 	ctx  context.Context
 	cmds []goredis.Cmder
@@ -212,8 +212,8 @@ func setErrors(cmds []goredis.Cmder, err error) {
 	}
 }
 
-// execute returns when each command has its reply or its error. If pipelined is set, even a single command is sent
-// as a pipeline, so that it uses go-redis's separate pool for pipelines.
+// execute returns when each command has its reply or its error. If pipelined is set, even a single
+// command is sent as a pipeline, so that it uses go-redis's separate pool for pipelines.
 func execute(ctx context.Context, client goredis.UniversalClient, cmds []goredis.Cmder, pipelined bool) {
 	cmds, wait := withWait(ctx, cmds)
 	if wait != nil {

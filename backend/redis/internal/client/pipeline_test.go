@@ -17,8 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// barrierHook is a hook that holds back each pipeline for the key "first" until the barrier is opened.
-// It counts the other pipelines.
+// barrierHook is a hook that holds back each pipeline for the key "first" until the barrier is
+// opened. It counts the other pipelines.
 type barrierHook struct {
 	opened         chan struct{}
 	reached        chan struct{} // gets an element for each pipeline that is held back
@@ -39,7 +39,7 @@ func (b *barrierHook) ProcessHook(next goredis.ProcessHook) goredis.ProcessHook 
 func (b *barrierHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) goredis.ProcessPipelineHook {
 	return func(ctx context.Context, cmds []goredis.Cmder) error {
 		if cmds[0].Name() != "incr" {
-			return next(ctx, cmds) // the client's own
+			return next(ctx, cmds) // a command that go-redis sends by itself
 		}
 		if cmds[0].Args()[1] == "first" {
 			b.reached <- struct{}{}
@@ -57,7 +57,8 @@ func (b *barrierHook) ProcessPipelineHook(next goredis.ProcessPipelineHook) gore
 	}
 }
 
-// startMiniredis is a simulated one: what is tested here is all on our side.
+// startMiniredis starts a simulated server. That is enough, since these tests cover only the
+// client's side.
 func startMiniredis(t *testing.T) *redistest.Server {
 	t.Helper()
 	return redistest.Start(t, redistest.Miniredis, 1)[0]
@@ -72,15 +73,15 @@ func incr(t *testing.T, c *client.Client, ctx context.Context, key string) error
 	return cmd.Err()
 }
 
-// callWhileBusy starts n calls while all connections are busy, and frees those when the calls wait. It
-// returns the error of each call.
+// callWhileBusy starts n calls while all connections are busy, and frees the connections once all
+// calls are waiting. It returns the error of each call.
 func callWhileBusy(t *testing.T, s *redistest.Server, b *barrierHook, n int, ctxOf func(i int) context.Context) []error {
 	t.Helper()
 	redis := redistest.NewClient(t, s.Addr)
 	redis.AddHook(b)
 	c := client.New(redis)
 	var all sync.WaitGroup
-	const connections = 6 // with the spare ones
+	const connections = 6 // including the spare senders
 	for range connections {
 		all.Go(func() {
 			if err := incr(t, c, t.Context(), "first"); err != nil {
@@ -114,7 +115,8 @@ func TestCallsOfManyGoroutinesSharePipelines(t *testing.T) {
 	}
 }
 
-// What is wrong with one call is no other's error, and what was cancelled in time is not sent.
+// The error of one call does not affect the others, and a call that is cancelled early enough is
+// not sent.
 func TestCallsInOnePipelineFailIndependently(t *testing.T) {
 	t.Parallel()
 	s := startMiniredis(t)
@@ -171,7 +173,8 @@ func (c watchedConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// contextWaitingHook is a hook that waits for the end of the context of a pipeline, after it has called begun.
+// contextWaitingHook is a hook that waits for the end of the context of a pipeline, after it has
+// called begun.
 type contextWaitingHook struct {
 	goredis.Hook
 	begun func(context.Context)
@@ -185,8 +188,8 @@ func (h contextWaitingHook) ProcessPipelineHook(next goredis.ProcessPipelineHook
 	}
 }
 
-// A request that travels alone has the values of its caller's context and ends after it, but has not its
-// channel, which a lazy context would have to create.
+// The context of a lone request has the values of its caller's context, and ends after it. It does
+// not use the caller's Done channel, which a lazy context would have to create.
 func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 	t.Parallel()
 	type key struct{}
@@ -212,7 +215,7 @@ func TestLoneRequestEndsWithItsCaller(t *testing.T) {
 	}
 }
 
-// A call that is left behind goes on, and can be waited for.
+// The request of an abandoned call goes on, and WaitFor can wait for it.
 func TestCallReturnsWithItsContextAndGoesOn(t *testing.T) {
 	t.Parallel()
 	s := startMiniredis(t)

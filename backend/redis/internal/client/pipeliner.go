@@ -38,8 +38,8 @@ const (
 	// maxSenders is the usual limit of the pipelines in flight.
 	maxSenders = 4
 
-	// A spare sender starts when a pipeline has waited for spareSenderDelay, since the connections of the
-	// other senders may be dead.
+	// A spare sender starts when a pipeline has waited for spareSenderDelay, since the connections
+	// of the other senders may be dead.
 	spareSenders     = 2
 	spareSenderDelay = 100 * time.Millisecond
 
@@ -51,8 +51,8 @@ const (
 	minCapacity = 8
 	maxCapacity = 256
 
-	// maxFlushedConns limits the connections that one flush uses, and is more than the senders need.
-	// Without a limit, each flush would make the pool of a slow server grow.
+	// maxFlushedConns limits the connections that one flush uses, and is more than the senders
+	// need. Without a limit, each flush would make the pool of a slow server grow.
 	maxFlushedConns = 16
 )
 
@@ -129,7 +129,8 @@ func (p *pipeliner) startSender() {
 	p.client.Go(p.runSender)
 }
 
-// resetSpareTimer gives the senders spareSenderDelay from now to take another pipeline. p.mu is held.
+// resetSpareTimer gives the senders spareSenderDelay from now to take another pipeline. p.mu is
+// held.
 func (p *pipeliner) resetSpareTimer() {
 	if p.spareTimer == nil {
 		p.spareTimer = time.AfterFunc(spareSenderDelay, p.startSpare)

@@ -16,7 +16,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// latencyHook is a hook that stands for a server: the nth pipeline takes so long, and nothing is sent.
+// latencyHook stands in for a server. It sends nothing, and answers the nth pipeline after
+// latency(n).
 type latencyHook struct {
 	latency func(n int32) time.Duration
 	sent    atomic.Int32
@@ -71,7 +72,7 @@ func TestBurstTakesTwoRoundTrips(t *testing.T) {
 func TestCallsGoOnWhileAllPipelinesInFlightAreDead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		took := timeBurst(t, 100, func(n int32) time.Duration {
-			if n <= 5 { // and the first one that is sent in their place
+			if n <= 5 { // the four usual senders and the first spare
 				return time.Minute
 			}
 			return roundTrip

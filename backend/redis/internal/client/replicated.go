@@ -12,15 +12,16 @@ import (
 // confirmTimeout bounds a WAIT, which blocks its connection.
 const confirmTimeout = readTimeout / 2
 
-// Replicated is a command that fails unless the given number of replicas confirm it. It has to write whenever its
-// reply matters, since WAIT covers only the writes of its own connection. It is not for a cluster.
+// Replicated is a command that fails unless the given number of replicas confirm it. It has to
+// write whenever its reply matters, since WAIT covers only the writes of its own connection. It is
+// not for a cluster.
 type Replicated struct {
 	goredis.Cmder
 	Replicas int
 }
 
-// TooFewReplicas is the temporary error of a primary that too few replicas follow. It counts as a reply, since
-// its request is over.
+// TooFewReplicas is the temporary error of a primary that too few replicas follow. It counts as a
+// reply, since its request is over.
 type TooFewReplicas struct{ Got, Want int }
 
 func (e TooFewReplicas) Error() string {
@@ -30,8 +31,8 @@ func (e TooFewReplicas) Error() string {
 // RedisError implements goredis.Error.
 func (TooFewReplicas) RedisError() {}
 
-// withWait appends a WAIT to cmds if one of them is Replicated, and also returns the WAIT. go-redis repeats only
-// whole pipelines, so a command is never separated from its WAIT.
+// withWait appends a WAIT to cmds if one of them is Replicated, and also returns the WAIT. go-redis
+// repeats only whole pipelines, so a command is never separated from its WAIT.
 func withWait(ctx context.Context, cmds []goredis.Cmder) ([]goredis.Cmder, *goredis.IntCmd) {
 	for _, cmd := range cmds {
 		if r, ok := cmd.(Replicated); ok {

@@ -14,20 +14,30 @@ import (
 // Node is the client's state for one primary. Each Node has its own pipelines, so a slow shard
 // delays no other shard.
 type Node struct {
-	Native    atomic.Pointer[NativeDelete] // nil: not known
+	Native    atomic.Pointer[NativeDelete] // nil until it is detected
 	Detecting atomic.Bool                  // a request that detects Native is in progress
 
-	Tenure atomic.Pointer[string] // the primary's last tenure whose quarantine was over: see failover_tenure.go of package redis
+	// Tenure is the primary's last tenure whose quarantine was over: see failover_tenure.go in
+	// package redis.
+	Tenure atomic.Pointer[string]
 
-	pipelines    *pipeliner
-	subscriber   *wake.Subscriber          // only for a shard; nil until it is needed; guarded by shards.mu
-	redirectedAt atomic.Pointer[time.Time] // when the primary last refused a key whose slot moves; nil: never
+	pipelines *pipeliner
+
+	// subscriber is used only for a shard, and is nil until it is needed. shards.mu guards it.
+	subscriber *wake.Subscriber
+
+	// redirectedAt is when the primary last refused a key whose slot was moving, or nil if it never
+	// has.
+	redirectedAt atomic.Pointer[time.Time]
 }
 
 // NativeDelete is a server's command that compares a value and deletes it in one step.
 type NativeDelete struct {
-	Name        string // delex or delifeq; empty if the server has neither
-	ClosedConns uint32 // Node.ClosedConns at the detection; once that grows, another server may answer
+	Name string // delex or delifeq; empty if the server has neither
+
+	// ClosedConns is the value of Node.ClosedConns when the command was detected. Once that count
+	// has grown, another server may be answering.
+	ClosedConns uint32
 }
 
 // ClosedConns counts the connections to the node that were closed so far.
@@ -40,8 +50,9 @@ type shardNodes struct {
 	closed bool // no subscriber may start
 }
 
-// maxShards limits the nodes that the client keeps, and is more than the primaries of any cluster. go-redis does
-// not say when a server has left, so all nodes are made anew when that many have accumulated.
+// maxShards limits the nodes that the client keeps, and is more than the primaries of any cluster.
+// go-redis does not say when a server has left, so all nodes are made anew when that many have
+// accumulated.
 const maxShards = 2048
 
 // Route returns the node that has a key, as far as the client knows, and never blocks. It returns
@@ -119,9 +130,9 @@ func firstKey(args []any) (key string) {
 	return key
 }
 
-// Subscriber returns the subscriber at a key's primary, since only there PUBLISH counts the subscription. For a
-// client with one primary it returns all, the subscriber of the whole client. A shard gets a subscriber of its own,
-// with the same settings.
+// Subscriber returns the subscriber at a key's primary, since only there PUBLISH counts the
+// subscription. For a client with one primary it returns all, the subscriber of the whole client. A
+// shard gets a subscriber of its own, with the same settings.
 func (c *Client) Subscriber(key string, all *wake.Subscriber) (*wake.Subscriber, error) {
 	n := c.routeBelow(key)
 	switch {

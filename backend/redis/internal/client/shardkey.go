@@ -7,17 +7,18 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// A shard's key, for a prefix, is the first of prefix{0}, prefix{1} and so on whose slot the shard has.
-// Clients that know the same slots agree on it, and need no request to find it.
+// This file finds a key for each shard of a cluster. For a given prefix, a shard's key is the first
+// of prefix{0}, prefix{1} and so on whose slot belongs to that shard. Clients that know the same
+// slots agree on it, and need no request to find it.
 
-// maxShardTags limits the search for a shard's key. Only a shard with very few slots may have the slot of
-// none of these tags.
+// maxShardTags limits the search for a shard's key. The search can fail only for a shard with very
+// few slots.
 const maxShardTags = 1 << 16
 
 func taggedKey(prefix string, tag int) string { return prefix + "{" + strconv.Itoa(tag) + "}" }
 
-// ShardKey finds the shard that has key, and returns that shard's key for prefix. It returns false if the shard has
-// no such key, or the client is not for a cluster.
+// ShardKey finds the shard that has key, and returns that shard's key for prefix. It returns false
+// if the shard has no such key, or the client is not for a cluster.
 func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool) {
 	if c.Topology != Cluster {
 		return "", false
@@ -33,7 +34,8 @@ func (c *Client) ShardKey(ctx context.Context, prefix, key string) (string, bool
 	return "", false
 }
 
-// ShardKeys returns the keys with that prefix of up to n shards, or none if the client is not for a cluster.
+// ShardKeys returns the keys with that prefix of up to n shards, or none if the client is not for a
+// cluster.
 func (c *Client) ShardKeys(ctx context.Context, prefix string, n int) (keys []string) {
 	if c.Topology != Cluster {
 		return nil

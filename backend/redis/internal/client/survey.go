@@ -9,18 +9,24 @@ import (
 )
 
 const (
-	surveyInterval = time.Second // between the beginnings of two surveys, and the time for their answers
-	surveyedSlots  = 8           // are spread over the cluster, so some belong to other shards than the one that has failed
+	// surveyInterval is the least time between the starts of two surveys, and also a survey's
+	// time-out.
+	surveyInterval = time.Second
+
+	// surveyedSlots is the number of slots whose primaries a survey asks. The slots are spread over
+	// the cluster, so some of them are not on the failed shard.
+	surveyedSlots = 8
 )
 
-// shardSurvey finds out whether the outage of a cluster's shard has spared other shards.
+// shardSurvey finds out whether other shards of a cluster still work while one shard is down.
 type shardSurvey struct {
 	running     atomic.Bool
-	othersServe atomic.Bool // the last result
+	othersServe atomic.Bool // the result of the last survey
 }
 
-// OtherShardsServe is called when key's shard is unavailable. It reports whether another shard of the cluster
-// was in service after the last such failure. It never blocks, and asks again in the background.
+// OtherShardsServe is called when key's shard is unavailable. It reports whether another shard of
+// the cluster was in service after the last such failure. It never blocks, and asks again in the
+// background.
 func (c *Client) OtherShardsServe(key string) bool {
 	if c.Topology != Cluster {
 		return false
@@ -31,8 +37,8 @@ func (c *Client) OtherShardsServe(key string) bool {
 	return c.survey.othersServe.Load()
 }
 
-// surveyShards sends a read of key to a few primaries. One that lacks the key's slot answers MOVED, unless the
-// cluster as a whole is down. That needs no right which a lock does not need.
+// surveyShards sends a read of key to a few primaries. A primary that does not have the key's slot
+// answers MOVED, unless the whole cluster is down. The read needs no more rights than a lock does.
 func (c *Client) surveyShards(key string) {
 	ctx, cancel := context.WithTimeout(context.Background(), surveyInterval)
 	defer cancel()

@@ -13,11 +13,11 @@ import (
 // ErrClientCertificate explains why a server refused a connection without a client certificate.
 var ErrClientCertificate = errors.New("the server wants a client certificate")
 
-// handshakeTLS begins TLS on a connection that was dialed at addr.
+// handshakeTLS starts TLS on a connection that was dialed at addr.
 //
-// The nodes of a cluster and the primary behind sentinels may announce IP addresses, for
-// which their certificates are not valid. So a certificate for any of hosts is accepted too:
-// those of the URL. If c has a ServerName, only that name is accepted.
+// The nodes of a cluster and the primary behind sentinels may announce IP addresses, for which
+// their certificates are not valid. So a certificate for any of hosts, which come from the URL, is
+// accepted too. If c has a ServerName, only that name is accepted.
 func handshakeTLS(ctx context.Context, raw net.Conn, addr string, c *tls.Config, hosts []string) (*checkedConn, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -46,8 +46,8 @@ func handshakeTLS(ctx context.Context, raw net.Conn, addr string, c *tls.Config,
 			return callers(s)
 		}
 	}
-	// Apply the deadline to the connection instead of the context, so that it shows as a time-out of the network,
-	// and not as the caller's deadline.
+	// Apply the deadline to the connection instead of the context, so that it shows as a time-out
+	// of the network, and not as the caller's deadline.
 	if deadline, ok := ctx.Deadline(); ok {
 		_ = raw.SetDeadline(deadline)
 		ctx = context.WithoutCancel(ctx)
@@ -60,7 +60,8 @@ func handshakeTLS(ctx context.Context, raw net.Conn, addr string, c *tls.Config,
 	return secured, raw.SetDeadline(time.Time{})
 }
 
-// verifyCertificate checks a server's certificate as package tls does, but for any of several hosts.
+// verifyCertificate checks a server's certificate as package tls does, but for any of several
+// hosts.
 func verifyCertificate(s tls.ConnectionState, roots *x509.CertPool, hosts []string) ([][]*x509.Certificate, error) {
 	others := x509.NewCertPool()
 	for _, c := range s.PeerCertificates[1:] {
@@ -90,7 +91,8 @@ func (c *checkedConn) explain(err error) error {
 	return err
 }
 
-// isTLSAlert reports whether err is the other side's reason to end a TLS connection.
+// isTLSAlert reports whether err is a TLS alert, by which the other side says why it ends the
+// connection.
 func isTLSAlert(err error) bool {
 	e, ok := errors.AsType[*net.OpError](err)
 	return ok && e.Op == "remote error"

@@ -64,7 +64,7 @@ func TestServerThatWantsACertificateIsNamed(t *testing.T) {
 		nc, err := dial(t.Context(), "tcp", addr)
 		if err == nil {
 			if i%2 == 0 {
-				time.Sleep(5 * time.Millisecond) // until the connection is closed
+				time.Sleep(5 * time.Millisecond) // let the server close the connection
 			}
 			if _, err = nc.Write([]byte("PING\r\n")); err == nil {
 				_, _ = nc.Read(make([]byte, 1))

@@ -7,13 +7,14 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Together runs n calls concurrently, and sends their requests in one pipeline: the first request of each, then the
-// second of those that need one, and so on. It returns when all calls have returned.
+// Together runs n calls concurrently, and sends their requests in one pipeline: the first request
+// of each, then the second of those that need one, and so on. It returns when all calls have
+// returned.
 //
-// A call has to pass its context to Do or Share as it is; with any other context, its request is sent by itself. A
-// call that blocks on anything else delays the others.
+// A call has to pass its context to Do or Share as it is; with any other context, its request is
+// sent by itself. A call that blocks on anything else delays the others.
 func (c *Client) Together(ctx context.Context, n int, call func(ctx context.Context, i int)) {
-	arrivals := make(chan *memberContext, n) // nil: a call has returned
+	arrivals := make(chan *memberContext, n) // a nil element means that a call has returned
 	members := make([]memberContext, n)
 	for i := range members {
 		m := &members[i]
@@ -52,7 +53,8 @@ type memberContext struct {
 	part *Part
 }
 
-// memberOf returns ctx as a member if it is the context of a call of c.Together, and otherwise nil.
+// memberOf returns ctx as a memberContext if it is the context of a call of c.Together, and
+// otherwise nil.
 func (c *Client) memberOf(ctx context.Context) *memberContext {
 	if m, ok := ctx.(*memberContext); ok && m.client == c {
 		return m
@@ -60,8 +62,8 @@ func (c *Client) memberOf(ctx context.Context) *memberContext {
 	return nil
 }
 
-// send passes a member's request to Together, and waits until its round has been answered. It implements Do and
-// Share for a member.
+// send passes a member's request to Together, and waits until its round has been answered. It
+// implements Do and Share for a member.
 func (m *memberContext) send(cmds []goredis.Cmder, part *Part) error {
 	m.cmds = cmds
 	m.part = part
@@ -69,8 +71,8 @@ func (m *memberContext) send(cmds []goredis.Cmder, part *Part) error {
 	return <-m.answer
 }
 
-// commandsOf returns the commands of one round. It puts a request with a script's text first, since the other
-// requests may have only that script's hash.
+// commandsOf returns the commands of one round. It puts a request with a script's text first, since
+// the other requests may have only that script's hash.
 func commandsOf(ctx context.Context, round []*memberContext) (cmds []goredis.Cmder) {
 	var parts []*Part
 	for _, m := range round {

@@ -25,7 +25,8 @@ const (
 // failoverAddr is the address that go-redis gives to a client behind sentinels.
 const failoverAddr = "FailoverClient"
 
-// classify sets the fields of c that follow from the type of a go-redis client, such as Name and Topology.
+// classify sets the fields of c that follow from the type of a go-redis client, such as Name and
+// Topology.
 func (c *Client) classify(client goredis.UniversalClient) {
 	c.Redis = client
 	switch r := client.(type) {
@@ -46,7 +47,8 @@ func (c *Client) classify(client goredis.UniversalClient) {
 	}
 }
 
-// classifyBelow sets Below and the related fields, from the go-redis client that c.Redis is or wraps.
+// classifyBelow sets Below and the related fields, from the go-redis client that c.Redis is or
+// wraps.
 func (c *Client) classifyBelow(client goredis.UniversalClient) {
 	switch r := client.(type) {
 	case *goredis.Client:
@@ -84,8 +86,8 @@ func (c *Client) Sharded() bool { return c.Topology == Cluster || c.Topology == 
 // NoteCluster records that a server has said that it is a node of a cluster.
 func (c *Client) NoteCluster() { c.inCluster.Store(true) }
 
-// InCluster reports whether the servers are known to form a cluster, whatever the Topology. A cluster
-// copies each published message to all of its nodes.
+// InCluster reports whether the servers are known to form a cluster, whatever the Topology. A
+// cluster copies each published message to all of its nodes.
 func (c *Client) InCluster() bool { return c.inCluster.Load() }
 
 // Routing says which keys one command may name.
@@ -97,7 +99,8 @@ const (
 	AnyKeys                // any keys, since there is one primary
 )
 
-// Routing returns which keys one command of this client may name. It is OneKey for an Opaque client.
+// Routing returns which keys one command of this client may name. It is OneKey for an Opaque
+// client.
 func (c *Client) Routing() Routing {
 	switch c.Topology {
 	case Direct, Sentinels:

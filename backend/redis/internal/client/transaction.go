@@ -7,11 +7,11 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// spareClient is a second client for the same server as the program's client. It is made when all of that
-// client's connections are in use, for example by a program that blocks each with BLPOP.
+// spareClient is a second client for the same server as the program's client. It is made when all
+// of that client's connections are in use, for example by a program that blocks each with BLPOP.
 type spareClient struct {
 	mu     sync.Mutex
-	client *goredis.Client // nil: it was never needed
+	client *goredis.Client // nil until it is needed
 	closed bool
 }
 

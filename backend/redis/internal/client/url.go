@@ -25,8 +25,8 @@ const (
 	// somewhat less than a second.
 	maxRedirects = 5
 
-	// sentinelDialSteps is how many time-outs a dial behind sentinels may take. Within that dial go-redis waits three
-	// times for a silent sentinel, asks another, and connects to the primary.
+	// sentinelDialSteps is how many time-outs a dial behind sentinels may take. Within that dial
+	// go-redis waits three times for a silent sentinel, asks another, and connects to the primary.
 	sentinelDialSteps = 5
 )
 
@@ -42,14 +42,15 @@ var (
 	errMisplaced = errors.New("has an option that selects replicas, or one that repeats another part of the URL")
 )
 
-// noMaintNotifications returns a config that turns maintenance notifications off. That saves each connection a request that
-// only managed services answer.
+// noMaintNotifications returns a config that turns maintenance notifications off. That saves each
+// connection a request that only managed services answer.
 func noMaintNotifications() *maintnotifications.Config {
 	return &maintnotifications.Config{Mode: maintnotifications.ModeDisabled}
 }
 
-// FromURL makes a client with settings that suit locks, unless the URL has others. If base is not nil, the URL has
-// to ask for TLS, and each connection uses a copy of base's result. No error contains any part of the URL.
+// FromURL makes a client with settings that suit locks, unless the URL has others. If base is not
+// nil, the URL has to ask for TLS, and each connection uses a copy of base's result. No error
+// contains any part of the URL.
 func FromURL(rawURL string, base TLSSource) (c *Client, err error) {
 	rawURL = strings.TrimSpace(rawURL) // a file or a secret often ends with a newline
 	defer func() {
@@ -99,15 +100,16 @@ func newServerClient(rawURL string, base TLSSource) (*Client, error) {
 			*limit = 2 // a renewal needs a second connection when the first is silent
 		}
 	}
-	// Use one pool for single commands and pipelines, so that they can reuse each other's connections.
+	// Use one pool for single commands and pipelines, so that they can reuse each other's
+	// connections.
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1)
 	o.TLSConfig, o.Dialer = base.apply(o.TLSConfig, o.DialTimeout)
 	o.MaintNotificationsConfig = noMaintNotifications()
 	return newOwning(goredis.NewClient(o)), nil
 }
 
-// hostMayBePassword reports whether a password, or part of one, was parsed as a host: an @ follows a
-// character that ends the host, or the host has a colon and is not an IPv6 address in brackets.
+// hostMayBePassword reports whether a password, or part of one, was parsed as a host: an @ follows
+// a character that ends the host, or the host has a colon and is not an IPv6 address in brackets.
 // Hosts are printed in names and errors, so none may be a password.
 func hostMayBePassword(u *url.URL, raw string) bool {
 	cut := u.User == nil && u.Scheme != "unix" && strings.Contains(raw, "@")
@@ -145,8 +147,8 @@ func newClusterClient(scheme, rest string, base TLSSource) (*Client, error) {
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.Addrs)...)
 	o.MaintNotificationsConfig = noMaintNotifications()
-	// Turn routing policies off, since all commands name their keys. With policies, go-redis would send COMMAND
-	// before each command if the user lacks the right to COMMAND.
+	// Turn routing policies off, since all commands name their keys. With policies, go-redis would
+	// send COMMAND before each command if the user lacks the right to COMMAND.
 	o.DisableRoutingPolicies = true
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
 	return newOwning(goredis.NewClusterClient(o)), nil
@@ -188,7 +190,8 @@ func newSentinelClient(scheme, rest string, base TLSSource) (*Client, error) {
 	setDefaultTimeouts(&o.DialTimeout, &o.ReadTimeout)
 	o.TLSConfig, o.Dialer = base.apply(withoutServerName(o.TLSConfig), o.DialTimeout, hostsOf(o.SentinelAddrs)...)
 	o.PipelinePoolSize = cmp.Or(o.PipelinePoolSize, -1) // as in newServerClient
-	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each connection.
+	// Allow a whole dial several time-outs. The Dialer still has the original time-out for each
+	// connection.
 	if o.DialTimeout > 0 {
 		o.DialTimeout = sentinelDialSteps * max(o.DialTimeout, o.ReadTimeout)
 	}
@@ -262,7 +265,8 @@ func (base TLSSource) apply(fromURL *tls.Config, timeout time.Duration, hosts ..
 	}
 }
 
-// mergeTLSConfig returns a copy of base with the settings of a URL, or the URL's settings alone if base is nil.
+// mergeTLSConfig returns a copy of base with the settings of a URL, or the URL's settings alone if
+// base is nil.
 func mergeTLSConfig(fromURL, base *tls.Config) *tls.Config {
 	if base == nil {
 		return fromURL
@@ -274,8 +278,8 @@ func mergeTLSConfig(fromURL, base *tls.Config) *tls.Config {
 	return c
 }
 
-// withoutServerName changes c so that it verifies each server by the name at which it is dialed, in place of the name
-// of the first server.
+// withoutServerName changes c so that it verifies each server by the name at which it is dialed, in
+// place of the name of the first server.
 func withoutServerName(c *tls.Config) *tls.Config {
 	if c != nil {
 		c.ServerName = ""

@@ -9,8 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/client"
 )
 
-// Whatever a URL is, it makes a client that suits locks or an error that tells no
-// password. (min_idle_conns would connect.)
+// Any URL gives either a client with settings that suit locks, or an error without the password.
+// The test skips min_idle_conns, which would make the client connect.
 func FuzzURL(f *testing.F) {
 	const secret = "S3CRET"
 	for _, s := range [][3]string{

@@ -17,18 +17,18 @@ type clockWatch struct {
 	previous  offsetWindow
 }
 
-// offsetWindow keeps the least upper bound of all replies since begin.
+// offsetWindow keeps the smallest upper bound on the clock's offset among all replies since begin.
 type offsetWindow struct {
 	begin time.Time
 	high  time.Duration
 }
 
-// longTermDriftDivisor is the long-term drift that is allowed, as a part of the time: 1/longTermDriftDivisor. Over
-// the length of a lease, backend.Drift is allowed too.
+// longTermDriftDivisor sets the allowed long-term drift, which is the elapsed time divided by this
+// number. backend.Drift for the length of a lease is allowed in addition.
 const longTermDriftDivisor = 2000
 
-// observe adds the bounds of a reply. It returns by how much the server's clock has run
-// ahead of ours since earlier replies, beyond the drift allowed over a lease of length.
+// observe records the bounds of a reply. It returns how far the server's clock has run ahead of
+// ours since earlier replies, beyond the allowed drift. length is the longest term of a lease.
 func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time.Duration) (by time.Duration) {
 	for _, past := range []offsetWindow{w.previous, w.recent} {
 		if !past.begin.IsZero() {
@@ -52,9 +52,9 @@ func (w *clockWatch) observe(low, high time.Duration, now time.Time, length time
 	return by
 }
 
-// watchClock adds a reading of the server's clock. If that clock ran ahead, the server is quarantined. The
-// returned function ends the quarantine again if it was our clock that had stopped. Call that function after the
-// reply has been judged.
+// watchClock adds a reading of the server's clock. If that clock ran ahead, the server is
+// quarantined. The returned function ends the quarantine again if it was our clock that had
+// stopped. Call that function after the reply has been judged.
 func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 	low, high := g.clocks.bounds(server, sent, got)
 	length := g.clocks.longestTTL()
@@ -76,8 +76,8 @@ func (g *Guard) watchClock(server, sent, got time.Time) (reconsider func()) {
 
 // quorumClocks is shared by the guards of one quorum.
 type quorumClocks struct {
-	epoch    time.Time    // the instant from which all clocks are counted
-	majority int          // a majority
+	epoch    time.Time // the instant from which all clocks are counted
+	majority int
 	maxTTL   atomic.Int64 // the largest MaxTTL of this client and of any marker
 
 	mu    sync.Mutex
@@ -107,15 +107,16 @@ func (c *quorumClocks) raiseMaxTTL(maxTTL time.Duration) {
 	}
 }
 
-// bounds returns the least and the most by which a server's clock may be ahead of ours, counted from the epoch.
+// bounds returns the least and the most by which a server's clock may be ahead of ours, counted
+// from the epoch.
 func (c *quorumClocks) bounds(server, sent, got time.Time) (low, high time.Duration) {
 	at := server.Sub(c.epoch.Round(0)) // by the wall clock
 	return at - got.Sub(c.epoch), at - sent.Sub(c.epoch)
 }
 
-// noteRanAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the same amount, it
-// was our clock that had stopped, as when a machine is suspended. Then it returns the guards of those servers,
-// whose clocks are right.
+// noteRanAhead notes that a server's clock ran ahead. If the clocks of a majority did, all by the
+// same amount, it was our clock that had stopped, as when a machine is suspended. Then it returns
+// the guards of those servers, whose clocks are right.
 func (c *quorumClocks) noteRanAhead(g *Guard, by time.Duration, now time.Time) (accurate []*Guard) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

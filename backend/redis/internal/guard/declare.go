@@ -12,17 +12,19 @@ import (
 // ErrNotNew is the error of CheckNew and DeclareNew for a server that is in use.
 var ErrNotNew = errors.New("the server is not new")
 
-// WasUsed reports whether a server of the quorum is known to have been in use, so that the quorum is not new.
+// WasUsed reports whether a server of the quorum is known to have been in use, so that the quorum
+// is not new.
 func (g *Guard) WasUsed() bool { return g.quorumUsed.Load() }
 
-// noteUse notes what a check says for WasUsed.
+// noteUse makes WasUsed return true if a check shows that the server was in use.
 func (g *Guard) noteUse(s snapshot, known lastSeen) {
 	if s.showsUse(known) {
 		g.quorumUsed.Store(true)
 	}
 }
 
-// showsUse reports whether the server can't be a new one in its first quarantine.
+// showsUse reports whether the snapshot proves that the server was in use, and is not a new server
+// in its first quarantine.
 func (s snapshot) showsUse(known lastSeen) bool {
 	switch {
 	case known.generation != "" && known.generation != s.marker.generation:
@@ -62,7 +64,8 @@ func (g *Guard) DeclareNew(ctx context.Context) error {
 		if err != nil || s.unguardable != "" {
 			return err
 		}
-		// Try DBSIZE before the script does, since a missing right has no error code within a script.
+		// Try DBSIZE before the script does, since a missing right has no error code within a
+		// script.
 		if err := conn.DBSize(ctx).Err(); err != nil {
 			return err
 		}

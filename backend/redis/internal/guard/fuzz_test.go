@@ -48,7 +48,7 @@ func FuzzMarker(f *testing.F) {
 	})
 }
 
-// Whatever INFO says, it is read line by line, and nothing in it ends a process.
+// Any reply to INFO is read line by line, and causes no panic.
 func FuzzInfo(f *testing.F) {
 	for _, s := range []string{
 		"", "# Server\r\nredis_version:7.2.4\r\nrun_id:abc\r\nuptime_in_seconds:40\r\n", "run_id:\nrun_id:x", "xrun_id:x", "run_id", "run_id:a:b \n",

@@ -2,10 +2,10 @@
 // valid, because it restarted, was emptied or replaced, or its clock ran ahead. It knows
 // nothing of leases.
 //
-// The guard costs no extra request. The script that a guarded server runs contains the run_id of its process. It is
-// loaded only after the process has reported its run_id on the same connection, and is then called by its hash,
-// which no other process knows. A marker, which is a value that clients store in the database, tells the script
-// whether the process has lost its data.
+// The guard costs no extra request. The script that a guarded server runs contains the run_id of
+// its process. It is loaded only after the process has reported its run_id on the same connection,
+// and is then called by its hash, which no other process knows. A marker, which is a value that
+// clients store in the database, tells the script whether the process has lost its data.
 package guard
 
 import (
@@ -30,8 +30,8 @@ type Config struct {
 	MaxTTL  time.Duration // the longest term of this client's locks
 	Durable bool          // the operator vouches that a restart loses nothing
 
-	// Optional lets a server that refuses the guard, or is too old for it, count unguarded with a warning.
-	// Otherwise that is an error.
+	// Optional lets a server that refuses the guard, or is too old for it, count unguarded with a
+	// warning. Otherwise that is an error.
 	Optional bool
 
 	// Scripts returns the texts of the scripts for one server process: for one lock, and for many.
@@ -45,29 +45,37 @@ type Guard struct {
 	identifying singleflight.Group // one check at a time
 	quorumUsed  *atomic.Bool       // see WasUsed; all guards of a quorum share it
 
-	mu           sync.Mutex
-	current      *Process  // nil: not identified
-	firstNamedAt time.Time // when Name first returned the result of the last check; zero: not yet
-	stale        bool      // a call has failed since the last check
-	reportedID   string    // the run_id that was last returned to the quorum
-	known        lastSeen
-	intactSince  time.Time // since when the server has kept all locks, by our clock
-	clock        clockWatch
-	skewedUntil  time.Time // the end of the quarantine for a clock that ran ahead
-	warned       bool      // the warning that the server is not guarded was logged
+	mu      sync.Mutex
+	current *Process // nil if the server is not identified
+
+	// firstNamedAt is when Name first returned the result of the last check, or zero if it has not
+	// yet.
+	firstNamedAt time.Time
+
+	stale       bool   // a call has failed since the last check
+	reportedID  string // the run_id that was last returned to the quorum
+	known       lastSeen
+	intactSince time.Time // since when the server has kept all locks, by our clock
+	clock       clockWatch
+	skewedUntil time.Time // the end of the quarantine for a clock that ran ahead
+	warned      bool      // the warning that the server is not guarded was logged
 }
 
-// Process is a server process with its data.
+// Process identifies one run of a server, and the data that it has.
 type Process struct {
-	Marker     string // the marker that the process should have in its data
-	Script     string // the hash of the script for this process; empty: it can't be guarded
+	Marker string // the marker that the process should have in its data
+
+	// Script is the hash of the script for this process. It is empty if the process can't be
+	// guarded.
+	Script string
+
 	ManyScript string // the hash of its script for many locks
 
-	runID      string // empty: the server has none
+	runID      string // empty if the server has none
 	generation string // the generation of the marker
 }
 
-// Unguarded reports whether all replies of the process count, since it can't be guarded.
+// Unguarded reports whether the process can't be guarded. All of its replies then count.
 func (p *Process) Unguarded() bool { return p.Script == "" }
 
 // New returns the guards of the servers of one quorum.
@@ -115,9 +123,10 @@ func (g *Guard) Failed() {
 	g.stale = true
 }
 
-// Answered returns why a reply of p does not count, or nil if it does. The server read its clock
-// between sent and got. Call it after the reply: a later loss of locks shows as another process or
-// another marker.
+// Answered records a reply of p. It returns an error that says why the reply does not count, or nil
+// if it counts. server is the time in the reply, which the server read between the local times sent
+// and got. Call it after the reply: a later loss of locks shows as another process or another
+// marker.
 func (g *Guard) Answered(p *Process, server, sent, got time.Time) error {
 	reconsider := g.watchClock(server, sent, got)
 	g.mu.Lock()
@@ -148,7 +157,8 @@ func (g *Guard) Quarantined(p *Process, now time.Time) error {
 	return nil
 }
 
-// quarantineLocked returns the quarantine of a server that has kept all locks since intactSince, or nil.
+// quarantineLocked returns the quarantine of a server that has kept all locks since intactSince, or
+// nil.
 func (g *Guard) quarantineLocked(intactSince, now time.Time) error {
 	recovering := intactSince.Add(Quarantine(g.clocks.longestTTL())).Sub(now)
 	ahead := g.skewedUntil.Sub(now)
@@ -174,11 +184,12 @@ func (g *Guard) Clock() (ahead, within time.Duration, ok bool) {
 // freshCheckLife is the time for which Fresh returns the result of a check.
 const freshCheckLife = time.Second
 
-// Fresh returns the process that answers if the last check was used a moment ago and no call has
-// failed since, and otherwise nil. While a node is quarantined, a quorum asks for its identity with
-// each lock. That needs no new check each time, because replies are bound to the named process. A
-// check that outlasted its caller is kept for the next call; otherwise a slow server would never be
-// identified.
+// Fresh returns the current process if the result of the last check is still fresh, and otherwise
+// nil. The result is fresh until a call fails, or until freshCheckLife after its first use.
+//
+// While a node is quarantined, a quorum asks for its identity with each lock. That needs no new
+// check each time, because replies are bound to the named process. A check that outlasted its
+// caller is kept for the next call; otherwise a slow server would never be identified.
 func (g *Guard) Fresh() *Process {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -189,8 +200,8 @@ func (g *Guard) Fresh() *Process {
 	return g.current
 }
 
-// Name returns the run_id of p, which the quorum compares with those of the other nodes. From now on the replies of
-// another process count only after Name was called for that process.
+// Name returns the run_id of p, which the quorum compares with those of the other nodes. From now
+// on the replies of another process count only after Name was called for that process.
 func (g *Guard) Name(p *Process) string {
 	g.mu.Lock()
 	defer g.mu.Unlock()

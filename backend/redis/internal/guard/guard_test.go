@@ -8,7 +8,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// The caller had given up before the look ended, and comes back after a long pause.
+// The caller gave up before the check ended, and comes back after a long pause.
 func TestCheckStaysFreshUntilItIsUsed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := guard.NewCheckedGuard()

@@ -14,8 +14,8 @@ import (
 //go:embed marker.lua
 var markerLua string
 
-// infoLua returns the error of a server whose scripts may not call INFO, as on managed services. The script of a
-// guarded server has to call INFO.
+// infoLua returns the error of a server whose scripts may not call INFO, as on managed services.
+// The script of a guarded server has to call INFO.
 const infoLua = `local reply = redis.pcall('INFO', 'replication')
 return type(reply) == 'table' and reply.err or ''`
 
@@ -47,9 +47,10 @@ func (g *Guard) identify(ctx context.Context) (p *Process, err error) {
 	return p, err
 }
 
-// onConn calls f with a connection of its own, and so with one server process, or returns why the node can't be
-// guarded. The connection is a Tx that watches nothing, since a goredis.Conn has a data race with its client when
-// both connect. A client of several servers refuses such a Tx, whatever type is wrapped around that client.
+// onConn calls f with a connection of its own, and so with one server process, or returns why the
+// node can't be guarded. The connection is a Tx that watches nothing, since a goredis.Conn has a
+// data race with its client when both connect. A client of several servers refuses such a Tx,
+// whatever type is wrapped around that client.
 func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguardable string, err error) {
 	called := false
 	err = g.Watch(ctx, func(conn *goredis.Tx) error {
@@ -69,7 +70,8 @@ func (g *Guard) onConn(ctx context.Context, f func(*goredis.Tx) error) (unguarda
 	return "", err
 }
 
-// allowsNoGuard reports whether a check has failed because of a server's version, settings or rights.
+// allowsNoGuard reports whether a check has failed because of a server's version, settings or
+// rights.
 func allowsNoGuard(err error) bool {
 	refused := goredis.HasErrorPrefix(err, "NOPERM") || goredis.HasErrorPrefix(err, "unknown ") || goredis.HasErrorPrefix(err, "MOVED")
 	return refused || errors.Is(err, errKeepsScripts) || errors.Is(err, ErrEviction) || errors.Is(err, errClusterNode)
@@ -120,8 +122,8 @@ func (g *Guard) snapshot(ctx context.Context, conn *goredis.Tx) (snapshot, error
 	}
 	text := Info(info.Val())
 	if errors.Is(text.Unfit(), ErrReplica) {
-		// Send the replica a write, so that go-redis closes this connection when the write is refused. The next
-		// connection may lead to the new primary.
+		// Send the replica a write, so that go-redis closes this connection when the write is
+		// refused. The next connection may lead to the new primary.
 		conn.Del(ctx, MarkerKey+"none")
 	}
 	if err := errors.Join(info.Err(), clock.Err(), text.Unfit(), text.checkVersion()); err != nil {
@@ -204,8 +206,8 @@ func (g *Guard) setCurrentLocked(p *Process) {
 	g.stale = false
 }
 
-// unguarded returns the Process of a server that can't be guarded, or ErrSwitched if a guarded server has answered
-// at this address before.
+// unguarded returns the Process of a server that can't be guarded, or ErrSwitched if a guarded
+// server has answered at this address before.
 func (g *Guard) unguarded(s snapshot) (*Process, error) {
 	g.mu.Lock()
 	defer g.mu.Unlock()

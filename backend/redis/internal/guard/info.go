@@ -50,8 +50,9 @@ func (i Info) Unfit() error {
 	return nil
 }
 
-// checkVersion returns the error of a server that keeps scripts with its data. Such a server would still know the
-// script of a process that has ended, and the guard relies on a restart to remove that script.
+// checkVersion returns errKeepsScripts if the server is so old that it keeps scripts with its data.
+// Such a server would still know the script of a process that has ended, and the guard relies on a
+// restart to remove that script.
 func (i Info) checkVersion() error {
 	version := i.Field("redis_version") // Valkey has this field too
 	if major, _, ok := strings.Cut(version, "."); ok && len(major) == 1 && major < "7" {

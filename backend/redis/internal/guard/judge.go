@@ -12,11 +12,12 @@ const (
 	// allowedSkew is by how much the clocks of two machines may differ.
 	allowedSkew = time.Second
 
-	// markerDelay is the longest time in which a marker reaches the server. Replies are matched with the previous
-	// marker meanwhile, so a new marker may seem older than the last reply.
+	// markerDelay is the longest time in which a marker reaches the server. Replies are matched
+	// with the previous marker meanwhile, so a new marker may seem older than the last reply.
 	markerDelay = time.Second
 
-	// maxMarkerAge is longer than any lock lasts.
+	// maxMarkerAge is the age of a marker whose server has never lost locks. It is longer than any
+	// lock lasts.
 	maxMarkerAge = 1000 * backend.MaxTTL
 )
 
@@ -28,15 +29,15 @@ func Quarantine(maxTTL time.Duration) time.Duration {
 
 // snapshot is the state of a server at one check.
 type snapshot struct {
-	unguardable   string // why the server can't be guarded; empty: it can
+	unguardable   string // why the server can't be guarded; empty if it can
 	runID, replID string
 	promoted      bool // the server was a replica before it got this replication ID
 	durable       bool // Options.Durable is set, and the server has an append-only file
-	hasKeys       bool // in any database
+	hasKeys       bool // some database has a key
 	uptime        time.Duration
-	serverTime    time.Time // the time by the server's clock
-	localTime     time.Time // the time by our clock, read before the server's
-	markerText    string    // the marker as it is stored; empty: there is none
+	serverTime    time.Time
+	localTime     time.Time // read before serverTime
+	markerText    string    // the marker as it is stored; empty if there is none
 	marker        marker
 }
 
@@ -46,7 +47,8 @@ func snapshotOf(info Info, durable bool) snapshot {
 		s.unguardable = "it has no run_id"
 	}
 	seconds, _ := strconv.ParseInt(info.Field("uptime_in_seconds"), 10, 64)
-	s.uptime = time.Duration(min(seconds, 1<<32)) * time.Second // negative after a step of its clock
+	// The uptime may be negative after a step of the server's clock.
+	s.uptime = time.Duration(min(seconds, 1<<32)) * time.Second
 	s.promoted = strings.Trim(info.Field("master_replid2"), "0") != ""
 	s.hasKeys = strings.Contains(string(info), ":keys=")
 	s.durable = durable && info.Field("aof_enabled") == "1"
@@ -55,7 +57,7 @@ func snapshotOf(info Info, durable bool) snapshot {
 
 // lastSeen is this process's memory of a server.
 type lastSeen struct {
-	generation string    // the generation of the last marker; empty: none was seen
+	generation string    // the last marker's generation; empty if none was seen
 	serverTime time.Time // when that marker was last seen, by the server's clock
 	localTime  time.Time // the same moment by our clock
 }
@@ -68,17 +70,17 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	older := m.generation != known.generation && known.generation != "" && m.serverTime.Add(markerDelay).Before(known.serverTime)
 	switch {
 	case s.markerText == "" && known.generation == "" && s.hasLongUptime(maxTTL):
-		// The server was never used and has been up for long, so it needs no quarantine. If this client has
-		// seen a marker there, it does not trust the uptime: a step of the clock changes it, and a server that
-		// is emptied keeps it.
+		// The server was never used and has been up for long, so it needs no quarantine. If this
+		// client has seen a marker there, it does not trust the uptime: a step of the clock changes
+		// it, and a server that is emptied keeps it.
 		m = s.newGeneration(time.Time{}, time.Time{})
 	case !s.hasSameData():
 		// The server was restarted, emptied or promoted, so the quarantine begins now.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	case older && s.ageAtMost(m) > s.localTime.Sub(known.localTime)+markerDelay:
 		// An older copy of the data is back, so the quarantine begins now. A marker that only seems
-		// older, because the server's clock was set back, is kept. Otherwise each client that returns
-		// would begin a new quarantine.
+		// older, because the server's clock was set back, is kept. Otherwise each client that
+		// returns would begin a new quarantine.
 		m = s.newGeneration(s.serverTime, s.localTime)
 	}
 	m.runID = s.runID
@@ -90,10 +92,10 @@ func (s snapshot) judge(known lastSeen, maxTTL time.Duration) (m marker, intact 
 	return m, s.age(m)
 }
 
-// hasSameData reports whether the data are the ones into which the marker was written: by the
-// same server process or, with Options.Durable, by one that restarted since. A replication
-// ID may change without a promotion too, when the first replica connects or the last one
-// disconnects.
+// hasSameData reports whether the server still has the data into which the marker was written. That
+// needs the same server process or, with Options.Durable, a restart of it. A new replication ID
+// counts only after a promotion, since the ID also changes when the first replica connects or the
+// last one disconnects.
 func (s snapshot) hasSameData() bool {
 	samePrimary := s.marker.replID == s.replID || !s.promoted
 	survived := s.marker.runID == s.runID || s.durable

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/backend/redis/internal/guard"
 )
 
-// What a look at a server means, by what was known of it before.
+// The quarantine depends on the server's snapshot, and on what the client has seen there before.
 func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = 30 * time.Second
@@ -33,10 +33,10 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 		}
 		for name, tc := range map[string]struct {
 			snapshot        guard.Snapshot
-			generation      string        // known before
-			seen            time.Time     // when it last stood
-			left            time.Duration // until it counts
-			keepsGeneration bool          // its birth
+			generation      string        // the generation that the client knows
+			seen            time.Time     // when the client last saw it
+			left            time.Duration // the expected rest of the quarantine
+			keepsGeneration bool
 		}{
 			"no marker, up for long":                   {snapshot: good},
 			"no marker, up for long but seen before":   {snapshot: good, generation: "b", seen: ago(time.Hour), left: full},
@@ -91,12 +91,12 @@ func TestJudgeFindsTheRemainingQuarantine(t *testing.T) {
 	})
 }
 
-// Processes that think differently of a server agree soon: no marker is written
-// for ever.
+// Clients that remember different markers soon agree, and don't keep overwriting each other's
+// markers.
 func TestClientsAgreeOnOneMarker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
-		seen := time.Now().Add(time.Hour) // all saw it before its clock was set back
+		seen := time.Now().Add(time.Hour) // before the server's clock was set back
 		known := []string{"b", "b", "b", "c", ""}
 		at := []time.Time{seen, seen, seen, seen, {}}
 		local := slices.Repeat([]time.Time{time.Now()}, len(known))
@@ -119,8 +119,8 @@ func TestClientsAgreeOnOneMarker(t *testing.T) {
 	})
 }
 
-// Nor under load, when those who know the last marker have answers by it until a
-// moment after the server was looked at: then the next one is written.
+// Clients also agree under load. Those that know the old marker still get replies with it for a
+// moment after another client's check, until the new marker is written.
 func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const term = time.Second
@@ -131,7 +131,7 @@ func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 			i, now := n%len(known), time.Now()
 			next, _ := guard.Judge(guard.Snapshot{RunID: "run", ReplID: "repl", Server: now, Local: now, Marker: m}, known[i], seen[i], seen[i], term)
-			time.Sleep(10 * time.Millisecond) // it is on its way
+			time.Sleep(10 * time.Millisecond) // the new marker is on its way
 			for j := range known {
 				if known[j] == guard.GenerationOf(m) {
 					seen[j] = time.Now()
@@ -148,10 +148,10 @@ func TestClientsAgreeOnOneMarkerUnderLoad(t *testing.T) {
 	})
 }
 
-// A clock that runs ahead of ours is told from one that is wrong, slow or read
+// A clock that runs ahead of ours is distinguished from a clock that is merely wrong, slow or read
 // late.
 func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
-	const term = 30 * time.Second // allows 302 ms
+	const term = 30 * time.Second // allows a drift of 302 ms
 	type look = struct{ at, ahead, trip time.Duration }
 	ms := time.Millisecond
 	for name, tc := range map[string]struct {
@@ -184,7 +184,8 @@ func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 	}
 }
 
-// slewedReadings is a clock that gains so much each second, looked at for ten minutes.
+// slewedReadings returns ten minutes of readings of a clock that gains the time each in every
+// second.
 func slewedReadings(each time.Duration) (looks []struct{ at, ahead, trip time.Duration }) {
 	for i := range 600 {
 		looks = append(looks, struct{ at, ahead, trip time.Duration }{time.Duration(i) * time.Second, time.Duration(i) * each, time.Millisecond})
@@ -214,7 +215,7 @@ func TestStoppedLocalClockQuarantinesNoServer(t *testing.T) {
 		if got := f.Ahead(); got != nil {
 			t.Errorf("after a while %v are set aside", got)
 		}
-		see(m, 2*m, m) // by a minute, all that we have heard of
+		see(m, 2*m, m) // all that have answered gained a minute
 		if got := f.Ahead(); got != nil {
 			t.Errorf("we stood still: %v are set aside", got)
 		}

@@ -9,23 +9,27 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// MarkerKey is the key of the marker. Its name has a version and a NUL, like all keys
-// beside the locks themselves, and belongs to no lock.
+// MarkerKey is the key of the marker. It is part of the stored format, so all clients must agree on
+// it. Like all side keys it contains a version and a NUL, but it belongs to no lock.
 const MarkerKey = "distmutex:1:node\x00"
 
 // marker is a value that guarded clients store in a database. It lets them notice when the data
 // were lost, were replaced by older data, or belong to another server.
 type marker struct {
-	runID      string        // the run_id of the server process into which the marker was written
-	replID     string        // that server's replication ID, which a promotion changes
-	generation string        // random, and new whenever locks may have been lost
-	serverTime time.Time     // when the generation began, by the server's clock; zero: never
+	runID      string // the run_id of the server process into which the marker was written
+	replID     string // that server's replication ID, which a promotion changes
+	generation string // random, and new whenever locks may have been lost
+
+	// serverTime is when the generation began, by the server's clock. It is zero if the server has
+	// never lost locks.
+	serverTime time.Time
+
 	clientTime time.Time     // the same moment by the clock of the client that began the generation
 	maxTTL     time.Duration // the largest MaxTTL of all clients
 }
 
-// newGeneration returns a marker for a server that may have lost locks at the given time, by the server's clock and
-// by the client's. Zero times mean that it has lost none.
+// newGeneration returns a marker for a server that may have lost locks at the given time, by the
+// server's clock and by the client's. Zero times mean that it has lost none.
 func (s snapshot) newGeneration(server, client time.Time) marker {
 	return marker{runID: s.runID, replID: s.replID, generation: crand.Text(), serverTime: server, clientTime: client}
 }
@@ -36,8 +40,8 @@ func (m marker) String() string {
 	}, " ")
 }
 
-// parseMarker parses a marker. It returns the zero marker, which matches no server, if the text is malformed or has
-// a MaxTTL that no client can have.
+// parseMarker parses a marker. It returns the zero marker, which matches no server, if the text is
+// malformed or has a MaxTTL that no client can have.
 func parseMarker(text string) marker {
 	f := strings.Fields(text)
 	if len(f) != 6 {

@@ -7,8 +7,8 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// Peek returns a *quorum.UncountedError if the server may have lost a lock that is still valid. Unlike
-// Identify it writes nothing, and so begins no quarantine.
+// Peek returns a *quorum.UncountedError if the server may have lost a lock that is still valid.
+// Unlike Identify it writes nothing, and so begins no quarantine.
 func (g *Guard) Peek(ctx context.Context) error {
 	_, err := g.onConn(ctx, func(conn *goredis.Tx) error {
 		s, err := g.snapshot(ctx, conn)
@@ -29,8 +29,8 @@ func (g *Guard) quarantineOf(s snapshot, now time.Time) error {
 	since := g.intactSince
 	switch {
 	case s.marker.runID != s.runID && g.reportedID != s.runID && s.hasLongUptime(m.maxTTL):
-		// The server restarted long ago, so the locks that it lost have ended, and the restart is ignored. The next
-		// Acquire begins a quarantine, but there may never be an Acquire.
+		// The server restarted long ago, so the locks that it lost have ended, and the restart is
+		// ignored. The next Acquire begins a quarantine, but there may never be an Acquire.
 	case m.generation != g.known.generation && now.Add(-intact).After(since):
 		since = now.Add(-intact)
 	}

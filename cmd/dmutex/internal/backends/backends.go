@@ -19,9 +19,9 @@ type Backend interface {
 	Close(ctx context.Context) error
 }
 
-// storeKind is a kind of server. To support another one, add a row to stores.
+// storeKind is a kind of server. To support another kind, add a row to storeKinds.
 type storeKind struct {
-	prefixes []string // of its URLs
+	prefixes []string // the store's URLs begin with one of these
 	parse    func(Config) (target, error)
 
 	takesPassword, takesCertificates bool
@@ -45,10 +45,10 @@ var storeKinds = []storeKind{
 	{prefixes: []string{"file://"}, parse: parseFolder},
 }
 
-// target is the servers or files that a configuration names. Making one sends nothing.
+// target is the servers or files that a configuration names. Creating a target sends no request.
 type target interface {
 	open(ctx context.Context, log *slog.Logger) (Backend, error)
-	examine(ctx context.Context, lock string) []doctor.Finding // lock is the name that doctor takes
+	examine(ctx context.Context, lock string) []doctor.Finding // lock names the lock that doctor takes
 }
 
 // setting is a value, and where the user wrote it.
@@ -61,11 +61,14 @@ type setting struct {
 type Config struct {
 	kind     *storeKind
 	urls     []setting
-	dir      string        // relative paths in the URLs start here; empty for the working directory
-	password string        // for URLs that have none
-	certs    *certificates // nil: the system's authorities, and no client certificate
-	target   target
-	moveTo   *Config // the new store during a move, or nil
+	dir      string // relative paths in the URLs start here; empty for the working directory
+	password string // used if a URL has no password
+
+	// certs is nil if TLS uses the system's authorities and no client certificate.
+	certs *certificates
+
+	target target
+	moveTo *Config // the new store during a move, or nil
 }
 
 // Error reports a mistake in the configuration. It never contains a password.
@@ -80,18 +83,20 @@ func configErrorf(origin, format string, args ...any) error {
 	return &Error{origin, fmt.Sprintf(format, args...)}
 }
 
-// Open connects to the backend, which logs the problems that no call returns. A wrong URL is an *Error.
+// Open connects to the backend. Problems that no call returns go to log. If a URL is wrong, the
+// error is an *Error.
 func (c Config) Open(ctx context.Context, log *slog.Logger) (Backend, error) {
 	return c.open(ctx, func(t target) (Backend, error) { return t.open(ctx, log) })
 }
 
-// Examine checks each server of the first store, for a user who takes the lock of this name.
+// Examine checks each server of the store, or of the old store during a move. lock names the lock
+// that the user wants to take.
 func (c Config) Examine(ctx context.Context, lock string) []doctor.Finding {
 	return c.target.examine(ctx, lock)
 }
 
-// DeclareNew declares that the servers have never held a lock. If the backend has no
-// quarantine, the error is errors.ErrUnsupported. During a move it is about the new store.
+// DeclareNew declares that the servers have never held a lock. If the backend has no quarantine,
+// the error is errors.ErrUnsupported. During a move it declares the new store.
 func (c Config) DeclareNew(ctx context.Context) error {
 	if c.moveTo != nil {
 		return c.moveTo.DeclareNew(ctx)
@@ -103,7 +108,7 @@ func (c Config) DeclareNew(ctx context.Context) error {
 	return servers.declareNew(ctx)
 }
 
-// newConfig checks that all URLs are of one store.
+// newConfig returns a Config for the URLs, which must all name the same kind of store.
 func newConfig(urls []setting) (c Config, err error) {
 	for _, u := range urls {
 		s, err := storeKindOf(u)
@@ -119,7 +124,8 @@ func newConfig(urls []setting) (c Config, err error) {
 	return c, nil
 }
 
-// storeKindOf finds the store of a URL. Its error repeats no part of the URL, which may be a password.
+// storeKindOf returns the kind of store that a URL names. Its error quotes no part of the URL,
+// since any part may be a password.
 func storeKindOf(u setting) (*storeKind, error) {
 	var known []string
 	for i, s := range storeKinds {

@@ -18,14 +18,14 @@ import (
 type certificates struct {
 	mu            sync.Mutex
 	ca, cert, key pemFile
-	config        *tls.Config // from the last content that was valid
+	config        *tls.Config // built from the last valid content
 }
 
 // pemFile is a file that a setting names, if any, and its content when it was last read.
 type pemFile struct {
 	setting
 	content string
-	wasRead bool // it has been read
+	wasRead bool
 }
 
 // loadCertificates returns nil if no file is named.
@@ -40,7 +40,8 @@ func loadCertificates(ca, cert, key pemFile) (*certificates, error) {
 	return c, c.reload()
 }
 
-// withEnvDefaults returns c with the files that a store's own variables name, where c has none. c may be nil.
+// withEnvDefaults returns c, with its missing files taken from the store's own environment
+// variables, whose names are ca, cert and key. c may be nil.
 func (c *certificates) withEnvDefaults(ca, cert, key string) (*certificates, error) {
 	variable := func(name string) pemFile { return pemFile{setting: flagSetting(name, os.Getenv(name))} }
 	all := [...]pemFile{variable(ca), variable(cert), variable(key)}
@@ -68,7 +69,8 @@ func (c *certificates) TLSConfig() *tls.Config {
 	return c.config
 }
 
-// reload changes nothing if it fails.
+// reload reads the files again, and rebuilds c.config if they have changed. It changes nothing if
+// it fails.
 func (c *certificates) reload() error {
 	ca, cert, key := c.ca, c.cert, c.key
 	if err := cmp.Or(ca.reload(), cert.reload(), key.reload()); err != nil {
@@ -86,7 +88,7 @@ func (c *certificates) reload() error {
 	if cert.value != "" {
 		private := key
 		if key.value == "" {
-			private = cert // one file may have both
+			private = cert // one file may contain both the certificate and the key
 		}
 		pair, err := tls.X509KeyPair([]byte(cert.content), []byte(private.content))
 		if err != nil {
@@ -112,7 +114,7 @@ func (f *pemFile) reload() (err error) {
 	return err
 }
 
-// readPEM is text.Read, but also takes the files of MySQL, which end with a NUL byte.
+// readPEM is like text.Read, but also accepts MySQL's files, which end with a NUL byte.
 func readPEM(r io.Reader) (string, error) {
 	raw, err := io.ReadAll(io.LimitReader(r, text.MaxSize+1))
 	if err != nil {

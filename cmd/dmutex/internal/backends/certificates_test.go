@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// newKeyPair returns a certificate in DER, and it and its key in PEM.
+// newKeyPair returns a certificate in DER, the same certificate in PEM, and its key in PEM.
 func newKeyPair(t *testing.T) (der, cert, key []byte) {
 	pair := redistest.NewCA(t).Certificate(t)
 	private, err := x509.MarshalPKCS8PrivateKey(pair.PrivateKey)
@@ -56,7 +56,8 @@ func TestHalfRenewedFilesAreNotUsed(t *testing.T) {
 	}
 }
 
-// As with --cert <(cat client-cert.pem client-key.pem) for MySQL's files, and etcd's variables beside it.
+// This imitates --cert <(cat client-cert.pem client-key.pem) with MySQL's files. It also applies
+// environment defaults afterwards, as is done for etcd.
 func TestPipeIsReadOnce(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("not checked: a pipe as a file, for want of Linux's /dev/fd")

@@ -30,10 +30,11 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// gRPC would log the errors that it returns. Its logger may be set only before its first use.
+// Silence gRPC, which would log the errors that it also returns. Its logger may be set only before
+// its first use.
 func init() { grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, io.Discard)) }
 
-// etcdTarget is the target of a URL of etcd.
+// etcdTarget is the cluster that an etcd URL names.
 type etcdTarget struct {
 	parsedURL
 	config      clientv3.Config
@@ -105,14 +106,15 @@ func failFast(ctx context.Context, method string, req, reply any, conn *grpc.Cli
 	return invoke(ctx, method, req, reply, conn, append(opts[:len(opts):len(opts)], grpc.WaitForReady(false))...)
 }
 
-// etcdTLS is gRPC's TLS, with the present certificates for each connection.
+// etcdTLS is gRPC's TLS credentials, changed to use the current certificates for each new
+// connection.
 type etcdTLS struct {
 	credentials.TransportCredentials
 	certs      *certificates
 	skipVerify bool
 }
 
-// newEtcdTLS adds the variables of etcdctl to what dmutex's own settings say.
+// newEtcdTLS combines dmutex's own TLS settings with etcdctl's environment variables.
 func newEtcdTLS(own *certificates) (etcdTLS, error) {
 	certs, err := own.withEnvDefaults("ETCDCTL_CACERT", "ETCDCTL_CERT", "ETCDCTL_KEY")
 	skip, _ := strconv.ParseBool(os.Getenv("ETCDCTL_INSECURE_SKIP_TLS_VERIFY"))
@@ -131,7 +133,8 @@ func (t etcdTLS) ClientHandshake(ctx context.Context, authority string, conn net
 
 func (t etcdTLS) Clone() credentials.TransportCredentials { return t }
 
-// setEndpoints reads the hosts, and decides whether they use TLS. The client does that by the first one.
+// setEndpoints reads the hosts, and decides whether they use TLS. The etcd client would decide that
+// from the first host alone.
 func (e *etcdTarget) setEndpoints(certificateGiven bool) error {
 	hosts := setting{e.hosts, e.origin}
 	if hosts.value == "" {

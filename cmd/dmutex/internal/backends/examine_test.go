@@ -30,10 +30,11 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/explain"
 )
 
-// These tests use fakes, for the states that are hard to bring a real server into. test/stores/command has the others.
+// These tests use fakes, for the states that are hard to bring a real server into.
+// test/stores/command has the others.
 
-// wantFindings checks that the findings which are not healthy match the patterns, in their order. It
-// ignores a slow answer, which a loaded machine can cause.
+// wantFindings checks that the findings which are not healthy match the patterns, in their order.
+// It ignores a slow answer, which a loaded machine can cause.
 func wantFindings(t *testing.T, found []doctor.Finding, patterns ...string) {
 	t.Helper()
 	var got []string
@@ -56,7 +57,8 @@ func examineURL(t *testing.T, url string) []doctor.Finding {
 	return c.Examine(t.Context(), "a")
 }
 
-// wrongClockFinding is the finding for dateAnHourAhead. The header has whole seconds, and a reply may be late.
+// wrongClockFinding is the finding for dateAnHourAhead. The header has whole seconds, and a reply
+// may be late.
 const wrongClockFinding = `at_risk has a clock that is (59m|1h0m)\S+ off`
 
 func dateAnHourAhead() []string {
@@ -65,7 +67,7 @@ func dateAnHourAhead() []string {
 
 func TestDoctorReportsKubernetesProblems(t *testing.T) {
 	for name, c := range map[string]struct {
-		denied []string // verbs; "review" denies the question itself
+		denied []string // the denied verbs; "review" denies the access review itself
 		want   []string
 	}{
 		"healthy":   {},
@@ -150,7 +152,7 @@ func TestURLOfS3SetsTheEncryptionHeaders(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer b.Close(t.Context())
-	for err = backend.ErrUnavailable; errors.Is(err, backend.ErrUnavailable); { // as after a stall
+	for err = backend.ErrUnavailable; errors.Is(err, backend.ErrUnavailable); { // a stall can make an attempt time out
 		_, err = b.Acquire(t.Context(), backend.Lease{Key: "a", Owner: "me", TTL: time.Minute})
 	}
 	if len(sent) == 0 || <-sent != "aws:kms alias/locks" || !strings.Contains(explain.Error(err), "?sse=") {
@@ -158,7 +160,7 @@ func TestURLOfS3SetsTheEncryptionHeaders(t *testing.T) {
 	}
 }
 
-// fakeEtcd is a member that refuses to tell its status if that is nil, and its members if there are none.
+// fakeEtcd is an etcd member. It denies Status if status is nil, and MemberList if members is nil.
 type fakeEtcd struct {
 	pb.UnimplementedMaintenanceServer
 	pb.UnimplementedClusterServer
@@ -212,7 +214,7 @@ func TestDoctorReportsEtcdProblems(t *testing.T) {
 }
 
 // fakeSQL is a connector and its connection. Each statement succeeds after a delay. A query gets
-// the rows whose key it contains, or else an error.
+// the entry of answers whose key occurs in the query, or else an error.
 type fakeSQL struct {
 	driver.Conn // database/sql needs only the methods below
 	delay       time.Duration
@@ -255,7 +257,8 @@ func (r *fakeRows) Next(to []driver.Value) error {
 	return nil
 }
 
-// examineSQL examines a healthy database whose answers differ by changes. It has to run in a bubble.
+// examineSQL examines a fake database whose answers are healthy, except for those in changes. It
+// has to run in a synctest bubble.
 func examineSQL(t *testing.T, dialect sqldb.Dialect, delay time.Duration, changes map[string]fakeRows) []doctor.Finding {
 	now := fakeRows{{time.Now().Unix()}}
 	answers := map[string]fakeRows{

@@ -33,8 +33,8 @@ func readConfigFile(path string) (settings, error) {
 	return s, checkRights(f, secret)
 }
 
-// parseConfigFile reads lines of the form "name = value". Its errors repeat no value, since any of them may be
-// a password.
+// parseConfigFile reads lines of the form "name = value". Its errors repeat no value, since any of
+// them may be a password.
 func parseConfigFile(path, content string) (settings, error) {
 	p := configParser{settings: settings{dir: filepath.Dir(path)}, assigned: map[string]bool{}}
 	for i, line := range strings.Split(content, "\n") {
@@ -51,8 +51,10 @@ func parseConfigFile(path, content string) (settings, error) {
 
 type configParser struct {
 	settings
-	origin   string          // of the current line
-	assigned map[string]bool // the lists of URLs that a line has set as a variable
+	origin string // file:line of the current line
+
+	// assigned records which URL settings were written as shell variables, such as DMUTEX_BACKEND.
+	assigned map[string]bool
 }
 
 var assignmentPattern = regexp.MustCompile(`^(?i:export[\s\pZ]+)?([A-Za-z][\w-]*)[\s\pZ]*=(.*)$`)
@@ -114,7 +116,8 @@ func (p *configParser) set(s *setting, name, value string) error {
 
 // addURLs adds the URLs of a line to the list of the setting name.
 func (p *configParser) addURLs(list *[]setting, name string, values []string, isVariable bool) error {
-	// For a shell the last assignment wins, and here the lines would add up to a quorum.
+	// Refuse a second line: in a shell the last assignment wins, but here the lines would add up to
+	// a quorum.
 	if len(*list) > 0 && (isVariable || p.assigned[name]) {
 		variable := map[string]string{"backend": BackendVariable, "move-to": MoveToVariable}[name]
 		return fmt.Errorf("%s has a %s already: with %s, write all URLs on one line", (*list)[0].origin, name, variable)
@@ -144,8 +147,8 @@ func (p *configParser) addURLs(list *[]setting, name string, values []string, is
 	return nil
 }
 
-// textAfterFolder matches what suggests that a folder's name has ended: a semicolon, a shell's escape or
-// operator, another path, or an assignment. A plain space may be part of the name.
+// textAfterFolder matches signs that other text follows a folder's name: a semicolon, a shell's
+// escape or operator, another path, or an assignment. A plain space may be part of the name.
 var textAfterFolder = regexp.MustCompile(`;|\\ | (/|&&|\||[\w-]+ *=)`)
 
 func isFolder(u string) bool { return strings.HasPrefix(strings.ToLower(u), "file:") }
@@ -198,7 +201,8 @@ func unquote(raw string, shell bool) (values []string, err error) {
 	return values, nil
 }
 
-// trimInvisible removes white space from both ends, including the invisible kinds that come with pasted text.
+// trimInvisible removes white space from both ends, including the invisible kinds that come with
+// pasted text.
 func trimInvisible(s string) string {
 	return strings.TrimFunc(s, func(r rune) bool { return unicode.IsSpace(r) || r == '\u200b' || r == '\ufeff' })
 }

@@ -21,7 +21,7 @@ const (
 	MoveToVariable   = "DMUTEX_MOVE_TO"
 )
 
-// Flags is what the command line says about the backend.
+// Flags contains the command-line flags that configure the backend.
 type Flags struct {
 	URLs   []string // one for each node of a quorum
 	Config string   // the path of a config file
@@ -32,7 +32,7 @@ type Flags struct {
 	CACert, Cert, Key string // paths of PEM files
 }
 
-// settings is what one source says about the backend.
+// settings contains the backend's settings from one source, such as a config file.
 type settings struct {
 	urls, moveTo           []setting
 	password, passwordFile setting
@@ -40,9 +40,9 @@ type settings struct {
 	dir                    string // relative paths start here
 }
 
-// Resolve returns the configuration that the flags name, or else the environment, or else a config
-// file. There is no default: with local locks a job would run on every host. Resolve calls warn if
-// it passes over a config file that the user may have meant.
+// Resolve returns the configuration from the flags, or else from the environment, or else from a
+// config file. There is no default backend: with local locks a job would run on every host. Resolve
+// calls warn if it ignores a config file that the user may have meant.
 func (f Flags) Resolve(warn func(string)) (Config, error) {
 	s, err := f.readFirstSource(warn)
 	if err != nil {
@@ -51,7 +51,8 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 	s.caCert = cmp.Or(flagSetting("--cacert", f.CACert), s.caCert)
 	s.cert = cmp.Or(flagSetting("--cert", f.Cert), s.cert)
 	s.key = cmp.Or(flagSetting("--key", f.Key), s.key)
-	// The order is that of the URLs: a flag, the file of --config, the environment, a default file.
+	// Passwords have the same precedence as URLs: a flag, the --config file, the environment, a
+	// default file.
 	inFile := s.password.value != "" || s.passwordFile.value != ""
 	switch password := os.Getenv(PasswordVariable); {
 	case f.PasswordFile != "":
@@ -68,7 +69,7 @@ func (f Flags) Resolve(warn func(string)) (Config, error) {
 		return c, err
 	}
 	if !slices.Equal(to, s.moveTo) {
-		s.dir = "" // they are not from the file
+		s.dir = "" // the new store's URLs are not from the config file
 	}
 	next, err := resolveDestination(to, s.dir)
 	c.moveTo = &next
@@ -105,8 +106,8 @@ func flagSetting(name, value string) setting {
 	return setting{value, name}
 }
 
-// readFirstSource returns the settings of the first source that names a backend. The password in a config
-// file is thus never sent to servers that were named elsewhere.
+// readFirstSource returns the settings of the first source that names a backend. The password in a
+// config file is thus never sent to servers that were named elsewhere.
 func (f Flags) readFirstSource(warn func(string)) (settings, error) {
 	switch variable := os.Getenv(BackendVariable); {
 	case f.Local && (len(f.URLs) > 0 || f.Config != ""), len(f.URLs) > 0 && f.Config != "":
@@ -169,7 +170,7 @@ func readDefaultFile(warn func(string)) (settings, error) {
 			files = append([]string{own}, files...)
 		}
 	}
-	// A link whose target is missing counts: it is an error, like a file that can't be read.
+	// A dangling link counts as a file, so it causes an error as an unreadable file does.
 	i := slices.IndexFunc(files, func(path string) bool {
 		_, err := os.Lstat(path)
 		return !errors.Is(err, fs.ErrNotExist)
@@ -187,8 +188,8 @@ func readDefaultFile(warn func(string)) (settings, error) {
 	return readConfigFile(files[i])
 }
 
-// ignoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default files,
-// or "" if there is none.
+// ignoredConfigFile returns a config file in $XDG_CONFIG_HOME or $HOME that is none of the default
+// files, or "" if there is none.
 func ignoredConfigFile(defaults []string) string {
 	for _, dir := range []string{os.Getenv("XDG_CONFIG_HOME"), filepath.Join(os.Getenv("HOME"), ".config")} {
 		path := filepath.Join(dir, configFileName)
@@ -203,15 +204,15 @@ func ignoredConfigFile(defaults []string) string {
 	return ""
 }
 
-// passwordParameter also matches sslpassword and sentinel_password, but not allowCleartextPasswords.
-// In a query, + may stand for a space.
+// passwordParameter also matches sslpassword and sentinel_password, but not
+// allowCleartextPasswords. In a query, + may stand for a space.
 var passwordParameter = regexp.MustCompile(`(?i)password[\s+]*=`)
 
 // hasPassword reports whether a URL has a password, or might have one.
 func hasPassword(u string) bool {
 	_, query, _ := strings.Cut(u, "?")
 	for pair := range strings.SplitSeq(query, "&") {
-		if plain, err := url.PathUnescape(pair); err == nil { // the parsers of all stores refuse or drop the others
+		if plain, err := url.PathUnescape(pair); err == nil { // every store's parser refuses or drops a pair with a bad escape
 			pair = plain
 		}
 		if passwordParameter.MatchString(pair) {
@@ -228,9 +229,9 @@ func hasPassword(u string) bool {
 	return has
 }
 
-// homeDir returns the user's home folder, and whether the system's list of users has it. That list
-// comes before $HOME: cron, sudo and a login may set HOME differently for the same user, who would
-// then have different locks.
+// homeDir returns the user's home folder, and whether it comes from the system's user database. The
+// database takes precedence over $HOME: cron, sudo and a login may set HOME differently for the
+// same user, who would then have different locks.
 func homeDir() (dir string, listed bool, err error) {
 	if u, err := user.Current(); err == nil && u.HomeDir != "" {
 		return u.HomeDir, true, nil

@@ -17,7 +17,7 @@ func folderURL(path string) string {
 	return (&url.URL{Scheme: "file", Path: "/" + strings.TrimPrefix(filepath.ToSlash(path), "/")}).String()
 }
 
-// localPath turns the path of a URL, which is not empty, into that of a file.
+// localPath converts a URL's path, which must not be empty, to a file path.
 func localPath(path string) string {
 	path = filepath.FromSlash(path)
 	if drive := path[1:]; path[0] == filepath.Separator && filepath.VolumeName(drive) != "" {
@@ -26,7 +26,7 @@ func localPath(path string) string {
 	return path
 }
 
-// folderTarget is the target of file locks: a path.
+// folderTarget is the path of a folder of file locks.
 type folderTarget string
 
 func parseFolder(c Config) (target, error) {

@@ -15,10 +15,11 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// client-go would log the errors that it returns. Its logger may be set only before its first use.
+// Silence client-go, which would log the errors that it also returns. Its logger may be set only
+// before its first use.
 func init() { klog.SetSlogLogger(slog.New(slog.DiscardHandler)) }
 
-// kubernetesTarget is the target of a URL of Kubernetes.
+// kubernetesTarget is the namespace that a Kubernetes URL names.
 type kubernetesTarget struct {
 	config *rest.Config
 	name   string
@@ -51,7 +52,7 @@ func parseKubernetes(c Config) (target, error) {
 	if config.ExecProvider != nil {
 		config.ExecProvider.StdinUnavailable, config.ExecProvider.StdinUnavailableMessage = true, "it belongs to the command that dmutex runs"
 	}
-	b, err := kubernetes.New(config, l.hosts, nil) // checks the rest
+	b, err := kubernetes.New(config, l.hosts, nil) // only to validate the remaining settings
 	if err != nil {
 		return nil, l.asConfigError(err)
 	}
@@ -63,8 +64,8 @@ var (
 	harmlessReason       = regexp.MustCompile(`yaml: line \d+|duplicate name "[^"]*"|permission denied|is a directory`)
 )
 
-// kubeconfigProblem returns the message of an error of clientcmd, without the parts of a file that
-// its parsers quote. Those may be tokens.
+// kubeconfigProblem returns the message of a clientcmd error, without any text that it quotes from
+// the file. That text may contain tokens.
 func kubeconfigProblem(err error) string {
 	file := unreadableKubeconfig.FindStringSubmatch(err.Error())
 	if file == nil {

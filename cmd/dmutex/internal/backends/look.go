@@ -14,9 +14,9 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// creatingTarget is a target whose first use creates a table, a file or a folder. That would belong to
-// whoever came first, so a command that only looks must not do it. The other targets write nothing
-// for Inspect and List.
+// creatingTarget is a target whose first use creates a table, a file or a folder. The first user
+// would own it, so a read-only command must not create it. The other targets write nothing for
+// Inspect and List.
 type creatingTarget interface {
 	// openExisting returns a backend that creates nothing for Inspect and List.
 	openExisting(ctx context.Context, log *slog.Logger) (*readOnlyBackend, error)
@@ -40,12 +40,12 @@ func (c Config) OpenToLook(ctx context.Context, say func(string)) (Backend, erro
 	})
 }
 
-// readOnlyBackend is a backend for which a store that does not exist yet has no locks.
+// readOnlyBackend serves Inspect and List. It treats a store that does not exist yet as empty.
 type readOnlyBackend struct {
 	_ bypass.Safe
 	Backend
 	path  string // the file or folder of the locks, if they have one
-	table string // describes their table, if they have one
+	table string // the locks' table as messages describe it, if there is a table
 
 	notify     func(string)
 	notifyOnce sync.Once

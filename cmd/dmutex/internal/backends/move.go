@@ -9,9 +9,10 @@ import (
 	"github.com/distmutex/distmutex/backend/move"
 )
 
-// destination returns what names the new store during a move, or nothing. The order is that of the
-// password: the flag, the file of --config, the environment, a default file. The variable also
-// applies beside --backend, since a job that missed it would not exclude those that have moved.
+// destination returns the settings that name the new store during a move, if any. The precedence is
+// the same as for the password: the flag, the --config file, the environment, a default file. The
+// variable applies even with --backend, since a job that ignored it would not exclude the jobs that
+// have moved.
 func (f Flags) destination(s settings) ([]setting, error) {
 	switch variable := os.Getenv(MoveToVariable); {
 	case len(f.MoveTo) > 0:
@@ -30,7 +31,8 @@ func (f Flags) destination(s settings) ([]setting, error) {
 	}
 }
 
-// isURL tells the URL of a store, even of an unknown one, from the path of a config file.
+// isURL reports whether value is a URL, even with an unknown scheme, rather than the path of a
+// config file.
 func isURL(value string) bool {
 	_, err := storeKindOf(setting{value: value})
 	return err == nil || strings.Contains(value, "://")
@@ -45,7 +47,7 @@ func resolveDestination(to []setting, dir string) (Config, error) {
 	switch {
 	case len(to) > 1:
 		return Config{}, configErrorf(to[1].origin, "the new store is named by URLs or by one config file")
-	case to[0].value == "" || isMissing(to[0].value): // not repeated, since it may be a mistyped URL with a password
+	case to[0].value == "" || isMissing(to[0].value): // the error omits the value, which may be a mistyped URL with a password
 		return Config{}, configErrorf(to[0].origin, "it names neither a URL, such as redis://host, nor a config file that exists")
 	}
 	s, err := readConfigFile(to[0].value)
@@ -58,7 +60,8 @@ func resolveDestination(to []setting, dir string) (Config, error) {
 	return s.config()
 }
 
-// Stores returns the configuration of each store alone: one, or the old and the new one.
+// Stores returns a separate configuration for each store: the only store, or the old and the new
+// store of a move.
 func (c Config) Stores() []Config {
 	if c.moveTo == nil {
 		return []Config{c}

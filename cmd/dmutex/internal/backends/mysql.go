@@ -77,7 +77,8 @@ func mysqlAddress(l parsedURL) (network, addr string, err error) {
 	return "tcp", addr, nil
 }
 
-// configureMySQLTLS applies the parameter ssl-mode, whose values and default are those of MySQL's clients.
+// configureMySQLTLS applies the parameter ssl-mode, which has the same values and default as in
+// MySQL's clients.
 func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) error {
 	mode := strings.ToUpper(l.params["ssl-mode"])
 	switch {
@@ -118,7 +119,7 @@ func configureMySQLTLS(config *mysql.Config, l parsedURL, given *certificates) e
 func verifyChain(roots *x509.CertPool) func(tls.ConnectionState) error {
 	return func(s tls.ConnectionState) error {
 		o := x509.VerifyOptions{Roots: roots, Intermediates: x509.NewCertPool()}
-		for _, cert := range s.PeerCertificates[1:] { // a client always gets the first one
+		for _, cert := range s.PeerCertificates[1:] { // a client always receives at least one certificate
 			o.Intermediates.AddCert(cert)
 		}
 		_, err := s.PeerCertificates[0].Verify(o)

@@ -43,12 +43,13 @@ func parsePostgres(c Config) (target, error) {
 	for _, f := range postgresHosts(&config.Config) {
 		hosts = append(hosts, net.JoinHostPort(f.Host, strconv.Itoa(int(f.Port))))
 	}
-	hosts = slices.Compact(hosts) // sslmode=prefer has each of them twice
+	hosts = slices.Compact(hosts) // sslmode=prefer lists each host twice
 	if len(hosts) > 1 && config.ValidateConnect == nil {
 		config.ValidateConnect = pgconn.ValidateConnectTargetSessionAttrsReadWrite
 	}
 	if len(hosts) > 1 && config.ConnectTimeout == 0 {
-		// Otherwise a silent host would use up the 5 s of each call, and the next would never be tried.
+		// Otherwise a silent host would use up the 5 s of each call, and the next would never be
+		// tried.
 		config.ConnectTimeout = min(max(3*time.Second/time.Duration(len(hosts)-1), time.Second), 2*time.Second)
 	}
 	d.name, d.listen = strings.Join(hosts, ","), newListenFunc(server)
@@ -59,7 +60,7 @@ func parsePostgres(c Config) (target, error) {
 	return d, nil
 }
 
-// postgresServer makes the settings of connections.
+// postgresServer creates the configuration for each connection to PostgreSQL.
 type postgresServer struct {
 	parsedURL
 	config *pgx.ConnConfig
@@ -108,13 +109,14 @@ func postgresURL(l parsedURL) string {
 	return "postgres://" + l.hosts + "/" + escape(l.path) + "?" + strings.Join(query, "&")
 }
 
-// currentConfig returns the settings for a new connection, with the certificates that the files have now.
-// pgx itself reads only sslcert and sslkey again.
+// currentConfig returns the settings for a new connection, with the certificates that the files
+// have now. pgx itself reads only sslcert and sslkey again.
 func (s *postgresServer) currentConfig() *pgx.ConnConfig {
 	config := s.config.Copy()
 	var roots *tls.Config
 	if first := postgresTLS(&config.Config); len(first) > 0 && first[0].RootCAs != nil {
-		// Only pgx knows which file has the authorities. Any password keeps it from reading ~/.pgpass.
+		// Parse the URL again, since only pgx knows which file has the authorities. The dummy
+		// password keeps pgx from reading ~/.pgpass.
 		if again, err := pgconn.ParseConfig(postgresURL(s.parsedURL) + "&password=-"); err == nil && len(postgresTLS(again)) > 0 {
 			roots = postgresTLS(again)[0]
 		}
@@ -146,8 +148,9 @@ func postgresTLS(c *pgconn.Config) (all []*tls.Config) {
 	return all
 }
 
-// newListenFunc returns a function that listens on a connection of its own, unless that goes through
-// a pooler. There, LISTEN would stay on a connection that other programs use next.
+// newListenFunc returns a function that listens on a connection of its own. The function refuses to
+// listen through a pooler, where LISTEN would stay active on a connection that other programs use
+// next.
 func newListenFunc(server *postgresServer) sqldb.ListenFunc {
 	var pooled atomic.Bool
 	return func(ctx context.Context, channel string, notify func(string)) error {

@@ -12,8 +12,9 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 )
 
-// pgx takes the parameters of libpq that it does not know for settings of the server, which refuses
-// them. This file deals with those, whether they come from the URL or from a service file.
+// pgx does not know all of libpq's parameters. It sends the unknown ones to the server as settings,
+// and the server refuses them. This file handles those parameters, whether they come from the URL
+// or from a service file.
 
 // ignoredPostgresParams affect neither the server, nor the table, nor security. dmutex has its own
 // time-outs, never uses GSSAPI or compression, and uses the one host that takes writes.
@@ -28,8 +29,8 @@ var refusedPostgresParams = []string{
 	"oauth_issuer", "oauth_client_id", "oauth_client_secret", "oauth_scope",
 }
 
-// vitalPostgresParams choose the server or the table, or secure the connection. Their misspellings need no
-// check here, since the server refuses a setting that it does not know.
+// vitalPostgresParams choose the server or the table, or secure the connection. Their misspellings
+// need no check here, since the server refuses a setting that it does not know.
 var vitalPostgresParams = []string{
 	"table", "host", "hostaddr", "port", "dbname", "user", "service", "options", "search_path", "target_session_attrs",
 	"sslmode", "sslrootcert", "sslcert", "sslkey", "ssl_min_protocol_version", "channel_binding", "require_auth",
@@ -39,8 +40,8 @@ var tlsVersions = map[string]uint16{
 	"": 0, "tlsv1": tls.VersionTLS10, "tlsv1.1": tls.VersionTLS11, "tlsv1.2": tls.VersionTLS12, "tlsv1.3": tls.VersionTLS13,
 }
 
-// applyLibpqParams honours, ignores or refuses each parameter that only libpq knows, and takes it out of
-// the settings for the server.
+// applyLibpqParams honours, ignores or refuses each parameter that only libpq knows, and takes it
+// out of the settings for the server.
 func applyLibpqParams(l parsedURL, config *pgx.ConnConfig) error {
 	settings := config.RuntimeParams
 	take := func(name string) string {
@@ -79,7 +80,7 @@ func applyLibpqParams(l parsedURL, config *pgx.ConnConfig) error {
 func setHostAddresses(config *pgconn.Config, addresses []string) bool {
 	tries, triesOfHost := postgresHosts(config), 1
 	if n := len(postgresTLS(config)); n > 0 && n < len(tries) {
-		triesOfHost = 2 // with TLS and without
+		triesOfHost = 2 // each host is tried with and without TLS
 	}
 	if len(tries) != triesOfHost*len(addresses) {
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// redisTarget is the target of one URL of Redis, or of those of a quorum.
+// redisTarget is the servers that one Redis URL, or the URLs of a quorum, name.
 type redisTarget Config
 
 func (c redisTarget) options(log *slog.Logger) (o *redis.Options, urls []string) {
@@ -43,7 +43,7 @@ func (c redisTarget) examine(ctx context.Context, _ string) []doctor.Finding {
 }
 
 func (c redisTarget) declareNew(ctx context.Context) error {
-	b, err := c.open(ctx, slog.New(slog.DiscardHandler)) // first, since it refuses a misspelt parameter
+	b, err := c.open(ctx, slog.New(slog.DiscardHandler)) // open first, so that a misspelt parameter is refused
 	if err != nil {
 		return err
 	}
@@ -63,8 +63,8 @@ func asksForQuarantine(address string) bool {
 	return quarantine || replicas > 0
 }
 
-// asConfigError rewrites an error about the arguments of redis.Open, so that it says where the user wrote
-// the URL.
+// asConfigError rewrites an error about the arguments of redis.Open, so that it says where the user
+// wrote the URL.
 func (c redisTarget) asConfigError(err error) error {
 	invalid, ok := errors.AsType[*backend.InvalidError](err)
 	if !ok {
@@ -91,7 +91,8 @@ func parseRedis(c Config) (target, error) {
 		authority := rest[:strings.IndexAny(rest+"/", "/?#")]
 		at := strings.LastIndexByte(authority, '@')
 		user, own, _ := strings.Cut(authority[:max(at, 0)], ":")
-		// An @ further on may end a password that is not escaped. redis.Open refuses that URL as it is.
+		// An @ further on may end a password that is not escaped. redis.Open refuses that URL as it
+		// is.
 		misplaced := at < 0 && scheme != "unix" && strings.Contains(rest, "@")
 		if c.password != "" && own == "" && !misplaced {
 			c.urls[i].value = scheme + "://" + user + url.UserPassword("", c.password).String() + "@" + rest[at+1:]

@@ -9,8 +9,8 @@ import (
 
 func systemFile() string { return "/etc/dmutex.conf" }
 
-// checkRights refuses a config file with which others could redirect the locks, or that shows them a
-// password. Its group may read it, so that several users can share it.
+// checkRights refuses a config file with which others could redirect the locks, or that shows them
+// a password. Its group may read it, so that several users can share it.
 func checkRights(f *os.File, hasPassword bool) error {
 	info, err := f.Stat()
 	if err != nil {

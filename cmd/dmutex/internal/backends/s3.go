@@ -25,7 +25,7 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/doctor"
 )
 
-// s3Target is the target of a URL of S3.
+// s3Target is the bucket that an S3 URL names.
 type s3Target struct {
 	client  *awss3.Client
 	name    string
@@ -52,7 +52,7 @@ func parseS3(c Config) (target, error) {
 		return nil, err
 	}
 	b := s3Target{client, l.hosts, s3.Options{Prefix: l.path, Encryption: l.params["sse"], KMSKeyID: l.params["sse-kms-key-id"]}}
-	_, err = s3.New(client, b.name, &b.options) // checks the rest
+	_, err = s3.New(client, b.name, &b.options) // only to validate the remaining settings
 	if invalid, ok := errors.AsType[*backend.InvalidError](err); ok && (invalid.Field == "Encryption" || invalid.Field == "KMSKeyID") {
 		return nil, l.errorf("sse is AES256, aws:kms or aws:kms:dsse, and sse-kms-key-id is the ID, ARN or alias of a key for the last two")
 	}
@@ -96,15 +96,15 @@ func s3Client(l parsedURL, c Config) (*awss3.Client, error) {
 	}), nil
 }
 
-// certReloadingClient makes another HTTP client when the certificates have changed. A transport has no
-// hook for the TLS settings of a connection that also works through a proxy.
+// certReloadingClient creates a new HTTP client whenever the certificates have changed. An
+// http.Transport has no per-connection hook for TLS settings that also works through a proxy.
 type certReloadingClient struct {
 	base  *awshttp.BuildableClient // it may have the profile's ca_bundle
 	certs *certificates
 
 	mu     sync.Mutex
 	config *tls.Config
-	client *awshttp.BuildableClient // made of config
+	client *awshttp.BuildableClient // built from config
 }
 
 func (c *certReloadingClient) Do(request *http.Request) (*http.Response, error) {
@@ -119,8 +119,9 @@ func (c *certReloadingClient) Do(request *http.Request) (*http.Response, error) 
 	return client.Do(request)
 }
 
-// redactingCredentials hides the SDK's error about the output of a credential_process, which may quote it.
-// It also says where credentials were looked for.
+// redactingCredentials replaces the SDK's error about the output of a credential_process, since
+// that error may quote the output. If there are no credentials, its error says where they were
+// looked for.
 type redactingCredentials struct{ aws.CredentialsProvider }
 
 func (d redactingCredentials) Retrieve(ctx context.Context) (aws.Credentials, error) {

@@ -14,7 +14,7 @@ import (
 	"github.com/distmutex/distmutex/internal/bypass"
 )
 
-// sqlTarget is the target of a URL of PostgreSQL, MySQL or SQLite.
+// sqlTarget is the database that a PostgreSQL, MySQL or SQLite URL names.
 type sqlTarget struct {
 	dialect   sqldb.Dialect
 	connector driver.Connector
@@ -23,7 +23,8 @@ type sqlTarget struct {
 	listen    sqldb.ListenFunc
 }
 
-// newSQLTarget takes the parameter "table" out of l.
+// newSQLTarget returns a target for the table that l names, and removes the parameter "table" from
+// l.
 func newSQLTarget(l parsedURL, d sqldb.Dialect) (*sqlTarget, error) {
 	table := cmp.Or(l.params["table"], sqldb.DefaultTable)
 	delete(l.params, "table")
@@ -52,7 +53,7 @@ func (d *sqlTarget) openExisting(_ context.Context, log *slog.Logger) (_ *readOn
 	o, reader := &readOnlyBackend{table: "the table " + d.table + " in " + d.name}, *d
 	if file, ok := d.connector.(sqliteFile); ok {
 		reader.connector = sqliteReader{file}
-		if file.checkFolder() == nil { // no lock creates the folder, so that stays an error
+		if file.checkFolder() == nil { // locking never creates the folder, so a missing folder remains an error
 			o.path = string(file)
 		}
 	}

@@ -57,7 +57,8 @@ type sqliteFile string
 
 func (sqliteFile) Driver() driver.Driver { return new(sqlite.Driver) }
 
-// checkFolder says what SQLite's own error would not: why it can't open the file.
+// checkFolder checks that the file's folder exists. SQLite's own error would not say why it can't
+// open the file.
 func (f sqliteFile) checkFolder() error {
 	if _, err := os.Stat(filepath.Dir(string(f))); err != nil {
 		return fmt.Errorf("the folder of the database: %w", err)

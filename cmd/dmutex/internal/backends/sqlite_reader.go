@@ -12,9 +12,9 @@ import (
 
 // sqliteReader is a driver.Connector that reads a file, and creates none beside it.
 //
-// Even a read-only connection to a database in WAL mode creates the files -wal and -shm, and it can't
-// remove them. If they belong to another user, the jobs can't write any more. So the reader uses
-// them only if a writer has made them. Otherwise the file itself has all the data.
+// Even a read-only connection to a database in WAL mode creates the files -wal and -shm, and it
+// can't remove them. If they belong to another user, the jobs can't write any more. So the reader
+// uses them only if a writer has made them. Otherwise the file itself has all the data.
 type sqliteReader struct{ sqliteFile }
 
 // SQLite's readers lock these bytes, and a writer that removes -wal and -shm needs them exclusively
@@ -25,7 +25,7 @@ func (r sqliteReader) Connect(ctx context.Context) (_ driver.Conn, err error) {
 	if err := r.checkFolder(); err != nil {
 		return nil, err
 	}
-	path, err := filepath.EvalSymlinks(string(r.sqliteFile)) // -wal is beside the target
+	path, err := filepath.EvalSymlinks(string(r.sqliteFile)) // the -wal file is next to the link's target
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +74,8 @@ func awaitReadLock(ctx context.Context, file *os.File) error {
 	}
 }
 
-// readerConn is a connection for one statement, since writers come and go.
+// readerConn is a connection that serves only one statement, since writers may come and go between
+// statements.
 type readerConn struct {
 	driver.Conn
 	locked *os.File

@@ -14,23 +14,25 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// parsedURL is a URL in parts, without its escapes. Package url can't parse it: it refuses lists of
-// hosts, and its errors repeat the URL, which may have a password.
+// parsedURL contains the unescaped parts of a URL. Package url is no use here: it refuses lists of
+// hosts, and its errors quote the URL, which may contain a password.
 type parsedURL struct {
-	origin          string
-	scheme          string
-	user, password  string
-	hosts           string // as written, with escapes
-	path            string // without the first slash
-	params          map[string]string
-	misjoinedParams []string // what looks like the name of a parameter within the path or a value
+	origin         string
+	scheme         string
+	user, password string
+	hosts          string // as written, with escapes
+	path           string // without the first slash
+	params         map[string]string
+
+	// misjoinedParams lists apparent parameter names that were found within the path or a value.
+	misjoinedParams []string
 }
 
 func (l parsedURL) errorf(format string, args ...any) error {
 	return configErrorf(l.origin, format, args...)
 }
 
-// asConfigError turns a backend's complaint about one of its arguments into a mistake in the URL.
+// asConfigError converts a backend's *InvalidError into an *Error about the URL.
 func (l parsedURL) asConfigError(err error) error {
 	if invalid, ok := errors.AsType[*backend.InvalidError](err); ok {
 		return l.errorf("the %s %s", strings.ToLower(invalid.Field), invalid.Reason)
@@ -57,13 +59,13 @@ func (c Config) parseURL() (l parsedURL, err error) {
 	return l, l.parseTail(strings.TrimPrefix(tail, "/"))
 }
 
-// freeTextParam matches the parameters whose values often have an @. No password is likely to contain
-// such a name between a ? and an =.
+// freeTextParam matches the parameters whose values often have an @. No password is likely to
+// contain such a name between a ? and an =.
 var freeTextParam = regexp.MustCompile(`([?&](user|dbname|password|sslpassword|(fallback_)?application_name|options|passfile|sslcert|sslkey)=)[^&]*`)
 
 func withoutFreeText(u string) string { return freeTextParam.ReplaceAllString(u, "$1") }
 
-// checkURL checks that there is one URL, and that its characters mean what they seem to.
+// checkURL checks that there is only one URL, and that it has no invisible characters and no #.
 func (c Config) checkURL() error {
 	switch u := c.urls[0]; {
 	case len(c.urls) > 1:
@@ -76,7 +78,8 @@ func (c Config) checkURL() error {
 	return nil
 }
 
-// misjoinedParam matches a name and an = after a wrong separator, or after the -c of PostgreSQL's options.
+// misjoinedParam matches a name and an = after a wrong separator, or after the -c of PostgreSQL's
+// options.
 var misjoinedParam = regexp.MustCompile(`(-c +|[;?&, ])([\w-]+)=`)
 
 // noteMisjoined looks for parameters within a path or a value that still has its escapes.
@@ -101,7 +104,7 @@ func (l *parsedURL) parseTail(tail string) error {
 	l.noteMisjoined(path)
 	for pair := range strings.FieldsFuncSeq(query, func(r rune) bool { return r == '&' }) {
 		name, value, _ := strings.Cut(pair, "=")
-		if name == "" || value == "" { // an unset variable must not select other locks
+		if name == "" || value == "" { // an unset shell variable must not select different locks
 			return l.errorf("a parameter of the URL has no name or no value: write ?name=value&name=value, and a & in a value as %%26")
 		}
 		if name = unescape(name); l.params[name] != "" {
@@ -116,8 +119,8 @@ func (l *parsedURL) parseTail(tail string) error {
 	return nil
 }
 
-// allowOnlyParams refuses all parameters but the given ones. It does not name the others, since a & in a
-// password makes a parameter of its rest.
+// allowOnlyParams refuses all parameters except the given ones. Its error does not name the unknown
+// parameter, which may be the part of a password that follows a &.
 func (l parsedURL) allowOnlyParams(names ...string) error {
 	for name := range l.params {
 		if !slices.Contains(names, name) {
@@ -127,8 +130,8 @@ func (l parsedURL) allowOnlyParams(names ...string) error {
 	return l.checkSeparators(names...)
 }
 
-// checkSeparators refuses each of the named parameters after a wrong separator. There it would have no
-// effect, and would change a prefix, a file's name or another value.
+// checkSeparators refuses each of the named parameters after a wrong separator. There it would have
+// no effect, and would change a prefix, a file's name or another value.
 func (l parsedURL) checkSeparators(names ...string) error {
 	letters := strings.NewReplacer("-", "", "_", "").Replace
 	for _, found := range l.misjoinedParams {
@@ -156,7 +159,8 @@ func (l parsedURL) boolParam(name string, unset bool) (bool, error) {
 
 var hostAndPort = regexp.MustCompile(`^(?:([\w.-]+)|\[([[:xdigit:]:.]+)\])(?::(\d{1,5}))?$`)
 
-// withDefaultPort returns "host:port" for a host that may lack the port. It reports whether host is valid.
+// withDefaultPort returns "host:port" for a host that may lack the port. It reports whether host is
+// valid.
 func withDefaultPort(host, defaultPort string) (string, bool) {
 	m := hostAndPort.FindStringSubmatch(host)
 	if m == nil {
@@ -170,7 +174,7 @@ func withDefaultPort(host, defaultPort string) (string, bool) {
 	return net.JoinHostPort(m[1]+m[2], port), err == nil && n > 0
 }
 
-// plainName matches what may be a namespace or a bucket, and can't be "user:password".
+// plainName matches a possible name of a namespace or a bucket. It never matches "user:password".
 var plainName = regexp.MustCompile(`^[\w.-]+$`)
 
 var userInfo = regexp.MustCompile(`://\S*@`)

@@ -13,7 +13,8 @@ import (
 	"time"
 )
 
-// isolateEnv leaves only the given variables, and a home folder without files. Resolve sends nothing.
+// isolateEnv replaces the environment with the given variables and an empty home folder. Resolve
+// sends no requests.
 func isolateEnv(t *testing.T, env ...string) (home string) {
 	home = t.TempDir()
 	for _, pair := range os.Environ() {
@@ -116,7 +117,7 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 		{"s3://bucket/team", "endpoint=https://h/", "sse=AES256"},
 		{"s3://bucket/team", "region=r", "path-style=true"},
 	} {
-		before := map[string]string{c.path: "?"} // the beginnings of the URL, and their right separators
+		before := map[string]string{c.path: "?"} // maps each beginning of the URL to the separator that should follow it
 		if c.other != "" {
 			before[c.path+"?"+c.other] = "&"
 		}
@@ -136,7 +137,7 @@ func TestNoParameterIsDroppedInSilence(t *testing.T) {
 	}
 }
 
-// Each URL gets the advice, and is accepted once it has followed it.
+// Each wrong URL gets advice, and is accepted once it is corrected as advised.
 func TestAdviceOnURLsWorks(t *testing.T) {
 	isolateEnv(t)
 	for _, c := range []struct{ wrong, advice, right string }{ // $1 is the recipe in the advice

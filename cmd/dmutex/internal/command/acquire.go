@@ -20,7 +20,7 @@ import (
 
 const credentialVariable = "DMUTEX_CREDENTIAL"
 
-// acquireRequest is the command line of dmutex acquire.
+// acquireRequest contains the flags and arguments of dmutex acquire.
 type acquireRequest struct {
 	lockRequest
 	duration time.Duration
@@ -62,7 +62,8 @@ func acquireCommand() *cli.Command {
 	}
 }
 
-// options gives a short lock a short term, since Export keeps a lock for at least one term.
+// options returns the session's options. A short lock gets a short term, since Export keeps a lock
+// for at least one term.
 func (a *acquireRequest) options(maxTTL time.Duration) (mutex.Options, error) {
 	ttl := min(a.duration.Truncate(time.Millisecond), 10*time.Second, maxTTL)
 	return mutex.Options{TTL: ttl, Label: a.label}, nil
@@ -90,7 +91,7 @@ func (a *acquireRequest) execute(ctx context.Context, w io.Writer) error {
 		} else if err = a.print(w, credential, g.token, until); err != nil {
 			err = exitErrorf(codeUnreachable, "the credential could not be printed: %w", err)
 		}
-		if err != nil { // nobody else could release it
+		if err != nil { // without the credential, nobody else could release the lock
 			return errors.Join(err, releaseCredential(ctx, s, credential))
 		}
 		return nil

@@ -13,13 +13,14 @@ import (
 	"github.com/distmutex/distmutex/cmd/dmutex/internal/backends"
 )
 
-// holdsVariable lists the holds under which a process runs, as a URL query: key=token&key=token.
-// A reader has no token, so its value is readerPrefix and the ID of its process.
+// holdsVariable lists the holds under which a process runs, as a URL query: key=token&key=token. A
+// reader has no token, so its value is readerPrefix followed by its process ID. Nested dmutex
+// processes must agree on this format.
 const holdsVariable = "DMUTEX_HOLDS"
 
 const readerPrefix = "reader-"
 
-// holdTokens has the tokens of holds, by key.
+// holdTokens maps keys to the tokens of their holds.
 type holdTokens struct{ url.Values }
 
 // outerHolds returns the holds of the dmutex processes that have started this one. Some may have
@@ -29,13 +30,14 @@ func outerHolds() holdTokens {
 	return holdTokens{values}
 }
 
-// holdsLock reports whether one of the holds has the lock now, and can't end while its job waits.
+// holdsLock reports whether one of the holds currently has the lock s, and can't end while its job
+// waits.
 func (h holdTokens) holdsLock(s lockStatus) bool {
 	return s.Held && !s.Parked &&
 		(h.hasLiveReader(s.Name) || s.Readers == 0 && slices.Contains(h.Values[s.Name], strconv.FormatInt(int64(s.Token), 10)))
 }
 
-// hasLiveReader reports whether one of the holds is a reader of key that still runs.
+// hasLiveReader reports whether one of the holds is a reader of key whose process still runs.
 func (h holdTokens) hasLiveReader(key string) bool {
 	return slices.ContainsFunc(h.Values[key], func(value string) bool {
 		id, isReader := strings.CutPrefix(value, readerPrefix)
@@ -44,7 +46,7 @@ func (h holdTokens) hasLiveReader(key string) bool {
 	})
 }
 
-// processExists reports whether a process exists. On Windows, finding it is the test.
+// processExists reports whether a process exists. On Windows, os.FindProcess alone decides that.
 func processExists(pid int) bool {
 	p, err := os.FindProcess(pid)
 	if err != nil {
@@ -54,8 +56,8 @@ func processExists(pid int) bool {
 	return !errors.Is(p.Signal(syscall.Signal(0)), os.ErrProcessDone)
 }
 
-// jobEnvironment returns the environment of a job. It removes the variables of an outer dmutex, since
-// most programs would read the first of two.
+// jobEnvironment returns the environment of a job. It removes the variables of an outer dmutex,
+// since most programs read the first value if a variable occurs twice.
 func (r *lockRequest) jobEnvironment(g grant) []string {
 	all := outerHolds()
 	own := []string{"DMUTEX_NAME=" + r.name, "DMUTEX_EXPIRES=" + strconv.FormatInt(g.Until().Unix(), 10)}
@@ -76,8 +78,9 @@ func (r *lockRequest) jobEnvironment(g grant) []string {
 	}), own...)
 }
 
-// warnOfMisspeltVariables names each variable that differs from one of dmutex only in case or underscores.
-// With such a mistake, a job can take other locks than its peers. Other names may belong to the user's script.
+// warnOfMisspeltVariables warns of each variable that differs from a dmutex variable only in case
+// or underscores. With such a mistake, a job can take different locks from its peers. Other names
+// may belong to the user's script.
 func warnOfMisspeltVariables() {
 	letters := func(name string) string { return strings.ToUpper(strings.ReplaceAll(name, "_", "")) }
 	for _, pair := range os.Environ() {

@@ -16,9 +16,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// execute runs the command under the lock, and returns the *exit of dmutex.
+// execute runs the command under the lock, and returns dmutex's *exitError.
 func (r *runRequest) execute(ctx context.Context) error {
-	path, err := job.Find(r.argv[0]) // first, so that a host that lacks it does not take the lock
+	// Find the command first, so that a host that lacks it does not take the lock.
+	path, err := job.Find(r.argv[0])
 	if err != nil {
 		return exitForNotRun(err)
 	}
@@ -34,7 +35,7 @@ func (r *runRequest) execute(ctx context.Context) error {
 	})
 }
 
-// runJob does everything from the grant on, and returns the *exit of dmutex.
+// runJob does everything that follows the grant, and returns dmutex's *exitError.
 func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Signal) error {
 	granted := time.Now()
 	signal.Notify(signals, job.Signals()...)
@@ -57,7 +58,7 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 
 	e := r.exitAfter(j, end, took, loss)
 	if !end.Signalled && !errors.Is(loss, mutex.ErrLost) && time.Since(granted) < r.minHold {
-		if e.err != nil { // now, since the wait can be long
+		if e.err != nil { // print it now, since the wait can be long
 			printMessage(explain.Error(e.err))
 			e.err = nil
 		}
@@ -66,7 +67,7 @@ func (r *runRequest) runJob(s *session, g grant, path string, signals chan os.Si
 	return e
 }
 
-// exitAfter returns the exit of dmutex for a job that has ended. loss is the error of Unlock.
+// exitAfter decides how dmutex exits after the job has ended. loss is the error from Unlock.
 func (r *runRequest) exitAfter(j *job.Job, end supervise.Outcome, took time.Duration, loss error) *exitError {
 	why := r.whyLost(loss)
 	if end.Lost && took+r.killAfter+time.Second > r.maxHold {
@@ -109,12 +110,13 @@ func (r *runRequest) whyLost(loss error) string {
 }
 
 // awaitMinHold returns when the lock no longer needs this process: when --min-hold is over, or the
-// lock is parked or lost. Until then the session renews it. A signal that ends programs ends the wait too.
+// lock is parked or lost. Until then the session renews it. A signal that ends programs ends the
+// wait too.
 func (r *runRequest) awaitMinHold(s *session, g grant, granted time.Time, signals <-chan os.Signal) {
 	ctx, cancel := context.WithDeadline(s.minHoldLost, granted.Add(r.minHold))
 	defer cancel()
 	go func() {
-		// The session repeats a park that has failed, so this looks more than once.
+		// The session retries a park that has failed, so inspect the lock repeatedly.
 		for d := time.Duration(0); sleepContext(ctx, d); d = min(2*d+time.Second, time.Minute) {
 			seen, err := s.Inspect(ctx, g.key)
 			if deadline, _ := ctx.Deadline(); err == nil && seen.Parked && seen.Token == g.token && seen.Left+time.Second > time.Until(deadline) {

@@ -37,11 +37,11 @@ func exitCodeTable() string {
 	return b.String()
 }
 
-// exitError is how dmutex ends. Without an error it prints nothing.
+// exitError says how dmutex exits. If err is nil, dmutex prints nothing.
 type exitError struct {
 	code       int
 	err        error
-	beforeExit func() // is called after everything else; may be nil
+	beforeExit func() // called after everything else, if not nil
 }
 
 func (e *exitError) Error() string {
@@ -57,7 +57,7 @@ func exitErrorf(code int, format string, args ...any) error {
 	return &exitError{code: code, err: fmt.Errorf(format, args...)}
 }
 
-// exitFor returns the *exit for an error of the backend, or nil for nil.
+// exitFor returns the *exitError for a backend's error, or nil if err is nil.
 func exitFor(err error) error {
 	if _, done := errors.AsType[*exitError](err); done || err == nil {
 		return err
@@ -75,13 +75,14 @@ func isUsageError(err error) bool {
 	return invalid || misconfigured
 }
 
-// exitForWriteError returns the *exit for an error of writing to stdout, or nil for nil.
+// exitForWriteError returns the *exitError for an error from writing to stdout, or nil if err is
+// nil.
 func exitForWriteError(err error) error {
 	switch {
 	case err == nil:
 		return nil
 	case isBrokenPipe(err):
-		return &exitError{} // the reader has all that it wants, as head does
+		return &exitError{} // a reader such as head has read all that it wants
 	}
 	return &exitError{code: codeUnreachable, err: err}
 }

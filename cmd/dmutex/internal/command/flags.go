@@ -23,7 +23,7 @@ func backendFlags(f *backends.Flags) []cli.Flag {
 		return &cli.StringFlag{
 			Name: name, Category: backendHeading, Usage: usage, Destination: to, TakesFile: true,
 			Validator: func(path string) error {
-				if path == "" { // an unset variable must not select other locks
+				if path == "" { // an unset shell variable must not select different locks
 					return errors.New("it names no file")
 				}
 				return nil
@@ -57,7 +57,7 @@ func jsonFlag(to *bool) cli.Flag {
 	return &cli.BoolFlag{Name: "json", Usage: "print a JSON object on each line, for programs", Destination: to}
 }
 
-// timeFlag is a flag that takes what text.ParseDuration reads.
+// timeFlag is a flag whose value text.ParseDuration parses.
 type timeFlag = cli.FlagBase[time.Duration, cli.NoConfig, timeValue]
 
 type timeValue struct{ to *time.Duration }

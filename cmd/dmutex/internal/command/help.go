@@ -22,7 +22,8 @@ func helpCommand() *cli.Command {
 	}
 }
 
-// showHelp prints the help of the command that the first argument names, or else that of dmutex.
+// showHelp prints the help for the command that the first argument names, or else for dmutex
+// itself.
 func showHelp(_ context.Context, c *cli.Command) error {
 	about := c.Root()
 	if c.Args().Present() {
@@ -34,7 +35,8 @@ func showHelp(_ context.Context, c *cli.Command) error {
 	return nil
 }
 
-// printHelp is a cli.HelpPrinter. The library's own does not wrap flags that have a heading.
+// printHelp is a cli.HelpPrinter. The library's own printer does not wrap flags that have a
+// heading.
 func printHelp(w io.Writer, _ string, data any) {
 	c := data.(*cli.Command)
 	var b strings.Builder
@@ -78,8 +80,8 @@ func describeFlag(f cli.Flag) (names, usage string) {
 	return strings.TrimSpace(names), strings.TrimSpace(usage)
 }
 
-// wrapParagraphs indents each line of a description, and wraps it. Lines that are indented already are
-// examples or tables, and stay as they are.
+// wrapParagraphs indents each line of a description, and wraps it. Lines that are indented already
+// are examples or tables, and stay as they are.
 func wrapParagraphs(indent, description string) string {
 	var b strings.Builder
 	for line := range strings.SplitSeq(description, "\n") {
@@ -95,7 +97,8 @@ func wrapParagraphs(indent, description string) string {
 	return b.String()
 }
 
-// wrapText breaks ASCII text into lines. The first begins with prefix, and the others with as many spaces.
+// wrapText breaks ASCII text into lines. The first line begins with prefix, and the others are
+// indented to the same width.
 func wrapText(prefix, text string) string {
 	var lines string
 	line := prefix

@@ -64,8 +64,9 @@ func listCommand() *cli.Command {
 	}
 }
 
-// isAuxiliary reports whether key is one of the locks with which a mutex.Semaphore orders its waiters
-// and compares its size, or with which a waiting writer stops new readers. They guard no job.
+// isAuxiliary reports whether key names an internal lock, which guards no job. A mutex.Semaphore
+// uses such locks to order its waiters and compare its size, and a waiting writer uses one to stop
+// new readers.
 func isAuxiliary(key string) bool {
 	return slices.ContainsFunc([]string{"#door", "#n1", "#n2", "#turnstile"}, func(suffix string) bool {
 		return strings.HasSuffix(key, suffix)

@@ -41,8 +41,8 @@ func Main(args []string) int {
 	return e.code
 }
 
-// moveCommandFirst moves the name of a command before the options that precede it, since kubectl, etcdctl
-// and redis-cli have taught operators to write those first.
+// moveCommandFirst moves the name of a command before the options that precede it, since kubectl,
+// etcdctl and redis-cli have taught operators to write those first.
 func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	takesValue := make(map[string]bool)
 	for _, c := range root.Commands {
@@ -73,7 +73,7 @@ func moveCommandFirst(root *cli.Command, args []string) ([]string, error) {
 	case i >= len(args):
 		return nil, errors.New("the command is missing, such as run or status")
 	case slices.Contains([]string{"help", "stores", "man", "completion"}, args[i]):
-		return slices.Concat(args[:1], args[i:]), nil // the options of an alias don't concern these
+		return slices.Concat(args[:1], args[i:]), nil // these commands ignore the options that an alias adds
 	case root.Command(args[i]) == nil:
 		return nil, fmt.Errorf("there is no command %q", args[i])
 	}

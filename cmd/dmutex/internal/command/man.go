@@ -46,7 +46,8 @@ func writeManPage(w io.Writer, root *cli.Command) error {
 
 var roffEscaper = strings.NewReplacer(`\`, `\e`, "-", `\-`)
 
-// escapeRoff escapes text for roff. A line that begins with a dot or a quote would be a request.
+// escapeRoff escapes text for roff, which treats a line that begins with a dot or a quote as a
+// request.
 func escapeRoff(text string) string {
 	lines := strings.Split(roffEscaper.Replace(text), "\n")
 	for i, l := range lines {
@@ -57,7 +58,7 @@ func escapeRoff(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-// quoteRoff quotes an argument of a request.
+// quoteRoff quotes an argument of a roff request.
 func quoteRoff(text string) string {
 	return `"` + strings.ReplaceAll(escapeRoff(text), `"`, `""`) + `"`
 }

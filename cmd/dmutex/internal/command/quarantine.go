@@ -15,8 +15,8 @@ import (
 const whyQuarantined = "a server that is new, has restarted or has taken over grants no lock for a while, " +
 	"and that time may begin only with the first attempt to lock"
 
-// quarantineLeft returns the rest of the quarantine that has refused a lock with err, or zero if there is
-// none, or its end would not be enough.
+// quarantineLeft returns the remaining time of the quarantine that caused err. It returns zero if
+// no quarantine caused err, or if locking would still fail after the quarantine.
 func quarantineLeft(err error) time.Duration {
 	_, quarantined := errors.AsType[*quorum.UncountedError](err)
 	if !quarantined || !errors.Is(err, backend.ErrUnavailable) {
@@ -25,8 +25,8 @@ func quarantineLeft(err error) time.Duration {
 	return backend.UnavailableFor(err)
 }
 
-// withQuarantineAdvice adds to the refusal of a quarantine what has happened, and the flag that would have
-// waited long enough. It returns other errors as they are.
+// withQuarantineAdvice extends an error that a quarantine caused: it explains the quarantine, and
+// names the flag that would have waited long enough. It returns other errors unchanged.
 func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) error {
 	left := quarantineLeft(refusal)
 	if left <= 0 {
@@ -41,9 +41,10 @@ func (r *lockRequest) withQuarantineAdvice(refusal error, waited time.Duration) 
 	return fmt.Errorf("%w; %s; to wait until it is over, use %s %v or more", refusal, whyQuarantined, flag, enough)
 }
 
-// quarantineWatch knows whether the last attempt to lock has met a quarantine, which Inspect does not show.
+// quarantineWatch knows whether the last attempt to lock has met a quarantine, which Inspect does
+// not show.
 type quarantineWatch struct {
-	end atomic.Pointer[time.Time] // nil if it has not
+	end atomic.Pointer[time.Time] // nil if the last attempt met no quarantine
 }
 
 // layer returns the middleware through which w sees the attempts.

@@ -40,8 +40,8 @@ func revokeCommand() *cli.Command {
 			return withSession(ctx, flags, func(s *session) error {
 				was, err := inspectLock(ctx, s, c.Args().First())
 				switch {
-				case token != 0: // also for a leftover that keeps a quorum from answering Inspect
-					if err != nil || was.Token != backend.Token(token) { // the state is not that of this hold
+				case token != 0: // ignore err: a leftover can keep a quorum from answering Inspect
+					if err != nil || was.Token != backend.Token(token) { // was does not describe the requested hold
 						was = lockStatus{Name: was.Name, Token: backend.Token(token)}
 					}
 					was.Revoked = true
@@ -61,8 +61,8 @@ func revokeCommand() *cli.Command {
 	}
 }
 
-// revokeAll revokes a hold and then all leftovers, of which Inspect shows one token at a time. It
-// never touches a later holder.
+// revokeAll revokes a hold and then all leftovers. It loops, since Inspect shows only one token at
+// a time. It never touches a later holder.
 func revokeAll(ctx context.Context, s *session, was lockStatus) error {
 	for {
 		if err := revokeHold(ctx, s, was); err != nil {
@@ -93,7 +93,8 @@ func revokeHold(ctx context.Context, s *session, was lockStatus) error {
 	}
 }
 
-// revokeWaitMessage says why revoking takes time. Of a park, LeftMS is not the rest of the term.
+// revokeWaitMessage explains why revoking takes time. It gives no time for a parked lock, whose
+// LeftMS is not the rest of the term.
 func (s lockStatus) revokeWaitMessage() string {
 	line := fmt.Sprintf("waiting until the term of %q is over, since its holder may rely on it", s.Name)
 	if s.Parked || s.timeLeft() == 0 {
@@ -102,8 +103,8 @@ func (s lockStatus) revokeWaitMessage() string {
 	return fmt.Sprintf("%s: about %v", line, s.timeLeft())
 }
 
-// cannotRevokeAdvice says how to end a hold that can't be revoked. Removing its key is safe only when
-// the holder has stopped: until then it would work beside the next one.
+// cannotRevokeAdvice says how to end a hold that can't be revoked. Removing the key is safe only
+// once the holder has stopped: otherwise it would work at the same time as the next holder.
 func (s lockStatus) cannotRevokeAdvice(endsWithProcess bool) string {
 	holder := "its holder"
 	if s.Holder != nil {

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// runRequest is the command line of dmutex run.
+// runRequest contains the flags and arguments of dmutex run.
 type runRequest struct {
 	lockRequest
 
@@ -22,7 +22,8 @@ type runRequest struct {
 	maxHold   time.Duration
 	killAfter time.Duration
 
-	// The flags whose defaults depend on other flags, or on the backend.
+	// These fields record whether the user set the flags whose defaults depend on other flags, or
+	// on the backend.
 	ttlIsSet, killAfterIsSet bool
 
 	argv []string
@@ -33,7 +34,8 @@ const runUsage = "dmutex run [options] NAME -- COMMAND [ARG...]"
 // maxSlots bounds --slots, since a waiter joins the queue of each slot.
 const maxSlots = 1000
 
-// runCommand needs the arguments of the process, since the parser drops a -- before NAME.
+// runCommand defines dmutex run. It needs the process's raw arguments, since the parser drops a --
+// before NAME.
 func runCommand(processArgs []string) *cli.Command {
 	var r runRequest
 	return &cli.Command{
@@ -87,8 +89,8 @@ func runCommand(processArgs []string) *cli.Command {
 func (r *runRequest) readArguments(args, processArgs []string) error {
 	switch {
 	case processArgs[len(processArgs)-len(args)-1] == "--" && (len(args) < 2 || args[1] != "--" || !strings.HasPrefix(args[0], "-")):
-		// As after dmutex run $UNSET -- echo rm x, which must not run rm. Only a name that looks
-		// like an option needs a -- before it, and no command looks like one.
+		// NAME is missing, as in dmutex run $UNSET -- echo rm x, which must not run rm. Only a name
+		// that looks like an option needs a -- before it, and no command looks like an option.
 		return exitErrorf(codeUsage, "the name of the lock is missing before --: write %s", runUsage)
 	case len(args) > 1 && args[1] == "--":
 		args = append(args[:1:1], args[2:]...)
@@ -126,7 +128,8 @@ func (r *runRequest) completeFlags(c *cli.Command) error {
 	return r.validate()
 }
 
-// limitTTL lowers the default of --ttl to limit, and lets --kill-after follow. source names the limit in an error.
+// limitTTL lowers the default of --ttl to limit, and adjusts the default of --kill-after. source
+// names the limit in an error.
 func (r *runRequest) limitTTL(limit time.Duration, source string) error {
 	if r.ttlIsSet || r.ttl <= limit {
 		source = "--ttl"

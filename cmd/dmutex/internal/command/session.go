@@ -11,7 +11,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// closeTimeout is how long dmutex tries to release a lock before it exits. After that the lock expires.
+// closeTimeout is how long dmutex tries to release a lock before it exits. After that the lock
+// expires.
 const closeTimeout = 2 * time.Second
 
 // session is a mutex.Session together with its backend.
@@ -20,7 +21,8 @@ type session struct {
 	backend backends.Backend
 	config  backends.Config
 
-	// minHoldLost ends when the session has reported that a MinHold has ended early. Only request.open sets it.
+	// minHoldLost ends when the session has reported that a MinHold has ended early. Only
+	// lockRequest.openSession sets it.
 	minHoldLost context.Context
 
 	quarantine *quarantineWatch // sees attempts only if stderr is a terminal
@@ -35,7 +37,7 @@ func resolveConfig(f backends.Flags) (backends.Config, error) {
 	return config, nil
 }
 
-// newSession returns a session that owns b. The error is an *exit.
+// newSession returns a session that owns b. The error is an *exitError.
 func newSession(ctx context.Context, config backends.Config, b backends.Backend, o *mutex.Options) (*session, error) {
 	var store backend.Backend = b
 	quarantine := new(quarantineWatch)
@@ -57,12 +59,14 @@ func (s *session) close() {
 	_ = s.backend.Close(ctx)
 }
 
-// withSession calls f with a session that has the default options, and returns an *exit or nil.
+// withSession calls f with a session that has the default options, and returns an *exitError or
+// nil.
 func withSession(ctx context.Context, flags backends.Flags, f func(*session) error) error {
 	return withOpenedSession(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.Open(ctx, slog.New(slog.DiscardHandler)) }, f)
 }
 
-// withReadOnlySession is withSession for a command that only inspects and lists. It creates nothing.
+// withReadOnlySession is like withSession, for a command that only inspects and lists. It creates
+// nothing in the store.
 func withReadOnlySession(ctx context.Context, flags backends.Flags, f func(*session) error) error {
 	return withOpenedSession(ctx, flags, func(c backends.Config) (backends.Backend, error) { return c.OpenToLook(ctx, printMessage) }, f)
 }

@@ -57,23 +57,42 @@ func statusCommand() *cli.Command {
 	}
 }
 
-// lockStatus is the state of a lock. Programs read its JSON and its line: add to them, and change nothing.
+// lockStatus is the state of a lock. Programs parse both its JSON and its text form, so only add to
+// them, and change nothing that exists.
 type lockStatus struct {
-	Name      string          `json:"name"`
-	Held      bool            `json:"held"`
-	Token     backend.Token   `json:"token,omitempty"`
-	LeftMS    int64           `json:"left_ms,omitempty"`    // of the term, which each renewal restarts, or of the park
-	Endless   bool            `json:"endless,omitempty"`    // the key has no expiry
-	Waiting   *int            `json:"waiting,omitempty"`    // absent if unknown
-	Holder    *backend.Holder `json:"holder,omitempty"`     // absent if unknown
-	Parked    bool            `json:"parked,omitempty"`     // the lock needs no renewal
-	Readers   int             `json:"readers,omitempty"`    // the processes that share the lock; Holder is one of them
-	SlotsHeld bool            `json:"slots_held,omitempty"` // the lock is free, but slots of the same name are not
-	Leftovers int             `json:"leftovers,omitempty"`  // the nodes that still have a free lock parked
-	Blocked   bool            `json:"blocked,omitempty"`    // the lock was revoked, and nobody gets it for LeftMS
-	Revoked   bool            `json:"revoked,omitempty"`    // by this call of revoke; the rest is the state before it
-	Error     string          `json:"error,omitempty"`      // watch can't reach the server; only Name is known
-	Time      time.Time       `json:"time,omitzero"`        // when watch saw this state
+	Name  string        `json:"name"`
+	Held  bool          `json:"held"`
+	Token backend.Token `json:"token,omitempty"`
+
+	// LeftMS is the remaining time of the park, or of the term, which each renewal restarts.
+	LeftMS int64 `json:"left_ms,omitempty"`
+
+	Endless bool            `json:"endless,omitempty"` // the key has no expiry
+	Waiting *int            `json:"waiting,omitempty"` // absent if unknown
+	Holder  *backend.Holder `json:"holder,omitempty"`  // absent if unknown
+	Parked  bool            `json:"parked,omitempty"`  // the lock needs no renewal
+
+	// Readers is the number of processes that share the lock. Holder is one of them.
+	Readers int `json:"readers,omitempty"`
+
+	// SlotsHeld means that the lock is free, but slots of the same name are not.
+	SlotsHeld bool `json:"slots_held,omitempty"`
+
+	// Leftovers is the number of nodes on which a free lock is still parked.
+	Leftovers int `json:"leftovers,omitempty"`
+
+	// Blocked means that the lock was revoked, and nobody gets it for LeftMS.
+	Blocked bool `json:"blocked,omitempty"`
+
+	// Revoked means that this dmutex revoke has revoked the lock. The other fields show the state
+	// before that.
+	Revoked bool `json:"revoked,omitempty"`
+
+	// Error is set if dmutex watch can't reach the server. Only Name is known then.
+	Error string `json:"error,omitempty"`
+
+	// Time is when dmutex watch saw this state.
+	Time time.Time `json:"time,omitzero"`
 }
 
 func newStatus(name string, seen backend.Inspection) lockStatus {
@@ -103,12 +122,12 @@ func inspectAll(ctx context.Context, s *session, names []string) (all []lockStat
 	return all, nil
 }
 
-// slotsHeld reports whether it finds that slots of name are held. A holder may have any slot, and a
-// parked one has no process to announce it, so this looks at all that dmutex run can take. A list reads
-// all keys of Redis, so it is only for stores that can't probe. A user may have the rights for name
-// alone, so errors count as no.
+// slotsHeld reports whether it finds a held slot of name. It checks every slot that dmutex run can
+// take, since a holder may have any slot, and a parked slot has no process to announce it. It uses
+// List only if the store can't Probe, since List reads all keys on Redis. Errors count as "not
+// held", since a user may have rights only for name itself.
 func slotsHeld(ctx context.Context, s *session, name string) bool {
-	keys := append([]string{name + "#n1"}, keysOf(name, maxSlots)...) // running users of slots hold the first
+	keys := append([]string{name + "#n1"}, keysOf(name, maxSlots)...) // a running process that uses slots holds #n1
 	if stamps, err := backend.Resolve(s.backend).Probe(ctx, keys); err == nil {
 		return slices.ContainsFunc(stamps, func(stamp backend.Stamp) bool { return stamp != 0 })
 	}
@@ -133,10 +152,10 @@ func slotsHeld(ctx context.Context, s *session, name string) bool {
 	return held.Load()
 }
 
-// slotsListTimeout bounds the list of slotsHeld, which is slow on a large Redis cluster.
+// slotsListTimeout limits the List call in slotsHeld, which is slow on a large Redis cluster.
 const slotsListTimeout = 3 * time.Second
 
-// print prints one line. The error is an *exit.
+// print prints one line. The error is an *exitError.
 func (s lockStatus) print(w io.Writer, asJSON bool) error {
 	if asJSON {
 		return exitForWriteError(text.WriteJSON(w, s))
@@ -149,7 +168,7 @@ func (s lockStatus) print(w io.Writer, asJSON bool) error {
 	return exitForWriteError(err)
 }
 
-// fingerprint changes when the lock changes hands, and not as time passes.
+// fingerprint returns a string that changes when the lock changes hands, but not as time passes.
 func (s lockStatus) fingerprint() string {
 	return fmt.Sprint(s.Held, s.Token, s.Holder != nil, s.Parked, s.Blocked, s.Readers, s.Leftovers, s.Error)
 }
@@ -158,7 +177,7 @@ func (s lockStatus) timeLeft() time.Duration {
 	return (time.Duration(s.LeftMS) * time.Millisecond).Round(time.Second)
 }
 
-// holderName leaves out what is not known: a leader of client-go has only a label.
+// holderName describes a holder, and leaves out unknown parts: a client-go leader has only a label.
 func holderName(h *backend.Holder) string {
 	name := cmp.Or(h.Label, h.Process, "a program")
 	if h.PID != 0 {
@@ -199,7 +218,7 @@ func (s lockStatus) String() string {
 		return fmt.Sprintf("free, and removed from the %s on which it was still parked", pluralize(s.Leftovers, "node"))
 	case !s.Held && s.Leftovers > 0:
 		return fmt.Sprintf("free, but still parked on %s: dmutex revoke removes that", pluralize(s.Leftovers, "node"))
-	case !s.Held && s.Revoked: // by its token, and nothing else is known of that hold
+	case !s.Held && s.Revoked: // the hold was revoked by its token, and nothing else is known about it
 		return fmt.Sprintf("revoked; it was the hold with token %d", s.Token)
 	case !s.Held && s.SlotsHeld:
 		return "free, but slots of that name are held: dmutex list shows them"

@@ -6,7 +6,7 @@ import (
 	"github.com/urfave/cli/v3"
 )
 
-// storesCommand is a topic of the help and the manual page.
+// storesCommand is only a topic for the help and the manual page.
 func storesCommand() *cli.Command {
 	return &cli.Command{
 		Name:        "stores",

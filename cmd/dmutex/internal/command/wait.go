@@ -25,17 +25,18 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// lockRequest is what run and acquire have in common: which lock to take, and how to wait for it.
+// lockRequest is what dmutex run and dmutex acquire have in common: which lock to take, and how to
+// wait for it.
 type lockRequest struct {
 	backend backends.Flags
 	name    string
 	slots   int  // zero: a plain lock
-	shared  bool // as a reader
+	shared  bool // take the lock as a reader
 	label   string
 
 	noWait       bool
-	maxWait      time.Duration // for the lock; negative: without limit
-	patience     time.Duration // for a server that is unavailable
+	maxWait      time.Duration // how long to wait for the lock; negative means no limit
+	patience     time.Duration // how long to wait for an unavailable server
 	conflictCode int
 	verbose      bool
 }
@@ -81,11 +82,12 @@ func (r *lockRequest) log() *slog.Logger {
 	return slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{ReplaceAttr: explain.Attr}))
 }
 
-// optionsFunc returns a command's options for a backend that allows a TTL of at most maxTTL. The error is an *exit.
+// optionsFunc returns a command's options for a backend that allows a TTL of at most maxTTL. The
+// error is an *exitError.
 type optionsFunc func(maxTTL time.Duration) (mutex.Options, error)
 
-// openSession opens a session with the command's options and the request's own. If the backend is unavailable, the
-// error begins with consequence.
+// openSession opens a session with the command's options, and those that r sets. If the backend is
+// unavailable, the error begins with consequence.
 func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, consequence string) (*session, error) {
 	config, err := resolveConfig(r.backend)
 	if err != nil {
@@ -108,9 +110,10 @@ func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, cons
 		lost, ok := errors.AsType[*mutex.LostError](err)
 		pastMaxHold := ok && lost.Reason == mutex.MaxHold
 		if pastMaxHold || errors.Is(err, mutex.ErrNotUnlocked) {
-			return // the job is being stopped, and the exit says why
+			return // the job is being stopped, and the exit message says why
 		}
-		if !errors.Is(err, errors.ErrUnsupported) { // where a lock can't be parked, dmutex stays for --min-hold
+		// A store that can't park needs no warning: dmutex then keeps running for --min-hold.
+		if !errors.Is(err, errors.ErrUnsupported) {
 			printMessage(explain.Error(err))
 		}
 		if errors.Is(err, mutex.ErrLost) {
@@ -124,8 +127,8 @@ func (r *lockRequest) openSession(ctx context.Context, options optionsFunc, cons
 	return s, err
 }
 
-// openBackend waits for a server that is unavailable, which it can be this early: the client of etcd logs in
-// when it is made. The error is an *exit.
+// openBackend opens the backend, and retries while the server is unavailable. Even opening can need
+// the server, since the etcd client logs in when it is created. The error is an *exitError.
 func (r *lockRequest) openBackend(ctx context.Context, config backends.Config, consequence string) (backends.Backend, error) {
 	began, patience := time.Now(), r.patience
 	if r.maxWait > 0 {
@@ -160,7 +163,8 @@ func slotKey(name string, slot int) string { return fmt.Sprintf("%s#%d", name, s
 // endingSignals end a program that does not handle them.
 var endingSignals = []os.Signal{syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM}
 
-// catchEndingSignals leaves out the signals that this process was told to ignore, as by nohup.
+// catchEndingSignals returns a channel that receives endingSignals, except those that this process
+// was told to ignore, as by nohup.
 func catchEndingSignals() chan os.Signal {
 	signals := make(chan os.Signal, 64)
 	for _, s := range endingSignals {
@@ -185,9 +189,9 @@ type heldLock interface {
 	Unlock(context.Context) error
 }
 
-// withLock waits for the lock as the flags say, and calls f while it is held. A signal ends the wait.
-// It returns the error of f, or an *exit that says why f was not called. If the backend has failed,
-// that message begins with consequence.
+// withLock waits for the lock as the flags say, and calls f while it is held. A signal ends the
+// wait. It returns f's error, or an *exitError that says why f was not called. If the backend has
+// failed, that message begins with consequence.
 func (r *lockRequest) withLock(ctx context.Context, s *session, signals <-chan os.Signal, consequence string, f func(grant) error) (err error) {
 	if r.maxWait > 0 {
 		var cancel context.CancelFunc
@@ -255,7 +259,8 @@ func (r *lockRequest) lock(ctx context.Context, s *session, f func(grant)) error
 	if r.shared {
 		do, try = m.RDo, m.TryRDo
 	}
-	// What keeps a reader out waits for the readers that are in, and so for an outer dmutex too.
+	// A nested reader must not wait. Whatever keeps it out is waiting for the current readers, and
+	// those include the outer dmutex.
 	nested := r.shared && outerHolds().hasLiveReader(r.name)
 	if r.onlyTries() || nested {
 		do, ctx = try, filelock.WithGapLimit(ctx, 0)
@@ -300,7 +305,7 @@ func (r *lockRequest) lockSlot(ctx context.Context, s *session, f func(grant)) e
 	return hs.Unlock(ctx)
 }
 
-// sleepContext waits for d, and reports whether ctx has lasted.
+// sleepContext waits for d. It returns false if ctx ends first.
 func sleepContext(ctx context.Context, d time.Duration) bool {
 	select {
 	case <-ctx.Done():
@@ -319,17 +324,19 @@ func exitForSignal(sig os.Signal) error {
 	return e
 }
 
-// holderInfoDelay is how long after a grant its holder is known: it describes itself after a second.
+// holderInfoDelay is how long after a grant Inspect can name the holder, which describes itself
+// after a second.
 const holderInfoDelay = 1500 * time.Millisecond
 
-// watchHolders tells a person at a terminal who has the lock, whenever that changes, until ctx ends.
-// It returns an *exit if the wait can never end, because this process runs under the lock.
+// watchHolders prints who has the lock whenever that changes, if stderr is a terminal, until ctx
+// ends. It returns an *exitError if the wait can never end, because this process runs under the
+// lock.
 func (r *lockRequest) watchHolders(ctx context.Context, s *session) error {
 	outer, tell := outerHolds(), isTerminal(os.Stderr)
 	keys := keysOf(r.name, r.slots)
 	nested := !slices.ContainsFunc(keys, func(key string) bool { return !outer.Has(key) })
 	if r.shared && outer.hasLiveReader(r.name) {
-		return nil // it only tries
+		return nil // a nested reader never waits
 	}
 	if !tell && !nested {
 		return nil
@@ -374,7 +381,7 @@ func (r *lockRequest) describeWaitLimit(ctx context.Context, err error) string {
 	return "until it is free"
 }
 
-// reportSkipped tells a person at a terminal who has the lock. Cron would mail it, so it gets nothing.
+// reportSkipped prints who has the lock, but only on a terminal, since cron would mail the output.
 func (r *lockRequest) reportSkipped(s *session, waited time.Duration) {
 	if !isTerminal(os.Stderr) {
 		return

@@ -1,4 +1,4 @@
-// Package doctor checks a backend and its servers, and says what helps.
+// Package doctor checks a backend and its servers, and suggests remedies.
 package doctor
 
 import (
@@ -22,19 +22,21 @@ type Verdict string
 const (
 	Healthy Verdict = "healthy"
 	AtRisk  Verdict = "at_risk" // locks work until something happens
-	Broken  Verdict = "broken"  // there are no locks, or no safe ones
-	Unknown Verdict = "unknown" // it could not be checked
+	Broken  Verdict = "broken"  // locking fails, or is not safe
+	Unknown Verdict = "unknown" // the check could not be made
 )
 
 // Finding is the result of one check.
 type Finding struct {
-	Server  string  `json:"server,omitempty"` // its address; empty for all servers together
+	// Server is the server's address. It is empty if the finding concerns all servers together.
+	Server string `json:"server,omitempty"`
+
 	Verdict Verdict `json:"verdict"`
-	Text    string  `json:"text"` // what was found, and what helps
+	Text    string  `json:"text"` // the finding and its remedy
 
 	blocking       bool // the server can't grant locks for this reason
 	logged         bool // the backend logs this too
-	trialForbidden bool // the user may take locks, but not that of doctor
+	trialForbidden bool // the user may take some locks, but not doctor's trial lock
 }
 
 // Report is a list of findings, with one finding for each cause.
@@ -45,7 +47,7 @@ func (r Report) Broken() bool {
 	return slices.ContainsFunc(r, func(f Finding) bool { return f.Verdict == Broken })
 }
 
-// AllowsTrial reports whether the user may take the lock of doctor, as far as the findings tell.
+// AllowsTrial reports whether the user may take doctor's trial lock, as far as the findings show.
 func (r Report) AllowsTrial() bool {
 	return !slices.ContainsFunc(r, func(f Finding) bool { return f.trialForbidden })
 }
@@ -54,7 +56,7 @@ func (r *Report) add(v Verdict, format string, args ...any) {
 	*r = append(*r, Finding{Verdict: v, Text: formatFinding(format, args)})
 }
 
-// formatFinding is fmt.Sprintf with errors in an operator's words.
+// formatFinding is like fmt.Sprintf, but rewords errors for an operator.
 func formatFinding(format string, args []any) string {
 	args = slices.Clone(args)
 	for i, arg := range args {
@@ -86,7 +88,9 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 		r.add(Healthy, "another process has the lock %q, so locks work", key)
 		return
 	} else if err != nil {
-		giveUp() // or Close would try for a whole term to release what a silent server may have granted
+		// Otherwise Close would try for a whole term to release a lock that a silent server may
+		// have granted.
+		giveUp()
 		r.AddRefusal(err)
 		return
 	}
@@ -129,8 +133,8 @@ func (r *Report) TryLocks(ctx context.Context, b backend.Backend, key string) {
 	r.add(Healthy, "a lock was taken in %v, and passed on to a waiter in %v", roundDuration(took), roundDuration(w.at.Sub(freed)))
 }
 
-// AddRefusal notes that no lock can be taken. The findings that explain that become Broken, and only
-// other causes get a finding of their own.
+// AddRefusal records that no lock can be taken. Existing findings that explain err become Broken.
+// Only the remaining causes get new findings.
 func (r *Report) AddRefusal(err error) {
 	q, isQuorum := errors.AsType[*backend.QuorumError](err)
 	if !isQuorum {
@@ -160,7 +164,8 @@ func (r *Report) AddRefusal(err error) {
 	}
 }
 
-// markBroken makes the blocking findings that match Broken, and reports whether there are any.
+// markBroken sets the verdict of each matching blocking finding to Broken, and reports whether it
+// found any.
 func (r Report) markBroken(matches func(Finding) bool) (found bool) {
 	for i, f := range r {
 		if f.blocking && matches(f) {
@@ -172,7 +177,7 @@ func (r Report) markBroken(matches func(Finding) bool) (found bool) {
 
 const passwordAdvice = "check the user, and give the password in the URL, DMUTEX_PASSWORD, --password-file"
 
-// remedyFor says what helps against an error of a server.
+// remedyFor returns advice to append to a server's error, or "" if it has none.
 func remedyFor(err error) string {
 	switch text := err.Error(); { // the Redis backend names the remedies for these denials itself
 	case strings.Contains(text, "the user may not use the lock's key"):

@@ -8,8 +8,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// checkPrefix looks for keys which suggest that prefix, which ends with a slash, is the wrong one. It
-// says nothing about keys that this user may not read.
+// checkPrefix looks for keys which suggest that prefix, which ends with a slash, is the wrong one.
+// It says nothing about keys that this user may not read.
 func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *serverFindings) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -29,7 +29,7 @@ func checkPrefix(ctx context.Context, kv clientv3.KV, prefix string, cluster *se
 	}
 }
 
-// hasLocks reports whether package etcd has left its offset or a lock under prefix.
+// hasLocks reports whether the etcd backend has stored its offset key or a lock under prefix.
 func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 	if offset, err := kv.Get(ctx, prefix+"offset"); err == nil && len(offset.Kvs) > 0 {
 		return true
@@ -38,8 +38,8 @@ func hasLocks(ctx context.Context, kv clientv3.KV, prefix string) bool {
 	return err == nil && len(locks.Kvs) > 0 && strings.Contains(string(locks.Kvs[0].Key), "/queue/")
 }
 
-// hasConcurrencyMutex reports whether a client of package concurrency holds or waits for name. Its key is
-// the name, a slash, and its lease in hexadecimal.
+// hasConcurrencyMutex reports whether a client of package concurrency holds or waits for name. Its
+// key is the name, a slash, and its lease in hexadecimal.
 func hasConcurrencyMutex(ctx context.Context, kv clientv3.KV, name string) bool {
 	found, err := kv.Get(ctx, name+"/0", clientv3.WithRange(name+"/g"), clientv3.WithLimit(100))
 	if err != nil {

@@ -14,8 +14,8 @@ import (
 	"k8s.io/client-go/rest"
 )
 
-// Kubernetes checks the API server, and the user's rights on the Leases of a namespace. doctor
-// itself takes the Lease of the name lease.
+// Kubernetes checks the API server, and the user's rights on the Leases of a namespace. lease names
+// the Lease that doctor itself takes.
 func Kubernetes(ctx context.Context, config *rest.Config, namespace, lease, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
@@ -69,7 +69,7 @@ func (a *kubernetesChecker) call(ctx context.Context, method, path string, body 
 	return json.NewDecoder(io.LimitReader(reply.Body, 1<<20)).Decode(result)
 }
 
-// checkRights asks which verbs the user has, which every user may do.
+// checkRights asks the server which verbs the user is allowed. Every user may ask that.
 func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease string) {
 	denied, err := a.deniedVerbs(ctx, namespace, lease)
 	if err != nil {
@@ -90,7 +90,8 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 		}
 		return
 	}
-	// doctor does not take such a lock unasked: a cron job that found it held would be skipped.
+	// The user may have rights only on named Leases. doctor does not take one of them unless asked,
+	// since a cron job that found it held would be skipped.
 	if named := a.namedLeases(ctx, namespace); len(named) > 0 {
 		if denied, err := a.deniedVerbs(ctx, namespace, named[0]); err == nil && !slices.ContainsFunc(denied, blocks) {
 			a.add(Unknown, "lets this user take only some Leases (%s), so no lock was tried: name one with --lock", strings.Join(named, ", "))
@@ -101,7 +102,7 @@ func (a *kubernetesChecker) checkRights(ctx context.Context, namespace, lease st
 	a.addBlocking(AtRisk, "does not let this user %s leases: %s", strings.Join(denied, ", "), cure)
 }
 
-// deniedVerbs returns the verbs of the Role that the user lacks for the lock of one Lease.
+// deniedVerbs returns the verbs that the user needs for locking one Lease, but is denied.
 func (a *kubernetesChecker) deniedVerbs(ctx context.Context, namespace, lease string) (verbs []string, err error) {
 	for _, verb := range []string{"get", "create", "patch", "watch", "list", "delete"} {
 		name := lease

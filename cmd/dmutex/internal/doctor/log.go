@@ -19,7 +19,7 @@ type Log struct {
 // Enabled selects warnings and errors.
 func (l *Log) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
 
-// Handle notes a record.
+// Handle stores a log record as a finding.
 func (l *Log) Handle(_ context.Context, r slog.Record) error {
 	f := Finding{Verdict: AtRisk, logged: true, Text: strings.TrimPrefix(r.Message, "distmutex: ")}
 	r.Attrs(func(a slog.Attr) bool {
@@ -47,8 +47,8 @@ func (l *Log) WithAttrs([]slog.Attr) slog.Handler { return l }
 // WithGroup returns l.
 func (l *Log) WithGroup(string) slog.Handler { return l }
 
-// AddLog adds the warnings that the report does not explain yet, each once. If locks are broken, the
-// warnings are only consequences of that.
+// AddLog adds the warnings that the report does not explain yet, each once. If locks are broken,
+// the warnings are only consequences of that.
 func (r *Report) AddLog(l *Log) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

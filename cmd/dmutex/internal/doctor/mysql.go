@@ -12,7 +12,8 @@ func (d *sqlChecker) checkMySQL(ctx context.Context) {
 		d.add(Unknown, "does not tell its settings: %v", err)
 		return
 	}
-	// An administrator can write to a read-only replica, and would have locks that nobody else sees.
+	// An administrator can write to a read-only replica, and would have locks that nobody else
+	// sees.
 	if v["read_only"] != "" && v["read_only"] != "OFF" {
 		d.addBlocking(Broken, "is read-only, as a replica is: name the primary")
 		return
@@ -48,7 +49,8 @@ func (d *sqlChecker) checkMySQL(ctx context.Context) {
 	d.checkClock(ctx, "SELECT TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6)) / 1000000")
 }
 
-// readVariables returns those of the named variables that the server has.
+// readVariables returns the values of the named server variables. It omits variables that don't
+// exist.
 func (d *sqlChecker) readVariables(ctx context.Context, names ...string) (map[string]string, error) {
 	rows, err := d.DB.QueryContext(ctx, "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('"+strings.Join(names, "', '")+"')")
 	if err != nil {

@@ -49,8 +49,8 @@ func (d *sqlChecker) checkPostgres(ctx context.Context) {
 	d.checkNotifications(ctx)
 }
 
-// schemaOfOnlyTable returns the table's schema as SQL, or "" unless exactly one schema has such a table. The
-// backend uses that one even if a dump has emptied search_path.
+// schemaOfOnlyTable returns the table's schema as an SQL identifier, or "" unless exactly one
+// schema has such a table. The backend uses that table even if a dump has emptied search_path.
 func (d *sqlChecker) schemaOfOnlyTable(ctx context.Context) (schema string) {
 	// After an error, the statements on the table report what is wrong.
 	_ = d.DB.QueryRowContext(ctx, "SELECT min(relnamespace::regnamespace::text) FROM pg_class WHERE relname = $1 HAVING count(*) = 1",
@@ -58,7 +58,8 @@ func (d *sqlChecker) schemaOfOnlyTable(ctx context.Context) (schema string) {
 	return schema
 }
 
-// checkOtherTables looks for tables of the same name, which clients with another search_path would use.
+// checkOtherTables looks for tables of the same name, which clients with another search_path would
+// use.
 func (d *sqlChecker) checkOtherTables(ctx context.Context, schema string) {
 	var others string
 	err := d.DB.QueryRowContext(ctx, `SELECT coalesce(string_agg(relnamespace::regnamespace::text, ', '), '') FROM pg_class
@@ -69,7 +70,8 @@ func (d *sqlChecker) checkOtherTables(ctx context.Context, schema string) {
 	}
 }
 
-// checkStandbys says what a failover costs. Every user can count the rows of pg_stat_replication.
+// checkStandbys checks whether a failover can lose locks. Every user can count the rows of
+// pg_stat_replication.
 func (d *sqlChecker) checkStandbys(ctx context.Context, waits bool) {
 	var n int
 	switch err := d.DB.QueryRowContext(ctx, "SELECT count(*) FROM pg_stat_replication").Scan(&n); {
@@ -99,7 +101,7 @@ func (d *sqlChecker) checkNotifications(ctx context.Context) {
 	}()
 	for {
 		select {
-		case <-time.After(20 * time.Millisecond): // the listener may not be ready for the first ones
+		case <-time.After(20 * time.Millisecond): // repeat, since the listener may miss the first notifications
 			_ = d.exec(ctx, "SELECT pg_notify($1, $2)", channel, test)
 		case err := <-ended:
 			switch {

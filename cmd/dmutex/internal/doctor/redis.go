@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// Redis checks each server of urls. Of a cluster or sentinels it checks only what a failover does.
+// Redis checks each server in urls. For a cluster or sentinels, it checks only what a failover
+// does.
 func Redis(ctx context.Context, o *redis.Options, urls []string) (all []Finding) {
 	servers := map[string]string{} // names by run_id
 	for _, u := range urls {
@@ -73,12 +74,13 @@ func checkRedisServer(ctx context.Context, options *redis.Options, url string, q
 type redisChecker struct {
 	serverFindings
 	client        *goredis.Client
-	inQuorum      bool // it is a node of a quorum
-	hasQuarantine bool // it has redis.Options.Quarantine
+	inQuorum      bool
+	hasQuarantine bool // redis.Options.Quarantine is set
 	info          map[string]string
 }
 
-// checkLatency measures the time of a reply. It sends TIME, since locks need that right and not PING.
+// checkLatency measures the server's latency, and reports whether the server answers. It sends
+// TIME, since locks need the right to that command, but not to PING.
 func (s *redisChecker) checkLatency(ctx context.Context) bool {
 	err := s.measureLatency(ctx, maxHealthyLatency, func(ctx context.Context) error {
 		err := s.client.Time(ctx).Err()
@@ -88,7 +90,7 @@ func (s *redisChecker) checkLatency(ctx context.Context) bool {
 		return err
 	})
 	if err != nil {
-		s.addBlocking(AtRisk, "does not answer: %v", err) // it becomes Broken if locks fail for it
+		s.addBlocking(AtRisk, "does not answer: %v", err) // this becomes Broken if it makes locking fail
 	}
 	return err == nil
 }
@@ -118,7 +120,7 @@ func (s *redisChecker) checkEviction() {
 	}
 }
 
-// checkPersistence says what a restart costs.
+// checkPersistence checks whether a restart loses locks.
 func (s *redisChecker) checkPersistence(ctx context.Context) {
 	kept := s.info["aof_enabled"] == "1"
 	var sync string
@@ -130,7 +132,7 @@ func (s *redisChecker) checkPersistence(ctx context.Context) {
 	switch {
 	case kept && sync == "always":
 		s.add(Healthy, "keeps its locks over a restart")
-	case s.hasQuarantine: // failover says what a restart costs
+	case s.hasQuarantine: // checkFailover covers restarts in this case
 	case s.inQuorum:
 		s.add(Healthy, "is quarantined for half a minute after a restart, since it may forget locks")
 	case kept && sync == "":

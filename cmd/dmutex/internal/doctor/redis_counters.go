@@ -8,15 +8,18 @@ import (
 )
 
 const (
-	counterPrefix   = "distmutex:1:token\x00" // doc/dev/formats/wire.md
-	counterOverhead = 85                      // bytes that a counter takes besides its key
+	// counterPrefix is part of the stored format, and must match the Redis backend: see
+	// doc/dev/formats/wire.md.
+	counterPrefix = "distmutex:1:token\x00"
+
+	counterOverhead = 85 // bytes that a counter takes besides its key
 
 	sampledKeys         = 1000
-	minCountersToReport = 10_000 // counters
+	minCountersToReport = 10_000
 )
 
-// checkCounters estimates the memory of the token counters from a sample of the keys. They are a risk
-// from a tenth of the server's memory on, since they pile up for a day.
+// checkCounters estimates the memory that token counters use, from a sample of the keys. They count
+// as a risk once they use a tenth of the server's memory, since they pile up for a day.
 func (s *redisChecker) checkCounters(ctx context.Context) {
 	var keys float64
 	if _, err := fmt.Sscanf(s.info[fmt.Sprint("db", s.client.Options().DB)], "keys=%g,", &keys); err != nil {

@@ -9,7 +9,8 @@ import (
 	"github.com/distmutex/distmutex/backend/redis"
 )
 
-// checkRedisGroup says what a failover does to the locks of a cluster, or of a primary behind sentinels.
+// checkRedisGroup says what a failover does to the locks of a cluster, or of a primary behind
+// sentinels.
 func checkRedisGroup(ctx context.Context, o *redis.Options, address string) []Finding {
 	b, err := redis.Open(ctx, o, address)
 	if err != nil {
@@ -18,14 +19,15 @@ func checkRedisGroup(ctx context.Context, o *redis.Options, address string) []Fi
 	defer b.Close(ctx)
 	d, err := b.(*redis.Backend).Deployment(ctx)
 	if err != nil {
-		return nil // the trial of a lock reports it
+		return nil // TryLocks reports the error
 	}
 	n := serverFindings{name: hostOf(address)}
 	n.checkFailover(d)
 	return n.findings
 }
 
-// checkFailover says what to set for a deployment, what that costs, and what stays open.
+// checkFailover adds findings about failovers: which settings the deployment needs, what they cost,
+// and which risks remain.
 func (n *serverFindings) checkFailover(d redis.Deployment) {
 	if d.Quarantine == 0 {
 		n.add(AtRisk, "can grant a lock twice after a failover, even a planned one: add quarantine=true to the URL of every client, "+

@@ -14,10 +14,12 @@ import (
 	smithyhttp "github.com/aws/smithy-go/transport/http"
 )
 
-// maxHealthyS3Latency is slow for a store whose requests take tens of milliseconds at best.
+// maxHealthyS3Latency replaces maxHealthyLatency for S3, whose requests take tens of milliseconds
+// at best.
 const maxHealthyS3Latency = 300 * time.Millisecond
 
-// S3 checks a bucket. The backend itself tests conditional writes, and reports a harmful lifecycle rule.
+// S3 checks a bucket. The backend itself tests conditional writes, and reports a harmful lifecycle
+// rule.
 func S3(ctx context.Context, client *s3.Client, bucket, prefix, name string) []Finding {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()

@@ -11,9 +11,16 @@ import (
 const (
 	latencySamples    = 5
 	maxHealthyLatency = 50 * time.Millisecond
-	maxClockOffset    = time.Second      // tokens follow the servers' clocks, and jump if those are further apart
-	probeTimeout      = 5 * time.Second  // as for a call of a backend, so a slower server grants no locks
-	checkTimeout      = 20 * time.Second // for the checks of one server
+
+	// maxClockOffset is the largest healthy difference between clocks. Tokens follow the servers'
+	// clocks, and jump if those are further apart.
+	maxClockOffset = time.Second
+
+	// probeTimeout equals the time limit of a backend's call, so a slower server grants no locks.
+	probeTimeout = 5 * time.Second
+
+	// checkTimeout limits all the checks of one server together.
+	checkTimeout = 20 * time.Second
 )
 
 // serverFindings collects the findings about one server.
@@ -32,8 +39,8 @@ func (n *serverFindings) addBlocking(v Verdict, format string, args ...any) {
 	n.findings[len(n.findings)-1].blocking = true
 }
 
-// measureLatency notes how long a request usually takes, or returns its error. The usual time is healthy
-// up to limit.
+// measureLatency adds a finding about the median time of a request, or returns the request's error.
+// A median of up to limit is healthy.
 func (n *serverFindings) measureLatency(ctx context.Context, limit time.Duration, request func(context.Context) error) error {
 	var took [1 + latencySamples]time.Duration
 	for i := range took {
@@ -43,7 +50,7 @@ func (n *serverFindings) measureLatency(ctx context.Context, limit time.Duration
 		}
 		took[i] = time.Since(began)
 	}
-	slices.Sort(took[1:]) // the first one connects
+	slices.Sort(took[1:]) // skip the first request, which also connects
 	if usual := took[1+latencySamples/2]; usual > limit {
 		n.add(AtRisk, "takes %v to answer, which each lock costs at least: choose a nearer server, or check its load", roundDuration(usual))
 	} else {
@@ -64,12 +71,13 @@ func probe(ctx context.Context, request func(context.Context) error) error {
 	return err
 }
 
-// addUnusable notes the error of a first request.
+// addUnusable adds a finding for a server whose first request has failed.
 func (n *serverFindings) addUnusable(err error) {
-	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err)) // it becomes Broken if locks fail for it
+	n.addBlocking(AtRisk, "can't be used: %v%s", err, remedyFor(err)) // this becomes Broken if it makes locking fail
 }
 
-// compareClock compares the server's time, in the reply to a request that has just ended, with this machine's.
+// compareClock compares the server's clock with this machine's. server is the time in a reply that
+// has just arrived, and sent is when its request began.
 func (n *serverFindings) compareClock(sent, server time.Time) {
 	took := time.Since(sent)
 	ahead := server.Sub(sent.Add(took / 2))

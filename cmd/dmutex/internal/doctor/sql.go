@@ -20,9 +20,9 @@ type Database struct {
 	DB      *sql.DB
 	Dialect sqldb.Dialect
 	Name    string
-	Table   string                      // one that sqldb.Schema accepts
+	Table   string                      // a name that sqldb.Schema accepts
 	Listen  sqldb.ListenFunc            // only for PostgreSQL
-	Check   func(context.Context) error // the backend's, which creates a missing table
+	Check   func(context.Context) error // the backend's Check, which creates a missing table
 }
 
 // SQL checks a database. It creates a missing table, as the first lock would.
@@ -48,14 +48,14 @@ func SQL(ctx context.Context, db Database) []Finding {
 type sqlChecker struct {
 	serverFindings
 	Database
-	schema string // as SQL; empty if the table's name is enough to find it
+	schema string // an SQL identifier; empty if the table's name alone finds the table
 }
 
 // exec runs a statement. It repeats it while another process is writing to SQLite's file.
 func (d *sqlChecker) exec(ctx context.Context, statement string, args ...any) error {
 	for {
 		_, err := d.DB.ExecContext(ctx, statement, args...)
-		const busy = 5 // the low byte of a result code is its primary one
+		const busy = 5 // SQLITE_BUSY; a result's low byte is its primary code
 		if e, ok := errors.AsType[*sqlite.Error](err); !ok || e.Code()&0xff != busy {
 			return err
 		}
@@ -85,7 +85,8 @@ func (d *sqlChecker) emptySelect() string {
 	return "SELECT name, version, record FROM " + d.quotedTable() + " WHERE 1 = 0"
 }
 
-// findTable finds the table as a lock would, and creates it if it is missing. It reports whether there is one.
+// findTable finds the table as a lock would, and creates it if it is missing. It reports whether
+// there is one.
 func (d *sqlChecker) findTable(ctx context.Context) bool {
 	if !isMissingTable(d.exec(ctx, d.emptySelect())) {
 		return true
@@ -119,7 +120,7 @@ func (d *sqlChecker) checkTable(ctx context.Context) bool {
 	}
 	table := d.quotedTable()
 	read := d.emptySelect()
-	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has this one
+	const noRow = " WHERE name = ''" // MySQL's sql_safe_updates demands a key, and no lock has an empty name
 	var denied []string
 	for _, statement := range []string{
 		read,
@@ -175,7 +176,7 @@ func hasCode(err error, state string, number uint16) bool {
 	return ok && e.Number == number
 }
 
-// checkClock runs a query for the server's time in seconds since 1970.
+// checkClock checks the server's clock. query must return the time in seconds since 1970.
 func (d *sqlChecker) checkClock(ctx context.Context, query string) {
 	sent := time.Now()
 	var seconds float64

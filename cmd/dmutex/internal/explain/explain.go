@@ -1,5 +1,5 @@
-// Package explain words errors for an operator, who has flags and URLs where the library's messages
-// name Go's types and options.
+// Package explain rewords errors for an operator. The library's messages name Go types and options,
+// but an operator has only flags and URLs.
 package explain
 
 import (
@@ -43,7 +43,7 @@ func Error(err error) string {
 	if strings.Contains(message, x509.UnknownAuthorityError{}.Error()) {
 		advice = append(advice, "name the authority with --cacert, but for Kubernetes in the kubeconfig, and for --move-to in the new store's config file")
 	}
-	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // it may be a token
+	if before, _, quotesOutput := strings.Cut(message, "getting credentials: decoding stdout: "); quotesOutput { // the quoted output may contain a token
 		message = before + "getting credentials: the kubeconfig's plugin did not print an ExecCredential"
 	}
 	message = inOperatorsWords(message)
@@ -53,7 +53,8 @@ func Error(err error) string {
 	return message
 }
 
-// Attr words an attribute of the library's log for an operator. It is for slog.HandlerOptions.ReplaceAttr.
+// Attr rewords an attribute of the library's log for an operator. It is for
+// slog.HandlerOptions.ReplaceAttr.
 func Attr(_ []string, a slog.Attr) slog.Attr {
 	if err, ok := a.Value.Any().(error); ok {
 		return slog.String(a.Key, Error(err))
@@ -93,7 +94,8 @@ var operatorFieldNames = map[string]string{
 	"Replicas": "parameter replicas",
 }
 
-// reword returns another message for err itself if the library's is for a programmer, or else "".
+// reword returns a replacement for err's message if that message is meant for a programmer, or else
+// "". It does not reword err's causes.
 func reword(err error) string {
 	if e, ok := err.(*backend.InvalidError); ok {
 		if e.Field == "Credential" {
@@ -101,7 +103,8 @@ func reword(err error) string {
 		}
 		return (&backend.InvalidError{Field: cmp.Or(operatorFieldNames[e.Field], e.Field), Reason: e.Reason}).Error()
 	}
-	// An error that wraps one of these adds advice for a programmer, and perhaps the server's answer.
+	// An error that wraps one of these adds advice for a programmer, and perhaps the server's
+	// answer.
 	for _, sentinel := range []error{redis.ErrClientCertificate, sqldb.ErrNoTable} {
 		if all := directCauses(err); len(all) > 1 && all[0] == sentinel {
 			return fmt.Sprintf("%v: %v", sentinel, all[1])
@@ -110,7 +113,7 @@ func reword(err error) string {
 	return ""
 }
 
-// adviceFor returns what an operator can do about err itself, or "".
+// adviceFor returns what an operator can do about err itself, as opposed to its causes, or "".
 func adviceFor(err error) string {
 	const region = "name the bucket's region with ?region= or AWS_REGION"
 	switch e := err.(type) {

@@ -2,11 +2,12 @@ package explain
 
 import "strings"
 
-// phrases has pairs: a part of the library's messages that names something of Go, and what an operator
-// reads in its place. These errors have no type by which reword could find them. A test checks the list
-// against the library's source.
+// phrases is a list of pairs: a phrase in the library's messages that contains a Go name, and its
+// replacement for operators. These errors have no type by which reword could find them. A test
+// checks the list against the library's source.
 var phrases = []string{
-	// An empty replacement drops advice that no operator can follow, or that advise gives in other words.
+	// An empty replacement drops advice that no operator can follow, or that adviceFor gives in
+	// other words.
 	", or use a goredis.ClusterClient", "",
 	"; set Options.Table to schema.name", "",
 	" (see mutex.Options.MaxInFlight)", "",

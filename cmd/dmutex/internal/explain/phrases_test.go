@@ -12,11 +12,12 @@ import (
 	"testing"
 )
 
-// goNamePattern matches what only a programmer can set or call.
+// goNamePattern matches names that only a programmer can set or call.
 var goNamePattern = regexp.MustCompile(`\b(Options|goredis|sqldb|clientv3|backend|mutex|redis|quorum)\.[A-Z]|` +
 	`\b(DeclareNew|MinHold|MaxHold|MaxTTL|MaxInFlight|NodeTimeout|Patience|Unguarded|Addr)\b`)
 
-// neverShown has parts of the messages that name something of Go and need no phrase, by the reason.
+// neverShown lists parts of messages that contain a Go name but need no entry in phrases, grouped
+// by reason.
 var neverShown = []string{
 	// reword replaces them.
 	"so set one in Options.TLS", "sqldb.Schema",

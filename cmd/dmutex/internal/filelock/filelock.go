@@ -26,19 +26,21 @@ import (
 // Backend keeps locks in a folder. Its methods may be called at the same time.
 type Backend struct {
 	dir   string
-	watch func(path string) (writerWatch, bool) // tests take it away
+	watch func(path string) (writerWatch, bool) // tests replace it to disable watching
 	mu    sync.Mutex
 	held  map[string]map[string]*hold // by key and owner
 }
 
 // hold is a lease of this process.
 type hold struct {
-	*lockedFile             // the key's file for a writer, and a file of its own for a reader
-	sharedFile  *lockedFile // the key's file for a reader; nil for a writer
-	about       holderDescription
+	// lockedFile is the key's file for a writer, and the reader's own file for a reader.
+	*lockedFile
+
+	sharedFile *lockedFile // the key's file for a reader; nil for a writer
+	about      holderDescription
 	lockState
 	timer     *time.Timer // unlocks the file at the end of the term
-	stopWatch func()      // of a reader: see yieldToOldWriters
+	stopWatch func()      // set only for a reader: see yieldToOldWriters
 }
 
 // Open returns the backend of a folder, which it creates for this user alone if it is missing.
@@ -49,7 +51,7 @@ func Open(dir string) (*Backend, error) {
 	return In(dir), nil
 }
 
-// In returns the backend of a folder, and does not create that.
+// In is like Open, but does not create the folder.
 func In(dir string) *Backend {
 	return &Backend{dir: dir, watch: watchWriters, held: make(map[string]map[string]*hold)}
 }
@@ -60,7 +62,8 @@ func (b *Backend) path(key string) string {
 	return filepath.Join(b.dir, fmt.Sprintf("%x.lock", sha256.Sum256([]byte(key))))
 }
 
-// withHold runs one verb for a lease. The hold is nil unless its owner holds the key.
+// withHold validates l, and calls f with b.mu held. f gets the hold of l's owner, or nil if that
+// owner does not hold the key.
 func (b *Backend) withHold(ctx context.Context, op string, l backend.Lease, f func(h *hold) error) error {
 	if err := l.Validate(); err != nil {
 		return err
@@ -101,7 +104,7 @@ func (b *Backend) free(key, owner string) {
 func (h *hold) unlock() {
 	if h.sharedFile != nil {
 		h.stopWatch()
-		_ = h.Truncate(0) // or it would describe the next reader for a moment
+		_ = h.Truncate(0) // otherwise the old content would briefly describe the next reader
 		defer h.sharedFile.Close()
 	}
 	h.Close()
@@ -110,7 +113,7 @@ func (h *hold) unlock() {
 // excludes reports whether a hold of this process excludes l.
 func (b *Backend) excludes(l backend.Lease) bool {
 	for _, h := range b.held[l.Key] {
-		return h.sharedFile == nil || !l.Reader // the others are of the same kind
+		return h.sharedFile == nil || !l.Reader // all holds of a key are of the same kind
 	}
 	return false
 }
@@ -154,7 +157,7 @@ func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Leas
 
 func lockToWrite(path string) (*hold, error) {
 	if hasReaders(path) {
-		return nil, backend.ErrHeld // without opening the file, which they would take for waiting
+		return nil, backend.ErrHeld // don't open the file: the readers would think that a writer waits
 	}
 	r, err := openAndLock(path, exclusive)
 	if err != nil {
@@ -168,21 +171,21 @@ func lockToWrite(path string) (*hold, error) {
 	return h, nil
 }
 
-// The intervals at which Wait tries, less up to a half at random.
+// Wait polls at intervals between these two, each shortened at random by up to half.
 const (
 	minPollInterval = 10 * time.Millisecond
 	maxPollInterval = 200 * time.Millisecond
 )
 
-// Wait tries until it gets the key. Unlike a caller that repeats Acquire, it can be seen: a writer
-// keeps new readers out while it waits for others to leave.
+// Wait polls until it gets the key. Unlike repeated calls of Acquire, it is visible to other
+// processes: a writer keeps new readers out while it waits for the current readers to leave.
 func (b *Backend) Wait(ctx context.Context, want backend.Lease) (backend.Lease, error) {
-	var seen backend.Lease // has the key once it was found held
+	var seen backend.Lease // Key is set once the lock was found held
 	turnstile := turnstileOf(b.path(want.Key))
 	closed := false
 	defer func() {
 		if closed {
-			turnstile.closeUntil(time.Time{}) // another writer that waits closes it again
+			turnstile.closeUntil(time.Time{}) // reopen it; any other waiting writer closes it again
 		}
 	}()
 	for poll := minPollInterval; ; poll = min(2*poll, maxPollInterval) {
@@ -212,7 +215,8 @@ func (b *Backend) Renew(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// extend starts the term of l, which ends no sooner than least. It raises a writer's token to that of l.
+// extend starts the term of l, which ends no sooner than least. It raises a writer's token to
+// l.Token.
 func (h *hold) extend(l backend.Lease, least time.Time) error {
 	now := time.Now()
 	to := lockState{h.token, least}
@@ -248,7 +252,7 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 		if held.Reader {
 			kind = shared
 		}
-		r, err := openAndLock(b.path(held.Key), kind) // only to see whether another has it
+		r, err := openAndLock(b.path(held.Key), kind) // only to see whether another process holds it
 		if errors.Is(err, backend.ErrHeld) {
 			return backend.ErrLost
 		} else if err != nil {

@@ -40,7 +40,7 @@ func TestConformance(t *testing.T) {
 					}
 				}
 			},
-			// There is no server, and no way to it.
+			// There is neither a server nor a network.
 			NotApplicable: []string{"LoseReply", "Hold", "Delay", "CutOff", "Pause", "Minority", "Crash", "MoveClock"},
 		},
 	})

@@ -2,7 +2,8 @@ package filelock
 
 import "golang.org/x/sys/unix"
 
-// NetworkFileSystem returns the kind of network file system that has the file, or "" if none is known to.
+// NetworkFileSystem returns the kind of network file system that the file is on, or "" if it
+// detects none.
 func NetworkFileSystem(path string) string {
 	var fs unix.Statfs_t
 	if unix.Statfs(path, &fs) != nil {

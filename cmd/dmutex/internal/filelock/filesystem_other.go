@@ -2,5 +2,5 @@
 
 package filelock
 
-// NetworkFileSystem knows no network file system here.
+// NetworkFileSystem returns "": it can't detect network file systems on this platform.
 func NetworkFileSystem(string) string { return "" }

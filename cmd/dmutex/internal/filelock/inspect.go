@@ -19,10 +19,13 @@ import (
 // holderDescription is the second line of a file.
 type holderDescription struct {
 	backend.Holder
-	Key []byte `json:"key,omitempty"` // for List, since the file's name is a hash; older versions neither write nor read it
 
-	// Only the file of a reader has these.
-	Run   time.Time `json:"run,omitzero"`    // since when readers have held the key without a break
+	// Key is stored for List, since the file's name is a hash. Older versions neither write nor
+	// read it.
+	Key []byte `json:"key,omitempty"`
+
+	// Only a reader's file has these fields.
+	Run   time.Time `json:"run,omitzero"`    // when the current unbroken run of readers began
 	First bool      `json:"first,omitempty"` // this reader began that run
 }
 
@@ -60,8 +63,8 @@ func (b *Backend) Inspect(ctx context.Context, key string) (seen backend.Inspect
 	return seen, nil
 }
 
-// List returns the locks whose holders have described themselves. It leaves out files that this user
-// may not read, and files of other programs.
+// List returns the locks whose holders have described themselves. It leaves out files that this
+// user may not read, and files of other programs.
 func (b *Backend) List(ctx context.Context, prefix string) (all []backend.Listing, err error) {
 	if err := backend.ValidatePrefix(prefix); err != nil {
 		return nil, err
@@ -119,7 +122,7 @@ func inspectFiles(path string) (seen backend.Inspection, key string, err error) 
 	return seen, key, nil
 }
 
-// holderInfo is what a locked file says.
+// holderInfo is the content of a locked file.
 type holderInfo struct {
 	lockState
 	holderDescription
@@ -131,7 +134,7 @@ func holderOf(path string) (*holderInfo, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer f.Close() // which unlocks it
+	defer f.Close() // closing also unlocks the file
 	if err := tryLock(f, shared); !errors.Is(err, backend.ErrHeld) {
 		return nil, err
 	}

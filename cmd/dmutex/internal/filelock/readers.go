@@ -11,11 +11,11 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// A reader has a shared lock on the key's file, and that alone excludes writers. Its own file only
-// tells others of it, and the turnstiles only let writers have their turn.
+// A reader has a shared lock on the key's file, and that alone excludes writers. The reader's own
+// file only makes it visible to other processes, and the turnstiles only give writers their turn.
 
-// readerFile returns the name of the nth file for the readers of the lock in path. The files are
-// used again and never deleted, so the first one that is missing is the end.
+// readerFile returns the name of the nth reader file of the lock in path. These files are reused
+// and never deleted, so the first missing file ends the sequence.
 func readerFile(path string, n int) string { return fmt.Sprintf("%s.v1.reader%d", path, n) }
 
 // readersOf returns the readers of the lock in path.
@@ -46,7 +46,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 	}
 	h := &hold{about: holderDescription{Key: []byte(key), Run: now, First: true}}
 	for _, other := range others {
-		if !other.Run.IsZero() { // else it is about to write that
+		if !other.Run.IsZero() { // zero if that reader has not written its description yet
 			h.about.Run = other.Run
 			h.about.First = false
 		}
@@ -70,7 +70,7 @@ func (b *Backend) lockToRead(ctx context.Context, path, key string, now time.Tim
 		h.sharedFile.Close()
 		return nil, err
 	}
-	// The next writer's token is above the last one's, and above 1.
+	// The next writer's token is above the last writer's token, and above 1.
 	last, err := h.sharedFile.readState()
 	h.token = max(last.token, 1)
 	if err = errors.Join(err, h.Truncate(0), h.writeState(lockState{h.token, now}), h.describe()); err != nil {
@@ -97,18 +97,20 @@ func lockUnusedReaderFile(path string) (*lockedFile, error) {
 	}
 }
 
-// turnstile is the path of a file with the time until which new readers stay out. Exclusion does not
-// depend on it, so a turnstile that can't be read or written is open.
+// turnstile is the path of a file with the time until which new readers stay out. Exclusion does
+// not depend on it, so a turnstile that can't be read or written is open.
 type turnstile string
 
-// turnstileTTL is the time for which the turnstile stays closed after a writer has died or stopped. It is
-// several times the longest pause between two tries of a writer.
+// turnstileTTL is how long a turnstile stays closed after a writer has died or stopped. It is
+// several times the longest pause between two tries of a writer. All clients must agree on it,
+// since isClosed ignores a time that is twice as far ahead.
 const turnstileTTL = time.Second
 
 // turnstileOf returns the turnstile that waiting writers close. Its stored name is "door".
 func turnstileOf(path string) turnstile { return turnstile(path + ".v1.door") }
 
-// gapTurnstileOf returns the turnstile that readers close for writers that can't.
+// gapTurnstileOf returns the turnstile that readers close on behalf of writers that can't close
+// one.
 func gapTurnstileOf(path string) turnstile { return turnstile(path + ".v1.gap") }
 
 func (t turnstile) closeUntil(end time.Time) {
@@ -125,5 +127,5 @@ func (t turnstile) isClosed(now time.Time) bool {
 	}
 	defer f.Close()
 	s, err := (&lockedFile{f}).readState()
-	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL // or the clock was set back
+	return err == nil && s.expires.After(now) && s.expires.Sub(now) < 2*turnstileTTL // a later time means that the clock was set back
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// fakeProcess has a backend of its own, and one lease on the key a.
+// fakeProcess simulates a process: it has its own backend, and one lease on the key "a".
 type fakeProcess struct {
 	*Backend
 	t     *testing.T
@@ -47,7 +47,9 @@ func (p *fakeProcess) startWait(ctx context.Context) (result func() error) {
 		done <- err
 	}()
 	result = sync.OnceValue(func() error { return <-done })
-	p.t.Cleanup(func() { _ = result() }) // a bubble's clock stands still while Close waits for an attempt
+	// Let Wait return before Close runs: a bubble's clock stands still while Close waits for an
+	// attempt.
+	p.t.Cleanup(func() { _ = result() })
 	return result
 }
 
@@ -124,7 +126,7 @@ func TestReadersAloneAreNeverRefused(t *testing.T) {
 	})
 }
 
-// A version without readers only tries to lock the file, again and again.
+// An old version, without shared locks, only tries to lock the file again and again.
 func TestOverlappingReadersMakeWayForAWriterThatPolls(t *testing.T) {
 	t.Run("watched", func(t *testing.T) {
 		needsWatch(t)

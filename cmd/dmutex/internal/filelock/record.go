@@ -11,18 +11,22 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// lockedFile is a locked file. Its first line is the state of the lock, and its second a description of
-// the holder. Each line takes one write, so that a killed process leaves no partial line.
+// lockedFile is a locked file. Its first line is the state of the lock, and its second a
+// description of the holder. Each line takes one write, so that a killed process leaves no partial
+// line.
 type lockedFile struct{ *os.File }
 
 // lockState is what other processes can read of a lock.
 type lockState struct {
-	token   backend.Token // of the latest hold
+	token   backend.Token // the latest hold's token
 	expires time.Time     // the end of that hold's term
 }
 
 const (
-	stateFormat = "%20d %20d\n" // always of the same length
+	// stateFormat is part of the stored format, so all clients must agree on it. The line always
+	// has the same length.
+	stateFormat = "%20d %20d\n"
+
 	stateLength = 20 + 1 + 20 + 1
 )
 
@@ -32,8 +36,8 @@ type lockKind int
 // inspectLockTime is the longest time for which Inspect locks a file, unless the machine stalls.
 const inspectLockTime = 5 * time.Millisecond
 
-// openAndLock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this process
-// starts don't inherit the file, and so can't keep the lock.
+// openAndLock opens and locks a file. It returns ErrHeld if the file is locked. Programs that this
+// process starts don't inherit the file, and so can't keep the lock.
 func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	f, err := openToLock(path, kind)
 	if err != nil {
@@ -58,7 +62,8 @@ func openAndLock(path string, kind lockKind) (*lockedFile, error) {
 	return r, nil
 }
 
-// openToLock opens a file for writing only if it has to, since readers know a writer by that.
+// openToLock opens a file for writing only if it has to, since that is how readers recognize a
+// writer.
 func openToLock(path string, kind lockKind) (*os.File, error) {
 	if kind == exclusive {
 		return openOrCreate(path)
@@ -74,8 +79,8 @@ func openToLock(path string, kind lockKind) (*os.File, error) {
 	return os.OpenFile(path, os.O_RDONLY|noFollow, 0)
 }
 
-// openOrCreate opens a file for writing. It does not use O_CREATE on a file that exists: in a sticky
-// folder, Linux may refuse that if the file is another user's (fs.protected_regular).
+// openOrCreate opens a file for writing. It does not use O_CREATE on a file that exists: in a
+// sticky folder, Linux may refuse that if the file is another user's (fs.protected_regular).
 func openOrCreate(path string) (f *os.File, err error) {
 	for range 10 {
 		f, err = os.OpenFile(path, os.O_RDWR|noFollow, 0)
@@ -106,8 +111,8 @@ func (r *lockedFile) isDeleted() bool {
 	return err != nil || err2 != nil || !os.SameFile(own, named)
 }
 
-// nextToken draws the token of a new hold, and forgets the last holder. As on a Redis server, the token
-// is at least the time in microseconds, in case the file was lost.
+// nextToken returns the token for a new hold, and erases the last holder's description. As on a
+// Redis server, the token is at least the time in microseconds, in case the file was lost.
 func (r *lockedFile) nextToken() (backend.Token, error) {
 	last, err := r.readState()
 	if err != nil {

@@ -11,15 +11,17 @@ import (
 	"github.com/distmutex/distmutex/internal/sleep"
 )
 
-// A version of dmutex without readers closes no turnstile while it waits. It only opens the key's file for
-// writing, at least four times a second. This file gives such a writer its turn.
+// An old version of dmutex, without shared locks, closes no turnstile while it waits. It only opens
+// the key's file for writing, at least four times a second. This file gives such an old writer its
+// turn.
 
-// watchAfterOverlap is the time for which readers overlap before they watch for such a writer. Most runs end
-// sooner, and a user may have only 128 watches by default.
+// watchAfterOverlap is how long readers overlap before they start to watch for old writers. Most
+// runs of readers end sooner, and a user may have only 128 watches by default.
 const watchAfterOverlap = 3 * time.Second
 
-// yieldToOldWriters returns ErrHeld if a new reader should leave a gap. Otherwise the reader calls stop when it
-// leaves. The others have overlapped for the time run.
+// yieldToOldWriters returns ErrHeld if a new reader should stay out, to leave a gap for an old
+// writer. Otherwise the reader calls stop when it leaves. run is how long the other readers have
+// overlapped.
 func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []holderInfo, run time.Duration) (stop func(), err error) {
 	gap := gapTurnstileOf(path)
 	now := time.Now()
@@ -34,7 +36,7 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 		case ok:
 			return closeWhileWriterPolls(gap, w), nil
 		case patient && gapIsDue(run) && !slices.ContainsFunc(others, func(h holderInfo) bool { return h.First }):
-			gap.closeUntil(now.Add(turnstileTTL)) // and so until after the last reader has left
+			gap.closeUntil(now.Add(turnstileTTL)) // each refusal extends this, until the last reader has left
 			refused = true
 		}
 	}
@@ -44,8 +46,9 @@ func (b *Backend) yieldToOldWriters(ctx context.Context, path string, others []h
 	return func() {}, nil
 }
 
-// closeWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the tries end. A writer
-// that comes later is noticed by the next reader, and without a next reader it needs no help.
+// closeWhileWriterPolls closes a turnstile at each try of a writer, until stop is called or the
+// tries end. A writer that comes later is noticed by the next reader, and without a next reader it
+// needs no help.
 func closeWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	var watching sync.WaitGroup
@@ -66,16 +69,17 @@ func closeWhileWriterPolls(t turnstile, w writerWatch) (stop func()) {
 	}
 }
 
-// gapIsDue reports whether readers that have overlapped for this long should make way, if they
-// can't watch for writers. That is so in the last tenth of their first minute, of their
-// first two, four, and so on. Sooner or later such a time is longer than their holds.
+// gapIsDue reports whether readers that have overlapped for the time run should leave a gap, if
+// they can't watch for writers. A gap is due in the last tenth of their first minute, of their
+// first two minutes, first four, and so on. Sooner or later a gap lasts longer than their holds.
 func gapIsDue(run time.Duration) bool {
 	period := time.Minute << bits.Len64(uint64(max(run, 0)/time.Minute))
 	return run >= period-period/10
 }
 
-// WithGapLimit returns a context in which a reader leaves gaps for at most d from now. After that
-// only a writer keeps it out. There may be no writer to use a gap, so none should make a reader give up.
+// WithGapLimit returns a context in which a reader leaves gaps for old writers for at most d from
+// now. After that only a writer keeps the reader out. A gap should never make a reader give up,
+// since there may be no writer to use it.
 func WithGapLimit(ctx context.Context, d time.Duration) context.Context {
 	return context.WithValue(ctx, gapLimitKey{}, time.Now().Add(d))
 }

@@ -5,7 +5,7 @@ import "golang.org/x/sys/unix"
 // writerWatch is an inotify descriptor.
 type writerWatch int
 
-// watchWriters begins to watch a file, or reports that it can't see all of its writers.
+// watchWriters begins to watch a file. ok is false if it can't see all of the file's writers.
 func watchWriters(path string) (w writerWatch, ok bool) {
 	if NetworkFileSystem(path) != "" {
 		return 0, false
@@ -21,7 +21,8 @@ func watchWriters(path string) (w writerWatch, ok bool) {
 	return writerWatch(fd), true
 }
 
-// tried reports whether a process has closed the file since the last call, after opening it for writing.
+// tried reports whether a process has closed the file since the last call, after opening it for
+// writing.
 func (w writerWatch) tried() bool {
 	var events [1024]byte // the kernel merges equal events
 	n, _ := unix.Read(int(w), events[:])

@@ -22,13 +22,13 @@ const guardArg = "(guard)"
 // is still stopped when the lock ends. A nil guard does nothing.
 type guard struct {
 	pid  int
-	pipe *os.File // the guard reads orders from it; its end means that dmutex has ended
+	pipe *os.File // carries orders to the guard; EOF means that dmutex has ended
 }
 
 // guardOrder is a line in the guard's pipe. It replaces the orders before it.
 type guardOrder struct {
 	Tree     *processTree  // nil: the job has ended, and the guard exits
-	Deadline time.Duration // by the monotonic clock; zero: none yet
+	Deadline time.Duration // a time from monotonicNow; zero if there is none yet
 }
 
 // monotonicNow reads a clock that all processes of the machine share, and that nobody can set.
@@ -43,7 +43,7 @@ func monotonicNow() time.Duration {
 func startGuard(sameSession bool) *guard {
 	self, err := os.Executable()
 	if runtime.GOOS == "linux" {
-		self, err = "/proc/self/exe", nil // is right even if another version was installed meanwhile
+		self, err = "/proc/self/exe", nil // this path is right even if another version was installed meanwhile
 	}
 	if err != nil {
 		return nil
@@ -70,8 +70,9 @@ func startGuard(sameSession bool) *guard {
 	return &guard{pid, w}
 }
 
-// send drops the order if the pipe is full, since a stopped guard may not block the supervision of
-// the job. It sets no deadline, which a pause of this process could use up before the write.
+// send writes an order to the guard. It drops the order if the pipe is full, since a stopped guard
+// must not block the supervision of the job. It uses no write deadline, since a pause of this
+// process could use that up before the write.
 func (g *guard) send(o guardOrder) {
 	if g == nil {
 		return
@@ -85,7 +86,7 @@ func (g *guard) send(o guardOrder) {
 	}
 }
 
-// Guard does the work of a guard if args say that this process is one, and reports whether they do.
+// Guard reports whether args make this process a guard. If they do, it first does the guard's work.
 func Guard(args []string) bool {
 	if len(args) != 2 || args[1] != guardArg {
 		return false
@@ -96,7 +97,8 @@ func Guard(args []string) bool {
 	for orders := bufio.NewReader(os.Stdin); ; {
 		if last.Deadline != 0 && orders.Buffered() == 0 && !stdinReadableBefore(last.Deadline) {
 			last.Tree.kill()
-			// A late dmutex may still start the command, and stop before it says so.
+			// A delayed dmutex may still start the command, and be stopped before it tells the
+			// guard.
 			for last.Tree.Starting && !stdinReadableBefore(monotonicNow()+scanInterval) {
 				last.Tree.kill()
 			}
@@ -130,14 +132,15 @@ func Guard(args []string) bool {
 // firstScanDelay is how long after an order the guard scans the processes. Short jobs need no scan.
 const firstScanDelay = 200 * time.Millisecond
 
-// scanInterval is the time between further scans of a job that has no group of its own. They find the
-// orphans that have dropped the job's mark.
+// scanInterval is the time between further scans of a job that has no group of its own. They find
+// the orphans that have dropped the job's mark.
 const scanInterval = 500 * time.Millisecond
 
 // isGuard reports whether p is the guard of a dmutex.
 func isGuard(p process) bool { return slices.Equal(argumentsOf(p.PID), []string{"dmutex", guardArg}) }
 
-// stdinReadableBefore waits for standard input. Input that is there wins, however late this process runs.
+// stdinReadableBefore reports whether standard input becomes readable before the deadline. Pending
+// input counts even if this process runs only after the deadline.
 func stdinReadableBefore(deadline time.Duration) bool {
 	for {
 		left := min(max(deadline-monotonicNow(), 0), time.Minute)

@@ -14,7 +14,7 @@ import (
 
 // End is how a command ended.
 type End struct {
-	Code   int            // its exit code, or 128 and the signal's number
+	Code   int            // the exit code, or 128 plus the signal's number
 	Signal syscall.Signal // the signal that ended it, or zero
 	Typed  bool           // the signal was Ctrl-C at the terminal
 }
@@ -22,7 +22,7 @@ type End struct {
 // Process is a process of a job.
 type Process struct {
 	PID  int
-	Name string // of its program; empty if unknown
+	Name string // the program's name; empty if unknown
 }
 
 func (p Process) String() string {
@@ -34,7 +34,7 @@ func (p Process) String() string {
 
 // NotRun is the error of a command that could not be started.
 type NotRun struct {
-	Code int // the exit code of a shell: 127 if there is no such command, else 126
+	Code int // as in a shell: 127 if there is no such command, else 126
 	Err  error
 }
 
@@ -58,7 +58,7 @@ func Find(name string) (string, error) {
 }
 
 func notStarted(name string, err error) *NotRun {
-	if errors.Is(err, syscall.ENOENT) { // although the file exists
+	if errors.Is(err, syscall.ENOENT) { // the command's own file exists
 		return &NotRun{127, fmt.Errorf("%s: the interpreter that it names does not exist", name)}
 	}
 	if errors.Is(err, syscall.ENOEXEC) {

@@ -28,31 +28,36 @@ type Job struct {
 	// Stopped receives each signal that has stopped the command. See Suspends.
 	Stopped <-chan syscall.Signal
 
-	// Moved is closed if the command leaves a shared group for one of its own, as timeout does.
+	// Moved is closed if the command leaves a shared process group for its own, as timeout(1) does.
 	// The caller then calls Follow.
 	Moved <-chan struct{}
 
 	tree      processTree
-	group     int  // the process group of the command
-	homeGroup int  // the process group in which this process was started
-	relays    bool // the terminal stays with the group home, and this process passes its signals on
-	tty       *terminal
-	guard     *guard
+	group     int // the process group of the command
+	homeGroup int // the process group in which this process was started
+
+	// relays means that homeGroup keeps the terminal, and this process forwards the terminal's
+	// signals.
+	relays bool
+
+	tty   *terminal
+	guard *guard
 
 	// Resume resets these.
 	resumedByFg bool  // the command was stopped in the shared group, which fg continues
-	stoppedPIDs []int // the processes that this one has stopped
+	stoppedPIDs []int // the processes that dmutex has stopped
 
-	deadline time.Duration // the last one that the guard was given
+	deadline time.Duration // the deadline that was last sent to the guard
 }
 
 // afterFork lets tests interrupt Start when the command runs and the guard does not know its PID.
 var afterFork = func() {}
 
-// Start runs a command with the standard files of this process, and until is as for KillAt. The
-// error is a *NotRun.
+// Start runs a command with the standard files of this process. The guard kills the job at the time
+// until: see KillAt. The error is a *NotRun.
 func Start(path string, args, env []string, until time.Time) (*Job, error) {
-	// The command would inherit ignored signals, so these are only caught until it has started.
+	// Catch these signals for now, and ignore them only once the command has started, since it
+	// would inherit ignored signals.
 	for _, s := range []os.Signal{syscall.SIGTTIN, syscall.SIGTTOU} {
 		if !signal.Ignored(s) {
 			signal.Notify(make(chan os.Signal, 1), s)
@@ -69,7 +74,7 @@ func Start(path string, args, env []string, until time.Time) (*Job, error) {
 	if share {
 		j.tree.Shared = j.homeGroup
 	}
-	// The name differs from that of an outer dmutex, whose mark has to stay.
+	// The variable's name includes the PID, so that it does not replace an outer dmutex's mark.
 	j.tree.Mark = fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	env = append(slices.Clip(env), j.tree.Mark)
 	// This process may be killed or stopped before it can tell the guard the command's PID.
@@ -148,7 +153,8 @@ func (j *Job) joinSharedGroup() {
 	}
 }
 
-// reapChildren waits for the children, including the adopted ones, and reports on the command.
+// reapChildren waits for all children, including adopted orphans, and reports when the command
+// stops or ends.
 func reapChildren(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
 	for {
 		var status syscall.WaitStatus
@@ -170,7 +176,8 @@ func reapChildren(pid int, ended chan<- End, stopped chan<- syscall.Signal) {
 	}
 }
 
-// CommandEnded has to be called after Ended has delivered. From then on, Ctrl-C reaches this process.
+// CommandEnded must be called after receiving from Ended. From then on, Ctrl-C reaches this
+// process.
 func (j *Job) CommandEnded() {
 	j.tree.Command = 0
 	j.joinSharedGroup()
@@ -206,8 +213,8 @@ func (j *Job) Stop() (denied []Process) {
 // Kill kills all processes of the job.
 func (j *Job) Kill() (denied []Process) { return j.tree.kill() }
 
-// KillAt has the guard kill the job at t, even if this process is stopped then. It replaces the time
-// of an earlier call.
+// KillAt has the guard kill the job at t, even if this process is stopped then. It replaces the
+// time of an earlier call.
 func (j *Job) KillAt(t time.Time) {
 	j.deadline = monotonicNow() + time.Until(t)
 	j.guard.send(guardOrder{Tree: &j.tree, Deadline: j.deadline})
@@ -227,8 +234,8 @@ func (j *Job) Alive() bool {
 	return false
 }
 
-// Suspends reports whether a signal from Stopped comes from the terminal. SIGSTOP does only if it may be
-// the job's own answer to Ctrl-Z, as with top or another dmutex.
+// Suspends reports whether a signal from Stopped comes from the terminal. SIGSTOP counts only if
+// the job may have sent it to itself in response to Ctrl-Z, as top or another dmutex does.
 func (j *Job) Suspends(s syscall.Signal) bool {
 	answersCtrlZ := func(p process) bool {
 		return isGuard(p) || p.stopped && p.inStopHandler
@@ -238,7 +245,8 @@ func (j *Job) Suspends(s syscall.Signal) bool {
 
 // Suspend stops the rest of the job and then this process, after the terminal has stopped the
 // command with s. It returns when a shell continues this process, or at once if there is no need to
-// stop. The caller then calls Resume or Kill. The channel is the one that is notified of Signals.
+// stop. The caller then calls Resume or Kill. signals is the channel that the caller has registered
+// for Signals.
 func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	if j.tty == nil || s != syscall.SIGTSTP && s != syscall.SIGSTOP && !j.relays && j.tty.foregroundGroup() == j.homeGroup {
 		return // the command wanted the terminal, and can have it now
@@ -258,11 +266,14 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 	if canListProcesses() && !stopped {
 		return // it was continued or killed meanwhile
 	}
-	defer ignoreSignal(syscall.SIGCONT, signals)() // Resume answers it, and a second answer could undo the next Ctrl-Z
+	// Ignore SIGCONT: Resume will continue the job, and continuing it twice could undo the next
+	// Ctrl-Z.
+	defer ignoreSignal(syscall.SIGCONT, signals)()
 	if j.sharesGroup() {
 		defer ignoreSignal(syscall.SIGTSTP, signals)() // in the job's group, this process would get a copy of each Ctrl-Z
 		j.joinSharedGroup()
-		// The others got the signal from the terminal, so the shell may continue them at any moment.
+		// The others got the signal from the terminal, so the shell may continue them at any
+		// moment.
 		stopSelfIf(func() bool {
 			_, stopped := j.stoppedCommand()
 			return stopped
@@ -270,7 +281,9 @@ func (j *Job) Suspend(s syscall.Signal, signals chan<- os.Signal) {
 		j.leaveSharedGroup()
 	} else {
 		j.tty.takeFrom(j.group)
-		stopSelf(0) // this process's whole group, since a shell reports a job only when all of it has stopped
+		// Stop this process's whole group, since a shell reports a job only when all of it has
+		// stopped.
+		stopSelf(0)
 	}
 }
 
@@ -291,18 +304,20 @@ func ignoreSignal(s os.Signal, c chan<- os.Signal) (restore func()) {
 	}
 	signal.Ignore(s)
 	return func() {
-		signal.Ignore(s) // discards one that is pending, since a thread had blocked it
+		signal.Ignore(s) // discards a signal that is pending because a thread had blocked it
 		signal.Notify(c, s)
 	}
 }
 
-// stopSelf stops this process or its group, as kill names them, and returns when it is continued.
+// stopSelf stops this process or its group, and returns when the process is continued. whom is the
+// PID argument of kill(2).
 func stopSelf(whom int) {
 	_ = syscall.Kill(whom, syscall.SIGSTOP)
 	awaitDelivery()
 }
 
-// stopProcesses sends a signal that stops processes, and notes those that were running for Resume.
+// stopProcesses sends the stop signal s, and records which processes were running, so that Resume
+// can continue them.
 func (j *Job) stopProcesses(all []process, s syscall.Signal) (denied []Process) {
 	for _, p := range all {
 		if !p.stopped {
@@ -312,9 +327,9 @@ func (j *Job) stopProcesses(all []process, s syscall.Signal) (denied []Process) 
 	return j.tree.sendSignal(all, s)
 }
 
-// awaitNestedDmutexStop gives each dmutex in the job time to stop itself. If it were stopped on its way there,
-// one whose stopSelfIf is not atomic could stop again after fg. One that the terminal has not reached
-// never stops itself.
+// awaitNestedDmutexStop gives each dmutex within the job time to stop itself. Where stopSelfIf is
+// not atomic, a dmutex that is stopped just before it stops itself could stop again after fg. The
+// wait is limited, since a dmutex that the terminal's signal has not reached never stops itself.
 func (j *Job) awaitNestedDmutexStop() {
 	for end := time.Now().Add(500 * time.Millisecond); time.Now().Before(end); time.Sleep(10 * time.Millisecond) {
 		all := j.tree.scan()
@@ -330,7 +345,8 @@ func (j *Job) awaitNestedDmutexStop() {
 // job the terminal if this process has it.
 //
 // It leaves out the processes that fg or an inner dmutex continues. A second SIGCONT would undo a
-// Ctrl-Z that was typed since the first, but only for a part of the pipeline, and the shell would hang.
+// Ctrl-Z that was typed since the first, but only for a part of the pipeline, and the shell would
+// hang.
 func (j *Job) Resume() {
 	afterFg := j.resumedByFg && j.HasTerminal()
 	// The scan comes first, since SIGCONT discards a Ctrl-Z that was typed before it.
@@ -344,10 +360,11 @@ func (j *Job) Resume() {
 	j.resumedByFg, j.stoppedPIDs = false, nil
 }
 
-// HasTerminal reports whether what is typed goes to the command.
+// HasTerminal reports whether the terminal's input goes to the command.
 func (j *Job) HasTerminal() bool { return j.tty.foregroundGroup() == j.group }
 
-// Relays reports whether what is typed goes to this process instead, which passes the signals on.
+// Relays reports whether the terminal's input goes to this process, which forwards the signals to
+// the command.
 func (j *Job) Relays() bool { return j.relays && j.tty.inForeground() }
 
 // Leave dismisses the guard, so that the processes that the command has left behind live on.

@@ -9,13 +9,13 @@ import (
 	"golang.org/x/sys/windows"
 )
 
-// Job is a running command and the processes that it starts: a job object of Windows. Its methods are for
-// one goroutine.
+// Job is a running command and the processes that it starts: a job object of Windows. Its methods
+// are for one goroutine.
 //
 // There is one signal, Ctrl-Break, which only programs on the same console get.
 type Job struct {
 	Ended   <-chan End
-	Stopped <-chan syscall.Signal // never gets any
+	Stopped <-chan syscall.Signal // never receives a value
 
 	// Moved is never closed: Windows has no process groups that share a terminal.
 	Moved <-chan struct{}
@@ -132,7 +132,7 @@ func (j *Job) HasTerminal() bool { return false }
 // Interrupt does nothing: all programs on a console get Ctrl-C.
 func Interrupt() {}
 
-// Interrupt does nothing, like the function.
+// Interrupt does nothing: all programs on a console get Ctrl-C.
 func (j *Job) Interrupt() {}
 
 // Leave lets the processes that the command has left behind live on.

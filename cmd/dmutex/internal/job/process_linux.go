@@ -13,8 +13,8 @@ import (
 // of the job can then leave the tree below this one.
 func adoptOrphans() { _ = unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0) }
 
-// canListProcesses reports whether /proc is mounted, and belongs to this PID namespace. The numbers
-// of another namespace would mean other processes here.
+// canListProcesses reports whether /proc is mounted, and belongs to this PID namespace. Another
+// namespace's PIDs would refer to different processes here.
 func canListProcesses() bool {
 	self, err := os.Readlink("/proc/self")
 	return err == nil && self == strconv.Itoa(os.Getpid())

@@ -9,12 +9,12 @@ import (
 	"syscall"
 )
 
-// unforwardedSignals are the signals that concern only this process: its children, memory, terminal and
-// pipes. Go uses SIGURG for itself.
+// unforwardedSignals are the signals that concern only this process: its children, memory, terminal
+// and pipes. Go uses SIGURG for itself.
 var unforwardedSignals = []syscall.Signal{
 	syscall.SIGCHLD, syscall.SIGURG, syscall.SIGPIPE, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGPROF,
 	syscall.SIGSEGV, syscall.SIGBUS, syscall.SIGFPE, syscall.SIGILL, syscall.SIGTRAP, syscall.SIGSYS,
-	syscall.SIGKILL, syscall.SIGSTOP, 32, 33, 34, // the last ones are the C library's
+	syscall.SIGKILL, syscall.SIGSTOP, 32, 33, 34, // the C library reserves 32 to 34
 }
 
 const lastSignal = 64
@@ -34,6 +34,6 @@ func Signals() []os.Signal {
 // Continues reports whether s is the signal that continues a stopped process.
 func Continues(s os.Signal) bool { return s == syscall.SIGCONT }
 
-// OutlivePipes keeps SIGPIPE from ending this process. It still ends the commands that this process
-// starts.
+// OutlivePipes keeps SIGPIPE from ending this process. SIGPIPE still ends the commands that this
+// process starts.
 func OutlivePipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }

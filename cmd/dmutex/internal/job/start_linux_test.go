@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// TestMain lets this program be a guard, a dmutex that stops itself, or one that gets a signal while it starts a job.
+// TestMain lets the test binary also act as a guard, as a dmutex that stops itself, or as a dmutex
+// that gets a signal while it starts a job.
 func TestMain(m *testing.M) {
 	switch {
 	case Guard(os.Args):
@@ -24,7 +25,7 @@ func TestMain(m *testing.M) {
 		signal, _ := strconv.Atoi(os.Args[1])
 		term, _ := time.ParseDuration(os.Args[2])
 		afterFork = func() {
-			_, _ = os.Stdin.Read(make([]byte, 1)) // until the job runs
+			_, _ = os.Stdin.Read(make([]byte, 1)) // blocks until the job runs
 			_ = syscall.Kill(os.Getpid(), syscall.Signal(signal))
 			time.Sleep(time.Hour)
 		}
@@ -100,7 +101,7 @@ func TestGuardKillsAJobThatStartsAfterTheLockHasEnded(t *testing.T) {
 	defer g.pipe.Close()
 	mark := fmt.Sprintf("DMUTEX_JOB_%d=%d", os.Getpid(), monotonicNow())
 	g.send(guardOrder{Tree: &processTree{Starting: true, Mark: mark}, Deadline: monotonicNow()})
-	for _, which := range []string{"first", "second"} { // the end of the first shows that the guard has acted
+	for _, which := range []string{"first", "second"} { // the first process's death shows that the guard has acted
 		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 		defer cancel()
 		command := exec.CommandContext(ctx, "sleep", "600")

@@ -39,11 +39,12 @@ func stopSelfIf(needed func() bool) {
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &before, nil)
 }
 
-// sigaction has room for the kernel's struct sigaction. The zero value is a signal's default action.
+// sigaction has room for the kernel's struct sigaction. The zero value is a signal's default
+// action.
 type sigaction [8]uint64
 
-// swapSigaction sets what a signal does. Package signal can't go back to the default action of SIGTSTP.
-// It fails on MIPS, which has larger sets of signals.
+// swapSigaction sets what a signal does. Package signal can't go back to the default action of
+// SIGTSTP. It fails on MIPS, which has larger sets of signals.
 func swapSigaction(s unix.Signal, next sigaction) (previous sigaction, err error) {
 	const setSize = 8
 	_, _, errno := unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(s),

@@ -26,14 +26,15 @@ var stopCases = map[string]struct {
 func runStopper(name string) {
 	signal.Ignore(syscall.SIGTSTP, syscall.SIGCONT)
 	stopSelfIf(stopCases[name].needed)
-	_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // has to be ignored again
+	_ = syscall.Kill(os.Getpid(), syscall.SIGTSTP) // SIGTSTP must be ignored again by now
 	awaitDelivery()
 }
 
 func TestProcessDoesNotStopItselfAfterItWasContinued(t *testing.T) {
 	for name, c := range stopCases {
 		t.Run(name, func(t *testing.T) {
-			// The test's own group may be an orphan, in which SIGTSTP has no effect.
+			// Use a new process group: the test's own group may be orphaned, and then SIGTSTP has
+			// no effect.
 			pid, err := syscall.ForkExec("/proc/self/exe", []string{"stopper", name}, &syscall.ProcAttr{
 				Env:   []string{"GORACE=atexit_sleep_ms=0"},
 				Files: []uintptr{0, 1, 2},

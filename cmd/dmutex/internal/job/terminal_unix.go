@@ -19,8 +19,8 @@ func openTerminal() *terminal {
 	return &terminal{f}
 }
 
-// foregroundGroup returns the foreground process group, which may read from the terminal and gets its
-// signals. It returns zero if there is none.
+// foregroundGroup returns the foreground process group, which may read from the terminal and gets
+// its signals. It returns zero if there is none.
 func (t *terminal) foregroundGroup() int {
 	if t == nil {
 		return 0
@@ -32,8 +32,8 @@ func (t *terminal) foregroundGroup() int {
 	return group
 }
 
-// inForeground reports whether this process is in the foreground. A group that was made outside of this
-// process's container has the number 0 here, and does not count.
+// inForeground reports whether this process is in the foreground. A group that was made outside of
+// this process's container has the number 0 here, and does not count.
 func (t *terminal) inForeground() bool {
 	return t.foregroundGroup() != 0 && t.foregroundGroup() == unix.Getpgrp()
 }
@@ -43,15 +43,15 @@ func (t *terminal) giveTo(group int) {
 	_ = unix.IoctlSetPointerInt(int(t.file.Fd()), unix.TIOCSPGRP, group) // a group may just have ended
 }
 
-// takeFrom gives the terminal to this process's group, if the group from has it.
+// takeFrom gives the terminal to this process's group, if from is the foreground group.
 func (t *terminal) takeFrom(from int) {
 	if t != nil && t.foregroundGroup() == from {
 		t.giveTo(unix.Getpgrp())
 	}
 }
 
-// othersMayNeedTerminal reports whether other programs in this process's group may need the terminal: the rest
-// of a pipeline, or the script that started this process.
+// othersMayNeedTerminal reports whether other programs in this process's group may need the
+// terminal: the rest of a pipeline, or the script that started this process.
 func othersMayNeedTerminal() bool {
 	session, err := unix.Getsid(0)
 	switch group := unix.Getpgrp(); {

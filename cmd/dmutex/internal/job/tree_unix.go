@@ -12,27 +12,36 @@ import (
 type process struct {
 	Process
 	parent, group int
-	started       int64 // tells it from a later process with the same PID
+	started       int64 // the start time, to detect a reused PID
 	stopped       bool
 	inStopHandler bool // it is handling a stop signal of the terminal; known on Linux only
 }
 
-// processTree finds the processes of a job: the command, its process group, and all their descendants.
-// The exported fields are sent to the guard.
+// processTree finds the processes of a job: the command, its process group, and all their
+// descendants. The exported fields are sent to the guard.
 type processTree struct {
-	Command int   // zero once it has ended, since its PID may then be used again
-	Group   int   // zero if the job shares its group with other programs
-	Parent  int   // dmutex, whose children belong to the job
-	Foreign []int // the exceptions: the guard, and children that dmutex inherited through exec
+	// Command is the command's PID. It is zero once the command has ended, since the PID may then
+	// be reused.
+	Command int
 
-	// Mark is an entry of the job's environment. If the job shares its group, Mark tells its orphans
-	// from the other programs in the group Shared. While Starting is set, the command's PID is not
-	// known, and Mark counts in every group.
+	Group  int // zero if the job shares its group with other programs
+	Parent int // the PID of dmutex, whose children belong to the job
+
+	// Foreign lists the children of Parent that are not part of the job: the guard, and children
+	// that dmutex inherited through exec.
+	Foreign []int
+
+	// Mark is an environment entry that identifies the job's processes. If the job shares a process
+	// group, Shared is that group, and Mark distinguishes the job's orphans from the other programs
+	// in it. While Starting is set, the command's PID is not known, and a process with Mark belongs
+	// to the job in any group.
 	Shared   int
 	Starting bool
 	Mark     string
 
-	known map[int]int64 // the start times from the last scan, by PID; finds orphans that nobody adopts
+	// known maps the PIDs from the last scan to their start times. scan uses it to find orphans
+	// that nobody adopts.
+	known map[int]int64
 }
 
 // scan returns the processes of the job that have not ended.
@@ -58,13 +67,14 @@ func (t *processTree) scan() (found []process) {
 	}
 	// The table can be unavailable, or hide the processes of other users.
 	if _, listed := t.known[t.Command]; !listed && t.Command != 0 && syscall.Kill(t.Command, 0) == syscall.EPERM {
-		found = append(found, process{Process: Process{PID: t.Command}, group: t.Group, stopped: true}) // for all that Suspend can tell
+		// The command's state is unknown, so let Suspend assume that it is stopped.
+		found = append(found, process{Process: Process{PID: t.Command}, group: t.Group, stopped: true})
 	}
 	return found
 }
 
-// sendSignal sends s once to each of the processes, and to the job's own group. It returns the processes
-// that this user may not signal.
+// sendSignal sends s once to each of the processes, and to the job's own group. It returns the
+// processes that this user may not signal.
 func (t *processTree) sendSignal(to []process, s syscall.Signal) (denied []Process) {
 	if t.Group != 0 {
 		_ = syscall.Kill(-t.Group, s) // succeeds if any one member gets it, so each is tested below
@@ -100,8 +110,8 @@ func (t *processTree) freeze() (all []process) {
 	return all
 }
 
-// kill kills all processes of the job. It freezes them first: a killed process no longer leads to
-// its children.
+// kill kills all processes of the job. It freezes them first, since a scan can't find children
+// through a parent that is dead.
 func (t *processTree) kill() (denied []Process) { return t.sendSignal(t.freeze(), syscall.SIGKILL) }
 
 // inheritedChildren returns the children that this process had before it became dmutex, such as the

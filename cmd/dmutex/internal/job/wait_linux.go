@@ -9,13 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// helperGrace is how long the end of a helper is left to the goroutine that has started it.
+// helperGrace is how long waitChild leaves an ended helper process to be reaped by the goroutine
+// that started it.
 var helperGrace = 200 * time.Millisecond
 
 // waitChild waits until the command or an adopted process ends or stops, and returns its PID.
 //
-// A backend's client may start a helper meanwhile, to renew its credentials, and fails if it can't
-// wait for that itself. Helpers are in this process's group, and the job is not.
+// Meanwhile a backend's client may start a helper process to renew its credentials. The client
+// fails if someone else reaps that helper. Helpers are in this process's group, and the job is not.
 func waitChild(command int, status *syscall.WaitStatus) (int, error) {
 	for {
 		pid, err := peekChild(unix.P_ALL, 0, unix.WEXITED|unix.WSTOPPED)
@@ -49,7 +50,7 @@ func awaitDelivery() {
 	}
 }
 
-// peekChild is waitid, and leaves the child's state to be waited for again.
+// peekChild calls waitid without consuming the child's state, so the child can be waited for again.
 func peekChild(kind, id, options int) (pid int, err error) {
 	var info unix.Siginfo
 	err = unix.Waitid(kind, id, &info, options|unix.WNOWAIT, nil)

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// Kubernetes' exec plugins and AWS's credential_process are run again whenever their credentials expire.
+// Kubernetes' exec plugins and AWS's credential_process are run again whenever their credentials
+// expire.
 func TestHelpersOfClientsKeepTheirExitStatus(t *testing.T) {
 	command := exec.Command("sleep", "600")
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -20,7 +21,7 @@ func TestHelpersOfClientsKeepTheirExitStatus(t *testing.T) {
 	ended := make(chan End, 1)
 	var reaper sync.WaitGroup
 	reaper.Go(func() { reapChildren(command.Process.Pid, ended, nil) })
-	defer reaper.Wait() // it would take the children of later tests
+	defer reaper.Wait() // otherwise the reaper would reap the children of later tests
 	for i := range 40 {
 		if err := exec.Command("true").Run(); err != nil {
 			t.Errorf("helper %d: %v", i, err)

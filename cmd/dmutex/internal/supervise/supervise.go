@@ -11,18 +11,20 @@ import (
 )
 
 const (
-	// killMargin is how long before the end of the lock the job is killed: it takes time to die.
+	// killMargin is how long before the lock ends the job is killed, since processes take time to
+	// die.
 	killMargin = 50 * time.Millisecond
 
-	// exitPollInterval is how often Run checks whether the rest of a job has ended, which no signal reports.
+	// exitPollInterval is how often Run checks whether the rest of a job has ended, which no signal
+	// reports.
 	exitPollInterval = 10 * time.Millisecond
 
-	// lockCheckInterval is how often Run reads how long the lock lasts. Timers pause while the machine is
-	// suspended, and Lock.Until does not.
+	// lockCheckInterval is how often Run calls Lock.Until. One timer is not enough: timers pause
+	// while the machine is suspended, and Lock.Until does not.
 	lockCheckInterval = time.Second
 
-	// lingerTime is how long the rest of a failed job may take to end by itself. A tee has to write the
-	// job's last lines.
+	// lingerTime is how long the remaining processes of a failed job may take to end by themselves.
+	// For example, a tee still has to write the job's last lines.
 	lingerTime = time.Second
 
 	// killedExitTimeout is how long Run waits for killed processes.
@@ -53,8 +55,8 @@ type Outcome struct {
 // If the command fails or a signal ends it, Run stops the rest of the job too, within killAfter. If
 // it ends by itself with exit code 0, the processes that it leaves behind live on.
 //
-// Run calls denied, which must not block, once for each process that it may not signal. It waits for
-// such a process while the lock lasts, or until another signal asks it to end.
+// Run calls denied, which must not block, once for each process that it may not signal. It waits
+// for such a process while the lock lasts, or until another signal asks it to end.
 func Run(lock Lock, j *job.Job, signals chan os.Signal, killAfter time.Duration, denied func(job.Process)) Outcome {
 	s := supervisor{lock: lock, job: j, killAfter: killAfter, onDenied: denied}
 	defer j.Leave()
@@ -110,20 +112,20 @@ type supervisor struct {
 	killAfter time.Duration
 	onDenied  func(job.Process)
 
-	guardDeadline time.Time     // the end of validity that the guard was told last
-	stopGrace     time.Duration // how long before that end the job is asked to stop
+	guardDeadline time.Time     // the lock's end, as last sent to the guard
+	stopGrace     time.Duration // how long before guardDeadline the job is asked to stop
 
-	commandEnd        *job.End  // of the command; other processes of the job may go on
-	killRestAt        time.Time // by which those have to end
-	stopRestAt        time.Time // when they are asked to; zero if that is not pending
-	relayedCtrlC      bool      // dmutex has passed on a Ctrl-C
+	commandEnd        *job.End  // how the command ended; other processes of the job may go on
+	killRestAt        time.Time // when the job's remaining processes are killed
+	stopRestAt        time.Time // when they are asked to stop; zero if that is not pending
+	relayedCtrlC      bool
 	toldToEnd         bool      // the job got a signal that ends most programs
 	signalled         bool      // dmutex got such a signal, and passed it on
-	signalledAfterEnd bool      // dmutex got one after the command had ended
+	signalledAfterEnd bool      // dmutex got such a signal after the command had ended
 	expiring          bool      // the job is being stopped because the lock ends
 	killedAt          time.Time // when the job was first killed
 	deniedPIDs        []int     // the processes that could not be signalled
-	overran           bool      // one of them was alive while the lock was ending
+	overran           bool      // one of deniedPIDs was alive while the lock was ending
 }
 
 func (s *supervisor) outcome(survivors bool) Outcome {
@@ -136,7 +138,8 @@ func (s *supervisor) outcome(survivors bool) Outcome {
 	}
 }
 
-// shouldGiveUp reports whether it is pointless to wait for processes that were killed and still run.
+// shouldGiveUp reports whether it is pointless to wait for processes that were killed and still
+// run.
 func (s *supervisor) shouldGiveUp() bool {
 	return !s.killedAt.IsZero() && time.Since(s.killedAt) > killedExitTimeout && (s.expiring || s.signalledAfterEnd)
 }
@@ -173,7 +176,8 @@ func (s *supervisor) check() time.Duration {
 	case s.expiring:
 		return min(left, lockCheckInterval)
 	}
-	// Half of what is left, so that the guard hears of a renewal well before its deadline.
+	// Wait for at most half of the remaining time, so that the guard hears of a renewal well before
+	// its deadline.
 	return min(left-s.stopGrace, max(left/2, exitPollInterval), lockCheckInterval)
 }
 
@@ -182,7 +186,8 @@ func (s *supervisor) stop() {
 	s.reportDenied(s.job.Stop())
 }
 
-// kill is called again at each check, since a process may have been about to start another.
+// kill kills the job. Each check calls it again, since a process may have been about to start
+// another.
 func (s *supervisor) kill() {
 	if s.killedAt.IsZero() {
 		s.killedAt = time.Now()

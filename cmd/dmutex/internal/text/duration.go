@@ -9,8 +9,8 @@ import (
 	"time"
 )
 
-// durationUnits has the units of Go, sleep, timeout and systemd. Months and years have no fixed length, and
-// systemd reads M as months.
+// durationUnits contains the units that Go, sleep, timeout and systemd accept. It omits months and
+// years, which have no fixed length. systemd reads M as months.
 var durationUnits = map[string]time.Duration{
 	"ns": time.Nanosecond, "us": time.Microsecond, "usec": time.Microsecond, "ms": time.Millisecond, "msec": time.Millisecond,
 	"s": time.Second, "sec": time.Second, "secs": time.Second, "second": time.Second, "seconds": time.Second,
@@ -22,8 +22,8 @@ var durationUnits = map[string]time.Duration{
 
 var durationPart = regexp.MustCompile(`^(\d+\.?\d*|\.\d+)\s*([A-Za-z]*)\s*`)
 
-// ParseDuration reads a time as Go, flock and systemd write it: 1h30m, 30, 0.5, 5min, "1d 12h". A
-// number without a unit is seconds, and has to be the only one: 1h30 could mean two things.
+// ParseDuration parses a duration as Go, flock and systemd write it: 1h30m, 30, 0.5, 5min, "1d
+// 12h". A number without a unit means seconds, and must stand alone, since 1h30 is ambiguous.
 func ParseDuration(s string) (time.Duration, error) {
 	s = strings.TrimSpace(s)
 	if d, err := time.ParseDuration(s); err == nil {

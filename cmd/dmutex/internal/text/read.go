@@ -42,7 +42,8 @@ func Read(r io.Reader) (string, error) {
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(s), nil
 }
 
-// utf16Order returns nil unless raw begins with a byte order mark or an ASCII character in UTF-16.
+// utf16Order returns the byte order of raw if it begins with a UTF-16 byte order mark, or with an
+// ASCII character in UTF-16. Otherwise it returns nil.
 func utf16Order(raw []byte) binary.ByteOrder {
 	switch {
 	case len(raw) < 2:

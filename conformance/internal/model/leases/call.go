@@ -37,14 +37,14 @@ type call struct {
 	batched bool
 	park    time.Duration
 
-	from      *hold // of a Transfer
+	from      *hold // the old owner in a Transfer
 	fromLease backend.Lease
 
 	asked, answered time.Time
 	err             error
 	got             backend.Lease
-	batchResults    []backend.Result // of a batch
-	revokeLeft      time.Duration    // of a Revoke
+	batchResults    []backend.Result
+	revokeLeft      time.Duration // the time left, as Revoke returned it
 	inspection      backend.Inspection
 }
 

@@ -18,7 +18,7 @@ func (p *player) exchange(s Step, c *call) {
 	p.retryTransient(func() *model.Fault { return p.repeat(s, c) })
 }
 
-// retryTransient calls try until it returns no passing fault. One that lasts for stall.Soon counts.
+// retryTransient repeats try while its fault is transient, for up to stall.PromptCallLimit.
 func (p *player) retryTransient(try func() *model.Fault) {
 	f := try()
 	for pause, slept := 10*time.Millisecond, time.Duration(0); f != nil && f.Passing && slept < stall.PromptCallLimit; pause *= 4 {
@@ -52,7 +52,7 @@ func (p *player) withOneContext(template call, times int) *model.Fault {
 	ctx, cancel := model.CallContext(p.ctx)
 	defer cancel()
 	var receipt backend.Receipt
-	var promised time.Time // to the caller of a Release
+	var promised time.Time // how long the key was promised to the caller of a Release
 	if template.verb == releaseVerb {
 		ctx, receipt = backend.WithReceipt(ctx)
 		if !template.by.revoked {
@@ -98,14 +98,16 @@ func (p *player) callAndJudge(ctx context.Context, c *call, sameContext bool) *m
 	return f
 }
 
-// declinesTerm reports whether c is a Renew that has failed for a new term, which the contract allows.
+// declinesTerm reports whether c is a Renew that has failed for a new term, which the contract
+// allows.
 func (p *player) declinesTerm(c *call) bool {
 	failed := c.verb == renewVerb && c.err != nil && !errors.Is(c.err, backend.ErrLost)
 	return failed && (!c.by.granted || c.lease.TTL != p.ownerOf(c.by).lease.TTL)
 }
 
 // giveUp stops the sequence after a call whose outcome is unknown. That is a fault only if the call
-// keeps failing, although the store is neither out of service nor full, and most of its term is left.
+// keeps failing, although the store is neither out of service nor full, and most of its term is
+// left.
 func (p *player) giveUp(ctx context.Context, failed call) *model.Fault {
 	p.stopped = true
 	hasTerm := slices.Contains([]verb{acquireVerb, renewVerb, transferVerb, parkVerb}, failed.verb)

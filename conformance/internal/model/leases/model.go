@@ -16,12 +16,13 @@ type Limits struct {
 	Unfenced bool // tokens are zero, or mean nothing
 	Endless  bool // a lease may outlast its term by any time
 
-	// The contract lets a server free a key any time late, and a harness bounds that only for the term
-	// that it names. So a term of up to Term has to be over Late after its end, and a longer one never.
+	// The contract lets a server free a key any time late, and a harness bounds that only for the
+	// term that it names. So a term of up to Term has to be over Late after its end, and a longer
+	// one never.
 	Term, Late time.Duration
 }
 
-// latestEnd returns the time by which a term has to be over, if the store began it before a time.
+// latestEnd returns the time by which a term must be over, if it started no later than began.
 func (l Limits) latestEnd(began time.Time, term time.Duration) time.Time {
 	if l.Endless || term > l.Term {
 		return began.AddDate(100, 0, 0)
@@ -29,39 +30,39 @@ func (l Limits) latestEnd(began time.Time, term time.Duration) time.Time {
 	return began.Add(term + l.Late)
 }
 
-// lateAdvice ends the text of a fault that a key which is freed late would explain.
+// lateAdvice is appended to a fault that a late expiry would explain.
 const lateAdvice = " (if the store frees keys that late, set Harness.Late)"
 
 // hold is what the model knows of one owner.
 type hold struct {
 	name, secret string
 
-	granted bool // at some time
+	granted bool // the owner has had a grant
 	shared  bool
-	parked  bool // at some time since its grant
+	parked  bool // the hold has been parked since its grant
 	revoked bool
-	refused bool // so the backend may go on refusing it
+	refused bool // the owner got ErrHeld, so the backend may keep refusing it
 	lost    bool // the key is not the owner's, although it may still be locked
-	freed   bool // by its own Release
+	freed   bool // the owner's own Release freed the key
 
 	// The token is in this range. A Renew that asserts a larger token need not change it.
 	minToken, maxToken backend.Token
-	firstToken         backend.Token // of its first grant; a park goes on under the token that it began with
+	firstToken         backend.Token // a park keeps the token that it began with
 
-	longestTerm time.Duration // of the terms that it has asked for
+	longestTerm time.Duration // the longest term that the owner has asked for
 
-	termEnd, parkEnd time.Time // until when the key was promised to stay locked
-	validUntil       time.Time // until when the owner may rely on it; a repeated Acquire promises more
-	overBy           time.Time // by when the hold has to be over
+	termEnd, parkEnd time.Time // the key was promised to stay locked until these times
+	validUntil       time.Time // the end of the validity; a repeated Acquire promises more
+	overBy           time.Time // the latest time at which the hold may end
 }
 
 func (h *hold) promisedUntil() time.Time { return later(h.termEnd, h.parkEnd) }
 
-// surelyLocks reports whether h had to lock the key during the whole call, and mayLock whether it could.
+// surelyLocks reports whether h had to lock the key during all of c; mayLock, whether it could.
 func (h *hold) surelyLocks(c *call) bool { return c.answered.Before(h.promisedUntil()) }
 func (h *hold) mayLock(c *call) bool     { return c.asked.Before(h.overBy) }
 
-// surelyOwns reports whether h had to be the holder during the whole call, and mayOwn whether it could.
+// surelyOwns reports whether h had to be the holder during all of c; mayOwn, whether it could.
 func (h *hold) surelyOwns(c *call) bool { return h.surelyLocks(c) && !h.revoked }
 func (h *hold) mayOwn(c *call) bool     { return h.mayLock(c) && !h.revoked && !h.lost }
 
@@ -72,7 +73,7 @@ func (h *hold) lose() {
 	h.parkEnd = time.Time{}
 }
 
-// end makes the key free of h.
+// end records that h no longer locks the key.
 func (h *hold) end() {
 	h.lose()
 	h.overBy = time.Time{}
@@ -82,7 +83,7 @@ func (h *hold) end() {
 type keyState struct {
 	Limits
 	holds        []*hold
-	longestAsked time.Duration // of all terms and parks that were asked for
+	longestAsked time.Duration // the longest term or park in any call
 }
 
 // judge returns the fault of a call whose answer is definite, or nil.
@@ -141,7 +142,7 @@ func (s *keyState) judgeError(c *call) *model.Fault {
 	return nil
 }
 
-// revealedBy returns an owner whose secret is in text, or nil. It overlooks the caller's.
+// revealedBy returns an owner other than caller whose secret is in text, or nil.
 func (s *keyState) revealedBy(text string, caller *hold) *hold {
 	return s.find(func(h *hold) bool { return h != caller && strings.Contains(text, h.secret) })
 }
@@ -153,7 +154,7 @@ func (s *keyState) find(match func(*hold) bool) *hold {
 	return nil
 }
 
-// highestToken returns the largest token of all holds but one, which may be nil.
+// highestToken returns the largest token of all holds other than except, which may be nil.
 func (s *keyState) highestToken(except *hold) (token backend.Token) {
 	for _, h := range s.holds {
 		if h != except {
@@ -204,14 +205,14 @@ func (s *keyState) applyGrant(h *hold, c *call, until time.Time) {
 	s.allowNewTerm(h, c)
 }
 
-// allowNewTerm notes that c may have started the term of h anew. A backend that never shortens a term
-// may use the longest that h has had.
+// allowNewTerm notes that c may have restarted the term of h. A backend that never shortens a term
+// may use the longest term that h has had.
 func (s *keyState) allowNewTerm(h *hold, c *call) {
 	h.longestTerm = max(h.longestTerm, c.lease.TTL)
 	s.allowLockedFor(h, c, h.longestTerm)
 }
 
-// allowLockedFor notes that c may have locked the key for h for that long.
+// allowLockedFor notes that c may have locked the key for h for the duration d.
 func (s *keyState) allowLockedFor(h *hold, c *call, d time.Duration) {
 	h.overBy = later(h.overBy, s.latestEnd(c.answered, d))
 }
@@ -277,7 +278,8 @@ func (s *keyState) judgeRefusal(c *call) *model.Fault {
 	return nil
 }
 
-// judgeRefusalFields checks the lease that comes with ErrHeld. Each field may be zero, or as in the call.
+// judgeRefusalFields checks the lease that comes with ErrHeld. Each field may be zero, or as in the
+// call.
 func (s *keyState) judgeRefusalFields(c *call) *model.Fault {
 	want, got := c.lease, c.got
 	if h := s.revealedBy(got.Key+got.Owner+got.Ticket, c.by); h != nil {
@@ -306,12 +308,13 @@ func (s *keyState) exceedsEveryTerm(c *call, rest time.Duration) bool {
 	return c.asked.Add(rest).After(s.latestEnd(c.asked, s.longestAsked))
 }
 
-// mayBeTokenOf reports whether a backend may tell others of that token for h.
+// mayBeTokenOf reports whether a backend may show token to other callers as the token of h.
 func (s *keyState) mayBeTokenOf(h *hold, token backend.Token) bool {
 	return s.Unfenced || token == 0 || h.firstToken <= token && token <= h.maxToken
 }
 
-// judgeAsHolder checks the answer of a call that succeeds for the holder, and is ErrLost for others.
+// judgeAsHolder checks the answer of a call that succeeds for the holder, and is ErrLost for
+// others.
 func judgeAsHolder(c *call) *model.Fault {
 	h := c.by
 	switch {

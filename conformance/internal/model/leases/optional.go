@@ -30,7 +30,7 @@ func (s *keyState) judgeTransfer(c *call) *model.Fault {
 		source = to
 	}
 	// On a store without a clock, a term may be over for one client and not yet for the other. So
-	// ErrLost at one of them does not bind the other.
+	// one client may get ErrLost while the other still succeeds.
 	switch {
 	case c.err != nil && source.surelyOwns(c):
 		return model.Faultf(model.Validity, "%s holds the key, want a grant", source.name)
@@ -70,7 +70,7 @@ func (s *keyState) judgeRevoke(c *call) *model.Fault {
 	return nil
 }
 
-// judgeInspect returns only passing faults, since the state that Inspect reports may be out of date.
+// judgeInspect returns only transient faults, since Inspect's answer may be out of date.
 func (s *keyState) judgeInspect(c *call) *model.Fault {
 	seen := c.inspection
 	h := s.find(func(h *hold) bool { return h.surelyLocks(c) })

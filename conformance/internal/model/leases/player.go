@@ -21,7 +21,7 @@ type Config struct {
 	KeyPrefix    string
 
 	ShortestTerm time.Duration
-	LongestTerm  time.Duration // the backend's largest
+	LongestTerm  time.Duration // the longest term that the backend accepts
 	LongestPause time.Duration // a step that would wait longer does not wait
 }
 
@@ -29,7 +29,7 @@ type Config struct {
 type owner struct {
 	*hold
 	client  Client
-	lease   backend.Lease // of its last grant or renewal, or else of its attempt
+	lease   backend.Lease // the last grant or renewal, or else the attempt
 	retired bool          // it may not acquire any more
 }
 
@@ -42,9 +42,9 @@ type player struct {
 	state keyState
 
 	owners      []*owner
-	lastGranted *owner        // of the last grant
-	lastLatency time.Duration // of the last call
-	stopped     bool          // by a fault, or by a call whose outcome is unknown
+	lastGranted *owner
+	lastLatency time.Duration
+	stopped     bool // set after a fault, or a call with an unknown outcome
 }
 
 // Play plays the steps on a new key, and releases what they have left.
@@ -117,7 +117,7 @@ func (p *player) latestOf(end func(*hold) time.Time) time.Time {
 	return latest
 }
 
-// awaitPromisedEnd sleeps until a call can just return before the key may be free.
+// awaitPromisedEnd sleeps until there is just enough time for one call before the key may expire.
 func (p *player) awaitPromisedEnd(s Step) {
 	if p.lastGranted != nil {
 		lead := partOf(p.lastGranted.lease.TTL, s) + 2*p.lastLatency + time.Millisecond
@@ -177,7 +177,7 @@ func (p *player) floor(s Step) backend.Token {
 }
 
 func (p *player) acquire(s Step) {
-	p.retryTransient(func() *model.Fault { // a refused owner is spent, so each try has a new one
+	p.retryTransient(func() *model.Fault { // each try needs a new owner after a refusal
 		o := p.newOwner(s)
 		o.lease.Reader = s.reader
 		if s.start == startedEarlier {
@@ -203,7 +203,7 @@ func (p *player) reacquire(o *owner, s Step) {
 	if time.Until(c.lease.Until()) < p.ShortestTerm/2 {
 		c.lease.TTL += time.Since(c.lease.Start).Truncate(time.Millisecond)
 	}
-	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit // a store need not remember that for ever
+	forgotten := o.revoked && time.Until(o.promisedUntil()) < stall.PromptCallLimit // a store may forget a revocation
 	if c.lease.TTL <= p.LongestTerm && !forgotten {
 		p.exchange(s, c)
 	}
@@ -212,7 +212,8 @@ func (p *player) reacquire(o *owner, s Step) {
 func (p *player) renew(o *owner, s Step) {
 	c := p.newCall(renewVerb, o, s)
 	c.lease.Token = p.heldToken(o, s)
-	// A Renew for another term may fail, and then nobody would know whether it has asserted a token.
+	// A Renew for another term may fail, and then nobody would know whether it has asserted a
+	// token.
 	if s.token >= nextToken && !o.shared && c.lease.TTL == o.lease.TTL {
 		c.lease.Token = p.floor(s)
 	}
@@ -223,8 +224,8 @@ func (p *player) renew(o *owner, s Step) {
 	p.exchange(s, c)
 }
 
-// heldToken returns the token with which a step names its hold. It is the owner that counts, so that
-// may be the token from before a raise or, if the owner never had the key, the holder's.
+// heldToken returns the token that a step passes for its hold. Only the owner identifies a hold, so
+// this may be the token from before a raise or, if the owner never had the key, the holder's.
 func (p *player) heldToken(o *owner, s Step) backend.Token {
 	switch {
 	case s.action == abandon:
@@ -300,7 +301,7 @@ func (p *player) cleanUp() {
 		unanswered := !o.granted && !o.refused
 		if unanswered || time.Now().Before(o.overBy) {
 			o.lease.Token = 0
-			_ = o.client.Basic.Release(ctx, o.lease) // or else it ends with its term
+			_ = o.client.Basic.Release(ctx, o.lease) // if this fails, the lease expires
 		}
 	}
 }

@@ -1,9 +1,9 @@
 // Package leases compares a backend with a model of the contract of package backend.
 //
 // A sequence makes one call at a time, on a key of its own. The model knows two times of each hold:
-// until when it was promised, and by when it has to be over. Between the two, the hold may or may not
-// exist. A call counts as early only if it returned before a time, and as late only if it began after
-// a time, so no stall of the machine can make a correct answer look wrong.
+// until when it was promised, and by when it has to be over. Between the two, the hold may or may
+// not exist. A call counts as early only if it returned before a time, and as late only if it began
+// after a time, so no stall of the machine can make a correct answer look wrong.
 //
 //	steps.go    the random steps
 //	player.go   turns steps into calls
@@ -27,9 +27,9 @@ import (
 type action int
 
 const (
-	acquire          action = iota // by a new owner
+	acquire          action = iota // acquire with a new owner
 	acquireBeforeEnd               // acquire, shortly before the promised end
-	reacquire                      // by an owner that was granted the key
+	reacquire                      // acquire with an owner that was granted the key
 	renew
 	release
 	abandon // release without a token
@@ -37,12 +37,12 @@ const (
 	transfer
 	revoke
 	inspect
-	pause            // for a part of the time until the promised end
+	pause            // pause for a fraction of the time until the promised end
 	pausePastPromise // pause until shortly after the promised end
 	pauseUntilOver   // pause until every hold has to be over
 )
 
-// tokenChoice is the token of a call, compared with the largest that the caller knows.
+// tokenChoice selects a call's token, relative to the largest token that the caller knows.
 type tokenChoice int
 
 const (
@@ -69,13 +69,17 @@ type Step struct {
 	ownerChoice int           // zero is the owner of the last grant; other numbers choose among all owners
 	peer        bool          // a new owner uses the second client
 	term        time.Duration // zero is the owner's last term, or the shortest for a new owner
-	fraction    float64       // the length of a pause, or the part of the last term by which a challenge is early or a lapse late
-	shortenBy   float64       // replaces term by one that ends this part of the promised time earlier
-	token       tokenChoice
-	start       startChoice
-	reader      bool
-	batched     bool
-	repeat      model.Repeat
+
+	// fraction is the part of the remaining time that a pause takes, or the part of the last term
+	// by which acquireBeforeEnd is early or pausePastPromise is late.
+	fraction float64
+
+	shortenBy float64 // if set, the term is the promised time left, less this fraction
+	token     tokenChoice
+	start     startChoice
+	reader    bool
+	batched   bool
+	repeat    model.Repeat
 }
 
 // Simplify returns the variants of s that lack one option.
@@ -129,11 +133,11 @@ type generator struct {
 	*rand.Rand
 	actions    []action
 	readers    bool
-	shortTerms bool // only the shortest term has to end, so some sequences use no other
+	shortTerms bool // use only the shortest term, since no other term has to expire
 }
 
-// chooseMix leaves some actions out and makes others frequent, so that long runs of one call occur too
-// (A. Groce and others, "Swarm testing", 2012).
+// chooseMix leaves some actions out and makes others frequent, so that long runs of one call occur
+// too (A. Groce and others, "Swarm testing", 2012).
 func (g *generator) chooseMix() {
 	g.actions = []action{acquire, reacquire, renew, renew, release}
 	further := []action{acquire, reacquire, renew, release, abandon, pausePastPromise, pauseUntilOver, inspect}

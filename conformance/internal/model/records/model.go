@@ -14,7 +14,7 @@ type record struct {
 	name, key string
 	data      string
 	version   string   // empty if there is no record
-	versions  []string // all that the key has had, the oldest first
+	versions  []string // every version that the key has had, oldest first
 }
 
 // chooseVersion returns one of the key's versions, or none.
@@ -64,7 +64,8 @@ func (r *record) judgeEntry(e cas.Entry) *model.Fault {
 	return nil
 }
 
-// clockReading is the store's clock in the result of a Get, with the local times between which it was read.
+// clockReading is the store's clock in the result of a Get, with the local times between which it
+// was read.
 type clockReading struct {
 	earliest, latest time.Time
 	asked, answered  time.Time

@@ -25,20 +25,20 @@ type player struct {
 	Config
 	ctx     context.Context
 	log     *model.Log
-	prefix  string // of both keys
+	prefix  string // both keys begin with it
 	records [2]*record
 	clock   clockReadings
-	stopped bool // by a fault, or by a call whose outcome is unknown
+	stopped bool // set after a fault, or a call with an unknown outcome
 }
 
 // request is a step's call. Its context is cancelled when the step is over.
 type request struct {
 	ctx    context.Context
 	store  cas.Store
-	client string // for the log
+	client string // the client's name in the log
 }
 
-// Play plays the steps on two new keys. One of them begins with the other.
+// Play plays the steps on two new keys, one of which is a prefix of the other.
 func (c Config) Play(ctx context.Context, steps []Step) *model.Log {
 	prefix := c.KeyPrefix + rand.Text()[:10]
 	p := &player{Config: c, ctx: ctx, log: model.NewLog(), prefix: prefix}
@@ -133,7 +133,7 @@ func (p *player) logAnswer(q request, asked time.Time, question, answer string, 
 	return false, model.Faultf(model.Errors, "the call is valid, want an answer; mark an error that passes by itself with backend.Unavailable")
 }
 
-// keepEntry has the end of the sequence look at an entry again.
+// keepEntry saves an entry, so that the end of the sequence can check that it has not changed.
 func (p *player) keepEntry(e cas.Entry) {
 	p.log.Keep("Entry", func() string { return e.Version + " " + string(e.Data) })
 }

@@ -40,9 +40,9 @@ const (
 type Step struct {
 	action  action
 	key     int  // 0 or 1
-	peer    bool // it uses the second client
+	peer    bool // the step uses the second client
 	version versionChoice
-	owned   bool // it writes the record of a held key
+	owned   bool // the step writes the record of a held key
 	padding int  // bytes that make the record longer
 	pause   time.Duration
 	repeat  model.Repeat

@@ -16,8 +16,8 @@ import (
 // maxPadding keeps a record below cas.MaxRecord.
 const maxPadding = cas.MaxRecord - 1000
 
-// newParts returns a record that no other call writes, without its tokens. It is valid, since a store
-// may read it, and other clients may share the store.
+// newParts returns a unique record, split where its tokens belong. The record is valid, since a
+// store may parse it, and other clients may share the store.
 func newParts(s Step) [][]byte {
 	head := fmt.Appendf(nil, `{"format":1,"nonce":%q,"token":`, rand.Text())
 	tail := "}"
@@ -39,7 +39,8 @@ func newRecord(s Step) string {
 	return string(bytes.Join(newParts(s), strconv.AppendInt(nil, time.Now().UnixMicro(), 10)))
 }
 
-// swap does not overwrite its data afterwards: the backend never does, so a store may keep the slice.
+// swap does not overwrite its data afterwards: the backend never does, so a store may keep the
+// slice.
 func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 	const tries = 4 // a store may refuse a write that collides with those of other keys
 	matches := version == r.version
@@ -57,7 +58,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		p.log.Keep("data", func() string { return string(passed) })
 		p.log.Keep("version", func() string { return strings.Clone(next) })
 		switch {
-		case err == nil && next == r.version && data == r.data: // the store has recognized a copy
+		case err == nil && next == r.version && data == r.data: // the store has recognized a repeated write
 			return nil
 		case err == nil && !matches && !mayCreate(q.store, r):
 			return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
@@ -66,7 +67,7 @@ func (p *player) swap(q request, r *record, version, data string) *model.Fault {
 		case !matches && !mayCreate(q.store, r):
 			return nil
 		}
-		// The write may have met its own copy.
+		// The write may have been sent twice, and conflicted with itself.
 		e, ok, f := p.read(q, r)
 		switch {
 		case !ok:
@@ -109,7 +110,7 @@ func (p *player) swapEntry(q request, r *record, old cas.Entry, s Step) *model.F
 	if ok, f := p.logAnswer(q, asked, question, describeEntry(written), err); !ok {
 		return f
 	}
-	if err != nil { // allowed in any case of doubt, and the write may have met its own copy
+	if err != nil { // a store may refuse when in doubt, and a resent write conflicts with itself
 		e, ok, f := p.read(q, r)
 		if !ok {
 			return f
@@ -154,7 +155,7 @@ func (p *player) remove(q request, r *record, version string) *model.Fault {
 		return model.Faultf(model.Exclusion, "%s has the version %.40q, want cas.ErrConflict", r.name, r.version)
 	case version == r.version:
 		r.remove()
-		if err != nil { // it may have met its own copy
+		if err != nil { // a resent Delete may conflict with itself
 			return p.get(q, r)
 		}
 	}

@@ -8,12 +8,13 @@ import (
 	"time"
 )
 
-// plannedLoss waits for a request, to lose it or its reply.
+// plannedLoss is a fault that waits for a matching request, and then loses the request or its
+// reply.
 type plannedLoss struct {
 	match         []byte
 	matchesLeft   int
-	loseRequest   bool // lose the request itself
-	withholdReply bool // keep the reply, and the connection open
+	loseRequest   bool
+	withholdReply bool // drop the reply, but leave the connection open
 	done          chan struct{}
 	once          sync.Once
 }
@@ -30,15 +31,14 @@ func (p *Proxy) LoseReply(n int, match string) <-chan struct{} {
 	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n})
 }
 
-// LoseRequest resets the connection instead of passing on the n-th next request
-// that contains match: to its sender the same as LoseReply, but nothing was
-// carried out.
+// LoseRequest resets the connection instead of passing on the n-th next request that contains
+// match. The sender sees the same as with LoseReply, but nothing was carried out.
 func (p *Proxy) LoseRequest(n int, match string) <-chan struct{} {
 	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n, loseRequest: true})
 }
 
-// KeepReply is LoseReply for a client with a time-out: the connection stays open,
-// and nothing more comes from it.
+// KeepReply is like LoseReply, but the connection stays open and delivers nothing more. It is for a
+// client with a time-out.
 func (p *Proxy) KeepReply(n int, match string) <-chan struct{} {
 	return p.planLoss(&plannedLoss{match: []byte(match), matchesLeft: n, withholdReply: true})
 }
@@ -69,13 +69,13 @@ func (p *Proxy) takeLossFor(together []request) *plannedLoss {
 
 // Rates are the probabilities of each fault for a message.
 type Rates struct {
-	// Of a lock's requests.
+	// These faults hit the requests of a lock.
 	LoseRequest float64 // not carried out, and the connection ends
 	LoseReply   float64 // carried out, and the connection ends without a reply
 	Late        float64 // the connection ends; the request is carried out later
 	Twice       float64 // carried out, and once more later, on another connection
 
-	// Of the messages of a channel, whose connection goes on.
+	// These faults hit Pub/Sub messages. The connection stays open.
 	LosePush  float64 // it does not arrive
 	LatePush  float64 // it arrives later, behind others
 	TwicePush float64 // it arrives, and once more later
@@ -125,7 +125,8 @@ func (p *Proxy) drawPush() faultKind {
 	return p.draw(losePush, p.rates.LosePush, p.rates.LatePush, p.rates.TwicePush)
 }
 
-// draw has p.mu held. The shares are those of first and the fates that follow it.
+// draw picks a fault at random. shares are the probabilities of first and of the constants that
+// follow it. p.mu must be held.
 func (p *Proxy) draw(first faultKind, shares ...float64) faultKind {
 	at := p.rng.Float64()
 	for i, share := range shares {
@@ -137,7 +138,7 @@ func (p *Proxy) draw(first faultKind, shares ...float64) faultKind {
 	return noFault
 }
 
-// randDuration is a random time up to longest.
+// randDuration returns a random duration up to longest.
 func (p *Proxy) randDuration(longest time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -157,11 +158,11 @@ const (
 type trap struct {
 	act         func()
 	at          Moment
-	momentsLeft int // how many such moments more until it is called
+	momentsLeft int // act is called when this reaches zero
 }
 
-// Trap calls f once, when the n-th next request of a lock, reply to one, or push
-// has been passed on.
+// Trap calls f once, when the proxy has forwarded n more messages of the given kind: lock requests,
+// replies to them, or pushes.
 func (p *Proxy) Trap(at Moment, n int, f func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,25 +12,25 @@ import (
 // link is one connection through a proxy.
 type link struct {
 	p               *Proxy
-	ends            [2]*net.TCPConn // by the direction that leads to them
+	ends            [2]*net.TCPConn // indexed by ToServer and ToClient
 	once            sync.Once
 	closed          chan struct{}
-	nextReplyLoss   atomic.Pointer[plannedLoss] // of the next reply
-	awaitsLockReply atomic.Bool                 // the next reply is a lock's
-	subscribed      atomic.Bool                 // it has subscribed to channels
-	clientWriteMu   sync.Mutex                  // to the client
+	nextReplyLoss   atomic.Pointer[plannedLoss]
+	awaitsLockReply atomic.Bool
+	subscribed      atomic.Bool
+	clientWriteMu   sync.Mutex
 }
 
 // chunk is data that was read together, and the time at which to deliver it.
 type chunk struct {
 	requests []request
 	replies  []byte
-	moments  []Moment // of the replies
-	opaque   []byte   // in place of all those, if the proxy knows no protocol
+	moments  []Moment // the trap events that delivering replies causes
+	opaque   []byte   // raw data, used instead of the fields above by an opaque proxy
 	due      time.Time
 }
 
-// forwarder is one direction of a link.
+// forwarder has the functions that read and pass on the data of one direction of a link.
 type forwarder struct {
 	read func(*bufio.Reader) (chunk, error)
 	pass func(chunk) bool
@@ -79,7 +79,7 @@ func (l *link) end(hard bool) {
 	})
 }
 
-// read takes what one end sends.
+// read reads chunks from one end, sets when each is due, and sends them to out.
 func (l *link) read(dir int, next func(*bufio.Reader) (chunk, error), out chan<- chunk) {
 	defer close(out)
 	in := bufio.NewReaderSize(l.ends[1-dir], 64<<10)
@@ -99,7 +99,7 @@ func (l *link) read(dir int, next func(*bufio.Reader) (chunk, error), out chan<-
 	}
 }
 
-// write delivers parcels when they are due, and after the last one closes the link.
+// write delivers chunks when they are due, and closes the link after the last chunk.
 func (l *link) write(dir int, pass func(chunk) bool, in <-chan chunk) {
 	for pc := range in {
 		if !l.waitUntilDeliverable(dir, pc.due) || !pass(pc) {
@@ -112,8 +112,8 @@ func (l *link) write(dir int, pass func(chunk) bool, in <-chan chunk) {
 	}
 }
 
-// waitUntilDeliverable waits until data is due and the direction is not held. It returns false if the link has
-// closed.
+// waitUntilDeliverable waits until data is due and the direction is not held. It returns false if
+// the link has closed.
 func (l *link) waitUntilDeliverable(dir int, due time.Time) bool {
 	if wait := time.Until(due); wait > 0 {
 		select {

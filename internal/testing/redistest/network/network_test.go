@@ -10,7 +10,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest/network"
 )
 
-// startProxy puts a network before a server, and a client behind it.
+// startProxy starts a server and a proxy. It also returns a client that uses the proxy, and a
+// direct client.
 func startProxy(t *testing.T) (p *network.Proxy, counts *network.Counts, through, direct *goredis.Client) {
 	s := redistest.Start(t, redistest.Flavours()[0], 1)[0]
 	counts = new(network.Counts)
@@ -26,7 +27,7 @@ func incr(t *testing.T, c *goredis.Client) error {
 	return c.Eval(t.Context(), "return redis.call('INCR', KEYS[1])", []string{"n"}).Err()
 }
 
-// wantCounterEventually waits for what happens behind a client's back.
+// wantCounterEventually polls the server directly until the key "n" has the value want.
 func wantCounterEventually(t *testing.T, direct *goredis.Client, want string) {
 	t.Helper()
 	got := ""

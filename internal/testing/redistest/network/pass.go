@@ -24,7 +24,7 @@ func (l *link) passRequests(pc chunk) bool {
 	if l.p.keepsBack(pc.requests) {
 		return false
 	}
-	if l.nextReplyLoss.Load() == nil { // else this connection has its fault already
+	if l.nextReplyLoss.Load() == nil { // otherwise this connection has a fault already
 		switch f := l.p.takeLossFor(pc.requests); {
 		case f == nil:
 		case f.loseRequest:
@@ -52,8 +52,8 @@ func (l *link) passRequests(pc chunk) bool {
 	return on && err == nil
 }
 
-// applyRandomFault applies a random fault to a request. It returns false if the connection ends instead of
-// carrying the request.
+// applyRandomFault applies a random fault to a request. It returns false if the connection ends
+// instead of carrying the request.
 func (l *link) applyRandomFault(r request) bool {
 	if r.verb == "subscribe" {
 		l.subscribed.Store(true)
@@ -94,17 +94,18 @@ func (p *Proxy) deliverLater(r request) {
 		}
 		c, err := dial(target)
 		if err != nil {
-			return // it is lost
+			return // the request is lost
 		}
 		defer c.Close()
 		c.SetDeadline(time.Now().Add(5 * time.Second))
 		if _, err := c.Write(r.raw); err == nil {
-			io.ReadFull(c, make([]byte, 1)) // it has been carried out
+			io.ReadFull(c, make([]byte, 1)) // wait until the server has run the request
 		}
 	})
 }
 
-// readReplies reads what came together, but for the pushes that do not pass.
+// readReplies reads the replies that arrived together. It leaves out pushes that a fault drops or
+// delays.
 func (l *link) readReplies(in *bufio.Reader) (pc chunk, err error) {
 	pushed := false
 	for first := true; first || in.Buffered() > 0; first = false {
@@ -113,7 +114,7 @@ func (l *link) readReplies(in *bufio.Reader) (pc chunk, err error) {
 			return pc, err
 		}
 		if f := l.nextReplyLoss.Load(); f != nil {
-			f.markDone() // before anybody can notice
+			f.markDone() // signal the loss before the client can notice it
 			if !f.withholdReply {
 				l.end(true)
 			}
@@ -157,7 +158,8 @@ func (l *link) send(raw []byte) bool {
 	return err == nil
 }
 
-// passPush says whether a push passes now. The connection goes on in any case.
+// passPush applies a random fault to a push, and reports whether to forward the push now. The
+// connection stays open in any case.
 func (l *link) passPush(raw []byte) bool {
 	switch l.p.drawPush() {
 	case losePush:

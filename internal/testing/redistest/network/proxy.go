@@ -24,7 +24,7 @@ const (
 type Proxy struct {
 	Addr string // where clients connect
 
-	port   *net.UDPConn // keeps the number ours, also while refusing
+	port   *net.UDPConn // reserves the port number, even while refusing connections
 	counts *Counts
 	wg     sync.WaitGroup
 	closed chan struct{}
@@ -34,7 +34,7 @@ type Proxy struct {
 
 	mu           sync.Mutex
 	target       string
-	ln           net.Listener // nil: refusing or closed
+	ln           net.Listener // nil while refusing connections, and after Close
 	links        map[*link]bool
 	delay        [2]time.Duration // by direction
 	jitter       time.Duration
@@ -98,8 +98,8 @@ func (p *Proxy) Close() {
 	p.port.Close()
 }
 
-// Delay holds back what is sent to the server and what comes back, each by the
-// time given, without narrowing the stream.
+// Delay sets the latency to the server (there) and from it (back). It does not limit the
+// throughput.
 func (p *Proxy) Delay(there, back time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -142,7 +142,7 @@ func (p *Proxy) drawDelay(dir int) time.Duration {
 
 // Traffic is what has passed through a proxy.
 type Traffic struct {
-	Opened, Closed int // connections
+	Opened, Closed int // numbers of connections
 	Requests       int // commands, also those in a pipeline
 }
 
@@ -159,8 +159,8 @@ func (p *Proxy) countRequests(n int) {
 	p.traffic.Requests += n
 }
 
-// Hold lets nothing pass in the directions given. Connections are taken and stay
-// open, and what was on its way arrives when the direction is free again.
+// Hold stops the traffic to the server (there), from it (back), or both. Connections are still
+// accepted and stay open. Held data arrives when its direction is free again.
 func (p *Proxy) Hold(there, back bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -174,7 +174,8 @@ func (p *Proxy) BlackHole(on bool) { p.Hold(on, on) }
 
 // Cut resets every connection that is open now. What was on its way is lost.
 func (p *Proxy) Cut() {
-	// Until a new child process runs its program, it has a copy of each socket, which delays the reset.
+	// Until a new child process runs its program, it has a copy of each socket, which delays the
+	// reset.
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
 	p.mu.Lock()
@@ -196,7 +197,7 @@ func (p *Proxy) Refuse(on bool) {
 		p.ln = nil
 	default:
 		if err := p.listen(); err != nil {
-			panic(err) // the number is ours
+			panic(err) // the port is reserved, so this should not fail
 		}
 	}
 }
@@ -208,8 +209,8 @@ func (p *Proxy) Lead(target string) {
 	p.target = target
 }
 
-// Rewrite replaces text in each reply and push, such as the addresses of other servers. A replacement
-// must be as long as the original.
+// Rewrite replaces text in each reply and push, such as the addresses of other servers. A
+// replacement must be as long as the original.
 func (p *Proxy) Rewrite(r *strings.Replacer) { p.rewrite.Store(r) }
 
 // listen opens the port. p.mu is held, or nobody else has p yet.
@@ -223,7 +224,7 @@ func (p *Proxy) listen() error {
 		for {
 			c, err := ln.Accept()
 			if err != nil {
-				return // closed
+				return // the listener was closed
 			}
 			p.wg.Go(func() { p.serve(c.(*net.TCPConn)) })
 		}
@@ -245,7 +246,7 @@ func (p *Proxy) serve(client *net.TCPConn) {
 	p.traffic.Closed++
 }
 
-// connect leads a client to the server; nil if it can't be reached.
+// connect links a client to the server. It returns nil if the server can't be reached.
 func (p *Proxy) connect(client *net.TCPConn) *link {
 	for {
 		p.mu.Lock()

@@ -15,7 +15,7 @@ import (
 func TestEachPushFaultDoesWhatItSays(t *testing.T) {
 	for name, tc := range map[string]struct {
 		set  network.Rates
-		want []string // besides the last, which meets no fault
+		want []string // the messages other than "last", which meets no fault
 	}{
 		"well":  {network.Rates{}, []string{"a", "b"}},
 		"lost":  {network.Rates{LosePush: 1}, nil},
@@ -32,7 +32,7 @@ func TestEachPushFaultDoesWhatItSays(t *testing.T) {
 					mustPublish(t, direct, text)
 				}
 				for name != "well" && counts.LostPushes.Load()+counts.LatePushes.Load()+counts.TwicePushes.Load() < 2 {
-					time.Sleep(time.Millisecond) // they have not reached the network
+					time.Sleep(time.Millisecond) // the pushes have not reached the proxy yet
 				}
 				p.Random(network.Rates{})
 				mustPublish(t, direct, "last")
@@ -70,7 +70,7 @@ func TestTrapFiresAfterAPush(t *testing.T) {
 	<-sprung
 }
 
-// mustSubscribe subscribes to a channel through a network.
+// mustSubscribe subscribes to a channel through the proxy, and returns the messages.
 func mustSubscribe(t *testing.T, p *network.Proxy, version int) <-chan string {
 	c := goredis.NewClient(&goredis.Options{Addr: p.Addr, Protocol: version})
 	t.Cleanup(func() { c.Close() })
@@ -84,7 +84,7 @@ func mustSubscribe(t *testing.T, p *network.Proxy, version int) <-chan string {
 		for {
 			m, err := ps.ReceiveMessage(context.Background())
 			if err != nil {
-				return // closed
+				return // the subscription was closed
 			}
 			heard <- m.Payload
 		}
@@ -98,7 +98,7 @@ func mustPublish(t *testing.T, c *goredis.Client, text string) {
 	}
 }
 
-// What a server may answer passes as it is, of either version of the protocol.
+// Every kind of reply passes through the proxy unchanged, in both versions of the protocol.
 func TestRepliesPassUnchanged(t *testing.T) {
 	for _, version := range []int{2, 3} {
 		_, _, _, direct := startProxy(t)

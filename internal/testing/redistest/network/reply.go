@@ -53,7 +53,7 @@ func (r *reply) readValue(in *bufio.Reader) error {
 	case '%':
 		values = 2 * n
 	case '|':
-		values = 2*n + 1 // what it is about
+		values = 2*n + 1 // the attribute pairs, and the value that they describe
 	default:
 		values = n
 	}

@@ -11,11 +11,11 @@ import (
 // request is one command of the Redis protocol, as it was sent.
 type request struct {
 	raw  []byte
-	verb string // in small letters
+	verb string // the command name in lower case
 }
 
-// mutates says that the request belongs to a lock, and that sending it alone, on
-// a connection of its own, means the same.
+// mutates reports whether the request is a lock command, which has the same effect if it is sent
+// alone on a new connection.
 func (r request) mutates() bool {
 	switch r.verb {
 	case "eval", "evalsha", "set", "del", "delex", "delifeq":
@@ -24,7 +24,7 @@ func (r request) mutates() bool {
 	return false
 }
 
-const maxValueLength = 512 << 20 // what a server takes at most
+const maxValueLength = 512 << 20 // the largest length that a server accepts
 
 // readRequest reads one command: an array of bulk strings, which is what all
 // clients send.
@@ -51,7 +51,7 @@ func readRequest(in *bufio.Reader) (request, error) {
 	return r, nil
 }
 
-// readLength reads a line of a kind and a number.
+// readLength reads a line that consists of the type byte kind and a number, and returns the number.
 func (r *request) readLength(in *bufio.Reader, kind byte) (int, error) {
 	line, err := in.ReadSlice('\n')
 	if err != nil {

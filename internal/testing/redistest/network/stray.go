@@ -8,11 +8,12 @@ import (
 	"time"
 )
 
-// heldRequest is a request that arrives after all that its client sends later.
+// heldRequest is a request that KeepBack holds, so that it arrives after its client's later
+// requests.
 type heldRequest struct {
 	match    []byte
 	requests []request
-	sent     bool // off: nothing is caught any more
+	sent     bool // deliver was called, so no request is caught any more
 }
 
 // KeepBack holds back the next request that contains match, together with everything sent at the
@@ -32,7 +33,7 @@ func (p *Proxy) KeepBack(match string) (deliver func() bool) {
 	})
 }
 
-// deliverAll says whether all requests were answered.
+// deliverAll sends the requests on a new connection, and reports whether all were answered.
 func deliverAll(target string, requests []request) bool {
 	c, err := dial(target)
 	if err != nil {
@@ -52,7 +53,8 @@ func deliverAll(target string, requests []request) bool {
 	return true
 }
 
-// keepsBack says whether requests are kept back that were sent at one time.
+// keepsBack holds back requests that were sent together, if any of them matches a KeepBack. It
+// reports whether it did.
 func (p *Proxy) keepsBack(together []request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 
 var errFromProgram = errors.New("the program's own")
 
-// describeError says all that a program can find out about an error.
+// describeError returns, as text, everything that a program can find out about err.
 func describeError(err error) string {
 	if err == nil {
 		return "ok"
@@ -31,7 +31,8 @@ func describeError(err error) string {
 	facts = append(facts, fmt.Sprint("as ",
 		hasErrorType[*redsync.ErrTaken](err), hasErrorType[*redsync.ErrNodeTaken](err), hasErrorType[*redsync.RedisError](err),
 		hasErrorType[redsync.ErrTaken](err), hasErrorType[redsync.ErrNodeTaken](err), hasErrorType[redsync.RedisError](err)))
-	if len(clients) == 1 { // else the text depends on the order of the answers
+	// With several servers, the error's text depends on the order of their replies.
+	if len(clients) == 1 {
 		facts = append(facts, err.Error())
 	}
 	return fmt.Sprintf("%q", facts)

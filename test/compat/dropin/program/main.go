@@ -1,5 +1,5 @@
-// Program uses redsync and redislock, and prints what it sees. The tests of the parent folder build it
-// with the originals and with our packages.
+// Program uses redsync and redislock, and prints what it sees. The tests of the parent folder build
+// it with the originals and with our packages.
 //
 //	program                        lists the scenarios
 //	program [-driver D] NAME ADDR… runs one
@@ -62,8 +62,8 @@ func main() {
 	scenarios[flag.Arg(0)]()
 }
 
-// printResult prints a result. It then waits for requests in the background, so that the next result does not
-// depend on the speed of a server.
+// printResult prints a result. It then waits for requests in the background, so that the next
+// result does not depend on the speed of a server.
 func printResult(what string, results ...any) {
 	fmt.Print(what, ": ", fmt.Sprintln(results...))
 	for requestGoroutinePattern.Match(stackBuffer[:runtime.Stack(stackBuffer, true)]) {
@@ -76,7 +76,8 @@ var (
 	stackBuffer             = make([]byte, 1<<20)
 )
 
-// describeStored says for each server whether key has the value, when it expires, and how many keys there are.
+// describeStored reports for each server whether key has the value, when it expires, and how many
+// keys the server has.
 func describeStored(key, value string) (all []string) {
 	for _, c := range clients {
 		left := c.PTTL(ctx, key).Val().Round(time.Hour)

@@ -126,7 +126,7 @@ func redislockInput() {
 	printResult("no keys", err != nil)
 }
 
-// flakyClient is a program's own client, whose next calls fail.
+// flakyClient is a user-defined client that fails a given number of script calls.
 type flakyClient struct {
 	redis.Scripter
 	failures int

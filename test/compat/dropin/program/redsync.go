@@ -11,7 +11,8 @@ import (
 	"github.com/go-redsync/redsync/v4/redis"
 )
 
-// newMutex returns the mutex of another process, with an expiry that no stall of the machine reaches.
+// newMutex returns a mutex that acts as a separate process. Its expiry is long enough to outlast
+// any stall of the machine.
 func newMutex(name string, options ...redsync.Option) *redsync.Mutex {
 	return newRedsync().NewMutex(name, append([]redsync.Option{redsync.WithExpiry(time.Hour)}, options...)...)
 }
@@ -114,7 +115,7 @@ func redsyncValues() {
 	printResult("the same value is refused", describeError(newMutex("k", own).TryLock()))
 }
 
-// redsyncLoss takes the key away on no server, then on one, and so on.
+// redsyncLoss deletes or overwrites a held key on zero servers, then on one server, and so on.
 func redsyncLoss() {
 	for n := range len(clients) + 1 {
 		deleted, replaced := newMutex(fmt.Sprint("deleted", n)), newMutex(fmt.Sprint("replaced", n))
@@ -156,7 +157,7 @@ func redsyncInput() {
 	printResult("no pools", describeError(nowhere.Lock()), describeResult(nowhere.Unlock()))
 }
 
-// spyPool is a program's own pool. It prints the default expiry.
+// spyPool is a user-defined pool. It prints the arguments of SetNX, which show the default expiry.
 type spyPool struct{ redis.Pool }
 type spyConn struct{ redis.Conn }
 
@@ -179,7 +180,8 @@ func redsyncOwnPool() {
 
 	conn, _ := pool.Get(ctx)
 	script := redis.NewScript(1, "return redis.call('GET', KEYS[1])", "")
-	if *driver != "redigo" { // the original panics there, so our pool has a test of its own
+	// The original's ScriptLoad panics with redigo, so a separate test covers our redigo pool.
+	if *driver != "redigo" {
 		err := conn.ScriptLoad(script)
 		printResult("load", err, script.Hash)
 	}

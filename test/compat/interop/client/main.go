@@ -1,11 +1,11 @@
-// Command client holds one lock as it is told to. It is built with today's
-// distmutex and with a released one, so it uses nothing that came later.
+// Command client locks and unlocks one key as its input directs. It is built against both the
+// current distmutex and a released version, so it must use no newer API.
 //
 //	client MODE KEY URL…
 //
-// It reads lines "worker lock" and "worker unlock", and answers "worker held
-// token", "worker free" or "worker failed error", and "worker lost" when that is
-// noticed. All workers are goroutines of one session. It ends with its input.
+// It reads the lines "worker lock" and "worker unlock". It answers "worker held token", "worker
+// free" or "worker failed error", and prints "worker lost" when it notices a loss. All workers are
+// goroutines of one session. It exits at the end of its input.
 package main
 
 import (
@@ -30,7 +30,7 @@ var modes = map[string]redis.Options{
 	"unguarded": {Unguarded: true},
 	"brief":     {},
 
-	// These are behind a layer that hides Wait.
+	// In these modes, a layer hides the backend's Wait.
 	"polling":       {Unordered: true},
 	"plain polling": {Plain: true, Unguarded: true},
 }

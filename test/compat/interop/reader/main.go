@@ -1,10 +1,11 @@
-// Command reader reads one key without a break, on servers that keep no order. It is built with today's
-// distmutex and with a released one that has readers.
+// Command reader keeps a read lock on one key without a break, with Options.Unordered. It is built
+// against both the current distmutex and a released version that supports readers.
 //
 //	reader MODE KEY URL…
 //
-// It takes the arguments of the command client. MODE "gaps" sets Options.Gaps. For each line of its input, it asks for
-// a new lease, releases the last one, and answers "0 admitted" or "0 refused".
+// It takes the same arguments as ../client. MODE "gaps" sets Options.Gaps. For each line of its
+// input, it asks for a new lease, releases the previous lease, and answers "0 admitted" or "0
+// refused".
 package main
 
 import (
@@ -30,7 +31,8 @@ func main() {
 
 func run(ctx context.Context, mode, key string, urls []string) error {
 	options := &redis.Options{Unordered: true}
-	if gaps := reflect.ValueOf(options).Elem().FieldByName("Gaps"); gaps.IsValid() { // a released one always leaves them
+	// A released version without this option always leaves gaps.
+	if gaps := reflect.ValueOf(options).Elem().FieldByName("Gaps"); gaps.IsValid() {
 		gaps.SetBool(mode == "gaps")
 	}
 	b, err := redis.Open(ctx, options, urls...)

@@ -1,10 +1,10 @@
-// Command several does job after job under groups of keys, or under a semaphore. It is built with
-// today's distmutex and with a released one, so it uses nothing that came later.
+// Command several runs jobs in a loop, each under a group of keys or under a semaphore. It is built
+// against both the current distmutex and a released version, so it must use no newer API.
 //
 //	several group|acquire|try URL…
 //
-// It prints "done" after each job, and ends with its input. A job counts itself on the first server,
-// and the command fails if two jobs have the same key or slot.
+// It prints "done" after each job, and exits at the end of its input. Running jobs are counted on
+// the first server, and the command fails if two jobs hold the same key or slot.
 package main
 
 import (
@@ -85,7 +85,7 @@ func (w worker) acquire(ctx context.Context) error {
 	return w.workInSlot(w.s.Semaphore("pool", slotCount).Acquire(ctx, 1))
 }
 
-// try does not queue, and asks again at once.
+// try polls for a slot with TryAcquire instead of queueing.
 func (w worker) try(ctx context.Context) error {
 	for {
 		hs, err := w.s.Semaphore("pool", slotCount).TryAcquire(ctx, 1)

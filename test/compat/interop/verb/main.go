@@ -1,5 +1,5 @@
-// Command verb calls one verb of the Redis backend. It is built with a released distmutex, so it
-// uses nothing that came after commit 2d45637.
+// Command verb calls one method of the Redis backend. It is built against a released distmutex, so
+// it must use no API newer than commit 2d45637.
 //
 //	verb VERB KEY OWNER TOKEN URL
 //
@@ -37,7 +37,8 @@ func run(ctx context.Context, verb string, l backend.Lease, url string) error {
 		return err
 	}
 	defer b.Close(ctx)
-	// With its first script the backend finds the server's native commands, and then uses them.
+	// Run a script first: the backend then detects the server's native commands, and uses them
+	// afterwards.
 	//lint:ignore SA1019 the released commit has no Resolve
 	seen, err := backend.Inspect(ctx, b, l.Key)
 	if err != nil {

@@ -63,7 +63,8 @@ func prune(dir string, wanted *regexp.Regexp) error {
 	return nil
 }
 
-// declarations lists what can be removed by itself, in the order of the text.
+// declarations lists the declarations and imports that can be removed individually, in source
+// order.
 func declarations(files []*ast.File) (all []ast.Node) {
 	for _, f := range files {
 		for _, d := range f.Decls {
@@ -108,7 +109,7 @@ func referencedPositions(n ast.Node, info *types.Info) (at []token.Pos) {
 	return at
 }
 
-// emptyPackages imports packages that have only their conventional name.
+// emptyPackages is an importer that returns empty packages, each named after its import path.
 type emptyPackages struct{}
 
 var majorVersion = regexp.MustCompile(`/v\d+$`)

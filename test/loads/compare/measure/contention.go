@@ -7,7 +7,7 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// In the loads of this file, several processes want one key for this long.
+// In the loads of this file, several processes contend for contendedKey during contentionTime.
 const (
 	contendedKey   = "contended"
 	contentionTime = 10 * sec
@@ -16,9 +16,9 @@ const (
 // contender is a process that locks in a loop. Its work and its pauses vary by a fifth.
 type contender struct {
 	work              time.Duration
-	pause             time.Duration // after each call
-	deadline          time.Duration // zero: so long that no call should fail
-	excludedFromShare bool          // it waits too briefly to expect a turn, and has no share
+	pause             time.Duration // the pause between calls
+	deadline          time.Duration // zero means so long that no call should fail
+	excludedFromShare bool          // set if it waits too briefly to expect a turn
 }
 
 // crowdLoad has three workers, and many processes that try briefly and then pause.
@@ -37,10 +37,11 @@ func crowdLoad(w *simulation) {
 	}
 }
 
-// tightLoopLoad has a process whose deadline is shorter than the queue, and which comes straight back.
+// tightLoopLoad has a process whose deadline is shorter than the wait in the queue, and which
+// retries almost at once.
 func tightLoopLoad(w *simulation) { loopAmongWorkers(w, drawShortPause(w)) }
 
-// pausingLoopLoad has such a process back off between its calls.
+// pausingLoopLoad is like tightLoopLoad, but the process backs off between its calls.
 func pausingLoopLoad(w *simulation) { loopAmongWorkers(w, drawLongPause(w)) }
 
 func drawShortPause(w *simulation) time.Duration { return drawParam(w, "pause", ms/10, 20*ms) }
@@ -57,7 +58,7 @@ func loopAmongWorkers(w *simulation, pause time.Duration) {
 	startContender(w, w.newSession().Mutex(contendedKey).Hold, loop)
 }
 
-// semaphoreLoad is tightLoopLoad for one of two slots.
+// semaphoreLoad is like tightLoopLoad, on a semaphore with two slots.
 func semaphoreLoad(w *simulation) {
 	const slots = 2
 	start := func(c contender) {
@@ -76,7 +77,7 @@ func semaphoreLoad(w *simulation) {
 // tightWriterLoad has readers that overlap, and a writer whose deadline is shorter than a read.
 func tightWriterLoad(w *simulation) { writeAmongReaders(w, drawShortPause(w)) }
 
-// pausingWriterLoad has that writer back off between its calls.
+// pausingWriterLoad is like tightWriterLoad, but the writer backs off between its calls.
 func pausingWriterLoad(w *simulation) { writeAmongReaders(w, drawLongPause(w)) }
 
 func writeAmongReaders(w *simulation, pause time.Duration) {
@@ -89,7 +90,8 @@ func writeAmongReaders(w *simulation, pause time.Duration) {
 	startContender(w, w.newSession().RWMutex(contendedKey).Hold, writer)
 }
 
-// longReadLoad has a writer that waits in vain for one reader, and backs off so that short reads can pass.
+// longReadLoad has a writer that waits in vain for one reader, and backs off so that short reads
+// can pass.
 func longReadLoad(w *simulation) {
 	w.network.setLatency(w.drawLatency(ms, 8*ms, 0.5))
 	w.tally.trackUntilEnd(must(w.newSession().RWMutex(contendedKey).RHold(context.Background())))
@@ -123,7 +125,9 @@ func startContender[H hold](w *simulation, lock func(context.Context) (H, error)
 	}
 	w.callers.Go(func() {
 		for time.Now().Before(end) {
-			time.Sleep(about(c.pause) + time.Microsecond) // or a call that fails at once would stop virtual time
+			// Always sleep a little, since otherwise a call that fails at once would stop virtual
+			// time.
+			time.Sleep(about(c.pause) + time.Microsecond)
 			if c.deadline == 0 {
 				w.tally.recordCall(withLock(lock, contentionTime/2, work))
 			} else {

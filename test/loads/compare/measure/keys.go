@@ -9,9 +9,10 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// In the loads of this file, one process uses many keys. At first, the store is never overloaded.
+// In the loads of this file, one process uses many keys. The first group of loads never overloads
+// the store.
 
-// steadyLoad locks free keys at a constant rate, on a store that is far and answers unevenly.
+// steadyLoad locks free keys at a constant rate, on a store with a high and uneven latency.
 func steadyLoad(w *simulation) {
 	s := w.newHolder(20)
 	l := w.drawLatency(100*ms, 400*ms, 1)
@@ -19,7 +20,8 @@ func steadyLoad(w *simulation) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", 80, 250), 8*sec, drawParam(w, "deadline", 6*l.median, 16*l.median))
 }
 
-// busyLoad is steady with hundreds of calls in flight, on a store that answers evenly.
+// busyLoad is like steadyLoad, but has hundreds of calls in flight, on a store with an even
+// latency.
 func busyLoad(w *simulation) {
 	s := w.newHolder(20)
 	w.network.setLatency(w.drawLatency(200*ms, 500*ms, 0.1))
@@ -33,7 +35,8 @@ func slowdownLoad(w *simulation) {
 	time.Sleep(20 * sec)
 }
 
-// slowSpellLoad holds many locks and takes new ones, while the store is for a time so slow that renewals seem late.
+// slowSpellLoad holds many locks and takes new ones, while the store is for a time so slow that
+// renewals seem late.
 func slowSpellLoad(w *simulation) {
 	s := w.newHolder(drawParam(w, "locks", 400, 1000))
 	usual := latency{median: 20 * ms, spread: 0.1}
@@ -64,7 +67,8 @@ func burstLoad(w *simulation) {
 	w.startAtOnce(drawParam(w, "calls", 400, 1200), func(i int) { w.useFreeKey(s, i, deadline) })
 }
 
-// slowWritesLoad locks free keys at a constant rate, on a store that reads much faster than it writes.
+// slowWritesLoad locks free keys at a constant rate, on a store that reads much faster than it
+// writes.
 func slowWritesLoad(w *simulation) {
 	s := w.newHolder(20)
 	w.network.setLatency(w.drawLatency(20*ms, 40*ms, 0.2))
@@ -72,7 +76,7 @@ func slowWritesLoad(w *simulation) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", 250, 350), 15*sec, 3*sec)
 }
 
-// slowKeysLoad holds many locks while half of them become slow, as if their shards were.
+// slowKeysLoad holds many locks while the requests for half of them become slow, as on slow shards.
 func slowKeysLoad(w *simulation) {
 	w.newHolder(drawParam(w, "locks", 800, 1200))
 	isEven := func(r request) bool { return strings.ContainsAny(r.key[len(r.key)-1:], "02468") }
@@ -80,10 +84,11 @@ func slowKeysLoad(w *simulation) {
 	time.Sleep(20 * sec)
 }
 
-// silentKeysLoad locks free keys, beside calls for other keys that get no answer and don't count.
+// silentKeysLoad locks free keys while calls for other keys get no answer. The unanswered calls are
+// not counted.
 func silentKeysLoad(w *simulation) { lockBesideSilentKeys(w, 20, 150) }
 
-// hangingCallsLoad is silent with so many of those calls that they are the majority.
+// hangingCallsLoad is like silentKeysLoad, but most of the calls get no answer.
 func hangingCallsLoad(w *simulation) { lockBesideSilentKeys(w, 110, 200) }
 
 func lockBesideSilentKeys(w *simulation, leastRate, mostRate int) {
@@ -96,7 +101,8 @@ func lockBesideSilentKeys(w *simulation, leastRate, mostRate int) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", 20, 100), length, sec)
 }
 
-// exodusLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another process wants them.
+// exodusLoad has many waiters give up at once. Soon afterwards their keys are unlocked, and another
+// process wants them.
 func exodusLoad(w *simulation) {
 	const waitFor = 4 * sec
 	s := w.newHolder(10)
@@ -115,7 +121,7 @@ func exodusLoad(w *simulation) {
 
 // The remaining loads ask for more than the store can serve.
 
-// waitersLoad wait for held keys, give up, and come again.
+// waitersLoad has many callers that wait for held keys, give up, and try again.
 func waitersLoad(w *simulation) {
 	s, capacity := w.newHolderOnLimitedStore()
 	taken := w.takeKeys(drawParam(w, "waiters", 2*capacity, 5*capacity))
@@ -123,7 +129,7 @@ func waitersLoad(w *simulation) {
 	w.startLoops(len(taken), 20*sec, func(i int) { _ = withLock(s.Mutex(taken[i].Key()).Hold, deadline, workBriefly) })
 }
 
-// workersLoad each lock a free key of their own, again and again.
+// workersLoad has many callers that each lock a free key of their own, again and again.
 func workersLoad(w *simulation) {
 	s, capacity := w.newHolderOnLimitedStore()
 	deadline := drawParam(w, "deadline", 4*sec, 10*sec)
@@ -136,7 +142,7 @@ func floodLoad(w *simulation) {
 	w.useFreeKeysAtRate(s, drawParam(w, "rate", capacity/2, 3*capacity/2), 10*sec, drawParam(w, "deadline", sec, 3*sec))
 }
 
-// stallLoad is a flood in which the store's answers take seconds for a moment.
+// stallLoad is like floodLoad, but for a moment the store's answers take seconds.
 func stallLoad(w *simulation) {
 	floodLoad(w)
 	time.Sleep(drawParam(w, "begin", sec/2, 3*sec))
@@ -169,7 +175,8 @@ func (w *simulation) newHolder(n int) *mutex.Session {
 	return s
 }
 
-// newHolderOnLimitedStore also returns the number of requests that the store serves in a second.
+// newHolderOnLimitedStore limits the store's capacity. It returns a session that holds some locks,
+// and the number of requests that the store serves in a second.
 func (w *simulation) newHolderOnLimitedStore() (s *mutex.Session, capacity int) {
 	const roundTrip = 20 * ms
 	w.network.connectionsPerLink = drawParam(w, "connections", 2, 5)
@@ -192,7 +199,7 @@ func (w *simulation) useFreeKey(s *mutex.Session, i int, deadline time.Duration)
 	w.tally.recordCall(withLock(s.Mutex(fmt.Sprint("free/", i)).Hold, deadline, workBriefly))
 }
 
-// useFreeKeysAtRate uses rate free keys a second.
+// useFreeKeysAtRate locks and unlocks free keys, at the given number of keys per second.
 func (w *simulation) useFreeKeysAtRate(s *mutex.Session, rate int, length, deadline time.Duration) {
 	w.startAtRate(rate, length, func(i int) { w.useFreeKey(s, i, deadline) })
 }
@@ -220,7 +227,8 @@ func (w *simulation) startLoops(n int, length time.Duration, call func(i int)) {
 	w.startAtOnce(n, func(i int) {
 		for time.Now().Before(end) {
 			call(i)
-			time.Sleep(ms) // or a call that fails at once would stop virtual time
+			// Without this pause, a call that fails at once would stop virtual time.
+			time.Sleep(ms)
 		}
 	})
 }

@@ -1,4 +1,5 @@
-// Measure runs loads in virtual time, and prints a line of JSON with the figures of each. It judges nothing.
+// Measure runs loads in virtual time, and prints a line of JSON with the figures of each. It judges
+// nothing.
 //
 //	go run ./test/loads/compare/measure               lists the kinds of load
 //	go run ./test/loads/compare/measure hiccup/cas    runs one of them
@@ -23,7 +24,8 @@ import (
 
 var seeds = flag.Uint64("seeds", 2, "the number of loads to draw of each kind")
 
-// loads draw their parameters, start their callers, and return. They may also wait.
+// loads maps each load's name to its function, which draws the parameters and starts the callers.
+// The function may sleep before it returns.
 var loads = map[string]func(*simulation){
 	// keys.go
 	"steady":      steadyLoad,
@@ -72,7 +74,7 @@ func main() {
 	testing.Main(regexp.MatchString, []testing.InternalTest{{Name: "measure", F: measureAll}}, nil, nil)
 }
 
-// loadKinds returns each load on each store.
+// loadKinds returns every combination of a load and a store, as "load/store".
 func loadKinds() []string {
 	var all []string
 	for _, load := range slices.Sorted(maps.Keys(loads)) {

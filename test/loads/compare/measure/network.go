@@ -26,7 +26,7 @@ type request struct {
 
 // network delays requests.
 type network struct {
-	connectionsPerLink int // of each link that is made from now on; zero means no limit
+	connectionsPerLink int // applies to links created from now on; zero means no limit
 
 	mu        sync.Mutex
 	random    *rand.Rand
@@ -72,7 +72,7 @@ func (n *network) send(ctx context.Context, r request, serve func()) error {
 	return sleep(ctx, oneWay)
 }
 
-// sendFunc takes the requests of one process to one server.
+// sendFunc carries the requests of one process to one server.
 type sendFunc func(ctx context.Context, r request, serve func()) error
 
 // newLink returns a link whose requests queue for its connections.

@@ -13,7 +13,7 @@ import (
 	"github.com/distmutex/distmutex/backend/quorum"
 )
 
-// clientFactory returns a new client, which reaches it over the network.
+// clientFactory returns a new client of one store. The client's requests go over the given network.
 type clientFactory func(*network) backend.Backend
 
 var stores = map[string]func() clientFactory{"memory": newMemory, "quorum": newQuorum, "cas": newCAS}

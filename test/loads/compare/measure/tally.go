@@ -10,8 +10,8 @@ import (
 type tally struct {
 	mu     sync.Mutex
 	ratios map[string]ratio // by the name of the figure
-	kept   []hold           // until the end of the load
-	turns  []int            // of each contender
+	kept   []hold           // holds that should last until the load ends
+	turns  []int            // the number of turns of each contender
 }
 
 type ratio struct{ part, whole float64 }
@@ -43,7 +43,7 @@ func (t *tally) recordHold(h hold) { t.addOutcome("lost", h.Err()) }
 // addAvailableTime adds to the time for which a contended lock could be in use.
 func (t *tally) addAvailableTime(d time.Duration) { t.add("use", 0, d.Seconds()) }
 
-// addUsedTime adds to the time for which it was.
+// addUsedTime adds to the time for which a contended lock was in use.
 func (t *tally) addUsedTime(d time.Duration) { t.add("use", d.Seconds(), 0) }
 
 // trackUntilEnd notes a hold that should last until the end of the load.
@@ -60,7 +60,8 @@ func (t *tally) recordTurns(turns int) {
 	t.turns = append(t.turns, turns)
 }
 
-// figures returns the percentages that apply to the load. It is called once, when all callers have ended.
+// figures returns the percentages that apply to the load. It is called once, when all callers have
+// ended.
 func (t *tally) figures() map[string]float64 {
 	for _, h := range t.kept {
 		t.recordHold(h)

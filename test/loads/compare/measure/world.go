@@ -17,7 +17,8 @@ const (
 	sec = time.Second
 )
 
-// simulation is one run of a load. Only the load's own goroutine may draw parameters and start processes.
+// simulation is one run of a load. Only the load's own goroutine may draw parameters and start
+// processes.
 type simulation struct {
 	newClient clientFactory
 	network   *network
@@ -37,7 +38,8 @@ func newSimulation(s clientFactory, random *rand.Rand) *simulation {
 	return w
 }
 
-// newRandom returns a source for another goroutine, so that the schedule can't change the parameters.
+// newRandom returns a source for another goroutine, so that the schedule can't change the
+// parameters.
 func (w *simulation) newRandom() *rand.Rand { return rand.New(rand.NewPCG(w.random.Uint64(), 0)) }
 
 // drawParam returns a parameter whose logarithm is evenly distributed, and notes it for the report.
@@ -55,7 +57,7 @@ func (w *simulation) drawLatency(least, most time.Duration, maxSpread float64) l
 	return l
 }
 
-// newSession returns a new session that reaches the store over the world's network.
+// newSession returns a new session that reaches the store over the simulated network.
 func (w *simulation) newSession() *mutex.Session { return w.newSessionOn(w.network) }
 
 // newNearSession returns a new session whose requests take next to no time, and no capacity.
@@ -71,14 +73,15 @@ func (w *simulation) newSessionOn(n *network) *mutex.Session {
 	return s
 }
 
-// close ignores errors, since some loads leave the store unable to answer.
+// close closes all sessions and backends. It ignores errors, since some loads leave the store
+// unable to answer.
 func (w *simulation) close() {
 	w.network.setLatency(latency{median: ms})
 	for i, s := range w.sessions {
 		_ = s.Close(context.Background())
 		_ = backend.Close(context.Background(), w.backends[i])
 	}
-	time.Sleep(time.Minute) // for the requests that are still under way
+	time.Sleep(time.Minute) // let the requests in flight finish
 }
 
 // hold is a *mutex.Hold or a *mutex.Holds.

@@ -34,7 +34,8 @@ import (
 
 var loadNames = []string{"deadlines", "reads after a slow hold", "standbys", "dead waiters", "1000 waiters"}
 
-// slowMachineCycle is the time for a free lock above which a machine can't show whether waiters are served promptly.
+// slowMachineCycle is a limit on the time to lock and unlock a free key. A slower machine can't
+// show whether waiters are served promptly.
 const slowMachineCycle = 10 * time.Millisecond
 
 // server is a running store.
@@ -42,17 +43,18 @@ type server struct {
 	addr    string
 	connect func(t *testing.T, way route) (backend.Backend, error)
 
-	// idleAfterDeaths replaces the bound of "dead waiters", unless it is zero.
+	// idleAfterDeaths replaces the bound on the lock's idle time in the load "dead waiters", unless
+	// it is zero.
 	idleAfterDeaths float64
 
 	// idleRequests raises the bound on the requests of a waiter for a long hold.
 	idleRequests float64
 }
 
-// route is a client's way to the server.
+// route describes how a client connects to the server.
 type route struct {
 	dial           func() (net.Conn, error)
-	maxConnections int               // the most; zero: no limit
+	maxConnections int               // zero means no limit
 	process        *progress.Process // nil if the client is not measured
 }
 
@@ -73,7 +75,7 @@ func (messageCounter) HandleConn(context.Context, stats.ConnStats)              
 
 func TestRedis(t *testing.T) {
 	effort.Long(t, "progress on a real server")
-	logging.Disable() // it logs each dial of a killed process
+	logging.Disable() // go-redis logs each dial of a killed process
 	flavour := redistest.Flavours()[0]
 	redistest.NeedsReal(t, flavour)
 	addr := redistest.Start(t, flavour, 1, redistest.Durable()...)[0].Addr
@@ -98,10 +100,11 @@ func TestEtcd(t *testing.T) {
 			}
 			return etcd.New(etcdtest.Connect(t, clientv3.Config{Endpoints: endpoints, DialOptions: options}), nil)
 		},
-		// The first key in the queue is the holder, so nobody may remove that of a dead waiter before its
-		// term ends. Together the dead cost one term, which is half of the run.
+		// The first key in the queue is the holder, so nobody may remove a dead waiter's key before
+		// its term ends. Together the dead waiters cost one term, which is half of the run.
 		idleAfterDeaths: 0.65,
-		// The first waiters renew and read their places once a second, so that a hand-over needs no request.
+		// The first waiters renew and read their places once a second, so that a hand-over needs no
+		// request.
 		idleRequests: 2.5,
 	}
 	s.checkAllLoads(t)
@@ -119,8 +122,8 @@ func TestEtcd(t *testing.T) {
 	})
 }
 
-// requestsPerSecond measures the server as doc/limits.md says: many goroutines lock and unlock free keys, and
-// a cycle counts as two requests. etcd serves several times as many plain writes.
+// requestsPerSecond measures the server as doc/limits.md says: many goroutines lock and unlock free
+// keys, and a cycle counts as two requests. etcd serves several times as many plain writes.
 func (s server) requestsPerSecond(t *testing.T) int {
 	const callers, cycles = 64, 25
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)
@@ -154,7 +157,8 @@ func TestPostgreSQL(t *testing.T) {
 			return nil, err
 		}
 		config.DialFunc = way.dialContext
-		// pgx pings a connection that was idle for a second, which is no request of ours.
+		// pgx pings a connection that was idle for a second. Those pings must not count as the
+		// backend's requests.
 		noPings := stdlib.OptionShouldPing(func(context.Context, stdlib.ShouldPingParams) bool { return false })
 		db := stdlib.OpenDB(*config, noPings)
 		t.Cleanup(func() { db.Close() })
@@ -183,7 +187,8 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	t.Logf("%v; a free lock took %v, and at worst %v", got, mean, worst)
 
 	for _, miss := range load.Judge(got, progress.Ordered|progress.Sharing) {
-		// Calls miss their deadlines on a slow machine. But only a stall of seconds excuses the other figures.
+		// A slow machine excuses Idle and Share, since calls then miss their deadlines. Only a
+		// stall of seconds excuses the other figures.
 		timed := miss.Figure == progress.Idle || miss.Figure == progress.Share
 		slow := mean > slowMachineCycle || worst > 200*time.Millisecond
 		switch {
@@ -197,14 +202,15 @@ func (s server) checkLoad(t *testing.T, load progress.Load) {
 	}
 }
 
-// idleBound adapts a bound of the model, where a request takes a millisecond, to a server on which a
-// free lock takes a cycle.
+// idleBound adapts a bound on idle time to a real server, on which locking and unlocking a free key
+// takes the time cycle. The model's bound assumes that a request takes a millisecond.
 func (s server) idleBound(load progress.Load, model float64, cycle time.Duration) float64 {
 	if load.Name == "dead waiters" {
 		return cmp.Or(s.idleAfterDeaths, model)
 	}
 	const hold = 50 * time.Millisecond
-	// A hand-over has up to six requests, and a cycle two. The real timers of a link add up to 2 ms to each.
+	// A hand-over has up to six requests, and a cycle two. The real timers of a link add up to 2 ms
+	// to each.
 	slower := 3*cycle + 12*time.Millisecond
 	turn := hold.Seconds()/(1-model) + slower.Seconds()
 	return 1 - hold.Seconds()/turn
@@ -221,13 +227,13 @@ func (s server) open(t *testing.T, way route) backend.Backend {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		defer cancel()
-		_ = backend.Close(ctx, b) // it fails in a process that was killed
+		_ = backend.Close(ctx, b) // Close fails in a process that was killed
 	})
 	return backend.Wrap(b, backend.Prefix(t.Name()))
 }
 
-// monitorMachineSpeed keeps taking a lock that nobody else wants, until stop is called. The time of that depends
-// on the CPU and the disk, and on no rule of waiting.
+// monitorMachineSpeed keeps taking a lock that nobody else wants, until stop is called. The time
+// that this takes depends on the CPU and the disk, and not on how waiters are served.
 func (s server) monitorMachineSpeed(t *testing.T) (stop func() (mean, worst time.Duration)) {
 	const pause = 50 * time.Millisecond
 	session, err := mutex.NewSession(s.open(t, route{dial: s.dial}), nil)

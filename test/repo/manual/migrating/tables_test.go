@@ -19,7 +19,8 @@ func TestEveryCallInTheTablesIsRun(t *testing.T) {
 		cells := strings.Split(row, "|")
 		ours := cells[len(cells)-2]
 		for _, call := range code.FindAllStringSubmatch(ours, -1) {
-			// A bare Unlock is no match for h.Unlock(ctx): that of a mutex ends anybody's hold.
+			// A bare Unlock in the table must not match h.Unlock(ctx), since a mutex's Unlock
+			// differs: it ends anybody's hold.
 			if !regexp.MustCompile(`[^.\w]` + regexp.QuoteMeta(call[1]) + `\W`).MatchString(run) {
 				t.Errorf("calls_test.go does not run %s", call[0])
 			}

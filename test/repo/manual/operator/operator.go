@@ -1,5 +1,5 @@
-// Package operator has the Go code of doc/stores/kubernetes.md. test/stores/kubernetes runs it, on the
-// cluster that it has started anyway.
+// Package operator has the Go code of doc/stores/kubernetes.md. test/stores/kubernetes runs it, on
+// the cluster that it has started anyway.
 package operator
 
 import (

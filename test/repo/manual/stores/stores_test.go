@@ -163,7 +163,8 @@ func handOver(b backend.Backend) error {
 	return <-waited
 }
 
-// wantLateWriteRefused has a caller without a token write first, and an old holder after its successor.
+// wantLateWriteRefused checks that fenced refuses a write without a token, and a former holder's
+// write after its successor has written.
 func wantLateWriteRefused(t *testing.T, db *sql.DB, schema string, b backend.Backend) {
 	for statement := range strings.SplitSeq(schema+"; CREATE TABLE invoices (token bigint)", ";") {
 		_, err := db.Exec(statement)
@@ -179,7 +180,8 @@ func wantLateWriteRefused(t *testing.T, db *sql.DB, schema string, b backend.Bac
 	var holders []context.Context
 	for range 2 {
 		must(t, locks.Mutex("billing").Do(t.Context(), func(ctx context.Context) error {
-			holders = append(holders, context.WithoutCancel(ctx)) // as if it had been paused
+			// Keep the context, as a paused holder would.
+			holders = append(holders, context.WithoutCancel(ctx))
 			return errors.Join(fenced(ctx, db, "billing", write), fenced(ctx, db, "billing", write))
 		}))
 	}

@@ -12,8 +12,8 @@ import (
 	"github.com/distmutex/distmutex/adapters/redsync/redis"
 )
 
-// NewPool returns a pool that sends through client. While goroutines wait for locks, they share one
-// more connection of it, on which they hear of releases. On a cluster they poll.
+// NewPool returns a pool that sends through client. Goroutines that wait for locks share one extra
+// connection of the client, on which they hear of releases. On a cluster they poll.
 func NewPool(client goredis.UniversalClient) redis.Pool { return &pool{client} }
 
 type pool struct{ client goredis.UniversalClient }

@@ -14,7 +14,7 @@ import (
 // a client's machine is suspended. Go's own monotonic clock stops then, and has its own origin.
 type Clock struct {
 	origin time.Time
-	base   int64 // of CLOCK_MONOTONIC at the origin
+	base   int64 // the reading of CLOCK_MONOTONIC at origin
 }
 
 // NewClock determines the origin of this process's monotonic clock.
@@ -34,7 +34,8 @@ func NewClock() Clock {
 // Now is the machine's time in nanoseconds.
 func (c Clock) Now() int64 { return machine.ReadClock(unix.CLOCK_BOOTTIME) }
 
-// suspendThreshold is longer than the measuring error of asleep, and shorter than any suspension.
+// suspendThreshold is longer than the measuring error of suspendedTime, and shorter than any
+// suspension.
 const suspendThreshold = 10 * time.Millisecond
 
 // Of converts the instant that ask returns from this process's clock to the machine's. If the
@@ -51,9 +52,9 @@ func (c Clock) Of(ask func() time.Time) int64 {
 	}
 }
 
-// suspendedTime returns how long the machine has been suspended. The process may be descheduled between
-// two readings, so the closest pair of several counts. Package mutex has similar code, which the
-// checker must not depend on.
+// suspendedTime returns how long the machine has been suspended. The process may be descheduled
+// between two readings, so the closest pair of several counts. Package mutex has similar code,
+// which the checker must not depend on.
 func suspendedTime() (best int64) {
 	narrow := int64(time.Hour)
 	for range 20 {

@@ -10,7 +10,7 @@ import (
 	"github.com/distmutex/distmutex/test/faults/chaos/internal/history"
 )
 
-// releasedHold is a hold from its call to its release.
+// releasedHold returns a hold that was requested, granted and released at the given times.
 func releasedHold(id string, token, invoked, returned, released int64) history.Hold {
 	return history.Hold{
 		ID: id, Key: "k", Token: token, Invoked: invoked, Returned: returned, Until: returned + 1000,
@@ -64,7 +64,8 @@ func TestViolationsAreFound(t *testing.T) {
 	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 0, 0, 10, 20), releasedHold("b/0", 0, 30, 40, 50)}, false); len(linear) > 0 {
 		t.Errorf("a lock without tokens: %v", linear)
 	}
-	// The process was stopped as it got the grant, and another had the lock before it logged that.
+	// The process was stopped as it got the grant. Another process held the lock before the first
+	// one logged its grant.
 	if linear, _ := history.CheckLinearizable([]history.Hold{releasedHold("a/0", 1, 0, 100, 50), releasedHold("b/0", 2, 60, 70, 80)}, true); len(linear) > 0 {
 		t.Errorf("told after the end of validity: %v", linear)
 	}
@@ -82,7 +83,7 @@ func TestLogIsReadBack(t *testing.T) {
 	log.Add(history.Done, "c1.2/0.0", "ok")
 	log.Add(history.Invoke, "c1.2/0.1", "k")
 	log.Add(history.Refuse, "c1.2/0.1", "held")
-	text.WriteString("123 gra") // it was killed
+	text.WriteString("123 gra") // a killed process leaves an incomplete line
 	all, err := history.Read(&text)
 	if err != nil || len(all) != 2 {
 		t.Fatal(all, err)

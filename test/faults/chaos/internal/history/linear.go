@@ -13,13 +13,13 @@ type step struct {
 	grant bool
 }
 
-// lockState is a lock between two steps.
+// lockState is the state of a lock between two steps.
 type lockState struct {
-	holder string // empty: free
+	holder string // empty if the lock is free
 	token  int64  // the largest so far
 }
 
-// lockModel is a lock with tokens, or one without.
+// lockModel returns the model of a lock, which has tokens if fenced is set.
 func lockModel(fenced bool) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return lockState{} },
@@ -40,14 +40,14 @@ func lockModel(fenced bool) porcupine.Model {
 	}
 }
 
-// windowSize is how many holds are checked together. Windows overlap by half, so each hold is checked
-// with its neighbours. Leaving holds out never makes a correct history look wrong.
+// windowSize is how many holds are checked together. Windows overlap by half, so each hold is
+// checked with its neighbours. Leaving holds out never makes a correct history look wrong.
 const windowSize = 40
 
-// CheckLinearizable checks holds with porcupine, window by window. A grant happens between its call and its
-// return. A hold ends after its release was sent or, if it expired, at any time after its validity.
-// Expiry is legal, and so is a key that stays locked without a holder. If a process was stopped as
-// it got a grant, the validity may end before the grant is logged.
+// CheckLinearizable checks holds with porcupine, window by window. A grant happens between its call
+// and its return. A hold ends after its release was sent or, if it expired, at any time after its
+// validity. Expiry is legal, and so is a key that stays locked without a holder. If a process was
+// stopped as it got a grant, the validity may end before the grant is logged.
 func CheckLinearizable(all []Hold, fenced bool) (found []Violation, windows int) {
 	m := lockModel(fenced)
 	for key, holds := range grantsByKey(all) {

@@ -14,13 +14,13 @@ import (
 // The events of one hold, in order. Each is written at once as one line, so that a killed process
 // leaves a complete log.
 const (
-	Invoke  = "invoke"  // key: logged just before the lock was requested
-	Grant   = "grant"   // token, until: logged just after the grant
-	Refuse  = "refuse"  // word: it was not
-	Believe = "believe" // until: the hold was valid at this instant or later
-	Lose    = "lose"    // until: logged just after the holder was told
-	Release = "release" // until: logged just before the release
-	Done    = "done"    // word: what the release answered
+	Invoke  = "invoke"  // logged with the key, just before the lock is requested
+	Grant   = "grant"   // logged with the token and the end of validity, just after the grant
+	Refuse  = "refuse"  // logged with the class of the error, if the lock was not granted
+	Believe = "believe" // logged with the end of validity; the hold was valid at this instant or later
+	Lose    = "lose"    // logged with the end of validity, just after the holder learned of a loss
+	Release = "release" // logged with the end of validity, just before the release
+	Done    = "done"    // logged with the outcome of the release
 )
 
 // Log writes events.
@@ -55,25 +55,25 @@ func (l *Log) AddAt(at int64, event, id string, fields ...any) {
 type Hold struct {
 	ID, Key  string
 	Invoked  int64
-	Returned int64 // granted, as its holder saw it
+	Returned int64 // when the holder saw the grant
 	Refused  string
 	Token    int64
 	Until    int64 // the end of validity that the holder was shown last
-	Believed int64 // when it last asked and was told that it holds
+	Believed int64 // when the holder last checked the hold and found it valid
 	Lost     int64
 	Released int64
 	Done     int64
 	Outcome  string
-	Killed   int64 // its process has ended by then
+	Killed   int64 // a time by which the killed process had ended
 }
 
 // Granted reports whether the attempt got the lock.
 func (h Hold) Granted() bool { return h.Returned != 0 }
 
-// Client is the process and its incarnation.
+// Client returns the name of the holder's process, which includes its incarnation.
 func (h Hold) Client() string { client, _, _ := strings.Cut(h.ID, "/"); return client }
 
-// Worker is who had the hold, whatever the incarnation of its process.
+// Worker returns the name of the worker that had the hold, without the incarnation of its process.
 func (h Hold) Worker() string {
 	client, rest, _ := strings.Cut(h.ID, "/")
 	number, _, _ := strings.Cut(client, ".")
@@ -153,8 +153,8 @@ func (h *Hold) applyEvent(f []string) (err error) {
 	case Believe:
 		h.Believed, h.Until = at, number(arg)
 	case Lose:
-		// After each suspension the end of a finished hold appears later, and a holder relies on
-		// nothing that it sees after its release.
+		// Ignore an end of validity that is logged after the release. Each suspension makes the end
+		// of a finished hold appear later, and the holder no longer relies on it.
 		if h.Lost = at; h.Released == 0 {
 			h.Until = number(arg)
 		}

@@ -14,15 +14,15 @@ type Mark struct {
 	Label    string
 }
 
-// Picture is a violation and what went on around it.
+// Picture is a timeline of a violation and the events around it.
 type Picture struct {
 	Violation Violation
-	Holds     []Hold // of its key, those near it
+	Holds     []Hold // the holds of the same key at about the same time
 	Marks     []Mark
 	from, to  int64
 }
 
-// NewPicture picks what is near a violation.
+// NewPicture returns a Picture of v with the holds and marks that are close to it in time.
 func NewPicture(v Violation, all []Hold, marks []Mark) *Picture {
 	const around = 1_500_000_000 // nanoseconds
 	p := &Picture{Violation: v, from: v.To, to: v.To}
@@ -45,7 +45,7 @@ func NewPicture(v Violation, all []Hold, marks []Mark) *Picture {
 	return p
 }
 
-// textLine is a line of the text.
+// textLine is one line that Text writes.
 type textLine struct {
 	at   int64
 	text string
@@ -108,7 +108,7 @@ const (
 	rowHeight  = 22
 )
 
-// HTML draws the same: a line for each hold and each fault.
+// HTML draws the timeline, with a bar for each hold and each fault.
 func (p *Picture) HTML(w io.Writer) error {
 	var bars []bar
 	x := func(at int64) int {

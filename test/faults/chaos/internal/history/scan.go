@@ -8,11 +8,14 @@ import (
 
 // Violation is a breach of a law.
 type Violation struct {
-	Law   string
-	Key   string
-	From  int64 // when it began, and when it was over
+	Law string
+	Key string
+
+	// From and To are when the violation began and ended.
+	From int64
+
 	To    int64
-	Holds []Hold // the two that it is about
+	Holds []Hold // the holds involved
 }
 
 func (v Violation) String() string {
@@ -23,7 +26,7 @@ func (v Violation) String() string {
 	return s
 }
 
-// The laws, by what breaks them.
+// The values of Violation.Law. Each describes how a law was broken.
 const (
 	HoldsOverlap = "two held the lock at once"
 	TokenFell    = "a later hold has no larger token"
@@ -49,8 +52,8 @@ func TwoHolders(all []Hold) (found []Violation) {
 	return sortByStart(found)
 }
 
-// CheckTokens finds tokens that were given twice, and holds whose token is not larger than those of all
-// holds granted before they were requested.
+// CheckTokens finds tokens that were given twice, and holds whose token is not larger than those of
+// all holds granted before they were requested.
 func CheckTokens(all []Hold) (found []Violation) {
 	for key, returned := range grantsByKey(all) {
 		owners := make(map[int64]Hold)
@@ -87,7 +90,7 @@ func CheckValidity(all []Hold) (found []Violation) {
 	return found
 }
 
-// grantsByKey sorts grants by their return, key by key.
+// grantsByKey groups the granted holds by key, each group sorted by Returned.
 func grantsByKey(all []Hold) map[string][]Hold {
 	keys := make(map[string][]Hold)
 	for _, h := range Grants(all) {

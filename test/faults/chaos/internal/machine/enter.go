@@ -24,7 +24,9 @@ func Enter() error {
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	const (
-		number, clock = 0, 16 // in struct seccomp_data; of the clock the lower half, where that is first
+		// These are offsets in struct seccomp_data: the system call's number, and the lower half of
+		// its first argument on a little-endian machine.
+		number, clock = 0, 16
 		load          = unix.BPF_LD | unix.BPF_W | unix.BPF_ABS
 		equal         = unix.BPF_JMP | unix.BPF_JEQ | unix.BPF_K
 		answer        = unix.BPF_RET | unix.BPF_K

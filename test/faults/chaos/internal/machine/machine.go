@@ -15,17 +15,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Machine is the machine of one process. Its methods are safe for concurrent use.
+// Machine controls the monotonic clock of one process. Its methods are safe for concurrent use.
 type Machine struct {
 	pid        int
-	pidFD      int // descriptors
+	pidFD      int
 	listenerFD int
 	gone       chan struct{}
 
 	mu          sync.Mutex
 	asleep      bool
-	suspendedAt int64 // of the monotonic clock, when it fell asleep
-	slept       int64 // before
+	suspendedAt int64 // a reading of the monotonic clock
+	slept       int64 // the total length of all earlier suspensions
 }
 
 // Adopt waits until a process has called Enter, and answers its clock readings until it ends.
@@ -101,7 +101,7 @@ func (m *Machine) Resume() error {
 	return m.signal(unix.SIGCONT)
 }
 
-// signal is called with mu held.
+// signal sends sig to the process. The caller must hold mu.
 func (m *Machine) signal(sig unix.Signal) error {
 	select {
 	case <-m.gone:
@@ -152,12 +152,12 @@ type (
 	}
 )
 
-// serveReadings serves one reading after the other. The caller may be stopped or killed at any time, and
-// repeats its reading when it continues.
+// serveReadings answers the process's clock readings, one at a time. The process may be stopped or
+// killed at any time, and repeats its reading when it continues.
 func (m *Machine) serveReadings() {
-	runtime.LockOSThread() // never unlocked, so nothing else gets its priority
+	runtime.LockOSThread() // never unlocked, so no other goroutine inherits the thread's priority
 	atOnce := unix.SchedAttr{Size: unix.SizeofSchedAttr, Policy: unix.SCHED_FIFO, Priority: 1}
-	unix.SchedSetAttr(0, &atOnce, 0) // where that is not allowed, clocks are slow
+	unix.SchedSetAttr(0, &atOnce, 0) // if this is not allowed, reading the clock is slow
 	defer m.markGone()
 	for {
 		var q seccompRequest
@@ -165,7 +165,7 @@ func (m *Machine) serveReadings() {
 		case 0:
 		case unix.EINTR:
 			continue
-		default: // ENOENT: it was interrupted, or nobody is left
+		default: // ENOENT: the reading was interrupted, or the process has ended
 			if m.ended() {
 				return
 			}

@@ -26,14 +26,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// childMain prints, for each line that it reads, how far three clocks have gone on
-// since the last: the monotonic one, the wall clock and CLOCK_BOOTTIME. Then it
-// sleeps, and prints whether it slept for that time by its own clock.
+// childMain prints, for each line that it reads, how far three clocks have advanced since the last
+// line: the monotonic clock, the wall clock and CLOCK_BOOTTIME. Then it sleeps, and prints how long
+// that took by its own clock.
 func childMain() {
 	if os.Getenv(childEnv) == busyChild {
 		go func() {
 			for {
-				runtime.GC() // which stops all goroutines, over and over
+				runtime.GC() // stops all goroutines, over and over
 			}
 		}()
 	}
@@ -52,8 +52,8 @@ func childMain() {
 	}
 }
 
-// readClocks reads all clocks at one moment. Of ten tries it returns the one whose readings are closest
-// together.
+// readClocks reads all clocks at one moment. Of ten tries it returns the one whose readings are
+// closest together.
 func readClocks() (now time.Time, boot int64) {
 	narrow := time.Hour
 	for range 10 {
@@ -66,13 +66,15 @@ func readClocks() (now time.Time, boot int64) {
 }
 
 const (
-	idleChild = "calm" // what a child is
+	// These are the values of childEnv.
+	idleChild = "calm"
+
 	busyChild = "busy"
 )
 
 const childSleep = 400 * time.Millisecond
 
-// process is a child and what it says.
+// process is a child process, with its standard input and output.
 type process struct {
 	*machine.Machine
 	t   *testing.T
@@ -137,7 +139,7 @@ func TestMonotonicClockStandsStillInASleep(t *testing.T) {
 		}
 	}
 	begun = time.Now()
-	p.suspendFor(time.Second) // in the nap
+	p.suspendFor(time.Second) // while the child is in time.Sleep
 	if p.readDurations(&napped); time.Duration(napped) < childSleep || time.Since(begun) < time.Second+childSleep/2 {
 		t.Errorf("it slept for %v by its clock, and %v of ours", time.Duration(napped), time.Since(begun))
 	}
@@ -160,7 +162,7 @@ func TestResumeAndSuspendFailAfterAKill(t *testing.T) {
 }
 
 func TestAdoptFailsIfTheProcessEnds(t *testing.T) {
-	cmd := exec.Command("cat") // it ends without having entered
+	cmd := exec.Command("cat") // cat ends without having called Enter
 	in, err1 := cmd.StdinPipe()
 	if err := errors.Join(err1, cmd.Start()); err != nil {
 		t.Fatal(err)

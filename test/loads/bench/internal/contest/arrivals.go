@@ -6,16 +6,17 @@ import (
 	"time"
 )
 
-// traffic is the calls of one round of an open load.
+// traffic describes the calls of one round of an open load, in which calls arrive whether or not
+// earlier calls have finished.
 type traffic struct {
-	Calls     int // of all processes
+	Calls     int // total over all processes
 	PerSecond int
 	Seed      uint64
 }
 
 // arrival is one call of an open load.
 type arrival struct {
-	at      time.Duration // since the round began
+	at      time.Duration // time since the round began
 	process int
 	key     int
 }
@@ -24,8 +25,8 @@ func (t traffic) duration() time.Duration {
 	return time.Duration(t.Calls) * time.Second / time.Duration(t.PerSecond)
 }
 
-// arrivals returns calls at random times, in order: a Poisson process with a given number of events.
-// They follow from the seed, so every process, peer and machine gets the same calls.
+// arrivals returns calls at random times, in order: a Poisson process with a given number of
+// events. They follow from the seed, so every process, peer and machine gets the same calls.
 func (t traffic) arrivals(processes, keys int) []arrival {
 	rng := rand.New(rand.NewPCG(t.Seed, 0))
 	times := make([]time.Duration, t.Calls)

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// asyncUnlockClient is a client whose locks are released in goroutines, as a program can do with any
-// library. Each of its locks is for one cycle.
+// asyncUnlockClient releases its locks in background goroutines, as a program can do with any
+// library. Each of its locks may be used for only one cycle.
 type asyncUnlockClient struct {
 	Client
 	releases   sync.WaitGroup
-	releaseErr chan error // of an earlier release, for the next Unlock
+	releaseErr chan error // an earlier release's error, which the next Unlock returns
 }
 
 func withAsyncUnlock(c Client) *asyncUnlockClient {

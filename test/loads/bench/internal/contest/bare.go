@@ -12,7 +12,8 @@ import (
 
 var deleteIfOwned = goredis.NewScript(`if redis.call("GET", KEYS[1]) == ARGV[1] then return redis.call("DEL", KEYS[1]) end return 0`)
 
-// bareClient sends the two commands of a lock on one server.
+// bareClient locks on one server without a library: it sends only SET NX PX, and a script that
+// compares and deletes.
 type bareClient struct {
 	conns goredis.UniversalClient
 	c     goredis.Cmdable
@@ -65,16 +66,17 @@ func deleteOwned(ctx context.Context, c goredis.Cmdable, key, owner string) erro
 	return err
 }
 
-// bareQuorumClient sends the same two commands to several servers at once, and continues when a majority
-// has answered. Each server gets its commands in order, so that no late SET outlives its own release.
+// bareQuorumClient sends the commands of bareClient to several servers at once, and continues when
+// a majority has answered. Each server gets its commands in order, so that a late SET can't arrive
+// after its own release.
 type bareQuorumClient struct {
 	clients []goredis.UniversalClient
 	queues  []chan func()
 }
 
-// maxPendingCommands is how many commands may be pending for a server. A server that is merely slow must not
-// miss a release: its key would stay for the whole term, and with two other servers dead nobody
-// could lock.
+// maxPendingCommands is how many commands may be pending for a server. A server that is merely slow
+// must not miss a release: its key would stay for the whole term, and with two other servers dead
+// nobody could lock.
 const maxPendingCommands = 1 << 12
 
 func newBareQuorumClient(s *jobSpec) *bareQuorumClient {
@@ -105,8 +107,8 @@ type bareQuorumLock struct {
 	key, owner string
 }
 
-// Lock ignores the end of its context. Nobody else wants the key, so it is brief, and a refusal by
-// a live server would make it wait for the dead ones.
+// Lock ignores its context. The call is brief, since nobody else wants the key, and a failure on a
+// live server would make it wait for the dead servers.
 func (l *bareQuorumLock) Lock(context.Context) error {
 	owner := rand.Text()
 	l.owner = owner
@@ -132,7 +134,8 @@ func (l *bareQuorumLock) Token() int64 { return 0 }
 
 var errTooManyPending = errors.New("too much is left behind on this server")
 
-// runOnMajority calls f for all servers at once, and returns when a majority has succeeded or no longer can.
+// runOnMajority calls f for all servers at once, and returns when a majority has succeeded or no
+// longer can.
 func (b *bareQuorumClient) runOnMajority(f func(goredis.UniversalClient) error) error {
 	n := len(b.clients)
 	answers := make(chan error, n)

@@ -12,15 +12,15 @@ import (
 // having waited that long.
 const callTimeout = 2 * time.Second
 
-// openLoadJob is one process's part of an open load. Each call starts at its planned time in a goroutine
-// of its own, whether or not earlier calls were served.
+// openLoadJob is one process's part of an open load. Each call starts at its planned time in a
+// goroutine of its own, whether or not earlier calls were served.
 type openLoadJob struct {
 	s      *jobSpec
 	client Client
 	checks *checks
 
-	// Go's timers would lengthen a hold of 1 ms by up to as much again. An alarm serves one sleeper
-	// at a time, so each key has its own.
+	// Alarms replace Go's timers, which could double a hold of 1 ms. An alarm serves one sleeper at
+	// a time, so each key has its own.
 	nextCall  alarm
 	endOfHold []alarm
 }
@@ -53,12 +53,18 @@ func (j *openLoadJob) close() {
 
 // callOutcome is what happened to one call.
 type callOutcome struct {
-	cycleRunner               // with the checks, and the error of Unlock
-	due         time.Time     // its planned start
-	served      bool          // it got the lock
-	wait        time.Duration // since it was due, so that a late start can't hide a wait
-	handOver    time.Duration // since another process began to unlock; 0 unless the call waited for that
-	alarmErr    error
+	cycleRunner           // runs the checks, and keeps the error of Unlock
+	due         time.Time // the call's planned start
+	served      bool      // whether the call got the lock
+
+	// wait counts from due, so that a late start can't hide a wait.
+	wait time.Duration
+
+	// handOver is the time from the start of another process's Unlock to the grant. It is 0 unless
+	// the call waited for that Unlock.
+	handOver time.Duration
+
+	alarmErr error
 }
 
 func (j *openLoadJob) round(o roundOrder, r *roundReport) error {
@@ -79,7 +85,8 @@ func (j *openLoadJob) round(o roundOrder, r *roundReport) error {
 		running.Go(func() { j.runCall(call.key, out) })
 	}
 	running.Wait()
-	time.Sleep(time.Until(due)) // an earlier report would take the core from the last calls of other processes
+	// Don't report yet: that would take CPU time from the last calls of other processes.
+	time.Sleep(time.Until(due))
 	var err error
 	for _, out := range outcomes {
 		out.addTo(r)

@@ -11,13 +11,13 @@ import (
 	"unsafe"
 )
 
-// check is what all processes of a scenario share of one key.
+// check is the state of one key that all processes of a scenario share in memory.
 type check struct {
-	inside   int64 // how many are in the critical section
-	token    int64 // of the last hold
-	holder   int64 // number of the last one
-	released int64 // when it was about to unlock, by the clock of this machine
-	cycles   int64 // of all
+	inside   int64 // the number of goroutines in the critical section
+	token    int64 // the last hold's token
+	holder   int64 // the number of the process that held the key last
+	released int64 // when the last holder began to unlock, in Unix nanoseconds
+	cycles   int64 // cycles completed by all processes
 	_        [3]int64
 }
 

@@ -1,6 +1,6 @@
-// Package contest measures distmutex and its peers on real servers. In one run they take turns,
-// round by round, so that changes of the machine's speed affect all of them. Each scenario has its
-// own processes, which live through all rounds.
+// Package contest measures distmutex and other locks, its peers, on real servers. In one run the
+// peers take turns, round by round, so that changes of the machine's speed affect all of them. Each
+// scenario has its own processes, which live through all rounds.
 package contest
 
 import (
@@ -26,16 +26,16 @@ import (
 type settings struct {
 	scenarios, peers string
 	rounds           int
-	roundLength      time.Duration // of one round
-	timeLimit        time.Duration // of the whole run; 0 for none
+	roundLength      time.Duration
+	timeLimit        time.Duration // limits the whole run; 0 means no limit
 	outDir           string
 	flavour          redistest.Flavour
-	storesProgram    string // the program that has BenchmarkStores
+	storesProgram    string // the test binary that contains BenchmarkStores
 	reportOnly       bool
 	profile          bool
-	pagePath         string // to paste the results into; empty for none
-	readmePath       string // likewise, for the short table
-	machine          string // describes it
+	pagePath         string // the page that gets the results; may be empty
+	readmePath       string // the file that gets the short table; may be empty
+	machine          string // a description of this machine
 	log              io.Writer
 }
 
@@ -81,7 +81,8 @@ func Main() {
 }
 
 func parseFlags() settings {
-	// The packages that start servers read the flags of package testing, which stay at their defaults.
+	// The packages that start servers read the flags of package testing, which stay at their
+	// defaults.
 	testing.Init()
 	flag.CommandLine.Parse(nil)
 

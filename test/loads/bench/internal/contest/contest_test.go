@@ -17,7 +17,7 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// The processes of a run are this binary again.
+// TestMain also serves as the main function of the child processes, which run this test binary.
 func TestMain(m *testing.M) {
 	if os.Getenv(childEnv) != "" {
 		if err := runChild(os.Stdin, os.Stdout); err != nil {
@@ -34,7 +34,7 @@ func TestMain(m *testing.M) {
 func TestBenchmarkMeasuresEveryKindOfScenario(t *testing.T) {
 	effort.Long(t, "the benchmark on real servers")
 	redistest.NeedsControl(t, redistest.Redis8)
-	few := []scenario{ // of each kind, smaller
+	few := []scenario{ // a smaller version of each kind
 		smallScenario(t, "open-5ms", 2, 1),
 		smallScenario(t, "open-sentinels-5ms", 2, 1),
 		smallScenario(t, "open-cluster-5ms", 2, 1),
@@ -133,7 +133,7 @@ func TestRunnerDetectsTwoHoldersAndAStaleToken(t *testing.T) {
 	}
 }
 
-// fixedTokenLock is a lock that excludes nobody, with a token.
+// fixedTokenLock is a lock that excludes nobody, and always has the same token.
 type fixedTokenLock int64
 
 func (n fixedTokenLock) Lock(context.Context) error { return nil }

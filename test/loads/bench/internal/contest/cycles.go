@@ -13,7 +13,7 @@ type closedLoopJob struct {
 	clients          []Client
 	locks            []Lock
 	checks           *checks
-	distinctKeyCount atomic.Int64 // distinct ones so far
+	distinctKeyCount atomic.Int64
 }
 
 func newClosedLoopJob(s *jobSpec) (*closedLoopJob, error) {
@@ -45,7 +45,8 @@ func (j *closedLoopJob) round(o roundOrder, r *roundReport) error {
 	defer time.AfterFunc(o.For, cancel).Stop()
 	waiting := ctx
 	if j.s.Patient {
-		// It can be cancelled, as that of a real caller, so no lock saves the cost of watching it.
+		// Use a context that can be cancelled, as a real caller would, so that every lock pays the
+		// cost of watching it.
 		var end context.CancelFunc
 		waiting, end = context.WithCancel(context.Background())
 		defer end()
@@ -73,7 +74,7 @@ func (j *closedLoopJob) round(o roundOrder, r *roundReport) error {
 		w.addErrorCounts(r)
 		r.Samples["cycle"] = append(r.Samples["cycle"], w.samples...)
 		if err == nil && w.cycles == 0 {
-			err = w.err // it never worked
+			err = w.err // this goroutine completed no cycle
 		}
 	}
 	return err
@@ -85,8 +86,8 @@ type cycleRunner struct {
 	l          Lock
 	check      *check
 	reader     bool
-	lockCtx    context.Context // of each Lock
-	steadyFrom time.Time       // from which cycles count, if the processes queue
+	lockCtx    context.Context // passed to each Lock
+	steadyFrom time.Time       // if the processes queue, cycles count only from this time
 
 	cycles, failures        int
 	violations, staleTokens int
@@ -142,7 +143,7 @@ func (w *cycleRunner) recordFailure(err error) {
 	w.err = err
 }
 
-// addErrorCounts reports the figures that should be 0.
+// addErrorCounts adds the runner's failures, violations and stale tokens to r. All should be 0.
 func (w *cycleRunner) addErrorCounts(r *roundReport) {
 	r.Sums["failures"] += float64(w.failures)
 	r.Sums["violations"] += float64(w.violations)
@@ -159,7 +160,7 @@ func (w *cycleRunner) enter() {
 	}
 }
 
-// countCycle counts a cycle, for this goroutine and for all of the key.
+// countCycle adds one cycle to this goroutine's count and to the key's shared count.
 func (w *cycleRunner) countCycle() {
 	w.cycles++
 	atomic.AddInt64(&w.check.cycles, 1)

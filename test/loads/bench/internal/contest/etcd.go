@@ -12,7 +12,8 @@ import (
 	"github.com/distmutex/distmutex/test/internal/etcdtest"
 )
 
-// startEtcd starts one member. Several would share a disk and the servers' cores, as no cluster does.
+// startEtcd starts a single member. Several members would have to share a disk and the servers'
+// cores, unlike a real cluster.
 func (h *fakeTB) startEtcd() *serverSet {
 	c := etcdtest.Start(h, etcdtest.Options{Fsync: true})
 	return &serverSet{addrs: c.Endpoints(), version: c.Version}
@@ -48,8 +49,8 @@ func openDistmutexOnEtcd(s *jobSpec) (*distmutexClient, error) {
 	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()); c.Close() })
 }
 
-// concurrencyClient takes etcd's own locks, all with one lease. They belong to its session, so it
-// serves one goroutine.
+// concurrencyClient takes etcd's own locks, all with one lease. Those locks are owned by the
+// session, so a client can serve only one goroutine.
 type concurrencyClient struct{ session *concurrency.Session }
 
 func newConcurrency(s *jobSpec) (concurrencyClient, error) {

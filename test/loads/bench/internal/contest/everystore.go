@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// everyStoreScenario is the scenario that runs BenchmarkStores of test/stores/command. That is a program of its own,
-// so that the processes of the other scenarios don't carry the clients of all stores.
+// everyStoreScenario is the scenario that runs BenchmarkStores of test/stores/command. That is a
+// program of its own, so that the processes of the other scenarios don't carry the clients of all
+// stores.
 const everyStoreScenario = "stores"
 
 // storeNames are the sub-benchmarks of BenchmarkStores.
@@ -52,7 +53,8 @@ func runUnpinned(ctx context.Context, program string, args ...string) (string, e
 	return out.String(), nil
 }
 
-// storeFigures reads the output of one benchmark. If that was skipped, the error has the reason.
+// storeFigures parses the output of one benchmark. If the benchmark was skipped, the error contains
+// the reason.
 func storeFigures(text string) (map[string]float64, error) {
 	words := strings.Fields(text)
 	figures := map[string]float64{}

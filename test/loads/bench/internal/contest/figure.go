@@ -7,10 +7,10 @@ import (
 	"strings"
 )
 
-// figure is what a cell of the page shows.
+// figure is the value in one table cell of doc/performance.md.
 type figure struct {
-	value     float64 // of all rounds; NaN if none has it
-	low, high float64 // of single rounds
+	value     float64 // the value over all rounds; NaN if no round has one
+	low, high float64 // the lowest and the highest value of a single round
 	failed    bool
 }
 

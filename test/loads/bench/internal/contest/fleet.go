@@ -18,9 +18,9 @@ import (
 type fleet struct {
 	scenario, peer string
 	servers        *serverSet
-	minRoundLength time.Duration // the shortest round
-	faulty         bool          // some of the servers will not answer
-	traffic        traffic       // of the next round, under an open load
+	minRoundLength time.Duration
+	faulty         bool    // some of the servers will not answer
+	traffic        traffic // the next round's calls, under an open load
 	processes      []*childProcess
 	checks         *checks
 	slowRoundCount int // rounds so far that took far too long
@@ -34,8 +34,8 @@ type childProcess struct {
 	dec *json.Decoder
 }
 
-// startFleet starts the processes and returns when all are ready. The first one
-// writes a profile, if there is a name for it.
+// startFleet starts a peer's processes, and returns when all are ready. If profile is not empty,
+// the first process writes a profile under that name.
 func (h *fakeTB) startFleet(ctx context.Context, sc scenario, peer, profile string, s *serverSet) (*fleet, error) {
 	f := &fleet{scenario: sc.name, peer: peer, servers: s, minRoundLength: sc.minRoundLength, faulty: sc.fault != nil}
 	shared := h.TempDir() + "/checks"
@@ -92,7 +92,7 @@ func spawn(ctx context.Context, s jobSpec, wrapper ...string) (*childProcess, er
 	return p, p.enc.Encode(&s)
 }
 
-// killAfter kills processes that take far too long. The function that it returns cancels that.
+// killAfter kills the fleet's processes after d, unless the returned function is called first.
 func (f *fleet) killAfter(d time.Duration) func() bool {
 	return time.AfterFunc(d, func() {
 		for _, p := range f.processes {
@@ -101,10 +101,10 @@ func (f *fleet) killAfter(d time.Duration) func() bool {
 	}).Stop
 }
 
-// stop ends the processes. What they hold ends with the servers.
+// stop ends the processes. Any locks that they still hold disappear with the servers.
 func (f *fleet) stop() {
 	for _, p := range f.processes {
-		p.in.Close() // which ends them, unless a server keeps them waiting
+		p.in.Close() // the process then exits, unless a server keeps it waiting
 	}
 	defer f.killAfter(3 * time.Second)()
 	for _, p := range f.processes {
@@ -167,8 +167,8 @@ func (f *fleet) round(ctx context.Context, length time.Duration) (roundRecord, e
 	return r, nil
 }
 
-// deleteRedsyncLeftovers deletes what redsync leaves on a minority of the nodes when the end of a round cancels its
-// Lock. Otherwise the next rounds would wait for those keys to expire.
+// deleteRedsyncLeftovers deletes what redsync leaves on a minority of the nodes when the end of a
+// round cancels its Lock. Otherwise the next rounds would wait for those keys to expire.
 func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 	if f.faulty || withoutTuning(f.peer) != redsyncPeer {
 		return nil
@@ -183,9 +183,9 @@ func (f *fleet) deleteRedsyncLeftovers(ctx context.Context) error {
 	return nil
 }
 
-// measureMidRound measures the servers in the middle half of a round. Waiters that are just starting, or are
-// cut off, cost commands that belong to no cycle. An open load has no such waiters, and the
-// measurement would delay its calls.
+// measureMidRound measures the servers in the middle half of a round. Waiters that are just
+// starting, or are cut off, cost commands that belong to no cycle. An open load has no such
+// waiters, and the measurement would delay its calls.
 func (f *fleet) measureMidRound(ctx context.Context, o roundOrder) (serverStats, error) {
 	if f.faulty || f.traffic.Calls > 0 || len(f.servers.clients) == 0 {
 		return serverStats{}, nil
@@ -200,7 +200,8 @@ func (f *fleet) measureMidRound(ctx context.Context, o roundOrder) (serverStats,
 	return after.minus(before), err
 }
 
-// readStats adds up the statistics of the servers. It returns nothing if one of them has none.
+// readStats adds up the statistics of the servers. If some servers will not answer, it returns only
+// the clients' cycles.
 func (f *fleet) readStats(ctx context.Context) (serverStats, error) {
 	sum := serverStats{calls: map[string]float64{}, cycles: float64(f.checks.cycles())}
 	if f.faulty {

@@ -5,12 +5,12 @@ import (
 	"sync"
 )
 
-// gatedClient is a client whose goroutines queue inside the process, so that only the first of them asks
-// the server. A program can do that with any library. Without it, the requests of a lock that polls
-// grow with its backlog, until they overload the machine.
+// gatedClient is a client whose goroutines queue inside the process, so that only the first of them
+// asks the server. A program can do that with any library. Without it, the requests of a lock that
+// polls grow with its backlog, until they overload the machine.
 type gatedClient struct {
 	Client
-	firstByKey sync.Map // It has the channel gateLock.first of each key.
+	firstByKey sync.Map // maps each key to its channel gateLock.first
 }
 
 func behindGate(c Client) *gatedClient { return &gatedClient{Client: c} }
@@ -22,7 +22,7 @@ func (g *gatedClient) Mutex(key string) Lock {
 
 type gateLock struct {
 	inner Lock
-	first chan struct{} // It is full while a goroutine asks for the lock or holds it.
+	first chan struct{} // full while a goroutine asks for the lock or holds it
 }
 
 func (l gateLock) Lock(ctx context.Context) error {

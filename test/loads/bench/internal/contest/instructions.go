@@ -17,7 +17,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// Two runs of different lengths are counted. Their difference leaves out the start and the end.
+// fewCycles and manyCycles are the lengths of two counted runs. Subtracting one count from the
+// other removes the cost of start-up and shutdown.
 const fewCycles, manyCycles = 300, 2300
 
 // countInstructions measures a free cycle with client and server under valgrind. It does not see

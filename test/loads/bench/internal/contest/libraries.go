@@ -83,7 +83,7 @@ type redislockLock struct {
 	held *redislock.Lock
 }
 
-// Lock waits as the library's own example does; by default it does not wait.
+// Lock retries as the library's own example does. By default, the library does not wait.
 func (l *redislockLock) Lock(ctx context.Context) (err error) {
 	wait := &redislock.Options{RetryStrategy: redislock.LinearBackoff(100 * time.Millisecond)}
 	switch {
@@ -108,7 +108,7 @@ func (b randomBackoff) NextBackoff() time.Duration { return b.spec.randomPause()
 type rueidisClient struct{ l rueidislock.Locker }
 
 func newRueidis(s *jobSpec) (*rueidisClient, error) {
-	client := rueidis.ClientOption{InitAddress: s.Addrs} // it detects a cluster
+	client := rueidis.ClientOption{InitAddress: s.Addrs} // rueidis detects a cluster by itself
 	if s.Topology == sentinelTopology {
 		client.Sentinel.MasterSet = redistest.Watched
 	}
@@ -118,7 +118,8 @@ func newRueidis(s *jobSpec) (*rueidisClient, error) {
 		NoLoopTracking: true,
 		KeyValidity:    lockTTL,
 
-		// By default it gives up a request after 20 ms, and may then wait for a free key for ever.
+		// By default rueidislock gives up a request after 20 ms, and may then wait forever for a
+		// key that is free.
 		TryNextAfter: lockTTL,
 	})
 	return &rueidisClient{l}, err

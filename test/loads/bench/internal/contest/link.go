@@ -9,16 +9,17 @@ import (
 	"time"
 )
 
-// delayLink is a relay that makes the round trip to a server longer, and needs no privileges. It delays
-// only what the server sends: no client can tell that from half of the delay in each direction.
+// delayLink is a relay that makes the round trip to a server longer, and needs no privileges. It
+// delays only what the server sends: no client can tell that from half of the delay in each
+// direction.
 type delayLink struct {
 	addr, server string
 	toRedis      bool
 	delay        atomic.Int64 // nanoseconds
-	requests     atomic.Int64 // that clients have sent, if the server is Redis
+	requests     atomic.Int64 // commands that clients have sent; counted only for Redis
 }
 
-// startLink starts a relay that ends with the host.
+// startLink starts a relay to server, which runs until h finishes.
 func (h *fakeTB) startLink(on storeKind, server string, delay time.Duration) *delayLink {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -82,10 +83,10 @@ func (l *delayLink) relay(client net.Conn) {
 	}
 }
 
-// linkDelays are what a link was measured to cost, in microseconds.
+// linkDelays holds the measured delays of a link, in microseconds.
 type linkDelays struct {
-	added       float64 // to a round trip
-	read, write float64 // the whole time of the cheapest requests
+	added       float64 // the time that the link adds to a round trip
+	read, write float64 // the total time of the cheapest read and write
 }
 
 // calibrate takes the relay's own time off the delay, by comparing requests that go directly to the

@@ -12,7 +12,8 @@ import (
 	"time"
 )
 
-// stepTimeout limits a step that takes seconds, so that a lock that hangs leaves time for the others.
+// stepTimeout limits a step that normally takes seconds, so that a peer that hangs leaves time for
+// the other peers.
 const stepTimeout = time.Minute
 
 // measure runs one scenario, and replaces its file of records. A peer that fails gets a record with
@@ -46,7 +47,8 @@ func (s settings) saveRecord(raw io.Writer, r roundRecord) error {
 	return r.write(raw)
 }
 
-// runRounds lets the peers take turns, round by round. Its error concerns all of them.
+// runRounds lets the peers take turns, round by round. If it returns an error, all peers have
+// failed.
 func runRounds(ctx context.Context, s settings, sc scenario, raw io.Writer) (err error) {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -63,7 +65,7 @@ func runRounds(ctx context.Context, s settings, sc scenario, raw io.Writer) (err
 	if err != nil || len(fleets) == 0 {
 		return err
 	}
-	for n := range s.rounds + 1 { // number 0 warms up
+	for n := range s.rounds + 1 { // round 0 is a warm-up
 		if n == 1 && sc.fault != nil {
 			sc.fault(fleets[0].servers)
 		}
@@ -79,7 +81,8 @@ func runRounds(ctx context.Context, s settings, sc scenario, raw io.Writer) (err
 	return nil
 }
 
-// measureOnce keeps the figures of each peer, for a scenario without rounds.
+// measureOnce calls figures once for each peer and saves the results. It serves scenarios without
+// rounds.
 func measureOnce(s settings, sc scenario, raw io.Writer, figures func(peer string) (map[string]float64, error)) error {
 	for _, peer := range sc.peers {
 		r := roundRecord{Scenario: sc.name, Peer: peer, Round: 1, When: time.Now().UTC(), Load: loadAverage()}
@@ -94,14 +97,14 @@ func measureOnce(s settings, sc scenario, raw io.Writer, figures func(peer strin
 	return nil
 }
 
-// startFleets starts the servers, and the processes of each peer. They end with the host.
+// startFleets starts the servers, and the processes of each peer. They run until h finishes.
 func (h *fakeTB) startFleets(ctx context.Context, s settings, sc scenario, raw io.Writer) (fleets []*fleet, err error) {
 	on, err := h.startServers(ctx, s.flavour, sc)
 	if err != nil {
 		return nil, err
 	}
 	for _, peer := range sc.peers {
-		if peer == idealPeer { // it is computed
+		if peer == idealPeer { // the ideal lock is computed, not run
 			continue
 		}
 		profile := ""
@@ -121,14 +124,14 @@ func (h *fakeTB) startFleets(ctx context.Context, s settings, sc scenario, raw i
 	return fleets, nil
 }
 
-// maxSlowRounds is the number of rounds for a peer whose rounds take far too long. A few are enough to
-// judge it.
+// maxSlowRounds is the number of far too long rounds after which a peer is skipped. A few rounds
+// are enough to judge such a peer.
 const maxSlowRounds = 2
 
-// runRound is one round of each peer.
+// runRound runs round n for each peer in turn.
 func runRound(ctx context.Context, s settings, fleets []*fleet, n int, raw io.Writer) error {
 	for i := range fleets {
-		f := fleets[(i+n)%len(fleets)] // nobody is always the first
+		f := fleets[(i+n)%len(fleets)] // rotate, so that no peer always goes first
 		if f.failed || f.slowRoundCount >= maxSlowRounds {
 			continue
 		}

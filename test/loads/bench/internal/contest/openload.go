@@ -34,7 +34,8 @@ func withUntunedPeers(loads []scenario) []scenario {
 	return loads
 }
 
-// onManyKeys returns scenarios in which calls arrive at random in two processes, and seldom collide.
+// onManyKeys returns scenarios in which calls arrive at random in two processes, and seldom
+// collide.
 func onManyKeys(link time.Duration) []scenario {
 	round := traffic{Calls: 600, PerSecond: 600}
 	on := func(name, where string, servers int, libraries ...string) scenario {
@@ -55,7 +56,8 @@ func onManyKeys(link time.Duration) []scenario {
 	})
 }
 
-// onEachDeployment returns scenarios in which calls for one key arrive at random in eight processes.
+// onEachDeployment returns scenarios in which calls for one key arrive at random in eight
+// processes.
 func onEachDeployment(hold time.Duration, round traffic) []scenario {
 	on := func(name, where string, t topology, servers int, libraries []string) scenario {
 		return scenario{
@@ -76,11 +78,12 @@ func onEachDeployment(hold time.Duration, round traffic) []scenario {
 	}
 }
 
-// isOpenLoad says whether calls arrive on their own. In a closed loop, each call follows the last one.
+// isOpenLoad says whether calls arrive on their own. In a closed loop, each call follows the last
+// one.
 func (sc scenario) isOpenLoad() bool { return sc.traffic.Calls > 0 }
 
-// runOpenLoadRound is one round of each peer under an open load. Each round has other calls, or a single
-// burst would decide the 99th percentile of all rounds.
+// runOpenLoadRound runs round n of an open load for each peer. Each round has different calls,
+// since otherwise a single burst would decide the 99th percentile of all rounds.
 func runOpenLoadRound(ctx context.Context, s settings, sc scenario, fleets []*fleet, n int, raw io.Writer) error {
 	round := sc.traffic
 	round.Seed = uint64(n)

@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// The ideal lock has the mean wait that queueing theory gives for random arrivals and a constant time of service.
+// The ideal lock has the mean wait that queueing theory gives for random arrivals and a constant
+// time of service.
 func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 	const hold, trip = 5 * time.Millisecond, time.Millisecond
 	round := traffic{Calls: 50_000, PerSecond: 100, Seed: 1}
@@ -37,7 +38,8 @@ func TestArrivalsAreRandomAtTheGivenRate(t *testing.T) {
 	}
 }
 
-// A call finds its key busy as often as a key is in use.
+// The share of calls that find their key held equals the share of the time for which a key is in
+// use.
 func TestCallsForManyKeysSeldomCollide(t *testing.T) {
 	sc := manyKeyScenarios[0]
 	round := traffic{Calls: 50_000, PerSecond: sc.traffic.PerSecond, Seed: 1}
@@ -83,7 +85,8 @@ func TestCountRequests(t *testing.T) {
 	}
 }
 
-// roundWith returns a round of 100 calls. Two of them wait for the tail, and the others for the median, both in ms.
+// roundWith returns a round of 100 calls, of which two wait for tail milliseconds, and the others
+// for median milliseconds.
 func roundWith(median, tail float64) roundRecord {
 	waits := append(slices.Repeat([]float64{1000 * median}, 98), 1000*tail, 1000*tail)
 	return roundRecord{Waits: waits, Values: map[string]float64{requestsPerLockColumn.key: 3, failedCallsColumn.key: 1}}

@@ -14,7 +14,8 @@ import (
 	"github.com/distmutex/distmutex/telemetry"
 )
 
-// distmutexClient is distmutex with every feature: tokens, renewal, and telemetry with no-op providers.
+// distmutexClient is distmutex with every feature: tokens, renewal, and telemetry with no-op
+// providers.
 type distmutexClient struct {
 	s            *mutex.Session
 	closeBackend func()
@@ -70,7 +71,8 @@ func openDistmutexOnRedis(s *jobSpec) (*distmutexClient, error) {
 	return newDistmutexClient(s, b, func() { b.Close(cancelledContext()) })
 }
 
-// cancelledContext is a context that has ended: servers may be frozen, and nobody waits.
+// cancelledContext returns a context that has ended, so that Close does not wait for servers that
+// may be frozen.
 func cancelledContext() context.Context {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()

@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// rateRow is a line of a table of closed loops.
+// rateRow is a row in a table of cycles per second, as closed-loop scenarios measure them.
 type rateRow struct {
 	title, scenario string
 	ourPeer         string // the variant of distmutex
@@ -37,7 +37,8 @@ func scenariosOf(table []rateRow) (names []string) {
 	return names
 }
 
-// redisRateTable has the medians over the rounds, and how they were measured. It is empty if none was.
+// redisRateTable returns a table of the median rates on Redis, and says how they were measured. It
+// returns "" if there are no results.
 func redisRateTable(a results) string {
 	heads := []string{distmutexPeer, "fastest other library", "ratio", "which library", "redsync's defaults"}
 	text := a.rateTable(heads, redisRateRows, func(l rateRow) []string {
@@ -57,8 +58,8 @@ func (a results) comparisonCells(l rateRow, other string) []string {
 	return []string{ourRate.withRange(), otherRate.withRange(), ourRate.dividedBy(otherRate)}
 }
 
-// fastestLibrary returns the library, with any of its settings, that made the most cycles. If one has
-// failed, it returns that one, since the next best might flatter distmutex.
+// fastestLibrary returns the library, with any of its settings, that made the most cycles. If one
+// has failed, it returns that one, since the next best might flatter distmutex.
 func (a results) fastestLibrary(scenario string) (fastest string) {
 	most := 0.0
 	for _, peer := range slices.Sorted(maps.Keys(a[scenario])) {
@@ -76,7 +77,8 @@ func (a results) fastestLibrary(scenario string) (fastest string) {
 	return fastest
 }
 
-// rateTable has the lines that were measured, and ends with a blank line. It is empty if none was.
+// rateTable returns a table of the rows that have results, followed by a blank line. It returns ""
+// if no row has results.
 func (a results) rateTable(heads []string, lines []rateRow, cells func(rateRow) []string) string {
 	var rows strings.Builder
 	for _, l := range lines {
@@ -104,7 +106,7 @@ func (a results) describeSetup(names []string) string {
 	for _, name := range names {
 		sc, _ := findScenario(name)
 		for _, r := range a.rounds(sc) {
-			if r.Peer == idealPeer { // it has no server and no link
+			if r.Peer == idealPeer { // the ideal lock has no server and no link
 				continue
 			}
 			machine = r.Server + ", " + r.Machine
@@ -121,7 +123,8 @@ func (a results) describeSetup(names []string) string {
 	return text
 }
 
-// tableByPeer is the table of one scenario, with a column for each peer. It is empty without results.
+// tableByPeer is the table of one scenario, with a column for each peer. It is empty without
+// results.
 func (a results) tableByPeer(name, corner string) string {
 	if !a.has(name) {
 		return ""

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// readerHold is long enough that the lock limits the readers, and not the processors.
+// readerHold is long enough that the lock, not the CPU, limits the readers' rate.
 const readerHold = 20 * time.Millisecond
 
-// nativeLockScenario returns a scenario in which processes use one key of PostgreSQL or etcd.
+// nativeLockScenario returns a scenario that compares distmutex with the native lock of PostgreSQL
+// or etcd. All processes use one key.
 func nativeLockScenario(on storeKind, processes int) scenario {
 	sc := scenario{servers: 1, linkDelay: farLinkDelay, processes: processes, minRoundLength: time.Second,
 		job:     jobSpec{Job: "cycles", Store: on, Clients: 1, Goroutines: 1, Patient: true},
@@ -23,7 +24,8 @@ func nativeLockScenario(on storeKind, processes int) scenario {
 		sc.name = "etcd-" + itoa(processes)
 		sc.title = "etcd, " + who
 		sc.peers = []string{concurrencyPeer, distmutexPeer}
-		sc.minRoundLength *= 2 // etcd serves a new watch of the past only every 100 ms
+		// etcd serves a new watch that starts at a past revision only every 100 ms.
+		sc.minRoundLength *= 2
 	} else {
 		sc.name = "postgres-" + itoa(processes)
 		sc.title = "PostgreSQL, " + who
@@ -52,7 +54,8 @@ var nativeLockRateRows = []rateRow{
 	{"32 processes, one key", "etcd-32", distmutexPeer},
 }
 
-// nativeLockTable has the medians over the rounds, and how they were measured. It is empty if none was.
+// nativeLockTable returns a table of the median rates of distmutex and of each store's native lock,
+// and says how they were measured. It returns "" if there are no results.
 func nativeLockTable(a results) string {
 	text := a.rateTable([]string{distmutexPeer, "the store's own lock", "ratio"}, nativeLockRateRows, func(l rateRow) []string {
 		sc, _ := findScenario(l.scenario)
@@ -61,7 +64,8 @@ func nativeLockTable(a results) string {
 	return text + a.describeDelays(onPostgres) + a.describeDelays(onEtcd)
 }
 
-// describeDelays says how long the cheapest requests to a store took. It is empty if none was measured.
+// describeDelays says how long the cheapest requests to a store took. It is empty if none was
+// measured.
 func (a results) describeDelays(on storeKind) string {
 	var server string
 	var reads, writes []float64

@@ -7,10 +7,11 @@ import (
 	"strings"
 )
 
-// pageSection is the tables of a page between two comments with its name.
+// pageSection is a generated part of a Markdown page, between two HTML comments that carry its
+// name.
 type pageSection struct {
 	name      string
-	scenarios []string // that it shows
+	scenarios []string // the scenarios that the section shows
 	table     func(results) string
 }
 
@@ -25,8 +26,9 @@ func pageSections() []pageSection {
 	}
 }
 
-// readmeSections need the same scenarios as their sections of doc/performance.md, so that a partial
-// run gives the README no figure that the page lacks.
+// readmeSections returns the generated sections of the README. They require the same scenarios as
+// the matching sections of doc/performance.md, so that a partial run gives the README no figure
+// that the page lacks.
 func readmeSections() []pageSection {
 	return []pageSection{{"waits", namesOf(slices.Concat(usualHoldScenarios, manyKeyScenarios)), readmeWaitTable}}
 }
@@ -42,13 +44,13 @@ func pageScenarios() (all []scenario) {
 	return all
 }
 
-// has says whether each of the scenarios has results, if only a failure.
+// has reports whether each of the scenarios has results. A recorded failure counts as a result.
 func (a results) has(scenarios ...string) bool {
 	return !slices.ContainsFunc(scenarios, func(name string) bool { return len(a[name]) == 0 })
 }
 
-// publish puts the tables into the page and, if it has a path, into the README. It writes the plot
-// beside the page, unless rows would be missing.
+// publish puts the tables into the page and, unless readme is empty, into the README. It writes the
+// plot beside the page, unless rows would be missing.
 func publish(a results, page, readme string) error {
 	if err := replaceSections(a, pageSections(), page); err != nil {
 		return err

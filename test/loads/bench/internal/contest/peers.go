@@ -9,18 +9,19 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// The names of the peers. bare is no library: it only sends SET NX PX and a script that compares and deletes.
+// These are the names of the peers, the locks that are compared. barePeer is not a library: it only
+// sends SET NX PX, and a script that compares and deletes.
 const (
 	barePeer               = "bare"
-	idealPeer              = "ideal" // computed, for an open load
+	idealPeer              = "ideal" // a computed baseline for open loads
 	redsyncPeer            = "redsync"
 	redislockPeer          = "redislock"
 	rueidisPeer            = "rueidislock"
 	distmutexPeer          = "distmutex"
-	distmutexNewPeer       = "distmutex/New" // on the program's own client
+	distmutexNewPeer       = "distmutex/New" // uses the program's own go-redis client
 	distmutexAsyncPeer     = "distmutex/AsyncUnlock"
 	distmutexUnshardedPeer = "distmutex/Unsharded"
-	distmutexListenPeer    = "distmutex/Listen" // on PostgreSQL
+	distmutexListenPeer    = "distmutex/Listen" // uses PostgreSQL's LISTEN
 	advisoryPeer           = "advisory lock"
 	concurrencyPeer        = "concurrency.Mutex"
 )
@@ -37,14 +38,15 @@ type Client interface {
 	Close()
 }
 
-// Lock is one goroutine's.
+// Lock is the lock of one key, for use by a single goroutine.
 type Lock interface {
 	Lock(ctx context.Context) error
 	Unlock() error
-	Token() int64 // of the hold; 0 if the peer has none
+	Token() int64 // the current hold's token; 0 if the peer has no tokens
 }
 
-// openClient makes a client of a peer. Unless it is tuned, it has its own defaults but for the term.
+// openClient returns a client of the peer that s names. An untuned peer keeps its defaults, except
+// for the TTL.
 func openClient(s *jobSpec) (Client, error) {
 	c, err := openPeer(s)
 	switch {

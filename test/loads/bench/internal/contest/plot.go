@@ -10,7 +10,7 @@ import (
 const (
 	labelWidth = 150
 	panelWidth = 330
-	barSpace   = panelWidth - 50 // the rest is for the figure
+	barSpace   = panelWidth - 50 // the rest of the panel is for the number
 	rowHeight  = 18
 	plotWidth  = labelWidth + 2*panelWidth
 )
@@ -21,7 +21,8 @@ type plotRow struct {
 	peer     string // empty for the heading
 }
 
-// plotRows leaves out the defaults of the libraries, since their bars would dwarf the others.
+// plotRows returns the rows of the plot. It leaves out untuned libraries, whose bars would dwarf
+// the others.
 func (a results) plotRows() (rows []plotRow) {
 	for _, sc := range usualHoldScenarios {
 		rows = append(rows, plotRow{scenario: sc})
@@ -34,7 +35,8 @@ func (a results) plotRows() (rows []plotRow) {
 	return rows
 }
 
-// plot draws the waits with the usual holds, in a panel for the median and one for the 99th percentile.
+// plot draws the waits with the usual holds, in a panel for the median and one for the 99th
+// percentile.
 func plot(a results) string {
 	const top, bottom = 46, 36
 	rows := a.plotRows()

@@ -77,12 +77,12 @@ func listenTo(url string) sqldb.ListenFunc {
 	}
 }
 
-// advisoryClient takes PostgreSQL's advisory locks in the cheapest way: by prepared statements, on a
-// connection of pgx that each goroutine keeps.
+// advisoryClient takes PostgreSQL's advisory locks in the cheapest way: by prepared statements, on
+// a connection of pgx that each goroutine keeps.
 type advisoryClient struct {
 	conns              []*pgx.Conn
 	used               int
-	lockSQL, unlockSQL string // the statements
+	lockSQL, unlockSQL string
 }
 
 func newAdvisory(s *jobSpec) (*advisoryClient, error) {

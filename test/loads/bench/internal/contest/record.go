@@ -18,13 +18,13 @@ type roundRecord struct {
 	Scenario, Peer string
 	Round          int
 	When           time.Time
-	Load           string             // of the machine, just before
+	Load           string             // the machine's load average just before the round
 	Machine        string             `json:",omitempty"`
-	Server         string             `json:",omitempty"` // its version
+	Server         string             `json:",omitempty"` // the server's version
 	Err            string             `json:",omitempty"` // why the peer has no figures in this scenario
-	Values         map[string]float64 // what columns show; times are in µs
-	Waits          []float64          `json:",omitempty"` // of each call of an open load, in µs
-	Commands       map[string]float64 `json:",omitempty"` // a cycle, by name
+	Values         map[string]float64 // the values by column key; times are in µs
+	Waits          []float64          `json:",omitempty"` // each call's wait in µs, under an open load
+	Commands       map[string]float64 `json:",omitempty"` // calls per cycle, by command name
 }
 
 func failureRecord(scenario, peer string, err error) roundRecord {
@@ -63,7 +63,7 @@ func (r *roundRecord) fill(rep roundReport, server serverStats, link linkDelays)
 		for _, wait := range rep.Samples["wait"] {
 			r.Waits = append(r.Waits, math.Round(wait))
 		}
-		v[failedCallsColumn.key] = rep.Sums[failedCallsColumn.key] // also if there were none
+		v[failedCallsColumn.key] = rep.Sums[failedCallsColumn.key] // set the value even if it is 0
 		v[requestsPerLockColumn.key] = v["requests"] / cycles
 	}
 	if link != (linkDelays{}) {
@@ -74,7 +74,7 @@ func (r *roundRecord) fill(rep roundReport, server serverStats, link linkDelays)
 	r.fillServer(server)
 	for name := range v {
 		if math.IsNaN(v[name]) || math.IsInf(v[name], 0) {
-			delete(v, name) // there was nothing to divide
+			delete(v, name) // the divisor was zero
 		}
 	}
 }
@@ -176,7 +176,7 @@ func (a results) rounds(sc scenario) (all []roundRecord) {
 	return all
 }
 
-// values of one figure over the rounds that have it.
+// values returns a peer's value for key from each round that has one.
 func (a results) values(scenario, peer, key string) []float64 {
 	var vs []float64
 	for _, r := range a[scenario][peer] {
@@ -187,13 +187,13 @@ func (a results) values(scenario, peer, key string) []float64 {
 	return vs
 }
 
-// median returns the middle one of a peer's rounds, in the column's unit.
+// median returns the median and the range of a peer's rounds, in the column's unit.
 func (a results) median(scenario, peer string, c column) figure {
 	rounds := a.values(scenario, peer, c.key)
 	return figure{quantile(rounds, 0.5) / c.divisor, quantile(rounds, 0) / c.divisor, quantile(rounds, 1) / c.divisor, a.failed(scenario, peer)}
 }
 
-// ratios of one peer's figure to another's of the same round.
+// ratios divides one peer's value for key by another peer's value, round by round.
 func (a results) ratios(scenario, peer, to, key string) []float64 {
 	var vs []float64
 	for _, r := range a[scenario][peer] {

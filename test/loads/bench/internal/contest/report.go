@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// column is one figure of a table.
+// column describes one column of a result table.
 type column struct {
 	heading, key string
-	divisor      float64 // what it is divided by
+	divisor      float64 // converts a value to the unit that is shown
 	digits       int
-	showMax      bool // show the largest of all rounds too
-	showRatio    bool // to the scenario's first peer, round by round
+	showMax      bool // also show the largest value of all rounds
+	showRatio    bool // divide by the scenario's first peer, round by round
 }
 
 var (
@@ -45,12 +45,12 @@ var (
 	serverInstructionsColumn = column{heading: "thousand instructions of the server", key: "server instructions", divisor: 1000, digits: 1}
 )
 
-// errorCountKeys are the figures that should be 0.
+// errorCountKeys are the keys of the values that should be 0.
 var errorCountKeys = []string{"violations", "stale", "failures"}
 
 func (c column) format(v float64) string { return fmt.Sprintf("%.*f", c.digits, v/c.divisor) }
 
-// cell is a median over the rounds, with the quartiles.
+// cell formats a peer's median over the rounds, with the quartiles.
 func (c column) cell(a results, sc scenario, peer string) string {
 	values := a.values(sc.name, peer, c.key)
 	if c.showRatio {
@@ -69,7 +69,7 @@ func (c column) cell(a results, sc scenario, peer string) string {
 	return s
 }
 
-// markdownReport is the tables of doc/performance.md and, for each scenario, a table.
+// markdownReport returns the tables of doc/performance.md, followed by a table for each scenario.
 func markdownReport(a results) string {
 	var s strings.Builder
 	for _, section := range pageSections() {

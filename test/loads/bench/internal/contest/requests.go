@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 )
 
-// countRequests adds the commands that a client sends to Redis to n, until the stream ends or is no
-// RESP. A sentinel is no client of a lock, so its commands don't count.
+// countRequests adds 1 to n for each command that a client sends to Redis, until the stream ends or
+// is not valid RESP. A sentinel takes no locks, so its commands don't count.
 func countRequests(stream io.Reader, n *atomic.Int64) {
 	r := bufio.NewReaderSize(stream, 32<<10)
 	for {
@@ -21,7 +21,7 @@ func countRequests(stream io.Reader, n *atomic.Int64) {
 	}
 }
 
-// sentinelNamePrefix begins the name that a sentinel gives its connection, with its first command.
+// sentinelNamePrefix starts the name that a sentinel gives its connection in its first command.
 var sentinelNamePrefix = []byte("sentinel-")
 
 // skipCommand reads one command, and says whether it has the name of a sentinel's connection.

@@ -9,13 +9,13 @@ import (
 // scenario is one measurement of several peers.
 type scenario struct {
 	name, title    string
-	deployment     string   // the deployment, under an open load
+	deployment     string   // set only under an open load
 	peers          []string // ratios are relative to the first
 	servers        int
 	linkDelay      time.Duration // added to each round trip
 	processes      int
-	traffic        traffic       // of a round, under an open load
-	minRoundLength time.Duration // of a round, where one has to be longer than the others
+	traffic        traffic       // the calls of one round, under an open load
+	minRoundLength time.Duration // set if rounds have to be longer than usual
 	job            jobSpec       // what each process does
 	fault          func(*serverSet)
 	columns        []column
@@ -37,7 +37,7 @@ var (
 // instructionsScenario is the scenario that counts under valgrind.
 const instructionsScenario = "instructions"
 
-// The links are a round trip within a data centre, and one between its zones.
+// These delays model a round trip within a data centre, and one between its zones.
 const (
 	nearLinkDelay = 200 * time.Microsecond
 	farLinkDelay  = time.Millisecond
@@ -64,8 +64,8 @@ func (sc scenario) withLink(link time.Duration) scenario {
 	return sc
 }
 
-// withTopology returns a scenario of one server for sentinels or a cluster. It leaves out the bare client and
-// Unsharded, which one server shows.
+// withTopology converts a single-server scenario to sentinels or a cluster. It leaves out the bare
+// client and Unsharded, which the single-server scenario covers.
 func (sc scenario) withTopology(t topology) scenario {
 	sc.name = fmt.Sprintf("%s-%s", t, sc.name)
 	sc.title = fmt.Sprintf("%s, %s", t, sc.title)
@@ -76,7 +76,7 @@ func (sc scenario) withTopology(t topology) scenario {
 	return sc
 }
 
-// onQuorum returns a scenario of one server for three, in different zones.
+// onQuorum converts a single-server scenario to three servers in different zones.
 func (sc scenario) onQuorum() scenario {
 	sc.name = "quorum-" + sc.name
 	sc.title = "3 nodes, " + sc.title
@@ -121,7 +121,7 @@ var closedLoopScenarios = []scenario{
 
 	{name: "nodes", title: "5 nodes, 1 goroutine, free key", peers: quorumPeers, servers: 5, processes: 1,
 		job: oneGoroutine.job, columns: nodeColumns},
-	// This job is not patient, since a Lock may wait for the dead node for long.
+	// This job does not set Patient, since a Lock may wait a long time for the dead node.
 	{name: "dead1", title: "5 nodes, one dead", peers: quorumPeers, servers: 5, processes: 1, fault: func(s *serverSet) { s.primaries[0].Kill() },
 		job: jobSpec{Job: "cycles", Clients: 1, Goroutines: 1, Samples: true}, columns: []column{rateColumn, rateRatioColumn, cycleMedianColumn, cycleP99Column, slowestCycleColumn, firstCycleColumn}},
 	{name: "nodes-processes", title: "5 nodes, 16 processes, one key", peers: quorumPeers[1:], servers: 5, processes: 16, minRoundLength: 2 * contendedRoundLength,

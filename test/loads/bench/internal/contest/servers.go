@@ -14,8 +14,8 @@ import (
 	"github.com/distmutex/distmutex/internal/testing/redistest"
 )
 
-// fakeTB stands in for a testing.TB in the packages that start servers, and collects the cleanups. A fatal error is a
-// panic, which end turns into an error.
+// fakeTB stands in for a testing.TB in the packages that start servers, and collects the cleanups.
+// A fatal error is a panic, which finish turns into an error.
 type fakeTB struct {
 	testing.TB
 	cleanups []func()
@@ -64,13 +64,13 @@ func (h *fakeTB) finish(err *error) {
 	}
 }
 
-// serverSet are those of all peers, or of one.
+// serverSet holds the running servers of a scenario.
 type serverSet struct {
-	primaries []*redistest.Server // without replicas and sentinels
-	addrs     []string            // for the clients of the locks
-	links     []*delayLink        // in front of the primaries, if the scenario has a link
+	primaries []*redistest.Server
+	addrs     []string     // the addresses that the peers connect to
+	links     []*delayLink // one for each primary, if the scenario has a link delay
 	clients   []*goredis.Client
-	delays    linkDelays // of the last link; zero without one
+	delays    linkDelays // measured on the last link; zero without links
 	version   string
 }
 
@@ -101,13 +101,13 @@ func serverInfoField(ctx context.Context, c *goredis.Client, name string) string
 	return c.InfoMap(ctx, "server").Item("Server", name)
 }
 
-// serverStats is what a server has done so far.
+// serverStats holds a server's cumulative counters.
 type serverStats struct {
-	calls map[string]float64 // commands, those inside of scripts too
-	reads float64            // times that it read from a connection
+	calls map[string]float64 // calls by command, including those that scripts make
+	reads float64            // reads from connections
 	cpu   float64            // seconds
 
-	cycles float64 // of the clients, so far
+	cycles float64 // cycles that the clients have completed
 }
 
 func readServerStats(ctx context.Context, c *goredis.Client) (serverStats, error) {
@@ -126,7 +126,7 @@ func readServerStats(ctx context.Context, c *goredis.Client) (serverStats, error
 			i.cpu += floatOrZero(value)
 		}
 	}
-	delete(i.calls, "info") // our own
+	delete(i.calls, "info") // don't count the benchmark's own INFO calls
 	return i, err
 }
 

@@ -12,20 +12,24 @@ type jobSpec struct {
 	Store      storeKind
 	Topology   topology
 	Addrs      []string
-	Processes  int // of this peer
-	Clients    int // independent ones in this process, each with connections of its own
-	Goroutines int // for each client
-	First      int // number of this process's first goroutine among all
-	Keys       int // The calls of an open load choose among so many keys.
+	Processes  int // the number of processes that run this peer
+	Clients    int // clients in this process, each with its own connections
+	Goroutines int // goroutines per client
+	First      int // the overall index of this process's first goroutine
+	Keys       int // the number of keys in an open load
 	OwnKeys    bool
 	Distinct   bool // each cycle locks a new key
-	Readers    bool // all share the lock
-	Patient    bool // the end of a round cancels no Lock, which would cost a connection or leave work for the next round
-	Cycles     int  // of a tight loop
-	Hold       time.Duration
-	Samples    bool   // keep how long each cycle took
-	Profile    string // prefix of the profiles' file names; empty for none
-	Shared     string // the file by which the processes check each other
+	Readers    bool // all goroutines take read locks
+
+	// Patient lets a Lock finish after the end of a round. Cancelling it would cost a connection,
+	// or leave work for the next round.
+	Patient bool
+
+	Cycles  int // the number of cycles of a tightLoopJob
+	Hold    time.Duration
+	Samples bool   // keep how long each cycle took
+	Profile string // prefix of the profiles' file names; empty for none
+	Shared  string // the file by which the processes check each other
 }
 
 // key returns the key that a goroutine locks, and its number. Each peer has its own keys, so that
@@ -45,30 +49,30 @@ func (s *jobSpec) isTuned() bool { return isTuned(s.Peer) }
 // isGated says whether a library has a tuning for an open load.
 func (s *jobSpec) isGated() bool { return strings.Contains(s.Peer, gatedSuffix) }
 
-// formsQueue says whether processes form a queue when a round begins, and finish one by one after its end.
-// Only the cycles in between count, since they show the steady state.
+// formsQueue says whether processes form a queue when a round begins, and finish one by one after
+// its end. Only the cycles in between count, since they show the steady state.
 func (s *jobSpec) formsQueue() bool { return s.Patient && s.Processes > 1 }
 
 // lockTTL is the term of every lock.
 const lockTTL = 8 * time.Second
 
-// roundOrder begins a round in a process, at a moment that all share.
+// roundOrder tells a child process to run a round. All processes start at the time At.
 type roundOrder struct {
 	At      time.Time
-	For     time.Duration // of a closed loop
-	Traffic traffic       // of an open load
+	For     time.Duration // the duration, for a closed loop
+	Traffic traffic       // the calls, for an open load
 }
 
-// roundReport is what a process says of a round.
+// roundReport holds a child process's results for one round.
 type roundReport struct {
 	Workers []workerResult
-	Sums    map[string]float64   // add up over processes
+	Sums    map[string]float64   // values that are summed over all processes
 	Samples map[string][]float64 // in microseconds
 	Err     string
 }
 
-// workerResult is one goroutine's round.
+// workerResult holds one goroutine's results for a round.
 type workerResult struct {
 	Cycles  int
-	Longest float64 // wait, in microseconds
+	Longest float64 // the longest wait, in microseconds
 }

@@ -5,7 +5,8 @@ import (
 	"slices"
 )
 
-// quantile interpolates between the two values beside it; NaN of none.
+// quantile returns the q-quantile, interpolating between the two nearest values. It returns NaN if
+// there are no values.
 func quantile(values []float64, q float64) float64 {
 	if len(values) == 0 {
 		return math.NaN()
@@ -19,8 +20,9 @@ func quantile(values []float64, q float64) float64 {
 	return s[low] + (at-float64(low))*(s[low+1]-s[low])
 }
 
-// percentile returns the least value that a share of the values don't exceed; NaN of none. Unlike
-// an interpolated one, the percentile of pooled rounds lies between those of the single rounds.
+// percentile returns the smallest value that the given share of the values does not exceed, or NaN
+// if there are no values. Unlike an interpolated quantile, the percentile of pooled rounds always
+// lies between the percentiles of the single rounds.
 func percentile(values []float64, share float64) float64 {
 	if len(values) == 0 {
 		return math.NaN()

@@ -16,16 +16,16 @@ const (
 	onEtcd
 )
 
-// latencyProbe is sent to a server to see how long that takes.
+// latencyProbe sends one request to a server, so that its caller can time it.
 type latencyProbe func(context.Context) error
 
-// latencyProbes are the cheapest ones of a server, on one connection.
+// latencyProbes sends a server's cheapest read and write, on one connection.
 type latencyProbes struct {
 	read  latencyProbe
 	write latencyProbe // waits for the disk; nil if the server never does
 }
 
-// median returns the usual time of the request, in microseconds.
+// median runs the probe repeatedly, and returns its median time in microseconds.
 func (r latencyProbe) median(ctx context.Context) (float64, error) {
 	var took []float64
 	for range 100 {
@@ -38,7 +38,8 @@ func (r latencyProbe) median(ctx context.Context) (float64, error) {
 	return quantile(took, 0.5), nil
 }
 
-// startServers starts the servers of a scenario, each behind a link if it has one. They end with the host.
+// startServers starts the servers of a scenario, each behind a link if the scenario has a link
+// delay. They run until h finishes.
 func (h *fakeTB) startServers(ctx context.Context, f redistest.Flavour, sc scenario) (*serverSet, error) {
 	var s *serverSet
 	var connect func(addr string) latencyProbes

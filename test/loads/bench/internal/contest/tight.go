@@ -4,7 +4,8 @@ import (
 	"context"
 )
 
-// tightLoopJob locks and unlocks a given number of times in a bare loop, whose instructions can be counted.
+// tightLoopJob locks and unlocks a given number of times in a bare loop, whose instructions can be
+// counted.
 type tightLoopJob struct {
 	c      Client
 	l      Lock

@@ -19,11 +19,12 @@ type topology string
 
 const (
 	independentTopology topology = ""          // one server, or a quorum
-	sentinelTopology    topology = "sentinels" // three, with a primary and one replica
+	sentinelTopology    topology = "sentinels" // three sentinels, a primary and one replica
 	clusterTopology     topology = "cluster"   // three primaries without replicas
 )
 
-// start returns the primaries, and the addresses for clients. Only independent servers go by n.
+// start starts the servers, and returns the primaries and the addresses for clients. The count n
+// applies only to independent servers.
 func (t topology) start(h *fakeTB, f redistest.Flavour, n int) (primaries []*redistest.Server, addrs []string) {
 	switch t {
 	case sentinelTopology:
@@ -52,7 +53,7 @@ func (t topology) routeOverLinks(ctx context.Context, s *serverSet) error {
 	return nil
 }
 
-// watchOverLink has the sentinels take the link for the primary.
+// watchOverLink makes the sentinels monitor the link's address as the primary.
 func watchOverLink(ctx context.Context, sentinels []string, l *delayLink) error {
 	host, port, _ := net.SplitHostPort(l.addr)
 	for _, addr := range sentinels {
@@ -69,7 +70,8 @@ func watchOverLink(ctx context.Context, sentinels []string, l *delayLink) error 
 	return nil
 }
 
-// announceLinks has each node of a cluster announce the port of its link, and waits until all know all.
+// announceLinks has each node of a cluster announce the port of its link, and waits until every
+// node knows every link.
 func announceLinks(ctx context.Context, s *serverSet) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -107,7 +109,7 @@ func (t topology) clients(addrs []string, poolSize int) (all []goredis.Universal
 	return all
 }
 
-// urls is clients for redis.Open.
+// urls is like clients, but returns URLs for redis.Open.
 func (t topology) urls(addrs []string) (all []string) {
 	switch t {
 	case sentinelTopology:

@@ -9,24 +9,25 @@ import (
 	goredis "github.com/redis/go-redis/v9"
 )
 
-// A library's name may end with a tuning. None is best everywhere, so a scenario runs each one that
-// can matter in it, and the page shows the fastest. The tables of waits show every tuning.
+// A library's peer name may end with a suffix that selects a tuning. No tuning is best everywhere,
+// so a scenario runs each tuning that can matter in it, and the page shows the fastest. The tables
+// of waits show every tuning.
 const (
-	// tunedSuffix means a pause of tunedPause between tries, a connection for each goroutine, redsync's
-	// WithFailFast, and on distinct keys an unlock in a goroutine.
+	// tunedSuffix means a pause of tunedPause between tries, a connection for each goroutine,
+	// redsync's WithFailFast, and on distinct keys an unlock in a goroutine.
 	tunedSuffix = "/tuned"
 
-	// The others add go-redis's AutoPipeline, in each of its modes.
+	// These three tunings add go-redis's AutoPipeline, each in one of its modes.
 	pipelineSuffix  = tunedSuffix + "+pipeline"
 	duplexSuffix    = tunedSuffix + "+duplex"
 	unorderedSuffix = tunedSuffix + "+unordered"
 
-	// gatedSuffix is for an open load: a gate in each process, and random pauses of up to tunedPause. It lacks
-	// WithFailFast, which gains nothing where all nodes are equally near.
+	// gatedSuffix is for an open load: a gatedClient in each process, and random pauses of up to
+	// tunedPause. It lacks WithFailFast, which gains nothing where all nodes are equally near.
 	gatedSuffix = tunedSuffix + "+gate"
 
-	// relaxedSuffix has pauses of up to relaxedPause instead. A refused try of redsync sends two requests to
-	// each node, so short pauses can use up the processor.
+	// relaxedSuffix is like gatedSuffix, with pauses of up to relaxedPause. A refused try of
+	// redsync sends two requests to each node, so short pauses can use up the processor.
 	relaxedSuffix = gatedSuffix + "+relaxed"
 
 	relaxedPause = 5 * time.Millisecond
@@ -63,7 +64,8 @@ func withoutTuning(peer string) string {
 	return library
 }
 
-// peerLabel returns a peer's name for the page. Every tuning is called "tuned" there, except relaxed.
+// peerLabel returns a peer's name for the page. Every tuning is called "tuned" there, except
+// relaxed.
 func peerLabel(peer string) string {
 	switch {
 	case strings.HasSuffix(peer, relaxedSuffix):
@@ -83,7 +85,8 @@ func dialAll(s *jobSpec) []goredis.UniversalClient {
 	return s.Topology.clients(s.Addrs, poolSize)
 }
 
-// autoPipeline returns c behind the AutoPipeline of the peer's tuning, if that has one. It ends with c.
+// autoPipeline wraps c in an AutoPipeline if the peer's tuning uses one. Closing c also ends the
+// pipeline.
 func autoPipeline(s *jobSpec, c goredis.UniversalClient) (goredis.UniversalClient, error) {
 	o := goredis.DefaultBlockingAutoPipelineOptions()
 	switch strings.TrimPrefix(s.Peer, withoutTuning(s.Peer)) {

@@ -18,7 +18,8 @@ import (
 	"github.com/distmutex/distmutex/mutex"
 )
 
-// delayedBackend is a backend at the end of a network: half of a round trip away.
+// delayedBackend returns a memory backend that delays each request and each reply by oneWay, and
+// counts its calls.
 func delayedBackend(oneWay time.Duration, calls *atomic.Int64) *backendtest.Double {
 	return backendtest.Through(memory.New(nil), func(ctx context.Context, c backendtest.Call, next backendtest.Grant) (backend.Lease, error) {
 		calls.Add(1)
@@ -33,7 +34,8 @@ func delayedBackend(oneWay time.Duration, calls *atomic.Int64) *backendtest.Doub
 	})
 }
 
-// delayedWaitingBackend is far with waiting: the server keeps a queue, and notifies the first waiter.
+// delayedWaitingBackend is like delayedBackend, but supports Wait: the server keeps a queue, and
+// notifies the first waiter.
 func delayedWaitingBackend(oneWay time.Duration, calls *atomic.Int64) backend.Backend {
 	return backendtest.Waiting{Double: delayedBackend(oneWay, calls)}
 }
@@ -47,7 +49,7 @@ func quorumWithRoundTrips(t *testing.T, calls *atomic.Int64, trips ...time.Durat
 	return quorumOf(t, nodes)
 }
 
-// quorumOf makes a quorum that ends with the bubble.
+// quorumOf returns a quorum that is closed when the test ends.
 func quorumOf(t *testing.T, nodes []backend.Backend) *quorum.Backend {
 	q, err := quorum.New(nodes, nil)
 	if err != nil {
@@ -94,7 +96,7 @@ func TestQuorumCostsTwoTripsToItsMajority(t *testing.T) {
 						t.Fatal(err)
 					}
 				}
-				cycle() // shows which nodes are near
+				cycle() // lets the quorum learn which nodes are near
 				time.Sleep(time.Second)
 				calls.Store(0)
 				const cycles = 50

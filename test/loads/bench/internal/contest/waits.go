@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// The shares of the calls for which the tables give the wait.
+// The tables show these percentiles of the wait.
 const (
 	p50 = 0.5
 	p99 = 0.99
 )
 
-// waitPercentile returns the time in ms within which a share of a peer's calls got the lock. It pools the calls of all rounds.
+// waitPercentile returns the time in ms within which a share of a peer's calls got the lock. It
+// pools the calls of all rounds.
 func (a results) waitPercentile(scenario, peer string, share float64) figure {
 	var pooled, ofRounds []float64
 	for _, r := range a[scenario][peer] {
@@ -43,7 +44,8 @@ func (a results) bestTuned(sc scenario, share float64) (best string) {
 	return best
 }
 
-// waitTable has a row for each scenario and lock, and says how they were measured. It is empty without results.
+// waitTable has a row for each scenario and lock, and says how they were measured. It is empty
+// without results.
 func (a results) waitTable(loads []scenario) string {
 	var rows strings.Builder
 	for _, sc := range loads {
@@ -90,7 +92,8 @@ func readmeWaitTable(a results) string {
 	return tableHeader("wait in ms: median / 99th percentile", heads) + rows.String()
 }
 
-// readmeRow is a row of the README's table. The two tuned figures may come from different libraries.
+// readmeRow is a row of the README's table. The two tuned figures may come from different
+// libraries.
 func (a results) readmeRow(load string, sc scenario) []string {
 	cell := func(medianPeer, tailPeer string) string {
 		return fmt.Sprintf("%s / %s", a.waitPercentile(sc.name, medianPeer, p50), a.waitPercentile(sc.name, tailPeer, p99))

@@ -29,7 +29,7 @@ type table struct {
 	writes int
 }
 
-// link is a store with two methods, at a distance.
+// link is a store that has only Get and Swap, with a simulated network delay.
 type link struct {
 	*table
 	roundTrip time.Duration
@@ -62,7 +62,8 @@ func (l link) Swap(_ context.Context, key, version string, data []byte) (next st
 	return next, nil
 }
 
-// releasedLink is a link in the types of the released package. Only it can list and sweep.
+// releasedLink adapts a link to the types of the released package. Unlike link, it supports listing
+// and sweeping.
 type releasedLink struct{ link }
 
 func convert(e cas.Entry) released.Entry {
@@ -128,7 +129,8 @@ func TestMixedFleet(t *testing.T) {
 	}
 }
 
-// Released clients take a group of readers for one holder, whose term covers all of theirs.
+// Released clients see a group of readers as one holder, whose term covers the terms of all
+// readers.
 func TestReleasedClientBesideReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db, ctx := &table{rows: map[string]cas.Entry{}}, t.Context()
@@ -175,7 +177,8 @@ func TestReleasedClientBesideReaders(t *testing.T) {
 	})
 }
 
-// The turns that follow a missed one are short, which a released waiter does not expect.
+// After a waiter misses its turn, the following turns are short, which a released waiter does not
+// expect.
 func TestFarReleasedWaiterBehindDeadOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		db := &table{rows: map[string]cas.Entry{}}
@@ -212,7 +215,8 @@ func TestFarReleasedWaiterBehindDeadOnes(t *testing.T) {
 	})
 }
 
-// The last nReaders of today's clients read.
+// testFleet lets released and current clients contend for one key. The last nReaders of the current
+// clients take read locks.
 func testFleet(t *testing.T, nReleased, nCurrent, nReaders int) {
 	db := &table{rows: map[string]cas.Entry{}}
 	openReleased := func() *released.Backend {
