@@ -121,12 +121,30 @@ func TestQuorumErrorIsWhatAMajorityAnswered(t *testing.T) {
 		bad       bool
 		errorType string
 	}{
-		"held":             {backend.QuorumError{Verdict: backend.ErrHeld, Nodes: []error{on("a", backend.ErrHeld), on("b", backend.ErrHeld), nil}}, true, false, false, false, "held"},
-		"lost":             {backend.QuorumError{Verdict: backend.ErrLost, Nodes: []error{on("a", backend.ErrLost), on("b", backend.ErrLost), nil}}, false, true, false, false, "lost"},
-		"one refusal":      {backend.QuorumError{Nodes: []error{on("a", backend.ErrHeld), on("b", io.EOF), on("c", io.EOF)}}, false, false, true, false, "unreachable"},
-		"one loss":         {backend.QuorumError{Nodes: []error{on("a", backend.ErrLost), on("b", io.EOF), nil}}, false, false, true, false, "unreachable"},
-		"one invalid node": {backend.QuorumError{Nodes: []error{invalid, on("b", io.EOF), nil}}, false, false, true, false, "unreachable"},
-		"all invalid":      {backend.QuorumError{Nodes: []error{invalid, invalid}}, false, false, false, true, "unreachable"},
+		"held": {
+			err:  backend.QuorumError{Verdict: backend.ErrHeld, Nodes: []error{on("a", backend.ErrHeld), on("b", backend.ErrHeld), nil}},
+			held: true, lost: false, eof: false, bad: false, errorType: "held",
+		},
+		"lost": {
+			err:  backend.QuorumError{Verdict: backend.ErrLost, Nodes: []error{on("a", backend.ErrLost), on("b", backend.ErrLost), nil}},
+			held: false, lost: true, eof: false, bad: false, errorType: "lost",
+		},
+		"one refusal": {
+			err:  backend.QuorumError{Nodes: []error{on("a", backend.ErrHeld), on("b", io.EOF), on("c", io.EOF)}},
+			held: false, lost: false, eof: true, bad: false, errorType: "unreachable",
+		},
+		"one loss": {
+			err: backend.QuorumError{Nodes: []error{on("a", backend.ErrLost), on("b", io.EOF), nil}}, held: false,
+			lost: false, eof: true, bad: false, errorType: "unreachable",
+		},
+		"one invalid node": {
+			err: backend.QuorumError{Nodes: []error{invalid, on("b", io.EOF), nil}}, held: false, lost: false, eof: true,
+			bad: false, errorType: "unreachable",
+		},
+		"all invalid": {
+			err: backend.QuorumError{Nodes: []error{invalid, invalid}}, held: false, lost: false, eof: false, bad: true,
+			errorType: "unreachable",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			err := error(&tc.err)

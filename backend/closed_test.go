@@ -39,11 +39,11 @@ func TestQuorumIsClosedWithoutAMajorityOfOpenNodes(t *testing.T) {
 		nodes []error
 		want  bool
 	}{
-		"all":                  {[]error{closed, closed, closed}, true},
-		"a majority":           {[]error{closed, nil, closed}, true},
-		"half":                 {[]error{closed, closed, down, down}, true},
-		"one, beside outages":  {[]error{closed, down, down}, false},
-		"two, beside an error": {[]error{closed, closed, io.EOF, nil, nil}, false},
+		"all":                  {nodes: []error{closed, closed, closed}, want: true},
+		"a majority":           {nodes: []error{closed, nil, closed}, want: true},
+		"half":                 {nodes: []error{closed, closed, down, down}, want: true},
+		"one, beside outages":  {nodes: []error{closed, down, down}, want: false},
+		"two, beside an error": {nodes: []error{closed, closed, io.EOF, nil, nil}, want: false},
 	} {
 		err := &backend.QuorumError{Op: "release", Key: "k", Need: len(c.nodes)/2 + 1, Nodes: c.nodes}
 		if got := errors.Is(err, backend.ErrClientClosed); got != c.want {

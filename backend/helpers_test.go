@@ -115,11 +115,11 @@ func TestReleaseAnswerIsErrLostOnlyForATakenOrExpiredGrant(t *testing.T) {
 		taken bool
 		want  error
 	}{
-		{7, 0, false, nil},
-		{7, 0, true, backend.ErrLost},
-		{7, time.Hour, false, backend.ErrLost},
-		{0, time.Hour, false, nil},
-		{0, 0, true, nil},
+		{token: 7, age: 0, taken: false, want: nil},
+		{token: 7, age: 0, taken: true, want: backend.ErrLost},
+		{token: 7, age: time.Hour, taken: false, want: backend.ErrLost},
+		{token: 0, age: time.Hour, taken: false, want: nil},
+		{token: 0, age: 0, taken: true, want: nil},
 	} {
 		held := backend.Lease{Token: c.token, Start: time.Now().Add(-c.age), TTL: time.Hour}
 		if got := backend.ReleaseAnswer(held, c.taken); got != c.want {

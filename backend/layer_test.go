@@ -129,10 +129,10 @@ func TestErrorOfARepeatedNextCoversEveryAttempt(t *testing.T) {
 		attempts  []error
 		sentAgain bool
 	}{
-		{[]error{lostReply, unsent}, true},
-		{[]error{lostReply, backend.ErrLost, backend.ErrLost}, true},
-		{[]error{unsent, unsent}, false},
-		{[]error{backend.ErrLost, backend.ErrLost}, false},
+		{attempts: []error{lostReply, unsent}, sentAgain: true},
+		{attempts: []error{lostReply, backend.ErrLost, backend.ErrLost}, sentAgain: true},
+		{attempts: []error{unsent, unsent}, sentAgain: false},
+		{attempts: []error{backend.ErrLost, backend.ErrLost}, sentAgain: false},
 	} {
 		var n int
 		store := backendtest.New(memory.New(nil))

@@ -105,11 +105,11 @@ func TestMayWaitFirstOnlyIfWaitPassesEveryLayer(t *testing.T) {
 		b    backend.Backend
 		want bool
 	}{
-		"a backend":              {m, true},
-		"a complete layer":       {backend.Prefix("p/")(m), true},
-		"a Batcher without Wait": {newPrintingLayer(m), false},
-		"a layer over that":      {backend.Prefix("p/")(newPrintingLayer(m)), false},
-		"an embedded backend":    {struct{ *memory.Backend }{m}, false},
+		"a backend":              {b: m, want: true},
+		"a complete layer":       {b: backend.Prefix("p/")(m), want: true},
+		"a Batcher without Wait": {b: newPrintingLayer(m), want: false},
+		"a layer over that":      {b: backend.Prefix("p/")(newPrintingLayer(m)), want: false},
+		"an embedded backend":    {b: struct{ *memory.Backend }{m}, want: false},
 	} {
 		if got := backend.Resolve(c.b).MayWaitFirst(); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)

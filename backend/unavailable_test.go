@@ -21,12 +21,30 @@ func TestQuorumIsUnavailableWhileAMajorityMayComeBack(t *testing.T) {
 		unavailableFor time.Duration
 		unsent         bool
 	}{
-		"two of three away":            {backend.QuorumError{Need: 2, Nodes: []error{away(0), away(0), nil}}, true, 0, false},
-		"all away, for a time":         {backend.QuorumError{Need: 2, Nodes: []error{away(3), away(1), away(2)}}, true, 2, true},
-		"one broken":                   {backend.QuorumError{Need: 2, Nodes: []error{away(3), away(1), broken}}, true, 3, false},
-		"two broken":                   {backend.QuorumError{Need: 2, Nodes: []error{away(0), broken, broken}}, false, 0, false},
-		"one refuses, others are away": {backend.QuorumError{Need: 2, Nodes: []error{backend.ErrHeld, away(5), away(7)}}, true, 5, true},
-		"refused by a majority":        {backend.QuorumError{Need: 2, Verdict: backend.ErrHeld, Nodes: []error{backend.ErrHeld, backend.ErrHeld, away(0)}}, false, 0, true},
+		"two of three away": {
+			err: backend.QuorumError{Need: 2, Nodes: []error{away(0), away(0), nil}}, unavailable: true,
+			unavailableFor: 0, unsent: false,
+		},
+		"all away, for a time": {
+			err: backend.QuorumError{Need: 2, Nodes: []error{away(3), away(1), away(2)}}, unavailable: true,
+			unavailableFor: 2, unsent: true,
+		},
+		"one broken": {
+			err: backend.QuorumError{Need: 2, Nodes: []error{away(3), away(1), broken}}, unavailable: true,
+			unavailableFor: 3, unsent: false,
+		},
+		"two broken": {
+			err: backend.QuorumError{Need: 2, Nodes: []error{away(0), broken, broken}}, unavailable: false,
+			unavailableFor: 0, unsent: false,
+		},
+		"one refuses, others are away": {
+			err: backend.QuorumError{Need: 2, Nodes: []error{backend.ErrHeld, away(5), away(7)}}, unavailable: true,
+			unavailableFor: 5, unsent: true,
+		},
+		"refused by a majority": {
+			err:         backend.QuorumError{Need: 2, Verdict: backend.ErrHeld, Nodes: []error{backend.ErrHeld, backend.ErrHeld, away(0)}},
+			unavailable: false, unavailableFor: 0, unsent: true,
+		},
 	} {
 		err := error(&tc.err)
 		if got := errors.Is(err, backend.ErrUnavailable); got != tc.unavailable {

@@ -87,7 +87,11 @@ func TestATokenThatCameTooLateIsNotHandedOut(t *testing.T) {
 		name         string
 		validityLeft time.Duration
 		ok           bool
-	}{{"in time", time.Nanosecond, true}, {"at the end of validity", 0, false}, {"after it", -time.Nanosecond, false}} {
+	}{
+		{name: "in time", validityLeft: time.Nanosecond, ok: true},
+		{name: "at the end of validity", validityLeft: 0, ok: false},
+		{name: "after it", validityLeft: -time.Nanosecond, ok: false},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newLease("a")

@@ -20,10 +20,10 @@ func TestContextCarriesToken(t *testing.T) {
 		want fencing.Token
 		ok   bool
 	}{
-		{"none", none, 0, false},
-		{"one", with, 7, true},
-		{"inner one", fencing.NewContext(with, 8), 8, true},
-		{"inner zero", fencing.NewContext(with, 0), 0, false},
+		{name: "none", ctx: none, want: 0, ok: false},
+		{name: "one", ctx: with, want: 7, ok: true},
+		{name: "inner one", ctx: fencing.NewContext(with, 8), want: 8, ok: true},
+		{name: "inner zero", ctx: fencing.NewContext(with, 0), want: 0, ok: false},
 	} {
 		if got, ok := fencing.FromContext(c.ctx); got != c.want || ok != c.ok {
 			t.Errorf("%s: FromContext = %d, %v; want %d, %v", c.name, got, ok, c.want, c.ok)
@@ -36,7 +36,16 @@ func TestGateRefusesStaleTokens(t *testing.T) {
 	for _, c := range []struct {
 		token fencing.Token
 		stale bool
-	}{{3, false}, {3, false}, {2, true}, {10, false}, {9, true}, {3, true}, {10, false}, {11, false}} {
+	}{
+		{token: 3, stale: false},
+		{token: 3, stale: false},
+		{token: 2, stale: true},
+		{token: 10, stale: false},
+		{token: 9, stale: true},
+		{token: 3, stale: true},
+		{token: 10, stale: false},
+		{token: 11, stale: false},
+	} {
 		err := g.Admit(c.token)
 		if got := errors.Is(err, fencing.ErrStale); got != c.stale || (err != nil) != c.stale {
 			t.Errorf("Admit(%d) = %v; want stale %v", c.token, err, c.stale)

@@ -118,7 +118,11 @@ func TestATokenEndsWithItsValidity(t *testing.T) {
 		name          string
 		pause, lag    time.Duration // the delays before the call and in the network
 		timersStopped bool
-	}{{"asked after", 2 * testTTL, 0, false}, {"granted after", testTTL / 2, 3 * testTTL, false}, {"before the timers", 2 * testTTL, 0, true}} {
+	}{
+		{name: "asked after", pause: 2 * testTTL, lag: 0, timersStopped: false},
+		{name: "granted after", pause: testTTL / 2, lag: 3 * testTTL, timersStopped: false},
+		{name: "before the timers", pause: 2 * testTTL, lag: 0, timersStopped: true},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				store := newTokenlessBackend()

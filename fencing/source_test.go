@@ -15,7 +15,14 @@ func TestCounterReachesFloorsAndNeverGoesBack(t *testing.T) {
 	for _, s := range []struct {
 		key         string
 		floor, want fencing.Token
-	}{{"a", 0, 11}, {"a", 5, 12}, {"b", 0, 13}, {"a", 100, 100}, {"b", 100, 101}, {"b", 0, 102}} {
+	}{
+		{key: "a", floor: 0, want: 11},
+		{key: "a", floor: 5, want: 12},
+		{key: "b", floor: 0, want: 13},
+		{key: "a", floor: 100, want: 100},
+		{key: "b", floor: 100, want: 101},
+		{key: "b", floor: 0, want: 102},
+	} {
 		if got, err := c.Next(t.Context(), s.key, s.floor); got != s.want || err != nil {
 			t.Errorf("Next(%q, %d) = %d, %v; want %d", s.key, s.floor, got, err, s.want)
 		}

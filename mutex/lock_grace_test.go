@@ -43,9 +43,9 @@ func TestCallerThatDoesNotLoopLeavesNothingBehind(t *testing.T) {
 		tries       int
 		wait, pause time.Duration
 	}{
-		"three tries":                {3, time.Second, 0},
-		"pauses for half its wait":   {10, 100 * ms, 51 * ms},
-		"pauses for more than 100ms": {10, time.Second, 101 * ms},
+		"three tries":                {tries: 3, wait: time.Second, pause: 0},
+		"pauses for half its wait":   {tries: 10, wait: 100 * ms, pause: 51 * ms},
+		"pauses for more than 100ms": {tries: 10, wait: time.Second, pause: 101 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -173,8 +173,8 @@ func TestRankLastsForASecondAndOneTurn(t *testing.T) {
 		pause time.Duration
 		want  time.Duration // how long the caller waits after the first unlock
 	}{
-		"in time":  {time.Second, 0},
-		"too late": {time.Second + ms, 303 * ms},
+		"in time":  {pause: time.Second, want: 0},
+		"too late": {pause: time.Second + ms, want: 303 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

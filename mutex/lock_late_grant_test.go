@@ -16,10 +16,10 @@ func TestLockOutlivesOneStall(t *testing.T) {
 		patience         time.Duration
 		stalls, attempts int
 	}{
-		"once":             {(*mutex.Leased).Lock, 0, 1, 2},
-		"always":           {(*mutex.Leased).Lock, 0, 100, 2},
-		"TryLock":          {(*mutex.Leased).TryLock, 0, 1, 1},
-		"without patience": {(*mutex.Leased).Lock, -1, 1, 1},
+		"once":             {lock: (*mutex.Leased).Lock, patience: 0, stalls: 1, attempts: 2},
+		"always":           {lock: (*mutex.Leased).Lock, patience: 0, stalls: 100, attempts: 2},
+		"TryLock":          {lock: (*mutex.Leased).TryLock, patience: 0, stalls: 1, attempts: 1},
+		"without patience": {lock: (*mutex.Leased).Lock, patience: -1, stalls: 1, attempts: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

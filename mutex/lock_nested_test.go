@@ -80,23 +80,23 @@ func TestNestedLockWaitsOnlyWithADetachedContext(t *testing.T) {
 		derive derive
 		waits  bool
 	}{
-		"timeout": {timed, false},
-		"chain": {func(t *testing.T, ctx context.Context) context.Context {
+		"timeout": {derive: timed, waits: false},
+		"chain": {derive: func(t *testing.T, ctx context.Context) context.Context {
 			ctx, cancel := context.WithCancelCause(context.WithValue(timed(t, ctx), requestID{}, 7)) // as errgroup does
 			t.Cleanup(func() { cancel(nil) })
 			return timed(t, struct{ context.Context }{ctx})
-		}, false},
-		"within another lock": {func(t *testing.T, ctx context.Context) context.Context {
+		}, waits: false},
+		"within another lock": {derive: func(t *testing.T, ctx context.Context) context.Context {
 			ctx, cancel := mustRHold(t, newRW(t, memory.New(nil), nil)).Context(timed(t, ctx))
 			t.Cleanup(cancel)
 			return timed(t, ctx)
-		}, false},
-		"detached": {func(t *testing.T, ctx context.Context) context.Context {
+		}, waits: false},
+		"detached": {derive: func(t *testing.T, ctx context.Context) context.Context {
 			return timed(t, context.WithoutCancel(timed(t, ctx)))
-		}, true},
-		"detached by hand": {func(t *testing.T, ctx context.Context) context.Context {
+		}, waits: true},
+		"detached by hand": {derive: func(t *testing.T, ctx context.Context) context.Context {
 			return timed(t, valuesOnlyContext{ctx, t.Context()})
-		}, true},
+		}, waits: true},
 	}
 	type do func(*mutex.RWMutex, context.Context, func(context.Context) error) error
 	write, read := do((*mutex.RWMutex).Do), do((*mutex.RWMutex).RDo)

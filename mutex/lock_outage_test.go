@@ -127,9 +127,12 @@ func TestOnlyAJobPollsThroughAnOutageOfKnownLength(t *testing.T) {
 		run                      func(context.Context, *mutex.Session) error
 		minAttempts, maxAttempts int
 	}{
-		"Do":        {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, noWork) }, 17, 17},
-		"Semaphore": {func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 1).Do(ctx, 1, noWork) }, 17, 17},
-		"TryDo":     {func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryDo(ctx, noWork) }, 32, 200},
+		"Do": {run: func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").Do(ctx, noWork) }, minAttempts: 17, maxAttempts: 17},
+		"Semaphore": {
+			run:         func(ctx context.Context, s *mutex.Session) error { return s.Semaphore("k", 1).Do(ctx, 1, noWork) },
+			minAttempts: 17, maxAttempts: 17,
+		},
+		"TryDo": {run: func(ctx context.Context, s *mutex.Session) error { return s.Mutex("k").TryDo(ctx, noWork) }, minAttempts: 32, maxAttempts: 200},
 	} {
 		runInBubble(t, func(t *testing.T) {
 			n := newDouble()

@@ -19,10 +19,22 @@ func TestOutageOfOneShardLeavesPatienceForAnother(t *testing.T) {
 		known bool
 	}
 	for name, shards := range map[string][2]outage{
-		"two quarantines":         {{44 * time.Second, true}, {32 * time.Second, true}},
-		"two failures":            {{time.Hour, false}, {32 * time.Second, false}},
-		"a failure, a quarantine": {{time.Hour, false}, {32 * time.Second, true}},
-		"a quarantine, a failure": {{44 * time.Second, true}, {32 * time.Second, false}},
+		"two quarantines": {
+			{lasts: 44 * time.Second, known: true},
+			{lasts: 32 * time.Second, known: true},
+		},
+		"two failures": {
+			{lasts: time.Hour, known: false},
+			{lasts: 32 * time.Second, known: false},
+		},
+		"a failure, a quarantine": {
+			{lasts: time.Hour, known: false},
+			{lasts: 32 * time.Second, known: true},
+		},
+		"a quarantine, a failure": {
+			{lasts: 44 * time.Second, known: true},
+			{lasts: 32 * time.Second, known: false},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

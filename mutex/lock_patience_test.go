@@ -32,13 +32,13 @@ func TestLockWaitsForAServerUntilDeadlineOrPatienceEnds(t *testing.T) {
 		patience, deadline, outage time.Duration
 		failsAfter                 time.Duration // zero if Lock succeeds
 	}{
-		"back in time":                   {0, 0, 30 * time.Second, 0},
-		"away for too long":              {0, 0, time.Hour, 45 * time.Second},
-		"back before the deadline":       {0, 3 * time.Minute, 2 * time.Minute, 0},
-		"the deadline passes":            {0, 10 * time.Second, time.Hour, 10 * time.Second},
-		"patience of one's own":          {time.Minute, 0, time.Hour, time.Minute},
-		"no patience":                    {-1, 0, 30 * time.Second, 1},
-		"no patience, and some deadline": {-1, time.Minute, 30 * time.Second, 1},
+		"back in time":                   {patience: 0, deadline: 0, outage: 30 * time.Second, failsAfter: 0},
+		"away for too long":              {patience: 0, deadline: 0, outage: time.Hour, failsAfter: 45 * time.Second},
+		"back before the deadline":       {patience: 0, deadline: 3 * time.Minute, outage: 2 * time.Minute, failsAfter: 0},
+		"the deadline passes":            {patience: 0, deadline: 10 * time.Second, outage: time.Hour, failsAfter: 10 * time.Second},
+		"patience of one's own":          {patience: time.Minute, deadline: 0, outage: time.Hour, failsAfter: time.Minute},
+		"no patience":                    {patience: -1, deadline: 0, outage: 30 * time.Second, failsAfter: 1},
+		"no patience, and some deadline": {patience: -1, deadline: time.Minute, outage: 30 * time.Second, failsAfter: 1},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

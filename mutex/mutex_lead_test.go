@@ -24,9 +24,9 @@ func TestLeaderStaysAsLongAsItIsHealthy(t *testing.T) {
 		o     *mutex.Options
 		terms int // how often the process becomes the leader in 3 h
 	}{
-		{nil, 1},
-		{&mutex.Options{TTL: 2 * time.Hour}, 1}, // longer than the default MaxHold
-		{&mutex.Options{TTL: time.Minute, MaxHold: 40 * time.Minute}, 5},
+		{o: nil, terms: 1},
+		{o: &mutex.Options{TTL: 2 * time.Hour}, terms: 1}, // longer than the default MaxHold
+		{o: &mutex.Options{TTL: time.Minute, MaxHold: 40 * time.Minute}, terms: 5},
 	} {
 		runInBubble(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour)

@@ -20,8 +20,8 @@ import (
 func TestJobRunsOnOneOfManyHosts(t *testing.T) {
 	for _, nodes := range []int{1, 3, 5} {
 		for name, job := range map[string]scheduledJob{
-			"every minute": {time.Minute, 10 * time.Second, 30 * time.Second, 30},
-			"every night":  {24 * time.Hour, 10 * time.Minute, 15 * time.Minute, 3},
+			"every minute": {interval: time.Minute, maxSkew: 10 * time.Second, minHold: 30 * time.Second, rounds: 30},
+			"every night":  {interval: 24 * time.Hour, maxSkew: 10 * time.Minute, minHold: 15 * time.Minute, rounds: 3},
 		} {
 			t.Run(fmt.Sprint(nodes, " nodes ", name), func(t *testing.T) {
 				runInBubble(t, func(t *testing.T) {

@@ -73,7 +73,7 @@ func TestDefaultsYieldToWhatTheUserHasSet(t *testing.T) {
 		lasts   bool
 	}{
 		"nothing":     {lasts: true},
-		"other field": {mutex.Options{TTL: time.Minute}, mutex.LockOptions{Label: "x"}, true},
+		"other field": {session: mutex.Options{TTL: time.Minute}, lock: mutex.LockOptions{Label: "x"}, lasts: true},
 		"the session": {session: mutex.Options{MaxHold: time.Hour}},
 		"the lock":    {lock: mutex.LockOptions{MaxHold: time.Hour}},
 	} {

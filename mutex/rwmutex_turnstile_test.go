@@ -111,9 +111,9 @@ func TestTurnstileOutlastsCallsThatGetNoAnswer(t *testing.T) {
 		roundTrip, deadline time.Duration
 		goroutines          int
 	}{
-		"a Wait that outlasts the calls": {true, 2 * ms, 100 * ms, 1},
-		"a far store":                    {false, 300 * ms, 1500 * ms, 1},
-		"callers that queue":             {false, 30 * ms, 700 * ms, 40},
+		"a Wait that outlasts the calls": {hints: true, roundTrip: 2 * ms, deadline: 100 * ms, goroutines: 1},
+		"a far store":                    {hints: false, roundTrip: 300 * ms, deadline: 1500 * ms, goroutines: 1},
+		"callers that queue":             {hints: false, roundTrip: 30 * ms, deadline: 700 * ms, goroutines: 40},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

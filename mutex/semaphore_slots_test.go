@@ -90,9 +90,9 @@ func TestNobodyStarvesAtABusySemaphore(t *testing.T) {
 
 func TestConcurrentTryAcquiresSucceedWhileSlotsSuffice(t *testing.T) {
 	for _, c := range []struct{ n, callers, weight, wantSuccesses int }{
-		{32, 4, 2, 4},
-		{8, 4, 2, 4},
-		{4, 4, 4, 1},
+		{n: 32, callers: 4, weight: 2, wantSuccesses: 4},
+		{n: 8, callers: 4, weight: 2, wantSuccesses: 4},
+		{n: 4, callers: 4, weight: 4, wantSuccesses: 1},
 	} {
 		runInBubble(t, func(t *testing.T) {
 			b := memory.New(nil)
@@ -118,10 +118,10 @@ func TestNestedAcquireThatCannotSucceedFailsAtOnce(t *testing.T) {
 		weights []int
 		fails   bool
 	}{
-		{[]int{1, 3}, true},
-		{[]int{3, 1}, true},
-		{[]int{1, 1, 2}, true},
-		{[]int{1, 1, 1}, false},
+		{weights: []int{1, 3}, fails: true},
+		{weights: []int{3, 1}, fails: true},
+		{weights: []int{1, 1, 2}, fails: true},
+		{weights: []int{1, 1, 1}, fails: false},
 	} {
 		runInBubble(t, func(t *testing.T) {
 			s, begin := newSession(t, memory.New(nil), nil), time.Now()

@@ -255,10 +255,10 @@ func TestMinHoldThatNeedsARunningProcessIsReportedOnce(t *testing.T) {
 		byClose bool
 		reports int
 	}{
-		"Park is hidden":       {withWait, time.Hour, false, 1},
-		"Close ends the hold":  {withWait, time.Hour, true, 1},
-		"one term is enough":   {withWait, 30 * time.Second, false, 0},
-		"the layer has a Park": {backend.Prefix("p/"), time.Hour, false, 0},
+		"Park is hidden":       {layer: withWait, minHold: time.Hour, byClose: false, reports: 1},
+		"Close ends the hold":  {layer: withWait, minHold: time.Hour, byClose: true, reports: 1},
+		"one term is enough":   {layer: withWait, minHold: 30 * time.Second, byClose: false, reports: 0},
+		"the layer has a Park": {layer: backend.Prefix("p/"), minHold: time.Hour, byClose: false, reports: 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

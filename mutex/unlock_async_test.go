@@ -137,9 +137,9 @@ func TestAsyncUnlockRefusesNoCallAfterALaterRelease(t *testing.T) {
 		options    mutex.Options
 		job, pause time.Duration
 	}{
-		"Linger ends":       {mutex.Options{Linger: 5 * ms}, 0, 6 * ms},
-		"MinHold ends":      {mutex.Options{MinHold: time.Second}, 0, time.Second + ms},
-		"the hold was lost": {mutex.Options{MaxHold: 15 * time.Second}, 15 * time.Second, 0},
+		"Linger ends":       {options: mutex.Options{Linger: 5 * ms}, job: 0, pause: 6 * ms},
+		"MinHold ends":      {options: mutex.Options{MinHold: time.Second}, job: 0, pause: time.Second + ms},
+		"the hold was lost": {options: mutex.Options{MaxHold: 15 * time.Second}, job: 15 * time.Second, pause: 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

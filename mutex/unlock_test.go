@@ -93,11 +93,11 @@ func TestUnlockWaitsUntilTheLaterOfContextAndASecond(t *testing.T) {
 		want         time.Duration
 		isDeadline   bool
 	}{
-		{"dead context", 0, 0, time.Second, true},
-		{"short context", 0, 300 * ms, time.Second, true},
-		{"long context", 0, 4 * time.Second, 4 * time.Second, true},
-		{"never past validity", 0, time.Minute, defaultValidity, false},
-		{"nor with a dead context", defaultValidity - 500*ms, 0, 500 * ms, true},
+		{name: "dead context", heldFor: 0, ctx: 0, want: time.Second, isDeadline: true},
+		{name: "short context", heldFor: 0, ctx: 300 * ms, want: time.Second, isDeadline: true},
+		{name: "long context", heldFor: 0, ctx: 4 * time.Second, want: 4 * time.Second, isDeadline: true},
+		{name: "never past validity", heldFor: 0, ctx: time.Minute, want: defaultValidity, isDeadline: false},
+		{name: "nor with a dead context", heldFor: defaultValidity - 500*ms, ctx: 0, want: 500 * ms, isDeadline: true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			runInBubble(t, func(t *testing.T) {

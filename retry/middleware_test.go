@@ -226,15 +226,24 @@ func TestRetriesSkipAKnownOutage(t *testing.T) {
 		attempts        []time.Duration
 		succeeds        bool
 	}{
-		"outlasts the term":       {every, time.Second, time.Hour, []time.Duration{0}, false},
-		"outlasts the deadline":   {every, 500 * ms, 400 * ms, []time.Duration{0}, false},
-		"ends in the first pause": {every, 50 * ms, time.Hour, []time.Duration{0, 100 * ms}, true},
-		"ends in a later pause":   {every, 450 * ms, time.Hour, []time.Duration{0, 500 * ms}, true},
-		"ends in the last pause":  {retry.Limit(every, 3), 250 * ms, time.Hour, []time.Duration{0, 300 * ms}, true},
-		"outlasts the policy":     {retry.Limit(every, 3), 450 * ms, time.Hour, []time.Duration{0, 300 * ms}, false},
-		"meets no retries":        {retry.Limit(every, 0), 450 * ms, time.Hour, []time.Duration{0}, false},
-		"outlasts the last pause": {every, 950 * ms, time.Hour, []time.Duration{0, 900 * ms}, false},
-		"meets no pauses":         {func() backoff.BackOff { return &backoff.ZeroBackOff{} }, 450 * ms, time.Hour, []time.Duration{0, 450 * ms}, true},
+		"outlasts the term":       {policy: every, outage: time.Second, timeout: time.Hour, attempts: []time.Duration{0}, succeeds: false},
+		"outlasts the deadline":   {policy: every, outage: 500 * ms, timeout: 400 * ms, attempts: []time.Duration{0}, succeeds: false},
+		"ends in the first pause": {policy: every, outage: 50 * ms, timeout: time.Hour, attempts: []time.Duration{0, 100 * ms}, succeeds: true},
+		"ends in a later pause":   {policy: every, outage: 450 * ms, timeout: time.Hour, attempts: []time.Duration{0, 500 * ms}, succeeds: true},
+		"ends in the last pause": {
+			policy: retry.Limit(every, 3), outage: 250 * ms, timeout: time.Hour, attempts: []time.Duration{0, 300 * ms},
+			succeeds: true,
+		},
+		"outlasts the policy": {
+			policy: retry.Limit(every, 3), outage: 450 * ms, timeout: time.Hour, attempts: []time.Duration{0, 300 * ms},
+			succeeds: false,
+		},
+		"meets no retries":        {policy: retry.Limit(every, 0), outage: 450 * ms, timeout: time.Hour, attempts: []time.Duration{0}, succeeds: false},
+		"outlasts the last pause": {policy: every, outage: 950 * ms, timeout: time.Hour, attempts: []time.Duration{0, 900 * ms}, succeeds: false},
+		"meets no pauses": {
+			policy: func() backoff.BackOff { return &backoff.ZeroBackOff{} }, outage: 450 * ms, timeout: time.Hour,
+			attempts: []time.Duration{0, 450 * ms}, succeeds: true,
+		},
 	} {
 		for verbName, verb := range retriedCallsAndBatch {
 			t.Run(name+"/"+verbName, func(t *testing.T) {

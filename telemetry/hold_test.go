@@ -175,8 +175,8 @@ func TestSamplerDecidesOnRenewals(t *testing.T) {
 		sampler lockDroppingSampler
 		ctx     func(*testing.T) context.Context
 	}{
-		"if the Lock has no parent":       {true, (*testing.T).Context},
-		"if it has overruled the request": {false, unsampledContext},
+		"if the Lock has no parent":       {sampler: true, ctx: (*testing.T).Context},
+		"if it has overruled the request": {sampler: false, ctx: unsampledContext},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRig(t, nil)

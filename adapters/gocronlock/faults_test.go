@@ -32,7 +32,11 @@ func testRemembersOnlyAFewJobs(t *testing.T) {
 	for _, c := range []struct {
 		err  error
 		want int
-	}{{nil, 0}, {backend.ErrHeld, 0}, {&backend.Error{Err: backend.ErrUnavailable, Unsent: true}, maxFailedJobs}} {
+	}{
+		{err: nil, want: 0},
+		{err: backend.ErrHeld, want: 0},
+		{err: &backend.Error{Err: backend.ErrUnavailable, Unsent: true}, want: maxFailedJobs},
+	} {
 		b := &refusingBackend{memory.New(nil), c.err}
 		s, err := mutex.NewSession(b, &mutex.Options{Report: func(string, error) {}})
 		if err != nil {

@@ -129,9 +129,9 @@ func TestMinHoldHasToOutlastTheWaitOfAHost(t *testing.T) {
 		o    mutex.Options
 		runs int32
 	}{
-		{mutex.Options{MinHold: 10 * time.Second}, 2},
-		{mutex.Options{MinHold: time.Minute}, 1},
-		{mutex.Options{MinHold: 30 * time.Second, Patience: 10 * time.Second}, 1},
+		{o: mutex.Options{MinHold: 10 * time.Second}, runs: 2},
+		{o: mutex.Options{MinHold: time.Minute}, runs: 1},
+		{o: mutex.Options{MinHold: 30 * time.Second, Patience: 10 * time.Second}, runs: 1},
 	}
 	for _, adapter := range []string{"Locker", "cronlock"} {
 		for name, fault := range faults {

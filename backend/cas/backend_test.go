@@ -92,12 +92,12 @@ func TestLateSwapChangesNothing(t *testing.T) {
 		late, then func(context.Context, *client) error
 		want       error
 	}{
-		"Acquire, Release":  {false, take, release(b), nil},
-		"Acquire, Renew":    {false, take, func(ctx context.Context, c *client) error { return c.Renew(ctx, b) }, backend.ErrLost},
-		"Park, Renew":       {true, park, renew, backend.ErrLost},
-		"Park, Park":        {true, park, park, backend.ErrLost},
-		"Transfer, Release": {true, transfer, release(b), nil},
-		"Transfer twice":    {true, transfer, transfer, backend.ErrLost},
+		"Acquire, Release":  {held: false, late: take, then: release(b), want: nil},
+		"Acquire, Renew":    {held: false, late: take, then: func(ctx context.Context, c *client) error { return c.Renew(ctx, b) }, want: backend.ErrLost},
+		"Park, Renew":       {held: true, late: park, then: renew, want: backend.ErrLost},
+		"Park, Park":        {held: true, late: park, then: park, want: backend.ErrLost},
+		"Transfer, Release": {held: true, late: transfer, then: release(b), want: nil},
+		"Transfer twice":    {held: true, late: transfer, then: transfer, want: backend.ErrLost},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			c := newCheckedClient(t, newFakeServer(exactTick))

@@ -26,8 +26,8 @@ func TestConformance(t *testing.T) {
 		tick          time.Duration
 		allInterfaces bool
 	}{
-		"exact clock, all interfaces":   {time.Microsecond, true},
-		"clock in seconds, two methods": {time.Second, false},
+		"exact clock, all interfaces":   {tick: time.Microsecond, allInterfaces: true},
+		"clock in seconds, two methods": {tick: time.Second, allInterfaces: false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			conformance.Run(t, newHarness(store.tick, store.allInterfaces))

@@ -146,7 +146,10 @@ func TestFarWaiterIsServed(t *testing.T) {
 // The grants are far apart, but the record never stays unchanged for a whole round trip of the
 // waiter.
 func TestFarWaiterIsServedBesideLongHolds(t *testing.T) {
-	for _, test := range []struct{ work, idle, far time.Duration }{{300 * ms, 250 * ms, 400 * ms}, {520 * ms, 0, 700 * ms}} {
+	for _, test := range []struct{ work, idle, far time.Duration }{
+		{work: 300 * ms, idle: 250 * ms, far: 400 * ms},
+		{work: 520 * ms, idle: 0, far: 700 * ms},
+	} {
 		runWithAndWithoutWatch(t, fmt.Sprint(test), func(t *testing.T, c *crowd) {
 			near := c.newSession(c.newClient(2 * ms))
 			c.running.Go(func() {

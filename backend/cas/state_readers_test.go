@@ -106,10 +106,10 @@ func TestLateWriteBringsNoReaderBack(t *testing.T) {
 		late, then   func(context.Context, *client, backend.Lease) error
 		want         error
 	}{
-		"Acquire, Release": {false, join, release, nil},
-		"Acquire, refusal": {false, join, join, backend.ErrHeld},
-		"Renew, Renew":     {true, renew, renew, backend.ErrLost},
-		"Renew, Release":   {true, renew, release, nil},
+		"Acquire, Release": {alreadyReads: false, late: join, then: release, want: nil},
+		"Acquire, refusal": {alreadyReads: false, late: join, then: join, want: backend.ErrHeld},
+		"Renew, Renew":     {alreadyReads: true, late: renew, then: renew, want: backend.ErrLost},
+		"Renew, Release":   {alreadyReads: true, late: renew, then: release, want: nil},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			s := newFakeServer(exactTick)
@@ -241,8 +241,8 @@ func TestBarrierIsClosedAgainAfterAFailedWrite(t *testing.T) {
 func TestSlowStoreAdmitsFewerReaders(t *testing.T) {
 	effort.Full(t, "what many keys or clients cost")
 	for name, store := range map[string]struct{ roundTrip, commit time.Duration }{
-		"far":         {100 * ms, 0},
-		"slow writes": {20 * ms, 80 * ms},
+		"far":         {roundTrip: 100 * ms, commit: 0},
+		"slow writes": {roundTrip: 20 * ms, commit: 80 * ms},
 	} {
 		runWithAndWithoutWatch(t, name, func(t *testing.T, c *crowd) {
 			c.writeDelay = store.commit

@@ -27,16 +27,16 @@ func TestReleaseTellsALossFromItsOwnCopy(t *testing.T) {
 		storeKnows   bool
 		want         string
 	}{
-		{"deleted", "none", true, "gone"},
-		{"deleted", "has left", true, "gone"},
-		{"deleted", "holds", true, "lost"},
-		{"copy", "none", true, "released"},
-		{"copy", "has left", true, "released"},
-		{"copy", "holds", true, "sent again"},
-		{"deleted", "none", false, "gone"},
-		{"deleted", "holds", false, "lost"},
-		{"copy", "none", false, "released"},
-		{"copy", "has left", false, "released"},
+		{cause: "deleted", rival: "none", storeKnows: true, want: "gone"},
+		{cause: "deleted", rival: "has left", storeKnows: true, want: "gone"},
+		{cause: "deleted", rival: "holds", storeKnows: true, want: "lost"},
+		{cause: "copy", rival: "none", storeKnows: true, want: "released"},
+		{cause: "copy", rival: "has left", storeKnows: true, want: "released"},
+		{cause: "copy", rival: "holds", storeKnows: true, want: "sent again"},
+		{cause: "deleted", rival: "none", storeKnows: false, want: "gone"},
+		{cause: "deleted", rival: "holds", storeKnows: false, want: "lost"},
+		{cause: "copy", rival: "none", storeKnows: false, want: "released"},
+		{cause: "copy", rival: "has left", storeKnows: false, want: "released"},
 	} {
 		runInBubble(t, fmt.Sprintf("%+v", c), func(t *testing.T) {
 			s := newFakeServer(time.Microsecond)

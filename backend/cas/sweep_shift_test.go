@@ -259,8 +259,8 @@ func TestSweepResumesEarlyOnlyAfterATemporaryError(t *testing.T) {
 		reports int // the most reports allowed in the first five minutes
 		resumes bool
 	}{
-		"unavailable": {errDown, 12, true},
-		"lasting":     {forbidden, 1, false},
+		"unavailable": {err: errDown, reports: 12, resumes: true},
+		"lasting":     {err: forbidden, reports: 1, resumes: false},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			s, reports := serverWithSweepDue(t, 20), 0

@@ -29,11 +29,11 @@ func TestPollPauseGrowsToItsLimitDuringALongHold(t *testing.T) {
 		waiters int
 		longest time.Duration
 	}{
-		"defaults":         {cas.Options{}, 1, time.Second},
-		"Poll":             {cas.Options{Poll: ms}, 1, 50 * ms},
-		"Poll and a crowd": {cas.Options{Poll: 5 * ms}, 100, 500 * ms},
-		"MaxPoll":          {cas.Options{MaxPoll: 20 * ms}, 1, 20 * ms},
-		"both":             {cas.Options{Poll: ms, MaxPoll: time.Second}, 1, time.Second},
+		"defaults":         {options: cas.Options{}, waiters: 1, longest: time.Second},
+		"Poll":             {options: cas.Options{Poll: ms}, waiters: 1, longest: 50 * ms},
+		"Poll and a crowd": {options: cas.Options{Poll: 5 * ms}, waiters: 100, longest: 500 * ms},
+		"MaxPoll":          {options: cas.Options{MaxPoll: 20 * ms}, waiters: 1, longest: 20 * ms},
+		"both":             {options: cas.Options{Poll: ms, MaxPoll: time.Second}, waiters: 1, longest: time.Second},
 	} {
 		runWithHeldKey(t, name, func(s heldKeyFixture) {
 			store := &readCounter{Store: s.newClient().Store()}

@@ -550,10 +550,10 @@ func TestWaitersPollIfTheQueueIsRefused(t *testing.T) {
 		err         error
 		maxRefusals int64
 	}{
-		"forbidden":          {"get", forbidden, 2},
-		"seems to be down":   {"get", errReset, 7},
-		"over a quota":       {"swap", backend.ErrFull, 2},
-		"conflicts for ever": {"swap", cas.ErrConflict, 100},
+		"forbidden":          {op: "get", err: forbidden, maxRefusals: 2},
+		"seems to be down":   {op: "get", err: errReset, maxRefusals: 7},
+		"over a quota":       {op: "swap", err: backend.ErrFull, maxRefusals: 2},
+		"conflicts for ever": {op: "swap", err: cas.ErrConflict, maxRefusals: 100},
 	} {
 		runWithHeldKey(t, name, func(s heldKeyFixture) {
 			var refusals atomic.Int64

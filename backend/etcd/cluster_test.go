@@ -139,11 +139,11 @@ func TestAnswerAboutALeaseCountsOnlyFromTheLatestLeader(t *testing.T) {
 		ttl                int64
 		keepAliveErr, left error
 	}{
-		"the same leader":  {5, 1, nil, nil},
-		"a later leader":   {6, 30, nil, nil},
-		"a deposed leader": {4, 30, errStaleMember, errStaleMember},
-		"no time left":     {5, 0, rpctypes.ErrLeaseNotFound, nil},
-		"no lease":         {5, -1, rpctypes.ErrLeaseNotFound, nil},
+		"the same leader":  {raftTerm: 5, ttl: 1, keepAliveErr: nil, left: nil},
+		"a later leader":   {raftTerm: 6, ttl: 30, keepAliveErr: nil, left: nil},
+		"a deposed leader": {raftTerm: 4, ttl: 30, keepAliveErr: errStaleMember, left: errStaleMember},
+		"no time left":     {raftTerm: 5, ttl: 0, keepAliveErr: rpctypes.ErrLeaseNotFound, left: nil},
+		"no lease":         {raftTerm: 5, ttl: -1, keepAliveErr: rpctypes.ErrLeaseNotFound, left: nil},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			cluster := (&fakeMembers{answer: answersInOrder(), raftTerm: c.raftTerm, ttl: c.ttl}).connect(t, "a")
@@ -189,13 +189,13 @@ func TestTxnSaysWhetherACopyMayStillArrive(t *testing.T) {
 		want     error
 		inFlight bool
 	}{
-		"answered":              {nil, nil, false},
-		"refused":               {[]error{rpctypes.ErrGRPCPermissionDenied}, rpctypes.ErrPermissionDenied, false},
-		"timed out, then done":  {[]error{rpctypes.ErrGRPCTimeout}, nil, true},
-		"silence, then done":    {[]error{errSilence}, nil, true},
-		"silence, then refused": {[]error{errSilence, rpctypes.ErrGRPCLeaseNotFound}, rpctypes.ErrLeaseNotFound, true},
-		"cancelled by a proxy":  {[]error{status.Error(codes.Canceled, "cancelled")}, nil, true},
-		"too late for a proxy":  {[]error{status.Error(codes.DeadlineExceeded, "too late")}, nil, true},
+		"answered":              {answers: nil, want: nil, inFlight: false},
+		"refused":               {answers: []error{rpctypes.ErrGRPCPermissionDenied}, want: rpctypes.ErrPermissionDenied, inFlight: false},
+		"timed out, then done":  {answers: []error{rpctypes.ErrGRPCTimeout}, want: nil, inFlight: true},
+		"silence, then done":    {answers: []error{errSilence}, want: nil, inFlight: true},
+		"silence, then refused": {answers: []error{errSilence, rpctypes.ErrGRPCLeaseNotFound}, want: rpctypes.ErrLeaseNotFound, inFlight: true},
+		"cancelled by a proxy":  {answers: []error{status.Error(codes.Canceled, "cancelled")}, want: nil, inFlight: true},
+		"too late for a proxy":  {answers: []error{status.Error(codes.DeadlineExceeded, "too late")}, want: nil, inFlight: true},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			_, inFlight, err := (&fakeMembers{answer: answersInOrder(c.answers...)}).connect(t, "a", "b").txn(t.Context(), &pb.TxnRequest{})
@@ -214,12 +214,24 @@ func TestRequestEndsWithinItsTimeout(t *testing.T) {
 		requests  int64
 		takes     time.Duration
 	}{
-		"the only member is silent": {[]string{"a"}, always(errSilence), backend.ErrUnavailable, 1, testTimeout},
-		"one of three is silent":    {[]string{"a", "b", "c"}, []error{errSilence}, nil, 2, testTimeout / 10},
-		"two of three are silent":   {[]string{"a", "b", "c"}, []error{errSilence, errSilence}, nil, 3, testTimeout / 4},
-		"all are silent":            {[]string{"a", "b", "c"}, always(errSilence), backend.ErrUnavailable, 5, testTimeout},
-		"none has a leader":         {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoLeader), backend.ErrUnavailable, 6, 0},
-		"the error lasts":           {[]string{"a", "b", "c"}, always(rpctypes.ErrGRPCNoSpace), backend.ErrFull, 1, 0},
+		"the only member is silent": {endpoints: []string{"a"}, answers: always(errSilence), want: backend.ErrUnavailable, requests: 1, takes: testTimeout},
+		"one of three is silent":    {endpoints: []string{"a", "b", "c"}, answers: []error{errSilence}, want: nil, requests: 2, takes: testTimeout / 10},
+		"two of three are silent": {
+			endpoints: []string{"a", "b", "c"}, answers: []error{errSilence, errSilence}, want: nil, requests: 3,
+			takes: testTimeout / 4,
+		},
+		"all are silent": {
+			endpoints: []string{"a", "b", "c"}, answers: always(errSilence), want: backend.ErrUnavailable, requests: 5,
+			takes: testTimeout,
+		},
+		"none has a leader": {
+			endpoints: []string{"a", "b", "c"}, answers: always(rpctypes.ErrGRPCNoLeader), want: backend.ErrUnavailable,
+			requests: 6, takes: 0,
+		},
+		"the error lasts": {
+			endpoints: []string{"a", "b", "c"}, answers: always(rpctypes.ErrGRPCNoSpace), want: backend.ErrFull,
+			requests: 1, takes: 0,
+		},
 	} {
 		runInBubble(t, name, func(t *testing.T) {
 			m := &fakeMembers{answer: answersInOrder(c.answers...)}

@@ -90,11 +90,11 @@ func TestStoreRaisesTheOffsetWithTheToken(t *testing.T) {
 		token      backend.Token
 		key, value string
 	}{
-		{106, "", ""},
-		{107, "", ""},
-		{108, "p/offset", "1:0000000000000101"},
-		{maxSharedOffset + 7, "p/offset", "1:6755399441055744"},
-		{maxSharedOffset + 8, "p/locks/key/offset", "1:6755399441055745"},
+		{token: 106, key: "", value: ""},
+		{token: 107, key: "", value: ""},
+		{token: 108, key: "p/offset", value: "1:0000000000000101"},
+		{token: maxSharedOffset + 7, key: "p/offset", value: "1:6755399441055744"},
+		{token: maxSharedOffset + 8, key: "p/locks/key/offset", value: "1:6755399441055745"},
 	} {
 		var key, value string
 		if changes := l.storeOps(&entry{createRevision: 7, record: record{Token: c.token}}, &view{offset: 100}); len(changes) > 1 {
@@ -136,19 +136,19 @@ func TestWaiterFollowsEvents(t *testing.T) {
 		events []*mvccpb.Event
 		left   int // the number of entries ahead, or -1 if the queue has to be read again
 	}{
-		"one leaves":                  {two, events(deleted("a", 21, 1, 0)), 1},
-		"both leave":                  {two, events(deleted("a", 21, 1, 0), deleted("b", 22, 2, 102)), 0},
-		"the nearest leaves":          {two, events(deleted("b", 21, 2, 0)), 1},
-		"an earlier use of the slot":  {two, events(deleted("a", 20, 1, 0)), 2},
-		"a later use of the slot":     {two, events(deleted("a", 21, 11, 0)), -1},
-		"one behind leaves":           {two, events(deleted("z", 21, 11, 0)), 2},
-		"its own entry ends":          {two, events(deleted("own", 21, 10, 0)), -1},
-		"the offset was raised":       {two, events(deleted("a", 21, 1, 102)), -1},
-		"it was raised far ahead":     {behind(3), events(deleted("a", 21, 1, 102)), 2},
-		"it was raised, and all left": {two, events(deleted("a", 21, 1, 102), deleted("b", 22, 2, 0)), -1},
-		"the value was compacted":     {two, events(&mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("a"), ModRevision: 21}}), -1},
-		"the last place of the front": {behind(frontSize), events(deleted("a", 21, 1, 0)), frontSize - 1},
-		"behind the front":            {behind(frontSize + 1), events(deleted("a", 21, 1, 0)), -1},
+		"one leaves":                  {ahead: two, events: events(deleted("a", 21, 1, 0)), left: 1},
+		"both leave":                  {ahead: two, events: events(deleted("a", 21, 1, 0), deleted("b", 22, 2, 102)), left: 0},
+		"the nearest leaves":          {ahead: two, events: events(deleted("b", 21, 2, 0)), left: 1},
+		"an earlier use of the slot":  {ahead: two, events: events(deleted("a", 20, 1, 0)), left: 2},
+		"a later use of the slot":     {ahead: two, events: events(deleted("a", 21, 11, 0)), left: -1},
+		"one behind leaves":           {ahead: two, events: events(deleted("z", 21, 11, 0)), left: 2},
+		"its own entry ends":          {ahead: two, events: events(deleted("own", 21, 10, 0)), left: -1},
+		"the offset was raised":       {ahead: two, events: events(deleted("a", 21, 1, 102)), left: -1},
+		"it was raised far ahead":     {ahead: behind(3), events: events(deleted("a", 21, 1, 102)), left: 2},
+		"it was raised, and all left": {ahead: two, events: events(deleted("a", 21, 1, 102), deleted("b", 22, 2, 0)), left: -1},
+		"the value was compacted":     {ahead: two, events: events(&mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte("a"), ModRevision: 21}}), left: -1},
+		"the last place of the front": {ahead: behind(frontSize), events: events(deleted("a", 21, 1, 0)), left: frontSize - 1},
+		"behind the front":            {ahead: behind(frontSize + 1), events: events(deleted("a", 21, 1, 0)), left: -1},
 	} {
 		p := queueView{view: &view{revision: 20, offset: 100, own: &entry{key: "own", createRevision: 10}}, ahead: slices.Clone(c.ahead)}
 		left := -1
@@ -188,10 +188,10 @@ func TestEntryIsWrittenWhileARequestMayArriveLate(t *testing.T) {
 		err            error
 		inFlight, want bool
 	}{
-		{"a refusal", rpctypes.ErrNoSpace, false, false},
-		{"no answer", errUnsettled, true, true},
-		{"a refusal after that", rpctypes.ErrNoSpace, false, true},
-		{"an answer to the second copy", nil, true, false},
+		{what: "a refusal", err: rpctypes.ErrNoSpace, inFlight: false, want: false},
+		{what: "no answer", err: errUnsettled, inFlight: true, want: true},
+		{what: "a refusal after that", err: rpctypes.ErrNoSpace, inFlight: false, want: true},
+		{what: "an answer to the second copy", err: nil, inFlight: true, want: false},
 	} {
 		a.noteWrite(step.err, step.inFlight)
 		wantEqual(t, step.what, a.needsWrite(v, new(e)), step.want)

@@ -46,10 +46,10 @@ func TestNewEntryGetsTheKeyAndConditionsOfItsKind(t *testing.T) {
 		key          string
 		absent       []string
 	}{
-		{false, false, "queue/first", []string{whole, unspent}},
-		{false, true, "queue/s", []string{"queue/s", unspent}},
-		{true, false, "queue/~read1/s", []string{writers, "queue/~read1/s", unspent}},
-		{true, true, "queue/~read1/s", []string{"queue/~read1/s", unspent}},
+		{reader: false, join: false, key: "queue/first", absent: []string{whole, unspent}},
+		{reader: false, join: true, key: "queue/s", absent: []string{"queue/s", unspent}},
+		{reader: true, join: false, key: "queue/~read1/s", absent: []string{writers, "queue/~read1/s", unspent}},
+		{reader: true, join: true, key: "queue/~read1/s", absent: []string{"queue/~read1/s", unspent}},
 	} {
 		key, conditions := lock{owner: "me", slot: "s", reader: c.reader}.entryKeyAndConditions(c.join)
 		var absent []string
@@ -88,18 +88,18 @@ func TestOwnerHoldsIfItsEntryIsTheOldestThatItSees(t *testing.T) {
 		oldest, inSlot *mvccpb.KeyValue
 		first, own     int64 // create revisions, or zero for no entry
 	}{
-		"free":                          {false, nil, nil, 0, 0},
-		"the holder":                    {false, kv(firstSlot, 5, mine), nil, 5, 5},
-		"a revoked holder":              {false, kv(firstSlot, 5, revoked), nil, 5, 0},
-		"a waiter":                      {false, kv(firstSlot, 4, other), kv("s", 5, mine), 4, 5},
-		"a waiter that reads no holder": {false, nil, kv("s", 5, mine), 0, 5},
-		"a writer behind a reader":      {false, kv(reading, 4, other), kv("s", 5, mine), 4, 5},
-		"a slot that another has":       {false, kv("s", 5, other), kv("s", 5, other), 5, 0},
-		"a reader without writers":      {true, nil, kv(reading, 5, mine), 5, 5},
-		"a reader before a writer":      {true, kv("x", 6, other), kv(reading, 5, mine), 5, 5},
-		"a reader behind a writer":      {true, kv("x", 4, other), kv(reading, 5, mine), 4, 5},
-		"a reader that has left":        {true, kv("x", 6, other), nil, 6, 0},
-		"a revoked reader":              {true, kv("revoked-me", 6, revoked), kv(reading, 5, revoked), 5, 0},
+		"free":                          {reader: false, oldest: nil, inSlot: nil, first: 0, own: 0},
+		"the holder":                    {reader: false, oldest: kv(firstSlot, 5, mine), inSlot: nil, first: 5, own: 5},
+		"a revoked holder":              {reader: false, oldest: kv(firstSlot, 5, revoked), inSlot: nil, first: 5, own: 0},
+		"a waiter":                      {reader: false, oldest: kv(firstSlot, 4, other), inSlot: kv("s", 5, mine), first: 4, own: 5},
+		"a waiter that reads no holder": {reader: false, oldest: nil, inSlot: kv("s", 5, mine), first: 0, own: 5},
+		"a writer behind a reader":      {reader: false, oldest: kv(reading, 4, other), inSlot: kv("s", 5, mine), first: 4, own: 5},
+		"a slot that another has":       {reader: false, oldest: kv("s", 5, other), inSlot: kv("s", 5, other), first: 5, own: 0},
+		"a reader without writers":      {reader: true, oldest: nil, inSlot: kv(reading, 5, mine), first: 5, own: 5},
+		"a reader before a writer":      {reader: true, oldest: kv("x", 6, other), inSlot: kv(reading, 5, mine), first: 5, own: 5},
+		"a reader behind a writer":      {reader: true, oldest: kv("x", 4, other), inSlot: kv(reading, 5, mine), first: 4, own: 5},
+		"a reader that has left":        {reader: true, oldest: kv("x", 6, other), inSlot: nil, first: 6, own: 0},
+		"a revoked reader":              {reader: true, oldest: kv("revoked-me", 6, revoked), inSlot: kv(reading, 5, revoked), first: 5, own: 0},
 	} {
 		v, err := lock{b: new(Backend), keys: testLockKeys, owner: "me", slot: "s", reader: c.reader}.decodeView(txnResponseOf(nil, nil, c.oldest, c.inSlot))
 		if err != nil {
@@ -156,16 +156,16 @@ func TestRevokeEndsOnlyTheReadersThatItIsMeantFor(t *testing.T) {
 		begun   bool
 		want    int
 	}{
-		{"rrwr", 1, false, 2},
-		{"rrwr", 2, false, 2},
-		{"rrwr", 3, false, 0}, // the token of a waiter
-		{"rrwr", 4, false, 0},
-		{"wr", 1, false, 0},
-		{"xrb", 1, false, 2}, // an interrupted call is repeated
-		{"xrb", 9, false, 0},
-		{"xrb", 9, true, 2},
-		{"rr", 9, true, 0}, // readers of a later hold
-		{"", 1, true, 0},
+		{letters: "rrwr", token: 1, begun: false, want: 2},
+		{letters: "rrwr", token: 2, begun: false, want: 2},
+		{letters: "rrwr", token: 3, begun: false, want: 0}, // the token of a waiter
+		{letters: "rrwr", token: 4, begun: false, want: 0},
+		{letters: "wr", token: 1, begun: false, want: 0},
+		{letters: "xrb", token: 1, begun: false, want: 2}, // an interrupted call is repeated
+		{letters: "xrb", token: 9, begun: false, want: 0},
+		{letters: "xrb", token: 9, begun: true, want: 2},
+		{letters: "rr", token: 9, begun: true, want: 0}, // readers of a later hold
+		{letters: "", token: 1, begun: true, want: 0},
 	} {
 		if got := len(queueOf(c.letters).readersToRevoke(c.token, c.begun)); got != c.want {
 			t.Errorf("%+v: got %d readers", c, got)

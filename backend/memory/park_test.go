@@ -43,14 +43,14 @@ func TestAWaiterGetsAParkedKeyOnTime(t *testing.T) {
 		after func(*memory.Backend, backend.Lease)
 		want  time.Duration
 	}{
-		"left alone": {func(*memory.Backend, backend.Lease) {}, 8 * testTTL},
-		"renewed":    {func(b *memory.Backend, l backend.Lease) { b.Renew(context.Background(), l) }, 8 * testTTL},
-		"revoked":    {func(b *memory.Backend, l backend.Lease) { b.Revoke(context.Background(), l.Key, l.Token) }, 0},
-		"renewed and revoked": {func(b *memory.Backend, l backend.Lease) {
+		"left alone": {after: func(*memory.Backend, backend.Lease) {}, want: 8 * testTTL},
+		"renewed":    {after: func(b *memory.Backend, l backend.Lease) { b.Renew(context.Background(), l) }, want: 8 * testTTL},
+		"revoked":    {after: func(b *memory.Backend, l backend.Lease) { b.Revoke(context.Background(), l.Key, l.Token) }, want: 0},
+		"renewed and revoked": {after: func(b *memory.Backend, l backend.Lease) {
 			b.Renew(context.Background(), l)
 			b.Revoke(context.Background(), l.Key, l.Token)
-		}, testTTL},
-		"transferred": {func(b *memory.Backend, l backend.Lease) { b.Transfer(context.Background(), l, newLease("k", "c")) }, testTTL},
+		}, want: testTTL},
+		"transferred": {after: func(b *memory.Backend, l backend.Lease) { b.Transfer(context.Background(), l, newLease("k", "c")) }, want: testTTL},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			b := memory.New(nil)

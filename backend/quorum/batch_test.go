@@ -403,7 +403,12 @@ func TestProbeWaitsForSilentNodesAtMostOnce(t *testing.T) {
 			key  string
 			want backend.Stamp
 			took time.Duration
-		}{{"free", 0, ms / 2}, {"held", 7, ms / 2}, {"undecided", 8, 125*ms + ms/2}, {"undecided", 8, ms / 2}} {
+		}{
+			{key: "free", want: 0, took: ms / 2},
+			{key: "held", want: 7, took: ms / 2},
+			{key: "undecided", want: 8, took: 125*ms + ms/2},
+			{key: "undecided", want: 8, took: ms / 2},
+		} {
 			began := time.Now()
 			got, err := q.Probe(t.Context(), []string{c.key})
 			if took := time.Since(began); err != nil || got[0] != c.want || took != c.took {

@@ -68,15 +68,27 @@ func TestInspectNeedsAMajorityThatAgrees(t *testing.T) {
 		want    backend.Inspection
 		unknown bool
 	}{
-		"free":                           {[3]*inspectStub{free(), free(), free()}, backend.Inspection{}, false},
-		"free but for a leftover":        {[3]*inspectStub{free(), held(7, time.Second/2), free()}, backend.Inspection{}, false},
-		"held":                           {[3]*inspectStub{held(7, 3*time.Second), held(7, 2*time.Second), frozen}, backend.Inspection{Held: true, Token: 7, Left: 2 * time.Second, Waiting: 3}, false},
-		"held, and one node has lost it": {[3]*inspectStub{held(7, time.Second), free(), held(7, time.Second)}, backend.Inspection{Held: true, Token: 7, Left: time.Second, Waiting: 1}, false},
-		"by one without tokens":          {[3]*inspectStub{held(7, time.Second), held(8, 2*time.Second), held(9, 3*time.Second)}, backend.Inspection{Held: true, Left: 2 * time.Second, Waiting: 3}, false},
-		"without an expiry":              {[3]*inspectStub{endless(), endless(), held(0, time.Second)}, backend.Inspection{Held: true, Endless: true, Waiting: 1}, false},
-		"one is held, one free":          {[3]*inspectStub{held(7, time.Second), free(), down}, backend.Inspection{}, true},
-		"one is held, two are down":      {[3]*inspectStub{held(7, time.Second), down, frozen}, backend.Inspection{}, true},
-		"one is free, two are down":      {[3]*inspectStub{free(), down, frozen}, backend.Inspection{}, true},
+		"free":                    {nodes: [3]*inspectStub{free(), free(), free()}, want: backend.Inspection{}, unknown: false},
+		"free but for a leftover": {nodes: [3]*inspectStub{free(), held(7, time.Second/2), free()}, want: backend.Inspection{}, unknown: false},
+		"held": {
+			nodes: [3]*inspectStub{held(7, 3*time.Second), held(7, 2*time.Second), frozen},
+			want:  backend.Inspection{Held: true, Token: 7, Left: 2 * time.Second, Waiting: 3}, unknown: false,
+		},
+		"held, and one node has lost it": {
+			nodes: [3]*inspectStub{held(7, time.Second), free(), held(7, time.Second)},
+			want:  backend.Inspection{Held: true, Token: 7, Left: time.Second, Waiting: 1}, unknown: false,
+		},
+		"by one without tokens": {
+			nodes: [3]*inspectStub{held(7, time.Second), held(8, 2*time.Second), held(9, 3*time.Second)},
+			want:  backend.Inspection{Held: true, Left: 2 * time.Second, Waiting: 3}, unknown: false,
+		},
+		"without an expiry": {
+			nodes: [3]*inspectStub{endless(), endless(), held(0, time.Second)},
+			want:  backend.Inspection{Held: true, Endless: true, Waiting: 1}, unknown: false,
+		},
+		"one is held, one free":     {nodes: [3]*inspectStub{held(7, time.Second), free(), down}, want: backend.Inspection{}, unknown: true},
+		"one is held, two are down": {nodes: [3]*inspectStub{held(7, time.Second), down, frozen}, want: backend.Inspection{}, unknown: true},
+		"one is free, two are down": {nodes: [3]*inspectStub{free(), down, frozen}, want: backend.Inspection{}, unknown: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -23,9 +23,9 @@ func TestMaxTTLIsWhatAMajorityAccepts(t *testing.T) {
 		limits []time.Duration // in seconds
 		want   time.Duration
 	}{
-		{[]time.Duration{30}, 30},
-		{[]time.Duration{30, 10, 20}, 20},
-		{[]time.Duration{40, 10, 30, 20}, 20},
+		{limits: []time.Duration{30}, want: 30},
+		{limits: []time.Duration{30, 10, 20}, want: 20},
+		{limits: []time.Duration{40, 10, 30, 20}, want: 20},
 	} {
 		var nodes []backend.Backend
 		for _, s := range tc.limits {

@@ -117,10 +117,10 @@ func TestBurstOfReleasesStaysWithinMaxInFlight(t *testing.T) {
 		callers    int
 		fast, slow time.Duration
 	}{
-		"all at once": {keys, ms, ms},
-		"all at once, for longer than NodeTimeout": {keys, 100 * ms, 100 * ms},
-		"few callers, a slow node":                 {4, ms, 20 * ms},
-		"a node that can't keep up at all":         {4, ms, 100 * ms},
+		"all at once": {callers: keys, fast: ms, slow: ms},
+		"all at once, for longer than NodeTimeout": {callers: keys, fast: 100 * ms, slow: 100 * ms},
+		"few callers, a slow node":                 {callers: 4, fast: ms, slow: 20 * ms},
+		"a node that can't keep up at all":         {callers: 4, fast: ms, slow: 100 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -213,16 +213,16 @@ func TestOnlyNodesWithClockAheadAreQuarantined(t *testing.T) {
 		away   []int // nodes that can't be reached
 		ok     bool
 	}{
-		"alike":                      {[]time.Duration{0, 0, 0}, nil, true},
-		"all ahead of ours":          {[]time.Duration{hour, hour, hour}, nil, true},
-		"a little apart":             {[]time.Duration{0, 20 * time.Millisecond, 0}, []int{2}, true},
-		"one ahead":                  {[]time.Duration{0, 0, hour}, nil, true},
-		"one ahead, one away":        {[]time.Duration{0, 0, hour}, []int{0}, false},
-		"one behind":                 {[]time.Duration{0, 0, -hour}, nil, true},
-		"one behind, one away":       {[]time.Duration{0, 0, -hour}, []int{0}, true},
-		"two of five ahead":          {[]time.Duration{hour, hour, 0, 0, 0}, nil, true},
-		"two of five ahead, one off": {[]time.Duration{hour, hour, 0, 0, 0}, []int{4}, false},
-		"two of five behind":         {[]time.Duration{-hour, -hour, 0, 0, 0}, []int{4}, true},
+		"alike":                      {clocks: []time.Duration{0, 0, 0}, away: nil, ok: true},
+		"all ahead of ours":          {clocks: []time.Duration{hour, hour, hour}, away: nil, ok: true},
+		"a little apart":             {clocks: []time.Duration{0, 20 * time.Millisecond, 0}, away: []int{2}, ok: true},
+		"one ahead":                  {clocks: []time.Duration{0, 0, hour}, away: nil, ok: true},
+		"one ahead, one away":        {clocks: []time.Duration{0, 0, hour}, away: []int{0}, ok: false},
+		"one behind":                 {clocks: []time.Duration{0, 0, -hour}, away: nil, ok: true},
+		"one behind, one away":       {clocks: []time.Duration{0, 0, -hour}, away: []int{0}, ok: true},
+		"two of five ahead":          {clocks: []time.Duration{hour, hour, 0, 0, 0}, away: nil, ok: true},
+		"two of five ahead, one off": {clocks: []time.Duration{hour, hour, 0, 0, 0}, away: []int{4}, ok: false},
+		"two of five behind":         {clocks: []time.Duration{-hour, -hour, 0, 0, 0}, away: []int{4}, ok: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -27,7 +27,12 @@ func (c *revokeFailingNode) Revoke(ctx context.Context, key string, token backen
 func TestRevokeNeedsAMajority(t *testing.T) {
 	for off, c := range []struct {
 		revoked, unknown bool
-	}{{true, false}, {true, false}, {false, true}, {false, true}} {
+	}{
+		{revoked: true, unknown: false},
+		{revoked: true, unknown: false},
+		{revoked: false, unknown: true},
+		{revoked: false, unknown: true},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			nodes := []*revokeFailingNode{{memory.New(nil), off > 0}, {memory.New(nil), off > 1}, {memory.New(nil), off > 2}}
 			q := quorumOf(t, nodes...)

@@ -94,10 +94,26 @@ func TestTicketUsesMedianOfNodeClocks(t *testing.T) {
 		ahead time.Duration
 		none  bool
 	}{
-		{"all known", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockAhead: hours(8)}, {clockAhead: hours(-1)}}, hours(1), false},
-		{"a majority", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockUnknown: true}, {clockUnknown: true}}, hours(1), false},
-		{"too few queues", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {wakesAll: true}, {wakesAll: true}, {wakesAll: true}}, 0, true},
-		{"too few clocks", []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockUnknown: true}, {clockUnknown: true}, {clockUnknown: true}}, 0, true},
+		{
+			name:  "all known",
+			nodes: []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockAhead: hours(8)}, {clockAhead: hours(-1)}},
+			ahead: hours(1), none: false,
+		},
+		{
+			name:  "a majority",
+			nodes: []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockAhead: hours(1)}, {clockUnknown: true}, {clockUnknown: true}},
+			ahead: hours(1), none: false,
+		},
+		{
+			name:  "too few queues",
+			nodes: []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {wakesAll: true}, {wakesAll: true}, {wakesAll: true}},
+			ahead: 0, none: true,
+		},
+		{
+			name:  "too few clocks",
+			nodes: []*queueNode{{clockAhead: hours(-9)}, {clockAhead: hours(2)}, {clockUnknown: true}, {clockUnknown: true}, {clockUnknown: true}},
+			ahead: 0, none: true,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

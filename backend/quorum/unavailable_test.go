@@ -37,11 +37,11 @@ func TestErrUnavailableMeansAMajorityMayRecover(t *testing.T) {
 		transient bool
 		within    time.Duration
 	}{
-		"two refuse connections":        {[]error{refused, refused, nil}, true, 5 * ms},
-		"two are silent":                {[]error{errCut, errCut, nil}, true, 2 * time.Second},
-		"one is silent, one will never": {[]error{errCut, permanent, nil}, true, 2 * time.Second},
-		"two never will":                {[]error{permanent, permanent, nil}, false, 5 * ms},
-		"two never will, one is silent": {[]error{permanent, permanent, errCut}, false, 5 * ms},
+		"two refuse connections":        {nodes: []error{refused, refused, nil}, transient: true, within: 5 * ms},
+		"two are silent":                {nodes: []error{errCut, errCut, nil}, transient: true, within: 2 * time.Second},
+		"one is silent, one will never": {nodes: []error{errCut, permanent, nil}, transient: true, within: 2 * time.Second},
+		"two never will":                {nodes: []error{permanent, permanent, nil}, transient: false, within: 5 * ms},
+		"two never will, one is silent": {nodes: []error{permanent, permanent, errCut}, transient: false, within: 5 * ms},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

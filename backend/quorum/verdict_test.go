@@ -107,11 +107,11 @@ func TestChosenTokenStaysWhileAMajorityCanReachIt(t *testing.T) {
 		choice tokenChoice
 		want   backend.Token
 	}{
-		{"+7 +3 h9", tokenNotChosen, 7},
-		{"+5 ^3 +7", tokenChosen, 5},
-		{"+5 ? +7", tokenChosen, 5},
-		{"+5 ! +7", tokenChosen, 7},
-		{"+5 ! +7", tokenFixed, 5},
+		{nodes: "+7 +3 h9", choice: tokenNotChosen, want: 7},
+		{nodes: "+5 ^3 +7", choice: tokenChosen, want: 5},
+		{nodes: "+5 ? +7", choice: tokenChosen, want: 5},
+		{nodes: "+5 ! +7", choice: tokenChosen, want: 7},
+		{nodes: "+5 ! +7", choice: tokenFixed, want: 5},
 	} {
 		s := acquireTally{tally: tallyOf(c.nodes), choice: c.choice, token: 5}
 		if s.chooseToken(); s.token != c.want {

@@ -117,12 +117,15 @@ func TestPlainLeavesAKeyAloneThatChangedAfterItsRead(t *testing.T) {
 			wantLost        bool // if false, the outcome must be unknown
 			wantOtherHolder bool // another owner holds the key in the end
 		}{
-			"stolen":               {steal, true, true},
-			"deleted":              {func() { direct.Del(ctx, "k") }, true, false},
-			"deleted and stolen":   {func() { direct.Del(ctx, "k"); steal() }, true, true},
-			"ended":                {func() { direct.PExpire(ctx, "k", time.Millisecond); time.Sleep(5 * time.Millisecond) }, true, false},
-			"cut off and stolen":   {func() { steal(); p.Cut() }, false, true},
-			"touched all the time": {func() { direct.PExpire(ctx, "k", 20*time.Second) }, false, false},
+			"stolen":             {meddle: steal, wantLost: true, wantOtherHolder: true},
+			"deleted":            {meddle: func() { direct.Del(ctx, "k") }, wantLost: true, wantOtherHolder: false},
+			"deleted and stolen": {meddle: func() { direct.Del(ctx, "k"); steal() }, wantLost: true, wantOtherHolder: true},
+			"ended": {
+				meddle:   func() { direct.PExpire(ctx, "k", time.Millisecond); time.Sleep(5 * time.Millisecond) },
+				wantLost: true, wantOtherHolder: false,
+			},
+			"cut off and stolen":   {meddle: func() { steal(); p.Cut() }, wantLost: false, wantOtherHolder: true},
+			"touched all the time": {meddle: func() { direct.PExpire(ctx, "k", 20*time.Second) }, wantLost: false, wantOtherHolder: false},
 		} {
 			for _, op := range []string{"renew", "release"} {
 				c := defaultClient(t, p.Addr)

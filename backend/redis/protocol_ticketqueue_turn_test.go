@@ -99,8 +99,16 @@ func TestEarlierTicketGoesFirst(t *testing.T) {
 			ticket   string
 			want     error
 		}{
-			{true, "1 500-a", nil}, {true, "1 1000-a", nil}, {true, "1 1000-c", backend.ErrHeld}, {true, "1 2000-a", backend.ErrHeld}, {true, "", backend.ErrHeld},
-			{false, "1 500-a", nil}, {false, "1 2000-a", backend.ErrHeld}, {false, "", nil},
+			{reserved: true, ticket: "1 500-a", want: nil},
+			{reserved: true, ticket: "1 1000-a", want: nil},
+			{reserved: true, ticket: "1 1000-c", want: backend.ErrHeld},
+			{reserved: true, ticket: "1 2000-a", want: backend.ErrHeld},
+			{
+				reserved: true, ticket: "", want: backend.ErrHeld,
+			},
+			{reserved: false, ticket: "1 500-a", want: nil},
+			{reserved: false, ticket: "1 2000-a", want: backend.ErrHeld},
+			{reserved: false, ticket: "", want: nil},
 		} {
 			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"))
 			if x.reserved {
@@ -141,12 +149,12 @@ func TestAnyPollReservesAFreeLockForTheFirstWaiter(t *testing.T) {
 			queue, turn string
 			told        bool
 		}{
-			"nobody else":           {me, "", true},
-			"one ahead":             {"400-you", "", false},
-			"one behind":            {"600-you", "", true},
-			"kept for one ahead":    {me, "400-you", false},
-			"kept for one behind":   {me, "600-you", true},
-			"kept for the same one": {"600-you", me, true},
+			"nobody else":           {queue: me, turn: "", told: true},
+			"one ahead":             {queue: "400-you", turn: "", told: false},
+			"one behind":            {queue: "600-you", turn: "", told: true},
+			"kept for one ahead":    {queue: me, turn: "400-you", told: false},
+			"kept for one behind":   {queue: me, turn: "600-you", told: true},
+			"kept for the same one": {queue: "600-you", turn: me, told: true},
 		} {
 			c.doOnAll("del", redis.TicketQueueKey("k"), redis.TurnKey("k"), redis.TombsKey("k"))
 			score, _, _ := strings.Cut(x.queue, "-")

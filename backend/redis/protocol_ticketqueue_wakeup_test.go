@@ -20,7 +20,10 @@ func TestSecondWaiterTakesOverFromAStoppedOrDeadFirst(t *testing.T) {
 		name    string
 		stopped bool
 		within  time.Duration
-	}{{"stopped", true, 1100 * time.Millisecond}, {"died", false, 100 * time.Millisecond}} {
+	}{
+		{name: "stopped", stopped: true, within: 1100 * time.Millisecond},
+		{name: "died", stopped: false, within: 100 * time.Millisecond},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				b := newSimServer(t, 1)

@@ -209,11 +209,11 @@ func TestProxyWithoutHelloIsNoOutage(t *testing.T) {
 		front  *noHelloProxy
 		outage bool
 	}{
-		"a proxy":                     {&noHelloProxy{reply: ":-2"}, false},
-		"a proxy with a password":     {&noHelloProxy{reply: "-NOAUTH Authentication required"}, false},
-		"a proxy without a server":    {&noHelloProxy{reply: "-ERR Connection refused"}, true},
-		"a balancer without a server": {&noHelloProxy{}, true},
-		"a restart":                   {&noHelloProxy{reply: ":-2", restarts: true}, true},
+		"a proxy":                     {front: &noHelloProxy{reply: ":-2"}, outage: false},
+		"a proxy with a password":     {front: &noHelloProxy{reply: "-NOAUTH Authentication required"}, outage: false},
+		"a proxy without a server":    {front: &noHelloProxy{reply: "-ERR Connection refused"}, outage: true},
+		"a balancer without a server": {front: &noHelloProxy{}, outage: true},
+		"a restart":                   {front: &noHelloProxy{reply: ":-2", restarts: true}, outage: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			addr := test.front.listen(t)

@@ -238,7 +238,13 @@ func TestTokensRefuseBadInput(t *testing.T) {
 	for _, c := range []struct {
 		key, field string
 		floor      backend.Token
-	}{{"", "Key", 0}, {"a\x00", "Key", 0}, {strings.Repeat("k", backend.MaxKey+1), "Key", 0}, {"k", "floor", -1}, {"k", "floor", backend.MaxToken + 1}} {
+	}{
+		{key: "", field: "Key", floor: 0},
+		{key: "a\x00", field: "Key", floor: 0},
+		{key: strings.Repeat("k", backend.MaxKey+1), field: "Key", floor: 0},
+		{key: "k", field: "floor", floor: -1},
+		{key: "k", field: "floor", floor: backend.MaxToken + 1},
+	} {
 		if _, err := tokens.Next(t.Context(), c.key, c.floor); !errors.As(err, &invalid) || invalid.Field != c.field {
 			t.Errorf("Next(%.5q, %d): %v, want an InvalidError of %s", c.key, c.floor, err, c.field)
 		}

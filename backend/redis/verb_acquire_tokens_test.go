@@ -85,12 +85,12 @@ func TestClockOfAClientMovesTokensByAQuarterOfMaxTTLAtMost(t *testing.T) {
 			start time.Time
 			want  backend.Token // relative to the server's clock
 		}{
-			{"right", time.Now(), 0},
-			{"an hour ahead", time.Now().Add(time.Hour), reach},
-			{"an hour behind", time.Now().Add(-time.Hour), -reach},
-			{"in the year 9999", time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), reach},
-			{"before 1970", time.Unix(-1, 0), -reach},
-			{"unset", time.Time{}, 0},
+			{name: "right", start: time.Now(), want: 0},
+			{name: "an hour ahead", start: time.Now().Add(time.Hour), want: reach},
+			{name: "an hour behind", start: time.Now().Add(-time.Hour), want: -reach},
+			{name: "in the year 9999", start: time.Date(9999, 1, 1, 0, 0, 0, 0, time.UTC), want: reach},
+			{name: "before 1970", start: time.Unix(-1, 0), want: -reach},
+			{name: "unset", start: time.Time{}, want: 0},
 		} {
 			l := newLease("key of a clock "+tc.name, time.Second)
 			l.Start = tc.start

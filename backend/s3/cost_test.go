@@ -71,7 +71,10 @@ func TestCostOfAnHour(t *testing.T) {
 	for _, c := range []struct {
 		ttl        time.Duration
 		gets, puts int
-	}{{10 * time.Second, 1210, 1210}, {time.Minute, 250, 250}} {
+	}{
+		{ttl: 10 * time.Second, gets: 1210, puts: 1210},
+		{ttl: time.Minute, gets: 250, puts: 250},
+	} {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeBucket()
 			s := newSession(t, f.mustOpen(t, nil), c.ttl)

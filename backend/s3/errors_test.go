@@ -44,28 +44,28 @@ func TestRepliesAreClassed(t *testing.T) {
 		mark   error
 		advice string
 	}{
-		{"PUT", 409, "ConditionalRequestConflict", backend.ErrUnavailable, ""},
-		{"PUT", 409, "OperationAborted", backend.ErrUnavailable, ""},
-		{"PUT", 503, "SlowDown", backend.ErrUnavailable, ""},
-		{"PUT", 429, "TooManyRequests", backend.ErrUnavailable, ""},
-		{"PUT", 400, "RequestTimeout", backend.ErrUnavailable, ""},
-		{"PUT", 400, "KMS.ThrottlingException", backend.ErrUnavailable, ""},
-		{"GET", 500, "InternalError", backend.ErrUnavailable, ""},
-		{"GET", 502, "BadGateway", backend.ErrUnavailable, ""},
-		{"PUT", 507, "XMinioStorageFull", backend.ErrFull, ""},
-		{"PUT", 400, "XMinioAdminBucketQuotaExceeded", backend.ErrFull, ""},
-		{"PUT", 403, "QuotaExceeded", backend.ErrFull, ""},
-		{"PUT", 501, "NotImplemented", cas.ErrUnsafe, "does not implement conditional writes"},
-		{"GET", 501, "NotImplemented", nil, ""},
-		{"GET", 403, "AccessDenied", nil, "s3:ListBucket"},
-		{"GET", 403, "InvalidAccessKeyId", nil, ""},
-		{"GET", 403, "RequestTimeTooSkewed", nil, "clock"},
-		{"GET", 301, "PermanentRedirect", nil, "region"},
-		{"GET", 404, "NoSuchBucket", nil, "create the bucket"},
-		{"GET", 404, "NotFound", nil, "is an S3 server"},
-		{"PUT", 404, "NoSuchBucket", nil, ""},
+		{method: "PUT", status: 409, code: "ConditionalRequestConflict", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 409, code: "OperationAborted", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 503, code: "SlowDown", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 429, code: "TooManyRequests", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 400, code: "RequestTimeout", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 400, code: "KMS.ThrottlingException", mark: backend.ErrUnavailable, advice: ""},
+		{method: "GET", status: 500, code: "InternalError", mark: backend.ErrUnavailable, advice: ""},
+		{method: "GET", status: 502, code: "BadGateway", mark: backend.ErrUnavailable, advice: ""},
+		{method: "PUT", status: 507, code: "XMinioStorageFull", mark: backend.ErrFull, advice: ""},
+		{method: "PUT", status: 400, code: "XMinioAdminBucketQuotaExceeded", mark: backend.ErrFull, advice: ""},
+		{method: "PUT", status: 403, code: "QuotaExceeded", mark: backend.ErrFull, advice: ""},
+		{method: "PUT", status: 501, code: "NotImplemented", mark: cas.ErrUnsafe, advice: "does not implement conditional writes"},
+		{method: "GET", status: 501, code: "NotImplemented", mark: nil, advice: ""},
+		{method: "GET", status: 403, code: "AccessDenied", mark: nil, advice: "s3:ListBucket"},
+		{method: "GET", status: 403, code: "InvalidAccessKeyId", mark: nil, advice: ""},
+		{method: "GET", status: 403, code: "RequestTimeTooSkewed", mark: nil, advice: "clock"},
+		{method: "GET", status: 301, code: "PermanentRedirect", mark: nil, advice: "region"},
+		{method: "GET", status: 404, code: "NoSuchBucket", mark: nil, advice: "create the bucket"},
+		{method: "GET", status: 404, code: "NotFound", mark: nil, advice: "is an S3 server"},
+		{method: "PUT", status: 404, code: "NoSuchBucket", mark: nil, advice: ""},
 		// This answers a PUT that creates the object, so reading again would not help.
-		{"PUT", 404, "NoSuchKey", nil, ""},
+		{method: "PUT", status: 404, code: "NoSuchKey", mark: nil, advice: ""},
 	} {
 		t.Run(c.method+" "+c.code, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -351,9 +351,9 @@ func TestRequestOutlastsOnlyACancelledCall(t *testing.T) {
 		wantRead               bool
 		callErr                error
 	}{
-		"the answer is late":   {2 * patience, 2 * patience, true, context.Canceled},
-		"the server is silent": {time.Hour, time.Second, false, context.Canceled},
-		"the deadline passes":  {2 * patience, patience, false, context.DeadlineExceeded},
+		"the answer is late":   {answerAfter: 2 * patience, endsAfter: 2 * patience, wantRead: true, callErr: context.Canceled},
+		"the server is silent": {answerAfter: time.Hour, endsAfter: time.Second, wantRead: false, callErr: context.Canceled},
+		"the deadline passes":  {answerAfter: 2 * patience, endsAfter: patience, wantRead: false, callErr: context.DeadlineExceeded},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -145,10 +145,16 @@ func TestDeadHoldersLockIsFreeLateButNeverEarly(t *testing.T) {
 		after       time.Duration
 		want        error
 	}{
-		{"within the term", 0, 0, 10*time.Second - time.Millisecond, backend.ErrHeld},
-		{"within the term, by a clock that is ahead", 0, 2 * time.Second, 10*time.Second - time.Millisecond, backend.ErrHeld},
-		{"within the term, with a larger Skew", time.Minute, time.Minute, 10*time.Second - time.Millisecond, backend.ErrHeld},
-		{"Skew and a second after the term", 0, 0, 13 * time.Second, nil},
+		{name: "within the term", skew: 0, ahead: 0, after: 10*time.Second - time.Millisecond, want: backend.ErrHeld},
+		{
+			name: "within the term, by a clock that is ahead", skew: 0, ahead: 2 * time.Second,
+			after: 10*time.Second - time.Millisecond, want: backend.ErrHeld,
+		},
+		{
+			name: "within the term, with a larger Skew", skew: time.Minute, ahead: time.Minute,
+			after: 10*time.Second - time.Millisecond, want: backend.ErrHeld,
+		},
+		{name: "Skew and a second after the term", skew: 0, ahead: 0, after: 13 * time.Second, want: nil},
 	} {
 		for _, phase := range []time.Duration{0, 999 * time.Millisecond} {
 			synctest.Test(t, func(t *testing.T) {

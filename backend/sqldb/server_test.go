@@ -466,7 +466,13 @@ func TestFailingNotificationsFailNoWrite(t *testing.T) {
 			waiter                 string
 			err                    error
 			notifications, reports int
-		}{{0, "", nil, 0, 0}, {0, "w", denied, 1, 0}, {0, "w", nil, 2, 1}, {notifyPause - 1, "w", nil, 2, 1}, {1, "w", nil, 3, 2}} {
+		}{
+			{after: 0, waiter: "", err: nil, notifications: 0, reports: 0},
+			{after: 0, waiter: "w", err: denied, notifications: 1, reports: 0},
+			{after: 0, waiter: "w", err: nil, notifications: 2, reports: 1},
+			{after: notifyPause - 1, waiter: "w", err: nil, notifications: 2, reports: 1},
+			{after: 1, waiter: "w", err: nil, notifications: 3, reports: 2},
+		} {
 			time.Sleep(step.after)
 			writeErr = step.err
 			r.wantErrorIs(r.update(t.Context(), step.waiter, "{}", "next", []byte("k"), "v"), step.err)

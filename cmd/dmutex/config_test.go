@@ -34,16 +34,16 @@ func TestConfigFileSaysWhereTheLocksAre(t *testing.T) {
 		code   int
 		stderr string
 	}{
-		"public":                      {good, 0o644, 0, ""},
-		"changeable by its group":     {good, 0o664, 64, "chmod go-w /"},
-		"changeable by all":           {good, 0o602, 64, "chmod go-w /"},
-		"a password":                  {secret, 0o640, 69, "WRONGPASS"},
-		"a password for all":          {secret, 0o644, 64, "or move the password to DMUTEX_PASSWORD or --password-file"},
-		"empty":                       {"# backend = \n", 0o600, 64, "names no backend"},
-		"another setting":             {"# ours\nserver = h\n", 0o600, 64, "dmutex.conf:2: unknown setting"},
-		"without =":                   {"redis://" + addr, 0o600, 64, "dmutex.conf:1: a line has a name, = and a value"},
-		"an unknown scheme":           {good + "backend = ftp://h\n", 0o600, 64, "begins with one of"},
-		"the same server in a quorum": {good + good, 0o600, 64, "dmutex.conf:3: the list of servers is invalid"},
+		"public":                      {text: good, mode: 0o644, code: 0, stderr: ""},
+		"changeable by its group":     {text: good, mode: 0o664, code: 64, stderr: "chmod go-w /"},
+		"changeable by all":           {text: good, mode: 0o602, code: 64, stderr: "chmod go-w /"},
+		"a password":                  {text: secret, mode: 0o640, code: 69, stderr: "WRONGPASS"},
+		"a password for all":          {text: secret, mode: 0o644, code: 64, stderr: "or move the password to DMUTEX_PASSWORD or --password-file"},
+		"empty":                       {text: "# backend = \n", mode: 0o600, code: 64, stderr: "names no backend"},
+		"another setting":             {text: "# ours\nserver = h\n", mode: 0o600, code: 64, stderr: "dmutex.conf:2: unknown setting"},
+		"without =":                   {text: "redis://" + addr, mode: 0o600, code: 64, stderr: "dmutex.conf:1: a line has a name, = and a value"},
+		"an unknown scheme":           {text: good + "backend = ftp://h\n", mode: 0o600, code: 64, stderr: "begins with one of"},
+		"the same server in a quorum": {text: good + good, mode: 0o600, code: 64, stderr: "dmutex.conf:3: the list of servers is invalid"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			startDmutex(t, "run", "--config", writeConfig(t, c.text, c.mode), "a", "--", "true").wantExit(c.code, c.stderr)

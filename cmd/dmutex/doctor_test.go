@@ -60,10 +60,10 @@ func TestDoctorNamesWhatRedisDenies(t *testing.T) {
 		code   int
 		line   string
 	}{
-		{"~app/*", 69, `locks +BROKEN .*allow ~distmutex:1:\*.*layer Prefix.*option Plain.*--lock`},
-		{"~* -time", 69, `locks +BROKEN .*scripts call TIME: allow \+time, .*option Plain`},
-		{"~* -eval -evalsha", 69, `locks +BROKEN .*allow \+eval \+evalsha .*option Plain.*\+watch`},
-		{"~* -publish", 0, s.Addr + ` +AT RISK +the server does not let scripts publish, so waiters poll: allow \+publish`},
+		{rights: "~app/*", code: 69, line: `locks +BROKEN .*allow ~distmutex:1:\*.*layer Prefix.*option Plain.*--lock`},
+		{rights: "~* -time", code: 69, line: `locks +BROKEN .*scripts call TIME: allow \+time, .*option Plain`},
+		{rights: "~* -eval -evalsha", code: 69, line: `locks +BROKEN .*allow \+eval \+evalsha .*option Plain.*\+watch`},
+		{rights: "~* -publish", code: 0, line: s.Addr + ` +AT RISK +the server does not let scripts publish, so waiters poll: allow \+publish`},
 	} {
 		if err := s.Client().ACLSetUser(t.Context(), "app", strings.Fields("reset on >pw &* +@all "+c.rights)...).Err(); err != nil {
 			t.Fatal(err)

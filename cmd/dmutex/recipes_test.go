@@ -76,23 +76,23 @@ var recipeKinds = []struct {
 	atLeast int
 	script  func(o operatorShell, recipe string) string
 }{
-	{"example", `\n\n( {6}(?:[\d*/, -]+ \S*/|\w+=\$\()?dmutex .*(?:\n {6}.*)*)`, 7, scriptOfExample},
-	{"usage", `USAGE:\n +(dmutex [a-z].*)`, 11, scriptOfUsage},
-	{"reference", `see\s+(dmutex\s+[a-z\s-]+)\.`, 2, func(_ operatorShell, command string) string {
+	{name: "example", pattern: `\n\n( {6}(?:[\d*/, -]+ \S*/|\w+=\$\()?dmutex .*(?:\n {6}.*)*)`, atLeast: 7, script: scriptOfExample},
+	{name: "usage", pattern: `USAGE:\n +(dmutex [a-z].*)`, atLeast: 11, script: scriptOfUsage},
+	{name: "reference", pattern: `see\s+(dmutex\s+[a-z\s-]+)\.`, atLeast: 2, script: func(_ operatorShell, command string) string {
 		return strings.Join(strings.Fields(command), " ")
 	}},
-	{"query", `\s(\?\w+=\S*\w)`, 1, func(_ operatorShell, query string) string {
+	{name: "query", pattern: `\s(\?\w+=\S*\w)`, atLeast: 1, script: func(_ operatorShell, query string) string {
 		return fmt.Sprintf("DMUTEX_BACKEND=$DMUTEX_BACKEND'%s'\n"+
 			"dmutex declare-new; dmutex run a -- job; dmutex acquire --for 1h b; dmutex doctor", query)
 	}},
-	{"times", `TIME\s+is\s+written\s+like\s+((?s).*?)\.\n`, 1, func(_ operatorShell, list string) string {
+	{name: "times", pattern: `TIME\s+is\s+written\s+like\s+((?s).*?)\.\n`, atLeast: 1, script: func(_ operatorShell, list string) string {
 		times := regexp.MustCompile(`\d[\w.]*`).FindAllString(list, -1)
 		return "for time in " + strings.Join(times, " ") + "; do dmutex acquire --for 1h -w $time a$time; done"
 	}},
-	{"line of a config file", `((?:export\s+)?\w+\s*=\s*)URL`, 2, func(_ operatorShell, start string) string {
+	{name: "line of a config file", pattern: `((?:export\s+)?\w+\s*=\s*)URL`, atLeast: 2, script: func(_ operatorShell, start string) string {
 		return `umask 077; echo "` + strings.Join(strings.Fields(start), " ") + `$DMUTEX_BACKEND # ours" >conf; dmutex run --config conf a -- job`
 	}},
-	{"names in a config file", `NAME\s+=\s+VALUE,\s+with\s+the\s+names\s+((?s).*?)\.`, 1, scriptOfSettings},
+	{name: "names in a config file", pattern: `NAME\s+=\s+VALUE,\s+with\s+the\s+names\s+((?s).*?)\.`, atLeast: 1, script: scriptOfSettings},
 }
 
 // The recipes are read from the help, so a new one is run too.

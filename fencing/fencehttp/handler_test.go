@@ -64,17 +64,17 @@ func TestHandlerAnswersByToken(t *testing.T) {
 		status       int
 		seen, stored string
 	}{
-		{"no token", "PUT", "a", nil, 428, "", ""},
-		{"a malformed token", "PUT", "b", []string{"+33"}, 400, "", ""},
-		{"two tokens", "PUT", "c", []string{"33", "34"}, 400, "", ""},
-		{"an empty token", "PUT", "c", []string{""}, 400, "", ""},
-		{"the first", "PUT", "d", []string{"33"}, 200, "", "d"},
-		{"the same", "PUT", "e", []string{"33"}, 200, "", "e"},
-		{"a later", "PUT", "f", []string{"35"}, 200, "", "f"},
-		{"a stale", "PUT", "g", []string{"34"}, 412, "35", "f"},
-		{"no token again", "PUT", "h", nil, 428, "", "f"},
-		{"a read", "GET", "", nil, 200, "", "f"},
-		{"a stale read", "GET", "", []string{"1"}, 200, "", "f"},
+		{name: "no token", method: "PUT", text: "a", tokens: nil, status: 428, seen: "", stored: ""},
+		{name: "a malformed token", method: "PUT", text: "b", tokens: []string{"+33"}, status: 400, seen: "", stored: ""},
+		{name: "two tokens", method: "PUT", text: "c", tokens: []string{"33", "34"}, status: 400, seen: "", stored: ""},
+		{name: "an empty token", method: "PUT", text: "c", tokens: []string{""}, status: 400, seen: "", stored: ""},
+		{name: "the first", method: "PUT", text: "d", tokens: []string{"33"}, status: 200, seen: "", stored: "d"},
+		{name: "the same", method: "PUT", text: "e", tokens: []string{"33"}, status: 200, seen: "", stored: "e"},
+		{name: "a later", method: "PUT", text: "f", tokens: []string{"35"}, status: 200, seen: "", stored: "f"},
+		{name: "a stale", method: "PUT", text: "g", tokens: []string{"34"}, status: 412, seen: "35", stored: "f"},
+		{name: "no token again", method: "PUT", text: "h", tokens: nil, status: 428, seen: "", stored: "f"},
+		{name: "a read", method: "GET", text: "", tokens: nil, status: 200, seen: "", stored: "f"},
+		{name: "a stale read", method: "GET", text: "", tokens: []string{"1"}, status: 200, seen: "", stored: "f"},
 	} {
 		resp := serveRequest(h, c.method, strings.NewReader(c.text), c.tokens...)
 		if resp.StatusCode != c.status || resp.Header.Get(fencehttp.Header) != c.seen || o.text != c.stored {
@@ -98,11 +98,11 @@ func TestHandlerBoundsBodies(t *testing.T) {
 		body    string
 		status  int
 	}{
-		{"the default", nil, big, 200},
-		{"over the default", nil, big + "x", 413},
-		{"a bound", &fencehttp.Options{MaxBody: 3}, "abc", 200},
-		{"over a bound", &fencehttp.Options{MaxBody: 3}, "abcd", 413},
-		{"no bound", &fencehttp.Options{MaxBody: -1}, big + "x", 200},
+		{name: "the default", options: nil, body: big, status: 200},
+		{name: "over the default", options: nil, body: big + "x", status: 413},
+		{name: "a bound", options: &fencehttp.Options{MaxBody: 3}, body: "abc", status: 200},
+		{name: "over a bound", options: &fencehttp.Options{MaxBody: 3}, body: "abcd", status: 413},
+		{name: "no bound", options: &fencehttp.Options{MaxBody: -1}, body: big + "x", status: 200},
 	} {
 		o := new(fencedObject)
 		resp := serveRequest(fencehttp.Handler(o.gateFor, o, c.options), "PUT", strings.NewReader(c.body), "1")

@@ -37,7 +37,13 @@ func TestTransportSendsTheTokenOfTheContext(t *testing.T) {
 	for _, s := range []struct {
 		token        fencing.Token
 		before, want string
-	}{{34, "", "34"}, {backend.MaxToken, "", "9007199254740992"}, {34, "7", "34"}, {0, "", ""}, {0, "7", "7"}} {
+	}{
+		{token: 34, before: "", want: "34"},
+		{token: backend.MaxToken, before: "", want: "9007199254740992"},
+		{token: 34, before: "7", want: "34"},
+		{token: 0, before: "", want: ""},
+		{token: 0, before: "7", want: "7"},
+	} {
 		r := newPutRequest(t, "http://object.test/a", s.token, nil)
 		if s.before != "" {
 			r.Header.Set(fencehttp.Header, s.before)

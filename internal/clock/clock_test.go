@@ -16,13 +16,13 @@ func TestSuspensionIsReadOnlyAfterWallClockJump(t *testing.T) {
 		ahead, slept, want time.Duration
 		asked              int
 	}{
-		{0, 5, 5, 1},
-		{minSuspension - 1, 7, 5, 1}, // the change is too small to count
-		{time.Hour, time.Hour, time.Hour, 2},
-		{time.Hour + minSuspension - 1, 0, time.Hour, 2},
-		{0, time.Hour, time.Hour, 3}, // only the wall clock was set
-		{minSuspension / 2, 0, time.Hour, 3},
-		{minSuspension, 2 * time.Hour, 2 * time.Hour, 4},
+		{ahead: 0, slept: 5, want: 5, asked: 1},
+		{ahead: minSuspension - 1, slept: 7, want: 5, asked: 1}, // the change is too small to count
+		{ahead: time.Hour, slept: time.Hour, want: time.Hour, asked: 2},
+		{ahead: time.Hour + minSuspension - 1, slept: 0, want: time.Hour, asked: 2},
+		{ahead: 0, slept: time.Hour, want: time.Hour, asked: 3}, // only the wall clock was set
+		{ahead: minSuspension / 2, slept: 0, want: time.Hour, asked: 3},
+		{ahead: minSuspension, slept: 2 * time.Hour, want: 2 * time.Hour, asked: 4},
 	} {
 		slept = c.slept
 		if got := m.suspendedFor(c.ahead); got != c.want || asked != c.asked {

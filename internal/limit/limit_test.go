@@ -95,11 +95,11 @@ func TestPollsFillHalfOfAClosedWindow(t *testing.T) {
 		window          window
 		ordinary, polls int
 	}{
-		"open":                        {window{recentAnswers: size / openGrowthFactor}, 0, size},
-		"closed":                      {window{state: stateClosed, recentAnswers: size}, 0, size / 2},
-		"closed, and small":           {window{state: stateClosed, recentAnswers: minOpenSize / 2}, 0, minOpenSize / 2},
-		"closed, beside a few others": {window{state: stateClosed, recentAnswers: size}, 10, size/2 - 10},
-		"closed, beside many others":  {window{state: stateClosed, recentAnswers: size}, size / 2, minClosedSize},
+		"open":                        {window: window{recentAnswers: size / openGrowthFactor}, ordinary: 0, polls: size},
+		"closed":                      {window: window{state: stateClosed, recentAnswers: size}, ordinary: 0, polls: size / 2},
+		"closed, and small":           {window: window{state: stateClosed, recentAnswers: minOpenSize / 2}, ordinary: 0, polls: minOpenSize / 2},
+		"closed, beside a few others": {window: window{state: stateClosed, recentAnswers: size}, ordinary: 10, polls: size/2 - 10},
+		"closed, beside many others":  {window: window{state: stateClosed, recentAnswers: size}, ordinary: size / 2, polls: minClosedSize},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
@@ -164,10 +164,10 @@ func TestWindowClosesOnlyWhereThatHelpsRenewals(t *testing.T) {
 		renews      bool
 		least, most int64 // bounds on the requests in flight
 	}{
-		{"narrow", 1, 10 * time.Millisecond, true, minClosedSize, minOpenSize / 2},
-		{"narrow, without holders", 1, 10 * time.Millisecond, false, minOpenSize, minOpenSize},
-		{"far", 2 * callers, 400 * time.Millisecond, true, callers, callers},
-		{"so far that renewals are late", 2 * callers, time.Second, true, minOpenSize, callers},
+		{name: "narrow", connections: 1, roundTrip: 10 * time.Millisecond, renews: true, least: minClosedSize, most: minOpenSize / 2},
+		{name: "narrow, without holders", connections: 1, roundTrip: 10 * time.Millisecond, renews: false, least: minOpenSize, most: minOpenSize},
+		{name: "far", connections: 2 * callers, roundTrip: 400 * time.Millisecond, renews: true, least: callers, most: callers},
+		{name: "so far that renewals are late", connections: 2 * callers, roundTrip: time.Second, renews: true, least: minOpenSize, most: callers},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)
@@ -217,8 +217,8 @@ func TestRequestsThatHangStopCounting(t *testing.T) {
 		answers bool
 		want    time.Duration
 	}{
-		"when a later one is answered": {true, 0},
-		"when the store is silent":     {false, (latePeriods + 1) * testPeriod},
+		"when a later one is answered": {answers: true, want: 0},
+		"when the store is silent":     {answers: false, want: (latePeriods + 1) * testPeriod},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			l := Adaptive(testPeriod, testMaxWait, backend.ErrUnavailable)

@@ -12,11 +12,11 @@ func TestOnlyASingleCallProvesALoss(t *testing.T) {
 		foundGone []bool // what each call finds
 		want      bool
 	}{
-		"no call":                      {nil, false},
-		"released":                     {[]bool{false}, false},
-		"gone":                         {[]bool{true}, true},
-		"repeated by a layer":          {[]bool{false, true}, false},
-		"held in the second of stores": {[]bool{true, false}, false},
+		"no call":                      {foundGone: nil, want: false},
+		"released":                     {foundGone: []bool{false}, want: false},
+		"gone":                         {foundGone: []bool{true}, want: true},
+		"repeated by a layer":          {foundGone: []bool{false, true}, want: false},
+		"held in the second of stores": {foundGone: []bool{true, false}, want: false},
 	} {
 		r := receipt.New(t.Context())
 		for _, gone := range c.foundGone {

@@ -39,22 +39,22 @@ func TestExplainLetsOnlyExpiredLeasesEnd(t *testing.T) {
 		calls []fakeCall
 		good  bool
 	}{
-		"a grant that came late had ended, and its owner is granted again": {[]fakeCall{
+		"a grant that came late had ended, and its owner is granted again": {calls: []fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 353, token: 7},
 			{owner: "D", verb: "renew", began: 356, ended: 678, err: backend.ErrLost},
 			{owner: "K", verb: "acquire", began: 545, ended: 848, token: 8},
 			{owner: "D", verb: "acquire", began: 678, ended: 885, token: 9},
 			{owner: "K", verb: "acquire", began: 849, ended: 938, err: backend.ErrHeld},
-		}, true},
-		"one that came in time had not": {[]fakeCall{
+		}, good: true},
+		"one that came in time had not": {calls: []fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 40, token: 7},
 			{owner: "D", verb: "renew", began: 50, ended: 90, err: backend.ErrLost},
-		}, false},
-		"nor had one that came late, once it was renewed": {[]fakeCall{
+		}, good: false},
+		"nor had one that came late, once it was renewed": {calls: []fakeCall{
 			{owner: "D", verb: "acquire", began: 2, ended: 353, token: 7},
 			{owner: "D", verb: "renew", began: 356, ended: 400},
 			{owner: "K", verb: "acquire", began: 410, ended: 450, token: 8},
-		}, false},
+		}, good: false},
 	} {
 		t.Run(name, func(t *testing.T) {
 			v, judged := historyOf(c.calls...).Explain(false)

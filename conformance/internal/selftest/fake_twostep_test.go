@@ -256,9 +256,9 @@ func TestHarnessWithBasicFaultsFailsOnlyForABreach(t *testing.T) {
 		id, says string
 		fails    bool
 	}{
-		{twoStepFlaw{idleRelease: true}, "late/every-request", "request 2 of an Acquire", true},
-		{twoStepFlaw{}, "late/every-request", "not checked: set Faults.DelayAfter", false},
-		{twoStepFlaw{unmarked: true}, "lost/unavailable", "Lock gives up at the first failed call", false},
+		{flaw: twoStepFlaw{idleRelease: true}, id: "late/every-request", says: "request 2 of an Acquire", fails: true},
+		{flaw: twoStepFlaw{}, id: "late/every-request", says: "not checked: set Faults.DelayAfter", fails: false},
+		{flaw: twoStepFlaw{unmarked: true}, id: "lost/unavailable", says: "Lock gives up at the first failed call", fails: false},
 	} {
 		h := twoStepHarness(c.flaw)
 		h.Faults.LoseReplyAfter, h.Faults.DelayAfter, h.Faults.Slow, h.Faults.Disconnect = nil, nil, nil, nil

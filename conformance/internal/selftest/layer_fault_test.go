@@ -273,10 +273,10 @@ func TestRunLayer(t *testing.T) {
 		passed bool
 		says   string
 	}{
-		"rounding layer": {false, "broken rule renew/extends"},
-		"wrong layer":    {false, "Acquire is wrong"},
-		"retry layer":    {true, "the contract is kept\n"},
-		"basic layer":    {true, "Wait is missing"},
+		"rounding layer": {passed: false, says: "broken rule renew/extends"},
+		"wrong layer":    {passed: false, says: "Acquire is wrong"},
+		"retry layer":    {passed: true, says: "the contract is kept\n"},
+		"basic layer":    {passed: true, says: "Wait is missing"},
 	} {
 		if out, passed := runGuest(t, name); passed != want.passed || !strings.Contains(out, want.says) {
 			t.Errorf("%s passed: %v, want %v and %q\n%s", name, passed, want.passed, want.says, out)

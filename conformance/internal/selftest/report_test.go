@@ -184,7 +184,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 		passed bool
 		lines  []string
 	}{
-		"sound": {true, []string{
+		"sound": {passed: true, lines: []string{
 			"conformance of *memory.Backend: the contract is kept, ",
 			"cases%20checked-green)",
 			"IN PART       1 exclusion      19 of 25 cases checked, with only one client",
@@ -198,7 +198,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"lost key     Unlock reports it",
 			" 0 broken, ",
 		}},
-		"whole": {true, []string{
+		"whole": {passed: true, lines: []string{
 			"conformance of *selftest_test.conn: the contract is kept\n",
 			"server       a simulated store",
 			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, Deny, CutOff, Pause, Crash, Forget, MoveClock",
@@ -209,19 +209,22 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"0 broken, 0 not checked, 63 not applicable; ",
 			"[![distmutex contract: kept](https://img.shields.io/badge/distmutex%20contract-kept-brightgreen)](TestGuest.txt)",
 		}},
-		"polls": {true, []string{
+		"polls": {passed: true, lines: []string{
 			"KEPT         13 waking",
 			"not offered  wake-ups, ",
 			"a Waiter that only polls: a Release wakes nobody, and the waiter has the key ",
 			"from a Release to a waiter",
 		}},
-		"no server": {false, []string{"connection refused", "nothing was checked", "the harness could not make a client: New or Peer failed"}},
-		"exempt": {true, []string{
+		"no server": {
+			passed: false,
+			lines:  []string{"connection refused", "nothing was checked", "the harness could not make a client: New or Peer failed"},
+		},
+		"exempt": {passed: true, lines: []string{
 			"the contract is kept, without tokens, without expiry, ",
 			"seen to work leases that end by themselves (the harness says NoExpiry)",
 		}},
-		"modest": {true, []string{"seen to work tokens that rise (the harness says Unfenced)"}},
-		"broken": {false, []string{
+		"modest": {passed: true, lines: []string{"seen to work tokens that rise (the harness says Unfenced)"}},
+		"broken": {passed: false, lines: []string{
 			"broken rule release/never-granted: A lease that was never granted may be released",
 			"part of law 10, no orphans; seed ",
 			"history of the key",
@@ -229,13 +232,16 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			"BROKEN       10 no orphans",
 			"no orphans release/never-granted: A lease",
 		}},
-		"prolongs":    {false, []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
-		"stalls":      {true, []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
-		"bad cleanup": {false, []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
-		"cut off":     {false, []string{"INCOMPLETE, 17 of ", "cases checked: go test's -timeout left no time", "incomplete, 17 of ", "-orange)", "a longer -timeout"}},
-		"frank":       {true, []string{"kept, without expiry, ", " 0 broken, "}},
-		"skips some":  {false, []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
-		"skips all":   {true, []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
+		"prolongs":    {passed: false, lines: []string{"the contract is BROKEN", "term/ends: A lease", "leases do not end with their terms"}},
+		"stalls":      {passed: true, lines: []string{"INCOMPLETE, ", "cases checked: most cases were skipped", "-orange)", "--- SKIP: TestGuest "}},
+		"bad cleanup": {passed: false, lines: []string{"INCOMPLETE, ", "cases checked: a test failed outside", "-orange)", " 0 broken, "}},
+		"cut off": {
+			passed: false,
+			lines:  []string{"INCOMPLETE, 17 of ", "cases checked: go test's -timeout left no time", "incomplete, 17 of ", "-orange)", "a longer -timeout"},
+		},
+		"frank":      {passed: true, lines: []string{"kept, without expiry, ", " 0 broken, "}},
+		"skips some": {passed: false, lines: []string{"skipped by the harness, which claims what it needs: tokens/over-release, tokens/over-expiry"}},
+		"skips all":  {passed: true, lines: []string{"nothing was checked: the harness skipped every case", "--- SKIP: TestGuest "}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

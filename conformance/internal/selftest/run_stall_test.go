@@ -40,13 +40,13 @@ func TestStallAloneBreaksNoRule(t *testing.T) {
 		stalls   []time.Duration // one for each trial that is expected
 		want     string
 	}{
-		"no stall":                         {1, []time.Duration{0}, "broken"},
-		"a stall, and no failure":          {0, []time.Duration{major}, "held"},
-		"one failure in a stall":           {1, []time.Duration{minor, 0}, "held"},
-		"two failures in stalls":           {2, []time.Duration{major, minor, major}, "held"},
-		"a failure that outlasts a stall":  {2, []time.Duration{major, 0}, "broken"},
-		"failures on a busy machine":       {3, []time.Duration{minor, minor, minor}, "broken"},
-		"failures on a machine that stops": {3, []time.Duration{major, minor, minor}, "not checked"},
+		"no stall":                         {failures: 1, stalls: []time.Duration{0}, want: "broken"},
+		"a stall, and no failure":          {failures: 0, stalls: []time.Duration{major}, want: "held"},
+		"one failure in a stall":           {failures: 1, stalls: []time.Duration{minor, 0}, want: "held"},
+		"two failures in stalls":           {failures: 2, stalls: []time.Duration{major, minor, major}, want: "held"},
+		"a failure that outlasts a stall":  {failures: 2, stalls: []time.Duration{major, 0}, want: "broken"},
+		"failures on a busy machine":       {failures: 3, stalls: []time.Duration{minor, minor, minor}, want: "broken"},
+		"failures on a machine that stops": {failures: 3, stalls: []time.Duration{major, minor, minor}, want: "not checked"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			h, trials := refusingHarness(tc.failures, func() {}), 0

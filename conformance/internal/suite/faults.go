@@ -39,20 +39,20 @@ type faultOffer struct {
 
 func (f *Faults) offers() []faultOffer {
 	return []faultOffer{
-		{needLoseReply, "LoseReply", f.LoseReply != nil, false, ""},
-		{needLoseReplyAfter, "LoseReplyAfter", f.LoseReplyAfter != nil, false, "LoseReply"},
-		{needHold, "Hold", f.Hold != nil, true, ""},
-		{needDelay, "Delay", f.Delay != nil, true, ""},
-		{needDelayAfter, "DelayAfter", f.DelayAfter != nil, true, "Delay"},
-		{needSlow, "Slow", f.Slow != nil, true, "Hold"},
-		{needDisconnect, "Disconnect", f.Disconnect != nil, false, "LoseReply"},
-		{needDeny, "Deny", f.Deny != nil, false, ""},
-		{needCutOff, "CutOff", f.CutOff != nil, true, ""},
-		{needPause, "Pause", f.Pause != nil, false, ""},
-		{needMinority, "Minority", f.Minority != nil, false, ""},
-		{needCrash, "Crash", f.Crash != nil, false, ""},
-		{needForget, "Forget", f.Forget != nil, false, ""},
-		{needMoveClock, "MoveClock", f.MoveClock != nil, false, ""},
+		{needs: needLoseReply, name: "LoseReply", offered: f.LoseReply != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needLoseReplyAfter, name: "LoseReplyAfter", offered: f.LoseReplyAfter != nil, requiresPeer: false, impliedBy: "LoseReply"},
+		{needs: needHold, name: "Hold", offered: f.Hold != nil, requiresPeer: true, impliedBy: ""},
+		{needs: needDelay, name: "Delay", offered: f.Delay != nil, requiresPeer: true, impliedBy: ""},
+		{needs: needDelayAfter, name: "DelayAfter", offered: f.DelayAfter != nil, requiresPeer: true, impliedBy: "Delay"},
+		{needs: needSlow, name: "Slow", offered: f.Slow != nil, requiresPeer: true, impliedBy: "Hold"},
+		{needs: needDisconnect, name: "Disconnect", offered: f.Disconnect != nil, requiresPeer: false, impliedBy: "LoseReply"},
+		{needs: needDeny, name: "Deny", offered: f.Deny != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needCutOff, name: "CutOff", offered: f.CutOff != nil, requiresPeer: true, impliedBy: ""},
+		{needs: needPause, name: "Pause", offered: f.Pause != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needMinority, name: "Minority", offered: f.Minority != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needCrash, name: "Crash", offered: f.Crash != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needForget, name: "Forget", offered: f.Forget != nil, requiresPeer: false, impliedBy: ""},
+		{needs: needMoveClock, name: "MoveClock", offered: f.MoveClock != nil, requiresPeer: false, impliedBy: ""},
 	}
 }
 

@@ -131,21 +131,21 @@ var timeLimitedLoads = map[string]struct {
 	calls int
 	limit time.Duration
 }{
-	"store/busy-get":    {busyRounds, busyTime},
-	"store/busy-scan":   {busyRounds, busyTime},
-	"store/many-writes": {writesToWrap16Bits, churnTime},
-	"keys/collisions":   {50, tableTime},
-	"owners/collisions": {60, tableTime},
-	"edge/term":         {50, tableTime},
-	"busy/refusals":     {busyRounds, busyTime},
-	"busy/inspect":      {2 * busyRounds, busyTime},
-	"busy/list":         {busyRounds, busyTime},
-	"churn/holds":       {3 * largeLoadSize / 2, churnTime},
-	"churn/renewals":    {largeLoadSize, churnTime},
-	"churn/cancels":     {4 * waitingCallers, churnTime},
-	"size/waits":        {2 * waitingCallers / loadWorkers, 2 * waitsTime},
-	"longest/hold":      {500, longestHoldTime},
-	"size/keys":         {3 * largeLoadSize / loadWorkers, 3 * fillTime},
+	"store/busy-get":    {calls: busyRounds, limit: busyTime},
+	"store/busy-scan":   {calls: busyRounds, limit: busyTime},
+	"store/many-writes": {calls: writesToWrap16Bits, limit: churnTime},
+	"keys/collisions":   {calls: 50, limit: tableTime},
+	"owners/collisions": {calls: 60, limit: tableTime},
+	"edge/term":         {calls: 50, limit: tableTime},
+	"busy/refusals":     {calls: busyRounds, limit: busyTime},
+	"busy/inspect":      {calls: 2 * busyRounds, limit: busyTime},
+	"busy/list":         {calls: busyRounds, limit: busyTime},
+	"churn/holds":       {calls: 3 * largeLoadSize / 2, limit: churnTime},
+	"churn/renewals":    {calls: largeLoadSize, limit: churnTime},
+	"churn/cancels":     {calls: 4 * waitingCallers, limit: churnTime},
+	"size/waits":        {calls: 2 * waitingCallers / loadWorkers, limit: 2 * waitsTime},
+	"longest/hold":      {calls: 500, limit: longestHoldTime},
+	"size/keys":         {calls: 3 * largeLoadSize / loadWorkers, limit: 3 * fillTime},
 }
 
 // waitTimeByCase has the cases that wait for seconds, however quick the store is.

@@ -29,14 +29,14 @@ func leaseCalls(t *trial) (offered []leaseCall) {
 		needs
 		leaseCall
 	}{
-		{0, leaseCall{verb: "Release", make: callRelease}},
-		{0, leaseCall{verb: "Renew", make: callRenew}},
-		{0, leaseCall{verb: "Acquire", make: callAcquire}},
-		{needBatcher, leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
-		{needTransferrer, leaseCall{verb: "Transfer", make: callTransfer}},
-		{needParker, leaseCall{verb: "Park", make: callPark}},
-		{needRevoker | needTokens, leaseCall{verb: "Revoke", make: callRevoke}},
-		{needDescriber, leaseCall{verb: "Describe", make: callDescribe}},
+		{needs: 0, leaseCall: leaseCall{verb: "Release", make: callRelease}},
+		{needs: 0, leaseCall: leaseCall{verb: "Renew", make: callRenew}},
+		{needs: 0, leaseCall: leaseCall{verb: "Acquire", make: callAcquire}},
+		{needs: needBatcher, leaseCall: leaseCall{verb: "AcquireBatch", make: callAcquireBatch}},
+		{needs: needTransferrer, leaseCall: leaseCall{verb: "Transfer", make: callTransfer}},
+		{needs: needParker, leaseCall: leaseCall{verb: "Park", make: callPark}},
+		{needs: needRevoker | needTokens, leaseCall: leaseCall{verb: "Revoke", make: callRevoke}},
+		{needs: needDescriber, leaseCall: leaseCall{verb: "Describe", make: callDescribe}},
 	} {
 		if c.needs.met(t) {
 			offered = append(offered, c.leaseCall)

@@ -31,18 +31,18 @@ func beginTerms(t *trial, term time.Duration) (all []lockPromise) {
 		needs
 		begin func() backend.Lease
 	}{
-		{"Acquire", 0, func() backend.Lease { return t.mustAcquire(t.b, t.newLease(term)) }},
-		{"Renew", 0, func() backend.Lease { return renewFor(t, halfTerm(), term) }},
-		{"a repeated Acquire", 0, func() backend.Lease {
+		{call: "Acquire", needs: 0, begin: func() backend.Lease { return t.mustAcquire(t.b, t.newLease(term)) }},
+		{call: "Renew", needs: 0, begin: func() backend.Lease { return renewFor(t, halfTerm(), term) }},
+		{call: "a repeated Acquire", needs: 0, begin: func() backend.Lease {
 			again := halfTerm()
 			again.TTL = term
 			again.Token = 0
 			return t.mustAcquire(t.b, again)
 		}},
-		{"Wait", needWaiter, func() backend.Lease { return t.waiters.mustLock(t.b, term, 0) }},
-		{"a reader's Acquire", needReaders, func() backend.Lease { return t.mustAcquire(t.b, t.readers.newAttempt(term)) }},
-		{"Transfer", needTransferrer, func() backend.Lease { return transferFor(t, halfTerm(), term) }},
-		{"AcquireBatch", needBatcher, func() backend.Lease { return acquireInBatch(t, t.newLease(term)) }},
+		{call: "Wait", needs: needWaiter, begin: func() backend.Lease { return t.waiters.mustLock(t.b, term, 0) }},
+		{call: "a reader's Acquire", needs: needReaders, begin: func() backend.Lease { return t.mustAcquire(t.b, t.readers.newAttempt(term)) }},
+		{call: "Transfer", needs: needTransferrer, begin: func() backend.Lease { return transferFor(t, halfTerm(), term) }},
+		{call: "AcquireBatch", needs: needBatcher, begin: func() backend.Lease { return acquireInBatch(t, t.newLease(term)) }},
 	} {
 		t.key = fmt.Sprint(key, ":", i)
 		if way.missing(t) == (report.Finding{}) {

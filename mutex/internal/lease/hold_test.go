@@ -56,9 +56,9 @@ func TestLossIsToldInTimeAndReleasedOnlyByUnlock(t *testing.T) {
 		cause func(*rig)
 		after time.Duration
 	}{
-		reasonExpired: {(*rig).cutLink, validity - LossMargin},
-		reasonMaxHold: {func(*rig) {}, time.Minute - LossMargin},
-		"other":       {func(r *rig) { r.hold.Lose("other", nil) }, 0},
+		reasonExpired: {cause: (*rig).cutLink, after: validity - LossMargin},
+		reasonMaxHold: {cause: func(*rig) {}, after: time.Minute - LossMargin},
+		"other":       {cause: func(r *rig) { r.hold.Lose("other", nil) }, after: 0},
 	} {
 		t.Run(string(why), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

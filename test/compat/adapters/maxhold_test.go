@@ -47,7 +47,11 @@ func TestMaxHoldIsUnlimitedUnlessItIsSet(t *testing.T) {
 		for _, tc := range []struct {
 			session, lock time.Duration
 			want          error // the result of another process's TryLock after 70 minutes
-		}{{0, 0, mutex.ErrHeld}, {time.Hour, 0, nil}, {0, time.Hour, nil}} {
+		}{
+			{session: 0, lock: 0, want: mutex.ErrHeld},
+			{session: time.Hour, lock: 0, want: nil},
+			{session: 0, lock: time.Hour, want: nil},
+		} {
 			t.Run(fmt.Sprintf("%s/session=%v,lock=%v", name, tc.session, tc.lock), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					b := memory.New(nil)

@@ -62,7 +62,10 @@ func TestMigrationsOnPostgreSQL(t *testing.T) {
 			for _, d := range []struct {
 				migrations int
 				want       string
-			}{{1, "1"}, {3, "1 2 3"}} {
+			}{
+				{migrations: 1, want: "1"},
+				{migrations: 3, want: "1 2 3"},
+			} {
 				var all sync.WaitGroup
 				for range 3 {
 					s, db := newSession(t, b, nil), pg.Open(t)

@@ -90,7 +90,11 @@ func TestOldAndNewProcessesTakeTurns(t *testing.T) {
 		name    string
 		servers int
 		pair    func([]*redistest.Server) (old, changed lockedRunner)
-	}{{"redsync", 1, redsyncs}, {"redsync on a quorum", 3, redsyncs}, {"redislock", 1, redislocks}} {
+	}{
+		{name: "redsync", servers: 1, pair: redsyncs},
+		{name: "redsync on a quorum", servers: 3, pair: redsyncs},
+		{name: "redislock", servers: 1, pair: redislocks},
+	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
 			redistest.Each(t, func(t *testing.T, f redistest.Flavour) {

@@ -40,7 +40,13 @@ func TestReleasedWritersTakeTurnsWithReaders(t *testing.T) {
 		for _, setup := range []struct {
 			nodes int
 			mode  string
-		}{{1, "default"}, {1, "unordered"}, {3, "default"}, {3, "unordered"}, {3, "unguarded"}} {
+		}{
+			{nodes: 1, mode: "default"},
+			{nodes: 1, mode: "unordered"},
+			{nodes: 3, mode: "default"},
+			{nodes: 3, mode: "unordered"},
+			{nodes: 3, mode: "unguarded"},
+		} {
 			for side, program := range programs {
 				t.Run(fmt.Sprintf("%d/%s/%s", setup.nodes, setup.mode, side), func(t *testing.T) {
 					writeAmongReaders(t, side, program, setup.mode, startServers(t, f, setup.nodes))

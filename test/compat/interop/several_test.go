@@ -25,12 +25,12 @@ func TestGroupsAndSemaphoresBesideAReleasedClient(t *testing.T) {
 			released, today string
 			turns           int64
 		}{
-			{1, "group", "group", 40},
-			{3, "group", "group", 40},
-			{1, "acquire", "acquire", 40},
-			{3, "acquire", "acquire", 10},
-			{1, "try", "acquire", 3}, // a waiter that is overtaken queues after a second
-			{1, "acquire", "try", 3},
+			{nodes: 1, released: "group", today: "group", turns: 40},
+			{nodes: 3, released: "group", today: "group", turns: 40},
+			{nodes: 1, released: "acquire", today: "acquire", turns: 40},
+			{nodes: 3, released: "acquire", today: "acquire", turns: 10},
+			{nodes: 1, released: "try", today: "acquire", turns: 3}, // a waiter that is overtaken queues after a second
+			{nodes: 1, released: "acquire", today: "try", turns: 3},
 		} {
 			t.Run(fmt.Sprintf("%d/%s/%s", c.nodes, c.released, c.today), func(t *testing.T) {
 				servers := startServers(t, f, c.nodes)

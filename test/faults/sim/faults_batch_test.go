@@ -4,10 +4,10 @@ import "github.com/distmutex/distmutex/test/faults/sim"
 
 // batchFaults are faults in how a quorum asks its nodes for several keys at once.
 var batchFaults = []plantedFault{
-	{"a node that grants one key of a batch grants all", sim.Validity, 500, []edit{
+	{name: "a node that grants one key of a batch grants all", law: sim.Validity, maxSeeds: 500, edits: []edit{
 		{quorumPkg, "*r = got[i]", "if *r = got[i]; got[0].Err == nil {\n*r = got[0]\n}"},
 	}},
-	{"an unanswered batch counts as refused", sim.Truth, 500, []edit{
+	{name: "an unanswered batch counts as refused", law: sim.Truth, maxSeeds: 500, edits: []edit{
 		{quorumPkg, "timeout := &timeoutError{nr.q.opts.NodeTimeout}", "timeout := backend.ErrHeld"},
 	}},
 }

@@ -4,16 +4,16 @@ import "github.com/distmutex/distmutex/test/faults/sim"
 
 // voteFaults are faults in how answers are counted.
 var voteFaults = []plantedFault{
-	{"half of the nodes are enough", sim.Exclusion, 300, []edit{
+	{name: "half of the nodes are enough", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "q := &Backend{majority: len(nodes)/2 + 1,", "q := &Backend{majority: max(1, len(nodes)/2),"},
 	}},
-	{"a majority of the nodes that answer is enough", sim.Exclusion, 300, []edit{
+	{name: "a majority of the nodes that answer is enough", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "func (b *ballot) advance() bool {", `func (b *ballot) advance() bool {
 	few := b.countFunc(func(r *grant) bool { return r.has(isOpen) || r.has(isOK) || r.has(isHeld) })
 	b.need = min(b.q.majority, few/2+1)
 `},
 	}},
-	{"an error counts as a grant", sim.Exclusion, 300, []edit{
+	{name: "an error counts as a grant", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "func (b *ballot) advance() bool {", `func (b *ballot) advance() bool {
 	for i, r := range b.replies {
 		if r.has(isFailed) && !r.has(isHeld) {
@@ -22,76 +22,76 @@ var voteFaults = []plantedFault{
 	}
 `},
 	}},
-	{"one node is enough to renew", sim.Validity, 300, []edit{
+	{name: "one node is enough to renew", law: sim.Validity, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "case yes >= t.need:", "case yes >= 1:"},
 	}},
-	{"one refusal is definite", sim.Truth, 300, []edit{
+	{name: "one refusal is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg.in("verdict"), "case tooFewAnswers, mayStillHold:", "case answers == 0, mayStillHold && false:"},
 		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.isSuspect) == 0 || answers"},
 	}},
-	{"one node's loss is definite", sim.Truth, 300, []edit{
+	{name: "one node's loss is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "case no > spare:", "case no > 0:"},
 	}},
-	{"no answer is a good one", sim.Validity, 300, []edit{
+	{name: "no answer is a good one", law: sim.Validity, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "if err != nil || v.agreed() {", "if err != nil || v.verdict() != refused {"},
 	}},
-	{"a node that forgot counts at once", sim.Exclusion, 1500, []edit{
+	{name: "a node that forgot counts at once", law: sim.Exclusion, maxSeeds: 1500, edits: []edit{
 		{simPkg.in("quarantineEnds"), "return until", "return 0"},
 	}},
-	{"a node whose clock leapt counts", sim.Exclusion, 3000, []edit{
+	{name: "a node whose clock leapt counts", law: sim.Exclusion, maxSeeds: 3000, edits: []edit{
 		{quorumPkg.in("checkSkew"), "&UncountedError{Reason: ClockAhead}", "nil"},
 		{simPkg, "low-d.watch.high > allowed", "allowed < 0"},
 	}},
-	{"nodes set aside are never asked", sim.Progress, 1000, []edit{
+	{name: "nodes set aside are never asked", law: sim.Progress, maxSeeds: 1000, edits: []edit{
 		{quorumPkg, "return used < q.majority", "return used < 0"},
 		{quorumPkg.in("startPing"), "return true", "return false"},
 	}},
-	{"a hint is taken for a grant", sim.Exclusion, 300, []edit{
+	{name: "a hint is taken for a grant", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "return hint, nil", "want.Ticket, want.Token = t.String(), backend.Token(time.Now().UnixMicro())\nreturn want, nil"},
 	}},
-	{"the end of a context is not looked at", sim.Truth, 300, []edit{
+	{name: "the end of a context is not looked at", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg.in("await"), "case <-ctx.Done():", ""},
 	}},
 }
 
 // tokenFaults are faults in how the token is chosen.
 var tokenFaults = []plantedFault{
-	{"no raise", sim.Tokens, 1000, []edit{
+	{name: "no raise", law: sim.Tokens, maxSeeds: 1000, edits: []edit{
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}},
-	{"the token of one node", sim.Tokens, 1000, []edit{
+	{name: "the token of one node", law: sim.Tokens, maxSeeds: 1000, edits: []edit{
 		{quorumPkg, "top = max(top, r.value.Token)", "top = r.value.Token"},
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}},
-	{"the resource takes any token", sim.Fence, 1500, []edit{
+	{name: "the resource takes any token", law: sim.Fence, maxSeeds: 1500, edits: []edit{
 		{fencingPkg, "if token < g.largest {", "if false {"},
 	}},
-	{"nodes forget their counters with the lock", sim.Tokens, 1000, []edit{
+	{name: "nodes forget their counters with the lock", law: sim.Tokens, maxSeeds: 1000, edits: []edit{
 		{modelPkg, "max(l.CounterEnds, t.Now+t.TTL+t.CounterLife)", "t.Now+t.TTL"},
 		skipClamp[0],
 	}},
-	{"clocks of clients are believed", sim.Tokens, 300, skipClamp},
+	{name: "clocks of clients are believed", law: sim.Tokens, maxSeeds: 300, edits: skipClamp},
 }
 
 // releaseFaults are faults in how leases that are no longer needed are released.
 var releaseFaults = []plantedFault{
-	{"released by name", sim.Exclusion, 100, []edit{
+	{name: "released by name", law: sim.Exclusion, maxSeeds: 100, edits: []edit{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},
 	}},
-	{"only what was granted is released", sim.Quiet, 300, []edit{
+	{name: "only what was granted is released", law: sim.Quiet, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "return !leavesNothing(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
 	}},
-	{"a release overtakes its acquire", sim.Quiet, 300, []edit{
+	{name: "a release overtakes its acquire", law: sim.Quiet, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "<-before", ""},
 	}},
-	{"an acquire is granted behind its release", sim.Quiet, 300, noTombstones},
-	{"what was given back is asked for again", sim.Protocol, 300, []edit{
+	{name: "an acquire is granted behind its release", law: sim.Quiet, maxSeeds: 300, edits: noTombstones},
+	{name: "what was given back is asked for again", law: sim.Protocol, maxSeeds: 300, edits: []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
 	}},
-	{"what waits for its turn is renewed behind its release", sim.Protocol, 6000, []edit{
+	{name: "what waits for its turn is renewed behind its release", law: sim.Protocol, maxSeeds: 6000, edits: []edit{
 		{quorumPkg, "if nr.round.failed() || !c.trySend(nr.index) {", "if c.trySend(nr.index); false {"},
 	}},
-	{"a release has no effect on what waits for its turn", sim.Quiet, 1000, []edit{
+	{name: "a release has no effect on what waits for its turn", law: sim.Quiet, maxSeeds: 1000, edits: []edit{
 		{quorumPkg, "if b.votes.failed() || !b.call.trySend(nr.index) {", "if b.call.trySend(nr.index); false {"},
 		{quorumPkg, "<-before", ""},
 	}},

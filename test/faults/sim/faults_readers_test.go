@@ -13,7 +13,7 @@ import (
 
 // sharingFaults are faults in how readers and writers are kept apart.
 var sharingFaults = []plantedFault{
-	{"a node lets readers pass a waiting writer", sim.Progress, 300, []edit{
+	{name: "a node lets readers pass a waiting writer", law: sim.Progress, maxSeeds: 300, edits: []edit{
 		{simPkg, "return before(q.turn) || slices.ContainsFunc(q.tickets, before)", "return false && slices.ContainsFunc(q.tickets, before)"},
 	}},
 }

@@ -4,7 +4,7 @@ import "github.com/distmutex/distmutex/test/faults/sim"
 
 // transferFaults are faults in how a hold moves to another client.
 var transferFaults = []plantedFault{
-	{"the importer has the giver's token", sim.Tokens, 300, []edit{
+	{name: "the importer has the giver's token", law: sim.Tokens, maxSeeds: 300, edits: []edit{
 		{simPkg, "max(to.Token, from.Token+1)", "0"},
 		{simPkg, "r.token, _ = l.Grant(to, n.term(term), least, Stamp(now))", "l.Counter--\nr.token, _ = l.Grant(to, n.term(term), 0, 0)"},
 	}},

@@ -15,24 +15,24 @@ type fixedBound struct {
 
 var fixedBounds = []fixedBound{
 	// In these loads, the store has enough capacity for every call that is counted.
-	{"silent/*", failedCalls, 2},
-	{"silent/*", lostLocks, 0},
-	{"hanging/*", failedCalls, 2},
-	{"hanging/*", lostLocks, 0},
-	{"slow-writes/*", failedCalls, 2},
-	{"slow-keys/*", lostLocks, 0},
-	{"spell/*", lostLocks, 0},
+	{kinds: "silent/*", figure: failedCalls, worstAllowed: 2},
+	{kinds: "silent/*", figure: lostLocks, worstAllowed: 0},
+	{kinds: "hanging/*", figure: failedCalls, worstAllowed: 2},
+	{kinds: "hanging/*", figure: lostLocks, worstAllowed: 0},
+	{kinds: "slow-writes/*", figure: failedCalls, worstAllowed: 2},
+	{kinds: "slow-keys/*", figure: lostLocks, worstAllowed: 0},
+	{kinds: "spell/*", figure: lostLocks, worstAllowed: 0},
 
 	// A caller that backs off keeps no place in the store's queue, since such places keep the lock
 	// idle, as the load "crowd" shows. On cas the caller loses its rank when a later waiter gets
 	// its turn, and a quorum in memory keeps no order. So those two stores have no bound on the
 	// share.
-	{"pausing-loop/*", failedCalls, 2},
-	{"pausing-loop/*", lostLocks, 0},
-	{"pausing-loop/memory", smallestShare, 50},
-	{"pausing-loop/memory", utilization, 90},
-	{"pausing-loop/quorum", utilization, 70},
-	{"pausing-loop/cas", utilization, 55},
+	{kinds: "pausing-loop/*", figure: failedCalls, worstAllowed: 2},
+	{kinds: "pausing-loop/*", figure: lostLocks, worstAllowed: 0},
+	{kinds: "pausing-loop/memory", figure: smallestShare, worstAllowed: 50},
+	{kinds: "pausing-loop/memory", figure: utilization, worstAllowed: 90},
+	{kinds: "pausing-loop/quorum", figure: utilization, worstAllowed: 70},
+	{kinds: "pausing-loop/cas", figure: utilization, worstAllowed: 55},
 }
 
 // boundsFor returns the worst values that the bounds allow a kind of load.

@@ -32,13 +32,16 @@ var (
 	batchJobOverload = overload{"batch job and leader", 150, 2, etcdLikeStore, (*overloadRun).batchJobAndLeader}
 	overloads        = []overload{
 		batchJobOverload,
-		{"batch job with many long locks", 400, 2, etcdLikeStore, (*overloadRun).jobWithLongLocksAndLeader},
-		{"24 batch jobs", 150, 25, etcdLikeStore, (*overloadRun).smallJobsAndLeader},
-		{"peers", 400, 4, throttledCASStore, (*overloadRun).peers},
-		{"1 standby", 250, 2, throttledCASStore, standbysFor(1000)},
-		{"4 standbys", 250, 5, throttledCASStore, standbysFor(250)},
-		{"16 standbys", 250, 17, throttledCASStore, standbysFor(150)},
-		{"leader of many and standby", 1200, 2, throttledCASStore, (*overloadRun).leaderOfMany},
+		{
+			name: "batch job with many long locks", requestsPerSecond: 400, processes: 2, newStore: etcdLikeStore,
+			runLoad: (*overloadRun).jobWithLongLocksAndLeader,
+		},
+		{name: "24 batch jobs", requestsPerSecond: 150, processes: 25, newStore: etcdLikeStore, runLoad: (*overloadRun).smallJobsAndLeader},
+		{name: "peers", requestsPerSecond: 400, processes: 4, newStore: throttledCASStore, runLoad: (*overloadRun).peers},
+		{name: "1 standby", requestsPerSecond: 250, processes: 2, newStore: throttledCASStore, runLoad: standbysFor(1000)},
+		{name: "4 standbys", requestsPerSecond: 250, processes: 5, newStore: throttledCASStore, runLoad: standbysFor(250)},
+		{name: "16 standbys", requestsPerSecond: 250, processes: 17, newStore: throttledCASStore, runLoad: standbysFor(150)},
+		{name: "leader of many and standby", requestsPerSecond: 1200, processes: 2, newStore: throttledCASStore, runLoad: (*overloadRun).leaderOfMany},
 	}
 )
 

@@ -33,14 +33,14 @@ const orderedAndSharing = progress.Ordered | progress.Sharing
 
 // baseSystems are each tested twice: alone, and behind the fencing layer.
 var baseSystems = []system{
-	{"memory", inMemory, orderedAndSharing, effort.Full},
-	{"basic", basicStore, 0, effort.Full},
-	{"quorum", quorumOfThree, progress.Sharing, effort.Full},
-	{"cas that wakes", casThatWakes, orderedAndSharing, effort.Full},
-	{"cas that polls", casThatPolls, orderedAndSharing, effort.Long},
-	{"cas with a coarse clock", casWithCoarseClock, orderedAndSharing, effort.Long},
-	{"redis", onRedis(redis.Options{}), orderedAndSharing, effort.Long},
-	{"redis unordered", onRedis(redis.Options{Unordered: true}), progress.Sharing, effort.Long},
+	{name: "memory", start: inMemory, traits: orderedAndSharing, requireEffort: effort.Full},
+	{name: "basic", start: basicStore, traits: 0, requireEffort: effort.Full},
+	{name: "quorum", start: quorumOfThree, traits: progress.Sharing, requireEffort: effort.Full},
+	{name: "cas that wakes", start: casThatWakes, traits: orderedAndSharing, requireEffort: effort.Full},
+	{name: "cas that polls", start: casThatPolls, traits: orderedAndSharing, requireEffort: effort.Long},
+	{name: "cas with a coarse clock", start: casWithCoarseClock, traits: orderedAndSharing, requireEffort: effort.Long},
+	{name: "redis", start: onRedis(redis.Options{}), traits: orderedAndSharing, requireEffort: effort.Long},
+	{name: "redis unordered", start: onRedis(redis.Options{Unordered: true}), traits: progress.Sharing, requireEffort: effort.Long},
 }
 
 // degradedQuorums have two healthy nodes of three.

@@ -20,11 +20,11 @@ var callBudgets = []callBudget{
 
 	// The spans, and then the requests on one server, sentinels, a cluster, a quorum, PostgreSQL
 	// and etcd. Waiters on PostgreSQL poll, up to ten times in a hold.
-	{mutexProgram, 7, requestsByStore{3, 6, 6, 18, 22, 7}},
-	{rwMutexProgram, 7, requestsByStore{4, 6, 6, 20, 22, 7}},
-	{semaphoreProgram, 7, requestsByStore{11, 12, 12, 36, 26, 14}},
-	{groupProgram, 15, requestsByStore{12, 14, 14, 45, 32, 14}},
-	{givingUpProgram, 7, requestsByStore{4, 6, 6, 18, 22, 9}},
+	{program: mutexProgram, spans: 7, requests: requestsByStore{3, 6, 6, 18, 22, 7}},
+	{program: rwMutexProgram, spans: 7, requests: requestsByStore{4, 6, 6, 20, 22, 7}},
+	{program: semaphoreProgram, spans: 7, requests: requestsByStore{11, 12, 12, 36, 26, 14}},
+	{program: groupProgram, spans: 15, requests: requestsByStore{12, 14, 14, 45, 32, 14}},
+	{program: givingUpProgram, spans: 7, requests: requestsByStore{4, 6, 6, 18, 22, 9}},
 }
 
 // budgetOf returns what a program may use in its steady state. What is not named here has a budget

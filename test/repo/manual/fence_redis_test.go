@@ -36,7 +36,12 @@ func TestRedisFenceScriptRefusesStaleTokens(t *testing.T) {
 			text  string
 			token backend.Token
 			want  bool
-		}{{"first", 7, true}, {"of a later holder", backend.MaxToken, true}, {"too late", backend.MaxToken - 1, false}, {"again", backend.MaxToken, true}} {
+		}{
+			{text: "first", token: 7, want: true},
+			{text: "of a later holder", token: backend.MaxToken, want: true},
+			{text: "too late", token: backend.MaxToken - 1, want: false},
+			{text: "again", token: backend.MaxToken, want: true},
+		} {
 			if got, err := setReport(t.Context(), client, w.text, w.token); got != w.want || err != nil {
 				t.Errorf("%s: written: %v, %v; want %v", w.text, got, err, w.want)
 			}

@@ -52,7 +52,13 @@ func checkFencedUpdates(t *testing.T, server *sqltest.Server, alter, update stri
 		}
 	}
 	const token = int64(backend.MaxToken) - 1
-	for i, write := range []struct{ token, rows int64 }{{0, 0}, {token, 1}, {token, 1}, {token + 1, 1}, {token, 0}} {
+	for i, write := range []struct{ token, rows int64 }{
+		{token: 0, rows: 0},
+		{token: token, rows: 1},
+		{token: token, rows: 1},
+		{token: token + 1, rows: 1},
+		{token: token, rows: 0},
+	} {
 		result, err := db.ExecContext(t.Context(), update, args(write.token)...)
 		if err != nil {
 			t.Fatal(err)

@@ -33,14 +33,14 @@ func TestHTTPFenceChecksWritesButNotReads(t *testing.T) {
 		token  fencing.Token
 		status int
 	}{
-		{http.MethodPut, 34, http.StatusOK},
-		{http.MethodPut, 33, http.StatusPreconditionFailed},
-		{http.MethodPut, 0, http.StatusPreconditionRequired},
-		{http.MethodPost, 0, http.StatusPreconditionRequired},
-		{http.MethodDelete, 33, http.StatusPreconditionFailed},
-		{http.MethodGet, 0, http.StatusOK},
-		{http.MethodHead, 0, http.StatusOK},
-		{http.MethodOptions, 0, http.StatusOK},
+		{method: http.MethodPut, token: 34, status: http.StatusOK},
+		{method: http.MethodPut, token: 33, status: http.StatusPreconditionFailed},
+		{method: http.MethodPut, token: 0, status: http.StatusPreconditionRequired},
+		{method: http.MethodPost, token: 0, status: http.StatusPreconditionRequired},
+		{method: http.MethodDelete, token: 33, status: http.StatusPreconditionFailed},
+		{method: http.MethodGet, token: 0, status: http.StatusOK},
+		{method: http.MethodHead, token: 0, status: http.StatusOK},
+		{method: http.MethodOptions, token: 0, status: http.StatusOK},
 	} {
 		ctx := context.Background()
 		if c.token > 0 {

@@ -154,7 +154,7 @@ func dashboardQueries(t *testing.T) map[string]string {
 // maxValueQuery returns a query that expects the largest value of expr to pass a comparison. NaN
 // never passes.
 func maxValueQuery(expr, comparison string) query {
-	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{"{}", 1}}}
+	return query{Expr: fmt.Sprintf("group(max(%s) %s)", expr, comparison), Want: []sample{{Labels: "{}", Value: 1}}}
 }
 
 func TestEachQueryOfTheDashboardHasData(t *testing.T) {

@@ -80,14 +80,28 @@ type storeKind struct {
 }
 
 var storeKinds = []storeKind{
-	{"Redis", traitNetworked | traitReplicas | traitExpiringCredentials | traitNotifications, func(t *testing.T) *deployment { return deployRedis(t, 1) }},
-	{"Quorum", traitNetworked | traitExpiringCredentials | traitNotifications, func(t *testing.T) *deployment { return deployRedis(t, 3) }},
-	{"PostgreSQL", traitNetworked | traitPooler | traitProxy | traitReplicas | traitExpiringCredentials | traitNotifications | traitToolSettings, deployPostgreSQL},
-	{"MySQL", traitNetworked | traitReplicas | traitExpiringCredentials | traitToolSettings, deployMySQL},
-	{"SQLite", 0, deploySQLite},
-	{"Kubernetes", traitNetworked | traitExpiringCredentials | traitNativeLock | traitNotifications | traitConditionalWrites, deployKubernetes},
-	{"etcd", traitNetworked | traitProxy | traitExpiringCredentials | traitNativeLock, deployEtcd},
-	{"S3", traitNetworked | traitExpiringCredentials | traitConditionalWrites | traitToolSettings, deployS3},
+	{
+		name: "Redis", traits: traitNetworked | traitReplicas | traitExpiringCredentials | traitNotifications,
+		start: func(t *testing.T) *deployment { return deployRedis(t, 1) },
+	},
+	{
+		name: "Quorum", traits: traitNetworked | traitExpiringCredentials | traitNotifications,
+		start: func(t *testing.T) *deployment { return deployRedis(t, 3) },
+	},
+	{
+		name:   "PostgreSQL",
+		traits: traitNetworked | traitPooler | traitProxy | traitReplicas | traitExpiringCredentials | traitNotifications | traitToolSettings,
+		start:  deployPostgreSQL,
+	},
+	{name: "MySQL", traits: traitNetworked | traitReplicas | traitExpiringCredentials | traitToolSettings, start: deployMySQL},
+	{name: "SQLite", traits: 0, start: deploySQLite},
+	{
+		name:   "Kubernetes",
+		traits: traitNetworked | traitExpiringCredentials | traitNativeLock | traitNotifications | traitConditionalWrites,
+		start:  deployKubernetes,
+	},
+	{name: "etcd", traits: traitNetworked | traitProxy | traitExpiringCredentials | traitNativeLock, start: deployEtcd},
+	{name: "S3", traits: traitNetworked | traitExpiringCredentials | traitConditionalWrites | traitToolSettings, start: deployS3},
 }
 
 // storeTest is a test of a situation that only some stores can run. A situation may have several on

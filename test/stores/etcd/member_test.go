@@ -309,19 +309,19 @@ func testReleaseSentAgain(t *testing.T, s fixture) {
 		takeAway     func(held backend.Lease)
 		mayHaveFreed bool
 	}{
-		"deleted": {func(held backend.Lease) {
+		"deleted": {takeAway: func(held backend.Lease) {
 			_, err := s.client.Delete(ctx, s.prefix+"locks/deleted/", clientv3.WithPrefix())
 			must(t, err)
 			mustAcquire(t, s.peer, newLease(held.Key, longTTL))
-		}, true},
-		"revoked": {func(held backend.Lease) {
+		}, mayHaveFreed: true},
+		"revoked": {takeAway: func(held backend.Lease) {
 			_, err := s.peer.Revoke(ctx, held.Key, held.Token)
 			must(t, err)
-		}, false},
-		"transferred": {func(held backend.Lease) {
+		}, mayHaveFreed: false},
+		"transferred": {takeAway: func(held backend.Lease) {
 			_, err := s.peer.Transfer(ctx, held, newLease(held.Key, longTTL))
 			must(t, err)
-		}, false},
+		}, mayHaveFreed: false},
 	} {
 		held := mustAcquire(t, b, newLease(key, longTTL))
 		c.takeAway(held)

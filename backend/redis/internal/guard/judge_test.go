@@ -158,20 +158,60 @@ func TestClockWatchDetectsAClockThatRanAhead(t *testing.T) {
 		looks    []look
 		ranAhead bool
 	}{
-		"steady":                        {[]look{{0, 0, ms}, {time.Second, 0, ms}, {time.Minute, 0, ms}}, false},
-		"an hour ahead from the start":  {[]look{{0, time.Hour, ms}, {time.Second, time.Hour, ms}}, false},
-		"a step of a second":            {[]look{{0, 0, ms}, {time.Second, time.Second, ms}}, true},
-		"a step within the drift":       {[]look{{0, 0, ms}, {time.Second, 300 * ms, ms}}, false},
-		"a step hidden by a slow trip":  {[]look{{0, 0, time.Second}, {time.Second, 700 * ms, ms}}, false},
-		"a step after a slow trip":      {[]look{{0, 0, time.Second}, {time.Second, 0, ms}, {2 * time.Second, 900 * ms, ms}}, true},
-		"read late":                     {[]look{{0, 0, ms}, {time.Second, 0, 5 * time.Second}, {2 * time.Second, 0, ms}}, false},
-		"a step back":                   {[]look{{0, 0, ms}, {time.Second, -time.Hour, ms}}, false},
-		"back and forth":                {[]look{{0, 0, ms}, {time.Second, -time.Hour, ms}, {2 * time.Second, 0, ms}}, true},
-		"slewed by 8 %":                 {[]look{{0, 0, ms}, {4 * time.Second, 320 * ms, ms}}, true},
-		"slewed by 8 %, in small looks": {slewedReadings(80 * ms), true},
-		"slewed by 0.5 %":               {slewedReadings(5 * ms), false},
-		"a day idle, a little off":      {[]look{{0, 0, ms}, {24 * time.Hour, 10 * time.Second, ms}}, false},
-		"an hour idle, a minute off":    {[]look{{0, 0, ms}, {time.Hour, time.Minute, ms}}, true},
+		"steady": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: 0, trip: ms},
+			{at: time.Minute, ahead: 0, trip: ms},
+		}, ranAhead: false},
+		"an hour ahead from the start": {looks: []look{
+			{at: 0, ahead: time.Hour, trip: ms},
+			{at: time.Second, ahead: time.Hour, trip: ms},
+		}, ranAhead: false},
+		"a step of a second": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: time.Second, trip: ms},
+		}, ranAhead: true},
+		"a step within the drift": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: 300 * ms, trip: ms},
+		}, ranAhead: false},
+		"a step hidden by a slow trip": {looks: []look{
+			{at: 0, ahead: 0, trip: time.Second},
+			{at: time.Second, ahead: 700 * ms, trip: ms},
+		}, ranAhead: false},
+		"a step after a slow trip": {looks: []look{
+			{at: 0, ahead: 0, trip: time.Second},
+			{at: time.Second, ahead: 0, trip: ms},
+			{at: 2 * time.Second, ahead: 900 * ms, trip: ms},
+		}, ranAhead: true},
+		"read late": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: 0, trip: 5 * time.Second},
+			{at: 2 * time.Second, ahead: 0, trip: ms},
+		}, ranAhead: false},
+		"a step back": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: -time.Hour, trip: ms},
+		}, ranAhead: false},
+		"back and forth": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Second, ahead: -time.Hour, trip: ms},
+			{at: 2 * time.Second, ahead: 0, trip: ms},
+		}, ranAhead: true},
+		"slewed by 8 %": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: 4 * time.Second, ahead: 320 * ms, trip: ms},
+		}, ranAhead: true},
+		"slewed by 8 %, in small looks": {looks: slewedReadings(80 * ms), ranAhead: true},
+		"slewed by 0.5 %":               {looks: slewedReadings(5 * ms), ranAhead: false},
+		"a day idle, a little off": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: 24 * time.Hour, ahead: 10 * time.Second, trip: ms},
+		}, ranAhead: false},
+		"an hour idle, a minute off": {looks: []look{
+			{at: 0, ahead: 0, trip: ms},
+			{at: time.Hour, ahead: time.Minute, trip: ms},
+		}, ranAhead: true},
 	} {
 		var w guard.ClockWatch
 		begin, ranAhead := time.Now(), false

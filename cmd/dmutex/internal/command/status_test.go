@@ -52,13 +52,22 @@ func TestAdviceNeverLetsInASecondHolder(t *testing.T) {
 		endsWithProcess bool
 		want            string
 	}{
-		{lockStatus{}, false, "no token, like those of other libraries: stop its holder, and the lock ends with its term"},
-		{lockStatus{Holder: foreignHolder}, false, "stop old-pod, and the lock ends with its term"},
-		{lockStatus{Token: 5, Holder: dmutexHolder}, false, "does not support that: stop report (process 7) on web-1, and"},
-		{lockStatus{Endless: true}, false, "first stop its holder, and only then delete the key"},
-		{lockStatus{Token: 5}, true, "end its process"},
-		{lockStatus{Token: 5, Holder: dmutexHolder}, true, "kill 7 on web-1"},
-		{lockStatus{Token: 5, Holder: dmutexHolder, Readers: 3}, true, "kill 7 on web-1, and then each other of the 3 readers"},
+		{
+			lockStatus: lockStatus{}, endsWithProcess: false,
+			want: "no token, like those of other libraries: stop its holder, and the lock ends with its term",
+		},
+		{lockStatus: lockStatus{Holder: foreignHolder}, endsWithProcess: false, want: "stop old-pod, and the lock ends with its term"},
+		{
+			lockStatus: lockStatus{Token: 5, Holder: dmutexHolder}, endsWithProcess: false,
+			want: "does not support that: stop report (process 7) on web-1, and",
+		},
+		{lockStatus: lockStatus{Endless: true}, endsWithProcess: false, want: "first stop its holder, and only then delete the key"},
+		{lockStatus: lockStatus{Token: 5}, endsWithProcess: true, want: "end its process"},
+		{lockStatus: lockStatus{Token: 5, Holder: dmutexHolder}, endsWithProcess: true, want: "kill 7 on web-1"},
+		{
+			lockStatus: lockStatus{Token: 5, Holder: dmutexHolder, Readers: 3}, endsWithProcess: true,
+			want: "kill 7 on web-1, and then each other of the 3 readers",
+		},
 	} {
 		if got := c.cannotRevokeAdvice(c.endsWithProcess); !strings.Contains(got, c.want) || strings.Contains(got, "delete") != c.Endless {
 			t.Errorf("got %q, want %q", got, c.want)

@@ -11,16 +11,16 @@ var stopCases = map[string]struct {
 	needed func() bool
 	stops  int
 }{
-	"needed":     {func() bool { return true }, 1},
-	"not needed": {func() bool { return false }, 0},
-	"continued during the check": {func() bool {
+	"needed":     {needed: func() bool { return true }, stops: 1},
+	"not needed": {needed: func() bool { return false }, stops: 0},
+	"continued during the check": {needed: func() bool {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGCONT)
 		return true
-	}, 0},
-	"stopped by an outer dmutex during the check": {func() bool {
+	}, stops: 0},
+	"stopped by an outer dmutex during the check": {needed: func() bool {
 		stopSelf(os.Getpid())
 		return true
-	}, 1},
+	}, stops: 1},
 }
 
 func runStopper(name string) {

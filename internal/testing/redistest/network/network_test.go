@@ -45,13 +45,13 @@ func TestEachFaultDoesWhatItSays(t *testing.T) {
 		fail bool
 		want string
 	}{
-		"well":         {func(*network.Proxy) {}, false, "1"},
-		"request lost": {func(p *network.Proxy) { p.Random(network.Rates{LoseRequest: 1}) }, true, ""},
-		"reply lost":   {func(p *network.Proxy) { p.Random(network.Rates{LoseReply: 1}) }, true, "1"},
-		"late":         {func(p *network.Proxy) { p.Random(network.Rates{Late: 1}) }, true, "1"},
-		"twice":        {func(p *network.Proxy) { p.Random(network.Rates{Twice: 1}) }, false, "2"},
-		"slow":         {func(p *network.Proxy) { p.Delay(time.Millisecond, time.Millisecond); p.Jitter(time.Millisecond) }, false, "1"},
-		"refused":      {func(p *network.Proxy) { p.Refuse(true) }, true, ""},
+		"well":         {set: func(*network.Proxy) {}, fail: false, want: "1"},
+		"request lost": {set: func(p *network.Proxy) { p.Random(network.Rates{LoseRequest: 1}) }, fail: true, want: ""},
+		"reply lost":   {set: func(p *network.Proxy) { p.Random(network.Rates{LoseReply: 1}) }, fail: true, want: "1"},
+		"late":         {set: func(p *network.Proxy) { p.Random(network.Rates{Late: 1}) }, fail: true, want: "1"},
+		"twice":        {set: func(p *network.Proxy) { p.Random(network.Rates{Twice: 1}) }, fail: false, want: "2"},
+		"slow":         {set: func(p *network.Proxy) { p.Delay(time.Millisecond, time.Millisecond); p.Jitter(time.Millisecond) }, fail: false, want: "1"},
+		"refused":      {set: func(p *network.Proxy) { p.Refuse(true) }, fail: true, want: ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()

@@ -120,9 +120,14 @@ func TestRatiosFollowFromTheCells(t *testing.T) {
 		ours, other float64
 		want        string
 	}{
-		{62, 1000, "0.06"}, {999, 1000, "1.0"}, {139, 100, "1.4"}, {997, 100, "10"}, {13369, 100, "130"},
-		{1.04, 1.96, "0.50"}, // shown as 1.0 and 2.0
-		{math.NaN(), 1, "–"}, {1, math.NaN(), "–"},
+		{ours: 62, other: 1000, want: "0.06"},
+		{ours: 999, other: 1000, want: "1.0"},
+		{ours: 139, other: 100, want: "1.4"},
+		{ours: 997, other: 100, want: "10"},
+		{ours: 13369, other: 100, want: "130"},
+		{ours: 1.04, other: 1.96, want: "0.50"}, // shown as 1.0 and 2.0
+		{ours: math.NaN(), other: 1, want: "–"},
+		{ours: 1, other: math.NaN(), want: "–"},
 	} {
 		if got := (figure{value: c.ours}).dividedBy(figure{value: c.other}); got != c.want {
 			t.Errorf("%v by %v is shown as %q, want %q", c.ours, c.other, got, c.want)
