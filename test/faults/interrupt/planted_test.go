@@ -32,12 +32,12 @@ var plantedFaults = []plantedFault{
 		// release.
 		name: "a move grants the key while its undo is under way", // mended by 2bba02e2
 		cell: "move-from-careless/Hold/ahead-in-a-race",
-		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.spent.add(l, f)"},
+		edit: plant.Edit{Dir: rootDir + "/backend/move", Old: "b.pendingUndos.add(l, f)"},
 	},
 	{
 		name: "all tries of redsync have one value", // mended by 84c62b7e
 		cell: "plain/redsync.New/behind-in-a-race",
-		edit: plant.Edit{Dir: rootDir + "/adapters/redsync", Old: "c.prefix, c.tries", New: "c.prefix, 1"},
+		edit: plant.Edit{Dir: rootDir + "/adapters/redsync", Old: "c.valuePrefix, c.tries", New: "c.valuePrefix, 1"},
 	},
 	{
 		name: "the reply to a release hides a copy that is under way", // mended by 6102c371

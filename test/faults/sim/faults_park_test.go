@@ -8,7 +8,7 @@ var parkFaults = []plantedFault{
 		{quorumPkg.in("Park"), "switch {\ncase err == nil:", "if !backend.IsDefinite(err) {\nerr = nil\n}\nswitch {\ncase err == nil:"},
 	}},
 	{name: "a repeated park does not repair a node", law: sim.Exclusion, maxSeeds: 100, edits: []edit{
-		{quorumPkg, "if nr.refill(", "if false && nr.refill("},
+		{quorumPkg, "if nr.reacquire(", "if false && nr.reacquire("},
 	}},
 	{name: "a revocation reaches only a majority", law: sim.Quiet, maxSeeds: 100, edits: []edit{
 		{quorumPkg.in("Revoke"), "own := token", "if n.index >= q.majority {\nreturn revocation{}, backend.ErrLost\n}\nown := token"},

@@ -9,7 +9,7 @@ var voteFaults = []plantedFault{
 	}},
 	{name: "a majority of the nodes that answer is enough", law: sim.Exclusion, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "func (b *ballot) advance() bool {", `func (b *ballot) advance() bool {
-	few := b.countFunc(func(r *grant) bool { return r.has(isOpen) || r.has(isOK) || r.has(isHeld) })
+	few := b.countFunc(func(r *acquireReply) bool { return r.has(isOpen) || r.has(isOK) || r.has(isHeld) })
 	b.need = min(b.q.majority, few/2+1)
 `},
 	}},
@@ -17,7 +17,7 @@ var voteFaults = []plantedFault{
 		{quorumPkg, "func (b *ballot) advance() bool {", `func (b *ballot) advance() bool {
 	for i, r := range b.replies {
 		if r.has(isFailed) && !r.has(isHeld) {
-			b.replies[i] = grant{isOK, i, backend.Lease{Token: b.token, TTL: b.want.TTL}, nil}
+			b.replies[i] = acquireReply{isOK, i, backend.Lease{Token: b.token, TTL: b.want.TTL}, nil}
 		}
 	}
 `},
@@ -27,7 +27,7 @@ var voteFaults = []plantedFault{
 	}},
 	{name: "one refusal is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg.in("verdict"), "case tooFewAnswers, mayStillHold:", "case answers == 0, mayStillHold && false:"},
-		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.isSuspect) == 0 || answers"},
+		{quorumPkg.in("explainSplit"), "if answers", "if b.countFunc(b.isLongRefusal) == 0 || answers"},
 	}},
 	{name: "one node's loss is definite", law: sim.Truth, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "case no > spare:", "case no > 0:"},
@@ -79,7 +79,7 @@ var releaseFaults = []plantedFault{
 		{modelPkg, "if outcome == Done {\nl.Delete()", "if outcome != Free {\noutcome = Done\nl.Delete()"},
 	}},
 	{name: "only what was granted is released", law: sim.Quiet, maxSeeds: 300, edits: []edit{
-		{quorumPkg, "return !leavesNothing(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
+		{quorumPkg, "return !needsNoRelease(b.replies[n.index].err)", "return b.replies[n.index].has(isOK)"},
 	}},
 	{name: "a release overtakes its acquire", law: sim.Quiet, maxSeeds: 300, edits: []edit{
 		{quorumPkg, "<-before", ""},

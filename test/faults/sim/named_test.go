@@ -29,7 +29,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg.in("nextToken"), "r.value.Token <= s.token", "true"},
 	}},
 	{"a reader takes the largest token", "backend/quorum", "TestWriterTokenExceedsReaderTokenWhenNodesDisagree", "the writer has", []edit{
-		{quorumPkg, "s.token = onMajority(tokens, s.need)", "s.token = slices.Max(tokens)"},
+		{quorumPkg, "s.token = reachedByMajority(tokens, s.need)", "s.token = slices.Max(tokens)"},
 	}},
 	{"a reader's floor reaches the nodes", "backend/quorum", "TestReaderIsSharedOnlyIfANodeShares", "sign of a repair", []edit{
 		{quorumPkg, "b.want.Token = 0", ""},
@@ -38,7 +38,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "own = before.Token", "_ = before.Token"},
 	}},
 	{"a quarantined node's free counts", "backend/quorum", "TestQuarantinedNodeIsEvidenceOnlyOfAHold", "a valid hold", []edit{
-		{quorumPkg.in("inspect"), "err = n.vouch(ctx)", ""},
+		{quorumPkg.in("inspect"), "err = n.checkNoLeaseLost(ctx)", ""},
 	}},
 	{"a counter that was lost", "backend/quorum", "TestTokensIncreaseOverANodeThatForgot", "token ", []edit{
 		{quorumPkg, "got, err := nr.acquire(b.ctx, l, b.call)", "l.Start = time.Time{}\ngot, err := nr.acquire(b.ctx, l, b.call)"},
@@ -80,7 +80,7 @@ var namedSchedules = []namedSchedule{
 		{quorumPkg, "terms = append(", "got.TTL = r.value.TTL + time.Since(want.Start)\nterms = append("},
 	}},
 	{"a repetition with a clock of its own", "retry", "TestRetriesKeepTheStartOfTheFirstAttempt", "has Start", []edit{
-		{retryPkg, "if again, err := tries.note(", "l.Start = time.Now()\nif again, err := tries.note("},
+		{retryPkg, "if again, err := tries.record(", "l.Start = time.Now()\nif again, err := tries.record("},
 	}},
 	{"a repetition of what was given back", simDir, "TestPlans/slow_release", "protocol:", []edit{
 		{retryPkg, "|| backend.IsDefinite(err) {", "|| backend.IsDefinite(err) && !errors.Is(err, backend.ErrHeld) {"},
@@ -97,13 +97,13 @@ var namedSchedules = []namedSchedule{
 // Edits that several schedules share.
 var (
 	skipRaise = []edit{
-		{quorumPkg, "b.raise()", ""},
+		{quorumPkg, "b.raiseTokens()", ""},
 		{quorumPkg, "r.has(isOK) && r.value.Token == s.token }", "r.has(isOK) }"},
 	}
 	majorityOfGranting = []edit{
-		{quorumPkg, "b.raise()", "if !b.hasMajority() {\nb.raise()\n}"},
+		{quorumPkg, "b.raiseTokens()", "if !b.hasMajority() {\nb.raiseTokens()\n}"},
 		{quorumPkg, "s.countFunc(s.isAtToken) >= s.need", "s.countFunc(s.isAtToken) >= s.count(isOK)/2+1"},
-		{quorumPkg, "onMajority(terms, s.need)", "onMajority(terms, len(terms))"},
+		{quorumPkg, "reachedByMajority(terms, s.need)", "reachedByMajority(terms, len(terms))"},
 	}
 	skipClamp    = []edit{{simPkg, "redismodel.Clamp(hint, Stamp(now), reach)", "hint"}}
 	noTombstones = []edit{{modelPkg.in("Refuses"), "|| l.HasTombstone(o, now)", ""}}
