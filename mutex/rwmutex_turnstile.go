@@ -31,6 +31,8 @@ const (
 	maxReadRuns = 1024
 )
 
+// turnstileKey returns the key of the lock with which a writer stops new readers. The suffix
+// "#turnstile" is part of the stored format, so all clients must agree on it.
 func turnstileKey(key string) string { return auxiliaryKey(key, "#turnstile") }
 
 // turnstileRequest returns a request that tries the turnstile of r's key once. It is a reader's

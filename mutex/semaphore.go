@@ -226,6 +226,8 @@ func (m *Semaphore) withOwnKey(err error) error {
 // the stored format, so all clients must agree on it.
 func (m *Semaphore) queueLockKey() string { return auxiliaryKey(m.key, "#door") }
 
+// slotKey returns the key of slot i. The suffix, "#" and the decimal number, is part of the stored
+// format, so all clients must agree on it.
 func (m *Semaphore) slotKey(i int) string { return m.key + "#" + strconv.Itoa(i) }
 
 // auxiliaryKey returns the key of a helper lock for the lock or the semaphore of key. If there is

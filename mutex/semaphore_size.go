@@ -154,6 +154,7 @@ func (w *sizeWatch) update(needed, sustained bool) (other int, ok bool) {
 func (w *sizeWatch) readMarkers(ctx context.Context, sustained bool) (other int, ok bool) {
 	s := w.m.s
 	announced := false // whether an earlier marker shows our n
+	// The suffixes "#n1" and "#n2" are part of the stored format, so clients must agree on them.
 	for _, marker := range []string{auxiliaryKey(w.m.key, "#n1"), auxiliaryKey(w.m.key, "#n2")} {
 		if w.announcement != nil && w.announcement.Key() == marker {
 			if announced {
