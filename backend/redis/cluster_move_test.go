@@ -73,7 +73,7 @@ func checkAtomicSlotMove(t *testing.T, c *redistest.Cluster) {
 		next := make(chan backend.Lease, 1)
 		go func() { next <- mustWaitForLock(t, other, awaited.Key) }()
 		load.awaitRound(t)
-		to := c.MigrateAtonce("{s}")
+		to := c.MigrateAtomically("{s}")
 		if got := lockKeys(t, to.Client()); !slices.Contains(got, held.Key) || !slices.Contains(got, awaited.Key) {
 			t.Errorf("the new master has %q", got)
 		}

@@ -89,7 +89,7 @@ func TestClusterAsOneNode(t *testing.T) {
 		t.Run("OnePrefix", func(t *testing.T) { checkPrefixOnceOnCluster(t, c) })
 		t.Run("OpenSlot", func(t *testing.T) { holdsSurviveAHalfMovedSlot(t, c) })
 		t.Run("MovesASlot", func(t *testing.T) { checkStepwiseSlotMove(t, c) })
-		t.Run("MovesASlotAtonce", func(t *testing.T) { checkAtomicSlotMove(t, c) })
+		t.Run("MovesASlotAtomically", func(t *testing.T) { checkAtomicSlotMove(t, c) })
 	})
 }
 

@@ -216,9 +216,9 @@ func (m *Migration) End() {
 	}
 }
 
-// MigrateAtonce makes the servers themselves move a key's slot to another master. It returns that
-// master when all masters know of the move. It needs Redis 8.4 or Valkey 9.
-func (c *Cluster) MigrateAtonce(key string) *Server {
+// MigrateAtomically makes the servers themselves move a key's slot to another master. It returns
+// that master when all masters know of the move. It needs Redis 8.4 or Valkey 9.
+func (c *Cluster) MigrateAtomically(key string) *Server {
 	c.tb.Helper()
 	from, slot := c.Owner(key), c.slot(key)
 	to := c.Masters[(slices.Index(c.Masters, from)+1)%len(c.Masters)]

@@ -26,7 +26,7 @@ func TestClusterMovesSlots(t *testing.T) {
 		if f == redistest.Redis7 {
 			return // Redis 7 moves slots only key by key
 		}
-		if to := c.MigrateAtonce("k"); to == m.To || mustGet(t, to.Client(), "k") != "v" {
+		if to := c.MigrateAtomically("k"); to == m.To || mustGet(t, to.Client(), "k") != "v" {
 			t.Errorf("the slot is at %s, and was to leave it", to.Addr)
 		}
 	})

@@ -72,7 +72,7 @@ func (c *clusterFaults) moveKeys(n *nemesis, s *injection) {
 func (c *clusterFaults) moveAtomically(n *nemesis, s *injection) {
 	n.awaitAgreement()
 	key := n.contendedKey(s)
-	c.awaitOwner(n, key, c.MigrateAtonce(key))
+	c.awaitOwner(n, key, c.MigrateAtomically(key))
 }
 
 // awaitOwner waits until all servers know the new owner of key's slot. That includes the replicas:

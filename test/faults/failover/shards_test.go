@@ -179,7 +179,7 @@ func TestAtomicMoveQuarantinesOnlyItsSource(t *testing.T) {
 		must(t, tryAcquire(t, b, key))
 		awaitCommonRecord(t, c, c.Owner(key))
 	}
-	c.MigrateAtonce(firstRecord)
+	c.MigrateAtomically(firstRecord)
 	must(t, tryWithCommonRecord(t, c.URL()+shortQuarantine, "{"+keys[false]+"}later"))
 	wantQuarantine(t, "Acquire on the source", tryAcquire(t, b, "{"+keys[true]+"}later"))
 }
