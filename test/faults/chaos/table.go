@@ -1,12 +1,10 @@
 package main
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"maps"
 	"slices"
-	"strings"
 )
 
 // printTable writes what was found, in Markdown.
@@ -36,18 +34,9 @@ func printTable(out io.Writer, all []summary) {
 			counts[f] += n
 		}
 	}
-	for _, f := range slices.SortedFunc(maps.Keys(counts), byNumber) {
+	for _, f := range slices.Sorted(maps.Keys(counts)) {
 		fmt.Fprintf(out, "| %s | %d |\n", f, counts[f])
 	}
-}
-
-// byNumber sorts faults as the catalogue does.
-func byNumber(a, b string) int {
-	number := func(s string) (n int) {
-		fmt.Sscanf(s, "F%d", &n)
-		return n
-	}
-	return cmp.Or(cmp.Compare(number(a), number(b)), strings.Compare(a, b))
 }
 
 func sum(counts map[string]int) (n int) {
