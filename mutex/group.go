@@ -223,7 +223,7 @@ type keyTry struct {
 	ctx           context.Context
 	giveUp        context.CancelCauseFunc
 	lockedInOrder chan struct{} // closed when this key and all before it are locked
-	hold          *Hold         // nil until inOrder is closed
+	hold          *Hold         // nil until lockedInOrder is closed
 	err           error         // nil if the try was given up because of an earlier key
 }
 

@@ -199,7 +199,7 @@ func TestReportReadsLikeACertificate(t *testing.T) {
 			" 0 broken, ",
 		}},
 		"whole": {passed: true, lines: []string{
-			"conformance of *selftest_test.conn: the contract is kept\n",
+			"conformance of *selftest_test.simConn: the contract is kept\n",
 			"server       a simulated store",
 			"faults       LoseReply, LoseReplyAfter, Hold, Delay, DelayAfter, Slow, Disconnect, Deny, CutOff, Pause, Crash, Forget, MoveClock",
 			"lost key     not offered: Unlock and Do return nil",
@@ -363,7 +363,7 @@ func TestReportAndPicturesAreKept(t *testing.T) {
 	for _, l := range r.Laws {
 		cases += len(l.Cases)
 	}
-	if r.Backend != "*selftest_test.faulty" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 19 || cases != len(suite.IDs()) {
+	if r.Backend != "*selftest_test.faultyBackend" || r.Seed != 7 || r.Held == 0 || r.Broken == 0 || len(r.Laws) != 19 || cases != len(suite.IDs()) {
 		t.Errorf("got %s", text)
 	}
 	if l := r.Laws[9]; l.Law != 10 || l.Result != "broken" {

@@ -64,7 +64,7 @@ func (c comparison) run(t *testing.T) {
 	kinds := c.today.kinds(t)
 	for _, p := range acceptedRegressions {
 		if !slices.ContainsFunc(kinds, p.kinds.matches) || p.reason == "" {
-			t.Errorf("the price for %q needs a kind of load that exists, and a reason", p.kinds)
+			t.Errorf("the accepted regression for %q needs a kind of load that exists, and a reason", p.kinds)
 		}
 	}
 	for _, b := range fixedBounds {
@@ -87,7 +87,7 @@ func (c comparison) run(t *testing.T) {
 			rows[i] = formatRow(kind, accepted, shown...)
 			for f, best := range clearlyWorse(today, last, accepted) {
 				t.Errorf("%q is %.1f %% at best in %d runs, clearly worse than on the last release. "+
-					"Mend that, or list it in prices_test.go. The first run:\n%s", f, best, maxRuns, formatBySeed(f, today(0), last(0)))
+					"Mend that, or list it in regressions_test.go. The first run:\n%s", f, best, maxRuns, formatBySeed(f, today(0), last(0)))
 			}
 			for f, worst := range outOfBounds(today, boundsFor(kind)) {
 				t.Errorf("%q misses its bound of %v %% in %d runs. The first run:\n%s", f, worst, maxRuns, formatBySeed(f, today(0), last(0)))
@@ -121,7 +121,7 @@ func (c comparison) printTable(rows []string) {
 	if c.baseline != nil {
 		fmt.Printf(" / the mark, %s", baselineCommit)
 	}
-	fmt.Println(". A chosen price has a *.")
+	fmt.Println(". An accepted regression has a *.")
 	table := tabwriter.NewWriter(os.Stdout, 0, 0, 3, ' ', 0)
 	fmt.Fprintln(table, "load\tlost locks\tfailed calls\tuse of the lock\tsmallest share")
 	fmt.Fprint(table, strings.Join(rows, ""))

@@ -90,9 +90,9 @@ func TestComparisonReportsOnlyClearRegressions(t *testing.T) {
 		{"a small share has gone", smallestShare, []float64{0}, []float64{8}, nil, values{smallestShare: 0}},
 		{"the candidate's bad luck", lostLocks, []float64{30, 30, 30, 30, 30, 30, 0}, []float64{0}, nil, nil},
 		{"the release's good luck", lostLocks, []float64{30}, []float64{0, 0, 30}, nil, nil},
-		{"a price", utilization, []float64{70}, []float64{91}, values{utilization: 60}, nil},
-		{"beyond the price", utilization, []float64{50}, []float64{91}, values{utilization: 60}, values{utilization: 50}},
-		{"the price of another figure", lostLocks, []float64{9}, []float64{0}, values{failedCalls: 50}, values{lostLocks: 9}},
+		{"an accepted regression", utilization, []float64{70}, []float64{91}, values{utilization: 60}, nil},
+		{"beyond the accepted bound", utilization, []float64{50}, []float64{91}, values{utilization: 60}, values{utilization: 50}},
+		{"the accepted bound of another figure", lostLocks, []float64{9}, []float64{0}, values{failedCalls: 50}, values{lostLocks: 9}},
 	} {
 		runs := func(series []float64) func(int) loadRun {
 			return func(n int) loadRun { return loadRun{{Figures: values{c.figure: series[min(n, len(series)-1)]}}} }

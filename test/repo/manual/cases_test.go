@@ -96,7 +96,7 @@ func TestMissingTestsAreFound(t *testing.T) {
 	for name, want := range map[string]bool{
 		"acquire/repeat": true, "backend/redis.TestKeysDoNotCollide": true, "backend/redis.FuzzKeys": true,
 		"acquire/none": false, "backend/redis.TestNone": false, "backend/none.TestKeysDoNotCollide": false, "TestKeysDoNotCollide": false,
-		"backend/redis.hashed": false, "backend/redis.New": false, "memory.New": false,
+		"backend/redis.hashedPart": false, "backend/redis.New": false, "memory.New": false,
 	} {
 		if testExists(t, name, ids) != want {
 			t.Errorf("%q exists: %v", name, !want)

@@ -75,7 +75,7 @@ func testStatements(t *testing.T, d *database) {
 	// Some calls take extra statements: a slow request invalidates the estimate of the server's
 	// clock, a grant reads once a second, and MySQL is asked again whether it is writable. So
 	// expect repeats f until it has seen ten pairs of consecutive calls with the exact count.
-	// TestFreeCycleWithoutARead in package cas counts all calls, in virtual time.
+	// TestFreeKeyIsLockedAndReleasedWithoutARead in package cas counts all calls, in virtual time.
 	expect := func(what string, want int64, f func()) {
 		t.Helper()
 		// slack is how slow a request may be without invalidating the estimate.

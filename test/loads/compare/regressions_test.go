@@ -9,8 +9,7 @@ import (
 // release, whose figures include them.
 const acceptedAgainstCommit = "f4833718"
 
-// acceptedRegression is a figure that we have chosen to make worse. The output and README.md call
-// it a price.
+// acceptedRegression is a figure that we have chosen to make worse.
 type acceptedRegression struct {
 	kinds        kindPattern
 	figure       figure
