@@ -10,8 +10,8 @@ import (
 	"github.com/distmutex/distmutex/backend"
 )
 
-// Backend keeps leases in a map. Its zero value is ready to use. To use another store, replace update
-// by one request to that store, such as a script.
+// Backend keeps leases in a map. Its zero value is ready to use. To use another store, replace
+// update by one request to that store, such as a script.
 type Backend struct {
 	mu      sync.Mutex
 	records map[string]record
@@ -24,7 +24,8 @@ type record struct {
 	end   time.Time
 }
 
-// Acquire grants a free key. It also grants a key again to its owner, whose first reply may have been lost.
+// Acquire grants a free key. It also grants a key again to its owner, whose first reply may have
+// been lost.
 func (b *Backend) Acquire(ctx context.Context, want backend.Lease) (backend.Lease, error) {
 	err := b.update(ctx, "acquire", want, func(r *record) error {
 		if r.owner == "" {
@@ -72,7 +73,8 @@ func (b *Backend) Release(ctx context.Context, held backend.Lease) error {
 	})
 }
 
-// extend makes the lease last for l.TTL from now. It never shortens a lease, and never lowers the token.
+// extend makes the lease last for l.TTL from now. It never shortens a lease, and never lowers the
+// token.
 func (r *record) extend(l backend.Lease) {
 	r.token = max(r.token, l.Token)
 	if end := time.Now().Add(l.TTL); end.After(r.end) {
