@@ -8,15 +8,15 @@ import (
 )
 
 var acquireChecks = []check{
-	{"acquire/grant", 2, "A grant is the lease asked for, with a term no longer than asked and, if fenced, a token above zero.", 0, acquireGrant},
-	{"acquire/start", 2, "The term of a grant counts from the instant that the caller gave, never from a later one; a repeat does not move it.", 0, acquireStart},
-	{"acquire/repeat", 4, "The same Acquire sent twice, as after a lost reply, is granted twice with one token, and is one hold to release.", 0, acquireRepeat},
-	{"acquire/repeat-renews", 4, "A repeated Acquire starts the term anew.", needExpiry, acquireRepeatRenews},
-	{"acquire/repeat-never-shortens", 4, "A repeated Acquire never shortens the term.", needExpiry, acquireRepeatNeverShortens},
-	{"acquire/refusal-is-prompt", 12, "Acquire never waits for a holder.", 0, acquireRefusalIsPrompt},
-	{"acquire/refusal-leaves-nothing", 10, "An attempt that was refused never gets the key later.", 0, acquireRefusalLeavesNothing},
-	{"acquire/refusal-changes-nothing", 3, "A refused attempt changes neither the holder's lease nor its token.", 0, acquireRefusalChangesNothing},
-	{"acquire/refused-term", 3, "The holder's lease outlasts the term that a refused attempt asked for.", needExpiry, acquireRefusedTerm},
+	{"acquire/grant", lawValidity, "A grant is the lease asked for, with a term no longer than asked and, if fenced, a token above zero.", needNothing, acquireGrant},
+	{"acquire/start", lawValidity, "The term of a grant counts from the instant that the caller gave, never from a later one; a repeat does not move it.", needNothing, acquireStart},
+	{"acquire/repeat", lawRepetition, "The same Acquire sent twice, as after a lost reply, is granted twice with one token, and is one hold to release.", needNothing, acquireRepeat},
+	{"acquire/repeat-renews", lawRepetition, "A repeated Acquire starts the term anew.", needExpiry, acquireRepeatRenews},
+	{"acquire/repeat-never-shortens", lawRepetition, "A repeated Acquire never shortens the term.", needExpiry, acquireRepeatNeverShortens},
+	{"acquire/refusal-is-prompt", lawErrors, "Acquire never waits for a holder.", needNothing, acquireRefusalIsPrompt},
+	{"acquire/refusal-leaves-nothing", lawNoOrphans, "An attempt that was refused never gets the key later.", needNothing, acquireRefusalLeavesNothing},
+	{"acquire/refusal-changes-nothing", lawOwnership, "A refused attempt changes neither the holder's lease nor its token.", needNothing, acquireRefusalChangesNothing},
+	{"acquire/refused-term", lawOwnership, "The holder's lease outlasts the term that a refused attempt asked for.", needExpiry, acquireRefusedTerm},
 }
 
 func acquireGrant(t *trial) {

@@ -11,17 +11,17 @@ import (
 )
 
 var batchChecks = []check{
-	{"batch/each-key", 1, "A batch grants its free keys and refuses the held ones, and each grant is a hold like any other.", needBatcher, batchEachKey},
-	{"batch/tokens", 5, "Each grant of a batch has a larger token than the holds before it, and reaches its own floor.", needBatcher | needTokens, batchTokens},
-	{"batch/term", 2, "Each lease of a batch lasts for its own term.", needBatcher | needExpiry, batchTerm},
-	{"batch/repeat", 4, "A lease that is asked for again, alone or in a batch, is the same hold.", needBatcher, batchRepeat},
-	{"batch/input", 15, "A bad lease fails alone, a batch of the largest size works, and a bad batch has no effect.", needBatcher, batchInput},
-	{"batch/embedded", 1, "A type that embeds the backend does not offer its batches, which would bypass that type.", needBatcher, batchEmbedded},
-	{"batch/cancel", 8, "If the context has ended, each lease of a batch has its error, and Release undoes it.", needBatcher, batchCancel},
-	{"batch/probe", 3, "Probe tells free keys from held ones, shows when a key has another holder, and changes nothing.", needBatcher, batchProbe},
-	{"batch/lost", 4, "A batch whose reply was lost is repeated or released like single calls.", needBatcher | needLoseReply, batchLost},
-	{"batch/late", 8, "A batch that does not arrive returns when its context ends, with an unknown outcome for each lease.", needBatcher | needHold, batchLate},
-	{"batch/overtaken", 10, "A batch that arrives after the Release of its leases leaves nothing.", needBatcher | needDelay, batchOvertaken},
+	{"batch/each-key", lawExclusion, "A batch grants its free keys and refuses the held ones, and each grant is a hold like any other.", needBatcher, batchEachKey},
+	{"batch/tokens", lawTokens, "Each grant of a batch has a larger token than the holds before it, and reaches its own floor.", needBatcher | needTokens, batchTokens},
+	{"batch/term", lawValidity, "Each lease of a batch lasts for its own term.", needBatcher | needExpiry, batchTerm},
+	{"batch/repeat", lawRepetition, "A lease that is asked for again, alone or in a batch, is the same hold.", needBatcher, batchRepeat},
+	{"batch/input", lawInput, "A bad lease fails alone, a batch of the largest size works, and a bad batch has no effect.", needBatcher, batchInput},
+	{"batch/embedded", lawExclusion, "A type that embeds the backend does not offer its batches, which would bypass that type.", needBatcher, batchEmbedded},
+	{"batch/cancel", lawPromptCancel, "If the context has ended, each lease of a batch has its error, and Release undoes it.", needBatcher, batchCancel},
+	{"batch/probe", lawOwnership, "Probe tells free keys from held ones, shows when a key has another holder, and changes nothing.", needBatcher, batchProbe},
+	{"batch/lost", lawRepetition, "A batch whose reply was lost is repeated or released like single calls.", needBatcher | needLoseReply, batchLost},
+	{"batch/late", lawPromptCancel, "A batch that does not arrive returns when its context ends, with an unknown outcome for each lease.", needBatcher | needHold, batchLate},
+	{"batch/overtaken", lawNoOrphans, "A batch that arrives after the Release of its leases leaves nothing.", needBatcher | needDelay, batchOvertaken},
 }
 
 func batchEachKey(t *trial) {

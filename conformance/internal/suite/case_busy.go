@@ -13,9 +13,9 @@ import (
 // A backend that changes a lease in several steps, such as a delete and an insert, looks right
 // after each call. Only a call that comes between the steps shows the mistake.
 var busyChecks = []check{
-	{"busy/refusals", 1, "No other owner gets, renews or releases a key at any moment while its holder renews it or repeats its Acquire.", runWithinAllowance, busyRefusals},
-	{"busy/inspect", 3, "Inspect reports a hold and one whole description at any moment while its holder renews and describes it.", needInspector | needDescriber | runWithinAllowance, busyInspect},
-	{"busy/list", 3, "List returns each described hold once while its holder renews it, and while other keys come and go.", needLister | needDescriber | runWithinAllowance, busyList},
+	{"busy/refusals", lawExclusion, "No other owner gets, renews or releases a key at any moment while its holder renews it or repeats its Acquire.", runWithinAllowance, busyRefusals},
+	{"busy/inspect", lawOwnership, "Inspect reports a hold and one whole description at any moment while its holder renews and describes it.", needInspector | needDescriber | runWithinAllowance, busyInspect},
+	{"busy/list", lawOwnership, "List returns each described hold once while its holder renews it, and while other keys come and go.", needLister | needDescriber | runWithinAllowance, busyList},
 }
 
 // The size of a load in which some callers read while others write.

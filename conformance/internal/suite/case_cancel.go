@@ -14,12 +14,12 @@ import (
 )
 
 var cancelChecks = []check{
-	{"cancel/dead-context", 8, "Every verb returns at once when its context has ended, with an error that wraps the context's.", 0, cancelDeadContext},
-	{"cancel/undone", 8, "Whatever an Acquire did whose context had ended, Release undoes it.", 0, cancelUndone},
-	{"cancel/renew", 8, "A Renew whose context had ended loses nothing.", 0, cancelRenew},
-	{"cancel/release", 9, "A Release whose context had ended can be repeated under another.", 0, cancelRelease},
-	{"cancel/race", 10, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", 0, cancelRace},
-	{"cancel/abandoned", 10, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", needExpiry, cancelAbandoned},
+	{"cancel/dead-context", lawPromptCancel, "Every verb returns at once when its context has ended, with an error that wraps the context's.", needNothing, cancelDeadContext},
+	{"cancel/undone", lawPromptCancel, "Whatever an Acquire did whose context had ended, Release undoes it.", needNothing, cancelUndone},
+	{"cancel/renew", lawPromptCancel, "A Renew whose context had ended loses nothing.", needNothing, cancelRenew},
+	{"cancel/release", lawLateRelease, "A Release whose context had ended can be repeated under another.", needNothing, cancelRelease},
+	{"cancel/race", lawNoOrphans, "An Acquire that is cancelled on its way leaves nothing once Release was called, at once or later.", needNothing, cancelRace},
+	{"cancel/abandoned", lawNoOrphans, "An Acquire that is cancelled on its way, and never released, locks its key no longer than its term.", needExpiry, cancelAbandoned},
 }
 
 func cancelDeadContext(t *trial) {

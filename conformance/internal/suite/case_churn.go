@@ -11,9 +11,9 @@ import (
 // These cases find a counter that wraps, a record that grows with each write, a log whose
 // compaction loses a lease, and a pool that loses its connections.
 var churnChecks = []check{
-	{"churn/holds", 5, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", runWithinAllowance, churnHolds},
-	{"churn/renewals", 2, "A lease stays its holder's through thousands of renewals, and one Release frees it.", runWithinAllowance, churnRenewals},
-	{"churn/cancels", 8, "A client still works after hundreds of its calls were cancelled in flight.", 0, churnCancels},
+	{"churn/holds", lawTokens, "Each of thousands of holds of one key excludes others, and has a larger token than the one before.", runWithinAllowance, churnHolds},
+	{"churn/renewals", lawValidity, "A lease stays its holder's through thousands of renewals, and one Release frees it.", runWithinAllowance, churnRenewals},
+	{"churn/cancels", lawPromptCancel, "A client still works after hundreds of its calls were cancelled in flight.", needNothing, churnCancels},
 }
 
 // churnTime limits the writes to one key.

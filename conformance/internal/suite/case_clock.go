@@ -3,8 +3,8 @@ package suite
 import "time"
 
 var clockChecks = []check{
-	{"clock/tokens", 5, "Tokens rise though the store's clock is moved ahead and set back.", needMoveClock | needTokens, clockTokens},
-	{"clock/back", 1, "No lease ends early because the store's clock is set back.", needMoveClock | needExpiry, clockBack},
+	{"clock/tokens", lawTokens, "Tokens rise though the store's clock is moved ahead and set back.", needMoveClock | needTokens, clockTokens},
+	{"clock/back", lawExclusion, "No lease ends early because the store's clock is set back.", needMoveClock | needExpiry, clockBack},
 }
 
 func clockTokens(t *trial) {

@@ -10,10 +10,10 @@ import (
 )
 
 var crashChecks = []check{
-	{"crash/client", 10, "A client that is cut off in the middle of a verb keeps its key from others no longer than its term.", needCutOff | needExpiry, crashClient},
-	{"crash/holds", 1, "A lease outlives a crash of the store: no other gets the key, and its holder keeps it.", needCrash, crashHolds},
-	{"crash/released", 10, "A lease that was released and comes back with a crash of the store ends with its term.", needCrash | needExpiry, crashReleased},
-	{"crash/tokens", 5, "Tokens rise over a crash of the store.", needCrash | needTokens, crashTokens},
+	{"crash/client", lawNoOrphans, "A client that is cut off in the middle of a verb keeps its key from others no longer than its term.", needCutOff | needExpiry, crashClient},
+	{"crash/holds", lawExclusion, "A lease outlives a crash of the store: no other gets the key, and its holder keeps it.", needCrash, crashHolds},
+	{"crash/released", lawNoOrphans, "A lease that was released and comes back with a crash of the store ends with its term.", needCrash | needExpiry, crashReleased},
+	{"crash/tokens", lawTokens, "Tokens rise over a crash of the store.", needCrash | needTokens, crashTokens},
 }
 
 func crashClient(t *trial) {

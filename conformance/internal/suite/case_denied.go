@@ -9,7 +9,7 @@ import (
 )
 
 var deniedChecks = []check{
-	{"denied/unmarked", 12, "An error that somebody has to fix is neither ErrUnavailable nor ErrHeld, so Lock returns it.", needDeny, deniedUnmarked},
+	{"denied/unmarked", lawErrors, "An error that somebody has to fix is neither ErrUnavailable nor ErrHeld, so Lock returns it.", needDeny, deniedUnmarked},
 }
 
 func deniedUnmarked(t *trial) {

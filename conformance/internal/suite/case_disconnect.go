@@ -9,8 +9,8 @@ import (
 )
 
 var disconnectChecks = []check{
-	{"disconnect/cancel", 8, "Every call of a disconnected client returns when it is cancelled, even between two attempts.", needDisconnect, disconnectCancel},
-	{"disconnect/recovers", 12, "A client works again after an outage in which many of its calls have failed.", needDisconnect, disconnectRecovers},
+	{"disconnect/cancel", lawPromptCancel, "Every call of a disconnected client returns when it is cancelled, even between two attempts.", needDisconnect, disconnectCancel},
+	{"disconnect/recovers", lawErrors, "A client works again after an outage in which many of its calls have failed.", needDisconnect, disconnectRecovers},
 }
 
 // disconnectRecovers leaves the verdict to wantClientsRecover, which follows every case with a

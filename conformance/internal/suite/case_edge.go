@@ -12,11 +12,11 @@ import (
 // These cases test values at the contract's limits. The cases input/…, batch/input and park/input
 // test values just beyond the limits that are constants.
 var edgeChecks = []check{
-	{"edge/term", 2, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
-	{"edge/term-beyond", 15, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},
-	{"edge/token", 5, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", needTokens | exhaustsTokens, edgeToken},
-	{"edge/key", 15, "Every call that the backend offers works with a key of MaxKey bytes.", runWithinAllowance, edgeKey},
-	{"edge/owner", 15, "An owner may be very short.", runWithinAllowance, edgeOwner},
+	{"edge/term", lawValidity, "Terms up to the backend's largest are granted and renewed, and none overflows into a short one.", runWithinAllowance, edgeTerm},
+	{"edge/term-beyond", lawInput, "A term just above the backend's largest is refused with an InvalidError of TTL, and changes nothing.", runWithinAllowance, edgeTermBeyond},
+	{"edge/token", lawTokens, "A grant reaches a floor of MaxToken, and no later grant of the key has a token beyond it or below it.", needTokens | exhaustsTokens, edgeToken},
+	{"edge/key", lawInput, "Every call that the backend offers works with a key of MaxKey bytes.", runWithinAllowance, edgeKey},
+	{"edge/owner", lawInput, "An owner may be very short.", runWithinAllowance, edgeOwner},
 }
 
 // overflowingTerms returns the terms from longTTL to limit that just overflow a signed or unsigned

@@ -11,8 +11,8 @@ import (
 )
 
 var endingsChecks = []check{
-	{"endings/nothing-stays", 14, "What a client has started ends with it, however its calls ended.", 0, endingsNothingStays},
-	{"endings/cut-off", 14, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", needHold, endingsCutOff},
+	{"endings/nothing-stays", lawEndings, "What a client has started ends with it, however its calls ended.", needNothing, endingsNothingStays},
+	{"endings/cut-off", lawEndings, "A client that is closed with requests in flight ends once they have arrived, and leaves no goroutine.", needHold, endingsCutOff},
 }
 
 // leakClients is how many clients must leave the same goroutine behind for it to count as a leak. A

@@ -10,8 +10,8 @@ import (
 )
 
 var errorsChecks = []check{
-	{"errors/kinds", 12, "Held, lost, cancelled, late and invalid are five different errors.", 0, errorsKinds},
-	{"errors/text", 12, "An error names the key and never an owner.", 0, errorsText},
+	{"errors/kinds", lawErrors, "Held, lost, cancelled, late and invalid are five different errors.", needNothing, errorsKinds},
+	{"errors/text", lawErrors, "An error names the key and never an owner.", needNothing, errorsText},
 }
 
 // errorSample is an error that a caller has provoked, and what errors.Is must find in it.

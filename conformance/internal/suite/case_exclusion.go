@@ -11,12 +11,12 @@ import (
 )
 
 var exclusionChecks = []check{
-	{"exclusion/one-holder", 1, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", 0, exclusionOneHolder},
-	{"exclusion/simultaneous", 1, "Of many callers that ask for a free key at the same time, at most one is granted it.", 0, exclusionSimultaneous},
-	{"exclusion/somebody", 10, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", 0, exclusionSomebody},
-	{"exclusion/contention", 1, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", 0, exclusionContention},
-	{"exclusion/abandoned", 1, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", needExpiry, exclusionAbandoned},
-	{"exclusion/many-keys", 1, "Holders of different keys do not disturb each other, whatever goes on at the same time.", 0, exclusionManyKeys},
+	{"exclusion/one-holder", lawExclusion, "While one owner holds a key, no other owner is granted it, through whatever client it asks.", needNothing, exclusionOneHolder},
+	{"exclusion/simultaneous", lawExclusion, "Of many callers that ask for a free key at the same time, at most one is granted it.", needNothing, exclusionSimultaneous},
+	{"exclusion/somebody", lawNoOrphans, "Of the callers that ask for a free key at the same time, and ask again after an ErrSplit, one gets it.", needNothing, exclusionSomebody},
+	{"exclusion/contention", lawExclusion, "However many contend for a key, no two holds of it overlap, and each has a larger token than the one before.", needNothing, exclusionContention},
+	{"exclusion/abandoned", lawExclusion, "No two holds overlap, and tokens rise, when some holders never release and their leases run out while others wait.", needExpiry, exclusionAbandoned},
+	{"exclusion/many-keys", lawExclusion, "Holders of different keys do not disturb each other, whatever goes on at the same time.", needNothing, exclusionManyKeys},
 }
 
 func exclusionOneHolder(t *trial) {

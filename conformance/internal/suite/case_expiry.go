@@ -15,8 +15,8 @@ import (
 // two steps. These cases fail only for results that no delay can explain. An error of the store
 // just ends their work on that key.
 var expiryChecks = []check{
-	{"expiry/calls", 3, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
-	{"expiry/retaken", 1, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
+	{"expiry/calls", lawOwnership, "A call that meets the end of its lease's term takes nothing from the next holder.", needExpiry | runInBackground, expiryCalls},
+	{"expiry/retaken", lawExclusion, "A key that is taken again after its lease has expired stays locked for the new term.", needExpiry | needVirtualTime, expiryRetaken},
 }
 
 // The size of expiry/calls.

@@ -7,8 +7,8 @@ import (
 )
 
 var forgetChecks = []check{
-	{"forget/tokens", 5, "Tokens rise though the store has lost its data.", needForget | needTokens, forgetTokens},
-	{"forget/loss", 3, "A holder whose lease the store has lost is told so, and does not get it back.", needForget, forgetLoss},
+	{"forget/tokens", lawTokens, "Tokens rise though the store has lost its data.", needForget | needTokens, forgetTokens},
+	{"forget/loss", lawOwnership, "A holder whose lease the store has lost is told so, and does not get it back.", needForget, forgetLoss},
 }
 
 func forgetTokens(t *trial) {

@@ -11,10 +11,10 @@ import (
 )
 
 var historyChecks = []check{
-	{"history/orders", 1, "Whatever clients do at the same time, one order of their calls explains all answers.", 0, historyOrders},
-	{"history/lapses", 1, "One order of the calls explains all answers where leases run out too, none before the end of its validity.", needExpiry, historyLapses},
-	{"history/lossy", 4, "One order of the calls explains all answers where replies get lost.", needLoseReply, historyLossy},
-	{"history/long", 1, "In a long history too no two holds overlap, and tokens rise.", 0, historyLong},
+	{"history/orders", lawExclusion, "Whatever clients do at the same time, one order of their calls explains all answers.", needNothing, historyOrders},
+	{"history/lapses", lawExclusion, "One order of the calls explains all answers where leases run out too, none before the end of its validity.", needExpiry, historyLapses},
+	{"history/lossy", lawRepetition, "One order of the calls explains all answers where replies get lost.", needLoseReply, historyLossy},
+	{"history/long", lawExclusion, "In a long history too no two holds overlap, and tokens rise.", needNothing, historyLong},
 }
 
 func historyOrders(t *trial) { playHistories(t, randomClient{rounds: 8, term: longTTL}) }

@@ -12,10 +12,10 @@ import (
 )
 
 var inputChecks = []check{
-	{"input/key", 15, "A key that is empty, too long or has a NUL is refused by every verb, with an InvalidError of Key.", 0, inputKey},
-	{"input/owner", 15, "An empty owner is refused by every verb, with an InvalidError of Owner, and leaves nothing.", 0, inputOwner},
-	{"input/ttl", 15, "A term that is out of bounds or not in whole milliseconds is refused by every verb, with an InvalidError of TTL, and leaves nothing.", 0, inputTTL},
-	{"input/token", 15, "A token that is negative or above MaxToken is refused by every verb, with an InvalidError of Token, and leaves nothing.", 0, inputToken},
+	{"input/key", lawInput, "A key that is empty, too long or has a NUL is refused by every verb, with an InvalidError of Key.", needNothing, inputKey},
+	{"input/owner", lawInput, "An empty owner is refused by every verb, with an InvalidError of Owner, and leaves nothing.", needNothing, inputOwner},
+	{"input/ttl", lawInput, "A term that is out of bounds or not in whole milliseconds is refused by every verb, with an InvalidError of TTL, and leaves nothing.", needNothing, inputTTL},
+	{"input/token", lawInput, "A token that is negative or above MaxToken is refused by every verb, with an InvalidError of Token, and leaves nothing.", needNothing, inputToken},
 }
 
 // wantInvalid checks that every verb refuses l with an InvalidError of the given field.

@@ -7,9 +7,9 @@ import (
 )
 
 var inspectChecks = []check{
-	{"inspect/held", 3, "Inspect says whether a key is held, by which token and for how long, and changes nothing.", needInspector, inspectHeld},
-	{"inspect/holder", 3, "Inspect reports a holder's description while it holds the key, and never for a later holder.", needInspector | needDescriber, inspectHolder},
-	{"inspect/waiting", 13, "Inspect tells a holder whether somebody waits, or that this is not known.", needInspector | needWaiter, inspectWaiting},
+	{"inspect/held", lawOwnership, "Inspect says whether a key is held, by which token and for how long, and changes nothing.", needInspector, inspectHeld},
+	{"inspect/holder", lawOwnership, "Inspect reports a holder's description while it holds the key, and never for a later holder.", needInspector | needDescriber, inspectHolder},
+	{"inspect/waiting", lawWaking, "Inspect tells a holder whether somebody waits, or that this is not known.", needInspector | needWaiter, inspectWaiting},
 }
 
 func inspectHeld(t *trial) {

@@ -11,9 +11,9 @@ import (
 )
 
 var keysChecks = []check{
-	{"keys/any-bytes", 15, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", 0, keysAnyBytes},
-	{"keys/apart", 1, "Keys that differ in anything at all are different locks.", 0, keysApart},
-	{"keys/collisions", 1, "Keys whose hashes collide are different locks.", runWithinAllowance, keysCollisions},
+	{"keys/any-bytes", lawInput, "A key is any 1 to 1024 bytes without NUL, and comes back as it was given.", needNothing, keysAnyBytes},
+	{"keys/apart", lawExclusion, "Keys that differ in anything at all are different locks.", needNothing, keysApart},
+	{"keys/collisions", lawExclusion, "Keys whose hashes collide are different locks.", runWithinAllowance, keysCollisions},
 }
 
 func keysAnyBytes(t *trial) {

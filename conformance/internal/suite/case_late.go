@@ -9,15 +9,15 @@ import (
 )
 
 var lateChecks = []check{
-	{"late/prompt", 8, "A call whose request does not arrive returns when its context ends, with an unknown outcome.", needHold, latePrompt},
-	{"late/undone", 10, "An Acquire that arrives after its Release was called leaves nothing.", needHold, lateUndone},
-	{"late/renew", 3, "A Renew that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRenew},
-	{"late/release", 3, "A Release that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRelease},
-	{"late/grant", 2, "A grant that was a long time on its way counts from before its request.", needHold | needExpiry, lateGrant},
-	{"late/overtaken", 10, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", needDelay, lateOvertaken},
-	{"late/every-request", 10, "Whichever request of a verb arrives after its owner's Release was answered, it changes nothing.", needDelay, lateEveryRequest},
-	{"late/cancel", 8, "Every call whose request does not arrive returns when it is cancelled, long before its deadline.", needHold, lateCancel},
-	{"late/own-reply", 1, "The reply to a request that arrives after its call has ended answers no later call.", needHold, lateOwnReply},
+	{"late/prompt", lawPromptCancel, "A call whose request does not arrive returns when its context ends, with an unknown outcome.", needHold, latePrompt},
+	{"late/undone", lawNoOrphans, "An Acquire that arrives after its Release was called leaves nothing.", needHold, lateUndone},
+	{"late/renew", lawOwnership, "A Renew that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRenew},
+	{"late/release", lawOwnership, "A Release that arrives when another has the key takes nothing from it.", needHold | needExpiry, lateRelease},
+	{"late/grant", lawValidity, "A grant that was a long time on its way counts from before its request.", needHold | needExpiry, lateGrant},
+	{"late/overtaken", lawNoOrphans, "An Acquire that arrives after its owner's Release returned nil leaves nothing.", needDelay, lateOvertaken},
+	{"late/every-request", lawNoOrphans, "Whichever request of a verb arrives after its owner's Release was answered, it changes nothing.", needDelay, lateEveryRequest},
+	{"late/cancel", lawPromptCancel, "Every call whose request does not arrive returns when it is cancelled, long before its deadline.", needHold, lateCancel},
+	{"late/own-reply", lawExclusion, "The reply to a request that arrives after its call has ended answers no later call.", needHold, lateOwnReply},
 }
 
 func latePrompt(t *trial) {

@@ -10,10 +10,10 @@ import (
 
 // The cases of the queue of waiters. Their ids call it a line, and ids never change.
 var queueChecks = []check{
-	{"line/many", 13, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", needWaiter, queueMany},
-	{"line/hand-over", 13, "A key goes back and forth between two waiters without either being forgotten.", needWaiter, queueHandOver},
-	{"line/cancelled-head", 13, "A waiter that gave up does not keep the key from those behind it.", needWaiter, queueCancelledHead},
-	{"line/dead-head", 13, "A waiter that dies keeps the key from those behind it for no longer than its term.", needWaiter | needExpiry, queueDeadHead},
+	{"line/many", lawWaking, "Of many waiters each gets its turn: no wake-up is lost, no two hold at once, and tokens rise.", needWaiter, queueMany},
+	{"line/hand-over", lawWaking, "A key goes back and forth between two waiters without either being forgotten.", needWaiter, queueHandOver},
+	{"line/cancelled-head", lawWaking, "A waiter that gave up does not keep the key from those behind it.", needWaiter, queueCancelledHead},
+	{"line/dead-head", lawWaking, "A waiter that dies keeps the key from those behind it for no longer than its term.", needWaiter | needExpiry, queueDeadHead},
 }
 
 func queueMany(t *trial) { takeTurns(t, 8, 3) }

@@ -9,12 +9,12 @@ import (
 )
 
 var listChecks = []check{
-	{"list/held", 3, "List returns each described hold once, sorted by key and as Inspect reports it, and changes nothing.", needLister | needDescriber, listHeld},
-	{"list/prefix", 15, "The prefix of List is plain bytes, not a pattern, and may be empty.", needLister | needDescriber, listPrefix},
-	{"list/many", 3, "List returns all of many keys.", needLister | needDescriber, listMany},
-	{"list/ended", 3, "List returns no hold that was released or has run out.", needLister | needDescriber | needExpiry, listEnded},
-	{"list/parked", 3, "List returns a parked key, even after its holder's term.", needLister | needParker | needExpiry, listParked},
-	{"list/revoked", 3, "List returns a revoked key while that is locked.", needLister | needDescriber | needRevoker | needTokens, listRevoked},
+	{"list/held", lawOwnership, "List returns each described hold once, sorted by key and as Inspect reports it, and changes nothing.", needLister | needDescriber, listHeld},
+	{"list/prefix", lawInput, "The prefix of List is plain bytes, not a pattern, and may be empty.", needLister | needDescriber, listPrefix},
+	{"list/many", lawOwnership, "List returns all of many keys.", needLister | needDescriber, listMany},
+	{"list/ended", lawOwnership, "List returns no hold that was released or has run out.", needLister | needDescriber | needExpiry, listEnded},
+	{"list/parked", lawOwnership, "List returns a parked key, even after its holder's term.", needLister | needParker | needExpiry, listParked},
+	{"list/revoked", lawOwnership, "List returns a revoked key while that is locked.", needLister | needDescriber | needRevoker | needTokens, listRevoked},
 }
 
 func listHeld(t *trial) {

@@ -10,10 +10,10 @@ import (
 // A store may end a lease early because of a limit of its own, such as a largest lease or a table
 // whose rows expire. Short terms don't show that.
 var longestChecks = []check{
-	{"longest/term", 2, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", needExpiry | needTimeJump, longestTerm},
-	{"longest/park", 2, "A key that is parked for MaxPark stays locked that long, so no record expires before.", needParker | needExpiry | needTimeJump, longestPark},
-	{"longest/hold", 2, "A lease that is renewed in time lasts for many weeks, so nothing expires by the age of a hold or a record.", needExpiry | needTimeJump | runWithinAllowance, longestHold},
-	{"longest/idle", 5, "Tokens rise although a key was not used for longer than MaxPark.", needTokens | needTimeJump, longestIdle},
+	{"longest/term", lawValidity, "A lease with the backend's largest term lasts to the end of its validity, whichever call began that term.", needExpiry | needTimeJump, longestTerm},
+	{"longest/park", lawValidity, "A key that is parked for MaxPark stays locked that long, so no record expires before.", needParker | needExpiry | needTimeJump, longestPark},
+	{"longest/hold", lawValidity, "A lease that is renewed in time lasts for many weeks, so nothing expires by the age of a hold or a record.", needExpiry | needTimeJump | runWithinAllowance, longestHold},
+	{"longest/idle", lawTokens, "Tokens rise although a key was not used for longer than MaxPark.", needTokens | needTimeJump, longestIdle},
 }
 
 func longestTerm(t *trial) {

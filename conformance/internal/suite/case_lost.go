@@ -12,13 +12,13 @@ import (
 )
 
 var lostChecks = []check{
-	{"lost/acquire", 4, "An Acquire whose reply was lost is repeated with one token, and is one hold to release.", needLoseReply, lostAcquire},
-	{"lost/renew", 4, "A Renew whose reply was lost loses nothing, and is repeated.", needLoseReply, lostRenew},
-	{"lost/release", 4, "A Release whose reply was lost frees the key, and is nil when repeated.", needLoseReply, lostRelease},
-	{"lost/refusal", 12, "An Acquire whose refusal was lost is no grant, and is refused when repeated.", needLoseReply, lostRefusal},
-	{"lost/undone", 10, "An Acquire whose reply was lost is undone by its Release.", needLoseReply, lostUndone},
-	{"lost/unavailable", 12, "The error of a broken connection is marked as ErrUnavailable, and loses no lease.", needLoseReply, lostUnavailable},
-	{"lost/every-request", 4, "Whichever reply of a verb is lost, the repeated verb has the effect and the answer of one.", needLoseReplyAfter, lostEveryRequest},
+	{"lost/acquire", lawRepetition, "An Acquire whose reply was lost is repeated with one token, and is one hold to release.", needLoseReply, lostAcquire},
+	{"lost/renew", lawRepetition, "A Renew whose reply was lost loses nothing, and is repeated.", needLoseReply, lostRenew},
+	{"lost/release", lawRepetition, "A Release whose reply was lost frees the key, and is nil when repeated.", needLoseReply, lostRelease},
+	{"lost/refusal", lawErrors, "An Acquire whose refusal was lost is no grant, and is refused when repeated.", needLoseReply, lostRefusal},
+	{"lost/undone", lawNoOrphans, "An Acquire whose reply was lost is undone by its Release.", needLoseReply, lostUndone},
+	{"lost/unavailable", lawErrors, "The error of a broken connection is marked as ErrUnavailable, and loses no lease.", needLoseReply, lostUnavailable},
+	{"lost/every-request", lawRepetition, "Whichever reply of a verb is lost, the repeated verb has the effect and the answer of one.", needLoseReplyAfter, lostEveryRequest},
 }
 
 func lostAcquire(t *trial) {

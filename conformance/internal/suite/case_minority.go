@@ -3,8 +3,8 @@ package suite
 import "github.com/distmutex/distmutex/backend"
 
 var minorityChecks = []check{
-	{"minority/verbs", 11, "With a minority sick, every verb answers as it does without.", needMinority, minorityVerbs},
-	{"minority/after", 11, "When a sick minority is healthy again, no lease that was released comes back, and tokens rise.", needMinority, minorityAfter},
+	{"minority/verbs", lawSickMinority, "With a minority sick, every verb answers as it does without.", needMinority, minorityVerbs},
+	{"minority/after", lawSickMinority, "When a sick minority is healthy again, no lease that was released comes back, and tokens rise.", needMinority, minorityAfter},
 }
 
 func minorityVerbs(t *trial) {

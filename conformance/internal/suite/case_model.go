@@ -9,7 +9,7 @@ import (
 )
 
 var modelChecks = []check{
-	{"model/leases", 1, "In random sequences of calls and pauses, the contract allows every answer, and no answer changes later.", runInBackground | runWithinAllowance, modelLeases},
+	{"model/leases", lawExclusion, "In random sequences of calls and pauses, the contract allows every answer, and no answer changes later.", runInBackground | runWithinAllowance, modelLeases},
 }
 
 func modelLeases(t *trial) {

@@ -9,8 +9,8 @@ import (
 )
 
 var ownersChecks = []check{
-	{"owners/whole", 3, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", 0, ownersWhole},
-	{"owners/collisions", 3, "Owners whose hashes collide are different owners.", runWithinAllowance, ownersCollisions},
+	{"owners/whole", lawOwnership, "Owners are compared whole: one that only resembles the holder neither renews, releases nor acquires its lease.", needNothing, ownersWhole},
+	{"owners/collisions", lawOwnership, "Owners whose hashes collide are different owners.", runWithinAllowance, ownersCollisions},
 }
 
 func ownersWhole(t *trial) {

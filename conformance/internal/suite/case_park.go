@@ -8,19 +8,19 @@ import (
 )
 
 var parkChecks = []check{
-	{"park/lasts", 2, "A parked key stays locked for the given time without renewals, and then goes to the next owner with a larger token.", needParker | needExpiry, parkLasts},
-	{"park/longest", 2, "A backend's largest term does not bound a park.", needParker | needExpiry, parkLongest},
-	{"park/never-shortens", 4, "Park shortens neither the term nor an earlier park.", needParker | needExpiry, parkNeverShortens},
-	{"park/repeat", 4, "A repeated Park counts its time anew.", needParker | needExpiry, parkRepeat},
-	{"park/renew", 2, "The owner of a parked key can renew and acquire it, and that does not shorten the park.", needParker | needExpiry, parkRenew},
-	{"park/foreign", 3, "A Park by anybody but the holder is ErrLost and changes nothing.", needParker | needExpiry, parkForeign},
-	{"park/release", 10, "Release frees a parked key, even after the holder's term, and the next holder gets an ordinary term.", needParker | needExpiry, parkRelease},
-	{"park/transfer", 10, "A Transfer of a parked key ends the park, even after the holder's term, and grants an ordinary term.", needParker | needTransferrer | needExpiry, parkTransfer},
-	{"park/revoke", 10, "Revoke ends a park, even after the holder's term.", needParker | needRevoker | needTokens | needExpiry, parkRevoke},
-	{"park/revoke-term", 1, "A parked key that is revoked stays locked for the rest of its holder's latest term.", needParker | needRevoker | needTokens | needExpiry, parkRevokeTerm},
-	{"park/inspect", 3, "Inspect reports a park, its rest, its token and its holder for as long as it lasts.", needParker | needInspector | needExpiry, parkInspect},
-	{"park/waiter", 13, "A waiter gets a parked key soon after the park was ended early.", needParker | needWaiter, parkWaiter},
-	{"park/input", 15, "Park refuses an invalid time and changes nothing then, and it returns the error of a context that has ended.", needParker | needExpiry, parkInput},
+	{"park/lasts", lawValidity, "A parked key stays locked for the given time without renewals, and then goes to the next owner with a larger token.", needParker | needExpiry, parkLasts},
+	{"park/longest", lawValidity, "A backend's largest term does not bound a park.", needParker | needExpiry, parkLongest},
+	{"park/never-shortens", lawRepetition, "Park shortens neither the term nor an earlier park.", needParker | needExpiry, parkNeverShortens},
+	{"park/repeat", lawRepetition, "A repeated Park counts its time anew.", needParker | needExpiry, parkRepeat},
+	{"park/renew", lawValidity, "The owner of a parked key can renew and acquire it, and that does not shorten the park.", needParker | needExpiry, parkRenew},
+	{"park/foreign", lawOwnership, "A Park by anybody but the holder is ErrLost and changes nothing.", needParker | needExpiry, parkForeign},
+	{"park/release", lawNoOrphans, "Release frees a parked key, even after the holder's term, and the next holder gets an ordinary term.", needParker | needExpiry, parkRelease},
+	{"park/transfer", lawNoOrphans, "A Transfer of a parked key ends the park, even after the holder's term, and grants an ordinary term.", needParker | needTransferrer | needExpiry, parkTransfer},
+	{"park/revoke", lawNoOrphans, "Revoke ends a park, even after the holder's term.", needParker | needRevoker | needTokens | needExpiry, parkRevoke},
+	{"park/revoke-term", lawExclusion, "A parked key that is revoked stays locked for the rest of its holder's latest term.", needParker | needRevoker | needTokens | needExpiry, parkRevokeTerm},
+	{"park/inspect", lawOwnership, "Inspect reports a park, its rest, its token and its holder for as long as it lasts.", needParker | needInspector | needExpiry, parkInspect},
+	{"park/waiter", lawWaking, "A waiter gets a parked key soon after the park was ended early.", needParker | needWaiter, parkWaiter},
+	{"park/input", lawInput, "Park refuses an invalid time and changes nothing then, and it returns the error of a context that has ended.", needParker | needExpiry, parkInput},
 }
 
 func parkLasts(t *trial) {

@@ -7,10 +7,10 @@ import (
 )
 
 var pauseChecks = []check{
-	{"pause/cancel", 8, "Every call to a paused store returns when it is cancelled, long before its deadline.", needPause, pauseCancel},
-	{"pause/own-reply", 1, "The reply to a call that has ended while the store was paused answers no later call.", needPause, pauseOwnReply},
-	{"pause/prompt", 12, "While the store is paused no call is answered, each returns with its context, and the holder keeps its lease.", needPause, pausePrompt},
-	{"pause/term", 10, "A lease whose term ends while the store is paused ends, and the next token is larger.", needPause | needExpiry, pauseTerm},
+	{"pause/cancel", lawPromptCancel, "Every call to a paused store returns when it is cancelled, long before its deadline.", needPause, pauseCancel},
+	{"pause/own-reply", lawExclusion, "The reply to a call that has ended while the store was paused answers no later call.", needPause, pauseOwnReply},
+	{"pause/prompt", lawErrors, "While the store is paused no call is answered, each returns with its context, and the holder keeps its lease.", needPause, pausePrompt},
+	{"pause/term", lawNoOrphans, "A lease whose term ends while the store is paused ends, and the next token is larger.", needPause | needExpiry, pauseTerm},
 }
 
 func pausePrompt(t *trial) {

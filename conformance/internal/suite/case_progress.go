@@ -20,7 +20,7 @@ func progressChecks() (all []check) {
 		}
 		all = append(all, check{
 			id:   "progress/" + strings.ReplaceAll(load.Name, " ", "-"),
-			law:  1,
+			law:  lawExclusion,
 			rule: fmt.Sprintf("Sessions exclude each other under the load %q.", load.Name),
 			run:  func(t *trial) { measureProgress(t, load) },
 		})

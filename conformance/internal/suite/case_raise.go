@@ -3,12 +3,12 @@ package suite
 import "github.com/distmutex/distmutex/backend"
 
 var raiseChecks = []check{
-	{"raise/larger", 5, "The holder's Acquire with a larger token raises its token to at least that one.", needTokens, raiseLarger},
-	{"raise/smaller", 5, "The holder's Acquire with no larger token leaves its token as it is.", needTokens, raiseSmaller},
-	{"raise/repeat", 5, "A raise sent twice raises once.", needTokens, raiseRepeat},
-	{"raise/next-above", 5, "The next holder's token is above all that a raise reserved.", needTokens, raiseNextAbove},
-	{"raise/first", 5, "The tokens that a grant claims from First on belonged to no other owner, even if the term ended before a raise.", needTokens | needExpiry, raiseFirst},
-	{"raise/foreign", 5, "Only the holder raises its token.", needTokens, raiseForeign},
+	{"raise/larger", lawTokens, "The holder's Acquire with a larger token raises its token to at least that one.", needTokens, raiseLarger},
+	{"raise/smaller", lawTokens, "The holder's Acquire with no larger token leaves its token as it is.", needTokens, raiseSmaller},
+	{"raise/repeat", lawTokens, "A raise sent twice raises once.", needTokens, raiseRepeat},
+	{"raise/next-above", lawTokens, "The next holder's token is above all that a raise reserved.", needTokens, raiseNextAbove},
+	{"raise/first", lawTokens, "The tokens that a grant claims from First on belonged to no other owner, even if the term ended before a raise.", needTokens | needExpiry, raiseFirst},
+	{"raise/foreign", lawTokens, "Only the holder raises its token.", needTokens, raiseForeign},
 }
 
 func raiseLarger(t *trial) {

@@ -13,8 +13,8 @@ import (
 // Release returns nil for a free key. Only the receipt in its context tells a session that the
 // store had lost the key, so that another process may have had the lock.
 var receiptChecks = []check{
-	{"receipt/gone", 12, "The receipt of a Release tells of a key that the store had lost, and never of one that the call has freed.", 0, receiptGone},
-	{"receipt/lost-reply", 4, "The receipt of a Release whose reply was lost tells of no loss.", needLoseReply, receiptLostReply},
+	{"receipt/gone", lawErrors, "The receipt of a Release tells of a key that the store had lost, and never of one that the call has freed.", needNothing, receiptGone},
+	{"receipt/lost-reply", lawRepetition, "The receipt of a Release whose reply was lost tells of no loss.", needLoseReply, receiptLostReply},
 }
 
 const (

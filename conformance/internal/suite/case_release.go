@@ -7,14 +7,14 @@ import (
 )
 
 var releaseChecks = []check{
-	{"release/frees", 10, "A key is free once it was released.", 0, releaseFrees},
-	{"release/repeat", 4, "A Release repeated within the term, as after a lost reply, is nil.", 0, releaseRepeat},
-	{"release/spares-next", 3, "A Release repeated after another got the key is ErrLost and takes nothing from it.", 0, releaseSparesNext},
-	{"release/foreign", 3, "A Release by anybody but the holder takes nothing from it.", 0, releaseForeign},
-	{"release/after-expiry", 4, "A Release after the end of the term is ErrLost.", needExpiry, releaseAfterExpiry},
-	{"release/after-renewal", 4, "A Release repeated within the term that a Renew began is nil.", needExpiry, releaseAfterRenewal},
-	{"release/taken", 3, "A Release of a lease that ran out, of a key that another holds, is ErrLost and takes nothing from it.", needExpiry, releaseTaken},
-	{"release/never-granted", 10, "A lease that was never granted may be released: nothing comes of it, and nobody is harmed.", 0, releaseNeverGranted},
+	{"release/frees", lawNoOrphans, "A key is free once it was released.", needNothing, releaseFrees},
+	{"release/repeat", lawRepetition, "A Release repeated within the term, as after a lost reply, is nil.", needNothing, releaseRepeat},
+	{"release/spares-next", lawOwnership, "A Release repeated after another got the key is ErrLost and takes nothing from it.", needNothing, releaseSparesNext},
+	{"release/foreign", lawOwnership, "A Release by anybody but the holder takes nothing from it.", needNothing, releaseForeign},
+	{"release/after-expiry", lawRepetition, "A Release after the end of the term is ErrLost.", needExpiry, releaseAfterExpiry},
+	{"release/after-renewal", lawRepetition, "A Release repeated within the term that a Renew began is nil.", needExpiry, releaseAfterRenewal},
+	{"release/taken", lawOwnership, "A Release of a lease that ran out, of a key that another holds, is ErrLost and takes nothing from it.", needExpiry, releaseTaken},
+	{"release/never-granted", lawNoOrphans, "A lease that was never granted may be released: nothing comes of it, and nobody is harmed.", needNothing, releaseNeverGranted},
 }
 
 func releaseFrees(t *trial) {

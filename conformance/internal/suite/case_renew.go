@@ -8,16 +8,16 @@ import (
 )
 
 var renewChecks = []check{
-	{"renew/extends", 2, "Renew starts the term anew.", needExpiry, renewExtends},
-	{"renew/longer", 2, "A Renew for longer than the term before grants all of it, or fails and loses nothing.", needExpiry, renewLonger},
-	{"renew/ends", 10, "A lease ends one term after its last Renew, however many there were.", needExpiry, renewEnds},
-	{"renew/repeat", 4, "The same Renew sent twice, as after a lost reply, succeeds twice.", 0, renewRepeat},
-	{"renew/keeps-token", 5, "Renew does not move the token of the lease.", needTokens, renewKeepsToken},
-	{"renew/asserts-token", 5, "Grants after a Renew are above the token that it asserted.", needTokens, renewAssertsToken},
-	{"renew/foreign", 3, "Renew by anybody but the holder is ErrLost and changes nothing.", 0, renewForeign},
-	{"renew/after-release", 3, "Renew of a lease that was released is ErrLost and never creates it again.", 0, renewAfterRelease},
-	{"renew/after-expiry", 3, "Renew of a lease that ran out is ErrLost and never creates it again.", needExpiry, renewAfterExpiry},
-	{"renew/after-another", 3, "Renew of a lease that ran out is ErrLost while another holds the key, and after another has held it.", needExpiry, renewAfterAnother},
+	{"renew/extends", lawValidity, "Renew starts the term anew.", needExpiry, renewExtends},
+	{"renew/longer", lawValidity, "A Renew for longer than the term before grants all of it, or fails and loses nothing.", needExpiry, renewLonger},
+	{"renew/ends", lawNoOrphans, "A lease ends one term after its last Renew, however many there were.", needExpiry, renewEnds},
+	{"renew/repeat", lawRepetition, "The same Renew sent twice, as after a lost reply, succeeds twice.", needNothing, renewRepeat},
+	{"renew/keeps-token", lawTokens, "Renew does not move the token of the lease.", needTokens, renewKeepsToken},
+	{"renew/asserts-token", lawTokens, "Grants after a Renew are above the token that it asserted.", needTokens, renewAssertsToken},
+	{"renew/foreign", lawOwnership, "Renew by anybody but the holder is ErrLost and changes nothing.", needNothing, renewForeign},
+	{"renew/after-release", lawOwnership, "Renew of a lease that was released is ErrLost and never creates it again.", needNothing, renewAfterRelease},
+	{"renew/after-expiry", lawOwnership, "Renew of a lease that ran out is ErrLost and never creates it again.", needExpiry, renewAfterExpiry},
+	{"renew/after-another", lawOwnership, "Renew of a lease that ran out is ErrLost while another holds the key, and after another has held it.", needExpiry, renewAfterAnother},
 }
 
 func renewExtends(t *trial) {

@@ -8,9 +8,9 @@ import (
 )
 
 var revokeChecks = []check{
-	{"revoke/holder", 3, "A holder whose key was revoked loses it, and can't get it back.", needRevoker | needTokens, revokeHolder},
-	{"revoke/term", 1, "A revoked key stays locked until the holder can't rely on it any more, and free for others after that.", needRevoker | needTokens | needExpiry, revokeTerm},
-	{"revoke/other", 3, "A Revoke that is for another hold changes nothing.", needRevoker | needTokens, revokeOther},
+	{"revoke/holder", lawOwnership, "A holder whose key was revoked loses it, and can't get it back.", needRevoker | needTokens, revokeHolder},
+	{"revoke/term", lawExclusion, "A revoked key stays locked until the holder can't rely on it any more, and free for others after that.", needRevoker | needTokens | needExpiry, revokeTerm},
+	{"revoke/other", lawOwnership, "A Revoke that is for another hold changes nothing.", needRevoker | needTokens, revokeOther},
 }
 
 func revokeHolder(t *trial) {

@@ -11,19 +11,19 @@ import (
 )
 
 var shareChecks = []check{
-	{"share/writer", 1, "A reader and a writer exclude each other, and so do readers whose grants are not Shared.", 0, shareWriter},
-	{"share/together", 16, "Readers hold a key together, and it is free when the last of them has left.", needReaders, shareTogether},
-	{"share/own-lease", 16, "The calls of a reader change only its own lease, however often they are sent.", needReaders, shareOwnLease},
-	{"share/tokens", 16, "A reader has a token, and a later writer a larger one.", needReaders | needTokens, shareTokens},
-	{"share/dead-reader", 16, "A reader that is not renewed ends with its own term, although another goes on.", needReaders | needExpiry, shareDeadReader},
-	{"share/live-reader", 16, "A reader that is renewed outlasts its first term, and those of the others.", needReaders | needExpiry, shareLiveReader},
-	{"share/after-writer", 16, "After a writer, the readers that wait enter together.", needReaders | needWaiter, shareAfterWriter},
-	{"share/writer-waits", 16, "A writer that waits stops new readers, and is served when the others have left.", needReaders | needWaiter, shareWriterWaits},
-	{"share/writer-leaves", 16, "A writer that has given up stops no reader.", needReaders | needWaiter, shareWriterLeaves},
-	{"share/many", 16, "Of many readers and writers each gets its turns, and a writer is always alone.", needReaders | needWaiter, shareMany},
-	{"share/inspect", 16, "Inspect says that a key with readers is held, and by how many.", needReaders | needInspector, shareInspect},
-	{"share/revoke", 16, "Revoke ends all readers, and keeps the key locked for their terms.", needReaders | needInspector | needRevoker | needTokens, shareRevoke},
-	{"share/lost", 16, "A reader that does not learn of its grant can undo it, and leaves the others alone.", needReaders | needLoseReply, shareLost},
+	{"share/writer", lawExclusion, "A reader and a writer exclude each other, and so do readers whose grants are not Shared.", needNothing, shareWriter},
+	{"share/together", lawSharing, "Readers hold a key together, and it is free when the last of them has left.", needReaders, shareTogether},
+	{"share/own-lease", lawSharing, "The calls of a reader change only its own lease, however often they are sent.", needReaders, shareOwnLease},
+	{"share/tokens", lawSharing, "A reader has a token, and a later writer a larger one.", needReaders | needTokens, shareTokens},
+	{"share/dead-reader", lawSharing, "A reader that is not renewed ends with its own term, although another goes on.", needReaders | needExpiry, shareDeadReader},
+	{"share/live-reader", lawSharing, "A reader that is renewed outlasts its first term, and those of the others.", needReaders | needExpiry, shareLiveReader},
+	{"share/after-writer", lawSharing, "After a writer, the readers that wait enter together.", needReaders | needWaiter, shareAfterWriter},
+	{"share/writer-waits", lawSharing, "A writer that waits stops new readers, and is served when the others have left.", needReaders | needWaiter, shareWriterWaits},
+	{"share/writer-leaves", lawSharing, "A writer that has given up stops no reader.", needReaders | needWaiter, shareWriterLeaves},
+	{"share/many", lawSharing, "Of many readers and writers each gets its turns, and a writer is always alone.", needReaders | needWaiter, shareMany},
+	{"share/inspect", lawSharing, "Inspect says that a key with readers is held, and by how many.", needReaders | needInspector, shareInspect},
+	{"share/revoke", lawSharing, "Revoke ends all readers, and keeps the key locked for their terms.", needReaders | needInspector | needRevoker | needTokens, shareRevoke},
+	{"share/lost", lawSharing, "A reader that does not learn of its grant can undo it, and leaves the others alone.", needReaders | needLoseReply, shareLost},
 }
 
 func shareWriter(t *trial) {

@@ -16,8 +16,8 @@ import (
 // A store may refuse more keys, but must not make room for them by forgetting a lease or a token.
 // It may stay full after size/keys, so size/waits relies on no grant.
 var sizeChecks = []check{
-	{"size/keys", 1, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", runExclusively | runWithinAllowance, sizeKeys},
-	{"size/waits", 13, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
+	{"size/keys", lawExclusion, "Each of thousands of keys that are held at once stays a lock of its own, and keeps its tokens rising.", runExclusively | runWithinAllowance, sizeKeys},
+	{"size/waits", lawWaking, "A client that waits for hundreds of held keys gets none of them, and keeps the lease that it holds.", needWaiter | runExclusively, sizeWaits},
 }
 
 // fillTime limits the acquiring of keys, and again their checking. Releasing them takes about as

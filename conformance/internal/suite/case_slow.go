@@ -10,8 +10,8 @@ import (
 // A backend that reads a lease, works out the rest of its term and writes that back loses the time
 // that the reply took.
 var slowChecks = []check{
-	{"slow/repeat", 1, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", needSlow | needExpiry, slowRepeat},
-	{"slow/park", 1, "A Renew never shortens a park, however slow its replies are.", needSlow | needParker | needExpiry, slowPark},
+	{"slow/repeat", lawExclusion, "A repeated Acquire with a shorter term never shortens the lease, however slow its replies are.", needSlow | needExpiry, slowRepeat},
+	{"slow/park", lawExclusion, "A Renew never shortens a park, however slow its replies are.", needSlow | needParker | needExpiry, slowPark},
 }
 
 func slowRepeat(t *trial) {

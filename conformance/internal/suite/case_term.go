@@ -7,11 +7,11 @@ import (
 )
 
 var termChecks = []check{
-	{"term/lasts", 2, "A lease lasts to the end of its validity, though nobody renews it.", needExpiry, termLasts},
-	{"term/ends", 10, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", needExpiry, termEnds},
-	{"term/shortest", 2, "The shortest valid term is granted, and ends.", needExpiry, termShortest},
-	{"term/again", 10, "A key whose lease ran out can be held again, by the same client too.", needExpiry, termAgain},
-	{"term/default", 2, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
+	{"term/lasts", lawValidity, "A lease lasts to the end of its validity, though nobody renews it.", needExpiry, termLasts},
+	{"term/ends", lawNoOrphans, "A lease that nobody renews or releases ends by itself at the end of its term, however often others ask for it.", needExpiry, termEnds},
+	{"term/shortest", lawValidity, "The shortest valid term is granted, and ends.", needExpiry, termShortest},
+	{"term/again", lawNoOrphans, "A key whose lease ran out can be held again, by the same client too.", needExpiry, termAgain},
+	{"term/default", lawValidity, "A lease with the default term of a session lasts to the end of its validity, whichever call began that term.", needExpiry | runInBackground, termDefault},
 }
 
 // termLasts starts terms at two points within a second, and one term has a fractional length, since

@@ -7,12 +7,12 @@ import (
 )
 
 var tokensChecks = []check{
-	{"tokens/over-release", 5, "A hold's token is larger than those of all earlier holds of the key, which were released.", needTokens, tokensOverRelease},
-	{"tokens/over-expiry", 5, "A hold's token is larger than those of all earlier holds of the key, which ran out.", needTokens | needExpiry, tokensOverExpiry},
-	{"tokens/over-repeats", 5, "A hold's token is larger than those of all earlier holds of the key, whatever was refused or repeated between.", needTokens, tokensOverRepeats},
-	{"tokens/floor", 5, "A new grant is at least the floor asked for, and above all earlier tokens even if the floor is not.", needTokens, tokensFloor},
-	{"tokens/exact", 5, "Tokens of sixteen digits still reach their floors, and rise.", needTokens, tokensExact},
-	{"tokens/fast-clock", 5, "Tokens rise whatever a client's clock says.", needTokens, tokensFastClock},
+	{"tokens/over-release", lawTokens, "A hold's token is larger than those of all earlier holds of the key, which were released.", needTokens, tokensOverRelease},
+	{"tokens/over-expiry", lawTokens, "A hold's token is larger than those of all earlier holds of the key, which ran out.", needTokens | needExpiry, tokensOverExpiry},
+	{"tokens/over-repeats", lawTokens, "A hold's token is larger than those of all earlier holds of the key, whatever was refused or repeated between.", needTokens, tokensOverRepeats},
+	{"tokens/floor", lawTokens, "A new grant is at least the floor asked for, and above all earlier tokens even if the floor is not.", needTokens, tokensFloor},
+	{"tokens/exact", lawTokens, "Tokens of sixteen digits still reach their floors, and rise.", needTokens, tokensExact},
+	{"tokens/fast-clock", lawTokens, "Tokens rise whatever a client's clock says.", needTokens, tokensFastClock},
 }
 
 func tokensOverRelease(t *trial) {

@@ -8,8 +8,8 @@ import (
 )
 
 var transferChecks = []check{
-	{"transfer/holder", 3, "A Transfer gives the key to another owner with a larger token, and every call of the previous owner fails.", needTransferrer, transferHolder},
-	{"transfer/once", 4, "A Transfer sent twice has the effect of one, and no other Transfer of the same lease succeeds.", needTransferrer, transferOnce},
+	{"transfer/holder", lawOwnership, "A Transfer gives the key to another owner with a larger token, and every call of the previous owner fails.", needTransferrer, transferHolder},
+	{"transfer/once", lawRepetition, "A Transfer sent twice has the effect of one, and no other Transfer of the same lease succeeds.", needTransferrer, transferOnce},
 }
 
 func mustTransfer(t *trial, from, to backend.Lease) backend.Lease {

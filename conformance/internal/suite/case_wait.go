@@ -10,17 +10,17 @@ import (
 )
 
 var waitChecks = []check{
-	{"wait/free", 13, "Wait for a free key does not wait.", needWaiter, waitFree},
-	{"wait/own", 4, "Wait by the holder, as after a lost reply, does not wait, and the hold keeps its token.", needWaiter, waitOwn},
-	{"wait/release", 13, "A waiter gets the key when it is released, by whichever client it waits.", needWaiter, waitRelease},
-	{"wait/woken", 13, "A Release wakes the waiters: a Waiter need not poll.", needWaiter | mayUseCutOff, waitWoken},
-	{"wait/expiry", 13, "A waiter gets the key when the holder's lease runs out.", needWaiter | needExpiry, waitExpiry},
-	{"wait/grant", 13, "What a waiter gets is a hold like any other: its own, exclusive, renewable, with a larger token.", needWaiter, waitGrant},
-	{"wait/floor", 5, "What a waiter gets is at least the floor it asked for.", needWaiter | needTokens, waitFloor},
-	{"wait/term", 2, "The term of what a waiter gets lasts to the end of its validity, and ends.", needWaiter | needExpiry, waitTerm},
-	{"wait/cancel", 8, "A cancelled Wait returns at once with the context's error, and harms nobody.", needWaiter, waitCancel},
-	{"wait/seen", 12, "A Wait returns a Key with its error only if another owner held the key.", needWaiter, waitSeen},
-	{"wait/cancel-race", 10, "If a grant races with the cancel of its Wait, the caller's Release undoes it.", needWaiter, waitCancelRace},
+	{"wait/free", lawWaking, "Wait for a free key does not wait.", needWaiter, waitFree},
+	{"wait/own", lawRepetition, "Wait by the holder, as after a lost reply, does not wait, and the hold keeps its token.", needWaiter, waitOwn},
+	{"wait/release", lawWaking, "A waiter gets the key when it is released, by whichever client it waits.", needWaiter, waitRelease},
+	{"wait/woken", lawWaking, "A Release wakes the waiters: a Waiter need not poll.", needWaiter | mayUseCutOff, waitWoken},
+	{"wait/expiry", lawWaking, "A waiter gets the key when the holder's lease runs out.", needWaiter | needExpiry, waitExpiry},
+	{"wait/grant", lawWaking, "What a waiter gets is a hold like any other: its own, exclusive, renewable, with a larger token.", needWaiter, waitGrant},
+	{"wait/floor", lawTokens, "What a waiter gets is at least the floor it asked for.", needWaiter | needTokens, waitFloor},
+	{"wait/term", lawValidity, "The term of what a waiter gets lasts to the end of its validity, and ends.", needWaiter | needExpiry, waitTerm},
+	{"wait/cancel", lawPromptCancel, "A cancelled Wait returns at once with the context's error, and harms nobody.", needWaiter, waitCancel},
+	{"wait/seen", lawErrors, "A Wait returns a Key with its error only if another owner held the key.", needWaiter, waitSeen},
+	{"wait/cancel-race", lawNoOrphans, "If a grant races with the cancel of its Wait, the caller's Release undoes it.", needWaiter, waitCancelRace},
 }
 
 func waitFree(t *trial) {

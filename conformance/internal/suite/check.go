@@ -15,6 +15,24 @@ type check struct {
 	run func(*trial)
 }
 
+// These are the numbers of the laws that have cases. Package report lists all laws.
+const (
+	lawExclusion    = 1
+	lawValidity     = 2
+	lawOwnership    = 3
+	lawRepetition   = 4
+	lawTokens       = 5
+	lawPromptCancel = 8
+	lawLateRelease  = 9
+	lawNoOrphans    = 10
+	lawSickMinority = 11
+	lawErrors       = 12
+	lawWaking       = 13
+	lawEndings      = 14
+	lawInput        = 15
+	lawSharing      = 16
+)
+
 // heading is the first message of a case that has seen a law broken.
 func (c check) heading(law int, seed uint64) string {
 	return fmt.Sprintf("broken rule %s: %s\npart of law %d, %s; seed %d\n"+
@@ -24,6 +42,9 @@ func (c check) heading(law int, seed uint64) string {
 
 // needs is a set of flags: what a case requires of the backend and harness, and how it is run.
 type needs uint64
+
+// needNothing is the empty set of needs.
+const needNothing needs = 0
 
 const (
 	needTokens needs = 1 << iota
